@@ -5,10 +5,10 @@ use std::process::ExitCode;
 use std::sync::LazyLock;
 
 use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
-use convoy_base::VERSION;
+use convoy_base::version;
 use convoy_config as config;
 use convoy_node::{init, runtime};
-use convoy_state::format::FORMATS;
+use convoy_state::format::formats;
 
 /// jemalloc is the global allocator, and RocksDB uses it too.
 #[global_allocator]
@@ -19,7 +19,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// Reads a configuration file in PowerMTA's syntax and runs in the foreground until SIGTERM or
 /// SIGINT. SIGHUP reloads the configuration. Use `mtactl` to administer the running node.
 #[derive(Debug, Parser)]
-#[command(name = "mtad", version = VERSION, long_version = LONG_VERSION.as_str(), max_term_width = 100,
+#[command(name = "mtad", version = version(), long_version = LONG_VERSION.as_str(), max_term_width = 100,
     after_help = EXAMPLES)]
 #[command(args_conflicts_with_subcommands = true, disable_help_subcommand = true)]
 struct Arguments {
@@ -118,7 +118,7 @@ invalid arguments.";
 /// with.
 static LONG_VERSION: LazyLock<String> = LazyLock::new(|| {
     let profile = convoy_proto::PROFILE.unwrap_or("none");
-    format!("{VERSION}\nreads {FORMATS}\nprofile {profile}")
+    format!("{}\nreads {}\nprofile {profile}", version(), formats())
 });
 
 /// A manual page.

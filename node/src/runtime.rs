@@ -76,7 +76,7 @@ pub fn run(path: &Path, join: Option<JoinWith>) -> Result<bool> {
     let (log, layer) =
         Log::start(LogSettings::of(&opening.local.server)).context("cannot open the log file")?;
     tracing_subscriber::registry().with(layer).init();
-    tracing::info!("mtad {} starting", convoy_base::VERSION);
+    tracing::info!("mtad {} starting", convoy_base::version());
     raise_open_file_limit();
 
     let log = Arc::new(log);

@@ -17,6 +17,7 @@ use convoy_config::Config;
 use convoy_proto::format::{delete_command, pause_target, paused_name, plain, resume_command};
 use convoy_proto::objects::BreakerTrip;
 use convoy_state::api::{Inbox, Meta, Propose};
+use convoy_state::format::Feature;
 use convoy_state::meta::breakers::{TripEffect, action_of, pause_of};
 use convoy_state::meta::model::{Change, ChangeOutcome, Cluster};
 use convoy_state::model::{PauseRules, Submission};
@@ -72,7 +73,8 @@ impl Driver {
         loop {
             let (config, cluster) = (self.deps.config.load_full(), self.cluster());
             let (rules, now) = (&config.circuit_breakers, self.deps.meta.now());
-            let lacks_level = !rules.is_empty() && !cluster.supports_objects();
+            let lacks_level =
+                !rules.is_empty() && !Feature::CircuitBreakers.is_enabled_at(cluster.level);
             if lacks_level && !std::mem::replace(&mut has_warned, true) {
                 warn!(
                     "<circuit-breaker> has no effect below cluster level 2: upgrade all nodes, \

@@ -398,9 +398,7 @@ fn layout_source(
         layout.event_stream = config.event_stream.as_ref().map(layout::describe_event_stream);
         layout.history =
             config.history.as_ref().map(|it| layout::describe_history(it, &config.server.spool));
-        if format < 2 {
-            layout::restrict_to_format_1(&mut layout);
-        }
+        layout::restrict_to_format(&mut layout, format);
         Arc::clone(&known.insert((config, format, Arc::new(layout))).2)
     })
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 use convoy_proto::admin::{ActionsReply, ActionsRequest, ObjectsAwaitRequest};
 use convoy_proto::format::plain;
 use convoy_proto::objects::{Action as Row, ActionLog};
+use convoy_state::format::Feature;
 use convoy_state::meta::model::Change;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
@@ -152,7 +153,7 @@ pub(crate) async fn record(
 ) {
     let [author, command, result] = [author, command, result].map(one_line);
     tracing::info!("command by {author}: {command}: {result}");
-    if !ports.meta.cluster().borrow().supports_objects() {
+    if !Feature::ActionLog.is_enabled_at(ports.meta.cluster().borrow().level) {
         return;
     }
     let node = ports.meta.me().0;
@@ -177,7 +178,7 @@ fn one_line(text: &str) -> String {
 
 /// Handles `show actions`.
 pub(crate) async fn find(ports: &Ports, request: ActionsRequest) -> Result<ActionsReply, Status> {
-    if !ports.meta.cluster().borrow().supports_objects() {
+    if !Feature::ActionLog.is_enabled_at(ports.meta.cluster().borrow().level) {
         return Err(Status::failed_precondition(
             "the action log needs format 2: upgrade all nodes, then run `mtactl cluster upgrade \
              --finish`. Until then, each node's log file has the commands that it has received",

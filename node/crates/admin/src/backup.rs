@@ -14,8 +14,5 @@ pub use self::file::{BackupFileError, MAX_FILE_BYTES, decode, encode};
 pub use self::history::Versions;
 pub use self::plan::{Counts, Kind, RestorePlan};
 
-/// The minimum cluster format version that a restore requires.
-pub const RESTORE_LEVEL: u32 = 2;
-
 #[cfg(test)]
 mod tests;

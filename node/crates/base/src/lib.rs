@@ -3,6 +3,7 @@
 pub mod clock;
 pub mod descriptors;
 pub mod id;
+pub mod next_release;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
@@ -10,11 +11,14 @@ pub mod testing;
 const _: Option<&str> = option_env!("CONVOY_PROFILE");
 
 /// The Convoy version.
-pub const VERSION: &str = if cfg!(feature = "next-format") {
-    concat!(env!("CARGO_PKG_VERSION"), "+next")
-} else {
-    env!("CARGO_PKG_VERSION")
-};
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// The version that the running program reports. Product code uses this function instead of
+/// [`VERSION`], so that `mtad-next` can report another one.
+#[must_use]
+pub fn version() -> &'static str {
+    if next_release::is_simulated() { concat!(env!("CARGO_PKG_VERSION"), "+next") } else { VERSION }
+}
 
 /// The maximum number of days in a schedule. Nodes reject a longer schedule when they apply a Raft
 /// log entry, so all versions must agree on this value.

@@ -16,6 +16,7 @@ use convoy_message::Envelope;
 use convoy_smtp::reply::Reply;
 use convoy_smtp::server::{Conditions, Incoming};
 use convoy_state::api::Inbox;
+use convoy_state::format::Feature;
 use convoy_state::meta::directory::Directory;
 use convoy_state::meta::model::Cluster;
 use convoy_state::model::{Accepted, Pressure, Submission, SubmitError};
@@ -444,9 +445,9 @@ impl IngressContext {
         }
     }
 
-    /// Whether the cluster is at level 2.
-    pub(crate) fn supports_objects(&self) -> bool {
-        self.members.borrow().supports_objects()
+    /// Whether the cluster level allows `feature`.
+    pub(crate) fn supports(&self, feature: Feature) -> bool {
+        feature.is_enabled_at(self.members.borrow().level)
     }
 
     /// Whether all cluster members run the same Convoy version as this node, and therefore
@@ -454,7 +455,7 @@ impl IngressContext {
     /// nonexistent domains.
     fn all_members_on_this_version(&self) -> bool {
         let members = self.members.borrow();
-        members.members.values().all(|member| member.version == convoy_base::VERSION)
+        members.members.values().all(|member| member.version == convoy_base::version())
     }
 
     /// Waits for the commit on behalf of the client, up to the commit timeouts. Records a

@@ -23,6 +23,7 @@ use convoy_message::Envelope;
 use convoy_proto::objects::{Tenant, User};
 use convoy_smtp::reply::Reply;
 use convoy_state::api::{Inbox, TenantLedger};
+use convoy_state::format::Feature;
 use convoy_state::meta::directory::{Directory, Entry};
 use convoy_state::meta::model::Cluster;
 use convoy_state::partition::tenants::{TenantIndex, Volume};
@@ -122,7 +123,7 @@ impl Tenants {
     fn active(&self, name: &str) -> Result<Arc<Entry<Tenant>>, Reply> {
         let Some(tenant) = self.directory.get::<Tenant>(name) else {
             // No tenant can be created at level 1.
-            let text = if self.cluster.borrow().supports_objects() {
+            let text = if Feature::Objects.is_enabled_at(self.cluster.borrow().level) {
                 format!("tenant {name} does not exist")
             } else {
                 format!("tenant {name} does not exist: tenants need cluster level 2")

@@ -141,7 +141,7 @@ impl Server {
             let text = format!("{host} does not accept mail from you");
             return self.close_with(Reply::plain(521, text));
         }
-        let version = convoy_base::VERSION;
+        let version = convoy_base::version();
         let service = match self.persona {
             Persona::Server | Persona::File => "service ready",
             Persona::Dummy { .. } => "dummy service, throws all mail away",

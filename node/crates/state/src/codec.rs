@@ -32,10 +32,6 @@ use crate::model::{
     UnknownAttempt,
 };
 
-/// The first format version in which possible duplicate deliveries are counted, and flagged in
-/// accounting rows.
-pub const DUPLICATES_FORMAT: u32 = 2;
-
 /// A decoding error: the stored value is not one that this version could have written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("stored {0} cannot be read")]

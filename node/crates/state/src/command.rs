@@ -15,13 +15,12 @@ use prost::Message;
 
 use crate::codec;
 use crate::codec::entry_size::MAX_ENTRY_BYTES;
-use crate::history::{HISTORY_FORMAT, header_message_id};
-use crate::idempotency::{IDEMPOTENCY_FORMAT, KeyedRequest};
-use crate::lane::LANES_FORMAT;
+use crate::format::Feature;
+use crate::history::header_message_id;
+use crate::idempotency::KeyedRequest;
 use crate::meta::model::Change;
 use crate::meta::pause::PauseChange;
 use crate::model::{AttemptReport, FinalDot, Operation, OutboxPosition, Submission};
-use crate::sharing::SHARING_FORMAT;
 
 /// Bodies larger than this are replicated in chunks of this size.
 pub const CHUNK_BYTES: usize = 1 << 20;
@@ -101,7 +100,10 @@ impl Draft {
         let (body, bodies) = place_body(recipe, None);
         let submit = proto::Submit { shared: Some(shared), ..codec::submit(submission, body) };
         let kind = proto::command::Kind::Submit(submit);
-        Self { format: SHARING_FORMAT, ..Self::new(kind, bodies, submission.records.len()) }
+        Self {
+            format: Feature::SharedBodies.level(),
+            ..Self::new(kind, bodies, submission.records.len())
+        }
     }
 
     /// If `keyed` is set, makes the partition remember the id of the submitted message for longer
@@ -110,7 +112,7 @@ impl Draft {
         if let (true, Some(proto::command::Kind::Submit(submit))) = (keyed, &mut self.command.kind)
         {
             submit.keyed = true;
-            self.format = self.format.max(IDEMPOTENCY_FORMAT);
+            self.format = self.format.max(Feature::IdempotencyKeys.level());
         }
         self
     }
@@ -128,7 +130,7 @@ impl Draft {
             submit.history_message_id = Some(message_id.to_owned());
             self.size_bytes += message_id.len();
             self.rows += 1;
-            self.format = self.format.max(HISTORY_FORMAT);
+            self.format = self.format.max(Feature::History.level());
         }
         self
     }
@@ -137,7 +139,7 @@ impl Draft {
     pub fn reserve_key(request: &KeyedRequest, complete: bool) -> Self {
         let [key, digest] = [request.key, request.digest].map(|hash| Bytes::copy_from_slice(&hash));
         let kind = proto::command::Kind::ReserveKey(proto::ReserveKey { key, digest, complete });
-        Self { format: IDEMPOTENCY_FORMAT, ..Self::new(kind, Vec::new(), 0) }
+        Self { format: Feature::IdempotencyKeys.level(), ..Self::new(kind, Vec::new(), 0) }
     }
 
     /// A command that stores one chunk of a large body.
@@ -178,7 +180,7 @@ impl Draft {
         let is_priority = matches!(operation, Operation::SetPriority { .. });
         let kind = proto::command::Kind::Operation(codec::operation(operation));
         Self {
-            format: if is_priority { LANES_FORMAT } else { 0 },
+            format: if is_priority { Feature::Lanes.level() } else { 0 },
             ..Self::new(kind, Vec::new(), rows)
         }
     }

@@ -2,15 +2,15 @@
 //!
 //! Every log entry records its format, and every state records the newest format that it contains.
 //! A binary reads a range of formats and writes the one that the cluster has agreed on, the cluster
-//! level. A node that meets an unsupported format stops instead of guessing.
+//! level. A node that meets an unsupported format stops instead of guessing. [`Feature`] says
+//! what each format has added.
 
 use std::fmt;
 
 /// The oldest format that this version can read.
 pub const OLDEST_FORMAT: u32 = 1;
-/// The newest format that this version can read. The `next-format` feature builds a binary that is
-/// one format ahead, for the rolling upgrade test.
-pub const FORMAT: u32 = if cfg!(feature = "next-format") { 3 } else { 2 };
+/// The newest format that this version can read.
+pub const FORMAT: u32 = 2;
 
 /// An inclusive range of format versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +23,103 @@ pub struct Formats {
 
 /// The formats that this version can read.
 pub const FORMATS: Formats = Formats { oldest: OLDEST_FORMAT, newest: FORMAT };
+
+/// The formats that the running program can read. Product code uses this function instead of the
+/// constants, so that `mtad-next` can be one format ahead.
+#[must_use]
+pub fn formats() -> Formats {
+    Formats { newest: FORMAT + u32::from(convoy_base::next_release::is_simulated()), ..FORMATS }
+}
+
+/// Something that a cluster can do only from a certain level on, because older versions would not
+/// understand its data or would act differently.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Feature {
+    /// The certificate from ACME.
+    Acme,
+    /// The log of operators' commands and automatic actions.
+    ActionLog,
+    /// The controllers of adaptive shaping.
+    AdaptiveShaping,
+    /// Forwarding a small domain's mail to one node. That changes the address from which the mail
+    /// is sent, so it waits until the operator has finished the upgrade.
+    Affinity,
+    /// The trips of circuit breakers, and the ends of pauses that they take into account.
+    CircuitBreakers,
+    /// DMARC alignment in accounting rows.
+    DmarcAlignment,
+    /// The count of possible duplicate deliveries, and their flag in accounting rows.
+    Duplicates,
+    /// The stream of accounting events.
+    EventStream,
+    /// Mail that a content filter puts on hold.
+    FilterHolds,
+    /// The escaping of spreadsheet formulas in accounting files.
+    FormulaEscaping,
+    /// The message history.
+    History,
+    /// The idempotency keys of submissions.
+    IdempotencyKeys,
+    /// Private keys in the shared configuration, which older versions would show to monitors.
+    InlineDomainKeys,
+    /// The priorities of messages, and the lanes of a queue.
+    Lanes,
+    /// Tenants, users, API keys and DKIM keys.
+    Objects,
+    /// Pause rules that have a note.
+    PauseNotes,
+    /// The diversions of pools around blocked members.
+    PoolRouting,
+    /// The secrets for the tokens in unsubscribe links and `X-Convoy-Ref`.
+    RecipientTokens,
+    /// Restoring a backup.
+    Restore,
+    /// Bodies that are built from a shared base.
+    SharedBodies,
+    /// Suppression lists, and learning their entries from bounces and complaints.
+    Suppression,
+    /// Zones and the replication factor.
+    Topology,
+}
+
+impl Feature {
+    /// The first format that has this feature, and so the cluster level that it needs. Replicas of
+    /// different versions must agree on this value, so it never changes once it is released.
+    #[must_use]
+    pub const fn level(self) -> u32 {
+        match self {
+            Self::Acme
+            | Self::ActionLog
+            | Self::AdaptiveShaping
+            | Self::Affinity
+            | Self::CircuitBreakers
+            | Self::DmarcAlignment
+            | Self::Duplicates
+            | Self::EventStream
+            | Self::FilterHolds
+            | Self::FormulaEscaping
+            | Self::History
+            | Self::IdempotencyKeys
+            | Self::InlineDomainKeys
+            | Self::Lanes
+            | Self::Objects
+            | Self::PauseNotes
+            | Self::PoolRouting
+            | Self::RecipientTokens
+            | Self::Restore
+            | Self::SharedBodies
+            | Self::Suppression
+            | Self::Topology => 2,
+        }
+    }
+
+    /// Whether this feature exists at `level`, which is the cluster level or the format of an entry
+    /// or state: `Feature::Acme.is_enabled_at(cluster.level)`.
+    #[must_use]
+    pub const fn is_enabled_at(self, level: u32) -> bool {
+        level >= self.level()
+    }
+}
 
 impl fmt::Display for Formats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -37,7 +134,7 @@ impl fmt::Display for Formats {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{what} is in format {found}, and mtad {} reads {reads}: {}",
-    convoy_base::VERSION,
+    convoy_base::version(),
     advice(*found, *reads)
 )]
 pub struct UnknownFormat {
@@ -95,7 +192,7 @@ mod tests {
         ] {
             let checked = reads.check(found, || "p0".to_owned());
             let said =
-                checked.map_err(|error| error.to_string().replace(convoy_base::VERSION, "V"));
+                checked.map_err(|error| error.to_string().replace(convoy_base::version(), "V"));
             match (said, expected) {
                 (Ok(()), Ok(())) => {}
                 (Err(said), Err(begin)) => assert!(said.starts_with(begin), "{said}"),

@@ -23,8 +23,6 @@ pub use self::search::{Query, SearchError, indexed_messages, search};
 pub use self::writer::Writer;
 use crate::machine::{MachineError, Table, View};
 
-/// The first format version that has the history.
-pub const HISTORY_FORMAT: u32 = 2;
 /// The key of the accounting group's `Layout`, which has the settings of the history.
 pub const LAYOUT_KEY: &[u8] = b"layout";
 

@@ -9,8 +9,6 @@ use std::time::Duration;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::MessageId;
 
-/// The first format that has idempotency keys.
-pub const IDEMPOTENCY_FORMAT: u32 = 2;
 /// The minimum time for which a key is remembered. The state machine depends on this value, so
 /// changing it is a format change.
 pub const KEY_LIFETIME: Duration = Duration::from_secs(24 * 3600);

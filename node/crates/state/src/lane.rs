@@ -9,9 +9,6 @@ use convoy_proto::objects::Tenant;
 use crate::meta::directory::Directory;
 use crate::model::DueCursor;
 
-/// The first format version in which recipients have lanes.
-pub const LANES_FORMAT: u32 = 2;
-
 /// Job ids are hashed to this many values, so that a sender that gives each message its own job id
 /// has a bounded number of lanes.
 const JOB_LANES: u32 = 1024;

@@ -304,7 +304,7 @@ pub enum Operation {
         /// True to hold, false to release.
         held: bool,
     },
-    /// Change the priority of recipients. Needs [`crate::lane::LANES_FORMAT`].
+    /// Change the priority of recipients. Needs format 2.
     SetPriority {
         /// The recipients to change.
         targets: Vec<Target>,

@@ -7,8 +7,6 @@ use convoy_proto::storage as proto;
 
 use crate::machine::BodyPart;
 
-/// The first format in which bodies can be shared.
-pub const SHARING_FORMAT: u32 = 2;
 /// A partition keeps a base for at least this many milliseconds after the last message that used it
 /// was stored. The state machine depends on this value, so changing it is a format change.
 pub const BASE_LEASE_MS: u64 = 60_000;

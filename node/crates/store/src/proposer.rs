@@ -15,7 +15,7 @@ use std::time::Duration;
 use convoy_base::clock::{self, Instant};
 use convoy_base::id::Locator;
 use convoy_state::command::{self, Draft, ENTRY_BYTES, ENTRY_COMMANDS, ENTRY_ROWS};
-use convoy_state::format::FORMATS;
+use convoy_state::format::formats;
 use convoy_state::machine::CommandResult;
 use convoy_state::meta::model::Cluster;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
@@ -302,7 +302,7 @@ async fn start(
 ) -> Result<Proposed, ProposeError> {
     let term = batch.iter().find_map(|item| item.draft.term);
     let drafts = batch.iter_mut().map(|item| &mut item.draft);
-    let format = FORMATS.to_write(context.level.borrow().level);
+    let format = formats().to_write(context.level.borrow().level);
     context.group.propose(term, command::entry(format, context.group.now(), drafts)).await
 }
 

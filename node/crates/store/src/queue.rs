@@ -13,7 +13,7 @@ use convoy_base::id::{GroupId, NodeId};
 use convoy_state::api::Peers;
 use convoy_state::command::Draft;
 use convoy_state::damage::DamageLog;
-use convoy_state::format::FORMATS;
+use convoy_state::format::{Feature, formats};
 use convoy_state::machine::{MachineError, StateMachine};
 use convoy_state::meta::apply::MetaView;
 use convoy_state::model::Pressure;
@@ -119,7 +119,7 @@ pub enum QueueError {
     #[error(
         "the database in {dir} has layout {found}, and mtad {} reads layout {LAYOUT}: another \
          version wrote it; install that one here",
-        convoy_base::VERSION
+        convoy_base::version()
     )]
     WrongLayout {
         /// The store's directory.
@@ -430,7 +430,12 @@ impl Queue {
 
     /// The format in which commands are currently encoded.
     pub(crate) fn format(&self) -> u32 {
-        FORMATS.to_write(self.meta.cluster.borrow().level)
+        formats().to_write(self.meta.cluster.borrow().level)
+    }
+
+    /// Whether the format in which commands are currently encoded has `feature`.
+    pub(crate) fn supports(&self, feature: Feature) -> bool {
+        feature.is_enabled_at(self.format())
     }
 
     /// Reports a store failure encountered by a read as fatal, unless the queue is stopping, and

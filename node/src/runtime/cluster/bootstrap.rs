@@ -16,7 +16,7 @@ use convoy_cluster::pki::subject;
 use convoy_config::Config;
 use convoy_config::syntax::host_port;
 use convoy_state::api::{Meta as _, ReportError};
-use convoy_state::format::FORMAT;
+use convoy_state::format::formats;
 use convoy_state::meta::model::{
     Change, ChangeOutcome, Cluster, Identity, NodeDescription, OperatorCertRecord, Serial,
 };
@@ -49,8 +49,8 @@ pub(crate) fn description(host_name: &str, address: String) -> NodeDescription {
     NodeDescription {
         address,
         name: host_name.to_owned(),
-        level: FORMAT,
-        version: convoy_base::VERSION.to_owned(),
+        level: formats().newest,
+        version: convoy_base::version().to_owned(),
         ..NodeDescription::default()
     }
 }

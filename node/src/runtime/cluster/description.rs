@@ -9,7 +9,8 @@ use convoy_cluster::egress::Tunnels;
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_config::{ActiveConfigVersion, Config};
 use convoy_state::api::{Inbox as _, Meta as _};
-use convoy_state::meta::model::{NodeDescription, TOPOLOGY_LEVEL, trust_fingerprint};
+use convoy_state::format::Feature;
+use convoy_state::meta::model::{NodeDescription, trust_fingerprint};
 use convoy_state::model::Pressure;
 use convoy_store::Queue;
 use tokio::sync::watch;
@@ -45,8 +46,8 @@ impl Describer {
             let is_ignored = self.is_zone_ignored();
             if is_ignored && !has_warned {
                 warn!(
-                    "cluster-zone has no effect below level {TOPOLOGY_LEVEL} (mtactl cluster \
-                     upgrade)"
+                    "cluster-zone has no effect below level {} (mtactl cluster upgrade)",
+                    Feature::Topology.level()
                 );
             }
             has_warned = is_ignored;
@@ -57,7 +58,7 @@ impl Describer {
     /// is too old to store it.
     fn is_zone_ignored(&self) -> bool {
         self.config.load().server.cluster_zone.is_some()
-            && !self.queue.cluster().borrow().supports_topology()
+            && !Feature::Topology.is_enabled_at(self.queue.cluster().borrow().level)
     }
 
     /// Publishes the node's current description.

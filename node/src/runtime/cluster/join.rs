@@ -9,7 +9,7 @@ use convoy_cluster::membership::token::{BadToken, JoinToken};
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_config::settings::ClusterJoin;
 use convoy_config::{Config, text};
-use convoy_state::format::OLDEST_FORMAT;
+use convoy_state::format::formats;
 use tokio::runtime::Handle;
 
 use super::bootstrap;
@@ -104,7 +104,7 @@ async fn join(
         listener: config.server.cluster_listener,
         name: own.name,
         level: own.level,
-        oldest_level: OLDEST_FORMAT,
+        oldest_level: formats().oldest,
         version: own.version,
         zone: config.server.cluster_zone.clone(),
     };

@@ -9,6 +9,7 @@ use convoy_base::clock::monotonic;
 use convoy_base::id::{GroupId, NodeId};
 use convoy_proto::admin::{EventPage, EventsRequest};
 use convoy_state::events::{NoEvents, Start};
+use convoy_state::format::Feature;
 use tonic::{Code, Status};
 
 use crate::ports::Ports;
@@ -72,7 +73,7 @@ fn check_enabled(ports: &Ports) -> Result<(), Status> {
             "there is no event stream: add an <acct-file> section with `event-stream yes`",
         ));
     }
-    if !ports.meta.cluster().borrow().supports_objects() {
+    if !Feature::EventStream.is_enabled_at(ports.meta.cluster().borrow().level) {
         return Err(Status::failed_precondition(
             "the event stream needs format 2: upgrade all nodes, then run `mtactl cluster upgrade \
              --finish`",

@@ -8,6 +8,7 @@ use std::time::Duration;
 use convoy_base::id::{GroupId, NodeId};
 use convoy_proto::admin as proto;
 use convoy_state::api::History;
+use convoy_state::format::Feature;
 use convoy_state::history::{Query, SearchError};
 use tonic::{Code, Response, Status};
 
@@ -22,7 +23,7 @@ pub(crate) fn check_enabled(ports: &Ports) -> Result<(), Status> {
     if ports.runtime.config().history.is_none() {
         return Err(Status::failed_precondition("no history is kept: `history no` is set"));
     }
-    if !ports.meta.cluster().borrow().supports_objects() {
+    if !Feature::History.is_enabled_at(ports.meta.cluster().borrow().level) {
         return Err(Status::failed_precondition(
             "the history needs format 2: upgrade all nodes, then run `mtactl cluster upgrade \
              --finish`",

@@ -11,13 +11,12 @@ use convoy_proto::admin::{
 use convoy_proto::backup as proto;
 use convoy_proto::backup::backups_server::{Backups, BackupsServer};
 use convoy_state::api::Export;
+use convoy_state::format::Feature;
 use convoy_state::meta::model::{ChangeOutcome, Configuration, ReplicationFactor};
 use tonic::{Code, Request, Status};
 
 use super as backup;
-use super::{
-    Backup, Counts, MAX_FILE_BYTES, RESTORE_LEVEL, RestorePlan, Versions, dkim_keys, objects,
-};
+use super::{Backup, Counts, MAX_FILE_BYTES, RestorePlan, Versions, dkim_keys, objects};
 use crate::actions::Action;
 use crate::cluster::bootstrap;
 use crate::config::push;
@@ -165,12 +164,13 @@ impl Service {
     }
 
     fn check_level(&self) -> Result<(), Status> {
-        if self.queue.cluster().borrow().level >= RESTORE_LEVEL {
+        if Feature::Restore.is_enabled_at(self.queue.cluster().borrow().level) {
             return Ok(());
         }
         Err(Status::failed_precondition(format!(
-            "nothing was changed: a restore needs cluster level {RESTORE_LEVEL}; `mtactl cluster \
-             upgrade --finish` raises it"
+            "nothing was changed: a restore needs cluster level {}; `mtactl cluster upgrade \
+             --finish` raises it",
+            Feature::Restore.level()
         )))
     }
 

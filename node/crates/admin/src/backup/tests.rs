@@ -5,6 +5,7 @@ use convoy_base::id::GroupId;
 use convoy_proto::objects::{ApiKey, DkimKey, StoredObject, Tenant, User};
 use convoy_proto::storage as proto;
 use convoy_state::command::{Draft, entry};
+use convoy_state::format::Feature;
 use convoy_state::machine::Memory;
 use convoy_state::machine::{CommandResult, CommittedEntry, StateMachine as _, Table, View as _};
 use convoy_state::meta::apply::{MetaMachine, MetaView, export};
@@ -30,19 +31,22 @@ impl Meta {
     fn new() -> Self {
         let (machine, view) = MetaMachine::new();
         let mut meta = Self { machine, view, state: Memory::default(), index: 0 };
-        assert_eq!(meta.change(&Change::raise_level(RESTORE_LEVEL)), CommandResult::Done);
+        assert_eq!(
+            meta.change(&Change::raise_level(Feature::Restore.level())),
+            CommandResult::Done
+        );
         meta
     }
 
     fn propose(&mut self, mut draft: Draft) -> CommandResult {
         self.index += 1;
-        let payload = entry(RESTORE_LEVEL, NOW, std::iter::once(&mut draft)).payload;
+        let payload = entry(Feature::Restore.level(), NOW, std::iter::once(&mut draft)).payload;
         let (group, index) = (GroupId::META, self.index);
         let committed = CommittedEntry {
             group,
             index,
             term: 1,
-            format: RESTORE_LEVEL,
+            format: Feature::Restore.level(),
             payload,
             bodies: Vec::new(),
         };

@@ -8,7 +8,7 @@ use std::time::Duration;
 use convoy_base::id::{GroupId, NodeId};
 use convoy_proto::admin as proto;
 use convoy_state::api::{AuditError, AuditPoint};
-use convoy_state::codec::DUPLICATES_FORMAT;
+use convoy_state::format::Feature;
 use convoy_state::model::{OutboxPosition, RaftGroupStatus};
 use convoy_state::partition::audit::{AuditTotals, PartitionAudit, TenantAudit};
 use data_encoding::HEXLOWER;
@@ -44,7 +44,7 @@ pub(crate) async fn audit(
         return Ok(with_marks(ports, one));
     }
     let NodeReports { views, missing, .. } = members::collect_reports(ports, scope).await;
-    let counts_duplicates = ports.meta.cluster().borrow().level >= DUPLICATES_FORMAT;
+    let counts_duplicates = Feature::Duplicates.is_enabled_at(ports.meta.cluster().borrow().level);
     let mut reply =
         proto::AuditReply { missing, counts_duplicates, ..proto::AuditReply::default() };
     let mut marks = read_marks(marks(ports));

@@ -6,7 +6,8 @@ use std::time::Duration;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{NodeId, Role};
 use convoy_proto::admin as proto;
-use convoy_state::meta::model::{Cluster, MemberLifecycle, ReplicationFactor, TOPOLOGY_LEVEL};
+use convoy_state::format::Feature;
+use convoy_state::meta::model::{Cluster, MemberLifecycle, ReplicationFactor};
 use tonic::Status;
 
 use crate::ports::Revoke;
@@ -134,9 +135,10 @@ pub(crate) async fn set_replication_factor(
 /// Whether the cluster can change to `factor`; the error says why not.
 fn check_factor(cluster: &Cluster, factor: ReplicationFactor) -> Result<(), String> {
     let voters = factor.voters();
-    if !cluster.supports_topology() {
+    if !Feature::Topology.is_enabled_at(cluster.level) {
+        let level = Feature::Topology.level();
         return Err(format!(
-            "a replication factor of {voters} needs level {TOPOLOGY_LEVEL}: finish the upgrade \
+            "a replication factor of {voters} needs level {level}: finish the upgrade \
              first (mtactl cluster upgrade)"
         ));
     }

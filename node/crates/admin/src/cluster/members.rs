@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use convoy_base::id::{GroupId, NodeId};
 use convoy_proto::admin as proto;
-use convoy_state::format::FORMAT;
+use convoy_state::format::formats;
 use convoy_state::meta::model::{Cluster, Member, MemberLifecycle};
 use convoy_state::model::RaftGroupStatus;
 use tonic::Status;
@@ -87,7 +87,7 @@ pub(crate) fn known_cluster(ports: &Ports) -> Cluster {
     let mut cluster = Cluster::clone(&ports.cluster.cluster());
     if cluster.members.is_empty() {
         let node = ports.runtime.figures();
-        let (version, level) = (convoy_base::VERSION.to_owned(), FORMAT);
+        let (version, level) = (convoy_base::version().to_owned(), formats().newest);
         let zone = cluster.storable_zone(ports.cluster.zone());
         let alone = Member { name: node.host_name, version, level, zone, ..Member::default() };
         cluster.members.insert(ports.cluster.me(), alone);

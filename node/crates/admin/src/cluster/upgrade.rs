@@ -9,7 +9,7 @@ use convoy_base::clock;
 use convoy_base::id::NodeId;
 use convoy_proto::admin as proto;
 use convoy_proto::admin::UpgradeMember;
-use convoy_state::format::{FORMATS, Formats};
+use convoy_state::format::{Formats, formats};
 use convoy_state::meta::model::Cluster;
 use tonic::Status;
 
@@ -29,9 +29,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// This node's software version and supported formats.
 pub(crate) fn own_program() -> proto::Program {
     proto::Program {
-        version: convoy_base::VERSION.to_owned(),
-        oldest_format: FORMATS.oldest,
-        newest_format: FORMATS.newest,
+        version: convoy_base::version().to_owned(),
+        oldest_format: formats().oldest,
+        newest_format: formats().newest,
     }
 }
 

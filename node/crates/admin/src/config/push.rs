@@ -12,6 +12,7 @@ use convoy_config::{Bundle, has_inline_key};
 use convoy_proto::admin as proto;
 use convoy_proto::admin::admin_client::AdminClient;
 use convoy_state::api::ReportError;
+use convoy_state::format::Feature;
 use convoy_state::meta::model::{Change, ChangeOutcome, Cluster, Configuration, MemberLifecycle};
 use futures_util::future::join_all;
 use tonic::Status;
@@ -165,7 +166,7 @@ fn other_file_warning(ports: &Ports, bundle: &Bundle) -> Option<proto::Diagnosti
 fn check_level(cluster: &Cluster, bundle: &Bundle) -> Result<(), Status> {
     let has_key = |(_, text): &&(String, String)| text.lines().any(has_inline_key);
     match bundle.files().iter().find(has_key) {
-        Some((name, _)) if !cluster.supports_objects() => {
+        Some((name, _)) if !Feature::InlineDomainKeys.is_enabled_at(cluster.level) => {
             Err(Status::failed_precondition(format!(
                 "nothing was changed: {name} has a key in domain-key-inline, which needs cluster level \
              2 even in a comment; `mtactl cluster upgrade --finish` raises the level"

@@ -121,7 +121,7 @@ impl HealthSite {
         let queue_ages = self.queue_ages.lock().await.of(&*ports.queue, &largest).await;
         MetricsSnapshot {
             now: Timestamp::now(),
-            version: convoy_base::VERSION,
+            version: convoy_base::version(),
             node: ports.runtime.figures(),
             readiness: self.readiness(),
             groups: self.health.groups(),

@@ -18,7 +18,7 @@ use crate::service::Ports;
 pub(crate) fn version() -> proto::VersionReply {
     proto::VersionReply {
         api: proto::Api::Current as u32,
-        version: convoy_base::VERSION.to_owned(),
+        version: convoy_base::version().to_owned(),
     }
 }
 
@@ -57,7 +57,7 @@ fn here(ports: &Ports) -> proto::StatusReply {
     let (smtp_queues, other_queues, refusing) = (smtp, other, refusing(&node));
     let damage = damaged_files(&node);
     proto::StatusReply {
-        version: convoy_base::VERSION.to_owned(),
+        version: convoy_base::version().to_owned(),
         host_name: node.host_name,
         node: node.node.0,
         time_now_ms: Timestamp::now().as_millis(),

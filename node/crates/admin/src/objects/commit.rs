@@ -8,6 +8,7 @@ use convoy_base::id::{GroupId, NodeId};
 use convoy_proto::admin as proto;
 use convoy_proto::objects::Tenant;
 use convoy_state::api::ReportError;
+use convoy_state::format::Feature;
 use convoy_state::meta::directory::{self, Directory, Entry, Object};
 use convoy_state::meta::model::{Change, ChangeOutcome};
 use convoy_state::model::RaftGroupStatus;
@@ -43,7 +44,7 @@ pub(crate) fn check_tenant(ports: &Ports, tenant: &str) -> Result<(), Status> {
 
 /// Checks that the cluster format version allows objects.
 pub(crate) fn check_format(ports: &Ports) -> Result<(), Status> {
-    if !ports.meta.cluster().borrow().supports_objects() {
+    if !Feature::Objects.is_enabled_at(ports.meta.cluster().borrow().level) {
         return Err(Status::failed_precondition(
             "tenants, credentials, DKIM keys and suppression lists need format 2: upgrade all \
              nodes, then run `mtactl cluster upgrade --finish`",

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use convoy_proto::admin as proto;
 use convoy_proto::objects::{Pause, PauseNote, PauseTarget};
+use convoy_state::format::Feature;
 use convoy_state::meta::model::{Change, ChangeOutcome};
 use convoy_state::meta::pause::{
     MAX_PAUSE_RULES, PauseAction, PauseChange, PauseKind, PauseOutcome,
@@ -98,7 +99,7 @@ async fn add(
     rule: &str,
     note: PauseNote,
 ) -> Result<PauseOutcome, Status> {
-    if ports.meta.cluster().borrow().supports_objects() {
+    if Feature::PauseNotes.is_enabled_at(ports.meta.cluster().borrow().level) {
         let change = Change::add_pause(kind.pause(rule.to_owned(), Some(note)));
         return Ok(match ports.meta.change(change).await.map_err(not_recorded)? {
             ChangeOutcome::Number(0) => PauseOutcome::Unchanged,
@@ -217,7 +218,7 @@ async fn end_tripped_job(ports: &Ports, tenant: &str, job: &str) -> Result<bool,
     if tenant.len().max(job.len()) > MAX_EXACT_NAME_BYTES {
         return Err(refused(format_args!("a name has at most {MAX_EXACT_NAME_BYTES} bytes")));
     }
-    if !ports.meta.cluster().borrow().supports_objects() {
+    if !Feature::CircuitBreakers.is_enabled_at(ports.meta.cluster().borrow().level) {
         return Err(Status::failed_precondition("--tenant needs format 2"));
     }
     let outcome = ports.meta.change(Change::end_tripped_job(tenant, job)).await;

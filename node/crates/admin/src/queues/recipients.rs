@@ -8,6 +8,7 @@ use convoy_base::clock::Timestamp;
 use convoy_message::{Recipient, priority};
 use convoy_proto::admin as proto;
 use convoy_proto::admin::list_item::Item;
+use convoy_state::format::Feature;
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::model::{OpenRecipient, Operation, Stored, Target};
 use tokio::sync::mpsc;
@@ -63,7 +64,7 @@ fn check_priority(ports: &Ports, request: &proto::ListRequest) -> Result<(), Sta
         return Ok(());
     }
     new_priority(request)?;
-    if !ports.meta.cluster().borrow().supports_objects() {
+    if !Feature::Lanes.is_enabled_at(ports.meta.cluster().borrow().level) {
         return Err(Status::failed_precondition(
             "priorities cannot be stored in format 1: upgrade all nodes, then run `mtactl cluster \
              upgrade --finish`",

@@ -27,7 +27,7 @@ fn check_api(request: Request<()>) -> Result<Request<()>, Status> {
         Some(theirs) if theirs > ours => Err(Status::failed_precondition(format!(
             "mtactl speaks version {theirs} of the administration protocol, but this mtad only \
              version {ours}: use the mtactl that came with mtad ({})",
-            convoy_base::VERSION
+            convoy_base::version()
         ))),
         Some(_) | None => Ok(request),
     }

@@ -94,7 +94,7 @@ fn body(html: &mut Html, title: &str, host_name: &str) {
 fn header(html: &mut Html, frame: &Frame<'_>) {
     let ask = frame.ask;
     html.markup("<header><strong>").text(frame.host_name).markup("</strong><span>");
-    html.text(format_args!("n{}, Convoy {}", frame.node, convoy_base::VERSION)).markup("</span>");
+    html.text(format_args!("n{}, Convoy {}", frame.node, convoy_base::version())).markup("</span>");
     // Some pages always cover all nodes, so they have no link to switch to this node.
     if frame.nodes > 1 && !matches!(ask.topic, Topic::Cluster | Topic::Deletion) {
         let other = Link::again(&PageRequest { everywhere: !ask.everywhere, ..ask.clone() });

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use convoy_base::id::GroupId;
 use convoy_state::api::{DeliverySource as _, Inbox as _, Meta as _, RaftGroups as _};
+use convoy_state::format::Feature;
 use convoy_state::meta::model::{Change, ChangeOutcome};
-use convoy_state::sharing::{BodyOwner, SHARING_FORMAT, Sharing};
+use convoy_state::sharing::{BodyOwner, Sharing};
 use convoy_state::testing;
 
 use crate::testing::TestCluster;
@@ -24,9 +25,11 @@ fn text(id: u128) -> Bytes {
 async fn a_follower_gets_shared_bodies_in_a_snapshot_and_reads_them_as_leader() {
     let mut world = TestCluster::of(3, 1).await;
     let leader = world.leader(GROUP).unwrap();
-    let raised = world.queue(leader).change(Change::raise_level(SHARING_FORMAT)).await;
+    let raised =
+        world.queue(leader).change(Change::raise_level(Feature::SharedBodies.level())).await;
     assert_eq!(raised, Ok(ChangeOutcome::Done));
-    let is_raised = || world.queue(leader).cluster().borrow().level == SHARING_FORMAT;
+    let is_raised =
+        || world.queue(leader).cluster().borrow().level == Feature::SharedBodies.level();
     world.until("the level is raised", is_raised).await;
     let behind = world.ids().into_iter().find(|node| *node != leader).unwrap();
     world.kill(behind).await;

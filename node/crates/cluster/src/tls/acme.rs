@@ -21,6 +21,7 @@ use convoy_dns::Resolve;
 use convoy_proto::admin::AcmeStatus;
 use convoy_proto::storage::{self, AcmeState};
 use convoy_state::api::Meta;
+use convoy_state::format::Feature;
 use convoy_tls::acceptor::acme::{AcmeCertificate, AcmeSlot};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -110,7 +111,8 @@ impl Acme {
                     let (serial, until) = (&info.leaf.serial, info.leaf.until);
                     info!("presenting the ACME certificate {serial}, which is valid until {until}");
                 }
-                let is_supported = self.deps.meta.cluster().borrow().supports_objects();
+                let is_supported =
+                    Feature::Acme.is_enabled_at(self.deps.meta.cluster().borrow().level);
                 (config.acme.is_on() && !is_supported).then(|| LEVEL_WARNING.to_owned())
             }
             Err(reason) => Some(format!("this node cannot use the ACME certificate: {reason}")),

@@ -9,6 +9,7 @@ use convoy_config::settings::{Config, SourceSettings};
 use convoy_message::headers::Headers;
 use convoy_proto::objects::Tenant;
 use convoy_smtp::reply::Reply;
+use convoy_state::format::Feature;
 use convoy_state::meta::directory::Entry;
 use convoy_state::model::Submission;
 use tracing::{info, warn};
@@ -146,7 +147,7 @@ impl Chain {
                 }
             }
         }
-        if amendments.hold_reason.is_some() && !shared.supports_objects() {
+        if amendments.hold_reason.is_some() && !shared.supports(Feature::FilterHolds) {
             warn!(
                 "message {} is deferred, because a content filter can hold mail only at cluster \
                  level 2: upgrade all nodes, then run `mtactl cluster upgrade --finish`",

@@ -12,6 +12,7 @@ use convoy_message::signal::{Harm, ReportedCopy, Signal, name_hash};
 use convoy_message::{Envelope, Record, RecordType};
 use convoy_secret::recipient_token::{self, Purpose, SentTo};
 use convoy_state::api::{Meta, SuppressionQuery, Suppressions};
+use convoy_state::format::Feature;
 use convoy_state::meta::model::Cluster;
 use convoy_state::model::Submission;
 
@@ -40,8 +41,8 @@ pub(crate) async fn apply(
             let cluster = Arc::clone(&deps.meta.cluster().borrow());
             verify_report(&cluster, config, records);
         }
-        let has_format = deps.is_some_and(|deps| deps.meta.cluster().borrow().supports_objects());
-        let keeps_history = has_format && config.history.is_some();
+        let level = deps.map_or(0, |deps| deps.meta.cluster().borrow().level);
+        let keeps_history = Feature::History.is_enabled_at(level) && config.history.is_some();
         let is_needed = |row: &Record| row.learned.is_some() || row.signal.is_some();
         records.retain(|row| keeps_history || !row.is_unlogged || is_needed(row));
     }

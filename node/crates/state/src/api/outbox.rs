@@ -48,6 +48,6 @@ pub trait Propose: Send + Sync + 'static {
 
     /// The storage format in which entries are written, and which every replica can read.
     fn format(&self) -> u32 {
-        crate::format::OLDEST_FORMAT
+        crate::format::formats().oldest
     }
 }

@@ -14,6 +14,7 @@ use tracing::debug;
 
 use super::model::{Change, Cluster};
 use crate::api::Meta;
+use crate::format::Feature;
 
 /// How often a node checks whether it must generate the first secret.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -37,7 +38,7 @@ impl Cluster {
     /// off in format 1, which has no suppression lists.
     #[must_use]
     pub fn learning(&self, defaults: LearningOptions, tenant: &str) -> LearningOptions {
-        if !self.supports_objects() {
+        if !Feature::Suppression.is_enabled_at(self.level) {
             return LearningOptions::default();
         }
         if tenant.is_empty() {
@@ -79,7 +80,8 @@ impl Change {
 /// from `random` whenever it leads the meta group and the format allows it.
 pub async fn ensure_secret(meta: Arc<dyn Meta>, random: fn() -> Option<[u8; 32]>) {
     let mut cluster = meta.cluster();
-    if cluster.wait_for(|cluster| cluster.supports_objects()).await.is_err() {
+    let has_tokens = |cluster: &Arc<Cluster>| Feature::RecipientTokens.is_enabled_at(cluster.level);
+    if cluster.wait_for(has_tokens).await.is_err() {
         return;
     }
     loop {

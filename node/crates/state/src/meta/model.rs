@@ -30,6 +30,7 @@ use self::tls::{ReportState, StsPolicy};
 use super::directory::Directory;
 use super::diversions::Diversions;
 use super::throttle::Throttles;
+use crate::format::Feature;
 
 /// The default replication factor. [`Cluster::replication_factor`] is the one in effect.
 pub const DEFAULT_REPLICAS: usize = 3;
@@ -255,7 +256,7 @@ impl Cluster {
     /// lists.
     #[must_use]
     pub const fn supports_objects(&self) -> bool {
-        self.level >= 2
+        Feature::Objects.is_enabled_at(self.level)
     }
 
     /// The members that may lead groups and accept mail.
@@ -502,9 +503,6 @@ impl Change {
 
 // Cluster topology: the zones and the replication factor that placement takes into account.
 
-/// The first cluster format version that stores zones and the replication factor.
-pub const TOPOLOGY_LEVEL: u32 = 2;
-
 /// How many voters each group has, when there are enough nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReplicationFactor {
@@ -536,19 +534,19 @@ impl Cluster {
     /// Whether the cluster format version supports zones and a replication factor other than three.
     #[must_use]
     pub const fn supports_topology(&self) -> bool {
-        self.level >= TOPOLOGY_LEVEL
+        Feature::Topology.is_enabled_at(self.level)
     }
 
     /// The zone that the cluster stores for a node that is configured with `zone`; `None` if `zone`
     /// is empty or the cluster format version does not support zones.
     #[must_use]
     pub fn storable_zone(&self, zone: Option<String>) -> Option<String> {
-        zone.filter(|zone| !zone.is_empty() && self.supports_topology())
+        zone.filter(|zone| !zone.is_empty() && Feature::Topology.is_enabled_at(self.level))
     }
 }
 
 impl Change {
-    /// Sets the replication factor. Refused below [`TOPOLOGY_LEVEL`].
+    /// Sets the replication factor. Refused below cluster level 2.
     #[must_use]
     pub fn set_replication_factor(factor: ReplicationFactor) -> Self {
         change(Kind::SetReplicationFactor(SetReplicationFactor { voters: factor.voters() as u64 }))

@@ -1,6 +1,5 @@
 //! The read barrier and the export of the meta group, for backups.
 
-use convoy_base::VERSION;
 use convoy_base::id::GroupId;
 use convoy_proto::backup::Backup;
 use convoy_state::api::{Export, Meta as _, ReportError};
@@ -34,7 +33,8 @@ impl Export for Queue {
                 export::export(state.rows(Table::State, &[], &[0xff], usize::MAX)?).map(Some)
             });
             let backup = read.await?;
-            Some(Backup { made_at: self.now().0, made_by_version: VERSION.to_owned(), ..backup })
+            let made_by_version = convoy_base::version().to_owned();
+            Some(Backup { made_at: self.now().0, made_by_version, ..backup })
         })
     }
 }

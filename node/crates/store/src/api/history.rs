@@ -7,7 +7,8 @@ use convoy_base::id::GroupId;
 use convoy_proto::admin::{HistoryReply, RecipientIndexReply, TrafficReply, TrafficSpan};
 use convoy_state::api::History;
 use convoy_state::command::Draft;
-use convoy_state::history::{self, HISTORY_FORMAT, Query, SearchError, traffic};
+use convoy_state::format::Feature;
+use convoy_state::history::{self, Query, SearchError, traffic};
 use convoy_state::machine::{MachineError, View};
 use convoy_state::model::Submission;
 use futures_util::future::BoxFuture;
@@ -32,7 +33,7 @@ impl Queue {
     }
 
     pub(crate) fn keeps_history(&self) -> bool {
-        self.history.get().is_some_and(|it| (it.is_configured)()) && self.format() >= HISTORY_FORMAT
+        self.history.get().is_some_and(|it| (it.is_configured)()) && self.supports(Feature::History)
     }
 
     /// Makes a command that stores `mail` announce it to the history, if one is kept.

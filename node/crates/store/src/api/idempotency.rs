@@ -3,7 +3,8 @@
 use convoy_base::clock::Timestamp;
 use convoy_base::id::MessageId;
 use convoy_state::command::Draft;
-use convoy_state::idempotency::{IDEMPOTENCY_FORMAT, KeyedRequest, Reservation};
+use convoy_state::format::Feature;
+use convoy_state::idempotency::{KeyedRequest, Reservation};
 use convoy_state::machine::CommandResult;
 use convoy_state::model::SubmitError;
 
@@ -16,7 +17,7 @@ impl Queue {
         request: KeyedRequest,
         complete: bool,
     ) -> Result<Reservation, SubmitError> {
-        if self.format() < IDEMPOTENCY_FORMAT {
+        if !self.supports(Feature::IdempotencyKeys) {
             return Ok(Reservation::Unavailable);
         }
         let home = self.home_of(MessageId(u128::from_be_bytes(request.key)));

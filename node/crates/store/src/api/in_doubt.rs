@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 
 use convoy_base::id::{GroupId, NodeId};
 use convoy_state::api::{MarkUnknown, ReportError};
-use convoy_state::codec::DUPLICATES_FORMAT;
 use convoy_state::command::Draft;
+use convoy_state::format::Feature;
 use convoy_state::machine::CommandResult;
 use convoy_state::model::FinalDot;
 use futures_util::future::BoxFuture;
@@ -37,11 +37,12 @@ impl MarkUnknown for Queue {
                     self.index.unknown.fetch_add(count, Ordering::Relaxed);
                 }
             }
-            if changed > 0 && self.format() < DUPLICATES_FORMAT {
+            if changed > 0 && !self.supports(Feature::Duplicates) {
                 tracing::warn!(
                     "possible duplicates are not recorded: the accounting field \
                      possibleDuplicate and the count in mtactl audit need cluster level \
-                     {DUPLICATES_FORMAT}; run mtactl cluster upgrade"
+                     {}; run mtactl cluster upgrade",
+                    Feature::Duplicates.level()
                 );
             }
             Ok(changed)

@@ -6,7 +6,8 @@ use std::sync::Once;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_message::Envelope;
-use convoy_state::lane::{DueLanes, LANES_FORMAT, Lane, LaneRead};
+use convoy_state::format::Feature;
+use convoy_state::lane::{DueLanes, Lane, LaneRead};
 use convoy_state::machine::{MachineError, Row, Table};
 use convoy_state::model::{Due, DueCursor};
 use convoy_state::partition::keys::{self, DueRange};
@@ -26,7 +27,7 @@ impl Queue {
     pub(super) fn warn_of_ignored_priority(&self, envelope: &Envelope) {
         static WARNING: Once = Once::new();
         let is_given = envelope.recipients.iter().any(|recipient| recipient.priority.is_some());
-        if (is_given || envelope.transactional) && self.format() < LANES_FORMAT {
+        if (is_given || envelope.transactional) && !self.supports(Feature::Lanes) {
             WARNING.call_once(|| {
                 tracing::warn!(
                     "priorities cannot be stored in format 1, so mail is sent in due order: \

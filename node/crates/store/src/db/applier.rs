@@ -17,7 +17,7 @@ use std::vec::IntoIter;
 use convoy_base::clock::monotonic;
 use convoy_base::id::GroupId;
 use convoy_proto::storage as proto;
-use convoy_state::format::FORMATS;
+use convoy_state::format::formats;
 use convoy_state::machine::{
     BodyPart, CommandResult, CommittedEntry, Files, LiveBodies, MachineError, StateMachine,
 };
@@ -115,7 +115,7 @@ impl Applier {
         let key = keys::meta(group, keys::Meta::Applied(epoch));
         let applied: Option<proto::Applied> = database.message(Family::Meta, &key)?;
         let format = applied.as_ref().map_or(0, |applied| applied.format);
-        FORMATS.check(format, || format!("the state of {group}"))?;
+        formats().check(format, || format!("the state of {group}"))?;
         let swept = database.number(group, keys::Meta::Swept)?.unwrap_or(0);
         let recent = database.recents.begin(group, epoch, swept, fatal.clone());
         machine.opened(&Overlay::new(&database, group, epoch))?;
@@ -397,7 +397,7 @@ impl Worker {
                 }
                 Payload::Normal(proposal) | Payload::Incomplete(proposal) => {
                     let what = || format!("entry {} of {}", entry.id.index, self.group);
-                    FORMATS.check(proposal.format, what)?;
+                    formats().check(proposal.format, what)?;
                     applied.format = applied.format.max(proposal.format);
                     let payload = compression::decompress_payload(&proposal.payload)
                         .map_err(|damaged| MachineError::Inconsistent(damaged.to_string()))?;

@@ -14,6 +14,7 @@ use std::time::Duration;
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
 use convoy_state::api::{Departure, Departures};
+use convoy_state::format::Feature;
 use convoy_state::model::Submission;
 use parking_lot::Mutex;
 
@@ -25,9 +26,6 @@ use crate::queue::Queue;
 
 /// A leader that has been silent for this long may be about to be replaced, and is sent no mail.
 const SILENCE: Duration = Duration::from_millis(400);
-/// The format from which affinity applies. Affinity changes the address that mail leaves from, so
-/// it waits until the operator has finished the upgrade.
-const FIRST_FORMAT: u32 = 2;
 
 /// What this node knows in order to apply domain affinity.
 pub(crate) struct Affinity {
@@ -80,7 +78,7 @@ impl Queue {
     /// Begins to forward a new message, if another node should send it and is answering promptly.
     pub(crate) fn forwarding(&self, submission: &Submission) -> Option<Forwarding<'_>> {
         let affinity = self.affinity.get()?;
-        if self.format() < FIRST_FORMAT || self.meta.cluster.borrow().members.len() < 2 {
+        if !self.supports(Feature::Affinity) || self.meta.cluster.borrow().members.len() < 2 {
             return None;
         }
         let (queue, now) = (policy::queue_of(submission)?, monotonic());

@@ -13,7 +13,7 @@ use convoy_proto::peer::peer_server::{Peer, PeerServer};
 use convoy_proto::{peer, storage as proto};
 use convoy_state::api::MESSAGE_BYTES;
 use convoy_state::command::Draft;
-use convoy_state::format::{FORMAT, FORMATS};
+use convoy_state::format::formats;
 use convoy_state::machine::{BodyPart, CommandResult};
 use futures_util::{Stream, stream};
 use prost::Message as _;
@@ -225,8 +225,8 @@ impl Peer for PeerService {
     ) -> Result<Response<peer::HelloReply>, Status> {
         Ok(Response::new(peer::HelloReply {
             node_id: self.node.0,
-            level: FORMAT,
-            version: convoy_base::VERSION.to_owned(),
+            level: formats().newest,
+            version: convoy_base::version().to_owned(),
         }))
     }
 
@@ -376,7 +376,7 @@ async fn read_command(
         bytes.split_to(size)
     };
     let bodies: Vec<Bytes> = head.body_sizes.iter().map(split).collect();
-    FORMATS
+    formats()
         .check(head.format, || "a command of another node".to_owned())
         .map_err(|error| Status::failed_precondition(error.to_string()))?;
     let command = proto::Command::decode(head.command).map_err(|_| wrong("that is unreadable"))?;

@@ -17,7 +17,7 @@ use convoy_base::id::{GroupId, NodeId};
 use convoy_proto::storage as proto;
 use convoy_state::command::{self, Draft, Proposal};
 use convoy_state::damage::DamageLog;
-use convoy_state::format::FORMATS;
+use convoy_state::format::formats;
 use convoy_state::meta::force_new_cluster::without_others;
 use convoy_state::meta::model::{Change, Cluster};
 use tokio::net::TcpStream;
@@ -102,7 +102,7 @@ async fn blocker(me: NodeId, cluster: &Cluster, groups: &Groups) -> Option<Strin
 
 fn in_one_entry(changes: &[Change], level: u32) -> Proposal {
     let mut drafts: Vec<Draft> = changes.iter().map(Draft::cluster).collect();
-    command::entry(FORMATS.to_write(level), Timestamp::now(), drafts.iter_mut())
+    command::entry(formats().to_write(level), Timestamp::now(), drafts.iter_mut())
 }
 
 /// Makes `me` the only member of a group. If `then` is given, it is appended after the membership

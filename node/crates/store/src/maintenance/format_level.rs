@@ -2,7 +2,7 @@
 
 use convoy_base::id::GroupId;
 use convoy_state::api::{Meta as _, ReportError};
-use convoy_state::format::FORMAT;
+use convoy_state::format::formats;
 use convoy_state::meta::model::Change;
 
 use crate::queue::Queue;
@@ -17,7 +17,7 @@ impl Queue {
     /// Fails if the change cannot be committed.
     pub async fn init_level(&self) -> Result<(), ReportError> {
         if self.is_new() {
-            self.change(Change::raise_level(FORMAT)).await?;
+            self.change(Change::raise_level(formats().newest)).await?;
         }
         Ok(())
     }

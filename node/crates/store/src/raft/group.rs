@@ -9,7 +9,7 @@ use convoy_base::id::{GroupId, NodeId};
 use convoy_proto::storage as proto;
 use convoy_state::api::Peers;
 use convoy_state::command::Proposal;
-use convoy_state::format::FORMATS;
+use convoy_state::format::formats;
 use convoy_state::machine::CommandResult;
 use convoy_state::partition::index::Index;
 use openraft::alias::{OneshotReceiverOf, WatchReceiverOf};
@@ -199,7 +199,7 @@ impl Group {
         format: u32,
         frames: tonic::Streaming<convoy_proto::peer::SnapshotFrame>,
     ) -> Result<Staged, tonic::Status> {
-        if let Err(error) = FORMATS.check(format, || format!("a snapshot of {}", self.id())) {
+        if let Err(error) = formats().check(format, || format!("a snapshot of {}", self.id())) {
             self.parts.fatal.report(&error.to_string());
             return Err(tonic::Status::failed_precondition(error.to_string()));
         }

@@ -12,7 +12,8 @@ use convoy_base::id::Locator;
 use convoy_message::priority;
 use convoy_proto::storage as proto;
 use convoy_state::codec;
-use convoy_state::lane::{LANES_FORMAT, Lane};
+use convoy_state::format::Feature;
+use convoy_state::lane::Lane;
 use convoy_state::machine::{
     BodyPart, Changes, MachineError, Row, StateMachine as _, Table, View as _,
 };
@@ -346,7 +347,7 @@ impl Reconciling<'_> {
         envelope: &proto::EnvelopeOutline,
         recipient: &proto::RecipientOutline,
     ) -> Lane {
-        if self.replica.format < LANES_FORMAT {
+        if !Feature::Lanes.is_enabled_at(self.replica.format) {
             return Lane::default();
         }
         let given = recipient.priority.and_then(|given| u8::try_from(given).ok());

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use convoy_state::sharing::{BodyOwner, MergedBody, SHARING_FORMAT, Sharing};
+use convoy_state::format::Feature;
+use convoy_state::sharing::{BodyOwner, MergedBody, Sharing};
 
 use super::bases::{Base, RecentTexts};
 use super::delta::BaseIndex;
@@ -45,7 +46,9 @@ impl Queue {
     /// Encodes a body against a similar text of its owner; `None` if it is to be stored whole.
     pub(crate) async fn encode_body(&self, body: &Bytes, sharing: Sharing) -> Option<Encoded> {
         let min_bytes = if sharing.merge.is_some() { MIN_MERGED_BYTES } else { MIN_BODY_BYTES };
-        if !(min_bytes..=MAX_BODY_BYTES).contains(&body.len()) || self.format() < SHARING_FORMAT {
+        if !(min_bytes..=MAX_BODY_BYTES).contains(&body.len())
+            || !self.supports(Feature::SharedBodies)
+        {
             return None;
         }
         if body.len() <= INLINE_BYTES {

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use convoy_base::id::NodeId;
-use convoy_state::meta::model::{Cluster, TOPOLOGY_LEVEL};
+use convoy_state::format::Feature;
+use convoy_state::meta::model::Cluster;
 
 use super::names;
 use crate::cluster::quorum::{GroupVoters, keeps_quorum};
@@ -35,12 +36,12 @@ pub(super) fn fault_tolerance(
 /// Warns if `cluster-zone` has no effect yet or is missing on some members. `configured` holds the
 /// zone of each node that reports one.
 pub(super) fn warning(cluster: &Cluster, configured: &BTreeMap<NodeId, String>) -> Option<String> {
-    if !cluster.supports_topology() {
+    if !Feature::Topology.is_enabled_at(cluster.level) {
         return (!configured.is_empty()).then(|| {
             format!(
-                "cluster-zone has no effect on {} below level {TOPOLOGY_LEVEL}: see mtactl cluster \
-                 upgrade",
-                names(configured.keys())
+                "cluster-zone has no effect on {} below level {}: see mtactl cluster upgrade",
+                names(configured.keys()),
+                Feature::Topology.level()
             )
         });
     }
@@ -65,7 +66,7 @@ mod tests {
             ..Member::default()
         };
         let members = (1..).map(NodeId).zip(zones.chars().map(member)).collect();
-        Cluster { members, level: TOPOLOGY_LEVEL, ..Cluster::default() }
+        Cluster { members, level: Feature::Topology.level(), ..Cluster::default() }
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::time::Duration;
 use convoy_base::clock::Timestamp;
 use convoy_config::Config;
 use convoy_proto::storage::{AcmeRequest, AcmeState};
+use convoy_state::format::Feature;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::time::{sleep, timeout};
@@ -41,7 +42,7 @@ impl Acme {
                 continue;
             }
             let cluster = Arc::clone(&self.deps.meta.cluster().borrow());
-            if self.leads() && cluster.supports_objects() {
+            if self.leads() && Feature::Acme.is_enabled_at(cluster.level) {
                 let active = cluster.configuration.as_ref().map_or(0, |active| active.version);
                 let (state, sealing) = (&cluster.acme.0, &config.sealing.keys);
                 let is_key_lost =

@@ -17,6 +17,7 @@ use prost::Message as _;
 
 use super::machine::{ApplyContext, decode};
 use crate::codec;
+use crate::format::Feature;
 use crate::machine::{MachineError, Table};
 use crate::partition::keys;
 
@@ -27,7 +28,7 @@ pub(super) const TOMBSTONES: u64 = 4 * TOMBSTONES_PER_TERM;
 
 impl ApplyContext<'_> {
     const fn tracks_duplicates(&self) -> bool {
-        self.format >= codec::DUPLICATES_FORMAT
+        Feature::Duplicates.is_enabled_at(self.format)
     }
 
     /// If this is the first entry of a new term, records its index and the number of tombstones

@@ -6,7 +6,8 @@ use convoy_proto::storage as proto;
 
 use super::machine::ApplyContext;
 use crate::codec;
-use crate::lane::{LANES_FORMAT, Lane};
+use crate::format::Feature;
+use crate::lane::Lane;
 use crate::machine::MachineError;
 use crate::partition::index::Effect;
 
@@ -19,7 +20,7 @@ impl ApplyContext<'_> {
         is_transactional: bool,
         recipient: &proto::RecipientOutline,
     ) -> Result<Lane, MachineError> {
-        if self.format < LANES_FORMAT {
+        if !Feature::Lanes.is_enabled_at(self.format) {
             return Ok(Lane::default());
         }
         let given = recipient.priority.map(codec::read_priority).transpose()?;
