@@ -7,7 +7,7 @@
 
 use convoy_proto::storage as proto;
 use convoy_proto::storage::cluster_change::{Kind, Restore};
-use convoy_state::meta::apply::members::MAX_CONFIG_VERSIONS;
+use convoy_state::meta::apply::configuration::MAX_CONFIG_VERSIONS;
 use convoy_state::meta::model::Change;
 
 /// The configuration versions that a restore adds.

@@ -1,48 +1,62 @@
 //! The state machine of the meta group, which holds the pause rules and the cluster metadata.
+//!
+//! Every change passes through one dispatcher, which checks the cluster level and calls the module
+//! of the change's subject. The metadata is held in memory, since a cluster has few members.
 
 mod acme;
 mod breakers;
+mod broken_tls;
 mod ca_rotation;
+pub mod configuration;
 mod diversions;
 pub mod export;
+mod join_tokens;
 pub mod keys;
-pub mod members;
+mod level;
+mod members;
 mod objects;
 mod operator_certs;
+mod pauses;
+mod placement;
 mod recipient_secrets;
 mod restore;
+mod rows;
 mod shaping;
 mod suppression;
 mod throttle;
+mod ticket_secrets;
 pub mod tls;
 pub mod warm_up;
 
 use std::sync::Arc;
 
-use convoy_proto::objects::PauseTarget;
+use convoy_base::id::NodeId;
+use convoy_proto::objects::Action;
 use convoy_proto::storage as proto;
-use prost::Message;
+use convoy_proto::storage::cluster_change::Kind;
 use tokio::sync::watch;
 
-use self::members::{ClusterState, number};
-use super::model::{BadRow, Cluster, ReplicationFactor};
-use super::pause::{PauseAction, PauseKind, PauseOutcome};
-use crate::codec;
-use crate::format::{FORMATS, Formats};
+use self::rows::{decode, number};
+use super::actions;
+use super::directory::Directory;
+use super::model::Cluster;
+use crate::format::{self, Feature, Formats};
 use crate::machine::{
     Changes, CommandResult, CommittedEntry, LiveBodies, MachineError, StateMachine, Table, View,
     no_bodies,
 };
 use crate::model::PauseRules;
 
-const SWITCHES: &[u8] = b"switches";
-
 /// The meta group's state machine. It publishes the pause rules and cluster metadata to watchers as
 /// they are applied.
 pub struct MetaMachine {
     formats: Formats,
     switches: PauseRules,
-    roster: ClusterState,
+    cluster: Cluster,
+    /// Whether `cluster` has changed since it was last published.
+    is_changed: bool,
+    /// The log index of the last command for objects, suppression lists or the action log.
+    objects_applied: u64,
     switches_tx: watch::Sender<PauseRules>,
     cluster_tx: watch::Sender<Arc<Cluster>>,
 }
@@ -54,89 +68,161 @@ pub struct MetaView {
     pub cluster: watch::Receiver<Arc<Cluster>>,
 }
 
+/// The log index and proposal time of the entry that contains a change.
+#[derive(Clone, Copy)]
+struct EntryInfo {
+    index: u64,
+    proposed_at: u64,
+}
+
+/// The feature without which a change is refused, as it is by versions that do not know its kind.
+const fn required_feature(kind: &Kind) -> Option<Feature> {
+    match kind {
+        Kind::Found(_)
+        | Kind::AddToken(_)
+        | Kind::Admit(_)
+        | Kind::Describe(_)
+        | Kind::SetStanding(_)
+        | Kind::Forget(_)
+        | Kind::Place(_)
+        | Kind::Reached(_)
+        | Kind::Configure(_)
+        | Kind::RaiseLevel(_)
+        | Kind::NextAuthority(_)
+        | Kind::SwitchAuthority(_)
+        | Kind::ForgetAuthority(_)
+        | Kind::AddPass(_)
+        | Kind::RevokePasses(_)
+        | Kind::AddTicketSecret(_)
+        | Kind::BrokenTls(_)
+        | Kind::StsPolicies(_)
+        | Kind::TlsCounts(_)
+        | Kind::ClaimReport(_)
+        | Kind::EndReport(_)
+        | Kind::Restrain(_)
+        | Kind::ClaimWarmUp(_) => None,
+        // The proposer checks `Feature::Restore`. Release 0.2.0 applies this change at every level,
+        // so a refusal here would make replicas diverge.
+        Kind::Restore(_) => None,
+        Kind::SetReplicationFactor(_) => Some(Feature::Topology),
+        Kind::AddRecipientSecret(_) => Some(Feature::RecipientTokens),
+        Kind::SetAcme(_) => Some(Feature::Acme),
+        Kind::Divert(_) => Some(Feature::PoolRouting),
+        Kind::Shape(_) => Some(Feature::AdaptiveShaping),
+        Kind::Objects(_) => Some(Feature::Objects),
+        Kind::Suppress(_) => Some(Feature::Suppression),
+        Kind::AddAction(_) => Some(Feature::ActionLog),
+        Kind::AddPause(_) | Kind::EndPause(_) => Some(Feature::PauseNotes),
+        Kind::TripBreaker(_) | Kind::AnnounceTrips(_) => Some(Feature::CircuitBreakers),
+    }
+}
+
 impl MetaMachine {
     /// Creates the state machine and the channels on which it publishes.
     pub fn new() -> (Self, MetaView) {
-        Self::with_formats(FORMATS)
+        Self::with_formats(format::formats())
     }
 
     /// Creates a state machine that behaves like a version that reads `formats`.
     fn with_formats(formats: Formats) -> (Self, MetaView) {
-        let (show_switches, switches) = watch::channel(PauseRules::default());
-        let roster = ClusterState::new(formats);
-        let (show_cluster, cluster) = watch::channel(Arc::new(roster.cluster.clone()));
+        let empty = Cluster::default();
+        let (switches_tx, switches) = watch::channel(PauseRules::default());
+        let (cluster_tx, cluster) = watch::channel(Arc::new(empty.clone()));
         let machine = Self {
             formats,
             switches: PauseRules::default(),
-            roster,
-            switches_tx: show_switches,
-            cluster_tx: show_cluster,
+            cluster: empty,
+            is_changed: false,
+            objects_applied: 0,
+            switches_tx,
+            cluster_tx,
         };
         (machine, MetaView { switches, cluster })
     }
 
-    /// Applies a change of the cluster metadata, or a pause that has a note.
-    fn change(
+    /// Applies a change, or refuses it if its kind is unknown, the cluster level is too low for it,
+    /// or it is invalid in the current state.
+    fn dispatch(
         &mut self,
-        at: members::EntryInfo,
+        at: EntryInfo,
         change: proto::ClusterChange,
         changes: &mut dyn Changes,
     ) -> Result<CommandResult, MachineError> {
-        use proto::cluster_change::Kind;
-        let has_notes = self.roster.cluster.supports_objects();
-        let outcome = match change.kind {
-            Some(Kind::AddPause(pause)) if has_notes => self.switches.add(pause),
-            Some(Kind::EndPause(pause)) if has_notes => {
-                let outcome = self.switches.end(&pause);
-                if (outcome, pause.target()) == (PauseOutcome::Changed, PauseTarget::Job) {
-                    self.note_resumption(at, (pause.tenant, pause.name), changes);
-                }
-                outcome
+        let cluster = &mut self.cluster;
+        let Some(kind) = change.kind else { return Ok(CommandResult::Refused) };
+        if required_feature(&kind).is_some_and(|feature| !feature.is_enabled_at(cluster.level)) {
+            return Ok(CommandResult::Refused);
+        }
+        let result = match kind {
+            Kind::Found(found) => members::bootstrap(cluster, found, changes)?,
+            Kind::AddToken(new) => join_tokens::add(cluster, at, &new, changes),
+            Kind::Admit(admit) => members::admit(cluster, at, admit, changes),
+            Kind::Describe(describe) => members::describe(cluster, describe, changes)?,
+            Kind::SetStanding(set) => members::set_standing(cluster, set, changes),
+            Kind::Forget(forget) => members::forget(cluster, NodeId(forget.node_id), changes),
+            Kind::Place(place) => placement::place(cluster, place, changes),
+            Kind::Reached(place) => placement::reached(cluster, place, changes),
+            Kind::SetReplicationFactor(set) => placement::set_factor(cluster, set.voters, changes),
+            Kind::Configure(configure) => configuration::push(cluster, configure, changes),
+            Kind::RaiseLevel(raise) => level::raise(cluster, self.formats, raise.level, changes)?,
+            Kind::NextAuthority(next) => ca_rotation::announce(cluster, next, changes),
+            Kind::SwitchAuthority(_) => ca_rotation::switch(cluster, at, changes),
+            Kind::ForgetAuthority(_) => ca_rotation::drop_previous(cluster, changes),
+            Kind::AddPass(cert) => operator_certs::add(cluster, at, cert, changes)?,
+            Kind::RevokePasses(revoke) => operator_certs::revoke(cluster, at, &revoke, changes),
+            Kind::AddTicketSecret(add) => {
+                ticket_secrets::add(cluster, &add.secret.unwrap_or_default(), changes)?
             }
-            Some(Kind::TripBreaker(trip)) if has_notes => {
-                return self.trip_breaker(at, trip, changes);
+            Kind::AddRecipientSecret(secret) => recipient_secrets::add(cluster, &secret, changes),
+            Kind::SetAcme(row) => acme::set(cluster, &row, changes),
+            Kind::BrokenTls(broken) => broken_tls::apply(cluster, at, broken, changes)?,
+            Kind::StsPolicies(policies) => tls::policies(cluster, at, policies, changes)?,
+            Kind::TlsCounts(counts) => match tls::count(cluster, at, counts, changes)? {
+                (result, true) => result,
+                (result, false) => return Ok(result),
+            },
+            Kind::ClaimReport(claim) => tls::claim(cluster, at, &claim, changes)?,
+            Kind::EndReport(end) => tls::end(cluster, at, &end, changes)?,
+            Kind::Restrain(settings) => throttle::restrain(cluster, at, settings, changes)?,
+            Kind::Divert(batch) => diversions::apply(cluster, at, batch, changes)?,
+            Kind::Shape(updates) => {
+                self.note_object_command(at, changes);
+                shaping::apply(&mut self.cluster, at, updates, changes)?
             }
-            Some(Kind::AnnounceTrips(last)) if has_notes => {
-                return Ok(self.announce_trips(last, changes));
+            Kind::Restore(part) => restore::apply(cluster, at, part, changes)?,
+            // The remaining changes leave `Cluster::index` as it is. Their data is not part of the
+            // published metadata, except that of the circuit breakers, which set `is_changed`.
+            Kind::ClaimWarmUp(claim) => return warm_up::claim(at, &claim, changes),
+            Kind::Objects(change) => return self.edit_objects(at, change, changes),
+            Kind::Suppress(change) => {
+                self.note_object_command(at, changes);
+                return suppression::apply(&self.cluster.directory, at, change, changes);
             }
-            _ => return self.change_metadata(at, change, changes),
+            Kind::AddAction(action) => {
+                self.note_object_command(at, changes);
+                let action = Action { at: at.proposed_at, ..action };
+                return actions::append(action, changes).map(CommandResult::Number);
+            }
+            Kind::AddPause(pause) => return Ok(self.add_pause(pause, changes)),
+            Kind::EndPause(pause) => return Ok(self.end_pause(at, pause, changes)),
+            Kind::TripBreaker(trip) => return self.trip_breaker(at, trip, changes),
+            Kind::AnnounceTrips(last) => return Ok(self.announce_trips(last, changes)),
         };
-        Ok(self.store_rules(outcome, changes))
+        // Publish the metadata even after a refused change, because applying it may have removed
+        // expired join tokens.
+        self.cluster.index = at.index;
+        self.is_changed = true;
+        Ok(result)
     }
 
-    /// Applies a change of the cluster metadata, which may resume tenants.
-    fn change_metadata(
-        &mut self,
-        at: members::EntryInfo,
-        change: proto::ClusterChange,
-        changes: &mut dyn Changes,
-    ) -> Result<CommandResult, MachineError> {
-        let before = self.roster.cluster.directory.held_tenants();
-        let answer = self.roster.apply(at, change, changes)?;
-        let after = self.roster.cluster.directory.held_tenants();
-        if !Arc::ptr_eq(&before, &after) {
-            for tenant in before.difference(&after) {
-                self.note_resumption(at, (Some(tenant.clone()), String::new()), changes);
-            }
-        }
-        Ok(answer)
-    }
-
-    /// Stores the pause rules if they have changed.
-    fn store_rules(&self, outcome: PauseOutcome, changes: &mut dyn Changes) -> CommandResult {
-        match outcome {
-            PauseOutcome::Changed => {
-                let row = codec::switches(&self.switches).encode_to_vec();
-                changes.put(Table::State, SWITCHES, &row);
-                CommandResult::Changed(1)
-            }
-            PauseOutcome::Unchanged => CommandResult::Changed(0),
-            PauseOutcome::TooMany => CommandResult::Refused,
-        }
+    /// Records the index of a command for objects, suppression lists or the action log.
+    fn note_object_command(&mut self, at: EntryInfo, changes: &mut dyn Changes) {
+        self.objects_applied = at.index;
+        changes.put(Table::State, keys::OBJECTS_APPLIED, &at.index.to_be_bytes());
     }
 
     fn publish(&mut self) {
-        self.switches.held_tenants = self.roster.cluster.directory.held_tenants();
+        self.switches.held_tenants = self.cluster.directory.held_tenants();
         self.switches_tx.send_if_modified(|shown| {
             let changed = *shown != self.switches;
             if changed {
@@ -144,21 +230,19 @@ impl MetaMachine {
             }
             changed
         });
-        if let Some(cluster) = self.roster.take_changed() {
-            self.cluster_tx.send_replace(Arc::new(cluster));
+        if std::mem::take(&mut self.is_changed) {
+            self.cluster_tx.send_replace(Arc::new(self.cluster.clone()));
         }
-        self.roster.cluster.directory.publish(self.roster.objects_applied);
+        self.cluster.directory.publish(self.objects_applied);
     }
 }
 
 impl StateMachine for MetaMachine {
     fn opened(&mut self, view: &dyn View) -> Result<(), MachineError> {
-        self.switches = match view.get(Table::State, SWITCHES)? {
-            Some(row) => codec::read_switches(decode(&row)?),
-            None => PauseRules::default(),
-        };
-        let directory = self.roster.cluster.directory.clone();
-        self.roster = ClusterState::open(view, self.formats, directory)?;
+        self.switches = pauses::open(view)?;
+        self.cluster = open_cluster(view, self.formats, self.cluster.directory.clone())?;
+        self.objects_applied = number(view, keys::OBJECTS_APPLIED)?.unwrap_or(0);
+        self.is_changed = true;
         self.publish();
         Ok(())
     }
@@ -170,30 +254,15 @@ impl StateMachine for MetaMachine {
     ) -> Result<Vec<CommandResult>, MachineError> {
         use proto::command::Kind;
         let read: proto::Entry = decode(&entry.payload)?;
-        let mut answers = Vec::with_capacity(read.commands.len());
-        let at = members::EntryInfo { index: entry.index, proposed_at: read.proposed_at };
-        for command in read.commands {
-            match command.kind {
-                Some(Kind::SwitchChange(change)) => {
-                    let unreadable =
-                        |e: codec::Unreadable| MachineError::Inconsistent(e.to_string());
-                    let change = codec::read_switch_change(change).map_err(unreadable)?;
-                    let outcome = change.apply(&mut self.switches);
-                    let resumes_jobs =
-                        (change.switch, change.turn) == (PauseKind::PausedJobs, PauseAction::Off);
-                    if resumes_jobs && outcome == PauseOutcome::Changed {
-                        self.note_resumption(at, (None, change.what), changes);
-                    }
-                    answers.push(self.store_rules(outcome, changes));
-                }
-                Some(Kind::Cluster(change)) => answers.push(self.change(at, change, changes)?),
-                Some(_) | None => {
-                    let what = format!("entry {} is not for this group", entry.index);
-                    return Err(MachineError::Inconsistent(what));
-                }
+        let at = EntryInfo { index: entry.index, proposed_at: read.proposed_at };
+        let apply = |command: proto::Command| match command.kind {
+            Some(Kind::SwitchChange(change)) => self.switch(at, change, changes),
+            Some(Kind::Cluster(change)) => self.dispatch(at, change, changes),
+            Some(_) | None => {
+                Err(MachineError::Inconsistent(format!("entry {} is not for this group", at.index)))
             }
-        }
-        Ok(answers)
+        };
+        read.commands.into_iter().map(apply).collect()
     }
 
     fn written(&mut self) -> Result<(), MachineError> {
@@ -206,29 +275,31 @@ impl StateMachine for MetaMachine {
     }
 }
 
-fn decode<M: Message + Default>(bytes: &[u8]) -> Result<M, MachineError> {
-    M::decode(bytes).map_err(|e| MachineError::Inconsistent(e.to_string()))
-}
-
-// The replication factor in the meta group's state.
-
-/// Reads the replication factor. A cluster that never set it has no row.
-fn open(view: &dyn View, cluster: &mut Cluster) -> Result<(), MachineError> {
-    if let Some(voters) = number(view, keys::REPLICATION_FACTOR)? {
-        let factor = ReplicationFactor::new(voters);
-        cluster.replication_factor = factor.ok_or(BadRow("the replication factor"))?;
-    }
-    Ok(())
-}
-
-/// Sets the replication factor. At cluster format version 1 the command is refused, so that the
-/// result is the same as on older versions that do not know the command.
-fn set_factor(cluster: &mut Cluster, voters: u64, changes: &mut dyn Changes) -> CommandResult {
-    let factor = ReplicationFactor::new(voters).filter(|_| cluster.supports_topology());
-    let Some(factor) = factor else { return CommandResult::Refused };
-    changes.put(Table::State, keys::REPLICATION_FACTOR, &voters.to_be_bytes());
-    cluster.replication_factor = factor;
-    CommandResult::Done
+/// Loads the cluster metadata. Fails if the cluster uses a format that this version cannot read.
+fn open_cluster(
+    view: &dyn View,
+    formats: Formats,
+    directory: Directory,
+) -> Result<Cluster, MachineError> {
+    // Check the format first, because the other rows may be in that format too.
+    let level = level::open(view, formats)?;
+    let mut cluster = Cluster { level, directory, ..Cluster::default() };
+    members::open(view, &mut cluster)?;
+    join_tokens::open(view, &mut cluster)?;
+    placement::open(view, &mut cluster)?;
+    configuration::open(view, &mut cluster)?;
+    ticket_secrets::open(view, &mut cluster)?;
+    broken_tls::open(view, &mut cluster)?;
+    operator_certs::open(view, &mut cluster)?;
+    tls::open(view, &mut cluster)?;
+    throttle::open(view, &mut cluster)?;
+    diversions::open(view, &mut cluster)?;
+    cluster.recipient_secrets = recipient_secrets::open(view)?;
+    cluster.acme = acme::open(view)?;
+    cluster.breakers = breakers::open(view)?;
+    shaping::open(view, &mut cluster)?;
+    objects::open(view, &cluster.directory)?;
+    Ok(cluster)
 }
 
 #[cfg(test)]

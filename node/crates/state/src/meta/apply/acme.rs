@@ -1,12 +1,12 @@
-//! Stores the state of ACME in a single row, with compare-and-swap. Format 2.
+//! Stores the state of ACME in a single row, with compare-and-swap.
 
 use std::sync::Arc;
 
 use convoy_proto::storage::AcmeState;
 use prost::Message as _;
 
-use super::decode;
 use super::keys::ACME;
+use super::rows::decode;
 use crate::machine::{Changes, CommandResult, MachineError, Table, View};
 use crate::meta::acme::StoredAcme;
 use crate::meta::model::Cluster;
@@ -21,7 +21,7 @@ pub(super) fn open(view: &dyn View) -> Result<StoredAcme, MachineError> {
 
 /// Replaces the state. The version check keeps a former leader from overwriting a newer state.
 pub(super) fn set(cluster: &mut Cluster, row: &[u8], changes: &mut dyn Changes) -> CommandResult {
-    if !cluster.supports_objects() || row.len() > MAX_BYTES {
+    if row.len() > MAX_BYTES {
         return CommandResult::Refused;
     }
     let follows = |state: &AcmeState| state.version == cluster.acme.0.version + 1;
@@ -39,12 +39,10 @@ mod tests {
     use crate::machine::Memory;
 
     #[test]
-    fn only_the_next_acme_version_is_stored_and_only_in_format_2() {
+    fn only_the_next_acme_version_is_stored() {
         let mut state = Memory::default();
-        let mut cluster = Cluster { level: 1, ..Cluster::default() };
+        let mut cluster = Cluster::default();
         let row = |version| AcmeState { version, ..AcmeState::default() }.encode_to_vec();
-        assert_eq!(set(&mut cluster, &row(1), &mut state), CommandResult::Refused);
-        cluster.level = 2;
         assert_eq!(set(&mut cluster, b"\xff", &mut state), CommandResult::Refused);
         for (version, is_stored) in [(2, false), (1, true), (1, false), (2, true)] {
             let result = set(&mut cluster, &row(version), &mut state);

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use convoy_proto::objects::{BreakerTrip, Resumption, StoredBreakers, Tenant};
+use convoy_proto::objects::{BreakerTrip, ObjectChange, Resumption, StoredBreakers, Tenant};
 use prost::Message as _;
 
-use super::members::EntryInfo;
-use super::{MetaMachine, decode};
+use super::rows::decode;
+use super::{EntryInfo, MetaMachine};
+use crate::format::Feature;
 use crate::machine::{Changes, CommandResult, MachineError, Table, View};
 use crate::meta::breakers::{Breakers, TripEffect, action_of, pause_of};
-use crate::meta::model::Change;
 use crate::meta::{actions, directory};
 
 const KEY: &[u8] = b"circuit-breakers";
@@ -27,7 +27,7 @@ impl MetaMachine {
         mut trip: BreakerTrip,
         changes: &mut dyn Changes,
     ) -> Result<CommandResult, MachineError> {
-        let cluster = &self.roster.cluster;
+        let cluster = &self.cluster;
         trip.at = at.proposed_at;
         match cluster.breakers.effect(&trip, (&self.switches, &cluster.directory), trip.at) {
             TripEffect::None => return Ok(CommandResult::Changed(0)),
@@ -57,15 +57,14 @@ impl MetaMachine {
     ) -> Result<CommandResult, MachineError> {
         let pause = pause_of(trip);
         if !trip.job.is_empty() {
-            let outcome = self.switches.add(pause);
-            return Ok(self.store_rules(outcome, changes));
+            return Ok(self.add_pause(pause, changes));
         }
-        let Some(old) = self.roster.cluster.directory.get::<Tenant>(&trip.tenant) else {
+        let Some(old) = self.cluster.directory.get::<Tenant>(&trip.tenant) else {
             return Ok(CommandResult::Refused);
         };
         let tenant = Tenant { paused: true, pause_note: pause.note, ..old.value.clone() };
         let edit = directory::put(tenant, old.secret.clone(), None);
-        self.roster.apply(at, Change::objects(vec![edit]).0, changes)
+        self.edit_objects(at, ObjectChange { edits: vec![edit] }, changes)
     }
 
     pub(super) fn announce_trips(&mut self, last: u64, changes: &mut dyn Changes) -> CommandResult {
@@ -82,17 +81,17 @@ impl MetaMachine {
         (tenant, job): (Option<String>, String),
         changes: &mut dyn Changes,
     ) {
-        if self.roster.cluster.supports_objects() {
+        if Feature::CircuitBreakers.is_enabled_at(self.cluster.level) {
             let resumption = Resumption { job, tenant, at: at.proposed_at, index: at.index };
             self.edit_breakers(changes, |breakers| breakers.add_resumption(resumption));
         }
     }
 
     fn edit_breakers(&mut self, changes: &mut dyn Changes, edit: impl FnOnce(&mut Breakers)) {
-        let breakers = Arc::make_mut(&mut self.roster.cluster.breakers);
+        let breakers = Arc::make_mut(&mut self.cluster.breakers);
         edit(breakers);
         let Breakers { trips, resumptions } = breakers.clone();
         changes.put(Table::State, KEY, &StoredBreakers { trips, resumptions }.encode_to_vec());
-        self.roster.changed = true;
+        self.is_changed = true;
     }
 }

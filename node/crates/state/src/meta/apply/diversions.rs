@@ -5,8 +5,8 @@ use std::sync::Arc;
 use convoy_proto::objects::{Action, Diversion, DiversionChange, DiversionChanges, DiversionState};
 use prost::Message as _;
 
-use super::members::{EntryInfo, for_each_row};
-use super::{decode, keys};
+use super::rows::{decode, for_each_row};
+use super::{EntryInfo, keys};
 use crate::machine::{Changes, CommandResult, MachineError, Table, View};
 use crate::meta::actions;
 use crate::meta::diversions::{Diversions, MAX_DIVERSIONS};
@@ -28,7 +28,7 @@ pub(super) fn apply(
     batch: DiversionChanges,
     changes: &mut dyn Changes,
 ) -> Result<CommandResult, MachineError> {
-    if !cluster.supports_objects() || !is_acceptable(&cluster.diversions, &batch) {
+    if !is_acceptable(&cluster.diversions, &batch) {
         return Ok(CommandResult::Refused);
     }
     let diversions = Arc::make_mut(&mut cluster.diversions);
@@ -86,19 +86,12 @@ mod tests {
         let (mut state, mut cluster) = (Memory::default(), Cluster::default());
         let start = [("a.example", Active, 0), ("*", Active, 0), ("*.example", Active, 0)];
         let steps = [
-            (1, &start[..], Refused, ""),
-            (2, &start, Done, "a.example *.example *"),
-            (2, &start, Refused, "a.example *.example *"),
-            (
-                2,
-                &[("*", Unspecified, 2), ("a.example", Stopped, 1)],
-                Refused,
-                "a.example *.example *",
-            ),
-            (2, &[("*", Unspecified, 2), ("a.example", Stopped, 2)], Done, "a.example *.example"),
+            (&start[..], Done, "a.example *.example *"),
+            (&start, Refused, "a.example *.example *"),
+            (&[("*", Unspecified, 2), ("a.example", Stopped, 1)], Refused, "a.example *.example *"),
+            (&[("*", Unspecified, 2), ("a.example", Stopped, 2)], Done, "a.example *.example"),
         ];
-        for (index, (level, changes, result, providers)) in (1..).zip(steps) {
-            cluster.level = level;
+        for (index, (changes, result, providers)) in (2..).zip(steps) {
             let at = EntryInfo { index, proposed_at: 0 };
             assert_eq!(apply(&mut cluster, at, batch(changes), &mut state).unwrap(), result);
             let found = cluster.diversions.matching("a.example").map(|one| one.provider.as_str());

@@ -7,7 +7,8 @@
 use convoy_proto::backup::Backup;
 use convoy_proto::storage as proto;
 
-use super::{SWITCHES, decode, keys, suppression};
+use super::rows::decode;
+use super::{keys, suppression};
 use crate::machine::{MachineError, Row};
 use crate::meta::model::BadRow;
 
@@ -17,7 +18,7 @@ pub fn export(state: Vec<Row>) -> Result<Backup, MachineError> {
     for row in state {
         let value = &row.value[..];
         match &row.key[..] {
-            SWITCHES => {
+            keys::SWITCHES => {
                 let switches: proto::Switches = decode(value)?;
                 backup.paused_queues = switches.paused_queues;
                 backup.paused_jobs = switches.paused_jobs;

@@ -8,6 +8,8 @@ use convoy_proto::objects::{Diversion, ObjectKind};
 use crate::meta::model::Serial;
 use crate::meta::throttle::ThrottleTarget;
 
+/// The key of the pause rules.
+pub(super) const SWITCHES: &[u8] = b"switches";
 /// The key of the cluster's id and CA.
 pub(super) const IDENTITY: &[u8] = b"cluster/identity";
 /// The key of the next node id.

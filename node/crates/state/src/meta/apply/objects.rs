@@ -1,6 +1,7 @@
 //! Stores tenants, users, API keys and DKIM keys, and keeps the directory in line with their rows.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use convoy_proto::objects::object_change::edit::Action;
@@ -11,8 +12,8 @@ use convoy_proto::objects::{
 };
 use prost::Message as _;
 
-use super::members::{EntryInfo, for_each_row};
-use super::{decode, keys, suppression};
+use super::rows::{decode, for_each_row};
+use super::{EntryInfo, MetaMachine, keys, suppression};
 use crate::machine::{Changes, CommandResult, MachineError, Table, View};
 use crate::meta::directory::{Contents, Directory, Entry, Object};
 use crate::meta::model::BadRow;
@@ -43,8 +44,29 @@ pub(super) fn open(view: &dyn View, directory: &Directory) -> Result<(), Machine
     Ok(())
 }
 
+impl MetaMachine {
+    /// Applies a change of objects, and records the tenants whose pause it ends.
+    pub(super) fn edit_objects(
+        &mut self,
+        at: EntryInfo,
+        change: ObjectChange,
+        changes: &mut dyn Changes,
+    ) -> Result<CommandResult, MachineError> {
+        self.note_object_command(at, changes);
+        let before = self.cluster.directory.held_tenants();
+        let result = apply(&self.cluster.directory, at, change, changes)?;
+        let after = self.cluster.directory.held_tenants();
+        if !Arc::ptr_eq(&before, &after) {
+            for tenant in before.difference(&after) {
+                self.note_resumption(at, (Some(tenant.clone()), String::new()), changes);
+            }
+        }
+        Ok(result)
+    }
+}
+
 /// Applies all edits, or none if one of them is invalid in the state before the first.
-pub(super) fn apply(
+fn apply(
     directory: &Directory,
     at: EntryInfo,
     change: ObjectChange,

@@ -1,4 +1,4 @@
-//! Stores the secrets for recipient tokens, one after another in a single row. Format 2.
+//! Stores the secrets for recipient tokens, one after another in a single row.
 
 use super::keys::RECIPIENT_SECRETS;
 use crate::machine::{Changes, CommandResult, MachineError, Table, View};
@@ -22,8 +22,7 @@ pub(super) fn add(
     secret: &[u8],
     changes: &mut dyn Changes,
 ) -> CommandResult {
-    let secret = <[u8; 32]>::try_from(secret).ok().filter(|_| cluster.supports_objects());
-    let Some(secret) = secret else { return CommandResult::Refused };
+    let Ok(secret) = <[u8; 32]>::try_from(secret) else { return CommandResult::Refused };
     let secrets = &mut cluster.recipient_secrets.0;
     if !secrets.contains(&secret) {
         if secrets.len() >= MAX_SECRETS {
@@ -41,11 +40,9 @@ mod tests {
     use crate::machine::Memory;
 
     #[test]
-    fn secrets_are_added_once_in_format_2_and_survive_a_restart() {
+    fn secrets_are_added_once_and_survive_a_restart() {
         let mut state = Memory::default();
-        let mut cluster = Cluster { level: 1, ..Cluster::default() };
-        assert_eq!(add(&mut cluster, &[1; 32], &mut state), CommandResult::Refused);
-        cluster.level = 2;
+        let mut cluster = Cluster::default();
         assert_eq!(add(&mut cluster, &[1; 31], &mut state), CommandResult::Refused);
         for byte in [7, 3, 7] {
             assert_eq!(add(&mut cluster, &[byte; 32], &mut state), CommandResult::Done);

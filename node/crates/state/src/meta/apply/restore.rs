@@ -1,14 +1,10 @@
-//! Backup restore: applies the parts of a restore for which no other command exists. Requires
-//! format 2.
+//! Backup restore: applies the parts of a restore for which no other command exists.
 
-use convoy_proto::storage as proto;
 use convoy_proto::storage::cluster_change::Restore;
-use prost::Message as _;
 
-use super::members::{EntryInfo, MAX_CONFIG_VERSIONS};
-use super::{keys, tls, warm_up};
-use crate::machine::{Changes, CommandResult, MachineError, Table};
-use crate::meta::model::{Cluster, Configuration};
+use super::{EntryInfo, configuration, tls, warm_up};
+use crate::machine::{Changes, CommandResult, MachineError};
+use crate::meta::model::Cluster;
 
 /// Applies a restore command. It is idempotent.
 pub(super) fn apply(
@@ -18,7 +14,7 @@ pub(super) fn apply(
     changes: &mut dyn Changes,
 ) -> Result<CommandResult, MachineError> {
     if let Some(row) = restore.configuration
-        && !add_version(cluster, restore.expected_version, row, changes)
+        && !configuration::restore(cluster, restore.expected_version, row, changes)
     {
         return Ok(CommandResult::Refused);
     }
@@ -29,33 +25,4 @@ pub(super) fn apply(
         tls::restore(cluster, at, day, changes);
     }
     Ok(CommandResult::Done)
-}
-
-/// Stores a configuration under the version number that it has in the backup. If that number is
-/// above the active version's, the configuration becomes active; otherwise it is only added to the
-/// history.
-fn add_version(
-    cluster: &mut Cluster,
-    expected: u64,
-    row: proto::Configuration,
-    changes: &mut dyn Changes,
-) -> bool {
-    let active = cluster.configuration.as_ref().map_or(0, |active| active.version);
-    let Err(place) = cluster.history.binary_search_by_key(&row.version, |note| note.version) else {
-        return false;
-    };
-    if active != expected || row.version == 0 || row.files.is_empty() {
-        return false;
-    }
-    changes.put(Table::State, &keys::version_row(row.version), &row.encode_to_vec());
-    let configuration = Configuration::from(row);
-    cluster.history.insert(place, configuration.note());
-    if configuration.version > active {
-        cluster.configuration = Some(configuration);
-    }
-    while cluster.history.len() > MAX_CONFIG_VERSIONS {
-        let oldest = cluster.history.remove(0);
-        changes.delete(Table::State, &keys::version_row(oldest.version));
-    }
-    true
 }

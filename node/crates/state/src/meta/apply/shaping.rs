@@ -6,8 +6,8 @@ use convoy_proto::objects::{Action, ActionLog};
 use convoy_proto::shaping::{Controller, Update, Updates};
 use prost::Message as _;
 
-use super::decode;
-use super::members::{EntryInfo, for_each_row};
+use super::EntryInfo;
+use super::rows::{decode, for_each_row};
 use crate::machine::{Changes, CommandResult, MachineError, Table, View};
 use crate::meta::actions;
 use crate::meta::model::{BadRow, Cluster};

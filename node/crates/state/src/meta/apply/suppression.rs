@@ -13,8 +13,8 @@ use convoy_proto::objects::{
 };
 use prost::Message as _;
 
-use super::decode;
-use super::members::{EntryInfo, for_each_row};
+use super::EntryInfo;
+use super::rows::{decode, for_each_row};
 use crate::machine::{Changes, CommandResult, MachineError, Table, View};
 use crate::meta::directory::Directory;
 use crate::meta::model::BadRow;

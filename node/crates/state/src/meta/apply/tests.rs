@@ -1,9 +1,11 @@
 mod breakers;
+mod levels;
 mod objects;
 mod pauses;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, MessageId, NodeId, Role};
+use prost::Message as _;
 
 use super::keys;
 use super::*;
@@ -15,8 +17,7 @@ use crate::meta::model::{
     BrokenHost, Change, Configuration, Identity, InactiveCa, MemberLifecycle, NodeDescription,
     OperatorCertRecord, Placement, ReplicationFactor, Serial, TicketSecret, trust_fingerprint,
 };
-use crate::meta::pause::PauseChange;
-use crate::meta::pause::{PauseAction, PauseKind};
+use crate::meta::pause::{PauseAction, PauseChange, PauseKind};
 
 /// The formats that an old version (`ONE`) and a new version (`TWO`) can read.
 const ONE: Formats = Formats { oldest: 1, newest: 1 };

@@ -6,8 +6,8 @@ use convoy_proto::storage as proto;
 use convoy_proto::storage::cluster_change::Restrain;
 use prost::Message;
 
-use super::members::{EntryInfo, for_each_row};
-use super::{decode, keys};
+use super::rows::{decode, for_each_row};
+use super::{EntryInfo, keys};
 use crate::machine::{Changes, CommandResult, MachineError, Table, View};
 use crate::meta::model::{self, BadRow, Cluster, read_word, word_row};
 

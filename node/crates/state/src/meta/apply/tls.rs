@@ -9,8 +9,8 @@ use convoy_proto::storage as proto;
 use convoy_proto::storage::cluster_change::{ClaimReport, EndReport, StsPolicies, TlsCounts};
 use prost::Message;
 
-use super::members::{EntryInfo, for_each_row};
-use super::{decode, keys};
+use super::rows::{decode, for_each_row};
+use super::{EntryInfo, keys};
 use crate::machine::{Changes, CommandResult, MachineError, Table, View};
 use crate::meta::model::tls::{ReportState, StsPolicy, TlsDay, add, day_of};
 use crate::meta::model::{BadRow, Cluster};

@@ -7,8 +7,8 @@ use convoy_proto::storage::cluster_change::ClaimWarmUp;
 use convoy_proto::storage::{WarmUp, WarmUpTally};
 use prost::Message;
 
-use super::members::{EntryInfo, for_each_row};
-use super::{decode, keys};
+use super::rows::{decode, for_each_row};
+use super::{EntryInfo, keys};
 use crate::machine::{Changes, CommandResult, MachineError, Table};
 use crate::meta::model::tls::day_of;
 use crate::meta::model::warm_up::grant;
