@@ -28,6 +28,17 @@ const TESTED_WITH_STORE: &[&str] = &["store", "accounting", "cluster"];
 /// Files that are tables or only declarations, and may exceed [`FILE_MAX`].
 const TABLES: &[&str] = &["node/crates/config/src/schema/directives/", "node/src/compat.rs"];
 
+/// Released items that product code must not use, and what it uses instead. The constants do not
+/// advance in `mtad-next`, and the methods do not say which feature the caller needs.
+const SUPERSEDED: &[(&str, &str)] = &[
+    ("VERSION", "convoy_base::version()"),
+    ("FORMAT", "format::formats().newest"),
+    ("FORMATS", "format::formats()"),
+    ("OLDEST_FORMAT", "format::formats().oldest"),
+    ("supports_objects", "format::Feature"),
+    ("supports_topology", "format::Feature"),
+];
+
 const LINE_MAX: usize = 100;
 const FILE_MAX: usize = 800;
 
@@ -38,19 +49,19 @@ fn root() -> PathBuf {
 fn sources() -> Vec<(String, String)> {
     let mut found = Vec::new();
     for part in ["proto", "node", "ctl", "tests"] {
-        collect(&root().join(part), &mut found);
+        collect(&root().join(part), "rs", &mut found);
     }
     found.sort();
     assert!(found.len() > 20, "the sources were not found");
     found
 }
 
-fn collect(directory: &Path, found: &mut Vec<(String, String)>) {
+fn collect(directory: &Path, extension: &str, found: &mut Vec<(String, String)>) {
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            collect(&path, found);
-        } else if path.extension().is_some_and(|e| e == "rs") {
+            collect(&path, extension, found);
+        } else if path.extension().is_some_and(|e| e == extension) {
             let name = path.strip_prefix(root()).unwrap().display().to_string();
             found.push((name, fs::read_to_string(&path).unwrap()));
         }
@@ -144,6 +155,35 @@ fn pure_crates_do_no_input_or_output() {
         for (n, line) in code(&text).enumerate() {
             if let Some(word) = banned.iter().find(|word| line.contains(**word)) {
                 wrong.push(format!("{file}:{}: {word}", n + 1));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// Whether `line` has the identifier `name`, other than at the start of a string literal.
+fn has_identifier(line: &str, name: &str) -> bool {
+    line.split(|c: char| !c.is_alphanumeric() && c != '_' && c != '"').any(|word| word == name)
+}
+
+/// Whether `text` defines an item called `name`.
+fn defines(text: &str, name: &str) -> bool {
+    let forms = [format!("const {name}:"), format!("static {name}:"), format!("fn {name}(")];
+    forms.iter().any(|form| text.contains(form))
+}
+
+#[test]
+fn product_code_uses_no_superseded_item() {
+    let mut files = sources();
+    collect(&root().join("node/crates/console/templates"), "html", &mut files);
+    let mut wrong = Vec::new();
+    for (file, text) in files {
+        if !file.starts_with("node/") || file == "node/src/compat.rs" || is_test_code(&file) {
+            continue;
+        }
+        for (name, successor) in SUPERSEDED.iter().filter(|(name, _)| !defines(&text, name)) {
+            if let Some(n) = code(&text).position(|line| has_identifier(line, name)) {
+                wrong.push(format!("{file}:{}: use {successor} instead of {name}", n + 1));
             }
         }
     }
