@@ -266,11 +266,14 @@ fn every_dependency_is_used_by_a_member_that_names_it() {
     let internal = internal_crates().into_iter().map(|name| format!("node/crates/{name}"));
     let members = ["proto", "proto/text", "proto/tlsrpt", "node", "ctl", "tests"].map(String::from);
     for member in members.into_iter().chain(internal) {
-        let within = if member == "node" { "node/src/".to_owned() } else { format!("{member}/") };
+        let is_own = |file: &str| {
+            file.starts_with(&format!("{member}/"))
+                && !(member == "node" && file.starts_with("node/crates/"))
+        };
         for name in dependencies(&format!("{member}/Cargo.toml")) {
             let library = if name == "md-5" { "md5".to_owned() } else { name.replace('-', "_") };
             let path = format!("{library}::");
-            let mut own = sources.iter().filter(|(file, _)| file.starts_with(&within));
+            let mut own = sources.iter().filter(|(file, _)| is_own(file));
             if !GENERATED.contains(&name.as_str()) && !own.any(|(_, text)| has_path(text, &path)) {
                 idle.push(format!("{member}: {name}"));
             }
