@@ -6,4 +6,5 @@ pub(crate) mod manual_reroute;
 pub(crate) mod no_source_ip;
 pub(crate) mod reroute;
 pub(crate) mod scan;
+pub(crate) mod tls_optional_search;
 pub(crate) mod unreachable_delay_dsn;

@@ -20,9 +20,9 @@ use crate::observe::alignment::AlignmentTracker;
 use crate::route::Routing;
 use crate::route::egress::Egress;
 use crate::runtime::Runtime;
-use crate::scheduler::tables::ScheduleTables;
-use crate::session::Offers;
+use crate::schedule::ScheduleTables;
 use crate::shaping::Shaping;
+use crate::smtp_connection::offers::Offers;
 use crate::store::QueueStore;
 use crate::tls::OutboundTls;
 

@@ -7,15 +7,13 @@
 
 mod bulk;
 pub(crate) mod can_send;
-pub(crate) mod claims;
-pub(crate) mod cursor;
+mod cursor;
 mod lanes;
-pub(crate) mod next_connection;
+mod permit;
 mod pool;
 mod ramp_up;
 mod rate_budget;
 mod reading;
-pub(crate) mod reconnects;
 mod rollup;
 mod screening;
 mod session_events;
@@ -24,39 +22,34 @@ mod skipped_hosts;
 mod turns;
 
 use std::net::IpAddr;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{
-    Actor, ActorContext as _, ActorFutureExt as _, Addr, AsyncContext as _, Context, Handler,
+    Actor, ActorContext as _, ActorFutureExt as _, AsyncContext as _, Context, Handler, Recipient,
     SpawnHandle, WrapFuture as _,
 };
 use actix_rt::Arbiter;
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::QueueName;
-use convoy_config::settings::{DeliveryType, Priority};
+use convoy_config::settings::DeliveryType;
 use convoy_config::{Config, DomainSettings};
-use convoy_state::activity::EventKind;
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use tokio::sync::{Notify, watch};
 
 use self::lanes::Lanes;
 use self::pool::SessionPool;
-use self::ramp_up::RampUp;
-use self::rollup::RollupStatus;
+use self::ramp_up::{BACKLOG_BATCHES, RampUp};
 use self::skipped_hosts::SkippedHosts;
 use crate::backoff::EffectiveSettings;
 use crate::bulk::reroute::{RerouteTarget, resolve_reroute};
 use crate::context::SharedContext;
-use crate::limits::{LimitSpec, Limits, Permit, QueueLimits};
+use crate::limits::Permit;
 use crate::messages::{FromSession, Idle, Refresh, SessionEvent, TryNow, WorkAvailable};
-use crate::observe::status::StatusTable;
-use crate::scheduler::Scheduler;
-use crate::scheduler::due_queues::QueueSchedule;
+use crate::queue_limits::QueueLimits;
+use crate::schedule::due_queues::QueueSchedule;
+use crate::schedule::reconnects;
 
-/// The number of ready batches from which a queue has a backlog.
-const BACKLOG_BATCHES: usize = 16;
 /// Maximum delay before opening another connection when one has failed but others are working.
 const CONNECT_HOLD_MAX: Duration = Duration::from_secs(60);
 /// Delay before reading again after work was lost to another node or a sweep made no progress.
@@ -68,6 +61,8 @@ const REAP_INTERVAL: Duration = Duration::from_secs(30);
 const MIN_IDLE: Duration = Duration::from_secs(2);
 /// How long an idle session is kept open for work that is only delayed by a rate limit.
 const RATE_IDLE_MAX: Duration = Duration::from_secs(10);
+/// How long a connection may be idle while its queue waits for its turn at a rate.
+const STANDBY_IDLE_MAX: Duration = Duration::from_secs(45);
 
 /// Whether the queue's hosts are reachable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,10 +87,24 @@ impl Reachability {
     }
 }
 
+/// Whether the queue's mail is known to stay in this queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum RollupStatus {
+    /// The mail stays, regardless of the domain's MX records.
+    Here,
+    /// The mail stays; the MX records must be checked again after this time.
+    HereUntil(Instant),
+    Unknown,
+    /// An MX lookup is in progress.
+    Resolving,
+}
+
 /// The actor that delivers the mail of one queue.
 pub(crate) struct Destination {
     shared: Arc<SharedContext>,
-    scheduler: Addr<Scheduler>,
+    scheduler: Recipient<Idle>,
+    /// The number by which the scheduler knows this actor.
+    number: u64,
     queue: QueueName,
     config: Arc<Config>,
     settings: Arc<DomainSettings>,
@@ -160,7 +169,8 @@ pub(crate) struct Destination {
 impl Destination {
     pub(crate) fn new(
         shared: Arc<SharedContext>,
-        scheduler: Addr<Scheduler>,
+        scheduler: Recipient<Idle>,
+        number: u64,
         queue: QueueName,
         rest: &QueueSchedule,
     ) -> Self {
@@ -175,6 +185,7 @@ impl Destination {
             lanes,
             priority_changes: shared.store.source.priority_changes(&queue),
             scheduler,
+            number,
             queue,
             config,
             settings,
@@ -366,7 +377,7 @@ impl Destination {
             is_rollup: self.config.is_shared(&self.queue.domain, &self.queue.vmta),
             queue: self.queue.clone(),
             number,
-            destination: ctx.address(),
+            destination: ctx.address().recipient(),
             failures: self.failures,
             skipped: self.skipped_hosts.skipped(monotonic()),
             connects: self.limits.connects.clone(),
@@ -410,7 +421,7 @@ impl Destination {
     fn idle_timeout(&self) -> Duration {
         let idle = self.settings.connection_idle_timeout.max(self.min_idle);
         if self.is_on_standby() {
-            return idle.max(rate_budget::STANDBY_IDLE_MAX);
+            return idle.max(STANDBY_IDLE_MAX);
         }
         if self.has_due_mail() { idle.max(RATE_IDLE_MAX) } else { idle }
     }
@@ -446,7 +457,7 @@ impl Destination {
             has_paused: self.has_paused,
             sweep_hold: self.sweep_hold,
         };
-        let (queue, from) = (self.queue.clone(), ctx.address());
+        let (queue, from) = (self.queue.clone(), self.number);
         let idle = Idle { queue, from, last_wake: self.last_wake, schedule: rest };
         let asking = self.scheduler.send(idle).into_actor(self);
         ctx.spawn(asking.map(|answer, this, ctx| {
@@ -580,9 +591,6 @@ impl Handler<FromSession> for Destination {
 
 // Acquires the permit that a destination needs to open another connection.
 
-/// After waiting this long for a permit, the queue records an event for operators.
-const REPORT_WAIT_AFTER: Duration = Duration::from_secs(60);
-
 impl Destination {
     /// Waits for a connection permit. `more` is how many connections the queue could use. Returns
     /// `None` if the queue's priority or limits change meanwhile, in which case the caller must ask
@@ -595,35 +603,14 @@ impl Destination {
             let (limits, status) = (&shared.limits, &shared.observer.status);
             tokio::select! {
                 biased;
-                permit = wait(limits, status, &queue, &places, more, priority) => {
-                    rate_budget::await_connect_shares(limits, &rates).await;
+                permit = permit::wait(limits, status, &queue, &places, more, priority) => {
+                    permit::await_connect_shares(limits, &rates).await;
                     Some(permit)
                 }
                 () = changed.notified() => None,
             }
         }
     }
-}
-
-async fn wait(
-    limits: &Limits,
-    status: &StatusTable,
-    queue: &QueueName,
-    places: &[LimitSpec],
-    more: u64,
-    priority: Priority,
-) -> Permit {
-    let mut acquiring = pin!(limits.acquire(places, more, priority));
-    if let Ok(permit) = tokio::time::timeout(REPORT_WAIT_AFTER, &mut acquiring).await {
-        return permit;
-    }
-    let level = priority.level;
-    let text = format!(
-        "no connection was free for a minute: all slots are used by other queues \
-             (queue-priority {level})"
-    );
-    status.event(queue, EventKind::Queue, Timestamp::now(), &text);
-    acquiring.await
 }
 
 // Selects the settings that a queue currently uses: those of its normal or back-off mode, and its

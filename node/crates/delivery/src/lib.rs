@@ -11,6 +11,9 @@
 //!
 //! The state that the scheduler, destinations and sessions share is divided into structs by
 //! subject, each defined in the module for that subject. The module `context` lists these structs.
+//!
+//! Modules import each other in one direction only. The scheduler starts destinations and a
+//! destination starts sessions; the replies go to a `Recipient`, which names no actor.
 
 mod backoff;
 mod bulk;
@@ -22,11 +25,15 @@ mod messages;
 mod observe;
 mod outcome;
 mod pool_routing;
+mod probe;
+mod queue_limits;
 pub mod route;
 mod runtime;
+mod schedule;
 mod scheduler;
 mod session;
 mod shaping;
+mod smtp_connection;
 mod store;
 mod tls;
 
@@ -55,6 +62,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 pub use self::backoff::notify::operator_mails;
+use self::backoff::sync::sync_with_cluster;
 use self::bulk::{manual_bounce, manual_reroute, no_source_ip};
 pub use self::context::DeliveryDeps;
 use self::context::SharedContext;
@@ -63,12 +71,11 @@ use self::limits::Limits;
 use self::messages::{BackoffChanged, NewWork, RetryNow, SettingsChanged};
 pub use self::observe::status::Counters;
 pub use self::observe::trace::TraceLine;
+pub use self::probe::{ProbeEvent, ProbeOptions};
 use self::route::egress::SourceLocation;
-use self::route::probe;
-pub use self::route::probe::{ProbeEvent, ProbeOptions};
 use self::runtime::Runtime;
-use self::scheduler::{Scheduler, early_retry, tls_optional_search};
-pub use self::shaping::ShapingService;
+use self::scheduler::{Scheduler, early_retry, tls_optional_retry};
+pub use self::shaping::driver::ShapingService;
 use self::tls::broken_hosts;
 
 /// Minimum interval between polls for new work, so that wake-ups are batched.
@@ -326,7 +333,11 @@ impl Delivery {
         meta: Arc<dyn Meta>,
         inbox: Arc<dyn Inbox>,
     ) -> impl Future<Output = ()> + use<> {
-        backoff::sync::sync_with_cluster(Arc::clone(&self.shared), meta, inbox)
+        let shared = Arc::clone(&self.shared);
+        async move {
+            let SharedContext { backoff, config, observer, runtime, .. } = &*shared;
+            sync_with_cluster(backoff, config, &observer.status, runtime, meta, inbox).await;
+        }
     }
 
     /// Runs this node's part of adaptive shaping until delivery stops.
@@ -335,7 +346,9 @@ impl Delivery {
         meta: Arc<dyn Meta>,
         peers: Arc<dyn Peers>,
     ) -> impl Future<Output = ()> + use<> {
-        shaping::run(Arc::clone(&self.shared), meta, peers)
+        let SharedContext { shaping, limits, runtime, .. } = &*self.shared;
+        let (shaping, limits) = (Arc::clone(shaping), Arc::clone(limits));
+        shaping::driver::run(shaping, limits, Arc::clone(runtime), meta, peers)
     }
 
     /// The gRPC service of adaptive shaping, for the cluster listener.
@@ -487,7 +500,7 @@ async fn supervise(
                 no_source_ip::on_new_work(&shared, &wakes);
                 pool_routing::mover::on_new_work(&shared, &wakes);
                 let SharedContext { store, schedule, runtime, .. } = &*shared;
-                tls_optional_search::on_new_work(store, schedule, runtime, &scheduler, &wakes);
+                tls_optional_retry::on_new_work(store, schedule, runtime, &scheduler, &wakes);
                 early_retry::on_new_work(&shared, &scheduler, &wakes);
                 unsent.wakes = wakes.into();
             }

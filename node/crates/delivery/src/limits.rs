@@ -9,7 +9,6 @@ mod allocator;
 mod key;
 mod preempt;
 pub mod rate_limiter;
-mod settings;
 pub mod shared_rate;
 mod usage;
 mod volume;
@@ -27,11 +26,9 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 pub use self::allocator::{LimitAllocator, LocalAllocator, Share, Usage};
-pub(crate) use self::key::to_f64;
 pub use self::key::{LimitKey, LimitKind, LimitSpec};
 pub(crate) use self::preempt::PreemptStage;
 use self::preempt::{Predecessor, Preemption};
-pub(crate) use self::settings::{QueueLimits, RemoteHostLimits, SourceLimits};
 use self::shared_rate::Backlog;
 use self::usage::{Slot, UsageTable};
 pub(crate) use self::volume::{REFUND_POLL, VolumeCharge};
@@ -46,7 +43,7 @@ const EVICTION_POLLS_MAX: usize = 6;
 /// The permission to hold one connection. Released on drop.
 #[derive(Debug)]
 pub(crate) struct Permit {
-    preemption: Arc<Preemption>,
+    preemption: Arc<Preemption<Slot>>,
     slots: Mutex<Vec<Slot>>,
     total: Arc<Mutex<Vec<Slot>>>,
     /// The limits that had no slot for [`Limits::extend`] in the current connection attempt.
@@ -239,7 +236,7 @@ impl Limits {
     }
 
     /// Takes the predecessor's slot under `total-max-smtp-out`, or else waits for one.
-    async fn total_slot(&self, recall: &Arc<Preemption>) -> Vec<Slot> {
+    async fn total_slot(&self, recall: &Arc<Preemption<Slot>>) -> Vec<Slot> {
         let offered = recall.predecessor.lock().as_ref().and_then(|from| from.total.upgrade());
         if let Some(mut slot) = offered.and_then(|slots| slots.lock().pop()) {
             slot.move_to(recall);
@@ -271,7 +268,7 @@ impl Limits {
         &self,
         table: &Arc<UsageTable>,
         bounds: &[LimitSpec],
-        recall: &Arc<Preemption>,
+        recall: &Arc<Preemption<Slot>>,
         more: u64,
     ) -> Vec<Slot> {
         let mut held = None;

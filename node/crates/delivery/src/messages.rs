@@ -10,16 +10,18 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use actix::{Addr, Message};
+use actix::Message;
 use convoy_base::clock::{Instant, Timestamp};
 use convoy_base::id::{GroupId, QueueName};
+use convoy_state::lane::Lane;
 use convoy_state::meta::throttle::ThrottleTarget;
 use convoy_state::model::{Arrivals, Wake};
 
-use crate::destination::Destination;
+use crate::limits::VolumeCharge;
+use crate::outcome::attempt::DeliveryPath;
 use crate::outcome::classify::QueueFailure;
-use crate::outcome::record::DeliveryPath;
-use crate::scheduler::due_queues::QueueSchedule;
+use crate::schedule::due_queues::QueueSchedule;
+use crate::store::claims::Claim;
 
 /// To the scheduler: queues have new work.
 #[derive(Debug, Message)]
@@ -48,7 +50,8 @@ pub(crate) struct RetryNow(pub(crate) QueueName);
 #[rtype(result = "bool")]
 pub(crate) struct Idle {
     pub(crate) queue: QueueName,
-    pub(crate) from: Addr<Destination>,
+    /// The number that the scheduler gave to the destination.
+    pub(crate) from: u64,
     /// The sequence number of the last `WorkAvailable` or `Refresh` that the destination has
     /// handled.
     pub(crate) last_wake: u64,
@@ -81,6 +84,36 @@ pub(crate) struct Refresh {
 #[derive(Clone, Copy, Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct TryNow;
+
+/// To a session: recipients of one message that are sent in one transaction.
+#[derive(Debug)]
+pub(crate) struct Batch {
+    /// The Raft term in which this node leads the message's partition.
+    pub(crate) term: u64,
+    /// The due time of the recipients.
+    pub(crate) due: Timestamp,
+    /// The lane from which the recipients were read.
+    pub(crate) lane: Lane,
+    /// The claim on the message's recipients.
+    pub(crate) claim: Claim,
+    /// The message size, or 0 if no limit depends on it.
+    pub(crate) size_bytes: u32,
+    /// The charges made for the message against data volume limits.
+    pub(crate) volumes: Vec<VolumeCharge>,
+}
+
+impl Batch {
+    /// Creates a batch whose message size is not known.
+    pub(crate) fn new(term: u64, due: Timestamp, claim: Claim) -> Self {
+        Self { term, due, lane: Lane::default(), claim, size_bytes: 0, volumes: Vec::new() }
+    }
+
+    /// Keeps the batch's data volume charges from being refunded, because the message was delivered
+    /// to at least one recipient.
+    pub(crate) fn delivered(&self) {
+        self.volumes.iter().for_each(VolumeCharge::keep);
+    }
+}
 
 /// To a destination: an event from one of its sessions.
 #[derive(Debug, Message)]
@@ -129,6 +162,13 @@ pub(crate) enum BatchEnd {
     NotTried,
     /// This node is no longer responsible for the message's partition.
     Lost,
+}
+
+impl BatchEnd {
+    /// The result of a batch of which, if `some_left`, some recipients must be read again.
+    pub(crate) fn with_recipients_left(self, some_left: bool) -> Self {
+        if some_left && self != Self::Lost { Self::NotTried } else { self }
+    }
 }
 
 /// Why a session ended.

@@ -1,11 +1,12 @@
 //! The outcome of a delivery attempt: classification, retry schedule, and the result for the queue.
 
+pub(crate) mod attempt;
 pub(crate) mod classify;
 pub(crate) mod damaged_body;
+pub(crate) mod dsns;
 mod hard_bounce;
 pub(crate) mod in_flight;
 pub(crate) mod record;
-pub(crate) mod records_and_dsns;
 pub(crate) mod results;
 pub(crate) mod retry;
 mod signal;

@@ -1,13 +1,12 @@
-//! Routing: which hosts to try, from which source address or proxy, and the connection itself.
+//! Routing: which hosts to try, from which source address or proxy, and the TCP connection.
 
 pub mod connection;
 pub mod departures;
 pub mod egress;
+pub(crate) mod origin;
 pub(crate) mod plan;
-pub(crate) mod probe;
 pub(crate) mod proxies;
 pub(crate) mod proxy_dial;
-mod write_buffer;
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -4,14 +4,8 @@
 //! the actor. It handles [`NewWork`], [`Idle`], `SettingsChanged` and `RetryNow`, and sends
 //! `WorkAvailable`, [`Refresh`] and [`TryNow`] to destinations.
 
-pub(crate) mod due_queues;
 pub(crate) mod early_retry;
-pub(crate) mod last_failures;
-pub(crate) mod no_source_queues;
-pub(crate) mod retry_on_new_mail;
-pub(crate) mod tables;
-pub(crate) mod tls_blocked;
-pub(crate) mod tls_optional_search;
+pub(crate) mod tls_optional_retry;
 
 use std::cell::LazyCell;
 use std::collections::{HashMap, HashSet};
@@ -25,12 +19,12 @@ use convoy_state::meta::queue_pattern::{PauseMatcher, QueuePattern};
 use convoy_state::meta::throttle::ThrottleTarget;
 use convoy_state::model::{Arrivals, Wake};
 
-use self::due_queues::QueueSchedule;
 use crate::context::SharedContext;
 use crate::destination::Destination;
 use crate::messages::{
     BackoffChanged, Idle, NewWork, Refresh, RetryNow, SettingsChanged, TryNow, WorkAvailable,
 };
+use crate::schedule::due_queues::QueueSchedule;
 
 /// Maximum number of queues started in one pass.
 const START_MAX: usize = 1000;
@@ -42,6 +36,8 @@ const MAILBOX_RETRY: Duration = Duration::from_millis(200);
 /// A running destination.
 struct ActiveDestination {
     address: Addr<Destination>,
+    /// Tells this destination from earlier ones of the same queue.
+    number: u64,
     /// The number of `WorkAvailable` and `Refresh` messages sent to it.
     wakes_sent: u64,
 }
@@ -73,6 +69,8 @@ impl ActiveDestination {
 pub(crate) struct Scheduler {
     shared: Arc<SharedContext>,
     live: HashMap<QueueName, ActiveDestination>,
+    /// The number of destinations started so far.
+    started: u64,
     /// Queues that have work and are paused.
     parked: HashSet<QueueName>,
     /// Whether some destination still has to be sent a `Refresh`.
@@ -85,7 +83,15 @@ pub(crate) struct Scheduler {
 impl Scheduler {
     pub(crate) fn new(shared: Arc<SharedContext>) -> Self {
         let (live, parked) = (HashMap::new(), HashSet::new());
-        Self { shared, live, parked, must_refresh: false, next_watch: monotonic(), timer: None }
+        Self {
+            shared,
+            live,
+            started: 0,
+            parked,
+            must_refresh: false,
+            next_watch: monotonic(),
+            timer: None,
+        }
     }
 
     fn led(&self) -> Vec<GroupId> {
@@ -189,11 +195,13 @@ impl Scheduler {
         if self.shared.runtime.is_stopping() {
             return;
         }
-        let (shared, scheduler, name) = (Arc::clone(&self.shared), ctx.address(), queue.clone());
+        self.started += 1;
+        let (shared, name) = (Arc::clone(&self.shared), queue.clone());
+        let (scheduler, number) = (ctx.address().recipient(), self.started);
         let address = Destination::start_in_arbiter(self.shared.runtime.arbiter(), move |_| {
-            Destination::new(shared, scheduler, name, &rest)
+            Destination::new(shared, scheduler, number, name, &rest)
         });
-        self.live.insert(queue.clone(), ActiveDestination { address, wakes_sent: 0 });
+        self.live.insert(queue.clone(), ActiveDestination { address, number, wakes_sent: 0 });
     }
 
     /// Finds destinations that have panicked and restarts their queues.
@@ -272,7 +280,7 @@ impl Handler<Idle> for Scheduler {
             self.refresh();
         }
         match self.live.get(&queue) {
-            Some(live) if live.address != from => return true,
+            Some(live) if live.number != from => return true,
             Some(live) if live.wakes_sent != kicks => return false,
             Some(_) | None => {}
         }

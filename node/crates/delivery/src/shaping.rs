@@ -8,7 +8,7 @@
 
 mod controller;
 mod coordinator;
-mod driver;
+pub(crate) mod driver;
 pub(crate) mod meter;
 mod row;
 mod window;
@@ -23,14 +23,13 @@ use convoy_config::settings::{DeliveryType, Rate};
 use convoy_proto::shaping::Limits;
 use convoy_proto::shaping::controller::Phase;
 use convoy_proto::shaping_text::{CONNECTION_LIMIT, UNLIMITED_CONNECTIONS};
+use convoy_state::format::Feature;
 use convoy_state::meta::model::Cluster;
 use convoy_state::meta::shaping::Controllers;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use self::coordinator::Coordinator;
-pub use self::driver::ShapingService;
-pub(crate) use self::driver::run;
 use self::meter::Meters;
 use crate::limits::{LimitKey, LimitSpec};
 
@@ -62,7 +61,7 @@ impl Shaping {
     /// The control period of a queue, or `None` if it is not shaped.
     pub(crate) fn interval(&self, settings: &DomainSettings) -> Option<Duration> {
         let interval = settings.adaptive_shaping?;
-        let is_supported = self.cluster.borrow().supports_objects();
+        let is_supported = Feature::AdaptiveShaping.is_enabled_at(self.cluster.borrow().level);
         if !is_supported && !self.has_warned_of_level.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 "adaptive-shaping sets no limits until `mtactl cluster upgrade --finish` is run"

@@ -1,30 +1,37 @@
 //! Delivery's access to the replicated queue: it reads mail, tracks what is being sent, and
 //! commits results.
 
+pub(crate) mod claims;
 pub(crate) mod commit;
 pub(crate) mod hold;
 mod large_reports;
 pub(crate) mod unknown_attempts;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use convoy_base::id::GroupId;
 use convoy_config::Config;
 use convoy_config::model::circuit_breakers;
 use convoy_message::learning::LearningOptions;
 use convoy_message::{Envelope, Origin};
-use convoy_state::api::{DeliverySource, TrackInDoubt};
+use convoy_state::api::{DeliverySource, ReportError, TrackInDoubt};
+use convoy_state::format::Feature;
 use convoy_state::meta::model::Cluster;
 use convoy_state::model::PauseRules;
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
+use self::claims::Claims;
 use self::large_reports::LargeReports;
 use self::unknown_attempts::UnknownAttempts;
-use crate::destination::claims::Claims;
 use crate::observe::status::{Counters, StatusTable};
 use crate::observe::watch::Watches;
 use crate::outcome::in_flight::{InFlight, InFlightGuard};
 use crate::runtime::Runtime;
+
+/// Delay between attempts to commit the same results.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// The queue, with the state that this node keeps between reading a message and committing its
 /// result.
@@ -86,7 +93,7 @@ impl QueueStore {
     pub(crate) fn feeds_breakers(&self, config: &Config, envelope: &Envelope) -> bool {
         circuit_breakers::may_count(&config.circuit_breakers, envelope)
             && envelope.origin != Origin::Internal
-            && self.metadata.borrow().supports_objects()
+            && Feature::CircuitBreakers.is_enabled_at(self.metadata.borrow().level)
     }
 
     /// The counters to which committed results are added.
@@ -97,5 +104,22 @@ impl QueueStore {
     /// Whether the node is shutting down, in which case scans and waits must end early.
     pub(crate) fn is_stopping(&self) -> bool {
         self.runtime.is_stopping()
+    }
+}
+
+/// Retries `propose` while it fails for lack of a leader and this node is still responsible.
+async fn retry_until_committed<'a>(
+    store: &QueueStore,
+    group: GroupId,
+    term: u64,
+    propose: impl Fn() -> BoxFuture<'a, Result<(), ReportError>>,
+) -> Result<(), ReportError> {
+    loop {
+        match propose().await {
+            Err(ReportError::LostLeadership) if store.source.is_responsible(group, term) => {
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+            result => return result,
+        }
     }
 }

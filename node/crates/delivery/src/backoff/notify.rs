@@ -9,7 +9,7 @@ use convoy_message::address::Address;
 use convoy_message::received;
 use convoy_state::model::Submission;
 
-use crate::outcome::records_and_dsns::internal_envelope;
+use crate::outcome::dsns::internal_envelope;
 
 /// Maximum characters per line of text (RFC 5322 2.1.1 allows 998 octets).
 const LINE_MAX: usize = 200;

@@ -18,6 +18,7 @@ use convoy_message::throttling::{self, Throttling};
 use convoy_smtp::client::{Phase, RemoteReply};
 
 use super::{BackoffState, ModeTrigger};
+use crate::outcome::classify::MatchedAction;
 use crate::route::plan;
 use crate::shaping::meter::Meter;
 
@@ -26,15 +27,6 @@ const QUOTED_MAX: usize = 200;
 /// If two source addresses of a queue are disabled within this time, the queue is deferred before
 /// it tries a further address.
 const DISABLE_WINDOW: Duration = Duration::from_secs(3600);
-
-/// A pattern action that the session must carry out, with the reply that triggered it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct MatchedAction {
-    pub(crate) course: QueueAction,
-    pub(crate) answer: RemoteReply,
-    /// The name of the pattern list that matched, plus any further explanation.
-    pub(crate) by: String,
-}
 
 /// Matches the replies of one connection.
 pub(crate) struct ReplyMatcher {

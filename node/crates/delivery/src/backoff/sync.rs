@@ -18,8 +18,8 @@ use convoy_state::meta::throttle::{ThrottleExpiry, ThrottleSetting, ThrottleTarg
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout};
 
 use super::{BackoffState, ModeTrigger, mode_change, notify};
-use crate::context::SharedContext;
 use crate::observe::status::StatusTable;
+use crate::runtime::Runtime;
 
 /// Interval between proposals, during which the next batch accumulates.
 const PROPOSAL_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,11 +32,13 @@ const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Synchronises back-off state with the cluster until the node stops.
 pub(crate) async fn sync_with_cluster(
-    shared: Arc<SharedContext>,
+    modes: &BackoffState,
+    config: &ArcSwap<Config>,
+    status: &StatusTable,
+    runtime: &Runtime,
     meta: Arc<dyn Meta>,
     inbox: Arc<dyn Inbox>,
 ) {
-    let (modes, config, status) = (&*shared.backoff, &*shared.config, &*shared.observer.status);
     let mut cluster = meta.cluster();
     let mut known = Arc::clone(&cluster.borrow_and_update().restraints);
     let mut look = interval(EXPIRY_CHECK_INTERVAL);
@@ -45,7 +47,7 @@ pub(crate) async fn sync_with_cluster(
     loop {
         let is_waiting = modes.pending.lock().is_waiting();
         tokio::select! {
-            () = shared.runtime.stopped() => return,
+            () = runtime.stopped() => return,
             changed = cluster.changed() => {
                 if changed.is_err() {
                     return;

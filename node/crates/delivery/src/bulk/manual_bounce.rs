@@ -17,8 +17,8 @@ use convoy_state::model::{Bounced, RecipientResult, Target};
 use futures_util::{StreamExt as _, stream};
 
 use crate::content::rewrite;
-use crate::outcome::record::{Attempt, DeliveryPath};
-use crate::outcome::records_and_dsns::dsn_kind;
+use crate::outcome::attempt::{Attempt, DeliveryPath};
+use crate::outcome::dsns::dsn_kind;
 use crate::outcome::results::{AttemptResults, Pending};
 use crate::store::QueueStore;
 use crate::store::commit::commit_results;

@@ -23,13 +23,12 @@ use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::model::{Due, OpenRecipient, RecipientResult, Wake};
 use futures_util::{StreamExt as _, stream};
 
-use super::scan::drop_paused_domains;
-use super::scan::spread_index;
+use super::scan::{drop_paused_domains, spread_index};
 use crate::content::rewrite;
 use crate::context::SharedContext;
+use crate::outcome::attempt::{Attempt, DeliveryPath};
 use crate::outcome::classify;
-use crate::outcome::record::{Attempt, DeliveryPath};
-use crate::outcome::records_and_dsns::needs_headers;
+use crate::outcome::record::needs_headers;
 use crate::outcome::results::{AttemptResults, Pending};
 use crate::route::plan;
 use crate::store::commit::commit_results;

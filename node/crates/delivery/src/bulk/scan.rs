@@ -20,11 +20,10 @@ use futures_util::{StreamExt as _, stream};
 
 use super::former_target::{home_elsewhere, is_about_domain};
 use crate::content::rewrite;
+use crate::outcome::attempt::{Attempt, DeliveryPath};
 use crate::outcome::classify::{self, QueueFailure};
 use crate::outcome::damaged_body;
-use crate::outcome::record::{Attempt, DeliveryPath};
-use crate::outcome::records_and_dsns::{self, RecipientOutcome};
-use crate::outcome::results::AttemptResults;
+use crate::outcome::results::{self, AttemptResults, RecipientOutcome};
 use crate::store::QueueStore;
 use crate::store::commit::{commit_reports, commit_results};
 
@@ -391,5 +390,5 @@ fn bounces<'a>(
     let tried = open
         .map(|waiting| RecipientOutcome { waiting, outcome: outcome.clone(), counts: false })
         .collect();
-    records_and_dsns::reports(attempt, tried, 0.0)
+    results::reports(attempt, tried, 0.0)
 }

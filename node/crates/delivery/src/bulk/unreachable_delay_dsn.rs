@@ -16,9 +16,9 @@ use convoy_state::model::{BodyFault, Due};
 
 use super::no_source_ip::{PAGE_ROWS, next_page};
 use crate::content::rewrite;
-use crate::outcome::record::{Attempt, DeliveryPath};
-use crate::outcome::{damaged_body, records_and_dsns};
-use crate::scheduler::tables::ScheduleTables;
+use crate::outcome::attempt::{Attempt, DeliveryPath};
+use crate::outcome::{damaged_body, results};
+use crate::schedule::ScheduleTables;
 use crate::store::QueueStore;
 use crate::store::commit::commit_results;
 
@@ -113,7 +113,7 @@ impl DelayNotifier {
             let open = stored.waiting.iter().filter(|w| claim.recipients.contains(&w.recipient));
             damaged_body::results(&attempt, open, BodyFault::Lost)
         } else {
-            records_and_dsns::delay_dsns(&attempt, &claim.recipients, &self.outcome)
+            results::delay_dsns(&attempt, &claim.recipients, &self.outcome)
         };
         commit_results(&self.store, term, results).await
     }

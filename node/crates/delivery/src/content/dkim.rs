@@ -5,6 +5,7 @@
 //! takes half a millisecond or more, so sessions run it on the [workers](super::workers).
 
 mod choice;
+mod failure;
 mod hashes;
 mod message_keys;
 mod replicated_keys;
@@ -16,18 +17,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
-use convoy_base::id::Locator;
 use convoy_config::settings::{Sign, SignatureSettings};
 use convoy_config::{Config, DomainSettings};
-use convoy_mailauth::dkim::{self, BodyHash, Canon, SignError, SignatureOptions};
+use convoy_mailauth::dkim::{self, BodyHash, Canon, SignatureOptions};
+use convoy_message::Origin;
 use convoy_message::headers::Headers;
-use convoy_message::{MessageDkimOptions, Origin};
-use convoy_secret::seal::SealError;
 use convoy_state::excerpt::Excerpt;
 use convoy_state::meta::directory::Directory;
 use parking_lot::Mutex;
 
-use self::choice::{KeySelector, PrivateKey, SelectedKey};
+use self::choice::{KeySelector, PrivateKey, SelectedKey, SigningInput};
+use self::failure::CAUSES;
+pub(crate) use self::failure::SigningFailure;
 use self::hashes::BodyHashCache;
 use self::message_keys::MessageKeyCache;
 use self::replicated_keys::ReplicatedKeyCache;
@@ -48,73 +49,6 @@ const SIGNED: &str = "dkim:signed by ";
 const LARGE_KEY_BITS: usize = 2048;
 /// The text of a key with [`LARGE_KEY_BITS`] is shorter than this.
 const LARGE_KEY_TEXT_BYTES: usize = 2000;
-
-/// The names of the causes of missing signatures in metrics, indexed by [`SigningFailure::cause`].
-const CAUSES: [&str; 7] = [
-    "no-key",
-    "no-from",
-    "bad-key",
-    "malformed-header",
-    "signing-failed",
-    "sealed-key",
-    "unknown-tenant",
-];
-
-/// Why a requested signature could not be made.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum SigningFailure {
-    #[error("neither Sender nor From has an address with a domain")]
-    NoAuthor,
-    #[error("no domain-key matches {0}")]
-    NoKey(String),
-    #[error("the tenant {tenant} has no active DKIM key for {domain}")]
-    NoTenantKey { tenant: String, domain: String },
-    #[error("this node does not know the tenant {0}")]
-    UnknownTenant(String),
-    #[error("this node cannot open the DKIM key {name}: {cause}")]
-    Sealed { name: String, cause: SealError },
-    #[error("cannot use the message's x-dkim-key: {0}")]
-    BadKey(String),
-    #[error(transparent)]
-    Unsignable(#[from] SignError),
-}
-
-impl SigningFailure {
-    const fn cause(&self) -> usize {
-        match self {
-            Self::NoKey(_) | Self::NoTenantKey { .. } => 0,
-            Self::NoAuthor | Self::Unsignable(SignError::NoFrom) => 1,
-            Self::BadKey(_) => 2,
-            Self::Unsignable(SignError::Malformed) => 3,
-            Self::Unsignable(SignError::Failed) => 4,
-            Self::Sealed { .. } => 5,
-            Self::UnknownTenant(_) => 6,
-        }
-    }
-
-    /// Whether the fault is this node's, so that the message waits whatever the settings say.
-    pub(crate) const fn is_local(&self) -> bool {
-        matches!(self, Self::Sealed { .. } | Self::UnknownTenant(_))
-    }
-}
-
-/// A message to be signed, with the settings that apply to it. It owns its data, so that it can
-/// move to another thread.
-pub(crate) struct SigningInput {
-    config: Arc<Config>,
-    /// The settings of the message's queue.
-    settings: Arc<DomainSettings>,
-    vmta: String,
-    locator: Locator,
-    options: Option<Box<MessageDkimOptions>>,
-    is_internal: bool,
-    has_null_sender: bool,
-    message: Bytes,
-    /// The rewritten header section, if it differs from the stored one.
-    section: Option<HeaderSection>,
-    /// For a tenant's message: the only keys that sign it, or why there are none.
-    tenant_keys: Option<Result<Vec<SelectedKey>, SigningFailure>>,
-}
 
 /// One attempt's form of a message that is being signed.
 struct Attempt<'a> {

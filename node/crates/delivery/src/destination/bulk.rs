@@ -10,8 +10,8 @@ use super::{Destination, PAUSE, Reachability};
 use crate::bulk::no_source_ip::NoSourceScan;
 use crate::bulk::scan::{Sweep, SweepResult};
 use crate::bulk::unreachable_delay_dsn::DelayNotifier;
+use crate::outcome::attempt::DeliveryPath;
 use crate::outcome::classify::QueueFailure;
-use crate::outcome::record::DeliveryPath;
 
 impl Destination {
     /// After a queue failure, bounces the affected and the expired messages, and sends delay DSNs

@@ -9,8 +9,8 @@ use convoy_base::id::GroupId;
 use convoy_state::lane::Lane;
 use convoy_state::model::{Due, DueCursor};
 
-use super::claims::{Claim, ClaimOwner, Claims, Key};
-use crate::limits::VolumeCharge;
+use crate::messages::Batch;
+use crate::store::claims::{ClaimOwner, Claims, Key};
 
 /// Number of rows requested per page.
 pub(super) const PAGE_ROWS: usize = 128;
@@ -20,36 +20,6 @@ const EXTRA_ROWS_MAX: usize = 4096;
 /// them. Remembering them lets reads skip them again when the cursor moves back to an earlier row
 /// that is still due.
 const PAUSED_MAX: usize = 4096;
-
-/// Recipients of one message that are sent in one transaction.
-#[derive(Debug)]
-pub(crate) struct Batch {
-    /// The Raft term in which this node leads the message's partition.
-    pub(crate) term: u64,
-    /// The due time of the recipients.
-    pub(crate) due: Timestamp,
-    /// The lane from which the recipients were read.
-    pub(crate) lane: Lane,
-    /// The claim on the message's recipients.
-    pub(crate) claim: Claim,
-    /// The message size, or 0 if no limit depends on it.
-    pub(crate) size_bytes: u32,
-    /// The charges made for the message against data volume limits.
-    pub(crate) volumes: Vec<VolumeCharge>,
-}
-
-impl Batch {
-    /// Creates a batch whose message size is not known.
-    pub(crate) fn new(term: u64, due: Timestamp, claim: Claim) -> Self {
-        Self { term, due, lane: Lane::default(), claim, size_bytes: 0, volumes: Vec::new() }
-    }
-
-    /// Keeps the batch's data volume charges from being refunded, because the message was delivered
-    /// to at least one recipient.
-    pub(crate) fn delivered(&self) {
-        self.volumes.iter().for_each(VolumeCharge::keep);
-    }
-}
 
 /// When a partition next has rows to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

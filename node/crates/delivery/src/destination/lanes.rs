@@ -14,9 +14,10 @@ use convoy_state::lane::{DueLanes, Lane};
 use convoy_state::meta::directory::Directory;
 use convoy_state::model::{Arrivals, DueCursor};
 
-use super::claims::{Claims, Key};
-use super::cursor::{Batch, DuePageRequest, PAGE_ROWS, Page, QueueReader};
+use super::cursor::{DuePageRequest, PAGE_ROWS, Page, QueueReader};
 use super::turns::Turns;
+use crate::messages::Batch;
+use crate::store::claims::{Claims, Key};
 
 /// High-water mark for the ready batches of a lane: above it, new recipients stay in the store
 /// until a page read reaches them.

@@ -10,9 +10,9 @@ use convoy_base::id::GroupId;
 use convoy_state::lane::Lane;
 use tokio::sync::mpsc;
 
-use super::claims::Key;
-use super::cursor::Batch;
+use crate::messages::Batch;
 use crate::session::MAX_IN_DOUBT;
+use crate::store::claims::Key;
 
 /// Maximum batches assigned to one session: one that is finishing, one pipelined after it, and one
 /// to start when the first has finished.

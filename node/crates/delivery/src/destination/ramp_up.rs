@@ -8,8 +8,9 @@ use convoy_base::clock::Instant;
 
 /// How long batches may wait for busy connections before more are opened.
 const PATIENCE: Duration = Duration::from_millis(100);
-/// The number of waiting batches at which more connections are opened at once.
-const BACKLOG: usize = super::BACKLOG_BATCHES;
+/// The number of ready batches from which a queue has a backlog, and opens more connections at
+/// once.
+pub(super) const BACKLOG_BATCHES: usize = 16;
 
 /// Tracks since when batches have been waiting for working connections without interruption.
 #[derive(Debug, Default)]
@@ -31,7 +32,7 @@ impl RampUp {
             return None;
         }
         let until = *self.waiting_since.get_or_insert(now) + PATIENCE;
-        (waiting < BACKLOG && now < until).then_some(until)
+        (waiting < BACKLOG_BATCHES && now < until).then_some(until)
     }
 }
 
@@ -47,7 +48,7 @@ mod tests {
         let end = start + PATIENCE;
         assert_eq!(ramp.hold(1, false, start), None, "the first connection");
         assert_eq!(ramp.hold(1, true, start), Some(end));
-        assert_eq!(ramp.hold(BACKLOG, true, start), None, "a backlog");
+        assert_eq!(ramp.hold(BACKLOG_BATCHES, true, start), None, "a backlog");
         assert_eq!(ramp.hold(2, true, start + PATIENCE / 2), Some(end));
         assert_eq!(ramp.hold(2, true, end), None, "a slow server");
         assert_eq!(ramp.hold(1, true, end), None, "further connections do not wait again");

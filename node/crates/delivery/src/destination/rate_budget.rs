@@ -10,8 +10,9 @@ use convoy_base::id::Locator;
 use convoy_state::api::DeliverySource;
 
 use super::Destination;
-use super::cursor::Batch;
-use crate::limits::{LimitSpec, Limits, REFUND_POLL, SourceLimits};
+use crate::limits::{LimitSpec, REFUND_POLL};
+use crate::messages::Batch;
+use crate::queue_limits::SourceLimits;
 use crate::shaping::MAX_RATE_WAIT;
 
 /// With a `max-smtp-out` below this, one node's idle connections can leave another with none.
@@ -19,11 +20,6 @@ const FEW_CONNECTIONS: u32 = 10;
 /// A queue that waits for its node's turn at a rate keeps a connection open if the rate allows
 /// messages at least this often. At lower rates, the time to connect matters little.
 const STANDBY_GAP_MAX: Duration = Duration::from_secs(1);
-/// How long a connection may be idle while its queue waits for the turn.
-pub(super) const STANDBY_IDLE_MAX: Duration = Duration::from_secs(45);
-/// How long a queue keeps a connection slot while its node has no share of the connection rate.
-/// This outlasts the demand of a node that holds the rate and waits for the slot.
-const CONNECT_SHARE_WAIT: Duration = Duration::from_secs(7);
 /// The delay before the queue is read again after batches were dropped. A partition whose lease has
 /// lapsed can still be read, and would yield the same batches.
 const REREAD_DELAY: Duration = Duration::from_millis(200);
@@ -130,18 +126,6 @@ impl Destination {
         if self.lanes.ready() > 0 {
             self.lanes.restart(|_| false);
         }
-    }
-}
-
-/// Waits until this node has a share of each of the connection rates `bounds`. The caller holds a
-/// connection slot meanwhile: if it gave the slot up, it might never have both at the same time.
-pub(super) async fn await_connect_shares(limits: &Limits, bounds: &[LimitSpec]) {
-    let end = monotonic() + CONNECT_SHARE_WAIT;
-    while let Err(when) = limits.ready(bounds, monotonic())
-        && when < end
-        && bounds.iter().any(|bound| limits.lacks_share(bound))
-    {
-        tokio::time::sleep_until(when.into()).await;
     }
 }
 

@@ -12,9 +12,10 @@ use convoy_state::lane::{DueLanes, Lane, LaneRead};
 use convoy_state::model::Arrivals;
 use futures_util::future::join_all;
 
-use super::cursor::{Batch, DuePageRequest, Page};
+use super::cursor::{DuePageRequest, Page};
 use super::rate_budget::with_sizes;
 use super::{Destination, PAUSE};
+use crate::messages::Batch;
 
 impl Destination {
     /// Records newly arrived recipients, which may become ready without a read.

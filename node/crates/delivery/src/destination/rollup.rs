@@ -5,29 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{ActorFutureExt as _, AsyncContext as _, Context, WrapFuture as _};
-use convoy_base::clock::{Instant, monotonic};
+use convoy_base::clock::monotonic;
 use convoy_dns::mx_cache::MX_CACHE_TTL;
 use convoy_dns::mx_route::RouteError;
 
-use super::Destination;
+use super::{Destination, RollupStatus};
 use crate::bulk::scan::Sweep;
+use crate::outcome::attempt::DeliveryPath;
 use crate::outcome::classify;
-use crate::outcome::record::DeliveryPath;
 
 /// How soon a failed MX lookup is retried while the queue's sessions are working.
 const LOOKUP_RETRY: Duration = Duration::from_secs(10);
-
-/// Whether the queue's mail is known to stay in this queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RollupStatus {
-    /// The mail stays, regardless of the domain's MX records.
-    Here,
-    /// The mail stays; the MX records must be checked again after this time.
-    HereUntil(Instant),
-    Unknown,
-    /// An MX lookup is in progress.
-    Resolving,
-}
 
 impl Destination {
     /// Whether messages may be sent from this queue. If that is unknown, starts an MX lookup and

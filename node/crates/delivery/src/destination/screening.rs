@@ -12,7 +12,7 @@ use convoy_state::meta::queue_pattern::PauseMatcher;
 use futures_util::{StreamExt as _, stream};
 
 use super::Destination;
-use super::cursor::Batch;
+use crate::messages::Batch;
 
 /// How many messages are read concurrently.
 const CONCURRENCY: usize = 16;

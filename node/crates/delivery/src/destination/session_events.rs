@@ -13,9 +13,9 @@ use convoy_state::model::DueCursor;
 use super::pool::AssignedBatch;
 use super::{CONNECT_HOLD_MAX, Destination, MIN_IDLE, PAUSE, Reachability};
 use crate::messages::{BatchEnd, SessionEnd};
+use crate::outcome::attempt::DeliveryPath;
 use crate::outcome::classify::QueueFailure;
-use crate::outcome::record::{self, DeliveryPath};
-use crate::outcome::retry;
+use crate::outcome::{record, retry};
 
 impl Destination {
     pub(super) fn session_ready(

@@ -7,8 +7,8 @@ use convoy_message::throttling::Throttling;
 
 use super::Destination;
 use crate::backoff::reply_matcher::throttling_of;
+use crate::outcome::attempt::DeliveryPath;
 use crate::outcome::classify::QueueFailure;
-use crate::outcome::record::DeliveryPath;
 use crate::route::plan;
 
 /// After a throttled connection, the next one waits for this part of the control period.

@@ -5,6 +5,8 @@ use std::time::Duration;
 use convoy_base::clock::Instant;
 use convoy_config::settings::Rate;
 
+use super::key::to_f64;
+
 /// A caller that wakes up late may make up for a limited amount of lost time, called the slack. The
 /// slack is the rate's period divided by `SLACK_DIVISOR`, clamped between `SLACK_MIN` and
 /// `SLACK_MAX`.
@@ -80,7 +82,7 @@ impl RateLimiter {
     /// nanosecond.
     fn seconds_per_event(&self) -> f64 {
         let seconds = (self.rate.period + self.slack()).as_secs_f64() * CLOCK_DRIFT;
-        seconds / super::to_f64(self.rate.events.max(1))
+        seconds / to_f64(self.rate.events.max(1))
     }
 }
 

@@ -4,6 +4,7 @@ use convoy_base::id::QueueName;
 use futures_util::FutureExt as _;
 
 use super::*;
+use crate::queue_limits::{QueueLimits, RemoteHostLimits, SourceLimits};
 
 fn config(total: u32, vmta: u32) -> Config {
     let text = format!(
@@ -250,7 +251,8 @@ fn a_source_address_without_a_slot_requests_a_share() {
     // The demand expires when no caller retries.
     let later = monotonic() + Duration::from_secs(10);
     limits.shared_usage.rebalance(later);
-    assert!(limits.shared_usage.try_take(&of_source, &Arc::default(), later).is_err());
+    let preemption = Arc::new(Preemption::new(Priority::default()));
+    assert!(limits.shared_usage.try_take(&of_source, &preemption, later).is_err());
 }
 
 #[test]

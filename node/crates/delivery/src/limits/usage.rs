@@ -35,7 +35,7 @@ struct UsageState {
 #[derive(Debug)]
 struct ConnectionLimit {
     bound: LimitSpec,
-    queue: WaitQueue,
+    queue: WaitQueue<Slot>,
     /// How many more connections the waiting queue could use.
     more: u64,
     /// Set when a request found no free slot and did not wait. The caller is expected to retry
@@ -131,7 +131,7 @@ impl UsageTable {
         self: &Arc<Self>,
         bounds: &[LimitSpec],
         held: Option<Slot>,
-        recall: &Arc<Preemption>,
+        recall: &Arc<Preemption<Slot>>,
         more: u64,
         now: Instant,
     ) -> Result<Vec<Slot>, SlotWait> {
@@ -158,7 +158,7 @@ impl UsageTable {
         self: &Arc<Self>,
         lines: &mut UsageState,
         bound: &LimitSpec,
-        recall: &Arc<Preemption>,
+        recall: &Arc<Preemption<Slot>>,
         more: u64,
         now: Instant,
     ) -> SlotWait {
@@ -170,7 +170,12 @@ impl UsageTable {
         SlotWait { place: self.new_slot(bound, number, recall), granted }
     }
 
-    fn new_slot(self: &Arc<Self>, bound: &LimitSpec, number: u64, recall: &Preemption) -> Slot {
+    fn new_slot(
+        self: &Arc<Self>,
+        bound: &LimitSpec,
+        number: u64,
+        recall: &Preemption<Slot>,
+    ) -> Slot {
         let (table, key) = (Arc::clone(self), bound.key.clone());
         Slot { table, key, number, priority: recall.priority }
     }
@@ -180,7 +185,7 @@ impl UsageTable {
     pub(super) fn try_take(
         self: &Arc<Self>,
         bounds: &[LimitSpec],
-        recall: &Arc<Preemption>,
+        recall: &Arc<Preemption<Slot>>,
         now: Instant,
     ) -> Result<Vec<Slot>, LimitKey> {
         let mut lines = self.state.lock();
@@ -197,7 +202,7 @@ impl UsageTable {
         self: &Arc<Self>,
         lines: &mut UsageState,
         bound: &LimitSpec,
-        recall: &Arc<Preemption>,
+        recall: &Arc<Preemption<Slot>>,
         now: Instant,
     ) -> Slot {
         let number = lines.number();
@@ -331,7 +336,11 @@ impl Slot {
 
     /// If the connection was evicted from this slot, grants the slot and `predecessor` to the next
     /// waiter. Returns whether it did.
-    pub(super) fn pass_on(&self, predecessor: &mut Option<Predecessor>, now: Instant) -> bool {
+    pub(super) fn pass_on(
+        &self,
+        predecessor: &mut Option<Predecessor<Slot>>,
+        now: Instant,
+    ) -> bool {
         let (mut lines, shared) = (self.table.state.lock(), &*self.table.shared);
         let Some(places) = lines.connections.get_mut(&self.key) else { return false };
         // A slot beyond this node's share would go to no waiter.
@@ -344,7 +353,7 @@ impl Slot {
     }
 
     /// Makes `recall` the holder of the slot, which is not free in between.
-    pub(super) fn move_to(&mut self, recall: &Arc<Preemption>) {
+    pub(super) fn move_to(&mut self, recall: &Arc<Preemption<Slot>>) {
         if let Some(places) = self.table.state.lock().connections.get_mut(&self.key) {
             places.queue.leave(self.number, self.priority);
             places.queue.enter(self.number, recall);

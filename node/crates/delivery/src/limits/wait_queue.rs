@@ -31,13 +31,13 @@ const fn grant_order(number: u64, priority: Priority) -> GrantOrder {
 }
 
 #[derive(Debug)]
-struct Waiter {
-    recall: Arc<Preemption>,
+struct Waiter<S> {
+    recall: Arc<Preemption<S>>,
     granted: oneshot::Sender<()>,
     since: Instant,
 }
 
-impl Waiter {
+impl<S> Waiter<S> {
     /// How many slot holders this waiter preempts: one, plus one for every second it has waited.
     /// The count grows because the first preempted holder may be stuck on a large message or an
     /// unresponsive server.
@@ -48,26 +48,38 @@ impl Waiter {
 }
 
 #[derive(Debug)]
-struct Holder {
-    recall: Arc<Preemption>,
+struct Holder<S> {
+    recall: Arc<Preemption<S>>,
     /// The holder's latest key in `WaitQueue::idle`. Keys are not reused, and start at 1.
     idle_key: u64,
 }
 
 /// The holders and waiters of one limit. Each has a sequence number that increases in order of
 /// arrival.
-#[derive(Debug, Default)]
-pub(super) struct WaitQueue {
-    taken: BTreeMap<PreemptOrder, Holder>,
+#[derive(Debug)]
+pub(super) struct WaitQueue<S> {
+    taken: BTreeMap<PreemptOrder, Holder<S>>,
     /// The idle holders, least recently used first.
     idle: BTreeMap<u64, PreemptOrder>,
     last_idle_key: u64,
     /// The holders that were idle and have been asked to close.
     evicted: BTreeSet<PreemptOrder>,
-    waiting: BTreeMap<GrantOrder, Waiter>,
+    waiting: BTreeMap<GrantOrder, Waiter<S>>,
 }
 
-impl WaitQueue {
+impl<S> Default for WaitQueue<S> {
+    fn default() -> Self {
+        Self {
+            taken: BTreeMap::new(),
+            idle: BTreeMap::new(),
+            last_idle_key: 0,
+            evicted: BTreeSet::new(),
+            waiting: BTreeMap::new(),
+        }
+    }
+}
+
+impl<S> WaitQueue<S> {
     /// The number of slots in use.
     pub(super) fn taken(&self) -> u64 {
         self.taken.len() as u64
@@ -79,7 +91,7 @@ impl WaitQueue {
     }
 
     /// Takes a slot, which must be free.
-    pub(super) fn enter(&mut self, number: u64, recall: &Arc<Preemption>) {
+    pub(super) fn enter(&mut self, number: u64, recall: &Arc<Preemption<S>>) {
         let holder = Holder { recall: Arc::clone(recall), idle_key: 0 };
         self.taken.insert(preempt_order(number, recall.priority), holder);
     }
@@ -115,7 +127,7 @@ impl WaitQueue {
         &mut self,
         number: u64,
         priority: Priority,
-        predecessor: &mut Option<Predecessor>,
+        predecessor: &mut Option<Predecessor<S>>,
     ) -> bool {
         let is_evicted = self.evicted.contains(&preempt_order(number, priority));
         let Some(next) = self.waiting.values().next().filter(|_| is_evicted) else { return false };
@@ -128,7 +140,7 @@ impl WaitQueue {
     pub(super) fn wait(
         &mut self,
         number: u64,
-        recall: &Arc<Preemption>,
+        recall: &Arc<Preemption<S>>,
         now: Instant,
     ) -> oneshot::Receiver<()> {
         let (granted, receiver) = oneshot::channel();
@@ -193,7 +205,7 @@ impl WaitQueue {
     /// order, so repeated calls preempt no more than needed. The first `surplus` holders are
     /// skipped: they already exceed the limit, so closing them frees no slot for a waiter. Each
     /// evicted holder takes the place of one preemption.
-    fn to_preempt(&self, surplus: usize, now: Instant) -> impl Iterator<Item = &Preemption> {
+    fn to_preempt(&self, surplus: usize, now: Instant) -> impl Iterator<Item = &Preemption<S>> {
         let wanted = self.waiting.iter();
         let wanted = wanted
             .flat_map(move |((level, _), waiter)| repeat_n(level.0, waiter.preempt_count(now)));

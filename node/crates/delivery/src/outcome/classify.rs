@@ -12,7 +12,14 @@ use convoy_message::outcome::Stage;
 use convoy_message::{Class, Outcome, Status};
 use convoy_smtp::client::{Failure, MissingCapability, Phase, RcptResult, RemoteReply};
 
-use crate::backoff::reply_matcher::MatchedAction;
+/// A pattern action that the session must carry out, with the reply that triggered it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct MatchedAction {
+    pub(crate) course: QueueAction,
+    pub(crate) answer: RemoteReply,
+    /// The name of the pattern list that matched, plus any further explanation.
+    pub(crate) by: String,
+}
 
 /// A failure of a whole queue, and its effect on the queue's messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -398,6 +405,17 @@ pub(crate) const fn breaks_tls(failure: &Failure, in_tls: bool) -> bool {
         | Failure::Garbled { .. }
         | Failure::Unexpected { .. } => false,
     }
+}
+
+/// The reason for a message of which no intact copy exists.
+pub(super) const BODY_LOST: &str = "message body is damaged in the spool";
+/// The reason for a message of which another replica may have an intact copy.
+pub(super) const BODY_UNAVAILABLE: &str =
+    "message body is damaged on this node; waiting for another replica";
+
+/// Whether `outcome` was caused by a message body that cannot be read.
+pub(super) fn is_body_fault(outcome: &Outcome) -> bool {
+    outcome.reply.is_empty() && [BODY_LOST, BODY_UNAVAILABLE].contains(&outcome.reason.as_str())
 }
 
 #[cfg(test)]

@@ -5,25 +5,17 @@
 
 use std::time::Duration;
 
-use convoy_message::{Class, Outcome, Status};
+use convoy_message::{Class, Status};
 use convoy_state::model::{BodyFault, OpenRecipient, RecipientResult};
 
-use super::classify;
-use super::record::Attempt;
-use super::records_and_dsns::{self, RecipientOutcome};
-use super::results::{AttemptResults, Pending};
+use super::attempt::Attempt;
+use super::classify::{self, BODY_LOST, BODY_UNAVAILABLE};
+use super::results::{self, AttemptResults, Pending, RecipientOutcome};
 
-const LOST: &str = "message body is damaged in the spool";
-const UNAVAILABLE: &str = "message body is damaged on this node; waiting for another replica";
 /// Delay before the first retry. A repair usually takes less than this.
 const FIRST_WAIT: Duration = Duration::from_secs(5);
 /// Delay before each later attempt to read the body.
 const LATER_WAIT: Duration = Duration::from_secs(30);
-
-/// Whether `outcome` was caused by a [`BodyFault`].
-pub(crate) fn is_cause_of(outcome: &Outcome) -> bool {
-    outcome.reply.is_empty() && [LOST, UNAVAILABLE].contains(&outcome.reason.as_str())
-}
 
 /// Builds the results for `recipients`. The body in `attempt` is empty, so a DSN returns no
 /// content.
@@ -38,13 +30,13 @@ pub(crate) fn results<'a>(
             recipients.map(|waiting| defer(attempt, waiting)).collect(),
         ),
         BodyFault::Lost => {
-            let outcome = classify::local_outcome(Class::Bounced, Status(5, 3, 0), LOST);
+            let outcome = classify::local_outcome(Class::Bounced, Status(5, 3, 0), BODY_LOST);
             let tried =
                 |waiting| RecipientOutcome { waiting, outcome: outcome.clone(), counts: false };
             let tried: Vec<_> = recipients.map(tried).collect();
             let (id, count) = (attempt.stored.envelope.id, tried.len());
-            tracing::error!("message {id}: bouncing {count} recipient(s): {LOST}");
-            records_and_dsns::reports(attempt, tried, 0.0)
+            tracing::error!("message {id}: bouncing {count} recipient(s): {BODY_LOST}");
+            results::reports(attempt, tried, 0.0)
         }
     }
 }
@@ -52,7 +44,7 @@ pub(crate) fn results<'a>(
 /// A deferral that bypasses the retry schedule: it does not count as an attempt and never expires
 /// the recipient.
 fn defer<'a>(attempt: &Attempt<'_>, waiting: &'a OpenRecipient) -> Pending<'a> {
-    let outcome = classify::local_outcome(Class::Deferred, Status(4, 3, 0), UNAVAILABLE);
+    let outcome = classify::local_outcome(Class::Deferred, Status(4, 3, 0), BODY_UNAVAILABLE);
     let is_first = waiting.last.as_ref() != Some(&outcome);
     let result = RecipientResult {
         recipient: waiting.recipient,

@@ -5,8 +5,8 @@ use convoy_message::learning::Learned;
 use convoy_message::{Class, Origin, Outcome, Status};
 use convoy_state::model::OpenRecipient;
 
+use super::attempt::{Attempt, stage};
 use super::classify::NO_SUCH_DOMAIN;
-use super::record::{self, Attempt};
 
 /// The status of a domain with a null MX (RFC 7505).
 const NULL_MX: Status = Status(5, 1, 10);
@@ -27,7 +27,7 @@ pub(super) fn learned(
     let is_evidence = if reply.is_empty() {
         is_bad_domain(attempt, waiting, outcome)
     } else {
-        let stage = record::stage(stored, waiting, outcome);
+        let stage = stage(stored, waiting, outcome);
         attempt.path.dlv_type == "smtp"
             && reply.starts_with('5')
             && is_hard_bounce(&format!("{status};smtp;{reply}"), stage)

@@ -11,20 +11,100 @@ use convoy_base::id::{Locator, QueueName};
 use convoy_config::Config;
 use convoy_message::dsn::Kind;
 use convoy_message::headers::Headers;
-use convoy_message::{Class, Outcomes, RecordType};
+use convoy_message::{Class, Outcome, Outcomes, RecordType};
 use convoy_proto::admin::{TestOutcome, TestResult};
 use convoy_state::codec::entry_size::{SPLIT_BYTES, result_bytes};
 use convoy_state::excerpt::Excerpt;
 use convoy_state::model::{AttemptReport, OpenRecipient, RecipientResult};
 
-use super::record::{self, Attempt};
-use super::records_and_dsns;
+use super::attempt::Attempt;
+use super::retry::{self, Next, greylisting};
+use super::{classify, dsns, record};
 use crate::observe::rates::SharedDomain;
 use crate::observe::watch;
 
 /// An attempt counts as large if its accounting records contain more than this many bytes of logged
 /// headers.
 const LARGE_BYTES: usize = 256 << 10;
+
+/// The result of an attempt for one recipient.
+#[derive(Clone, Debug)]
+pub(crate) struct RecipientOutcome<'a> {
+    pub(crate) waiting: &'a OpenRecipient,
+    pub(crate) outcome: Outcome,
+    /// Whether this counts as an attempt, which requires that a transaction was tried for the
+    /// recipient.
+    pub(crate) counts: bool,
+}
+
+/// The reports of an attempt: one per kind of DSN, split further where they would be too large.
+/// `jitter` is between 0 and 1.
+pub(crate) fn reports<'a>(
+    attempt: &Attempt<'a>,
+    tried: Vec<RecipientOutcome<'a>>,
+    jitter: f64,
+) -> AttemptResults<'a> {
+    let pending = |tried: RecipientOutcome<'a>| {
+        let row_for = Some(tried.waiting);
+        let result = result(attempt, tried, jitter);
+        Pending { dsn: dsns::dsn_kind(attempt, &result), result, row_for }
+    };
+    AttemptResults::new(attempt, tried.into_iter().map(pending).collect())
+}
+
+/// The result for one recipient, still without its accounting record. A deferral becomes a bounce
+/// if the message has expired.
+fn result(attempt: &Attempt<'_>, tried: RecipientOutcome<'_>, jitter: f64) -> RecipientResult {
+    let RecipientOutcome { waiting, mut outcome, counts } = tried;
+    let mut next_due = attempt.now;
+    if outcome.class == Class::Deferred {
+        let attempts = waiting.attempts.saturating_add(u32::from(counts));
+        let envelope = &attempt.stored.envelope;
+        let end = retry::expires_at(attempt.settings, envelope);
+        let limits = (end, envelope.schedule.as_deref());
+        match retry::recipient(attempt.settings, attempt.now, limits, attempts, jitter) {
+            Next::Retry(at) => {
+                next_due = greylisting::retry_time(attempt, waiting, &outcome, at).min(end);
+            }
+            Next::Expired => outcome = classify::expired(Some(&outcome)),
+        }
+    }
+    RecipientResult {
+        recipient: waiting.recipient,
+        record: None,
+        outcome,
+        next_due,
+        counts_as_attempt: counts,
+        moved_to: None,
+    }
+}
+
+/// Builds delay DSNs for those of `recipients` that requested them. No attempt is counted, and
+/// their due times do not change.
+pub(crate) fn delay_dsns<'a>(
+    attempt: &Attempt<'a>,
+    recipients: &[u16],
+    outcome: &Outcome,
+) -> AttemptResults<'a> {
+    let waiting = &attempt.stored.waiting;
+    let asks = |waiting: &&OpenRecipient| {
+        let number = waiting.recipient;
+        recipients.contains(&number) && attempt.stored.recipient(number).notify.delay()
+    };
+    let result = |waiting: &OpenRecipient| RecipientResult {
+        recipient: waiting.recipient,
+        outcome: outcome.clone(),
+        next_due: waiting.due,
+        counts_as_attempt: false,
+        moved_to: None,
+        record: None,
+    };
+    let pending =
+        |waiting| Pending { result: result(waiting), row_for: None, dsn: Some(Kind::Delay) };
+    let notified =
+        dsns::may_send_dsn(attempt).then(|| waiting.iter().filter(asks).map(pending).collect());
+    AttemptResults::new(attempt, notified.unwrap_or_default())
+}
 
 /// A recipient's result that has not been put in a report yet.
 pub(crate) struct Pending<'a> {
@@ -53,8 +133,7 @@ impl<'a> AttemptResults<'a> {
             Some(Kind::Delay) => 2,
             Some(Kind::Success) => 3,
         });
-        let headers =
-            records_and_dsns::needs_headers(attempt.config).then(|| Headers::parse(attempt.body));
+        let headers = record::needs_headers(attempt.config).then(|| Headers::parse(attempt.body));
         Self { attempt: *attempt, headers, pending: pending.into(), lacks_copy: true }
     }
 
@@ -134,10 +213,8 @@ impl Iterator for AttemptResults<'_> {
     fn next(&mut self) -> Option<AttemptReport> {
         let dsn = self.pending.front()?.dsn;
         let results = self.take_run(dsn);
-        let notice =
-            dsn.and_then(|kind| records_and_dsns::build_dsn(&self.attempt, kind, &results));
-        let copy =
-            self.lacks_copy.then(|| records_and_dsns::bcc_copy(&self.attempt, &results)).flatten();
+        let notice = dsn.and_then(|kind| dsns::build_dsn(&self.attempt, kind, &results));
+        let copy = self.lacks_copy.then(|| dsns::bcc_copy(&self.attempt, &results)).flatten();
         self.lacks_copy &= copy.is_none();
         Some(AttemptReport { locator: self.locator(), results, notice, copy })
     }
@@ -146,7 +223,7 @@ impl Iterator for AttemptResults<'_> {
 /// Whether the logged headers of `message`, repeated for `recipients` recipients, make the
 /// accounting records large.
 pub(crate) fn is_large(config: &Config, message: &[u8], recipients: usize) -> bool {
-    if recipients < 2 || !records_and_dsns::needs_headers(config) {
+    if recipients < 2 || !record::needs_headers(config) {
         return false;
     }
     let headers = Headers::parse(message);
@@ -156,3 +233,6 @@ pub(crate) fn is_large(config: &Config, message: &[u8], recipients: usize) -> bo
         logged.iter().map(|(_, value)| value.len()).sum::<usize>() * recipients > LARGE_BYTES
     })
 }
+
+#[cfg(test)]
+mod tests;

@@ -8,9 +8,9 @@ use convoy_message::signal::{Harm, Signal};
 use convoy_message::{Class, Outcome};
 use convoy_state::model::OpenRecipient;
 
+use super::attempt::{Attempt, stage};
 use super::classify::QUEUE_BOUNCED;
 use super::hard_bounce::is_bad_domain;
-use super::record::{self, Attempt};
 
 pub(super) fn of(
     attempt: &Attempt<'_>,
@@ -31,7 +31,7 @@ pub(super) fn of(
         Class::Bounced => {
             let is_rejection = reply.starts_with('5') && status.0 == 5;
             (is_remote && is_rejection && !reason.starts_with(QUEUE_BOUNCED)).then(|| {
-                let stage = record::stage(attempt.stored, waiting, outcome);
+                let stage = stage(attempt.stored, waiting, outcome);
                 Signal::Result(harm_of(&format!("{status};smtp;{reply}"), stage))
             })
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use convoy_message::Outcome;
 use convoy_state::model::{OpenRecipient, RecipientResult};
 
-use super::record::Attempt;
+use super::attempt::Attempt;
 use super::results::{AttemptResults, Pending};
 
 /// Delay before the first retry, by when a reload of all nodes has usually finished.

@@ -15,7 +15,6 @@ use convoy_config::Config;
 use convoy_state::activity::EventKind;
 use convoy_state::model::{Due, OpenRecipient, Wake};
 use futures_util::{StreamExt as _, stream};
-use parking_lot::Mutex;
 
 use super::Router;
 use crate::bulk::no_source_ip::{PAGE_ROWS, next_page};
@@ -31,10 +30,6 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 const CONCURRENCY: usize = 64;
 /// A time after all due times.
 const END: Timestamp = Timestamp(u64::MAX);
-
-/// The earliest due time of the work that diverted queues have received since the last round.
-#[derive(Debug, Default)]
-pub(crate) struct DivertedWork(Mutex<HashMap<(QueueName, GroupId), Timestamp>>);
 
 /// Notes new work in queues whose virtual MTA is blocked.
 pub(crate) fn on_new_work(shared: &SharedContext, wakes: &[Wake]) {

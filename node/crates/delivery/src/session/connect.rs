@@ -1,11 +1,231 @@
-//! The connection phase of a session: host selection, source address, TCP and STARTTLS.
+//! Stage 2, connect: takes over another queue's idle connection, or opens a TCP connection,
+//! directly or through the node or proxy that has the source address.
 
-mod dial;
-mod host;
-pub(crate) mod hosts;
-mod late_hosts;
-mod login;
-pub(crate) mod origin;
-pub(crate) mod source_ip;
-mod starttls;
-mod tls_skip;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use convoy_base::clock::monotonic;
+use convoy_message::Status;
+use convoy_smtp::client::{Client, SmtpClientOptions};
+use convoy_tls::policy::ServerAuthentication;
+use tokio::sync::watch;
+
+use super::context::SessionContext;
+use super::opening::{
+    AttemptError, HostAttempt, HostError, NextHop, Requirements, deferred, smtp_path,
+};
+use super::secure::login;
+use super::sharing;
+use crate::context::SharedContext;
+use crate::observe::trace::{LineKind, Transcript};
+use crate::outcome::classify::QueueFailure;
+use crate::route::connection::{self, ConnectError};
+use crate::route::egress::{OpenTunnelError, Tunnel, TunnelRoute};
+use crate::route::origin::Origin;
+use crate::route::{plan, proxy_dial};
+use crate::smtp_connection::driver::{Driver, RawStream};
+use crate::smtp_connection::{Shareable, SmtpConnection};
+
+/// Takes over another queue's idle connection to `hop`, if there is one. In either case, the
+/// connection whose slot this session has received does not stay open beside it.
+pub(super) async fn reuse(
+    session: &SessionContext,
+    purpose: Requirements<'_>,
+    hop: &NextHop<'_>,
+    transcript: &Arc<Transcript>,
+) -> Option<Box<SmtpConnection>> {
+    let NextHop { candidate, tls_policy, origins, has_other_hosts } = hop;
+    let origin = origins.as_ref().ok().and_then(|origins| origins.front().copied());
+    let origin = origin.filter(|_| purpose.may_take_over());
+    let terms = origin.and_then(|origin| sharing::terms(session, origin, candidate, tls_policy));
+    let link = match terms {
+        Some(terms) => {
+            sharing::take_over(session, &terms, (candidate, tls_policy), transcript).await
+        }
+        None => None,
+    };
+    sharing::close_predecessor(session).await;
+    let mut link = link?;
+    link.scope.has_other_hosts = *has_other_hosts;
+    Some(link)
+}
+
+/// Connects from the first usable origin. Origins that fail are not tried again.
+pub(super) async fn open(host: &mut HostAttempt<'_>) -> Result<Driver, AttemptError> {
+    login::get_token(host).await?;
+    loop {
+        host.sources.ready().await;
+        match connect_from(host).await {
+            Ok(driver) => return Ok(driver),
+            Err(DialError::Server(reason)) => {
+                let reason = format!("{reason} ({})", host.candidate.address);
+                let failure = deferred(Status(4, 4, 1), reason);
+                return Err(AttemptError::Failed(failure));
+            }
+            Err(DialError::Origin(reason)) => {
+                host.transcript.write(LineKind::Connection, &reason);
+                host.sources.next(reason, false).await.map_err(AttemptError::NoSource)?;
+            }
+        }
+    }
+}
+
+async fn connect_from(host: &mut HostAttempt<'_>) -> Result<Driver, DialError> {
+    let (origin, chosen) = (host.sources.origin(), host.sources.address());
+    let HostAttempt { session, candidate, transcript, .. } = host;
+    let helo = plan::helo(&session.config, &session.queue.vmta, origin.source);
+    let (name, address) = (&candidate.host, candidate.address);
+    let any = if address.is_ipv4() { "0.0.0.0" } else { "::" };
+    let from = chosen.map_or_else(|| any.to_owned(), |local| local.to_string());
+    let by = origin.via_suffix();
+    let text = format!("connecting from {helo} ({from}{by}) to {name} ({})", address.ip());
+    transcript.write(LineKind::Connection, &text);
+    host.path = smtp_path();
+    host.local = None;
+    host.proof = ServerAuthentication::Clear;
+    host.success = None;
+    host.observed.connecting();
+    host.path.destination_ip = address.ip().to_string();
+    host.path.source_ip = from;
+    let Dialed { wire, local, leaving } = dial(session, origin, chosen, address).await?;
+    host.leaving = leaving;
+    if let Some(local) = local {
+        host.path.source_ip = local.ip().to_string();
+        transcript.write(LineKind::Connection, &format!("connected from {local}{by}"));
+    }
+    let mut profile = SmtpClientOptions::of(&session.settings, helo);
+    profile.keeps_dialogue = transcript.wants_commands();
+    host.local = local.map(|local| local.ip()).or(chosen);
+    let matcher = host.session.reply_matcher(host.local, &host.mta());
+    profile.keeps_replies = matcher.is_some();
+    let mut client = Client::new(profile, monotonic());
+    if host.skips_ehlo {
+        client.skip_ehlo();
+    }
+    let mut driver = Driver::new(client, wire, Arc::clone(host.transcript));
+    driver.matcher = matcher;
+    Ok(driver)
+}
+
+/// Why the connection could not be opened.
+enum DialError {
+    /// The server cannot be reached.
+    Server(String),
+    /// The source address is unusable, or its node or proxy is down. Another origin may work.
+    Origin(String),
+}
+
+/// A newly opened connection.
+struct Dialed {
+    wire: RawStream,
+    /// The connection's local address, if this node knows it.
+    local: Option<SocketAddr>,
+    leaving: Option<watch::Receiver<bool>>,
+}
+
+/// Connects to `address`, directly or through the node or proxy that has the source address.
+async fn dial(
+    session: &SessionContext,
+    origin: Origin<'_>,
+    source: Option<IpAddr>,
+    address: SocketAddr,
+) -> Result<Dialed, DialError> {
+    let timeout = session.settings.connect_timeout;
+    if let (Some(source), Some(way)) = (source, origin.proxy()) {
+        let source = SocketAddr::new(source, way.port);
+        let SharedContext { routing, runtime, config, .. } = &*session.shared;
+        let connected =
+            proxy_dial::connect(routing, runtime, config, way, source, address, timeout).await;
+        let stream = connected.map_err(DialError::Origin)?;
+        return Ok(Dialed { wire: RawStream::Direct(stream), local: None, leaving: None });
+    }
+    let (Some(source), Some(node)) = (source, origin.node) else {
+        return match connection::connect(address, source, timeout).await {
+            Ok(stream) => {
+                let local = stream.local_addr().ok();
+                Ok(Dialed { wire: RawStream::Direct(stream), local, leaving: None })
+            }
+            Err(ConnectError::Server(reason)) => Err(DialError::Server(reason)),
+            Err(ConnectError::Source(reason)) => {
+                let others =
+                    source.is_some_and(|source| session.shared.routing.egress.missing(source));
+                let why = if others { DialError::Origin } else { DialError::Server };
+                Err(why(reason))
+            }
+        };
+    };
+    let route = TunnelRoute { source, destination: address, timeout };
+    match session.shared.routing.egress.connect(node, route).await {
+        Ok(Tunnel { local, stream, leaving }) => Ok(Dialed {
+            wire: RawStream::tunnel(stream),
+            local: Some(local),
+            leaving: Some(leaving),
+        }),
+        Err(OpenTunnelError::Server(reason)) => Err(DialError::Server(reason)),
+        Err(OpenTunnelError::Node(reason)) => {
+            Err(DialError::Origin(format!("cannot send from {source} on {node}: {reason}")))
+        }
+    }
+}
+
+/// Sets up the next connection to the same host after `error`: in plaintext, with HELO, or from
+/// another source address. Fails if the host is not to be tried again.
+pub(super) async fn prepare_retry(
+    host: &mut HostAttempt<'_>,
+    error: AttemptError,
+) -> Result<(), HostError> {
+    match error {
+        AttemptError::Failed(failure) => {
+            // If a reply pattern disabled this source address, the host may accept another one.
+            let should_retry = matches!(failure, QueueFailure::Retry(_))
+                && is_refused_address(host)
+                && host.sources.next(String::new(), true).await.is_ok();
+            if !should_retry {
+                return Err(host.ended(failure, false));
+            }
+            host.record_failure(&host.with_host_name(failure));
+        }
+        AttemptError::DomainPolicy(failure) => return Err(host.ended(failure, true)),
+        AttemptError::NoSource(why) => return Err(HostError::NoSource(why)),
+        AttemptError::TunnelBroken(reason) => {
+            host.sources.next(reason, true).await.map_err(HostError::NoSource)?;
+        }
+        AttemptError::RetryInPlaintext(_) if host.in_clear.is_some() => {
+            let reason = "TLS failed, and so did going on without";
+            return Err(host.ended(deferred(Status(4, 7, 5), reason), false));
+        }
+        AttemptError::RetryInPlaintext(why) => host.in_clear = Some(why),
+        AttemptError::RetryWithHelo => host.skips_ehlo = true,
+        // Retry; resumption is no longer attempted with this host.
+        AttemptError::ResumptionFailed => {}
+        // Retry with the next mechanism or a new token.
+        AttemptError::LoginAgain => {}
+    }
+    Ok(())
+}
+
+/// Whether the connection's source address has been disabled for the queue.
+fn is_refused_address(host: &HostAttempt<'_>) -> bool {
+    host.local
+        .is_some_and(|local| host.session.shared.backoff.is_disabled(&host.session.queue, local))
+}
+
+/// Records what a new connection was opened for, and what it may be used for.
+pub(super) fn with_scope(
+    mut link: SmtpConnection,
+    host: HostAttempt<'_>,
+    purpose: Requirements<'_>,
+) -> SmtpConnection {
+    link.scope.preference = purpose.preference;
+    link.scope.has_other_hosts = host.has_other_hosts;
+    link.scope.is_failover = !purpose.tried.is_empty();
+    link.scope.shareable = shareable(host, &link).filter(|_| purpose.is_ordinary());
+    link
+}
+
+/// What other queues must know to take over `link`, or `None` if they may not.
+fn shareable(host: HostAttempt<'_>, link: &SmtpConnection) -> Option<Shareable> {
+    let origin = host.sources.origin();
+    let terms = sharing::terms(host.session, origin, &host.candidate, &host.tls_policy)?;
+    Shareable::new(link, terms, host.tls_result)
+}

@@ -3,21 +3,20 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use actix::Addr;
+use actix::Recipient;
 use actix::prelude::SendError;
-use convoy_base::clock::Timestamp;
+use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::QueueName;
 use convoy_config::{Config, DomainSettings};
-use convoy_message::Envelope;
-use convoy_message::{Outcome, RequireTls};
+use convoy_message::{Envelope, Outcome, RequireTls};
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use tokio::sync::{mpsc, watch};
 
 use crate::backoff::reply_matcher::ReplyMatcher;
 use crate::context::SharedContext;
-use crate::destination::Destination;
-use crate::limits::{LimitSpec, Permit, SourceLimits};
-use crate::messages::{FromSession, SessionEnd, SessionEvent};
+use crate::limits::{LimitSpec, Permit};
+use crate::messages::{Batch, FromSession, SessionEnd, SessionEvent};
+use crate::queue_limits::SourceLimits;
 use crate::tls::policy_lookup::PolicyLookup;
 
 /// The parameters with which a session is started.
@@ -34,7 +33,7 @@ pub(crate) struct SessionContext {
     pub(crate) queue: QueueName,
     /// The session's number within its destination.
     pub(crate) number: u64,
-    pub(crate) destination: Addr<Destination>,
+    pub(crate) destination: Recipient<FromSession>,
     /// Consecutive failed attempts to reach the queue's hosts. The queue was deferred after each of
     /// them.
     pub(crate) failures: u32,
@@ -178,4 +177,35 @@ impl SessionContext {
         // If the destination has stopped, the event is not needed.
         let _gone = self.destination.send(message).await;
     }
+}
+
+/// The current configuration and queue settings. Rewriting and signing use these, even if the
+/// session started under older ones.
+pub(super) fn current_config(session: &SessionContext) -> (Arc<Config>, Arc<DomainSettings>) {
+    let config = session.shared.config.load_full();
+    let settings = if Arc::ptr_eq(&config, &session.config) {
+        Arc::clone(&session.settings)
+    } else {
+        config.queue(&session.queue.domain, &session.queue.vmta)
+    };
+    (config, settings)
+}
+
+/// Charges a message to the limits of a source address. Returns false if they do not allow it now.
+pub(super) fn charge_source(
+    session: &SessionContext,
+    source: Option<IpAddr>,
+    batch: &mut Batch,
+) -> bool {
+    let Some(source) = source else { return true };
+    let (of_source, limits) = (session.source_limits(), &session.shared.limits);
+    let now = monotonic();
+    let volume = limits.charge(of_source.volumes(source), batch.size_bytes, now);
+    let Ok(volume) = volume else { return false };
+    let count = u32::try_from(batch.claim.recipients.len()).unwrap_or(u32::MAX);
+    if limits.spend(&of_source.messages(source), count, now).is_err() {
+        return false;
+    }
+    batch.volumes.extend(volume);
+    true
 }

@@ -1,13 +1,295 @@
-//! The sending phase of a session: prefetch, preparation and the SMTP transaction.
+//! Stage 4, send: runs one SMTP transaction, pipelines the next message after its final dot, and
+//! turns the replies into outcomes. `prepare` loads and signs a message beforehand.
 
-pub(crate) mod alignment;
-pub(crate) mod no_attempt;
-pub(crate) mod personal;
-pub(crate) mod prefetch;
-pub(crate) mod prepare;
-pub(crate) mod preview;
-pub(crate) mod requiretls;
-mod spf_check;
+mod alignment;
+pub(super) mod domains;
+pub(super) mod failover;
+pub(super) mod fit;
+pub(super) mod no_attempt;
+pub(super) mod personal;
+pub(super) mod prepare;
+pub(super) mod preview;
+pub(super) mod spf_check;
 mod suppression;
-pub(crate) mod tls_optional;
-pub(crate) mod transfer;
+mod trial;
+mod verdicts;
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use convoy_base::clock::{Timestamp, monotonic};
+use convoy_config::model::smtp_patterns;
+use convoy_smtp::client::{Event, Failure, Phase, RcptResult};
+use convoy_state::activity::EventKind;
+
+use self::failover::{Alternative, Failover};
+use self::prepare::{load_ahead, prepare_ahead, transaction};
+use super::context::SessionContext;
+use super::next_step::{NextStep, TransferResult, next_step, pattern_step};
+use super::outgoing::{LoadedBatch, MessageSource, NextMessage, PreparedMessage};
+use super::record::pending::{InDoubtTransaction, PendingCommits};
+use super::record::{EndedTransaction, resolve_doubt};
+use crate::limits::PreemptStage;
+use crate::messages::BatchEnd;
+use crate::observe::trace::LineKind;
+use crate::outcome::classify::{self, QueueFailure};
+use crate::smtp_connection::SmtpConnection;
+
+/// How a transaction ended.
+pub(super) enum TransactionEnd {
+    /// The SMTP client has a result for each recipient, plus the failure if the connection is no
+    /// longer usable, and the in-doubt state if the final dot was sent.
+    Verdicts(Vec<RcptResult>, Option<Failure>, Option<InDoubtTransaction>),
+    /// This node lost the right to send during the transaction.
+    Lost,
+}
+
+/// Starts the transaction of a message that was not pipelined.
+pub(super) fn begin(
+    session: &SessionContext,
+    link: &mut SmtpConnection,
+    loaded: &LoadedBatch,
+) -> Result<(), TransferResult> {
+    // A pause may have been set while the message waited for its turn or for a connection.
+    if session.is_held(&loaded.stored.envelope) {
+        return Err(TransferResult { result: BatchEnd::Paused, after: NextStep::Ready });
+    }
+    if let Some(meter) = link.driver.matcher.as_mut().and_then(|it| it.meter.as_mut()) {
+        meter.offered = loaded.waiting.len() as u64;
+    }
+    link.driver.client.send(monotonic(), transaction(loaded));
+    Ok(())
+}
+
+/// Runs the SMTP transaction. It is in doubt from just before the final dot, which is sent once
+/// `commits` has capacity.
+pub(super) async fn run_transaction(
+    session: &SessionContext,
+    link: &mut SmtpConnection,
+    prepared: &PreparedMessage,
+    batches: &mut MessageSource<'_>,
+    commits: &mut PendingCommits<'_>,
+) -> TransactionEnd {
+    let PreparedMessage { batch, in_flight, loaded, .. } = prepared;
+    fit::count(link, loaded);
+    if let Some(situation) = loaded.situation {
+        Arc::make_mut(&mut link.path).situation = Some(situation);
+    }
+    // Make the transaction uncancellable if so configured: some servers deliver the partial content
+    // of an aborted message.
+    if !session.settings.allow_cancel_during_transfer && !in_flight.finish() {
+        return TransactionEnd::Lost;
+    }
+    let group = batch.claim.locator.group;
+    let (mut verdicts, mut doubt) = (Vec::new(), None);
+    loop {
+        let event = tokio::select! {
+            biased;
+            event = link.driver.event() => event,
+            // The slot has been reassigned, so abort unless the final dot has already been sent.
+            () = session.permit.aborted(), if doubt.is_none() => return TransactionEnd::Lost,
+            // Drive earlier commits, so that a slow server does not delay them.
+            () = commits.drive() => return TransactionEnd::Lost,
+        };
+        match event {
+            Event::Finishing => {
+                if !wait_to_send_dot(session, link, commits).await {
+                    return TransactionEnd::Lost;
+                }
+                if !loaded.is_split {
+                    commits.drive_during(pin!(prefetch(session, link, batches))).await;
+                }
+                // The final dot comes next, after which the server may have the message. Nothing is
+                // awaited between these checks and sending it.
+                let stage = session.permit.stage();
+                let may_send = session.shared.store.source.may_send(group, batch.term);
+                if stage == PreemptStage::Stop || !may_send || !in_flight.finish() {
+                    return TransactionEnd::Lost;
+                }
+                doubt = Some(InDoubtTransaction::begin(session, batch.term, loaded));
+                link.driver.client.finish(monotonic());
+                // Pipeline the next message only if the connection has not been preempted. `stage`
+                // was read after the prefetch, so it also reflects a preemption during the
+                // prefetch.
+                if stage == PreemptStage::Stay {
+                    pipeline_next(link, batches);
+                }
+            }
+            Event::Done(done) => verdicts = done,
+            Event::Ready | Event::Next => return TransactionEnd::Verdicts(verdicts, None, doubt),
+            Event::Failed(failure) => {
+                return TransactionEnd::Verdicts(verdicts, Some(failure), doubt);
+            }
+            // The SMTP client does not emit these events during a transaction.
+            Event::Hello | Event::TlsRefused(_) | Event::StartTls | Event::Closed => {
+                let failure = Failure::TimedOut(Phase::Idle);
+                return TransactionEnd::Verdicts(verdicts, Some(failure), doubt);
+            }
+        }
+    }
+}
+
+/// Waits until enough results are committed that another final dot may be sent. Returns false if
+/// that fails or takes too long; the message is then retried as if it had never been started.
+async fn wait_to_send_dot(
+    session: &SessionContext,
+    link: &mut SmtpConnection,
+    commits: &mut PendingCommits<'_>,
+) -> bool {
+    tokio::select! {
+        biased;
+        end = commits.wait_for_capacity() => end != BatchEnd::Lost,
+        () = session.permit.aborted() => false,
+        // The server closed the connection or timed out.
+        _ = link.driver.event() => false,
+    }
+}
+
+/// Prefetches the next message just before the current one ends, if there is one and the session
+/// will continue.
+async fn prefetch(
+    session: &SessionContext,
+    link: &mut SmtpConnection,
+    batches: &mut MessageSource<'_>,
+) {
+    let recorded = BatchEnd::Reported { later: None };
+    // After a failover, the batch that was prefetched for the previous connection is still next.
+    if batches.next.is_some()
+        || link.driver.transcript.watches.has_any()
+        || pattern_step(link).is_some()
+        || !matches!(next_step(session, link, None, recorded), NextStep::Ready)
+    {
+        return;
+    }
+    let Some(batch) = batches.try_next() else { return };
+    let loaded = load_ahead(session, &batch).await;
+    let is_fit = |loaded: &LoadedBatch| {
+        let envelope = &loaded.stored.envelope;
+        link.protection.carries(envelope.require_tls).is_ok()
+            && no_attempt::is_within_schedule(envelope)
+            && !session.settings.check_spf_outbound
+            && session.shared.store.watches.of_message(envelope.id).is_none()
+            && fit::is_fit(session, link, loaded)
+    };
+    let loaded = loaded.ok().and_then(|loaded| domains::if_known_served(session, link, loaded));
+    batches.next = Some(match loaded.filter(is_fit) {
+        Some(loaded) => prepare_ahead(session, link, batch, loaded).await,
+        // The batch cannot be pipelined, so it is handled normally when it is reached.
+        None => NextMessage::Batch(batch),
+    });
+}
+
+/// Pipelines the next message's commands after the final dot of the current one, saving one round
+/// trip per message.
+fn pipeline_next(link: &mut SmtpConnection, batches: &mut MessageSource<'_>) {
+    if let Some(NextMessage::Prepared(next)) = &mut batches.next {
+        next.has_begun = link.driver.client.follow(monotonic(), transaction(&next.loaded));
+    }
+}
+
+/// Turns the server's replies into outcomes, and chooses the alternative if the transaction needs
+/// and has one.
+///
+/// # Errors
+///
+/// Returns the result of the batch if there is nothing to record for the message.
+pub(super) fn evaluate(
+    session: &SessionContext,
+    link: &mut SmtpConnection,
+    prepared: PreparedMessage,
+    end: TransactionEnd,
+    failover: &Failover,
+) -> Result<(EndedTransaction, Option<Alternative>), TransferResult> {
+    let TransactionEnd::Verdicts(verdicts, failure, doubt) = end else {
+        return Err(TransferResult { result: BatchEnd::Lost, after: NextStep::Closed });
+    };
+    if trial::has_failed(session, link, &verdicts, doubt.is_some()) {
+        return Err(TransferResult { result: BatchEnd::NotTried, after: NextStep::Quit });
+    }
+    match &failure {
+        Some(failure) => log_failure(session, link, failure),
+        None => link.transfers += 1,
+    }
+    let outcomes = verdicts::outcomes(session, link, &prepared.loaded, &verdicts);
+    let some_left = outcomes.len() < verdicts.len() || prepared.loaded.is_partial;
+    let ended = EndedTransaction { prepared, verdicts, outcomes, some_left, failure, doubt };
+    let alternative = failover.choose(session, link, &ended);
+    if !matches!(alternative, Some(Alternative::FewerRecipients(_)))
+        && let Some(early) = connection_failure(session, link, &ended)
+    {
+        resolve_doubt(ended.doubt);
+        let after = pattern_step(link).unwrap_or(early.after);
+        return Err(TransferResult { after, ..early });
+    }
+    Ok((ended, alternative))
+}
+
+fn log_failure(session: &SessionContext, link: &SmtpConnection, failure: &Failure) {
+    let text = format!("{failure} (connected to {})", link.mta);
+    link.driver.transcript.write(LineKind::Connection, &text);
+    session.shared.observer.status.event(&session.queue, EventKind::Queue, Timestamp::now(), &text);
+    if session.settings.log_transfer_failures {
+        tracing::warn!("{}: {text}", session.queue);
+    }
+}
+
+/// The result of the batch if the connection or the host has failed, and not the message.
+fn connection_failure(
+    session: &SessionContext,
+    link: &SmtpConnection,
+    ended: &EndedTransaction,
+) -> Option<TransferResult> {
+    let action = link.driver.matched_action();
+    if action.is_some_and(|action| action.course == smtp_patterns::QueueAction::BounceQueue) {
+        return None;
+    }
+    if let Some(failure) = &ended.failure {
+        return not_tried(session, link, ended, failure);
+    }
+    let (_, outcome, _) = ended.outcomes.first()?;
+    verdicts::refuses_plaintext(session, link, &ended.verdicts).then(|| TransferResult {
+        result: BatchEnd::NotTried,
+        after: NextStep::HostUnavailable(QueueFailure::Retry(outcome.clone())),
+    })
+}
+
+/// Detects session failures that say nothing about the message. The message then stays due and is
+/// sent on another connection.
+fn not_tried(
+    session: &SessionContext,
+    link: &SmtpConnection,
+    ended: &EndedTransaction,
+    failure: &Failure,
+) -> Option<TransferResult> {
+    let verdicts = &ended.verdicts;
+    if !verdicts.iter().all(|verdict| matches!(verdict, RcptResult::Broken(_))) {
+        return None;
+    }
+    let result = BatchEnd::NotTried;
+    // A connection that carried other messages has simply ended. Some servers reply 421 after a
+    // number of messages or recipients but remain available.
+    if link.transfers > 0 && (classify::ends_connection(failure) || ended.was_closed_at_rcpt()) {
+        return Some(TransferResult { result, after: NextStep::Closed });
+    }
+    let closed = matches!(failure, Failure::ServiceClosed { .. });
+    if closed && session.settings.smtp_421_means_mx_unavailable {
+        let failure = classify::session(failure, &link.mta, &session.settings);
+        return Some(TransferResult { result, after: NextStep::HostUnavailable(failure) });
+    }
+    // The tunnel broke before the final dot was sent.
+    let decided = matches!(failure, Failure::Closed { phase: Phase::End, .. });
+    if link.driver.is_tunnel_broken() && !decided {
+        return Some(TransferResult { result, after: NextStep::Closed });
+    }
+    // If there are no recipient results, the session ended before its first message started. There
+    // is nothing to commit, so report a failure of the host or queue, which gets the message
+    // retried.
+    let is_unused = verdicts.is_empty();
+    is_unused.then(|| {
+        let failure = classify::session(failure, &link.mta, &session.settings);
+        let is_one_of_several = link.scope.has_other_hosts || link.scope.is_failover;
+        let step =
+            if is_one_of_several { NextStep::HostUnavailable } else { NextStep::QueueFailed };
+        TransferResult { result, after: step(failure) }
+    })
+}

@@ -1,6 +1,6 @@
 //! Passes idle connections between queues that have the same next hop.
 //!
-//! A session that has nothing to send lists its connection in [`Offers`] and keeps it, with all its
+//! A session that has nothing to send lists its connection in `Offers` and keeps it, with all its
 //! slots. A new session of another queue plans its own route, selects its source address and looks
 //! up its TLS policy as usual. Just before it would connect, it asks for a listed connection with
 //! the same [`Terms`]. The session that gives up its connection ends.
@@ -8,26 +8,21 @@
 //! A connection is listed only when all its results are committed, so the bound on in-doubt
 //! messages per connection holds across queues.
 
-mod offers;
-mod terms;
-pub(crate) mod trial;
-
 use std::sync::Arc;
-use std::thread::{self, ThreadId};
 use std::time::Duration;
 
-use convoy_base::clock::{Instant, monotonic};
+use convoy_base::clock::monotonic;
 use convoy_dns::mx_route::Candidate;
-use convoy_tls::policy::TlsRptResult;
 use tokio::sync::oneshot;
 
-use self::offers::Offered;
-pub(crate) use self::offers::{Offers, Request};
-pub(crate) use self::terms::Terms;
-use super::connect::hosts::SmtpConnection;
-use super::{SessionAction, SessionContext};
+use super::context::SessionContext;
 use crate::limits::IdleMark;
 use crate::observe::trace::{LineKind, Transcript};
+use crate::queue_limits::SourceLimits;
+use crate::route::origin::Origin;
+use crate::smtp_connection::offers::{Offered, Request};
+use crate::smtp_connection::terms::Terms;
+use crate::smtp_connection::{Shareable, SmtpConnection};
 use crate::tls::policy_lookup::HostTlsPolicy;
 
 /// A connection is not offered once it is this old. Without a bound, a trickle of mail would keep
@@ -37,36 +32,6 @@ const AGE_MAX: Duration = Duration::from_secs(300);
 const SUCCESSOR_WAIT: Duration = Duration::from_secs(1);
 /// How long a connection waits for the reply to QUIT while another queue waits for its slot.
 pub(super) const QUIT_WAIT: Duration = Duration::from_millis(200);
-
-/// What is known about a connection that may be shared.
-pub(crate) struct Shareable {
-    terms: Arc<Terms>,
-    thread: ThreadId,
-    opened_at: Instant,
-    /// The connection's result for TLS reports, with its detail.
-    tls_result: (TlsRptResult, String),
-}
-
-impl Shareable {
-    /// Describes a connection that this thread has just opened. Returns `None` after a fallback to
-    /// plaintext, since the next queue may succeed with TLS, and if the server limits the number of
-    /// domains per connection.
-    pub(crate) fn new(
-        link: &SmtpConnection,
-        terms: Terms,
-        tls_result: (TlsRptResult, String),
-    ) -> Option<Self> {
-        let client = &link.driver.client;
-        let is_tls_unused = link.path.tls.is_none() && client.extensions().starttls;
-        let fell_back = client.skips_ehlo() || (is_tls_unused && terms.uses_starttls());
-        (!fell_back && client.limits().recipient_domains.is_none()).then(|| Self {
-            terms: Arc::new(terms),
-            thread: thread::current().id(),
-            opened_at: monotonic(),
-            tls_result,
-        })
-    }
-}
 
 /// The state of a session whose queue has nothing to send. While it exists, the session can lose
 /// its slot or its connection to another queue.
@@ -97,11 +62,13 @@ impl<'a> IdleSession<'a> {
     /// Handles preemption. A queue that waits for a slot has not planned its route yet, so it gets
     /// the slot first and then asks for the connection, to use it or to close it. Otherwise no
     /// connection would be shared while queues are waiting.
-    pub(super) async fn preempted(mut self) -> SessionAction {
+    ///
+    /// Returns the request for the connection, or else how long QUIT may wait for its reply.
+    pub(super) async fn preempted(mut self) -> Result<Request, Duration> {
         let passed = self.offered.as_mut().and_then(|offered| {
             self.session.permit.pass_on(offered.number).map(|abandoned| (offered, abandoned))
         });
-        let Some((offered, abandoned)) = passed else { return SessionAction::Yield(QUIT_WAIT) };
+        let Some((offered, abandoned)) = passed else { return Err(QUIT_WAIT) };
         let request = tokio::select! {
             biased;
             request = offered.requested() => request,
@@ -109,7 +76,7 @@ impl<'a> IdleSession<'a> {
             () = tokio::time::sleep(SUCCESSOR_WAIT) => None,
         };
         // The connection has no slot, so it must not stay open for the reply to QUIT.
-        request.map_or(SessionAction::Yield(Duration::ZERO), SessionAction::PassOn)
+        request.ok_or(Duration::ZERO)
     }
 }
 
@@ -177,4 +144,29 @@ pub(crate) async fn close_predecessor(session: &SessionContext) {
         drop(link);
         session.shared.limits.release_slots(&session.permit, &slot_limits);
     }
+}
+
+/// The terms of the session's connection from `origin` to a host, or `None` if it cannot be shared.
+pub(super) fn terms(
+    session: &SessionContext,
+    origin: Origin<'_>,
+    candidate: &Candidate,
+    tls: &HostTlsPolicy,
+) -> Option<Terms> {
+    if !may_share(session) {
+        return None;
+    }
+    Terms::of((&session.config, &session.settings), &session.queue.vmta, origin, candidate, tls)
+}
+
+/// Whether a session may give and take connections. A queue with a limit on new connections keeps
+/// its own, because it could not replace them at once.
+fn may_share(session: &SessionContext) -> bool {
+    session.settings.share_connections
+        && !session.is_rollup
+        && !session.in_backoff
+        && session.failures == 0
+        && session.connects.is_empty()
+        && session.counted.is_empty()
+        && !SourceLimits::new(&session.settings, &session.queue).any()
 }

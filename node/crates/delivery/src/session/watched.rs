@@ -7,11 +7,12 @@ use convoy_base::id::MessageId;
 use convoy_proto::admin::watch_event::Event;
 use convoy_proto::admin::{ConnectionFailure, TestTransfer};
 
-use super::SessionContext;
-use super::connect::hosts::{OpenError, SmtpConnection};
+use super::context::SessionContext;
+use super::opening::OpenError;
 use crate::content::dkim::Signatures;
 use crate::observe::trace::Transcript;
 use crate::observe::watch::describe;
+use crate::smtp_connection::SmtpConnection;
 
 /// Attaches the watches whose message a new connection may carry. `domain` is the recipient domain
 /// for which a shared queue connects.

@@ -20,7 +20,8 @@ use tonic::{Request, Response, Status};
 use super::Shaping;
 use super::coordinator::{self, Coordinator};
 use super::row::millis;
-use crate::context::SharedContext;
+use crate::limits::Limits;
+use crate::runtime::Runtime;
 
 /// Nodes report this many times in the shortest control period, but at least once a second.
 const REPORTS_PER_INTERVAL: u32 = 10;
@@ -35,12 +36,18 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_REPORT_BYTES: usize = 16 << 20;
 
 /// Runs adaptive shaping until the node stops.
-pub(crate) async fn run(shared: Arc<SharedContext>, meta: Arc<dyn Meta>, peers: Arc<dyn Peers>) {
+pub(crate) async fn run(
+    shaping: Arc<Shaping>,
+    limits: Arc<Limits>,
+    runtime: Arc<Runtime>,
+    meta: Arc<dyn Meta>,
+    peers: Arc<dyn Peers>,
+) {
     tokio::select! {
-        () = shared.runtime.stopped() => {}
-        () = send_reports(&shared.shaping, &*meta, &*peers) => {}
-        () = decide(&shared.shaping, &*meta) => {}
-        () = apply_limits(&shared) => {}
+        () = runtime.stopped() => {}
+        () = send_reports(&shaping, &*meta, &*peers) => {}
+        () = decide(&shaping, &*meta) => {}
+        () = apply_limits(&shaping, &limits) => {}
     }
 }
 
@@ -120,11 +127,11 @@ async fn commit(meta: &dyn Meta, batch: &[Update]) {
 
 /// Applies changed connection limits to the open connections. Rates need nothing, because they are
 /// looked up for each message, and at least once a second while mail waits for them.
-async fn apply_limits(shared: &SharedContext) {
-    let mut cluster = shared.shaping.cluster.clone();
-    let mut known = shared.shaping.controllers();
+async fn apply_limits(shaping: &Shaping, limits: &Limits) {
+    let mut cluster = shaping.cluster.clone();
+    let mut known = shaping.controllers();
     while cluster.changed().await.is_ok() {
-        let current = shared.shaping.controllers();
+        let current = shaping.controllers();
         if Arc::ptr_eq(&known, &current) {
             continue;
         }
@@ -132,7 +139,7 @@ async fn apply_limits(shared: &SharedContext) {
             let [old, new] = [&known, &current]
                 .map(|all| all.get(&row.provider, source).and_then(|row| row.limits?.connections));
             if old != new {
-                shared.limits.resize(&shared.shaping.connections(&row.provider, source));
+                limits.resize(&shaping.connections(&row.provider, source));
             }
         }
         known = current;

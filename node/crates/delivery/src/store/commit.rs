@@ -4,19 +4,16 @@
 use std::time::Duration;
 
 use convoy_base::clock::monotonic;
-use convoy_base::id::{GroupId, Locator};
+use convoy_base::id::Locator;
 use convoy_proto::admin::watch_event::Event;
 use convoy_state::api::ReportError;
 use convoy_state::codec::entry_size::split_report;
 use convoy_state::excerpt::Excerpt;
 use convoy_state::model::AttemptReport;
-use futures_util::future::BoxFuture;
 
-use super::{QueueStore, hold};
+use super::{QueueStore, hold, retry_until_committed};
 use crate::outcome::results::AttemptResults;
 
-/// Delay between attempts to commit the same results.
-const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// How long the commit of a result waits for an earlier, interrupted attempt to be marked in the
 /// queue as having an unknown result.
 const MARK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -77,23 +74,6 @@ async fn record_all(
         }
     }
     is_complete
-}
-
-/// Retries `propose` while it fails for lack of a leader and this node is still responsible.
-pub(super) async fn retry_until_committed<'a>(
-    store: &QueueStore,
-    group: GroupId,
-    term: u64,
-    propose: impl Fn() -> BoxFuture<'a, Result<(), ReportError>>,
-) -> Result<(), ReportError> {
-    loop {
-        match propose().await {
-            Err(ReportError::LostLeadership) if store.source.is_responsible(group, term) => {
-                tokio::time::sleep(RETRY_DELAY).await;
-            }
-            result => return result,
-        }
-    }
 }
 
 /// Waits until any interrupted earlier attempt at the message has been marked in the queue as

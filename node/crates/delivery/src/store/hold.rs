@@ -10,9 +10,8 @@ use convoy_base::id::{Locator, MessageId};
 use convoy_message::{Class, Status};
 use convoy_state::model::{AttemptReport, OpenRecipient, RecipientResult};
 
-use super::QueueStore;
-use super::commit::retry_until_committed;
 use super::unknown_attempts::MAX_UNKNOWN_ATTEMPTS;
+use super::{QueueStore, retry_until_committed};
 use crate::outcome::classify;
 
 /// Puts recipients with too many unknown results on hold. Returns false if this node can no longer

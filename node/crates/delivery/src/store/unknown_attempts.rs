@@ -7,7 +7,7 @@ use convoy_base::id::Locator;
 use convoy_state::model::{OpenRecipient, UnknownAttempt};
 use parking_lot::Mutex;
 
-use crate::destination::claims::Key;
+use super::claims::Key;
 
 /// A recipient is put on hold after this many attempts with an unknown result.
 pub(crate) const MAX_UNKNOWN_ATTEMPTS: u32 = 5;

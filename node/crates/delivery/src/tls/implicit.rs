@@ -9,7 +9,9 @@ use convoy_tls::policy::{Decision, Event, SkipHost, Step};
 
 use super::policy_lookup::HostTlsPolicy;
 use crate::outcome::classify;
-use crate::session::HANDSHAKE_TIMEOUT;
+
+/// Timeout for a TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A failed handshake defers even REQUIRETLS mail. Before its greeting, a host that fails the
 /// handshake cannot be told from one that is down, or from a wrong port in our configuration.

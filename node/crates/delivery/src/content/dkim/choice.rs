@@ -3,7 +3,10 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+use convoy_base::id::Locator;
 use convoy_config::settings::{Identity, SignatureSettings};
+use convoy_config::{Config, DomainSettings};
 use convoy_mailauth::dkim::{self, Algorithm, Key};
 use convoy_message::address::Address;
 use convoy_message::headers::Headers;
@@ -11,13 +14,32 @@ use convoy_message::{KeyText, MessageDkimOptions};
 use convoy_proto::objects::DkimKeyState;
 use convoy_state::meta::directory::Directory;
 
+use super::failure::SigningFailure;
 use super::message_keys::MessageKeyCache;
 use super::replicated_keys::SealedKey;
-use super::{SigningFailure, SigningInput};
+use crate::content::rewrite::HeaderSection;
 
 /// Maximum length of an identity or query method from a message. Even fully escaped, such a tag
 /// fits into one line.
 const MAX_TAG_BYTES: usize = 320;
+
+/// A message to be signed, with the settings that apply to it. It owns its data, so that it can
+/// move to another thread.
+pub(crate) struct SigningInput {
+    pub(super) config: Arc<Config>,
+    /// The settings of the message's queue.
+    pub(super) settings: Arc<DomainSettings>,
+    pub(super) vmta: String,
+    pub(super) locator: Locator,
+    pub(super) options: Option<Box<MessageDkimOptions>>,
+    pub(super) is_internal: bool,
+    pub(super) has_null_sender: bool,
+    pub(super) message: Bytes,
+    /// The rewritten header section, if it differs from the stored one.
+    pub(super) section: Option<HeaderSection>,
+    /// For a tenant's message: the only keys that sign it, or why there are none.
+    pub(super) tenant_keys: Option<Result<Vec<SelectedKey>, SigningFailure>>,
+}
 
 /// A key that can sign. Choosing one is cheap, because a replicated key is opened only to sign.
 #[derive(Clone, Debug)]

@@ -6,8 +6,8 @@ use convoy_message::headers::Headers;
 use convoy_proto::objects::{DkimKeyState, Tenant};
 use convoy_state::meta::directory::Directory;
 
-use super::SigningFailure;
 use super::choice::{SelectedKey, SigningIdentity, is_name, replicated};
+use super::failure::SigningFailure;
 
 /// The tenant's active keys for the `From` domain or its closest parent that has any: one key for
 /// each algorithm.

@@ -1,5 +1,6 @@
 use std::path::Path;
 
+use convoy_base::id::Locator;
 use convoy_tls::cert::dkim_keys;
 use convoy_tlsrpt::{Report, mail};
 

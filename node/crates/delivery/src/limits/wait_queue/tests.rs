@@ -4,6 +4,9 @@ use convoy_base::clock::monotonic;
 
 use super::*;
 
+type Preemption = super::Preemption<()>;
+type WaitQueue = super::WaitQueue<()>;
+
 const UNITS: u64 = 3;
 
 fn priority(level: u8, interruption: Interruption) -> Priority {

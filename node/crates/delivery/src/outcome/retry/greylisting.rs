@@ -12,7 +12,7 @@ use convoy_config::settings::SourceHost;
 use convoy_message::{Class, Outcome, Status};
 use convoy_state::model::OpenRecipient;
 
-use crate::outcome::record::Attempt;
+use crate::outcome::attempt::Attempt;
 use crate::route::plan;
 
 /// How many consecutive attempts use one address if the reply does not mention greylisting. The

@@ -12,7 +12,7 @@ use convoy_message::{Class, Outcome, RequireTls, Status};
 
 use super::macros::Macros;
 use crate::outcome::classify;
-use crate::session::send::prepare::LoadedBatch;
+use crate::session::outgoing::LoadedBatch;
 
 /// Writes a message to each recipient's file and returns one outcome per recipient.
 pub(crate) async fn deliver(

@@ -16,18 +16,18 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
 use super::local;
-use crate::destination::cursor::Batch;
 use crate::limits::PreemptStage;
-use crate::messages::{BatchEnd, SessionEnd, SessionEvent};
+use crate::messages::{Batch, BatchEnd, SessionEnd, SessionEvent};
 use crate::observe::trace::{LineKind, Transcript};
+use crate::outcome::attempt::DeliveryPath;
 use crate::outcome::classify::{self, QueueFailure};
 use crate::outcome::in_flight::InFlightGuard as UnderWay;
-use crate::outcome::record::DeliveryPath;
-use crate::session::SessionContext;
-use crate::session::result::in_doubt::InDoubtTransaction;
-use crate::session::send::prefetch::MessageSource;
-use crate::session::send::prepare::{LoadedBatch, load};
-use crate::session::send::{no_attempt, personal, transfer};
+use crate::session::context::SessionContext;
+use crate::session::outgoing::{LoadedBatch, MessageSource};
+use crate::session::record;
+use crate::session::record::pending::InDoubtTransaction;
+use crate::session::send::prepare::load;
+use crate::session::send::{no_attempt, personal};
 
 /// The delivery type as written in accounting records.
 const TYPE: &str = "http-delivery";
@@ -145,7 +145,7 @@ async fn bounce_requiretls(
     let outcome = classify::local_outcome(Class::Bounced, Status(5, 7, 10), why);
     let outcomes = (0..loaded.waiting.len()).map(|n| (n, outcome.clone(), true)).collect();
     let path = DeliveryPath { dlv_type: TYPE, ..DeliveryPath::default() };
-    transfer::report(session, batch, loaded, &path, outcomes).await
+    record::report(session, batch, loaded, &path, outcomes).await
 }
 
 /// POSTs a message and commits the result. Also returns a session end if the server is not
@@ -177,7 +177,7 @@ async fn send(
     transcript.write(LineKind::Command, &format!("{mark}{}", outcome.reason));
     let outcome = Outcome { mta, ..outcome };
     let outcomes = vec![(0, outcome.clone(), true)];
-    let result = transfer::report(session, batch, loaded, &path, outcomes).await;
+    let result = record::report(session, batch, loaded, &path, outcomes).await;
     if result == BatchEnd::Lost {
         return (result, None);
     }

@@ -5,14 +5,14 @@ use convoy_message::{Class, Outcome, Status};
 use tokio::sync::mpsc;
 
 use super::{file, pipe};
-use crate::destination::cursor::Batch;
-use crate::messages::{BatchEnd, SessionEnd, SessionEvent};
+use crate::messages::{Batch, BatchEnd, SessionEnd, SessionEvent};
+use crate::outcome::attempt::DeliveryPath;
 use crate::outcome::classify;
 use crate::outcome::in_flight::InFlightGuard;
-use crate::outcome::record::DeliveryPath;
-use crate::session::SessionContext;
-use crate::session::result::in_doubt::InDoubtTransaction;
-use crate::session::send::{no_attempt, personal, prepare, transfer};
+use crate::session::context::SessionContext;
+use crate::session::record;
+use crate::session::record::pending::InDoubtTransaction;
+use crate::session::send::{no_attempt, personal, prepare};
 
 pub(crate) async fn run(
     session: &SessionContext,
@@ -102,7 +102,7 @@ async fn deliver(session: &SessionContext, batch: &Batch) -> BatchEnd {
     };
     let path = DeliveryPath { dlv_type, is_final: true, ..DeliveryPath::default() };
     let outcomes = outcomes.into_iter().enumerate().map(|(i, outcome)| (i, outcome, true));
-    let end = transfer::report(session, batch, &loaded, &path, outcomes.collect()).await;
+    let end = record::report(session, batch, &loaded, &path, outcomes.collect()).await;
     if end != BatchEnd::Lost
         && let Some(doubt) = doubt
     {

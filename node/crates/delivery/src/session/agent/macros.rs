@@ -3,7 +3,7 @@
 use convoy_message::address::unquoted;
 use convoy_message::{BodyType, Envelope, Recipient, received};
 
-use crate::session::send::prepare::LoadedBatch;
+use crate::session::outgoing::LoadedBatch;
 
 /// The values that macros expand to.
 pub(crate) struct Macros<'a> {

@@ -26,10 +26,10 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::macros::Macros;
-use crate::destination::cursor::Batch;
+use crate::messages::Batch;
 use crate::outcome::classify;
-use crate::session::SessionContext;
-use crate::session::send::prepare::LoadedBatch;
+use crate::session::context::SessionContext;
+use crate::session::outgoing::LoadedBatch;
 
 /// Maximum bytes of a command's output that are kept. The rest is read and discarded.
 const OUTPUT_MAX: usize = 1024;

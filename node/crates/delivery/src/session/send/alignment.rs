@@ -1,16 +1,14 @@
 //! Finds the DMARC identifiers of a message that is about to be sent.
 
-use std::sync::Once;
-
 use convoy_mailauth::{dkim, dmarc};
 use convoy_message::address::{Address, domain_key};
 use convoy_message::headers::Headers;
 
-use super::prepare::LoadedBatch;
 use crate::observe::alignment::Alignment;
 use crate::route::plan;
-use crate::session::SessionContext;
-use crate::session::connect::hosts::SmtpConnection;
+use crate::session::context::SessionContext;
+use crate::session::outgoing::LoadedBatch;
+use crate::smtp_connection::SmtpConnection;
 
 /// The alignment of a message that has its signatures.
 pub(super) fn of(
@@ -31,21 +29,4 @@ pub(super) fn of(
     };
     let sender = loaded.stored.envelope.sender.address().map_or_else(helo, Address::domain_key);
     session.shared.alignment.of(&author, &sender, &signers)
-}
-
-/// Counts the recipients of an attempt, and returns the value of their field `dmarcAlignment`.
-pub(crate) fn account(
-    session: &SessionContext,
-    alignment: Alignment,
-    recipients: usize,
-) -> &'static str {
-    session.shared.alignment.count(alignment, recipients);
-    if session.shared.store.metadata.borrow().supports_objects() {
-        return alignment.name();
-    }
-    static WARNED: Once = Once::new();
-    WARNED.call_once(|| {
-        tracing::warn!("the accounting field dmarcAlignment stays empty below cluster level 2");
-    });
-    ""
 }

@@ -6,14 +6,13 @@ use convoy_config::model::pseudo_queues::PseudoQueue;
 use convoy_message::{Class, Envelope, Outcome, Recipient, ScheduleState, Status};
 use convoy_state::model::{AttemptReport, OpenRecipient, RecipientResult};
 
-use super::prepare::{LoadedBatch, Unsendable};
-use super::transfer;
-use crate::destination::cursor::Batch;
-use crate::messages::BatchEnd;
+use crate::content::dkim::SigningFailure;
+use crate::messages::{Batch, BatchEnd};
+use crate::outcome::attempt::DeliveryPath;
 use crate::outcome::classify;
-use crate::outcome::record::DeliveryPath;
-use crate::session::SessionContext;
-use crate::session::result::record::report_unavailable_key;
+use crate::session::context::SessionContext;
+use crate::session::outgoing::LoadedBatch;
+use crate::session::record::{self, report_unavailable_key};
 use crate::store::commit::commit_reports;
 
 /// Processes a batch from a pseudo-queue, whose name determines the action.
@@ -68,7 +67,15 @@ async fn bounce(
     outcomes: Vec<Outcome>,
 ) -> BatchEnd {
     let all = outcomes.into_iter().enumerate().map(|(i, outcome)| (i, outcome, false)).collect();
-    transfer::report(session, batch, loaded, &DeliveryPath::default(), all).await
+    record::report(session, batch, loaded, &DeliveryPath::default(), all).await
+}
+
+/// Why a message cannot be sent in this attempt.
+pub(crate) enum Unsendable {
+    /// A signature is missing, and `dkim-hold-unsigned` applies or the fault is this node's.
+    Unsigned(SigningFailure),
+    /// The job that folds, converts and signs the message did not finish.
+    NotAdapted,
 }
 
 /// Defers a message that could not be prepared for sending. The deferral does not count as an
@@ -92,7 +99,7 @@ pub(crate) async fn defer_unsendable(
         return report_unavailable_key(session, batch, loaded, &outcome).await;
     }
     let all = (0..loaded.waiting.len()).map(|i| (i, outcome.clone(), false)).collect();
-    transfer::report(session, batch, loaded, &DeliveryPath::default(), all).await
+    record::report(session, batch, loaded, &DeliveryPath::default(), all).await
 }
 
 /// Defers a batch because of a local fault. The deferral does not count as an attempt.
@@ -104,7 +111,7 @@ pub(super) async fn defer(
 ) -> BatchEnd {
     let outcome = classify::local_outcome(Class::Deferred, Status(4, 3, 0), reason);
     let all = (0..loaded.waiting.len()).map(|i| (i, outcome.clone(), false)).collect();
-    transfer::report(session, batch, loaded, &DeliveryPath::default(), all).await
+    record::report(session, batch, loaded, &DeliveryPath::default(), all).await
 }
 
 /// Whether the message's schedule allows it to be sent now.

@@ -16,12 +16,11 @@ use convoy_secret::recipient_token::{self, Purpose, SentTo};
 use convoy_state::meta::model::Cluster;
 
 use super::no_attempt;
-use super::prepare::{LoadedBatch, settings_now};
 use crate::content::rewrite::{HeaderSection, trace_fields_end};
 use crate::context::SharedContext;
-use crate::destination::cursor::Batch;
-use crate::messages::BatchEnd;
-use crate::session::SessionContext;
+use crate::messages::{Batch, BatchEnd};
+use crate::session::context::{SessionContext, current_config};
+use crate::session::outgoing::LoadedBatch;
 
 const LINK_FIELD: &str = "List-Unsubscribe";
 const POST_FIELD: &str = "List-Unsubscribe-Post";
@@ -61,7 +60,7 @@ impl Purposes {
 pub(crate) fn wanted(session: &SessionContext, loaded: &LoadedBatch) -> Option<PersonalFields> {
     let envelope = &loaded.stored.envelope;
     let purposes = Purposes::of(&session.shared, envelope)?;
-    let (config, settings) = settings_now(session);
+    let (config, settings) = current_config(session);
     PersonalFields::of((&config, &settings), purposes, loaded)
 }
 

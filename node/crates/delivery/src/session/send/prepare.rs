@@ -13,25 +13,24 @@ use convoy_smtp::client::{Rcpt, Transaction};
 use convoy_state::activity::EventKind;
 use convoy_state::excerpt::Excerpt;
 use convoy_state::model::{BodyFault, OpenRecipient};
-use convoy_tls::policy::PolicyInput;
 
-use super::prefetch::NextMessage;
-use super::transfer::{NextStep, TransferResult, fit, is_disabled};
-use super::{alignment, no_attempt, personal, requiretls, spf_check, suppression};
+use super::no_attempt::{self, Unsendable};
+use super::{alignment, personal, suppression};
 use crate::content::adapt;
 use crate::content::body_cache::SMALL_BODY_BYTES;
-use crate::content::dkim::{Signatures, Signer, SigningFailure};
-use crate::content::rewrite::{self, HeaderSection};
+use crate::content::dkim::Signer;
 use crate::content::workers::{Cost, Job};
-use crate::destination::cursor::Batch;
 use crate::limits::PreemptStage;
-use crate::messages::BatchEnd;
-use crate::observe::alignment::Alignment;
+use crate::messages::{Batch, BatchEnd};
 use crate::observe::trace::LineKind;
-use crate::outcome::in_flight::InFlightGuard;
-use crate::session::connect::hosts::{Requirements, SmtpConnection};
-use crate::session::result::record::report_fault;
-use crate::session::{SessionContext, rollup, watched};
+use crate::session::context::{SessionContext, current_config};
+use crate::session::next_step::{NextStep, TransferResult, is_disabled};
+use crate::session::outgoing::{
+    JobOutput, LoadedBatch, NextMessage, PreparedMessage, SigningMessage,
+};
+use crate::session::record::report_fault;
+use crate::session::watched;
+use crate::smtp_connection::SmtpConnection;
 use crate::store::hold;
 
 /// How long a session waits for memory for a large message. The connection to the server is idle
@@ -42,81 +41,6 @@ const MEMORY_WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const PREFETCH_SIGNING_WAIT: Duration = Duration::from_millis(10);
 /// The result for a batch whose message is no longer in the queue.
 const GONE: BatchEnd = BatchEnd::Reported { later: None };
-
-/// The message and the recipients of a batch, loaded from the store.
-pub(crate) struct LoadedBatch {
-    pub(crate) stored: Excerpt,
-    pub(crate) waiting: Vec<OpenRecipient>,
-    /// Header fields that this attempt prepends to the message: its DKIM signatures.
-    pub(crate) head: Bytes,
-    /// The message as it is stored, with a malformed header repaired.
-    pub(crate) body: Bytes,
-    /// The rewritten header section, if it differs from the stored one.
-    pub(crate) section: Option<HeaderSection>,
-    /// The whole message without signatures, if it was folded or converted for this attempt.
-    pub(super) adapted: Option<Bytes>,
-    /// The DMARC alignment of the signed message, if it is tracked.
-    pub(crate) alignment: Option<Alignment>,
-    /// Whether the header is sent as internationalised, which takes SMTPUTF8.
-    has_utf8_header: bool,
-    /// Whether some recipients of the batch were left out because they need a different connection.
-    pub(crate) is_partial: bool,
-    /// Whether some recipients were left out because each needs its own header fields.
-    pub(crate) is_split: bool,
-    /// The TLS policy inputs of the message's domain, if the connection may have been opened for
-    /// another domain.
-    pub(crate) situation: Option<PolicyInput>,
-}
-
-impl LoadedBatch {
-    /// Rewrites a stored message for sending through `vmta`.
-    pub(super) fn new(
-        (config, settings): (&Config, &DomainSettings),
-        vmta: &str,
-        mut stored: Excerpt,
-        waiting: Vec<OpenRecipient>,
-        body: Bytes,
-        now: Timestamp,
-    ) -> Self {
-        rewrite::rewrite_sender(config, vmta, &mut stored.envelope);
-        let body = adapt::with_repaired_header(body);
-        let section =
-            rewrite::rewrite_headers(config, settings, vmta, &stored.envelope, &body, now);
-        Self {
-            stored,
-            waiting,
-            head: Bytes::new(),
-            body,
-            section,
-            adapted: None,
-            alignment: None,
-            has_utf8_header: false,
-            is_partial: false,
-            is_split: false,
-            situation: None,
-        }
-    }
-
-    const fn is_large(&self) -> bool {
-        self.stored.envelope.size_bytes > SMALL_BODY_BYTES
-    }
-
-    fn has_unknown(&self) -> bool {
-        self.waiting.iter().any(|waiting| waiting.unknown.is_some())
-    }
-
-    /// The message as it is sent, without signatures, in two parts. The first is the rewritten
-    /// header section, which consists of whole lines and is usually empty.
-    pub(crate) fn pieces(&self) -> (Bytes, Bytes) {
-        if let Some(message) = &self.adapted {
-            return (Bytes::new(), message.clone());
-        }
-        match &self.section {
-            Some(HeaderSection { text, rest }) => (text.clone(), self.body.slice(*rest..)),
-            None => (Bytes::new(), self.body.clone()),
-        }
-    }
-}
 
 /// Loads the message and the batch's pending recipients, or returns how the batch ended if there is
 /// nothing to send. The result is `NotTried` if memory for a large message is not available in
@@ -248,29 +172,8 @@ fn select(
         return Err(BatchEnd::Reported { later: later.iter().map(|w| w.due).min() });
     }
     stored.waiting.clear();
-    let (config, settings) = settings_now(session);
+    let (config, settings) = current_config(session);
     Ok(LoadedBatch::new((&config, &settings), &session.queue.vmta, stored, waiting, body, now))
-}
-
-/// The current configuration and queue settings. Rewriting and signing use these, even if the
-/// session started under older ones.
-pub(super) fn settings_now(session: &SessionContext) -> (Arc<Config>, Arc<DomainSettings>) {
-    let config = session.shared.config.load_full();
-    let settings = if Arc::ptr_eq(&config, &session.config) {
-        Arc::clone(&session.settings)
-    } else {
-        config.queue(&session.queue.domain, &session.queue.vmta)
-    };
-    (config, settings)
-}
-
-/// A message that is loaded, signed and ready to send.
-pub(crate) struct PreparedMessage {
-    pub(crate) batch: Batch,
-    pub(crate) in_flight: InFlightGuard,
-    pub(crate) loaded: LoadedBatch,
-    /// Whether its first commands were already pipelined after the previous message's final dot.
-    pub(crate) has_begun: bool,
 }
 
 /// Builds the SMTP transaction for the message.
@@ -304,18 +207,8 @@ pub(crate) fn transaction(loaded: &LoadedBatch) -> Transaction {
     }
 }
 
-/// The adapted message, if it differs, and the signatures.
-type JobOutput = (Option<Bytes>, Signatures);
-
-/// A prefetched message whose job has yet to finish.
-pub(crate) struct SigningMessage {
-    pub(crate) batch: Batch,
-    loaded: LoadedBatch,
-    job: Job<JobOutput>,
-}
-
 /// Starts the [`signing_job`] of a message, if it needs one.
-fn start_job(
+pub(crate) fn start_job(
     session: &SessionContext,
     link: &SmtpConnection,
     loaded: &LoadedBatch,
@@ -323,7 +216,7 @@ fn start_job(
     let (content, vmta) = (&session.shared.content, &session.queue.vmta);
     let offers_8bit = link.driver.client.extensions().eight_bit;
     let (cost, job) =
-        signing_job(&content.signer, settings_now(session), vmta, offers_8bit, loaded)?;
+        signing_job(&content.signer, current_config(session), vmta, offers_8bit, loaded)?;
     Some(content.workers.run(cost, job))
 }
 
@@ -354,54 +247,10 @@ pub(super) fn signing_job(
     }))
 }
 
-fn must_close(session: &SessionContext, link: &SmtpConnection) -> bool {
+pub(crate) fn must_close(session: &SessionContext, link: &SmtpConnection) -> bool {
     session.permit.stage() > PreemptStage::Stay
         || session.must_wind_down()
         || is_disabled(session, link)
-}
-
-/// Prepares a message for sending, reconnecting first if the current connection cannot carry it.
-pub(crate) async fn prepare(
-    session: &SessionContext,
-    link: &mut SmtpConnection,
-    mut batch: Batch,
-) -> Result<PreparedMessage, TransferResult> {
-    let ready = |result| TransferResult { result, after: NextStep::Ready };
-    let leave = TransferResult { result: BatchEnd::NotTried, after: NextStep::Quit };
-    if must_close(session, link) {
-        return Err(leave);
-    }
-    let mut loaded = match load(session, &batch).await {
-        Err(BatchEnd::NotTried) => return Err(leave),
-        // Check again, because loading a large message may have waited for memory.
-        Ok(loaded) if loaded.is_large() && must_close(session, link) => return Err(leave),
-        loaded => loaded.map_err(ready)?,
-    };
-    if let Some(end) = no_attempt::defer_if_unscheduled(session, &batch, &loaded).await {
-        return Err(ready(end));
-    }
-    let require = loaded.stored.envelope.require_tls;
-    // Reconnect before the transaction begins. A leadership transfer waits for transactions in
-    // flight, and should not also have to wait for a new connection.
-    if session.is_rollup {
-        Box::pin(rollup::ensure_connection(session, link, &mut batch, &mut loaded)).await?;
-    } else if link.protection.carries(require).is_err() {
-        requiretls::reconnect(session, link, &batch, &loaded, Requirements::messages(require))
-            .await?;
-    }
-    fit::adapt(session, link, &mut batch, &mut loaded).await?;
-    if session.settings.check_spf_outbound {
-        let refused =
-            spf_check::reject_unless_pass(session, &batch, &loaded, link.source, &link.path);
-        if let Some(end) = Box::pin(refused).await {
-            // Recipients that were left out of the batch are still due.
-            let left = loaded.is_partial && end != BatchEnd::Lost;
-            return Err(ready(if left { BatchEnd::NotTried } else { end }));
-        }
-    }
-    personal::personalise(session, &batch, &mut loaded).await.map_err(ready)?;
-    let job = start_job(session, link, &loaded);
-    complete(session, link, batch, loaded, job).await
 }
 
 /// Completes the preparation of a prefetched message, on the connection that it was started for.
@@ -415,7 +264,7 @@ pub(crate) async fn resume(
 }
 
 /// Waits for a message's job, and registers its transaction as in flight.
-async fn complete(
+pub(crate) async fn complete(
     session: &SessionContext,
     link: &mut SmtpConnection,
     batch: Batch,
@@ -442,14 +291,6 @@ async fn complete(
             Err(ready(if left { BatchEnd::NotTried } else { end }))
         }
     }
-}
-
-/// Why a message cannot be sent in this attempt.
-pub(crate) enum Unsendable {
-    /// A signature is missing, and `dkim-hold-unsigned` applies or the fault is this node's.
-    Unsigned(SigningFailure),
-    /// The job that folds, converts and signs the message did not finish.
-    NotAdapted,
 }
 
 /// Adds the output of its job to a message. `output` is `None` if the job has failed.

@@ -10,10 +10,11 @@ use convoy_state::excerpt::Excerpt;
 use convoy_state::preview::{Composed, Preview};
 
 use super::personal::{PersonalFields, Purposes};
-use super::prepare::{LoadedBatch, signing_job};
+use super::prepare::signing_job;
 use crate::content::workers::Cost;
 use crate::context::SharedContext;
 use crate::route::plan;
+use crate::session::outgoing::LoadedBatch;
 
 /// The message as it would leave `queue` for its first recipient, if the server offers 8BITMIME.
 /// Returns `None` if it has no recipient, or if the signing job fails.

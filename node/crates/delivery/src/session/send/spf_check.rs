@@ -9,14 +9,13 @@ use convoy_mailauth::auth_results::{AuthCheckResult, Verdict};
 use convoy_mailauth::spf::{SpfAnswer, SpfInput, SpfQuery, SpfResolver, VOIDS_MAX, evaluate};
 use convoy_message::{Class, Outcome, Status};
 
-use super::prepare::LoadedBatch;
-use super::transfer;
-use crate::destination::cursor::Batch;
-use crate::messages::BatchEnd;
+use crate::messages::{Batch, BatchEnd};
+use crate::outcome::attempt::DeliveryPath;
 use crate::outcome::classify;
-use crate::outcome::record::DeliveryPath;
 use crate::route::plan;
-use crate::session::SessionContext;
+use crate::session::context::SessionContext;
+use crate::session::outgoing::LoadedBatch;
+use crate::session::record;
 
 /// An SPF check that takes longer than this is a `temperror` (RFC 7208 4.6.4).
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
@@ -41,7 +40,7 @@ pub(crate) async fn reject_unless_pass(
     let judgement = tokio::time::timeout(CHECK_TIMEOUT, checking).await.unwrap_or_else(late);
     let outcome = outcome(&judgement, &domain, source)?;
     let all = (0..loaded.waiting.len()).map(|i| (i, outcome.clone(), true)).collect();
-    Some(transfer::report(session, batch, loaded, path, all).await)
+    Some(record::report(session, batch, loaded, path, all).await)
 }
 
 /// Adapts the resolver for SPF evaluation.

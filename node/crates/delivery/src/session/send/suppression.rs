@@ -10,13 +10,13 @@ use convoy_message::{Class, Origin, Outcome, Status};
 use convoy_state::api::{ListsUnreadable, SuppressionQuery, Suppressions};
 use convoy_state::model::OpenRecipient;
 
-use super::prepare::LoadedBatch;
-use super::{no_attempt, transfer};
-use crate::destination::cursor::Batch;
-use crate::messages::BatchEnd;
+use super::no_attempt;
+use crate::messages::{Batch, BatchEnd};
+use crate::outcome::attempt::DeliveryPath;
 use crate::outcome::classify;
-use crate::outcome::record::DeliveryPath;
-use crate::session::SessionContext;
+use crate::session::context::SessionContext;
+use crate::session::outgoing::LoadedBatch;
+use crate::session::record;
 
 const STATUS: Status = Status(5, 7, 1);
 
@@ -92,7 +92,7 @@ pub(super) async fn remove_suppressed(
             no_attempt::restore_queue(session, recipient);
         }
     }
-    let end = transfer::report(session, batch, loaded, &DeliveryPath::default(), outcomes).await;
+    let end = record::report(session, batch, loaded, &DeliveryPath::default(), outcomes).await;
     if end == BatchEnd::Lost {
         return Err(end);
     }

@@ -1,0 +1,78 @@
+//! Finds messages with `TLS-Required: no` (RFC 8689 3) in queues that are blocked by the recipient
+//! domain's TLS policy, since those messages need not wait.
+//!
+//! A queue is searched when it becomes blocked and again when new mail arrives; a new match
+//! triggers an immediate retry. No message is examined twice, so a long queue costs little.
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{Locator, QueueName};
+use convoy_message::RequireTls;
+use convoy_state::model::Due;
+
+use super::no_source_ip::{PAGE_ROWS, next_page};
+use crate::schedule::tls_blocked::TlsBlockedQueues;
+use crate::store::QueueStore;
+
+/// Maximum pages read per partition in one search. The next search continues from there.
+const PAGES_MAX: usize = 64;
+/// A search returns as soon as it has found this many messages.
+const FOUND_MAX: usize = 64;
+
+/// A message with `TLS-Required: no` that was found in a blocked queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct TlsOptionalMessage {
+    /// The Raft term in which this node leads the message's partition.
+    pub(crate) term: u64,
+    pub(crate) due: Timestamp,
+    pub(crate) locator: Locator,
+    /// Indexes of the recipients that are due.
+    pub(crate) recipients: Vec<u16>,
+}
+
+/// Continues from where the last search ended and returns the messages found. An empty result means
+/// that there are no more for now.
+pub(crate) async fn search(
+    store: &QueueStore,
+    blocked: &TlsBlockedQueues,
+    queue: &QueueName,
+) -> Vec<TlsOptionalMessage> {
+    let mut found = Vec::new();
+    for (group, term) in store.source.led() {
+        let mut limit = PAGE_ROWS;
+        for _ in 0..PAGES_MAX {
+            let Some(from) = blocked.next(queue, group, term) else { return found };
+            let now = Timestamp::now();
+            let rows = store.source.due(group, queue.clone(), from, now, limit).await;
+            let last = rows.last().filter(|_| rows.len() >= limit).map(|row| row.at);
+            let (next, length) = last.map_or((now, limit), |last| next_page(from, last, limit));
+            if length > limit {
+                limit = length;
+                continue;
+            }
+            limit = length;
+            found.extend(tls_optional_in(store, term, &rows).await);
+            blocked.advance(queue, group, next);
+            if found.len() >= FOUND_MAX {
+                return found;
+            }
+            if last.is_none() || store.is_stopping() {
+                break;
+            }
+        }
+    }
+    found
+}
+
+/// The messages with `TLS-Required: no` among the rows of one page.
+async fn tls_optional_in(store: &QueueStore, term: u64, rows: &[Due]) -> Vec<TlsOptionalMessage> {
+    let mut found = Vec::new();
+    for same in rows.chunk_by(|a, b| (a.locator, a.at) == (b.locator, b.at)) {
+        let (locator, due) = (same[0].locator, same[0].at);
+        let stored = store.source.excerpt(locator, &[]).await;
+        if stored.is_some_and(|s| s.envelope.require_tls == RequireTls::NotRequired) {
+            let recipients = same.iter().map(|row| row.recipient).collect();
+            found.push(TlsOptionalMessage { term, due, locator, recipients });
+        }
+    }
+    found
+}

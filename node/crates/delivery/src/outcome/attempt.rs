@@ -1,0 +1,77 @@
+//! One attempt at one message, and the connection over which it was made.
+
+use bytes::Bytes;
+use convoy_base::clock::Timestamp;
+use convoy_config::{Config, DomainSettings};
+use convoy_message::address::Address;
+use convoy_message::outcome::Stage;
+use convoy_message::{Class, Outcome, TlsInfo};
+use convoy_state::excerpt::Excerpt;
+use convoy_state::model::OpenRecipient;
+use convoy_tls::policy::PolicyInput;
+
+use super::classify::QUEUE_BOUNCED;
+
+/// The connection details of a delivery attempt.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct DeliveryPath {
+    /// The delivery type: `smtp`, `discard`, `file`, `pipe` or `http-delivery`.
+    pub(crate) dlv_type: &'static str,
+    /// The connection's source address. If no connection was made, this is the intended address, or
+    /// `0.0.0.0` if the system would choose it, as in PowerMTA's records.
+    pub(crate) source_ip: String,
+    /// The server's IP address.
+    pub(crate) destination_ip: String,
+    /// The ESMTP extensions that the server offered, comma separated.
+    pub(crate) esmtp: String,
+    /// The TLS protocol and cipher, if the connection was encrypted.
+    pub(crate) tls: Option<TlsInfo>,
+    /// The certificate verification result, or the reason for using plaintext. Empty until known.
+    pub(crate) verdict: &'static str,
+    /// The inputs to the TLS policy decision. Messages on the same connection may have stricter or
+    /// looser requirements.
+    pub(crate) situation: Option<PolicyInput>,
+    /// The TLS key exchange group.
+    pub(crate) group: &'static str,
+    /// The DMARC alignment of the message that was sent; empty if it is not recorded.
+    pub(crate) alignment: &'static str,
+    /// Whether the server supports the DSN extension and so takes over sending success DSNs.
+    pub(crate) passes_dsn: bool,
+    /// Whether this is final delivery, as opposed to relaying to another MTA.
+    pub(crate) is_final: bool,
+}
+
+/// One attempt at one message.
+#[derive(Clone, Copy)]
+pub(crate) struct Attempt<'a> {
+    pub(crate) config: &'a Config,
+    pub(crate) settings: &'a DomainSettings,
+    pub(crate) stored: &'a Excerpt,
+    /// The message content; empty if it could not be loaded.
+    pub(crate) body: &'a Bytes,
+    pub(crate) path: &'a DeliveryPath,
+    pub(crate) now: Timestamp,
+    /// Whether `suppress-hard-bounces` applies to the outcomes.
+    pub(crate) learns: bool,
+    /// Whether the message history needs a record of every outcome.
+    pub(crate) keeps_history: bool,
+    /// Whether circuit breakers count the outcomes.
+    pub(crate) feeds_breakers: bool,
+}
+
+/// The stage by which to judge whether a reply is about this recipient.
+pub(super) fn stage(stored: &Excerpt, waiting: &OpenRecipient, outcome: &Outcome) -> Stage {
+    if outcome.class != Class::Bounced || outcome.reply.is_empty() {
+        return outcome.stage();
+    }
+    // The reply that bounces a whole queue was given for another message.
+    if outcome.reason.starts_with(QUEUE_BOUNCED) {
+        return Stage::Session;
+    }
+    let envelope = &stored.envelope;
+    let recipient = stored.recipient(waiting.recipient);
+    let mut same_queue = envelope.recipients.iter().filter(|other| other.queue == recipient.queue);
+    let is_shared = outcome.stage() == Stage::Content && same_queue.nth(1).is_some();
+    let sender = envelope.sender.address().map(Address::unquoted).unwrap_or_default();
+    outcome.stage().for_recipient(&outcome.reply, &sender, &recipient.address.unquoted(), is_shared)
+}

@@ -1,0 +1,384 @@
+//! Host probe for operators: shows a host's TLS policy, its EHLO reply, the certificate
+//! verification result and the decision that delivery would make. A probe sends no mail, does not
+//! authenticate, and affects neither the list of broken hosts nor TLS reports.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use convoy_base::clock::monotonic;
+use convoy_base::id::{DEFAULT_VMTA, QueueName};
+use convoy_config::settings::{SourceHost, VirtualMta};
+use convoy_config::{Config, DomainSettings};
+use convoy_dns::mx_route::{Candidate, Wait};
+use convoy_message::RequireTls;
+use convoy_smtp::client::{Client, Event, SmtpClientOptions};
+use convoy_tls::connector::Established;
+use convoy_tls::policy::{
+    self, AppliedPolicy, Decision, PlaintextReason, RequiredVerification, Step, TlsRptResult,
+};
+use tokio::net::TcpStream;
+use tokio::sync::mpsc;
+
+use crate::context::SharedContext;
+use crate::observe::trace::{TraceLine, Transcript};
+use crate::route::connection::{self, ConnectError, default_source};
+use crate::route::{plan, proxy_dial};
+use crate::smtp_connection::driver::{Driver, RawStream, Stream};
+use crate::tls::policy_lookup::{HostTlsPolicy, PolicyLookup};
+
+/// Maximum number of probe events buffered for the reader.
+const EVENTS_MAX: usize = 256;
+
+/// The parameters of a host probe.
+#[derive(Clone, Debug)]
+pub struct ProbeOptions {
+    /// The queue whose settings apply.
+    pub queue: QueueName,
+    /// The host to probe.
+    pub candidate: Candidate,
+    /// Whether to connect to the host, rather than only look up its policy.
+    pub connect: bool,
+    /// Look up TLSA records even if the settings do not enable DANE.
+    pub use_dane: bool,
+    /// Look up the MTA-STS policy even if the settings do not enable it.
+    pub use_mta_sts: bool,
+}
+
+/// One line of a probe's output.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ProbeEvent {
+    /// An informational finding.
+    Fact(String),
+    /// A step that failed.
+    Problem(String),
+    /// A line sent to the server.
+    Sent(String),
+    /// A line received from the server.
+    Received(String),
+}
+
+/// The receiver of the probe's output has been dropped.
+struct ReceiverGone;
+
+struct Prober {
+    shared: Arc<SharedContext>,
+    settings: Arc<DomainSettings>,
+    probe: ProbeOptions,
+    /// The only source address to use, if the caller has chosen one.
+    source: Option<IpAddr>,
+    steps: mpsc::Sender<ProbeEvent>,
+}
+
+/// The hosts that a queue would try from `source`, in order, each with the local address of the
+/// connection. Without a source, that is the one that the system chooses, if it has a route.
+pub(crate) async fn next_hops(
+    shared: &SharedContext,
+    queue: &QueueName,
+    source: Option<IpAddr>,
+) -> Result<Vec<(Candidate, Option<IpAddr>)>, String> {
+    let config = shared.config.load_full();
+    let settings = config.queue(&queue.domain, &queue.vmta);
+    let only = source.map(|address| SourceHost { address, host_name: None, way: None });
+    let (resolver, sources) = (shared.routing.resolver.as_ref(), only.as_slice());
+    let route = plan::plan(resolver, &config, &settings, &queue.domain, sources, Wait::ForAll);
+    let route = route.await.map_err(|no_route| no_route.error.to_string())?;
+    let with_local = |to: Candidate| {
+        let local = source.or_else(|| default_source(to.address));
+        (to, local)
+    };
+    Ok(route.candidates.into_iter().map(with_local).collect())
+}
+
+/// Starts a probe. The channel closes when the probe has finished.
+pub(crate) fn begin(
+    shared: &Arc<SharedContext>,
+    options: ProbeOptions,
+    source: Option<IpAddr>,
+) -> mpsc::Receiver<ProbeEvent> {
+    let (steps, receiver) = mpsc::channel(EVENTS_MAX);
+    let settings = shared.config.load().queue(&options.queue.domain, &options.queue.vmta);
+    let reader = steps.clone();
+    let prober = Prober { shared: Arc::clone(shared), settings, probe: options, source, steps };
+    // Spawning fails only if the arbiter has stopped, which means that the node is stopping.
+    shared.runtime.arbiter().spawn(async move {
+        tokio::select! {
+            _gone = Box::pin(prober.run()) => {}
+            () = reader.closed() => {}
+        }
+    });
+    receiver
+}
+
+impl Prober {
+    async fn emit(&self, output: ProbeEvent) -> Result<(), ReceiverGone> {
+        self.steps.send(output).await.map_err(|_| ReceiverGone)
+    }
+
+    async fn fact(&self, text: String) -> Result<(), ReceiverGone> {
+        self.emit(ProbeEvent::Fact(text)).await
+    }
+
+    async fn problem(&self, text: String) -> Result<(), ReceiverGone> {
+        self.emit(ProbeEvent::Problem(text)).await
+    }
+
+    async fn run(self) -> Result<(), ReceiverGone> {
+        let query = PolicyLookup {
+            tls: &self.shared.tls,
+            resolver: self.shared.routing.resolver.as_ref(),
+            settings: &self.settings,
+            use_dane: self.settings.use_dane || self.probe.use_dane,
+            use_mta_sts: self.settings.use_mta_sts || self.probe.use_mta_sts,
+            require: RequireTls::Unasked,
+            waited: false,
+        };
+        let candidate = &self.probe.candidate;
+        let assessment = HostTlsPolicy::look_up(query, candidate).await;
+        for step in assessment.dane.iter().flat_map(|found| &found.steps) {
+            self.fact(step.clone()).await?;
+        }
+        let asked = candidate.domain.as_ref().filter(|_| query.needs_sts());
+        if let Some(line) = assessment.sts_line(&candidate.host) {
+            self.fact(line).await?;
+        } else if let Some(domain) = asked {
+            let text = "MTA-STS policy: none, as there is no valid record at _mta-sts.";
+            self.fact(format!("{text}{domain}")).await?;
+        }
+        let rule = assessment.situation.rule();
+        let demand = match (rule.applied, rule.demand) {
+            (AppliedPolicy::None, _) => "encryption is switched off (use-starttls no)",
+            (_, RequiredVerification::Nothing) => "any certificate is accepted",
+            (_, RequiredVerification::Pkix) => {
+                "the certificate has to be valid for the host's name"
+            }
+            (_, RequiredVerification::Tlsa) => "the certificate has to match a TLSA record",
+        };
+        self.fact(format!("policy {}: {demand}", rule.applied)).await?;
+        if let Err(decision) = assessment.situation.admits() {
+            return self.decided(decision).await.map(drop);
+        }
+        if self.probe.connect { self.run_session(&assessment).await } else { Ok(()) }
+    }
+
+    /// Reports a policy decision. Returns whether the session continues.
+    async fn decided(
+        &self,
+        Decision { step, told: rpt_result }: Decision,
+    ) -> Result<bool, ReceiverGone> {
+        let rpt_result = match rpt_result {
+            TlsRptResult::Nothing => String::new(),
+            TlsRptResult::Success => "; reported as a success".to_owned(),
+            TlsRptResult::Failure(result) => format!("; reported as {result}"),
+        };
+        let (text, continues) = match step {
+            Step::StartTls => ("STARTTLS".to_owned(), true),
+            Step::GoOn => (format!("mail is sent over TLS{rpt_result}"), true),
+            Step::ClearHere(why) => (format!("mail is sent in plaintext: {why}{rpt_result}"), true),
+            Step::ClearOnNewConnection(why) => (
+                format!("mail is sent in plaintext, on a new connection: {why}{rpt_result}"),
+                false,
+            ),
+            Step::Leave(leave) => {
+                let text = format!("nothing is sent to this host: {}{rpt_result}", leave.text());
+                self.problem(text).await?;
+                return Ok(false);
+            }
+        };
+        self.fact(format!("decision: {text}")).await?;
+        Ok(continues)
+    }
+
+    /// The virtual MTA's name as spelled in the configuration.
+    fn vmta<'a>(&self, config: &'a Config) -> &'a str {
+        let matches = |vmta: &&VirtualMta| vmta.name.eq_ignore_ascii_case(&self.probe.queue.vmta);
+        config.vmtas.values().find(matches).map_or(DEFAULT_VMTA, |vmta| &vmta.name)
+    }
+
+    /// Connects from the same source address as real mail would, since receivers treat clients
+    /// according to their address, and through a proxy if one is configured. Also returns the
+    /// source that was used. That is `None` if the system chose the address, which also happens
+    /// when the configured addresses are on other nodes.
+    async fn connect(
+        &self,
+        config: &Config,
+        to: SocketAddr,
+    ) -> Result<(TcpStream, Option<SourceHost>), String> {
+        let timeout = self.settings.connect_timeout;
+        let sources = plan::sources(config, self.vmta(config)).unwrap_or_default();
+        let mut fitting = plan::of_family(sources, to.ip());
+        fitting.retain(|source| self.source.is_none_or(|only| only == source.address));
+        if sources.iter().all(|source| source.way.is_none()) {
+            for source in fitting {
+                match connection::connect(to, Some(source.address), timeout).await {
+                    Ok(stream) => return Ok((stream, Some(source.clone()))),
+                    Err(ConnectError::Source(_)) if self.source.is_none() => {}
+                    Err(error) => return Err(error.to_string()),
+                }
+            }
+            let connected = connection::connect(to, None, timeout).await;
+            return connected.map(|stream| (stream, None)).map_err(|error| error.to_string());
+        }
+        let mut reason = String::new();
+        for source in self.shared.routing.proxies.usable(fitting, 0)? {
+            let Some(way) = &source.way else { continue };
+            let from = SocketAddr::new(source.address, way.port);
+            let SharedContext { routing, runtime, config, .. } = &*self.shared;
+            match proxy_dial::connect(routing, runtime, config, way, from, to, timeout).await {
+                Ok(stream) => return Ok((stream, Some(source.clone()))),
+                Err(why) => reason = why,
+            }
+        }
+        Err(reason)
+    }
+
+    async fn run_session(&self, assessment: &HostTlsPolicy) -> Result<(), ReceiverGone> {
+        let Candidate { host, address, .. } = &self.probe.candidate;
+        self.fact(format!("connecting to {host} ({address})")).await?;
+        let config = self.shared.config.load_full();
+        let (stream, source) = match self.connect(&config, *address).await {
+            Ok(connected) => connected,
+            Err(reason) => return self.problem(format!("{address}: {reason}")).await,
+        };
+        if let Some(SourceHost { address, way, .. }) = &source {
+            let by = way.as_ref().map(|way| format!("by proxy {}, ", way.server));
+            self.fact(format!("{}from {address}", by.unwrap_or_default())).await?;
+        }
+        let helo = plan::helo(&config, self.vmta(&config), source.as_ref());
+        let mut profile = SmtpClientOptions::of(&self.settings, helo);
+        profile.keeps_dialogue = true;
+        profile.credentials = None;
+        let (lines, reader) = mpsc::channel(EVENTS_MAX);
+        let transcript = Arc::new(Transcript::for_reader(lines));
+        let client = Client::new(profile, monotonic());
+        let driver = Driver::new(client, RawStream::Direct(stream), transcript);
+        ProbeSession { prober: self, assessment, driver, reader, in_tls: false }.run().await
+    }
+}
+
+/// The SMTP session of a probe.
+struct ProbeSession<'a> {
+    prober: &'a Prober,
+    assessment: &'a HostTlsPolicy,
+    driver: Driver,
+    reader: mpsc::Receiver<TraceLine>,
+    in_tls: bool,
+}
+
+impl ProbeSession<'_> {
+    async fn run(mut self) -> Result<(), ReceiverGone> {
+        if self.assessment.is_implicit {
+            self.prober.fact("starting implicit TLS".to_owned()).await?;
+            if !Box::pin(self.handshake()).await? {
+                return Ok(());
+            }
+        }
+        loop {
+            let event = self.driver.event().await;
+            self.forward_transcript().await?;
+            let continues = match event {
+                Event::Hello if self.in_tls => {
+                    self.driver.client.proceed(monotonic());
+                    true
+                }
+                Event::Hello => {
+                    let offered = self.driver.client.extensions().starttls;
+                    let event =
+                        if offered { policy::Event::Offered } else { policy::Event::NotOffered };
+                    self.decide(event, "").await?
+                }
+                Event::TlsRefused(_) => self.decide(policy::Event::Refused, "").await?,
+                Event::StartTls => self.handshake().await?,
+                Event::Failed(failure) if self.assessment.is_broken_by(&failure, self.in_tls) => {
+                    self.decide(policy::Event::HandshakeFailed, &failure.to_string()).await?
+                }
+                Event::Failed(failure) => {
+                    let text = format!("{}: {failure}", self.prober.probe.candidate.address);
+                    return self.prober.problem(text).await;
+                }
+                Event::Ready | Event::Finishing | Event::Done(_) | Event::Next | Event::Closed => {
+                    false
+                }
+            };
+            if !continues {
+                break;
+            }
+        }
+        if self.driver.client.may_quit() {
+            self.driver.quit().await;
+        }
+        self.forward_transcript().await
+    }
+
+    /// Forwards the new transcript lines to the reader.
+    async fn forward_transcript(&mut self) -> Result<(), ReceiverGone> {
+        while let Ok((_, line)) = self.reader.try_recv() {
+            let output = match (line.strip_prefix(">>> "), line.strip_prefix("<<< ")) {
+                (Some(text), _) => ProbeEvent::Received(text.to_owned()),
+                (_, Some(text)) => ProbeEvent::Sent(text.to_owned()),
+                (None, None) => ProbeEvent::Fact(line),
+            };
+            self.prober.emit(output).await?;
+        }
+        Ok(())
+    }
+
+    async fn decide(&mut self, event: policy::Event, why: &str) -> Result<bool, ReceiverGone> {
+        if !why.is_empty() {
+            self.prober.problem(why.to_owned()).await?;
+        }
+        let decision = self.assessment.decide(event);
+        if let (Step::ClearHere(PlaintextReason::Remembered), Some(why)) =
+            (decision.step, &self.assessment.broken)
+        {
+            let text =
+                format!("TLS is not tried until `mtactl tls forget`, since it failed: {why}");
+            self.prober.fact(text).await?;
+        }
+        let continues = self.prober.decided(decision).await?;
+        match decision.step {
+            Step::StartTls => self.driver.client.start_tls(monotonic()),
+            Step::ClearHere(_) => self.driver.client.proceed(monotonic()),
+            Step::GoOn | Step::ClearOnNewConnection(_) | Step::Leave(_) => {}
+        }
+        Ok(continues)
+    }
+
+    async fn handshake(&mut self) -> Result<bool, ReceiverGone> {
+        let failed = policy::Event::HandshakeFailed;
+        let connector = match self.prober.shared.tls.connectors.get(&self.prober.settings.tls) {
+            Ok(connector) => connector,
+            Err(error) => return self.decide(failed, &error.to_string()).await,
+        };
+        let Stream::Plain(stream) = std::mem::replace(&mut self.driver.stream, Stream::None) else {
+            return Ok(false);
+        };
+        let check = self.assessment.check();
+        let name = self.assessment.server_name(&self.prober.probe.candidate).to_owned();
+        let connecting =
+            async { connector.handshake(&name, None, &check)?.run_watched(stream).await };
+        let limit = self.assessment.handshake_timeout(&self.prober.settings);
+        match tokio::time::timeout(limit, connecting).await {
+            Ok(Ok((stream, established))) => {
+                self.driver.stream = Stream::Tls(Box::new(stream));
+                self.secured(established).await
+            }
+            Ok(Err(failure)) => self.decide(failure.error.event(), &failure.to_string()).await,
+            Err(_) => self.decide(failed, "the TLS handshake timed out").await,
+        }
+    }
+
+    async fn secured(&mut self, established: Established) -> Result<bool, ReceiverGone> {
+        let Established { summary, group, certificate, verdict, record, fault, .. } = &established;
+        self.prober.fact(format!("{summary}, key exchange {group}")).await?;
+        self.prober.fact(certificate.clone()).await?;
+        let by = record.as_ref().map(|record| format!(" by TLSA {record}")).unwrap_or_default();
+        let why = fault.as_ref().map(|fault| format!(": {fault}")).unwrap_or_default();
+        self.prober.fact(format!("verdict {verdict}{by}{why}")).await?;
+        let continues = self.decide(policy::Event::Secured(established.seen), "").await?;
+        if continues {
+            self.in_tls = true;
+            self.driver.tls_started(self.assessment.is_implicit);
+        }
+        Ok(continues)
+    }
+}

@@ -1,0 +1,64 @@
+//! Decides whether a session keeps its connection after a batch.
+
+use convoy_config::model::smtp_patterns;
+use convoy_smtp::client::Failure;
+
+use super::context::SessionContext;
+use crate::messages::BatchEnd;
+use crate::outcome::classify::{self, QueueFailure};
+use crate::smtp_connection::SmtpConnection;
+
+/// What the session does after a batch.
+pub(crate) enum NextStep {
+    Ready,
+    Quit,
+    Closed,
+    HostUnavailable(QueueFailure),
+    /// The whole queue has failed: a reply pattern requested it, or the server disconnected before
+    /// any message was started.
+    QueueFailed(QueueFailure),
+}
+
+/// How a batch ended, and what the session does next.
+pub(crate) struct TransferResult {
+    pub(crate) result: BatchEnd,
+    pub(crate) after: NextStep,
+}
+
+/// The step after a transaction, if no reply pattern has matched.
+pub(super) fn next_step(
+    session: &SessionContext,
+    link: &SmtpConnection,
+    failure: Option<&Failure>,
+    result: BatchEnd,
+) -> NextStep {
+    if failure.is_some() {
+        return NextStep::Closed;
+    }
+    let reached = |limit: Option<u32>, count| limit.is_some_and(|limit| count >= limit);
+    let full = session.permit.is_preempted()
+        || link.scope.is_single_use
+        || reached(link.driver.client.limits().transactions, link.messages)
+        || reached(session.settings.max_msg_per_connection, link.messages)
+        || reached(session.settings.max_errors_per_connection, link.errors);
+    let is_restrained = session.must_wind_down() || is_disabled(session, link);
+    let must_leave = full || is_restrained || link.is_tunnel_stopping() || result == BatchEnd::Lost;
+    if must_leave { NextStep::Quit } else { NextStep::Ready }
+}
+
+/// The next step that a matched reply pattern requires, if any.
+pub(crate) fn pattern_step(link: &SmtpConnection) -> Option<NextStep> {
+    let order = link.driver.matched_action()?;
+    let failure = classify::from_pattern(order, &link.mta);
+    Some(match order.course {
+        smtp_patterns::QueueAction::SkipMx => NextStep::HostUnavailable(failure),
+        smtp_patterns::QueueAction::DeferQueue | smtp_patterns::QueueAction::BounceQueue => {
+            NextStep::QueueFailed(failure)
+        }
+    })
+}
+
+/// Whether the connection's source address has been disabled for the queue.
+pub(crate) fn is_disabled(session: &SessionContext, link: &SmtpConnection) -> bool {
+    link.local.is_some_and(|local| session.shared.backoff.is_disabled(&session.queue, local))
+}

@@ -1,0 +1,165 @@
+//! An outgoing message in each of its forms: assigned, loaded, being signed, and ready to send. A
+//! session takes its messages from a [`MessageSource`].
+
+use bytes::Bytes;
+use convoy_base::clock::Timestamp;
+use convoy_config::{Config, DomainSettings};
+use convoy_state::excerpt::Excerpt;
+use convoy_state::model::OpenRecipient;
+use convoy_tls::policy::PolicyInput;
+use tokio::sync::mpsc;
+
+use crate::content::adapt;
+use crate::content::body_cache::SMALL_BODY_BYTES;
+use crate::content::dkim::Signatures;
+use crate::content::rewrite::{self, HeaderSection};
+use crate::content::workers::Job;
+use crate::messages::Batch;
+use crate::observe::alignment::Alignment;
+use crate::outcome::in_flight::InFlightGuard;
+
+/// The message and the recipients of a batch, loaded from the store.
+pub(crate) struct LoadedBatch {
+    pub(crate) stored: Excerpt,
+    pub(crate) waiting: Vec<OpenRecipient>,
+    /// Header fields that this attempt prepends to the message: its DKIM signatures.
+    pub(crate) head: Bytes,
+    /// The message as it is stored, with a malformed header repaired.
+    pub(crate) body: Bytes,
+    /// The rewritten header section, if it differs from the stored one.
+    pub(crate) section: Option<HeaderSection>,
+    /// The whole message without signatures, if it was folded or converted for this attempt.
+    pub(crate) adapted: Option<Bytes>,
+    /// The DMARC alignment of the signed message, if it is tracked.
+    pub(crate) alignment: Option<Alignment>,
+    /// Whether the header is sent as internationalised, which takes SMTPUTF8.
+    pub(crate) has_utf8_header: bool,
+    /// Whether some recipients of the batch were left out because they need a different connection.
+    pub(crate) is_partial: bool,
+    /// Whether some recipients were left out because each needs its own header fields.
+    pub(crate) is_split: bool,
+    /// The TLS policy inputs of the message's domain, if the connection may have been opened for
+    /// another domain.
+    pub(crate) situation: Option<PolicyInput>,
+}
+
+impl LoadedBatch {
+    /// Rewrites a stored message for sending through `vmta`.
+    pub(super) fn new(
+        (config, settings): (&Config, &DomainSettings),
+        vmta: &str,
+        mut stored: Excerpt,
+        waiting: Vec<OpenRecipient>,
+        body: Bytes,
+        now: Timestamp,
+    ) -> Self {
+        rewrite::rewrite_sender(config, vmta, &mut stored.envelope);
+        let body = adapt::with_repaired_header(body);
+        let section =
+            rewrite::rewrite_headers(config, settings, vmta, &stored.envelope, &body, now);
+        Self {
+            stored,
+            waiting,
+            head: Bytes::new(),
+            body,
+            section,
+            adapted: None,
+            alignment: None,
+            has_utf8_header: false,
+            is_partial: false,
+            is_split: false,
+            situation: None,
+        }
+    }
+
+    pub(super) const fn is_large(&self) -> bool {
+        self.stored.envelope.size_bytes > SMALL_BODY_BYTES
+    }
+
+    pub(super) fn has_unknown(&self) -> bool {
+        self.waiting.iter().any(|waiting| waiting.unknown.is_some())
+    }
+
+    /// The message as it is sent, without signatures, in two parts. The first is the rewritten
+    /// header section, which consists of whole lines and is usually empty.
+    pub(crate) fn pieces(&self) -> (Bytes, Bytes) {
+        if let Some(message) = &self.adapted {
+            return (Bytes::new(), message.clone());
+        }
+        match &self.section {
+            Some(HeaderSection { text, rest }) => (text.clone(), self.body.slice(*rest..)),
+            None => (Bytes::new(), self.body.clone()),
+        }
+    }
+}
+
+/// The adapted message, if it differs, and the signatures.
+pub(super) type JobOutput = (Option<Bytes>, Signatures);
+
+/// A prefetched message whose job has yet to finish.
+pub(crate) struct SigningMessage {
+    pub(crate) batch: Batch,
+    pub(crate) loaded: LoadedBatch,
+    pub(crate) job: Job<JobOutput>,
+}
+
+/// A message that is loaded, signed and ready to send.
+pub(crate) struct PreparedMessage {
+    pub(crate) batch: Batch,
+    pub(crate) in_flight: InFlightGuard,
+    pub(crate) loaded: LoadedBatch,
+    /// Whether its first commands were already pipelined after the previous message's final dot.
+    pub(crate) has_begun: bool,
+}
+
+/// The next message to send.
+pub(crate) enum NextMessage {
+    /// A batch that has not been loaded yet.
+    Batch(Batch),
+    Signing(Box<SigningMessage>),
+    Prepared(Box<PreparedMessage>),
+}
+
+/// The source of a session's messages.
+#[derive(Default)]
+pub(crate) struct MessageSource<'q> {
+    /// The channel from the destination, or `None` for a session that sends a single message.
+    pub(crate) assignments: Option<&'q mut mpsc::Receiver<Batch>>,
+    /// The message that was prefetched while the previous one was finishing.
+    pub(crate) next: Option<NextMessage>,
+}
+
+impl MessageSource<'_> {
+    /// Waits for the next message, or returns `None` if there will be no more. This method is
+    /// cancel safe.
+    pub(crate) async fn wait(&mut self) -> Option<NextMessage> {
+        if let Some(next) = self.next.take() {
+            return Some(next);
+        }
+        self.assignments.as_mut()?.recv().await.map(NextMessage::Batch)
+    }
+
+    /// Returns a batch that is already waiting, without blocking.
+    pub(crate) fn try_next(&mut self) -> Option<Batch> {
+        self.assignments.as_mut()?.try_recv().ok()
+    }
+
+    /// Turns the prefetched message back into a batch, because it was prepared for, and perhaps
+    /// begun on, a connection that is being left.
+    pub(crate) fn undo_prefetch(&mut self) {
+        self.next = self.next.take().map(|next| match next {
+            NextMessage::Prepared(prepared) => NextMessage::Batch(prepared.batch),
+            NextMessage::Signing(message) => NextMessage::Batch(message.batch),
+            NextMessage::Batch(_) => next,
+        });
+    }
+
+    /// Closes the channel and drops all pending batches, releasing their claims.
+    pub(crate) fn close(&mut self) {
+        self.next = None;
+        if let Some(assignments) = &mut self.assignments {
+            assignments.close();
+            while assignments.try_recv().is_ok() {}
+        }
+    }
+}

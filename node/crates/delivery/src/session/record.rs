@@ -1,0 +1,352 @@
+//! Stage 5, record: commits the results of a batch and updates the delivery statistics. A clean
+//! success is committed in the background (`pending`) while the next message is sent.
+
+mod log;
+pub(super) mod pending;
+
+use std::ops::ControlFlow;
+use std::pin::pin;
+use std::sync::{Arc, Once};
+use std::time::Duration;
+
+use convoy_base::clock::Timestamp;
+use convoy_config::DomainSettings;
+use convoy_message::{Class, Outcome, Outcomes};
+use convoy_smtp::client::{Failure, Phase, RcptResult};
+use convoy_state::format::Feature;
+use convoy_state::model::{BodyFault, RecipientResult};
+
+use self::pending::{InDoubtTransaction, PendingCommits};
+use super::context::SessionContext;
+use super::next_step::{NextStep, TransferResult, next_step, pattern_step};
+use super::outgoing::{LoadedBatch, PreparedMessage};
+use crate::backoff::ModeTrigger;
+use crate::messages::{Batch, BatchEnd};
+use crate::observe::alignment::Alignment;
+use crate::outcome::attempt::{Attempt, DeliveryPath};
+use crate::outcome::classify::QueueFailure;
+use crate::outcome::in_flight::InFlightGuard;
+use crate::outcome::results::{self, AttemptResults, RecipientOutcome, is_large};
+use crate::outcome::{damaged_body, unavailable_key};
+use crate::smtp_connection::SmtpConnection;
+use crate::store::commit::commit_results;
+
+/// How long a pipelined message may wait for the previous message's result to be committed.
+const PIPELINE_STALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A recipient's position in the transaction, its outcome, and whether that counts as an attempt.
+pub(super) type IndexedOutcome = (usize, Outcome, bool);
+
+/// A transaction that has ended, with the results that are still to be committed.
+pub(super) struct EndedTransaction {
+    pub(super) prepared: PreparedMessage,
+    pub(super) verdicts: Vec<RcptResult>,
+    pub(super) outcomes: Vec<IndexedOutcome>,
+    /// Whether some recipients of the batch got no outcome and are still due.
+    pub(super) some_left: bool,
+    pub(super) failure: Option<Failure>,
+    /// Set if the final dot was sent.
+    pub(super) doubt: Option<InDoubtTransaction>,
+}
+
+impl EndedTransaction {
+    /// Whether the server answered a RCPT command with 421 or by closing the connection.
+    pub(super) const fn was_closed_at_rcpt(&self) -> bool {
+        matches!(
+            self.failure,
+            Some(
+                Failure::ServiceClosed { phase: Phase::Rcpt, .. }
+                    | Failure::Closed { phase: Phase::Rcpt, .. }
+            )
+        )
+    }
+
+    /// If the server closed the connection at RCPT, the first recipient without a result.
+    pub(super) fn closing_recipient(&self) -> Option<usize> {
+        let first =
+            self.verdicts.iter().position(|verdict| matches!(verdict, RcptResult::Broken(_)));
+        first.filter(|_| self.was_closed_at_rcpt())
+    }
+}
+
+/// Commits the results of a transaction and decides how the session continues.
+pub(super) async fn commit<'a>(
+    session: &'a SessionContext,
+    link: &mut SmtpConnection,
+    ended: EndedTransaction,
+    commits: &mut PendingCommits<'a>,
+) -> ControlFlow<TransferResult, Batch> {
+    let apart = ended.closing_recipient();
+    let EndedTransaction { prepared, outcomes, some_left, failure, doubt, .. } = ended;
+    let PreparedMessage { batch, in_flight, loaded, .. } = prepared;
+    // Only small results are committed in the background. A large result holds a permit that other
+    // tasks wait for, and a background commit is not polled continuously, so it could hold that
+    // permit for too long.
+    let is_small = || !is_large(&session.config, &loaded.body, outcomes.len());
+    if failure.is_none() && !some_left && is_clean_success(session, link, &outcomes) && is_small() {
+        let path = Arc::clone(&link.path);
+        let delivered = DeliveredBatch { batch, in_flight, loaded, path, outcomes, doubt };
+        commits.begin(Box::pin(delivered.record(session))).await;
+        let result = BatchEnd::Reported { later: None };
+        return ControlFlow::Break(TransferResult { result, after: NextStep::Ready });
+    }
+    // The rate limits were charged for all recipients of the batch, so their copies follow at once.
+    // Data volume was charged for only one copy.
+    let has_next_copy = loaded.is_split && !outcomes.is_empty() && batch.volumes.is_empty();
+    let (result, left_early) = if failure.is_some() {
+        let reporting = report_after_failure(session, &batch, &loaded, &link.path, outcomes, apart);
+        (Box::pin(reporting).await, false)
+    } else {
+        report_or_close(session, link, &batch, &loaded, outcomes).await
+    };
+    if result != BatchEnd::Lost {
+        resolve_doubt(doubt);
+    }
+    let result = result.with_recipients_left(some_left);
+    let closed = left_early.then_some(NextStep::Closed);
+    let ordered = pattern_step(link).filter(|_| result != BatchEnd::Lost);
+    let after =
+        ordered.or(closed).unwrap_or_else(|| next_step(session, link, failure.as_ref(), result));
+    if has_next_copy && matches!(after, NextStep::Ready) && !session.shared.store.is_stopping() {
+        return ControlFlow::Continue(batch);
+    }
+    ControlFlow::Break(TransferResult { result, after })
+}
+
+/// The result of a transaction, with the claims and guards that must be held until it is committed.
+struct DeliveredBatch {
+    batch: Batch,
+    in_flight: InFlightGuard,
+    loaded: LoadedBatch,
+    path: Arc<DeliveryPath>,
+    outcomes: Vec<(usize, Outcome, bool)>,
+    doubt: Option<InDoubtTransaction>,
+}
+
+impl DeliveredBatch {
+    /// Commits the result. If the future is dropped early, the result is lost.
+    async fn record(self, session: &SessionContext) -> BatchEnd {
+        let Self { batch, in_flight, loaded, path, outcomes, doubt } = self;
+        let end = report(session, &batch, &loaded, &path, outcomes).await;
+        if end != BatchEnd::Lost
+            && let Some(doubt) = doubt
+        {
+            doubt.resolve();
+        }
+        drop((batch, in_flight));
+        end
+    }
+}
+
+/// Commits the results of a failed session. Recipient `apart` is committed separately, and so gets
+/// its own retry time and transaction: if the server closes the connection because of that address,
+/// it must not keep blocking the recipients after it.
+pub(super) async fn report_after_failure(
+    session: &SessionContext,
+    batch: &Batch,
+    loaded: &LoadedBatch,
+    path: &DeliveryPath,
+    outcomes: Vec<IndexedOutcome>,
+    apart: Option<usize>,
+) -> BatchEnd {
+    let apart = apart.filter(|apart| outcomes.iter().any(|(i, ..)| i > apart));
+    let (alone, others): (Vec<_>, Vec<_>) =
+        outcomes.into_iter().partition(|(i, ..)| Some(*i) == apart);
+    let result = report(session, batch, loaded, path, others).await;
+    if alone.is_empty() || result == BatchEnd::Lost {
+        return result;
+    }
+    report(session, batch, loaded, path, alone).await.with_recipients_left(true)
+}
+
+/// Whether the message was delivered to all recipients and the session can simply continue.
+fn is_clean_success(
+    session: &SessionContext,
+    link: &SmtpConnection,
+    outcomes: &[IndexedOutcome],
+) -> bool {
+    let recorded = BatchEnd::Reported { later: None };
+    outcomes.iter().all(|(_, outcome, _)| outcome.class == Class::Delivered)
+        && pattern_step(link).is_none()
+        && matches!(next_step(session, link, None, recorded), NextStep::Ready)
+}
+
+/// Commits a result. If the connection is preempted meanwhile, it is closed without waiting,
+/// because a commit can take a long time without a quorum. Also returns whether the connection was
+/// closed.
+async fn report_or_close(
+    session: &SessionContext,
+    link: &mut SmtpConnection,
+    batch: &Batch,
+    loaded: &LoadedBatch,
+    outcomes: Vec<IndexedOutcome>,
+) -> (BatchEnd, bool) {
+    let SmtpConnection { driver, path, .. } = link;
+    let mut reporting = pin!(report(session, batch, loaded, path, outcomes));
+    tokio::select! {
+        biased;
+        result = &mut reporting => (result, false),
+        () = session.permit.preempted() => {
+            let (result, ()) = tokio::join!(reporting, driver.quit());
+            (result, true)
+        }
+        // The next message is already pipelined and is waiting for this commit. Close the
+        // connection before the server times it out, because that timeout would be treated as a
+        // failure of the server.
+        () = tokio::time::sleep(PIPELINE_STALL_TIMEOUT), if !driver.client.may_quit() => {
+            driver.quit().await;
+            (reporting.await, true)
+        }
+    }
+}
+
+/// Ends the in-doubt state, if a final dot was sent, because its result is committed or irrelevant.
+pub(super) fn resolve_doubt(doubt: Option<InDoubtTransaction>) {
+    if let Some(doubt) = doubt {
+        doubt.resolve();
+    }
+}
+
+/// Builds and commits the results of a batch.
+pub(crate) async fn report(
+    session: &SessionContext,
+    batch: &Batch,
+    loaded: &LoadedBatch,
+    path: &DeliveryPath,
+    outcomes: Vec<(usize, Outcome, bool)>,
+) -> BatchEnd {
+    let settings = session.settings_now();
+    let with_alignment = loaded.alignment.map(|found| {
+        let alignment = count_alignment(session, found, outcomes.len());
+        Box::new(DeliveryPath { alignment, ..path.clone() })
+    });
+    let path = with_alignment.as_deref().unwrap_or(path);
+    let tried = outcomes
+        .into_iter()
+        .map(|(i, outcome, counts)| RecipientOutcome {
+            waiting: &loaded.waiting[i],
+            outcome,
+            counts,
+        })
+        .collect();
+    let results =
+        results::reports(&attempt(session, &settings, loaded, path), tried, rand::random());
+    record(session, &settings, batch, loaded, results).await
+}
+
+/// Defers or bounces a message for which no connection could be opened.
+pub(crate) async fn report_unreachable(
+    session: &SessionContext,
+    batch: &Batch,
+    loaded: &LoadedBatch,
+    path: &DeliveryPath,
+    failure: &QueueFailure,
+) -> BatchEnd {
+    let waited = Timestamp::now().since(loaded.stored.envelope.received_at);
+    let outcome = failure.for_message(waited);
+    let all = (0..loaded.waiting.len()).map(|i| (i, outcome.clone(), true)).collect();
+    report(session, batch, loaded, path, all).await
+}
+
+/// Defers or bounces a batch whose message has no readable body.
+pub(crate) async fn report_fault(
+    session: &SessionContext,
+    batch: &Batch,
+    loaded: &LoadedBatch,
+    fault: BodyFault,
+) -> BatchEnd {
+    let (settings, path) = (session.settings_now(), DeliveryPath::default());
+    let attempt = attempt(session, &settings, loaded, &path);
+    let results = damaged_body::results(&attempt, loaded.waiting.iter(), fault);
+    record(session, &settings, batch, loaded, results).await
+}
+
+/// Defers a message that cannot be signed through a fault of this node.
+pub(crate) async fn report_unavailable_key(
+    session: &SessionContext,
+    batch: &Batch,
+    loaded: &LoadedBatch,
+    outcome: &Outcome,
+) -> BatchEnd {
+    let (settings, path) = (session.settings_now(), DeliveryPath::default());
+    let attempt = attempt(session, &settings, loaded, &path);
+    let results = unavailable_key::results(&attempt, &loaded.waiting, outcome);
+    record(session, &settings, batch, loaded, results).await
+}
+
+fn attempt<'a>(
+    session: &'a SessionContext,
+    settings: &'a DomainSettings,
+    loaded: &'a LoadedBatch,
+    path: &'a DeliveryPath,
+) -> Attempt<'a> {
+    let LoadedBatch { stored, body, .. } = loaded;
+    let (store, current) = (&session.shared.store, session.shared.config.load());
+    let learns = store.learning(current.learning.defaults, &stored.envelope).hard_bounces;
+    let feeds_breakers = store.feeds_breakers(&current, &stored.envelope);
+    let (now, keeps_history) = (Timestamp::now(), store.source.keeps_history());
+    Attempt {
+        config: &session.config,
+        settings,
+        stored,
+        body,
+        path,
+        now,
+        learns,
+        keeps_history,
+        feeds_breakers,
+    }
+}
+
+async fn record(
+    session: &SessionContext,
+    settings: &DomainSettings,
+    batch: &Batch,
+    loaded: &LoadedBatch,
+    results: AttemptResults<'_>,
+) -> BatchEnd {
+    let of = |class| results.remaining().filter(move |result| result.outcome.class == class);
+    let later = of(Class::Deferred).map(|result| result.next_due).min();
+    let delivered = of(Class::Delivered).count();
+    let in_all: Outcomes = results.remaining().map(RecipientResult::outcomes).sum();
+    let by_domain = results.of_other_domains(&session.queue);
+    let source = results.source_ip();
+    let after = Timestamp::now().since(loaded.stored.envelope.received_at);
+    log::record_failures(session, &results, loaded);
+    let line = settings.log_messages.then(|| log::log_line(session, &results, loaded));
+    if delivered > 0 {
+        batch.delivered();
+    }
+    if !commit_results(&session.shared.store, batch.term, results).await {
+        return BatchEnd::Lost;
+    }
+    session.shared.observer.status.counters.count_domains(by_domain);
+    if let Some(line) = line {
+        tracing::info!("{line}");
+    }
+    session.shared.observer.status.counters.count(&session.queue, in_all);
+    session.shared.observer.status.counters.count_source(&session.queue, source, in_all);
+    session.shared.observer.status.counters.count_delivery(delivered, loaded.body.len(), after);
+    if delivered > 0 && settings.backoff.to_normal_after_delivery {
+        let reason = "a message was delivered";
+        session.shared.backoff.on_trigger(&session.queue, settings, ModeTrigger::Delivered, reason);
+    }
+    BatchEnd::Reported { later }
+}
+
+/// Counts the recipients of an attempt, and returns the value of their field `dmarcAlignment`.
+fn count_alignment(
+    session: &SessionContext,
+    alignment: Alignment,
+    recipients: usize,
+) -> &'static str {
+    session.shared.alignment.count(alignment, recipients);
+    if Feature::DmarcAlignment.is_enabled_at(session.shared.store.metadata.borrow().level) {
+        return alignment.name();
+    }
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| {
+        tracing::warn!("the accounting field dmarcAlignment stays empty below cluster level 2");
+    });
+    ""
+}

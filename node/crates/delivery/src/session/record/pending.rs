@@ -1,0 +1,141 @@
+//! Commits the results of delivered messages in the background while the session sends the next
+//! message.
+//!
+//! A message's final dot waits until at most one earlier result is uncommitted. That bounds the
+//! transactions per connection that are in doubt after a crash and may be delivered twice.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use convoy_base::clock::Timestamp;
+use convoy_state::api::{InDoubtHandle, TrackInDoubt};
+use convoy_state::model::FinalDot;
+use futures_util::future::{BoxFuture, MaybeDone, maybe_done};
+
+use crate::messages::BatchEnd;
+use crate::session::context::SessionContext;
+use crate::session::outgoing::LoadedBatch;
+
+/// Maximum number of transactions per connection that have sent their final dot but whose result is
+/// not yet committed. With a maximum of one, a connection to a nearby server would spend most of
+/// its time waiting for this node's disk. With a distant server, the commit finishes before the
+/// next message ends anyway.
+pub(crate) const MAX_IN_DOUBT: usize = 2;
+
+/// The results that are being committed, oldest first.
+#[derive(Default)]
+pub(crate) struct PendingCommits<'a> {
+    in_flight: VecDeque<MaybeDone<BoxFuture<'a, BatchEnd>>>,
+}
+
+impl<'a> PendingCommits<'a> {
+    /// Starts committing a result.
+    pub(crate) async fn begin(&mut self, recording: BoxFuture<'a, BatchEnd>) {
+        let mut recording = maybe_done(recording);
+        // Poll once to submit the proposal, which then proceeds without further polling.
+        poll_fn(|cx| Poll::Ready(Pin::new(&mut recording).poll(cx).is_ready())).await;
+        self.in_flight.push_back(recording);
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.in_flight.is_empty()
+    }
+
+    /// Drives all pending commits. Never resolves; for use in `select!`.
+    pub(crate) async fn drive(&mut self) {
+        poll_fn(|cx| {
+            self.poll_all(cx);
+            Poll::Pending
+        })
+        .await
+    }
+
+    /// Awaits `work`, driving the pending commits while it waits.
+    pub(crate) async fn drive_during<T>(
+        &mut self,
+        mut work: Pin<&mut impl Future<Output = T>>,
+    ) -> T {
+        poll_fn(|cx| {
+            let polled = work.as_mut().poll(cx);
+            if polled.is_pending() {
+                self.poll_all(cx);
+            }
+            polled
+        })
+        .await
+    }
+
+    fn poll_all(&mut self, cx: &mut Context<'_>) {
+        for recording in &mut self.in_flight {
+            let _is_done = Pin::new(recording).poll(cx);
+        }
+    }
+
+    /// Waits until few enough results are uncommitted that another final dot may be sent.
+    pub(crate) async fn wait_for_capacity(&mut self) -> BatchEnd {
+        while self.in_flight.len() >= MAX_IN_DOUBT {
+            if self.next().await == BatchEnd::Lost {
+                return BatchEnd::Lost;
+            }
+        }
+        BatchEnd::Reported { later: None }
+    }
+
+    /// Waits until the oldest result is committed, or can no longer be committed by this node.
+    /// Never resolves if there is none.
+    pub(crate) async fn next(&mut self) -> BatchEnd {
+        let end = poll_fn(|cx| {
+            self.poll_all(cx);
+            match self.in_flight.front_mut().and_then(|oldest| Pin::new(oldest).take_output()) {
+                Some(end) => Poll::Ready(end),
+                None => Poll::Pending,
+            }
+        });
+        let end = end.await;
+        self.in_flight.pop_front();
+        end
+    }
+
+    /// Waits for all pending commits. Returns false if any of them failed.
+    pub(crate) async fn all(&mut self) -> bool {
+        let mut known = true;
+        while !self.in_flight.is_empty() {
+            known &= self.next().await != BatchEnd::Lost;
+        }
+        known
+    }
+}
+
+/// Marks a transaction as in doubt. If the guard is dropped without being resolved, the result is
+/// recorded as unknown.
+pub(crate) struct InDoubtTransaction {
+    doubts: Arc<dyn TrackInDoubt>,
+    ticket: InDoubtHandle,
+    known: bool,
+}
+
+impl InDoubtTransaction {
+    /// Marks the transaction as in doubt. Call this just before the final dot is sent.
+    pub(crate) fn begin(session: &SessionContext, term: u64, loaded: &LoadedBatch) -> Self {
+        let recipients = loaded.waiting.iter().map(|w| (w.recipient, w.attempts)).collect();
+        let locator = loaded.stored.locator;
+        let dot = FinalDot { locator, term, at: Timestamp::now(), recipients };
+        let doubts = Arc::clone(&session.shared.store.in_doubt);
+        let ticket = doubts.begin(dot);
+        Self { doubts, ticket, known: false }
+    }
+
+    /// Ends the in-doubt state after the result has been committed.
+    pub(crate) fn resolve(mut self) {
+        self.known = true;
+    }
+}
+
+impl Drop for InDoubtTransaction {
+    fn drop(&mut self) {
+        self.doubts.end(self.ticket, self.known);
+    }
+}

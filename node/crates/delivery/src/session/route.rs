@@ -1,0 +1,579 @@
+//! Stage 1, route: resolves a queue's hosts, and yields them in order, each with its TLS policy and
+//! a source address that is within its limits. If none works, it decides how the attempt failed.
+
+mod late_hosts;
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::vec::IntoIter;
+
+use convoy_base::clock::{Instant, Timestamp, monotonic};
+use convoy_config::settings::{BounceUponNoMx, SourceHost};
+use convoy_dns::DnsError;
+use convoy_dns::mx_route::Candidate;
+use convoy_message::{Class, Outcome, RequireTls, Status};
+use convoy_state::activity::EventKind;
+
+use self::late_hosts::LateHosts;
+use super::context::SessionContext;
+use super::opening::{
+    HostAttempt, HostError, HostFailed, NextHop, OpenError, Requirements, deferred, smtp_path,
+};
+use super::secure::tls_skip::{check_policy, dnssec_failed};
+use super::source_ip::{self, NoSource, SourceSelector};
+use super::watched;
+use crate::messages::SessionEvent;
+use crate::observe::trace::{LineKind, Transcript};
+use crate::outcome::attempt::DeliveryPath;
+use crate::outcome::classify::{self, QueueFailure};
+use crate::outcome::retry::greylisting;
+use crate::queue_limits::RemoteHostLimits;
+use crate::route::connection::default_source;
+use crate::route::plan;
+use crate::schedule::next_connection::Preference;
+use crate::tls::policy_lookup::HostTlsPolicy;
+
+/// The hosts of one attempt to open a connection, and what has become of those already tried.
+pub(super) struct Route<'a> {
+    session: &'a SessionContext,
+    transcript: &'a Arc<Transcript>,
+    require: RequireTls,
+    sources: &'a [SourceHost],
+    /// The round-robin counter that selects the source address, and the preferred address.
+    rotation: (usize, Option<IpAddr>),
+    candidates: IntoIter<Candidate>,
+    late: LateHosts<'a>,
+    /// The number of hosts that are not skipped, before `mx-connection-attempts` applies.
+    usable: usize,
+    tried: TriedHosts,
+    /// The MX preference of the current host, if that host has its own limits.
+    limited: Option<u16>,
+    /// Whether the destination's charge for a connection is still unused.
+    is_counted: bool,
+    /// Whether a reply pattern has ended the attempt.
+    is_stopped: bool,
+}
+
+/// Begins an attempt to open a connection, and returns its transcript. A session's first connection
+/// gets the preference that an earlier failure has left for the queue.
+pub(super) fn begin(session: &SessionContext, purpose: &mut Requirements<'_>) -> Arc<Transcript> {
+    session.permit.forget_refusals();
+    if purpose.is_counted {
+        purpose.preference = session.shared.schedule.next_connections.take(&session.queue);
+    }
+    let number = session.shared.observer.connection_number();
+    let traces = &session.shared.observer.traces;
+    let transcript = Arc::new(Transcript::new(traces, &session.queue, &session.settings, number));
+    watched::opening(session, &transcript, purpose.domain);
+    transcript.write(LineKind::Connection, &format!("starting {}", session.queue));
+    transcript
+}
+
+/// Resolves the hosts and puts them in order.
+pub(super) async fn plan<'a>(
+    session: &'a SessionContext,
+    transcript: &'a Arc<Transcript>,
+    purpose: Requirements<'a>,
+) -> Result<Route<'a>, OpenError> {
+    let (sources, mut candidates, late) = resolve(session, transcript, purpose).await?;
+    if sources.is_empty() {
+        keep_reachable(&mut candidates, |to| default_source(to).is_some());
+    }
+    let (tried, usable) = narrow(session, purpose, &mut candidates);
+    let preferred = purpose.preference.and_then(|preference| preference.source);
+    Ok(Route {
+        session,
+        transcript,
+        require: purpose.require,
+        sources,
+        rotation: (session.shared.routing.next_rotation(&session.queue.vmta), preferred),
+        candidates: candidates.into_iter(),
+        late,
+        usable,
+        tried,
+        limited: None,
+        is_counted: purpose.is_counted,
+        is_stopped: false,
+    })
+}
+
+impl<'a> Route<'a> {
+    /// The next host that the TLS policy allows, or `None` if no further host is to be tried.
+    pub(super) async fn next_hop(&mut self) -> Option<NextHop<'a>> {
+        let session = self.session;
+        while !self.is_stopped {
+            let may_wait = self.tried.held_until().is_none();
+            let candidate = self.late.next(&mut self.candidates, may_wait).await?;
+            if self.tried.is_full_before(&candidate) {
+                break;
+            }
+            let lookup = session.policy_lookup(self.require);
+            let tls_policy = HostTlsPolicy::look_up(lookup, &candidate).await;
+            match check_policy(&tls_policy, session, &candidate, self.transcript) {
+                Some(refusal) => self.is_stopped = self.tried.failed(candidate.address, refusal),
+                None => return Some(self.hop(candidate, tls_policy)),
+            }
+        }
+        None
+    }
+
+    fn hop(&self, candidate: Candidate, tls_policy: HostTlsPolicy) -> NextHop<'a> {
+        let has_other_hosts = self.usable > self.tried.hosts.len() + 1
+            || self.late.is_partial
+            || self.candidates.len() > 0;
+        let origins =
+            source_ip::origins(self.session, self.sources, candidate.address, self.rotation);
+        NextHop { candidate, tls_policy, origins, has_other_hosts }
+    }
+
+    /// Selects a source address for `hop` and takes its connection slots. Returns `None` if no
+    /// address can be used.
+    pub(super) async fn select_source(&mut self, hop: NextHop<'a>) -> Option<HostAttempt<'a>> {
+        let NextHop { candidate, tls_policy, origins, has_other_hosts } = hop;
+        let Self { session, transcript, sources, is_counted, .. } = *self;
+        let of_host =
+            RemoteHostLimits::new(&session.config, &candidate.host, candidate.address.ip());
+        self.limited = of_host.any().then_some(candidate.preference);
+        let to = (candidate.address, of_host);
+        match SourceSelector::of(session, sources, to, origins, is_counted).await {
+            Ok(choice) => {
+                self.is_counted = false;
+                Some(HostAttempt::new(
+                    session,
+                    candidate,
+                    choice,
+                    transcript,
+                    tls_policy,
+                    has_other_hosts,
+                ))
+            }
+            Err(why) => {
+                self.tried.no_source_error(session, transcript, self.limited, why);
+                None
+            }
+        }
+    }
+
+    /// Records that no session could be opened with the current host.
+    pub(super) fn host_failed(&mut self, host: &mut HostAttempt<'_>, error: HostError) {
+        match error {
+            HostError::NoSource(why) => {
+                self.tried.no_source_error(self.session, self.transcript, self.limited, why);
+            }
+            HostError::Failed(failed) => {
+                let address = host.give_up(&failed);
+                self.is_stopped = self.tried.failed(address, failed);
+            }
+        }
+    }
+
+    /// The hosts that have failed so far.
+    pub(super) fn take_failed_hosts(&mut self) -> Vec<SocketAddr> {
+        std::mem::take(&mut self.tried.hosts)
+    }
+
+    /// The error after no host could be used.
+    pub(super) async fn give_up(&mut self) -> OpenError {
+        let (session, mut tried) = (self.session, std::mem::take(&mut self.tried));
+        if self.is_stopped {
+            return tried.end();
+        }
+        if self.late.has_untried() {
+            tried.wait_for_others();
+        }
+        let Some(until) = tried.held_until() else { return tried.end() };
+        if self.is_counted {
+            // No connection was attempted and the session will be retried soon, so refund the
+            // charge.
+            session.shared.limits.refund(&session.counted, 1);
+        }
+        // The destination retries soon because of the limit, so tell it which hosts failed and must
+        // be skipped for longer. A rollup queue does not skip them, since they may work for other
+        // domains.
+        if !session.is_rollup && !tried.hosts.is_empty() {
+            session.notify(SessionEvent::Unreachable(tried.hosts)).await;
+        }
+        let has_room = session.shared.limits.make_room(&session.permit).await;
+        OpenError::Throttled { until: if has_room { monotonic() } else { until } }
+    }
+}
+
+/// Ends an attempt that has opened no connection, and returns its final error.
+pub(super) async fn fail(
+    session: &SessionContext,
+    transcript: &Transcript,
+    purpose: Requirements<'_>,
+    mut why: OpenError,
+) -> OpenError {
+    if purpose.is_counted {
+        pass_on_preference(session, purpose.preference, &why);
+    }
+    if let OpenError::Failed { failure, .. } = &mut why {
+        limit_without_mx(session, purpose, failure).await;
+    }
+    transcript.write(LineKind::Connection, &format!("done {}", session.queue));
+    watched::not_opened(session, transcript, &why);
+    why
+}
+
+/// Sets the preference for the queue's next connection after this one could not be opened.
+fn pass_on_preference(session: &SessionContext, preference: Option<Preference>, why: &OpenError) {
+    let keep =
+        |preference| session.shared.schedule.next_connections.put(&session.queue, preference);
+    match why {
+        OpenError::Failed { failure, path, hosts, .. } if !hosts.is_empty() => {
+            keep_source_if_greylisted(session, failure, path.source_ip.parse().ok());
+        }
+        // No host was contacted.
+        OpenError::Failed { .. } | OpenError::NoRoute { .. } | OpenError::Throttled { .. } => {
+            preference.into_iter().for_each(keep);
+        }
+    }
+}
+
+/// Makes the queue's next connection use `source` again if the host may have greylisted it.
+pub(crate) fn keep_source_if_greylisted(
+    session: &SessionContext,
+    failure: &QueueFailure,
+    source: Option<IpAddr>,
+) {
+    if greylisting::keeps_source(failure.outcome(), session.failures.saturating_add(1)) {
+        let preference = Preference { source, ..Preference::default() };
+        session.shared.schedule.next_connections.put(&session.queue, preference);
+    }
+}
+
+/// Applies `bounce-upon-no-mx`: if the domain has no MX records and its implicit MX is unreachable,
+/// changes `failure` so that messages older than the configured time bounce.
+async fn limit_without_mx(
+    session: &SessionContext,
+    purpose: Requirements<'_>,
+    failure: &mut QueueFailure,
+) {
+    let BounceUponNoMx::After(after) = session.settings.bounce_upon_no_mx else { return };
+    let QueueFailure::Retry(outcome) = failure else { return };
+    let domain = purpose.domain.unwrap_or(&session.queue.domain).to_owned();
+    let resolver = session.policy_lookup(purpose.require).resolver();
+    if !plan::is_configured(&session.config, &session.settings, &domain)
+        && matches!(resolver.mx(domain).await, Err(DnsError::NoRecords))
+    {
+        (outcome.class, outcome.status.0) = (Class::Bounced, 5);
+        *failure = QueueFailure::Bounce { outcome: outcome.clone(), after };
+    }
+}
+
+/// Removes the hosts that are skipped, orders the others, and limits their number. Returns the
+/// initial state of the attempt, and the number of hosts before that limit.
+fn narrow(
+    session: &SessionContext,
+    purpose: Requirements<'_>,
+    candidates: &mut Vec<Candidate>,
+) -> (TriedHosts, usize) {
+    let planned = candidates.len();
+    let mut refusal = None;
+    candidates.retain(|candidate| {
+        let skipped = session.skipped.iter().find(|(host, _)| *host == candidate.address);
+        if let Some((_, Some(earlier))) = skipped {
+            refusal = Some(earlier.clone());
+        }
+        skipped.is_none() && !purpose.tried.contains(&candidate.address)
+    });
+    let usable = candidates.len();
+    if let Some(Preference { source, avoided, .. }) = purpose.preference {
+        candidates.sort_by_key(|Candidate { address, preference, .. }| {
+            let is_other_family = source.is_some_and(|from| from.is_ipv4() != address.is_ipv4());
+            (avoided == Some(*address), *preference, is_other_family)
+        });
+    }
+    select_hosts(candidates, session.settings.mx_connection_attempts, session.failures);
+    // If every host tried in this attempt refuses all mail, the hosts that `select_hosts` left out
+    // are assumed to refuse it too. That assumption does not hold for REQUIRETLS, which an untried
+    // host may support.
+    let some_left = purpose.require == RequireTls::Required && candidates.len() < planned;
+    let some_skipped = usable < planned || some_left;
+    (TriedHosts { some_skipped, refusal, ..TriedHosts::default() }, usable)
+}
+
+/// Drops addresses to which the system has no route (often IPv6), provided that others remain.
+/// Otherwise their temporary failures would keep mail deferred even when all reachable hosts reject
+/// it permanently.
+fn keep_reachable(candidates: &mut Vec<Candidate>, has_route: impl Fn(SocketAddr) -> bool) {
+    let has = |is_ipv4| candidates.iter().any(|one| one.address.is_ipv4() == is_ipv4);
+    if !has(true) || !has(false) {
+        return;
+    }
+    let reachable = candidates.iter().filter(|one| has_route(one.address));
+    let reachable: Vec<_> = reachable.cloned().collect();
+    if !reachable.is_empty() {
+        *candidates = reachable;
+    }
+}
+
+/// Limits the number of hosts in one attempt. After each failure the next attempt continues with
+/// the hosts that were left out, so that all are eventually tried (RFC 5321 5.1).
+fn select_hosts(candidates: &mut Vec<Candidate>, most: Option<u32>, failures: u32) {
+    let most = most.and_then(|most| usize::try_from(most).ok()).unwrap_or(usize::MAX);
+    if candidates.len() <= most {
+        return;
+    }
+    let had = usize::try_from(failures).unwrap_or(0).saturating_mul(most);
+    let number = candidates.len();
+    candidates.rotate_left(had % number);
+    candidates.truncate(most);
+}
+
+/// A host that is at its connection limit.
+#[derive(Clone, Copy)]
+struct HostAtLimit {
+    preference: u16,
+    /// When to check the host again.
+    until: Instant,
+}
+
+/// The accumulated results of the hosts tried so far.
+#[derive(Default)]
+struct TriedHosts {
+    /// Whether some hosts were skipped and may work later.
+    some_skipped: bool,
+    /// The earlier refusal of one of the skipped hosts.
+    refusal: Option<Outcome>,
+    hosts: Vec<SocketAddr>,
+    last: Option<OpenError>,
+    by_domain: bool,
+    full: Option<HostAtLimit>,
+}
+
+impl TriedHosts {
+    /// Records a failed host. Returns true if no further host should be tried.
+    fn failed(&mut self, host: SocketAddr, failed: HostFailed) -> bool {
+        let HostFailed { failure, path, by_domain } = failed;
+        self.hosts.push(host);
+        self.by_domain |= by_domain;
+        let is_ordered = failure.is_from_pattern();
+        let bounces = matches!(failure, QueueFailure::Bounce { .. });
+        // A permanent refusal by one host is not final: another may accept the mail, now or later
+        // (RFC 5321 5.1, RFC 8689 4.2.1).
+        if !bounces || self.all_refuse() {
+            let waits = bounces && self.some_skipped;
+            let failure =
+                if waits { QueueFailure::Retry(failure.while_waiting()) } else { failure };
+            self.last = Some(last_host_error(failure, path));
+        }
+        is_ordered
+    }
+
+    /// Turns a permanent refusal into a deferral, because another host has not been tried.
+    fn wait_for_others(&mut self) {
+        if let Some(OpenError::Failed { failure, .. }) = &mut self.last
+            && matches!(failure, QueueFailure::Bounce { .. })
+        {
+            *failure = QueueFailure::Retry(failure.while_waiting());
+        }
+    }
+
+    /// Whether every host tried so far has refused permanently.
+    fn all_refuse(&self) -> bool {
+        match &self.last {
+            Some(OpenError::Failed { failure, .. }) => {
+                matches!(failure, QueueFailure::Bounce { .. })
+            }
+            Some(OpenError::Throttled { .. } | OpenError::NoRoute { .. }) => false,
+            None => true,
+        }
+    }
+
+    /// When to try again, if a host or the source addresses are at their limits.
+    fn held_until(&self) -> Option<Instant> {
+        match (&self.full, &self.last) {
+            (Some(HostAtLimit { until, .. }), _) | (None, Some(OpenError::Throttled { until })) => {
+                Some(*until)
+            }
+            (None, Some(OpenError::Failed { .. } | OpenError::NoRoute { .. }) | None) => None,
+        }
+    }
+
+    /// Whether a more preferred host is at its connection limit. The session then waits for it,
+    /// since less preferred hosts are only for failover.
+    fn is_full_before(&self, candidate: &Candidate) -> bool {
+        self.full.is_some_and(|full| full.preference < candidate.preference)
+    }
+
+    /// Records that no source address can be used. `limited` is the host's MX preference if the
+    /// host has its own limits.
+    fn no_source_error(
+        &mut self,
+        session: &SessionContext,
+        transcript: &Transcript,
+        limited: Option<u16>,
+        why: NoSource,
+    ) {
+        if let (Some(preference), NoSource::Throttled(until)) = (limited, &why) {
+            let HostAtLimit { preference: best, until: first } =
+                self.full.unwrap_or(HostAtLimit { preference, until: *until });
+            let (preference, until) = (preference.min(best), first.min(*until));
+            self.full = Some(HostAtLimit { preference, until });
+            return;
+        }
+        let is_open = self.hosts.is_empty() || self.all_refuse();
+        if let Some(why) = no_source_error(session, transcript, why, is_open) {
+            self.last = Some(why);
+        }
+    }
+
+    fn end(self) -> OpenError {
+        match self.last {
+            Some(OpenError::Failed { failure, path, .. }) => {
+                let (by_domain, hosts) = (self.by_domain, self.hosts);
+                OpenError::Failed { failure, path, by_domain, hosts }
+            }
+            Some(other @ (OpenError::Throttled { .. } | OpenError::NoRoute { .. })) => other,
+            None => {
+                let failure = match self.refusal {
+                    Some(refusal) => QueueFailure::Retry(refusal),
+                    None => deferred(Status(4, 4, 1), "all hosts are unavailable for now"),
+                };
+                last_host_error(failure, Box::new(smtp_path()))
+            }
+        }
+    }
+}
+
+/// Wraps the failure of the last host. The details of the other hosts are filled in at the end.
+const fn last_host_error(failure: QueueFailure, path: Box<DeliveryPath>) -> OpenError {
+    OpenError::Failed { failure, path, by_domain: false, hosts: Vec::new() }
+}
+
+/// Converts the lack of a usable source address to an error. If no address is available at all, the
+/// queue is deferred until one is.
+///
+/// `is_open` is true if no earlier host has failed temporarily. If it is false and the addresses
+/// are only at their limits, this returns `None`, because the earlier host's failure is more
+/// informative.
+fn no_source_error(
+    session: &SessionContext,
+    transcript: &Transcript,
+    why: NoSource,
+    is_open: bool,
+) -> Option<OpenError> {
+    let reason = match why {
+        NoSource::Throttled(until) => {
+            return is_open.then_some(OpenError::Throttled { until });
+        }
+        NoSource::Unavailable(reason) => reason,
+    };
+    transcript.write(LineKind::Connection, &reason);
+    session.shared.observer.status.event(
+        &session.queue,
+        EventKind::Queue,
+        Timestamp::now(),
+        &reason,
+    );
+    let outcome = classify::local_outcome(Class::Deferred, Status(4, 4, 0), reason);
+    session.shared.schedule.no_source.put(&session.queue, &outcome);
+    Some(last_host_error(QueueFailure::NoSource(outcome), Box::new(smtp_path())))
+}
+
+/// Returns the queue's source addresses and candidate hosts.
+async fn resolve<'a>(
+    session: &'a SessionContext,
+    transcript: &'a Transcript,
+    purpose: Requirements<'a>,
+) -> Result<(&'a [SourceHost], Vec<Candidate>, LateHosts<'a>), OpenError> {
+    let Some(sources) = plan::sources(&session.config, &session.queue.vmta) else {
+        let failure = deferred(Status(4, 3, 5), "no such virtual MTA");
+        return Err(last_host_error(failure, Box::new(smtp_path())));
+    };
+    let asker = session.policy_lookup(purpose.require);
+    let domain = purpose.domain.unwrap_or(&session.queue.domain);
+    match LateHosts::plan(session, transcript, purpose).await {
+        Ok((mut candidates, late)) => {
+            if let Some(domain) = purpose.domain {
+                late_hosts::attach_domain_policy(session, domain, &mut candidates).await;
+            }
+            for Candidate { host, address, preference, .. } in &candidates {
+                let text = format!("resolved {domain}: {preference} {host} {address}");
+                transcript.write(LineKind::Resolution, &text);
+            }
+            Ok((sources, candidates, late))
+        }
+        Err(plan::NoRoute { error, is_unanswered }) => {
+            let text = format!("cannot resolve {domain}: {error}");
+            transcript.write(LineKind::Resolution, &text);
+            session.shared.observer.status.event(
+                &session.queue,
+                EventKind::Queue,
+                Timestamp::now(),
+                &text,
+            );
+            // A temporary DNS error may be a DNSSEC validation failure, which would not affect
+            // messages that do not need DNSSEC.
+            let by_domain = is_unanswered && asker.needs_dnssec();
+            let mut path = Box::new(smtp_path());
+            path.source_ip = sources
+                .first()
+                .map_or_else(|| "0.0.0.0".to_owned(), |source| source.address.to_string());
+            if by_domain {
+                path.situation =
+                    Some(dnssec_failed(session, domain, asker.situation(), &error.to_string()));
+            }
+            let failure = classify::route(&error, &session.settings);
+            Err(OpenError::NoRoute { failure, path, by_domain })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unroutable_addresses_are_dropped_unless_there_are_no_others() {
+        let (v4, v6) = ("192.0.2.1:25", "[2001:db8::1]:25");
+        for (all, is_reachable, expected) in [
+            (&[v6, v4][..], &[v4][..], &[v4][..]),
+            (&[v6, v4], &[v6], &[v6]),
+            (&[v6, v4], &[v6, v4], &[v6, v4]),
+            (&[v6, v4], &[], &[v6, v4]),
+            (&[v4], &[], &[v4]),
+        ] {
+            let candidate = |address: &&str| Candidate {
+                host: "mx.example".to_owned(),
+                address: address.parse().unwrap(),
+                preference: 0,
+                domain: None,
+            };
+            let mut left: Vec<Candidate> = all.iter().map(candidate).collect();
+            keep_reachable(&mut left, |to| is_reachable.contains(&to.to_string().as_str()));
+            let left: Vec<String> = left.iter().map(|one| one.address.to_string()).collect();
+            assert_eq!(left, expected, "{all:?} with a route to {is_reachable:?}");
+        }
+    }
+
+    #[test]
+    fn hosts_left_out_of_one_attempt_are_tried_in_the_next() {
+        let all = |count: u16| -> Vec<Candidate> {
+            let candidate = |preference: u16| Candidate {
+                host: format!("mx{preference}.example"),
+                address: ([192, 0, 2, 1], 25).into(),
+                preference,
+                domain: None,
+            };
+            (0..count).map(candidate).collect()
+        };
+        for (count, most, failures, expected) in [
+            (3, None, 0, &[0, 1, 2][..]),
+            (3, None, 5, &[0, 1, 2]),
+            (3, Some(3), 1, &[0, 1, 2]),
+            (5, Some(2), 0, &[0, 1]),
+            (5, Some(2), 1, &[2, 3]),
+            (5, Some(2), 2, &[4, 0]),
+            (5, Some(2), 3, &[1, 2]),
+            (0, Some(1), 1, &[]),
+        ] {
+            let mut left = all(count);
+            select_hosts(&mut left, most, failures);
+            let left: Vec<u16> = left.iter().map(|candidate| candidate.preference).collect();
+            assert_eq!(left, expected, "{most:?} of {count} hosts after {failures} failures");
+        }
+    }
+}

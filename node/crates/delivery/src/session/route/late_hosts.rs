@@ -1,0 +1,128 @@
+//! Hosts whose addresses were not yet known when an attempt began. An attempt starts as soon as the
+//! most preferred host has an address, and waits for slower lookups only if the known hosts fail.
+
+use std::net::SocketAddr;
+use std::vec::IntoIter;
+
+use convoy_config::settings::SourceHost;
+use convoy_dns::mx_route::{Candidate, Route, Wait};
+
+use crate::observe::trace::{LineKind, Transcript};
+use crate::route::plan::{self, NoRoute};
+use crate::session::context::SessionContext;
+use crate::session::opening::Requirements;
+
+/// The part of a route that is still being resolved.
+pub(super) struct LateHosts<'a> {
+    session: &'a SessionContext,
+    transcript: &'a Transcript,
+    purpose: Requirements<'a>,
+    /// The addresses that have been handed out.
+    known: Vec<SocketAddr>,
+    /// Whether some lookups are unfinished.
+    pub(super) is_partial: bool,
+    /// Whether a late host was left out because it is being skipped.
+    some_skipped: bool,
+    /// How many more addresses `mx-connection-attempts` allows in this attempt.
+    left: usize,
+}
+
+impl<'a> LateHosts<'a> {
+    /// Plans the route. Returns the candidates that are known first, and the source of later ones.
+    pub(super) async fn plan(
+        session: &'a SessionContext,
+        transcript: &'a Transcript,
+        purpose: Requirements<'a>,
+    ) -> Result<(Vec<Candidate>, Self), NoRoute> {
+        let most = session.settings.mx_connection_attempts;
+        let left = most.and_then(|most| usize::try_from(most).ok()).unwrap_or(usize::MAX);
+        let mut late = Self {
+            session,
+            transcript,
+            purpose,
+            known: Vec::new(),
+            is_partial: false,
+            some_skipped: false,
+            left,
+        };
+        let mut route = late.route(Wait::ForFirstExcept(&[])).await?;
+        // A retry continues with the hosts that earlier attempts left out, so it needs all of them.
+        if route.is_partial && session.failures > 0 && route.candidates.len() >= left {
+            route = late.route(Wait::ForAll).await?;
+        }
+        Ok((late.take(route), late))
+    }
+
+    /// The next candidate to try. When `planned` is exhausted and `may_wait` is set, waits for the
+    /// unfinished lookups and refills it.
+    pub(super) async fn next(
+        &mut self,
+        planned: &mut IntoIter<Candidate>,
+        may_wait: bool,
+    ) -> Option<Candidate> {
+        self.left = self.left.checked_sub(1)?;
+        while planned.as_slice().is_empty() && self.is_partial && may_wait {
+            let route = self.route(Wait::ForFirstExcept(&self.known)).await.ok()?;
+            let mut added = self.take(route);
+            self.is_partial &= !added.is_empty();
+            if let Some(domain) = self.purpose.domain {
+                attach_domain_policy(self.session, domain, &mut added).await;
+            }
+            for Candidate { host, address, preference, .. } in &added {
+                let text = format!("resolved {}: {preference} {host} {address}", self.domain());
+                self.transcript.write(LineKind::Resolution, &text);
+            }
+            let skipped = &self.session.skipped;
+            let resolved = added.len();
+            added.retain(|one| skipped.iter().all(|(address, _)| *address != one.address));
+            added.retain(|one| !self.purpose.tried.contains(&one.address));
+            self.some_skipped |= added.len() < resolved;
+            *planned = added.into_iter();
+        }
+        planned.next()
+    }
+
+    /// Whether the route may have hosts that were not handed out, and that may accept mail later.
+    pub(super) const fn has_untried(&self) -> bool {
+        self.is_partial || self.some_skipped
+    }
+
+    /// Returns the candidates of `route` that have not been handed out yet.
+    fn take(&mut self, route: Route) -> Vec<Candidate> {
+        let Route { mut candidates, is_partial } = route;
+        candidates.retain(|one| !self.known.contains(&one.address));
+        self.known.extend(candidates.iter().map(|one| one.address));
+        self.is_partial = is_partial;
+        candidates
+    }
+
+    fn domain(&self) -> &'a str {
+        self.purpose.domain.unwrap_or(&self.session.queue.domain)
+    }
+
+    async fn route(&self, wait: Wait<'_>) -> Result<Route, NoRoute> {
+        let SessionContext { config, settings, queue, .. } = self.session;
+        let sources: &[SourceHost] = plan::sources(config, &queue.vmta).unwrap_or_default();
+        let resolver = self.session.policy_lookup(self.purpose.require).resolver();
+        Box::pin(plan::plan(resolver, config, settings, self.domain(), sources, wait)).await
+    }
+}
+
+/// Applies the domain's TLS policy to hosts from `smtp-hosts` if they are among its MX hosts, or if
+/// the MX lookup fails.
+pub(super) async fn attach_domain_policy(
+    session: &SessionContext,
+    domain: &str,
+    candidates: &mut [Candidate],
+) {
+    if session.settings.smtp_hosts.is_empty() {
+        return;
+    }
+    let mx_hosts = session.shared.routing.mx_cache.of(domain).await;
+    let is_one = |host: &str| {
+        mx_hosts.as_ref().map_or(true, |mx_hosts| mx_hosts.iter().any(|mx| mx.host == host))
+    };
+    for candidate in candidates.iter_mut().filter(|candidate| is_one(&candidate.host)) {
+        candidate.domain.get_or_insert_with(|| domain.to_owned());
+    }
+}

@@ -1,0 +1,373 @@
+//! Stage 3, secure: takes a new connection through the greeting, EHLO, TLS and AUTH. It applies the
+//! TLS policy, performs the handshake of STARTTLS or implicit TLS, and evaluates the certificate.
+
+pub(super) mod login;
+pub(super) mod tls_skip;
+
+use convoy_base::clock::{Timestamp, monotonic};
+use convoy_dns::mx_route::Candidate;
+use convoy_message::{Class, Status};
+use convoy_smtp::client::{Event, Failure, Phase};
+use convoy_state::activity::EventKind;
+use convoy_tls::connector::{Established, HandshakeError, HandshakeFailure};
+use convoy_tls::policy::{
+    self, Decision, HandshakeResult, PlaintextReason, RequiredVerification, ReuseError,
+    ServerAuthentication, SkipHost, Step, TlsRptResult,
+};
+
+use self::tls_skip::{to_queue_failure, with_detail};
+use super::opening::{AttemptError, HostAttempt, HostError, deferred};
+use crate::observe::trace::LineKind;
+use crate::outcome::classify::{self, QueueFailure};
+use crate::smtp_connection::SmtpConnection;
+use crate::smtp_connection::driver::{Driver, Stream};
+
+/// Secures a connection on which the greeting comes next. Returns the extensions that the server
+/// has offered.
+pub(super) async fn negotiate(
+    host: &mut HostAttempt<'_>,
+    driver: &mut Driver,
+) -> Result<Vec<String>, AttemptError> {
+    host.path.situation = Some(host.tls_policy.situation);
+    host.prepare_login(&mut driver.client);
+    if host.tls_policy.is_implicit {
+        host.transcript.write(LineKind::Tls, "tls:starting implicit TLS");
+        Box::pin(host.handshake(driver)).await?;
+    }
+    host.converse(driver).await
+}
+
+/// Records that the host has accepted a session, and checks that the connection is secure enough
+/// for the mail that it was opened for.
+pub(super) async fn accept(
+    host: &mut HostAttempt<'_>,
+    link: SmtpConnection,
+) -> Result<SmtpConnection, HostError> {
+    host.remember_broken();
+    host.login.succeeded();
+    host.check_requiretls(link).await.map_err(|failure| host.ended(failure, false))
+}
+
+impl HostAttempt<'_> {
+    /// Drives the SMTP client until the server is ready for mail. Returns the extensions that it
+    /// has offered.
+    async fn converse(&mut self, driver: &mut Driver) -> Result<Vec<String>, AttemptError> {
+        if let Some(why) = self.in_clear {
+            self.path.verdict = why.words();
+            self.transcript.write(LineKind::Tls, &format!("tls:{why}"));
+        }
+        let mut names: Vec<String> = Vec::new();
+        loop {
+            let event = driver.event().await;
+            if !matches!(event, Event::Failed(_)) {
+                self.confirm_tls_success();
+            }
+            if let Some(order) = driver.matched_action() {
+                let failure = classify::from_pattern(order, &self.mta());
+                if driver.client.may_quit() {
+                    driver.quit().await;
+                }
+                return Err(AttemptError::Failed(failure));
+            }
+            match event {
+                Event::Hello => {
+                    for name in &driver.client.extensions().names {
+                        if !names.contains(name) {
+                            names.push(name.clone());
+                        }
+                    }
+                    if self.in_clear.is_some() || self.path.tls.is_some() {
+                        driver.client.proceed(monotonic());
+                    } else {
+                        let offered = driver.client.extensions().starttls;
+                        let event = if offered {
+                            policy::Event::Offered
+                        } else {
+                            policy::Event::NotOffered
+                        };
+                        self.decide(driver, event, "").await?;
+                    }
+                }
+                Event::TlsRefused(answer) => {
+                    let answer = answer.to_string();
+                    self.decide(driver, policy::Event::Refused, &answer).await?;
+                }
+                Event::StartTls => self.handshake(driver).await?,
+                Event::Ready => return Ok(names),
+                Event::Failed(failure) if driver.is_tunnel_broken() => {
+                    return Err(AttemptError::TunnelBroken(failure.to_string()));
+                }
+                Event::Failed(failure) => {
+                    if driver.client.may_quit() {
+                        driver.quit().await;
+                    }
+                    let of_login = self.login_failed(driver.client.auth_report(), &failure).await;
+                    let retry = of_login.or_else(|| self.helo_fallback(&failure));
+                    return Err(retry.unwrap_or_else(|| self.failed(&failure)));
+                }
+                // The SMTP client emits these events only after it has been given a message or
+                // asked to quit.
+                Event::Finishing | Event::Done(_) | Event::Next | Event::Closed => {
+                    return Err(self.failed(&Failure::TimedOut(Phase::Idle)));
+                }
+            }
+        }
+    }
+
+    /// Asks for a new connection with HELO if EHLO failed and neither TLS nor AUTH is required.
+    fn helo_fallback(&self, failure: &Failure) -> Option<AttemptError> {
+        if self.skips_ehlo || self.path.tls.is_some() || !classify::breaks_ehlo(failure) {
+            return None;
+        }
+        let without_tls = self.tls_policy.situation.decide(policy::Event::NotOffered).step;
+        if matches!(without_tls, Step::Leave(_)) || self.session.has_credentials() {
+            return None;
+        }
+        self.transcript.write(LineKind::Connection, &format!("{failure}, reconnecting with HELO"));
+        Some(AttemptError::RetryWithHelo)
+    }
+
+    /// Rejects the connection if it does not meet the message's REQUIRETLS requirement, so that
+    /// another host is tried (RFC 8689 4.2.1).
+    async fn check_requiretls(
+        &self,
+        mut link: SmtpConnection,
+    ) -> Result<SmtpConnection, QueueFailure> {
+        let require = self.tls_policy.situation.require;
+        let Err(unfit) = link.protection.carries(require) else { return Ok(link) };
+        link.driver.quit().await;
+        let (status, reason) = match unfit {
+            ReuseError::Unproved => {
+                (Status(5, 7, 10), "TLS is required, and the server is not proved")
+            }
+            ReuseError::NotOffered => (Status(5, 7, 30), "the server does not offer REQUIRETLS"),
+        };
+        let outcome = classify::local_outcome(Class::Bounced, status, reason);
+        Err(QueueFailure::Bounce { outcome, after: std::time::Duration::ZERO })
+    }
+
+    /// Applies the TLS policy's decision for `event`. `why` describes the event in detail.
+    async fn decide(
+        &mut self,
+        driver: &mut Driver,
+        event: policy::Event,
+        why: &str,
+    ) -> Result<(), AttemptError> {
+        match self.decision(event, why) {
+            Ok(Step::StartTls) => driver.client.start_tls(monotonic()),
+            Ok(_) => driver.client.proceed(monotonic()),
+            Err(failure) => {
+                // The SMTP session itself is healthy, so end it with QUIT.
+                driver.quit().await;
+                return Err(failure);
+            }
+        }
+        Ok(())
+    }
+
+    /// Evaluates the policy for `event`. Returns the next step, or an error if this connection must
+    /// be abandoned.
+    fn decision(&mut self, event: policy::Event, why: &str) -> Result<Step, AttemptError> {
+        let Decision { step, told: rpt_result } = self.tls_policy.decide(event);
+        self.observed.decided(event, step, why);
+        self.report_tls(rpt_result, why);
+        match step {
+            Step::StartTls | Step::GoOn => {}
+            Step::ClearHere(clear) => {
+                self.path.verdict = clear.words();
+                let text = format!("tls:{}", self.tls_policy.plaintext_reason(clear));
+                self.transcript.write(LineKind::Tls, &text);
+            }
+            Step::ClearOnNewConnection(clear) => {
+                return Err(self.fall_back_to_plaintext(clear, why));
+            }
+            Step::Leave(leave) => return Err(self.policy_failure(leave, event, why)),
+        }
+        Ok(step)
+    }
+
+    /// Handles a TLS failure for which the policy allows a plaintext fallback.
+    fn fall_back_to_plaintext(&mut self, clear: PlaintextReason, why: &str) -> AttemptError {
+        let text = format!("TLS with {} failed, falling back to plaintext: {why}", self.mta());
+        self.transcript.write(LineKind::Tls, &format!("tls:{text}"));
+        self.session.shared.observer.status.event(
+            &self.session.queue,
+            EventKind::Queue,
+            Timestamp::now(),
+            &text,
+        );
+        self.broken = Some(why.to_owned());
+        if self.session.failures > 0 {
+            // The queue has failed before, so list the host as having broken TLS now, without
+            // waiting for plaintext to succeed. Otherwise a server that refuses an immediate second
+            // connection would never get its mail.
+            self.remember_broken();
+        }
+        AttemptError::RetryInPlaintext(clear)
+    }
+
+    /// Adds the host to the list of hosts with broken TLS. Normally this is called only after a
+    /// plaintext connection has worked. A host that has just gone down fails with and without TLS,
+    /// and if it were listed, it would be sent mail in plaintext long after it has recovered.
+    fn remember_broken(&mut self) {
+        let Some(why) = self.broken.take() else { return };
+        let memory = self.session.config.server.tls_broken_host_memory;
+        let verifies = self.tls_policy.situation.rule().demand != RequiredVerification::Nothing;
+        let Candidate { host, address, .. } = &self.candidate;
+        self.session.shared.tls.broken_hosts.remember(*address, verifies, host, &why, memory);
+    }
+
+    fn policy_failure(&self, leave: SkipHost, event: policy::Event, why: &str) -> AttemptError {
+        let reason = with_detail(&leave.text(), why);
+        self.transcript.write(LineKind::Tls, &format!("tls:{reason}"));
+        let set_aside = self.tls_policy.situation.set_aside().decide(event);
+        let failure = to_queue_failure(leave, reason, self.mta());
+        if matches!(set_aside.step, Step::Leave(_)) {
+            AttemptError::Failed(failure)
+        } else {
+            AttemptError::DomainPolicy(failure)
+        }
+    }
+
+    /// Records a TLS-RPT event for the domain's owner. A success is held back until the server has
+    /// replied inside TLS.
+    fn report_tls(&mut self, rpt_result: TlsRptResult, why: &str) {
+        self.tls_result = (rpt_result, why.to_owned());
+        let to = self.candidate.address.ip();
+        let reached = Some((to, self.path.source_ip.parse().ok()));
+        let domain = &self.session.queue.domain;
+        let event = self.tls_policy.event(&self.candidate, domain, reached, rpt_result, why);
+        match rpt_result {
+            TlsRptResult::Success => self.success = event,
+            TlsRptResult::Nothing | TlsRptResult::Failure(_) => {
+                event.into_iter().for_each(|event| self.session.shared.tls.reports.note(event));
+            }
+        }
+    }
+
+    /// Reports the pending TLS-RPT success, if any, now that the server has replied inside TLS.
+    fn confirm_tls_success(&mut self) {
+        self.success
+            .take()
+            .into_iter()
+            .for_each(|event| self.session.shared.tls.reports.note(event));
+    }
+
+    async fn handshake(&mut self, driver: &mut Driver) -> Result<(), AttemptError> {
+        let failed = policy::Event::HandshakeFailed;
+        let connector = match self.session.shared.tls.connectors.get(&self.session.settings.tls) {
+            Ok(connector) => connector,
+            Err(error) => {
+                tracing::error!("cannot use the TLS settings of {}: {error}", self.session.queue);
+                return self.decision(failed, &error.to_string()).map(drop);
+            }
+        };
+        let Stream::Plain(stream) = std::mem::replace(&mut driver.stream, Stream::None) else {
+            return self.decision(failed, "no connection").map(drop);
+        };
+        let check = self.tls_policy.check();
+        let name = self.tls_policy.server_name(&self.candidate);
+        let kept = self.session.settings.reuse_ssl_session.then_some(self.candidate.address);
+        let handshake = match connector.handshake(name, kept, &check) {
+            Ok(handshake) => handshake,
+            Err(error) => return self.decision(error.event(), &error.to_string()).map(drop),
+        };
+        self.offered = handshake.offered();
+        let limit = self.tls_policy.handshake_timeout(&self.session.settings);
+        match tokio::time::timeout(limit, handshake.run_watched(stream)).await {
+            Ok(Ok((stream, established))) => {
+                self.offered = self.offered.take().filter(|_| established.resumed);
+                self.secured(established)?;
+                driver.stream = Stream::Tls(Box::new(stream));
+                driver.tls_started(self.tls_policy.is_implicit);
+                Ok(())
+            }
+            Ok(Err(error)) if driver.is_tunnel_broken() => {
+                Err(AttemptError::TunnelBroken(error.to_string()))
+            }
+            Ok(Err(failure)) => self.handshake_ended(&failure),
+            Err(_) => self.handshake_failed(failed, "timed out"),
+        }
+    }
+
+    /// Handles a handshake that the server, a proxy or rustls has ended.
+    fn handshake_ended(&mut self, failure: &HandshakeFailure) -> Result<(), AttemptError> {
+        let is_closed = matches!(failure.error, HandshakeError::Closed | HandshakeError::Io(_));
+        if let Some(error) =
+            self.closed_by_proxy().filter(|_| is_closed && self.tls_policy.is_implicit)
+        {
+            return Err(error);
+        }
+        self.observed.incompatibility = failure.incompatibility;
+        self.handshake_failed(failure.error.event(), &failure.to_string())
+    }
+
+    /// The error for a connection that was closed before the server sent anything, if it goes
+    /// through a proxy. That is how a proxy reports an unreachable server or a refused connection.
+    fn closed_by_proxy(&self) -> Option<AttemptError> {
+        let server = &self.sources.origin().proxy()?.server;
+        let reason = format!("proxy {server} closed the connection before a greeting");
+        Some(AttemptError::Failed(deferred(Status(4, 4, 1), reason)))
+    }
+
+    /// Handles a TLS failure. If session resumption was attempted, that may be the cause, so a full
+    /// handshake is tried before the host's TLS is judged.
+    fn handshake_failed(&mut self, event: policy::Event, why: &str) -> Result<(), AttemptError> {
+        let Some(offered) = self.offered.take() else { return self.decision(event, why).map(drop) };
+        offered.failed();
+        self.observed.failed("session not resumed", why);
+        let text = format!("session resumption failed, reconnecting for a full handshake: {why}");
+        self.transcript.write(LineKind::Tls, &format!("tls:{text}"));
+        Err(AttemptError::ResumptionFailed)
+    }
+
+    /// Checks a completed handshake against the TLS policy.
+    fn secured(&mut self, established: Established) -> Result<(), AttemptError> {
+        let Established { summary, certificate, verdict, fault, record, seen, .. } = &established;
+        self.transcript.write(LineKind::Tls, &format!("tls:{summary}"));
+        self.transcript.write(LineKind::Tls, &format!("tls:{certificate}"));
+        let by = record.as_ref().map(|record| format!(" by TLSA {record}")).unwrap_or_default();
+        let why = fault.as_ref().map(|fault| format!(": {fault}")).unwrap_or_default();
+        self.transcript.write(LineKind::Tls, &format!("tls:{verdict}{by}{why}"));
+        let detail = fault.as_ref().map(ToString::to_string).unwrap_or_default();
+        self.decision(policy::Event::Secured(*seen), &detail)?;
+        self.proof = match seen {
+            HandshakeResult::Matched => ServerAuthentication::Tlsa,
+            HandshakeResult::Verified => ServerAuthentication::Chain,
+            HandshakeResult::Unverified(_) => ServerAuthentication::Encrypted,
+        };
+        self.path.verdict = verdict.word();
+        self.path.group = established.group;
+        self.observed.encrypted(&established);
+        self.path.tls = Some(established.info);
+        Ok(())
+    }
+
+    /// Classifies a failure of the SMTP session.
+    fn failed(&mut self, failure: &Failure) -> AttemptError {
+        if self.tls_policy.is_broken_by(failure, self.path.tls.is_some()) {
+            // The handshake seemed to succeed but did not, so discard its results.
+            self.success = None;
+            (self.path.tls, self.path.verdict, self.path.group) = (None, "", "");
+            if let Err(failure) =
+                self.handshake_failed(policy::Event::HandshakeFailed, &failure.to_string())
+            {
+                return failure;
+            }
+        }
+        self.confirm_tls_success();
+        if matches!(failure, Failure::Closed { phase: Phase::Greeting, .. })
+            && self.path.tls.is_none()
+            && let Some(error) = self.closed_by_proxy()
+        {
+            return error;
+        }
+        if let Failure::Greeting(greeting) = failure
+            && greeting.is_permanent()
+            && self.session.config.is_queue_target(&self.session.queue.domain)
+        {
+            return AttemptError::Failed(classify::refused_by_smart_host(greeting, &self.mta()));
+        }
+        AttemptError::Failed(classify::session(failure, &self.mta(), &self.session.settings))
+    }
+}

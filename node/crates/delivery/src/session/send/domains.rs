@@ -1,0 +1,204 @@
+//! Sorts the recipients of a rollup queue's message by domain: those that the connection can carry,
+//! those that must wait for another, and those that no longer belong to the rollup.
+
+use std::collections::{BTreeSet, HashMap};
+use std::net::SocketAddr;
+
+use convoy_base::id::QueueName;
+use convoy_dns::mx_cache::{MxLookupFailure, routed_by};
+use convoy_dns::mx_route::{Candidate, RouteError, literal};
+use convoy_message::RequireTls;
+use convoy_state::model::OpenRecipient;
+use convoy_tls::policy::{PolicyInput, RequiredVerification};
+use futures_util::future::join_all;
+
+use crate::bulk::scan::move_report;
+use crate::messages::{Batch, BatchEnd};
+use crate::outcome::classify;
+use crate::session::context::SessionContext;
+use crate::session::opening::smtp_path;
+use crate::session::outgoing::LoadedBatch;
+use crate::session::record;
+use crate::smtp_connection::SmtpConnection;
+use crate::store::commit::commit_reports;
+use crate::tls::policy_lookup::HostTlsPolicy;
+
+/// Changes the result to `NotTried` if some recipients were left out, since they are still due.
+pub(crate) fn not_tried_if_partial(result: BatchEnd, loaded: &LoadedBatch) -> BatchEnd {
+    if loaded.is_partial && result != BatchEnd::Lost { BatchEnd::NotTried } else { result }
+}
+
+/// The domain whose MX hosts are used to reach a recipient.
+pub(crate) fn domain_of(
+    session: &SessionContext,
+    loaded: &LoadedBatch,
+    waiting: &OpenRecipient,
+) -> String {
+    let address = &loaded.stored.recipient(waiting.recipient).address;
+    routed_by(&session.config, &address.domain_key(), &session.queue.vmta)
+}
+
+/// In a rollup queue, the domain whose MX hosts are used to reach the first recipient.
+pub(crate) fn first_domain(session: &SessionContext, loaded: &LoadedBatch) -> Option<String> {
+    let first = loaded.waiting.first().filter(|_| session.is_rollup)?;
+    Some(domain_of(session, loaded, first))
+}
+
+/// In a rollup queue, leaves out the recipients that a connection for [`first_domain`] may not
+/// serve.
+pub(crate) fn keep_first_domain(session: &SessionContext, loaded: &mut LoadedBatch) {
+    if let Some(domain) = first_domain(session, loaded) {
+        keep_only(session, loaded, &domain);
+    }
+}
+
+/// Removes the recipients of all other domains from the loaded message.
+pub(crate) fn keep_only(session: &SessionContext, loaded: &mut LoadedBatch, domain: &str) {
+    let waiting = std::mem::take(&mut loaded.waiting);
+    let (kept, others): (Vec<_>, Vec<_>) =
+        waiting.into_iter().partition(|waiting| domain_of(session, loaded, waiting) == domain);
+    loaded.waiting = kept;
+    loaded.is_partial |= !others.is_empty();
+}
+
+/// Defers mail for a domain whose name servers do not respond, since a route lookup would query
+/// them again and block the messages behind it. Returns `None` if they respond or no lookup is
+/// needed.
+pub(crate) async fn defer_on_dns_failure(
+    session: &SessionContext,
+    batch: &Batch,
+    loaded: &mut LoadedBatch,
+    domain: &str,
+) -> Option<BatchEnd> {
+    if !session.settings.smtp_hosts.is_empty() || literal(domain).is_some() {
+        return None;
+    }
+    let MxLookupFailure { reason, .. } =
+        session.shared.routing.mx_cache.answer(domain).await.err()?;
+    keep_only(session, loaded, domain);
+    let failure = classify::route(&RouteError::Temporary(reason), &session.settings);
+    let result = record::report_unreachable(session, batch, loaded, &smtp_path(), &failure).await;
+    Some(not_tried_if_partial(result, loaded))
+}
+
+/// Moves recipients whose domain is not, or no longer, in the rollup to their own queues.
+/// Recipients stay while their MX lookup fails.
+pub(crate) async fn move_out_of_rollup(
+    session: &SessionContext,
+    batch: &Batch,
+    loaded: &mut LoadedBatch,
+) -> Result<(), BatchEnd> {
+    let vmta = &session.queue.vmta;
+    // Use the current configuration. With the session's older one, the other queue could move the
+    // mail straight back.
+    let config = session.shared.config.load_full();
+    let key =
+        |waiting: &OpenRecipient| loaded.stored.recipient(waiting.recipient).address.domain_key();
+    let domains: BTreeSet<String> = loaded.waiting.iter().map(key).collect();
+    // Resolve all domains concurrently, since each lookup may be slow.
+    let home = |domain: String| {
+        let (mx_cache, config) = (&session.shared.routing.mx_cache, &config);
+        async move {
+            let home = mx_cache.home(config, &domain, vmta).await;
+            (domain, home)
+        }
+    };
+    let homes = join_all(domains.into_iter().map(home)).await.into_iter();
+    let leaving: HashMap<String, QueueName> = homes
+        .filter_map(|(domain, home)| Some((domain, home.ok()?)))
+        .filter(|(_, home)| *home != session.queue.domain)
+        .map(|(domain, home)| (domain, QueueName { domain: home, vmta: vmta.clone() }))
+        .collect();
+    if leaving.is_empty() {
+        return Ok(());
+    }
+    let (gone, stay): (Vec<_>, Vec<_>) = std::mem::take(&mut loaded.waiting)
+        .into_iter()
+        .partition(|waiting| leaving.contains_key(&key(waiting)));
+    loaded.waiting = stay;
+    let next = |waiting: &OpenRecipient| (leaving[&key(waiting)].clone(), waiting.due);
+    let report = move_report(&session.queue, loaded.stored.locator, &gone, next);
+    if !commit_reports(&session.shared.store, batch.term, vec![report]).await {
+        return Err(BatchEnd::Lost);
+    }
+    if loaded.waiting.is_empty() { Err(BatchEnd::Reported { later: None }) } else { Ok(()) }
+}
+
+/// Returns the message if the connection is already known to serve all of its recipients, so that
+/// it can be prefetched.
+pub(super) fn if_known_served(
+    session: &SessionContext,
+    link: &SmtpConnection,
+    mut loaded: LoadedBatch,
+) -> Option<LoadedBatch> {
+    if !session.is_rollup {
+        return Some(loaded);
+    }
+    let known = |waiting: &OpenRecipient| link.served.get(&domain_of(session, &loaded, waiting));
+    let situations: Option<Vec<PolicyInput>> = loaded.waiting.iter().map(known).collect();
+    loaded.situation = situations?.first().copied();
+    (loaded.stored.envelope.require_tls != RequireTls::Required).then_some(loaded)
+}
+
+/// Whether the open connection can carry mail for `domain`.
+pub(crate) async fn is_served(
+    session: &SessionContext,
+    link: &mut SmtpConnection,
+    domain: &str,
+    require: RequireTls,
+) -> bool {
+    // REQUIRETLS has stricter routing requirements, so it cannot use the cache.
+    if require != RequireTls::Required && link.served.get(domain).is_some() {
+        return true;
+    }
+    let (name, address) = (link.host_name.clone(), link.host);
+    let candidate = as_mx_candidate(session, &name, address, domain).await;
+    let Some(candidate) = candidate else { return false };
+    if require == RequireTls::NotRequired {
+        return true;
+    }
+    let situation =
+        HostTlsPolicy::look_up(session.policy_lookup(require), &candidate).await.situation;
+    // A certificate verified for one host name does not authenticate another name.
+    let is_named = candidate.host == name;
+    let fits = situation.accepts(link.proof)
+        && (is_named || situation.rule().demand == RequiredVerification::Nothing);
+    if fits && require == RequireTls::Unasked {
+        link.served.put(domain, situation);
+    }
+    fits
+}
+
+/// The connected host as a routing candidate for `domain`, or `None` if it is not one of the
+/// domain's MX hosts.
+async fn as_mx_candidate(
+    session: &SessionContext,
+    name: &str,
+    address: SocketAddr,
+    domain: &str,
+) -> Option<Candidate> {
+    let candidate = |host: &str, domain: Option<&str>| Candidate {
+        host: host.to_owned(),
+        address,
+        preference: 0,
+        domain: domain.map(str::to_owned),
+    };
+    let mx_hosts = session.shared.routing.mx_cache.of(domain).await.ok()?;
+    if mx_hosts.iter().any(|mx| mx.host == name) {
+        return Some(candidate(name, Some(domain)));
+    }
+    if !session.settings.smtp_hosts.is_empty() {
+        return Some(candidate(name, None));
+    }
+    if !session.config.rollups.named(&session.queue.domain)?.by_ip {
+        return None;
+    }
+    for mx in mx_hosts.iter() {
+        let addresses =
+            session.shared.routing.resolver.addresses(mx.host.clone()).await.unwrap_or_default();
+        if addresses.contains(&address.ip()) {
+            return Some(candidate(&mx.host, Some(domain)));
+        }
+    }
+    None
+}

@@ -1,0 +1,277 @@
+//! Source address selection: picks an address that is available on some node and within its limits.
+
+use std::collections::VecDeque;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use convoy_base::clock::{Instant, monotonic};
+use convoy_config::settings::SourceHost;
+
+use super::context::SessionContext;
+use crate::backoff::ModeTrigger;
+use crate::limits::LimitSpec;
+use crate::queue_limits::{RemoteHostLimits, SourceLimits};
+use crate::route::connection::default_source;
+use crate::route::origin::{self, Origin};
+use crate::route::plan;
+use crate::shaping::MAX_RATE_WAIT;
+
+/// Retry delay when all source addresses are at their connection limits.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Minimum retry delay when an address is at the rate that adaptive shaping allows.
+const SHAPED_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Maximum number of failed origins to try for one host.
+const ORIGINS_MAX: usize = 4;
+
+/// Why no source address can be used.
+pub(crate) enum NoSource {
+    /// No address is on a live node, or none could be used.
+    Unavailable(String),
+    /// The addresses are at their limits until this time.
+    Throttled(Instant),
+}
+
+/// Whether the connection has been charged to the connection rate limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Counted {
+    No,
+    /// The destination has charged the connection. If source addresses have their own limits, it
+    /// has left `max-connect-rate` to be charged once an address is available.
+    ByDestination,
+    /// It was charged for an earlier origin that failed to connect.
+    Already,
+}
+
+/// An origin that may open a connection and whose slots have been taken.
+struct Admitted<'a> {
+    origin: Origin<'a>,
+    address: Option<IpAddr>,
+    slot_limits: Vec<LimitSpec>,
+    /// The connection rate limits, including those of the queue.
+    connects: Vec<LimitSpec>,
+    /// Whether the next connection has already been charged.
+    counted: bool,
+}
+
+/// Selects the source address for connections to one host.
+pub(crate) struct SourceSelector<'a> {
+    session: &'a SessionContext,
+    sources: &'a [SourceHost],
+    to: SocketAddr,
+    of_host: RemoteHostLimits,
+    /// The origins that may still be used, including the current one.
+    remaining: VecDeque<Origin<'a>>,
+    failed: usize,
+    current: Admitted<'a>,
+}
+
+impl<'a> SourceSelector<'a> {
+    /// Selects the first of `origins` whose limits allow a connection to `to`. `counted` says
+    /// whether the destination has already charged the connection.
+    pub(crate) async fn of(
+        session: &'a SessionContext,
+        sources: &'a [SourceHost],
+        (to, of_host): (SocketAddr, RemoteHostLimits),
+        origins: Result<VecDeque<Origin<'a>>, NoSource>,
+        counted: bool,
+    ) -> Result<Self, NoSource> {
+        let left = origins?;
+        let counted = if counted { Counted::ByDestination } else { Counted::No };
+        let now = admit_first(session, &left, (to, &of_host), counted).await;
+        let now = now.map_err(NoSource::Throttled)?;
+        Ok(Self { session, sources, to, of_host, remaining: left, failed: 0, current: now })
+    }
+
+    pub(crate) const fn origin(&self) -> Origin<'a> {
+        self.current.origin
+    }
+
+    /// The selected source address, or `None` to let the system choose.
+    pub(crate) const fn address(&self) -> Option<IpAddr> {
+        self.current.address
+    }
+
+    /// The per-source and per-host limits under which the connection holds a slot.
+    pub(crate) fn slot_limits(&self) -> &[LimitSpec] {
+        &self.current.slot_limits
+    }
+
+    /// Abandons the current origin and selects the next one. `connected` says whether the current
+    /// origin made a connection, in which case the next one is charged separately.
+    pub(crate) async fn next(&mut self, reason: String, connected: bool) -> Result<(), NoSource> {
+        self.release_slots();
+        let bad = self.current.origin;
+        let routing = &self.session.shared.routing;
+        let is_down =
+            |origin: &Origin<'_>| origin.proxy().is_some_and(|way| routing.proxies.is_down(way));
+        self.remaining.retain(|origin| *origin != bad && !is_down(origin));
+        // Proxy failures do not count towards `ORIGINS_MAX`, so that every listed proxy is tried. A
+        // failed proxy is marked as down for all sessions.
+        self.failed += usize::from(bad.proxy().is_none());
+        if self.remaining.is_empty() || self.failed >= ORIGINS_MAX {
+            // If all origins have become unavailable, report that instead of the last error.
+            let egress = routing.egress.as_ref();
+            let gone =
+                origin::candidates(self.sources, self.to.ip(), egress, &routing.proxies, 0).err();
+            return Err(NoSource::Unavailable(gone.unwrap_or(reason)));
+        }
+        let counted = if connected { Counted::No } else { Counted::Already };
+        let next =
+            admit_first(self.session, &self.remaining, (self.to, &self.of_host), counted).await;
+        self.current = next.map_err(NoSource::Throttled)?;
+        Ok(())
+    }
+
+    /// Waits until the rate limits allow the next connection.
+    pub(crate) async fn ready(&mut self) {
+        if !std::mem::take(&mut self.current.counted) {
+            wait(self.session, &self.current.connects).await;
+        }
+    }
+
+    /// Releases the slots of an origin that did not yield a connection.
+    pub(crate) fn release_slots(&mut self) {
+        let places = std::mem::take(&mut self.current.slot_limits);
+        self.session.shared.limits.release_slots(&self.session.permit, &places);
+    }
+}
+
+/// The available origins for a connection to `to`, in round-robin order. The `preferred` address
+/// comes first.
+pub(crate) fn origins<'a>(
+    session: &SessionContext,
+    sources: &'a [SourceHost],
+    to: SocketAddr,
+    (rotation, preferred): (usize, Option<IpAddr>),
+) -> Result<VecDeque<Origin<'a>>, NoSource> {
+    let routing = &session.shared.routing;
+    let all =
+        origin::candidates(sources, to.ip(), routing.egress.as_ref(), &routing.proxies, rotation);
+    let mut left = enabled(session, all.map_err(NoSource::Unavailable)?, to)?;
+    if let Some(position) = preferred.and_then(|address| origin::position(&left, address)) {
+        left.make_contiguous()[..=position].rotate_right(1);
+    }
+    Ok(left)
+}
+
+/// Whether the queue has a source address for connections to `to` that is not disabled.
+pub(crate) fn has_enabled_source(session: &SessionContext, to: SocketAddr) -> bool {
+    let sources = plan::sources(&session.config, &session.queue.vmta).unwrap_or_default();
+    let is_of_kind = |source: &&SourceHost| source.address.is_ipv4() == to.is_ipv4();
+    let mut sources = sources.iter().filter(is_of_kind);
+    sources.any(|source| !session.shared.backoff.is_disabled(&session.queue, source.address))
+}
+
+/// Whether a connection that prefers `address` could be opened from it, if its limits allow.
+pub(crate) fn is_usable(session: &SessionContext, address: IpAddr) -> bool {
+    let routing = &session.shared.routing;
+    let sources = plan::sources(&session.config, &session.queue.vmta).unwrap_or_default();
+    let origins =
+        origin::candidates(sources, address, routing.egress.as_ref(), &routing.proxies, 0);
+    origins.is_ok_and(|origins| origin::position(&origins, address).is_some())
+        && !session.shared.backoff.is_disabled(&session.queue, address)
+}
+
+/// Removes the addresses that are disabled for the queue.
+fn enabled<'a>(
+    session: &SessionContext,
+    mut origins: VecDeque<Origin<'a>>,
+    to: SocketAddr,
+) -> Result<VecDeque<Origin<'a>>, NoSource> {
+    let modes = &session.shared.backoff;
+    if !modes.has_disabled_sources() {
+        return Ok(origins);
+    }
+    let address = |origin: &Origin<'_>| origin.address().or_else(|| default_source(to));
+    origins.retain(|o| address(o).is_none_or(|source| !modes.is_disabled(&session.queue, source)));
+    if origins.is_empty() {
+        let reason = format!("All SMTP sources for queue {} are now disabled.", session.queue);
+        modes.on_trigger(&session.queue, &session.settings, ModeTrigger::NoSource, &reason);
+        return Err(NoSource::Unavailable(reason));
+    }
+    Ok(origins)
+}
+
+/// The first origin that the limits allow, or else the time to try again. Only origins at the same
+/// position in `use-proxy` as the first are considered: later proxies take over when earlier ones
+/// are down, not when they are merely at their limits.
+async fn admit_first<'a>(
+    session: &SessionContext,
+    origins: &VecDeque<Origin<'a>>,
+    (to, of_host): (SocketAddr, &RemoteHostLimits),
+    counted: Counted,
+) -> Result<Admitted<'a>, Instant> {
+    let limits = session.source_limits();
+    let unlimited = |origin: Origin<'a>| {
+        let (address, connects) = (origin.address(), session.connects.clone());
+        let counted = counted != Counted::No;
+        Admitted { origin, address, slot_limits: Vec::new(), connects, counted }
+    };
+    if !limits.any() && !of_host.any() {
+        return Ok(unlimited(origins.front().copied().unwrap_or(Origin::SYSTEM)));
+    }
+    let is_counted = match counted {
+        Counted::No => false,
+        Counted::ByDestination => !limits.any(),
+        Counted::Already => true,
+    };
+    let mut again = None;
+    let place = origins.front().map_or(0, Origin::rank);
+    for origin in origins.iter().copied().take_while(|origin| origin.rank() == place) {
+        let Some(address) = origin.address().or_else(|| default_source(to)) else {
+            // The system has no route to the server; let the connection attempt report that.
+            return Ok(unlimited(origin));
+        };
+        match admit(session, &limits, of_host, address) {
+            Ok(places) => {
+                if !is_counted {
+                    wait(session, &session.connects).await;
+                }
+                let connects = session.connects.iter().cloned().chain(limits.connects(address));
+                let (connects, address) = (connects.collect(), Some(address));
+                return Ok(Admitted {
+                    origin,
+                    address,
+                    slot_limits: places,
+                    connects,
+                    counted: true,
+                });
+            }
+            Err(when) => again = Some(again.map_or(when, |again: Instant| again.min(when))),
+        }
+    }
+    Err(again.unwrap_or_else(|| monotonic() + RETRY_DELAY))
+}
+
+/// Takes the slots and the rate allowance for a connection from `address`. Returns the limits under
+/// which slots were taken.
+fn admit(
+    session: &SessionContext,
+    limits: &SourceLimits<'_>,
+    of_host: &RemoteHostLimits,
+    address: IpAddr,
+) -> Result<Vec<LimitSpec>, Instant> {
+    let mut places = limits.connections(address);
+    places.extend(of_host.connections(address));
+    if !session.shared.limits.extend(&session.permit, &places) {
+        return Err(monotonic() + RETRY_DELAY);
+    }
+    // An address that has used up its shaped rate has no use for another connection.
+    let now = monotonic();
+    let shaped = session.shared.limits.ready(limits.shaped_rate(address).as_slice(), now);
+    let spent = shaped
+        .map_err(|when| when.clamp(now + SHAPED_RETRY_DELAY, now + MAX_RATE_WAIT))
+        .and_then(|()| session.shared.limits.spend(&limits.connects(address), 1, monotonic()));
+    if let Err(when) = spent {
+        session.shared.limits.release_slots(&session.permit, &places);
+        return Err(when);
+    }
+    Ok(places)
+}
+
+/// Waits until the rates allow another connection.
+async fn wait(session: &SessionContext, connects: &[LimitSpec]) {
+    while let Err(when) = session.shared.limits.spend(connects, 1, monotonic()) {
+        tokio::time::sleep_until(when.into()).await;
+    }
+}

@@ -1,0 +1,112 @@
+//! The driver of an SMTP delivery, which runs the stages in order: route, connect, secure, send and
+//! record. [`open`] runs the first three once per connection, and [`deliver`] the last two once per
+//! transaction.
+
+use std::net::SocketAddr;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use super::context::SessionContext;
+use super::next_step::TransferResult;
+use super::opening::{AttemptError, HostAttempt, HostError, OpenError, Requirements};
+use super::outgoing::{MessageSource, PreparedMessage};
+use super::record::pending::PendingCommits;
+use super::record::{self, EndedTransaction};
+use super::send::failover::{Alternative, Failover};
+use super::{connect, route, secure, send};
+use crate::messages::Batch;
+use crate::observe::trace::Transcript;
+use crate::smtp_connection::SmtpConnection;
+
+/// Tries the queue's hosts in order. Returns the open connection and the hosts that failed before
+/// it.
+pub(super) async fn open(
+    session: &SessionContext,
+    mut purpose: Requirements<'_>,
+) -> Result<(SmtpConnection, Vec<SocketAddr>), OpenError> {
+    let transcript = route::begin(session, &mut purpose);
+    let why = match try_hosts(session, &transcript, purpose).await {
+        Ok(opened) => return Ok(opened),
+        Err(why) => why,
+    };
+    Err(route::fail(session, &transcript, purpose, why).await)
+}
+
+async fn try_hosts(
+    session: &SessionContext,
+    transcript: &Arc<Transcript>,
+    purpose: Requirements<'_>,
+) -> Result<(SmtpConnection, Vec<SocketAddr>), OpenError> {
+    // Stage 1: route.
+    let mut route = route::plan(session, transcript, purpose).await?;
+    while let Some(hop) = route.next_hop().await {
+        // Another queue's idle connection has been through stages 2 and 3 already.
+        if let Some(link) = Box::pin(connect::reuse(session, purpose, &hop, transcript)).await {
+            return Ok((*link, route.take_failed_hosts()));
+        }
+        let Some(mut host) = route.select_source(hop).await else { continue };
+        let opened = try_host(&mut host).await;
+        host.count_tls(opened.is_ok());
+        match opened {
+            Ok(link) => {
+                return Ok((connect::with_scope(link, host, purpose), route.take_failed_hosts()));
+            }
+            Err(error) => route.host_failed(&mut host, error),
+        }
+    }
+    Err(route.give_up().await)
+}
+
+/// Opens a session with one host. That may take several connections, as when TLS fails and the
+/// policy allows plaintext.
+async fn try_host(host: &mut HostAttempt<'_>) -> Result<SmtpConnection, HostError> {
+    let link = loop {
+        let error = match try_connection(host).await {
+            Ok(link) => break link,
+            Err(error) => error,
+        };
+        connect::prepare_retry(host, error).await?;
+    };
+    secure::accept(host, link).await
+}
+
+async fn try_connection(host: &mut HostAttempt<'_>) -> Result<SmtpConnection, AttemptError> {
+    // Stage 2: connect.
+    let mut driver = connect::open(host).await?;
+    // Stage 3: secure.
+    let extensions = secure::negotiate(host, &mut driver).await?;
+    Ok(host.link(driver, extensions))
+}
+
+/// Finishes a transaction that has begun, and commits its result. On success the commit may still
+/// be pending in `commits`, and the next message may already be pipelined in `batches`.
+pub(super) async fn deliver<'a>(
+    session: &'a SessionContext,
+    link: &mut SmtpConnection,
+    prepared: PreparedMessage,
+    batches: &mut MessageSource<'_>,
+    commits: &mut PendingCommits<'a>,
+    failover: &Failover,
+) -> AfterTransaction {
+    // Stage 4: send.
+    let end = send::run_transaction(session, link, &prepared, batches, commits).await;
+    let ended = match send::evaluate(session, link, prepared, end, failover) {
+        Ok((ended, None)) => ended,
+        Ok((ended, Some(other))) => return AfterTransaction::Failover(Box::new(ended), other),
+        Err(result) => return AfterTransaction::Done(result),
+    };
+    // Stage 5: record.
+    match record::commit(session, link, ended, commits).await {
+        ControlFlow::Continue(batch) => AfterTransaction::NextCopy(batch),
+        ControlFlow::Break(result) => AfterTransaction::Done(result),
+    }
+}
+
+/// What a batch needs after a transaction.
+pub(super) enum AfterTransaction {
+    Done(TransferResult),
+    /// The next recipient's own copy follows on the same connection.
+    NextCopy(Batch),
+    /// The transaction has failed and another connection may succeed. Nothing is recorded yet.
+    Failover(Box<EndedTransaction>, Alternative),
+}

@@ -1,0 +1,415 @@
+//! An outbound connection (direct or tunnelled, plaintext or TLS) and the I/O loop that drives the
+//! SMTP client state machine over it.
+
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, ready};
+
+use convoy_base::clock::lazy_timer::LazyTimer;
+use convoy_base::clock::monotonic;
+use convoy_smtp::client::{Client, Event, Phase, RemoteReply};
+use convoy_tls::connector::WatchedStream;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio_rustls::client::TlsStream;
+
+use super::write_buffer::{SLICES_MAX, TLS_BUFFER_BYTES, WriteBuffer};
+use crate::backoff::reply_matcher::ReplyMatcher;
+use crate::observe::trace::Transcript;
+use crate::outcome::classify::MatchedAction;
+use crate::route::connection::describe_io_error;
+use crate::route::egress::{self, Io};
+
+const READ_BYTES: usize = 4096;
+
+/// The byte stream underneath a connection.
+pub(crate) enum RawStream {
+    Direct(TcpStream),
+    /// A tunnel through the node that has the source address.
+    Tunnel {
+        stream: Box<dyn Io>,
+        /// Set when the tunnel itself has failed, as opposed to the server.
+        cut: Arc<AtomicBool>,
+    },
+}
+
+impl RawStream {
+    pub(crate) fn tunnel(stream: Box<dyn Io>) -> Self {
+        Self::Tunnel { stream, cut: Arc::default() }
+    }
+
+    fn cut(&self) -> Option<Arc<AtomicBool>> {
+        match self {
+            Self::Direct(_) => None,
+            Self::Tunnel { cut, .. } => Some(Arc::clone(cut)),
+        }
+    }
+}
+
+/// Passes an I/O result through, setting the flag if it is a tunnel failure.
+fn note_tunnel_error<T>(result: Poll<io::Result<T>>, cut: &AtomicBool) -> Poll<io::Result<T>> {
+    if let Poll::Ready(Err(error)) = &result
+        && egress::is_tunnel_error(error)
+    {
+        cut.store(true, Ordering::Relaxed);
+    }
+    result
+}
+
+impl AsyncRead for RawStream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Direct(stream) => Pin::new(stream).poll_read(cx, buffer),
+            Self::Tunnel { stream, cut } => {
+                note_tunnel_error(Pin::new(stream).poll_read(cx, buffer), cut)
+            }
+        }
+    }
+}
+
+impl AsyncWrite for RawStream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            Self::Direct(stream) => Pin::new(stream).poll_write(cx, bytes),
+            Self::Tunnel { stream, cut } => {
+                note_tunnel_error(Pin::new(stream).poll_write(cx, bytes), cut)
+            }
+        }
+    }
+
+    /// rustls keeps each TLS record in its own buffer. Without vectored writes, each record would
+    /// need a separate write.
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            Self::Direct(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
+            Self::Tunnel { stream, cut } => {
+                note_tunnel_error(Pin::new(stream).poll_write_vectored(cx, slices), cut)
+            }
+        }
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        match self {
+            Self::Direct(stream) => stream.is_write_vectored(),
+            Self::Tunnel { stream, .. } => stream.is_write_vectored(),
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Direct(stream) => Pin::new(stream).poll_flush(cx),
+            Self::Tunnel { stream, cut } => note_tunnel_error(Pin::new(stream).poll_flush(cx), cut),
+        }
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Direct(stream) => Pin::new(stream).poll_shutdown(cx),
+            Self::Tunnel { stream, cut } => {
+                note_tunnel_error(Pin::new(stream).poll_shutdown(cx), cut)
+            }
+        }
+    }
+}
+
+/// A plaintext or TLS connection.
+pub(crate) enum Stream {
+    Plain(RawStream),
+    Tls(Box<TlsStream<WatchedStream<RawStream>>>),
+    /// The stream has been closed, or moved out for a TLS handshake.
+    None,
+}
+
+impl Stream {
+    fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match self {
+            Self::Plain(stream) => Pin::new(stream).poll_read(cx, buffer),
+            Self::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
+            Self::None => Poll::Ready(Ok(())),
+        }
+    }
+
+    fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        match self {
+            Self::Plain(stream) => Pin::new(stream).poll_write(cx, bytes),
+            Self::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
+            Self::None => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
+        }
+    }
+
+    fn poll_write_vectored(
+        &mut self,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match self {
+            Self::Plain(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
+            Self::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
+            Self::None => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
+        }
+    }
+
+    fn poll_write_from(
+        &mut self,
+        cx: &mut Context<'_>,
+        unsent: &WriteBuffer,
+    ) -> Poll<io::Result<usize>> {
+        if let Some(bytes) = unsent.contiguous() {
+            return self.poll_write(cx, bytes);
+        }
+        let mut slices = [IoSlice::new(&[]); SLICES_MAX];
+        let count = unsent.fill(&mut slices);
+        self.poll_write_vectored(cx, &slices[..count])
+    }
+
+    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self {
+            Self::Plain(stream) => Pin::new(stream).poll_flush(cx),
+            Self::Tls(stream) => Pin::new(stream).poll_flush(cx),
+            Self::None => Poll::Ready(Ok(())),
+        }
+    }
+}
+
+/// What happened on the connection.
+enum Progress {
+    Read(usize),
+    /// All pending output has been written and flushed.
+    Sent,
+    Closed(String),
+    /// The SMTP client's deadline has passed.
+    TimedOut,
+}
+
+/// Drives a [`Client`] over a [`Stream`].
+pub(crate) struct Driver {
+    pub(crate) client: Client,
+    pub(crate) stream: Stream,
+    pub(crate) transcript: Arc<Transcript>,
+    /// Bytes received and sent, for the log.
+    pub(crate) bytes_in: u64,
+    pub(crate) bytes_out: u64,
+    unsent: WriteBuffer,
+    unflushed: bool,
+    /// The error of a failed write. Reading continues, since the server's reply may explain the
+    /// failure.
+    cannot_write: Option<String>,
+    /// For a tunnelled connection, whether the tunnel has failed.
+    cut: Option<Arc<AtomicBool>>,
+    /// Matches the server's replies against the queue's patterns.
+    pub(crate) matcher: Option<ReplyMatcher>,
+    /// The replies that are kept from the matcher, if any are to be.
+    withheld: Option<Vec<(Phase, RemoteReply)>>,
+    alarm: LazyTimer,
+    input: Box<[u8; READ_BYTES]>,
+}
+
+impl Driver {
+    pub(crate) fn new(client: Client, wire: RawStream, transcript: Arc<Transcript>) -> Self {
+        Self {
+            client,
+            transcript,
+            bytes_in: 0,
+            bytes_out: 0,
+            unsent: WriteBuffer::default(),
+            unflushed: false,
+            cannot_write: None,
+            cut: wire.cut(),
+            stream: Stream::Plain(wire),
+            matcher: None,
+            withheld: None,
+            alarm: LazyTimer::default(),
+            input: Box::new([0; READ_BYTES]),
+        }
+    }
+
+    /// Whether the tunnel has failed, as opposed to the server.
+    pub(crate) fn is_tunnel_broken(&self) -> bool {
+        self.cut.as_ref().is_some_and(|cut| cut.load(Ordering::Relaxed))
+    }
+
+    /// Tells the SMTP client that the handshake of STARTTLS or of implicit TLS is complete.
+    pub(crate) fn tls_started(&mut self, is_implicit: bool) {
+        if let Stream::Tls(stream) = &mut self.stream {
+            stream.get_mut().1.set_buffer_limit(Some(TLS_BUFFER_BYTES));
+        }
+        if is_implicit {
+            self.client.implicit_tls_started(monotonic());
+        } else {
+            self.client.tls_started(monotonic());
+        }
+    }
+
+    /// Waits for the next event. This method is cancel safe.
+    pub(crate) async fn event(&mut self) -> Event {
+        let mut now = monotonic();
+        loop {
+            self.unsent.gather(&mut self.client, now);
+            self.write_transcript();
+            self.match_replies();
+            if let Some(event) = self.client.poll() {
+                return event;
+            }
+            let progress = poll_fn(|cx| self.poll_progress(cx)).await;
+            now = monotonic();
+            match progress {
+                Progress::Read(count) => {
+                    self.bytes_in += count as u64;
+                    self.client.receive(now, &self.input[..count]);
+                }
+                Progress::Sent => self.client.transmitted(now),
+                Progress::Closed(cause) => self.client.connection_closed(&cause),
+                Progress::TimedOut => self.client.expire(now),
+            }
+        }
+    }
+
+    /// Sends QUIT and waits briefly for the reply. If a transaction is in progress, drops the
+    /// connection instead.
+    pub(crate) async fn quit(&mut self) {
+        if !self.client.may_quit() {
+            self.stream = Stream::None;
+            return;
+        }
+        self.client.quit(monotonic());
+        while !matches!(self.event().await, Event::Closed | Event::Failed(_)) {}
+    }
+
+    /// Writes new commands and replies to the transcript.
+    pub(crate) fn write_transcript(&mut self) {
+        while let Some(line) = self.client.take_line() {
+            self.transcript.line(&line);
+        }
+    }
+
+    /// Passes new replies to the reply matcher.
+    fn match_replies(&mut self) {
+        while let Some((phase, answer)) = self.client.take_reply() {
+            if let Some(withheld) = &mut self.withheld {
+                withheld.push((phase, answer));
+            } else if let Some(matcher) = &mut self.matcher {
+                matcher.on_reply(phase, &answer);
+            }
+        }
+    }
+
+    /// Keeps replies from the reply matcher until [`Self::release_replies`].
+    pub(crate) fn withhold_replies(&mut self) {
+        self.withheld = Some(Vec::new());
+    }
+
+    pub(crate) const fn withholds_replies(&self) -> bool {
+        self.withheld.is_some()
+    }
+
+    /// Passes the withheld replies, and all later ones, to the reply matcher.
+    pub(crate) fn release_replies(&mut self) {
+        let (Some(withheld), Some(matcher)) = (self.withheld.take(), &mut self.matcher) else {
+            return;
+        };
+        withheld.iter().for_each(|(phase, answer)| matcher.on_reply(*phase, answer));
+    }
+
+    /// The action that a matched reply pattern requires of the session, if any.
+    pub(crate) fn matched_action(&self) -> Option<&MatchedAction> {
+        self.matcher.as_ref().and_then(ReplyMatcher::action)
+    }
+
+    fn poll_progress(&mut self, cx: &mut Context<'_>) -> Poll<Progress> {
+        match self.poll_exchange(cx) {
+            Poll::Pending => {
+                let deadline = self.client.deadline();
+                self.alarm.poll_until(cx, deadline).map(|()| Progress::TimedOut)
+            }
+            ready @ Poll::Ready(_) => ready,
+        }
+    }
+
+    /// Reads and writes concurrently, because a server may reject a message while it is still being
+    /// sent.
+    fn poll_exchange(&mut self, cx: &mut Context<'_>) -> Poll<Progress> {
+        let mut buffer = ReadBuf::new(self.input.as_mut_slice());
+        match self.stream.poll_read(cx, &mut buffer) {
+            Poll::Ready(Ok(())) if buffer.filled().is_empty() => {
+                let cause = self.cannot_write.take().unwrap_or_default();
+                return Poll::Ready(Progress::Closed(cause));
+            }
+            Poll::Ready(Ok(())) => return Poll::Ready(Progress::Read(buffer.filled().len())),
+            // Treat a TLS stream that ends without `close_notify` as a normal close.
+            Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                return Poll::Ready(Progress::Closed(String::new()));
+            }
+            Poll::Ready(Err(error)) => {
+                return Poll::Ready(Progress::Closed(describe_io_error(&error)));
+            }
+            Poll::Pending => {}
+        }
+        if self.cannot_write.is_some() {
+            return Poll::Pending;
+        }
+        match ready!(self.poll_send(cx)) {
+            Ok(true) => Poll::Ready(Progress::Sent),
+            Ok(false) => Poll::Pending,
+            Err(error) => {
+                self.cannot_write = Some(describe_io_error(&error));
+                cx.waker().wake_by_ref();
+                Poll::Pending
+            }
+        }
+    }
+
+    /// Writes and flushes pending output. Returns true if there was any.
+    fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
+        while !self.unsent.is_empty() {
+            let count = ready!(self.stream.poll_write_from(cx, &self.unsent))?;
+            self.unsent.advance(count);
+            self.sent(count);
+        }
+        if !self.unflushed {
+            return Poll::Ready(Ok(false));
+        }
+        ready!(self.stream.poll_flush(cx))?;
+        self.unflushed = false;
+        Poll::Ready(Ok(true))
+    }
+
+    const fn sent(&mut self, count: usize) {
+        self.bytes_out += count as u64;
+        self.unflushed = true;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt as _;
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_vectored_write_sends_all_buffers_at_once() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let records = [&b"one"[..], b"two", b"three"].map(IoSlice::new);
+        assert_eq!(RawStream::Direct(stream).write_vectored(&records).await.unwrap(), 11);
+    }
+}
