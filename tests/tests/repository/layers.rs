@@ -1,0 +1,226 @@
+//! The layers of the delivery crate: its modules import each other in one direction only, and a
+//! session runs its stages in order.
+//!
+//! The rules are checked on the paths in the source text. A module counts together with its
+//! submodules, and a parent's own file counts as one more module beside its children.
+
+#![expect(clippy::unwrap_used, reason = "a test that cannot read the sources has failed")]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::Path;
+
+/// The modules of `session`, from the top down. Each may import only those after it.
+const SESSION_LAYERS: [&[&str]; 4] = [
+    &["agent", "tls_optional", "rollup", "message_loop", "transfer", "reconnect"],
+    &["stages"],
+    &STAGES,
+    &["next_step", "outgoing", "watched", "opening", "sharing", "source_ip", "context"],
+];
+const STAGES: [&str; 5] = ["route", "connect", "secure", "send", "record"];
+/// Maximum length of the driver, so that it stays an overview.
+const DRIVER_LINES_MAX: usize = 150;
+
+/// A module's path below the crate root.
+type Module = Vec<String>;
+/// The code of each module, without comments and tests.
+type Sources = BTreeMap<Module, String>;
+/// The modules that each module imports.
+type Graph = BTreeMap<Module, BTreeSet<Module>>;
+
+fn module(path: &str) -> Module {
+    path.split("::").map(str::to_owned).collect()
+}
+
+fn delivery() -> Sources {
+    let directory = convoy_tests::package_directory().join("../node/crates/delivery/src");
+    let mut sources = Sources::new();
+    collect(&directory, Module::new(), &directory.join("lib.rs"), &mut sources);
+    assert!(sources.len() > 100, "the sources were not found");
+    sources
+}
+
+/// Reads the module in `file`, and the submodules that it declares, from `directory`.
+fn collect(directory: &Path, name: Module, file: &Path, sources: &mut Sources) {
+    let code = code(&fs::read_to_string(file).unwrap());
+    for pair in tokens(&code).windows(2).filter(|pair| pair[0] == "mod") {
+        let child = [name.clone(), module(pair[1])].concat();
+        let below = directory.join(pair[1]);
+        collect(&below, child, &below.with_extension("rs"), sources);
+    }
+    sources.insert(name, code);
+}
+
+/// The text before the first test module, without comments.
+fn code(text: &str) -> String {
+    let lines: Vec<&str> = text.lines().collect();
+    let is_module = |line: &str| line.split(' ').take(2).any(|word| word == "mod");
+    let tests = lines.windows(2).position(|pair| pair[0] == "#[cfg(test)]" && is_module(pair[1]));
+    let product = &lines[..tests.unwrap_or(lines.len())];
+    product.iter().flat_map(|line| [line.split("//").next().unwrap_or(line), "\n"]).collect()
+}
+
+/// Splits code into words, `::` and single characters.
+fn tokens(code: &str) -> Vec<&str> {
+    let mut tokens = Vec::new();
+    let mut rest = code.trim_start();
+    while let Some(first) = rest.chars().next() {
+        let word = rest.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(rest.len());
+        let length = if rest.starts_with("::") { 2 } else { word.max(first.len_utf8()) };
+        tokens.push(&rest[..length]);
+        rest = rest[length..].trim_start();
+    }
+    tokens
+}
+
+/// All paths of more than one segment, with the braces of `use` expanded.
+fn paths(code: &str) -> Vec<Vec<&str>> {
+    let (tokens, mut found) = (tokens(code), Vec::new());
+    let mut rest = tokens.as_slice();
+    while !rest.is_empty() {
+        rest = read_path(rest, Vec::new(), &mut found);
+    }
+    found.retain(|path| path.len() > 1);
+    found
+}
+
+/// Reads the path that continues `prefix`, and returns the tokens after it.
+fn read_path<'t, 'a>(
+    tokens: &'t [&'a str],
+    mut prefix: Vec<&'a str>,
+    found: &mut Vec<Vec<&'a str>>,
+) -> &'t [&'a str] {
+    prefix.push(tokens[0]);
+    match &tokens[1..] {
+        ["::", "{", list @ ..] => {
+            let mut rest = list;
+            while rest[0] != "}" {
+                let is_separator = rest[0] == ",";
+                rest =
+                    if is_separator { &rest[1..] } else { read_path(rest, prefix.clone(), found) };
+            }
+            &rest[1..]
+        }
+        ["::", rest @ ..] => read_path(rest, prefix, found),
+        ["as", _, rest @ ..] if prefix.len() > 1 => {
+            found.push(prefix);
+            rest
+        }
+        rest => {
+            found.push(prefix);
+            rest
+        }
+    }
+}
+
+/// The module that `path` leads into when it is written in `from`. That is `from` itself if the
+/// path starts with an imported name or with another crate.
+fn resolve(sources: &Sources, from: &Module, path: &[&str]) -> Module {
+    let mut target = from.clone();
+    for segment in path {
+        match *segment {
+            "crate" => target.clear(),
+            "super" => target.truncate(target.len() - 1),
+            "self" => {}
+            name => {
+                target.push(name.to_owned());
+                if !sources.contains_key(&target) {
+                    target.pop();
+                    break;
+                }
+            }
+        }
+    }
+    target
+}
+
+/// The imports of a crate. Each is attributed to the two modules just below the common ancestor of
+/// its ends, or to that ancestor if it is one of the ends. There is one graph per ancestor.
+fn imports(sources: &Sources) -> BTreeMap<Module, Graph> {
+    let mut by_parent = BTreeMap::<Module, Graph>::new();
+    for (from, code) in sources {
+        let targets = paths(code).into_iter().map(|path| resolve(sources, from, &path));
+        for to in targets.filter(|to| to != from) {
+            let common = from.iter().zip(&to).take_while(|(a, b)| a == b).count();
+            let lifted = |end: &Module| end.iter().take(common + 1).cloned().collect::<Module>();
+            let graph = by_parent.entry(from[..common].to_vec()).or_default();
+            graph.entry(lifted(from)).or_default().insert(lifted(&to));
+        }
+    }
+    by_parent
+}
+
+fn reaches(graph: &Graph, from: &Module, to: &Module) -> bool {
+    let (mut seen, mut next) = (BTreeSet::new(), vec![from]);
+    while let Some(one) = next.pop() {
+        next.extend(graph.get(one).into_iter().flatten().filter(|other| seen.insert(*other)));
+    }
+    seen.contains(to)
+}
+
+/// The imports that are part of a cycle.
+fn cyclic_imports(sources: &Sources) -> Vec<String> {
+    let mut found = Vec::new();
+    for graph in imports(sources).values() {
+        for (from, targets) in graph {
+            let cyclic = targets.iter().filter(|to| reaches(graph, to, from));
+            found.extend(cyclic.map(|to| format!("{} -> {}", from.join("::"), to.join("::"))));
+        }
+    }
+    found
+}
+
+#[test]
+fn the_modules_of_delivery_have_no_import_cycle() {
+    let cyclic = cyclic_imports(&delivery());
+    assert!(cyclic.is_empty(), "these imports form cycles:\n{}", cyclic.join("\n"));
+}
+
+#[test]
+fn cycles_are_found_in_every_form_of_path() {
+    let (top, nested) = (&["a -> b", "b -> a"][..], &["a -> a::x", "a::x -> a"][..]);
+    for (a, x, b, expected) in [
+        ("use crate::b::B;", "", "use crate::a::A;", top),
+        ("", "fn f() { crate::b::g() }", "use crate::{Root, a::{self as c, A}};", top),
+        ("use super::b;", "", "use super::a::x::X;", top),
+        ("fn f() { x::g() }", "use super::A;", "", nested),
+        ("pub use self::x::X;", "use crate::a::*;", "", nested),
+        ("mod x;", "use super::A;", "use crate::a::A;", &[]),
+        ("use self::x::X;", "pub(super) struct X; // super::A", "", &[]),
+        ("use crate::b::B;", "", "#[cfg(test)]\nmod tests {\nuse crate::a::A;\n}", &[]),
+    ] {
+        let files = [("a", a), ("a::x", x), ("b", b)];
+        let sources = files.map(|(name, text)| (module(name), code(text))).into();
+        assert_eq!(cyclic_imports(&sources), expected, "{files:?}");
+    }
+}
+
+#[test]
+fn each_module_of_a_session_imports_only_lower_ones() {
+    let (sources, session) = (delivery(), module("session"));
+    let order = SESSION_LAYERS.concat();
+    let children = sources.keys().filter(|name| name.len() == 2 && name.starts_with(&session));
+    let children: BTreeSet<&str> = children.map(|name| name[1].as_str()).collect();
+    assert_eq!(children, order.iter().copied().collect(), "every module needs a layer");
+    // The file of `session` itself has no position, and so comes before all others.
+    let rank = |name: &Module| order.iter().position(|it| name.get(1).is_some_and(|own| own == it));
+    let mut upward = Vec::new();
+    for (from, targets) in &imports(&sources)[&session] {
+        let higher = targets.iter().filter(|to| rank(to) < rank(from));
+        upward.extend(higher.map(|to| format!("{} -> {}", from.join("::"), to.join("::"))));
+    }
+    assert!(upward.is_empty(), "these imports go upwards:\n{}", upward.join("\n"));
+}
+
+#[test]
+fn the_driver_is_short_and_calls_the_stages_in_order() {
+    let driver = &delivery()[&module("session::stages")];
+    assert!(driver.lines().count() <= DRIVER_LINES_MAX, "move details into the stages");
+    let mut called = Vec::new();
+    for path in paths(driver) {
+        if STAGES.contains(&path[0]) && !called.contains(&path[0]) {
+            called.push(path[0]);
+        }
+    }
+    assert_eq!(called, STAGES);
+}
