@@ -403,10 +403,15 @@ pub trait ClusterPort: Send + Sync + 'static {
     fn raise_level(&self, level: u32) -> BoxFuture<'_, Result<(), Refusal>>;
 
     /// The `cluster-zone` in this node's configuration.
-    fn zone(&self) -> Option<String>;
+    fn zone(&self) -> Option<String> {
+        None
+    }
 
     /// Sets how many voters each group should have.
-    fn set_replication_factor(&self, to: ReplicationFactor) -> BoxFuture<'_, Result<(), Refusal>>;
+    fn set_replication_factor(&self, _to: ReplicationFactor) -> BoxFuture<'_, Result<(), Refusal>> {
+        let refusal = Refusal::Refused("this node cannot set the replication factor".to_owned());
+        Box::pin(std::future::ready(Err(refusal)))
+    }
 }
 
 /// The lifecycle state of the node.
