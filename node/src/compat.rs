@@ -1,7 +1,8 @@
 //! The public paths of release 0.1.0, as re-exports from the internal crates.
 //!
 //! A renamed item keeps its released name here. Each item is named, because a glob would also publish
-//! what is `pub` only for a sibling crate. No code of the project uses these paths.
+//! what is `pub` only for a sibling crate. No code of the project uses these paths. The items keep
+//! their shapes of release 0.2.0, which `node/tests/shapes` lists, and no item is added.
 
 pub use convoy_base::VERSION;
 

@@ -1,7 +1,53 @@
-//! The public paths of release 0.1.0. This file compiles only while every one of them resolves.
-//! Add to the list; never remove from it.
+//! The released Rust API. This program compiles only while every public path of release 0.1.0
+//! resolves, and every item has the shape that it has in release 0.2.0.
+//!
+//! A compile error here means that a change would break a dependent program. Adapt the change, not
+//! the listing: `docs/development/adr/0013-released-rust-types-do-not-grow.md` says how.
 
 #![expect(unused_imports, reason = "the imports are the test")]
+
+#[allow(dead_code, reason = "the checks are only compiled")]
+#[allow(clippy::all, clippy::use_self, unused_qualifications, reason = "released signatures")]
+mod shapes {
+    #[macro_use]
+    mod checks;
+    mod indirect;
+    mod prelude;
+
+    mod node {
+        mod accounting;
+        mod admin;
+        mod cluster;
+        mod config;
+        mod delivery;
+        mod dns;
+        mod ingress;
+        mod message;
+        mod queue;
+        mod root;
+        mod smtp;
+        mod tls;
+    }
+
+    mod proto {
+        mod accounting;
+        mod admin;
+        mod backup;
+        mod egress;
+        mod indoubt;
+        mod join;
+        mod limits;
+        mod objects;
+        mod peer;
+        mod repeats;
+        mod root;
+        mod shaping;
+        mod storage;
+        mod submission;
+        mod text;
+        mod tlsrpt;
+    }
+}
 
 mod root {
     use convoy_node::VERSION;
