@@ -1,0 +1,104 @@
+//! The steps that the rolling upgrades from all releases have in common.
+
+mod a9beaba4;
+mod ad9c135;
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use convoy_tests::history::{SubmitResult, Transaction};
+use convoy_tests::invariants::{Tolerance, check_invariants};
+use convoy_tests::load::{Load, Pace, Source};
+use convoy_tests::node::eventually;
+use convoy_tests::receiver::ReceiverPolicy;
+use convoy_tests::test_run::{RunSpec, Target, TestRun};
+use convoy_tests::topology::Topology;
+
+use crate::released;
+
+const FINISH: [&str; 3] = ["cluster", "upgrade", "--finish"];
+
+/// Starts a cluster of released binaries, with these additions to each node's own configuration and
+/// to the shared one. Mail to `paused.example` stays queued until the end.
+async fn start_released_cluster(directory: &Path, own: &str, shared: &str) -> Result<TestRun> {
+    let target = |domain: &str| Target { domain: domain.to_owned(), ..Target::default() };
+    let policy = ReceiverPolicy { defer_messages: 0.05, ..ReceiverPolicy::default() };
+    let targets = vec![
+        Target { policy, ..target("plain.example") },
+        Target { encrypted: true, ..target("tls.example") },
+        target("paused.example"),
+    ];
+    let mut setting = RunSpec::new(3, Topology::loopback(), directory.to_owned(), targets);
+    let own = format!("queue-partitions 3\n{own}");
+    (setting.extra_config, setting.program) = (format!("{own}{shared}"), Some(released("mtad")?));
+    let trial = TestRun::start(setting).await?;
+    let path = directory.join("cluster.conf");
+    std::fs::write(&path, trial.cluster.shared().replace(&own, ""))?;
+    trial.cluster.mtactl_any(&["config", "push", &path.display().to_string()]).await?;
+    trial.cluster.mtactl_any(&["pause", "queue", "paused.example/*"]).await?;
+    Ok(trial)
+}
+
+/// The load during an upgrade.
+fn load(trial: &TestRun) -> Load {
+    Load {
+        per_connection: 10,
+        recipients: 1..=3,
+        sizes: vec![200, 5_000, 60_000],
+        bounces: 0.05,
+        pace: Pace::Open(15.0),
+        // Each connection waits for its own node instead of failing over, so that every node gets
+        // mail.
+        fails_over: false,
+        retries: 1000,
+        ..trial.load(20_000)
+    }
+}
+
+/// Makes `leader` the leader of every group, and waits until it delivers and all nodes accept mail.
+async fn check_mail_flows(trial: &TestRun, source: &Source, leader: u8) -> Result<()> {
+    for group in trial.cluster.status().await?.groups {
+        trial.cluster.transfer(&group.name, leader).await?;
+    }
+    let (since, before) = (trial.now(), source.accepted());
+    eventually("all nodes to accept mail", async || {
+        let attempts = source.sent().into_iter().flat_map(|sent| sent.attempts);
+        let accepted =
+            attempts.filter(|one| one.result == SubmitResult::Accepted && one.ended > since);
+        let nodes: BTreeSet<u8> = accepted.map(|one| one.node).collect();
+        (nodes.len() == 3 && source.accepted() > before + 30).then_some(())
+    })
+    .await?;
+    let by_leader = |transaction: &Transaction| transaction.node == Some(leader);
+    eventually("a delivery", async || trial.receiver_log.first_accepted(since, by_leader).map(drop))
+        .await
+}
+
+/// Replaces a node's binary as `docs/how-to/upgrade.md` describes. `None` is this tree's `mtad`.
+async fn replace_binary(trial: &mut TestRun, node: u8, mtad: Option<PathBuf>) -> Result<()> {
+    trial.cluster.mtactl(node, &["drain"]).await?;
+    trial.cluster.terminate(node).await?;
+    trial.cluster.restart_as(node, mtad).await?;
+    trial.cluster.wait_healthy().await
+}
+
+/// Stops the load and delivers the paused mail. Then checks that no message was lost, damaged or
+/// delivered twice.
+async fn check_all_mail(trial: &TestRun, source: Source) -> Result<()> {
+    let sent = source.stop().await;
+    trial.cluster.mtactl_any(&["resume", "queue", "paused.example/*"]).await?;
+    let missing = trial.wait_for_rows(&sent, Duration::from_secs(120)).await;
+    ensure!(missing.is_empty(), "neither delivered nor bounced: {missing:?}");
+    trial.cluster.wait_audited().await?;
+    let judgement = check_invariants(&trial.history(sent).await?, Tolerance::default());
+    let figures = &judgement.counts;
+    println!("{figures:?}");
+    ensure!(judgement.violations.is_empty(), "{:?}", judgement.violations);
+    ensure!(figures.accepted > 500 && figures.bounced > 0 && figures.duplicates == 0);
+    for node in 0..3 {
+        ensure!(trial.cluster.damage_reports(node).is_empty(), "node {node} reported damage");
+    }
+    Ok(())
+}
