@@ -24,6 +24,7 @@ pub(crate) mod suspects;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub(crate) mod threads;
+pub(crate) mod view_threads;
 pub(crate) mod write_back;
 
 use std::sync::Arc;

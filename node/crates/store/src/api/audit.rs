@@ -24,6 +24,8 @@ use crate::queue::Queue;
 const REPLICA_REGISTER_DELAY: Duration = Duration::from_millis(300);
 /// How long a replica waits to reach the audit point.
 const REACH_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often an audit that waits for its audit point checks whether it has been cancelled.
+const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How often a replica checks whether it has become the leader, which must advance the log.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum number of no-op entries that an audit appends to reach its audit point.
@@ -35,18 +37,19 @@ impl AuditPartitions for Queue {
             if !self.members.contains_key(&point.group) || !point.group.is_partition() {
                 return Err(AuditError::Failed(format!("there is no partition {}", point.group)));
             }
-            let (tx, rx) = oneshot::channel();
             let (waiting_tx, waiting) = oneshot::channel();
             let start = self.reader.read(move |database: &Arc<Database>| {
-                let database = Arc::clone(database);
+                let (tx, rx) = oneshot::channel();
+                let (threads, database) = (&database.view_threads, Arc::clone(database));
                 let look = move || {
                     let audited = run_audit(&database, &point, waiting_tx, &|| tx.is_closed());
                     let _gone = tx.send(audited);
                 };
-                let thread = std::thread::Builder::new().name(format!("audit-{}", point.group));
-                thread.spawn(look).map(drop).map_err(|e| StoreError::Damaged(e.to_string()))
+                let thread = threads.spawn(format!("audit-{}", point.group), look);
+                // Dropping `rx` cancels the audit, so it comes before the thread's handle.
+                thread.map(|thread| (rx, thread)).map_err(|e| StoreError::Damaged(e.to_string()))
             });
-            start.await.map_err(|e| AuditError::Failed(e.to_string()))?;
+            let (rx, _thread) = start.await.map_err(|e| AuditError::Failed(e.to_string()))?;
             let stopped = |_| AuditError::Failed("the node is stopping".to_owned());
             let reaching = async {
                 if let (Some(index), Ok(())) = (point.index, waiting.await) {
@@ -100,7 +103,7 @@ fn run_audit(
             database.write_out(point.group).map_err(store)?;
             database.snapshot()
         }
-        Some(index) => snapshot_at(database, point.group, index, waiting)?,
+        Some(index) => snapshot_at(database, point.group, index, waiting, is_cancelled)?,
     };
     let applied = applied_index(&frozen, point.group).map_err(store)?;
     let epoch = read_epoch(&frozen, point.group).map_err(store)?;
@@ -128,6 +131,7 @@ fn snapshot_at<'a>(
     group: GroupId,
     index: u64,
     waiting: oneshot::Sender<()>,
+    is_cancelled: &dyn Fn() -> bool,
 ) -> Result<DbSnapshot<'a>, AuditError> {
     let capture = database.captures.register(group, index);
     let _gone = waiting.send(());
@@ -139,8 +143,11 @@ fn snapshot_at<'a>(
         return if applied == index { Ok(now) } else { Err(AuditError::TooLate) };
     }
     drop(now);
-    if !capture.wait(REACH_TIMEOUT) {
-        return Err(AuditError::NotReached);
+    let until = clock::monotonic() + REACH_TIMEOUT;
+    while !capture.wait(CANCEL_CHECK_INTERVAL) {
+        if is_cancelled() || clock::monotonic() >= until {
+            return Err(AuditError::NotReached);
+        }
     }
     let frozen = database.snapshot();
     drop(capture);

@@ -28,6 +28,7 @@ use super::captures::Captures;
 use super::envelopes::EnvelopeCache;
 use super::integrity::watermark::Watermark;
 use super::suspects::Suspects;
+use super::view_threads::ViewThreads;
 use super::write_back::WriteBackCaches;
 use super::{StoreError, keys};
 
@@ -121,6 +122,8 @@ pub struct Database {
     gc_enabled: Mutex<bool>,
     /// Pending requests to snapshot a state at a given log entry.
     pub(crate) captures: Captures,
+    /// The threads of snapshots and audits.
+    pub(crate) view_threads: ViewThreads,
     /// The write-back caches, which hold the groups' applied but unwritten changes.
     pub(crate) recents: WriteBackCaches,
     /// The envelopes of messages with many recipients.

@@ -9,6 +9,7 @@ use tokio::sync::Semaphore;
 
 use super::StoreError;
 use super::database::Database;
+use super::view_threads::ViewThreads;
 
 /// The maximum number of reads queued in the pool; further callers wait for a permit.
 const WAITING: usize = 1024;
@@ -35,6 +36,8 @@ pub struct Reader(Arc<Shared>);
 pub(crate) struct ReaderThreads {
     reader: Reader,
     threads: Mutex<Vec<JoinHandle<()>>>,
+    /// The threads that reads have started.
+    views: ViewThreads,
 }
 
 impl Reader {
@@ -57,7 +60,8 @@ impl Reader {
             threads.push(thread);
         }
         let reader = Self(shared);
-        Ok((ReaderThreads { reader: reader.clone(), threads: Mutex::new(threads) }, reader))
+        let (threads, views) = (Mutex::new(threads), database.view_threads.clone());
+        Ok((ReaderThreads { reader: reader.clone(), threads, views }, reader))
     }
 
     /// Runs `read` on a thread of the pool.
@@ -103,6 +107,7 @@ impl ReaderThreads {
                 tracing::error!("a reader thread has panicked");
             }
         }
+        self.views.stop();
     }
 }
 

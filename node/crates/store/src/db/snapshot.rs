@@ -9,7 +9,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::thread;
 
 use convoy_base::id::GroupId;
 use convoy_proto::storage as proto;
@@ -19,6 +18,7 @@ use convoy_state::machine::{
 
 use super::database::{Database, DbSnapshot, Family, decode};
 use super::overlay::SnapshotView;
+use super::view_threads::ViewThread;
 use super::{StoreError, keys};
 
 /// The size limit of a chunk; a single row may exceed it.
@@ -49,6 +49,8 @@ pub struct SnapshotSource {
     go: SyncSender<()>,
     /// The thread has sent the last chunk.
     complete: Arc<AtomicBool>,
+    /// Declared after the channels, because closing them is what ends the thread.
+    _thread: ViewThread,
 }
 
 impl SnapshotSource {
@@ -62,34 +64,31 @@ impl SnapshotSource {
         let (applied_tx, applied_rx) = sync_channel(1);
         let (chunk_tx, chunks) = sync_channel(2);
         let (go, go_rx) = sync_channel(1);
-        let database = database.clone();
+        let (threads, database) = (&database.view_threads, database.clone());
         let complete = Arc::new(AtomicBool::new(false));
         let sent_all = complete.clone();
-        thread::Builder::new()
-            .name(format!("snapshot-{group}"))
-            .spawn(move || {
-                let frozen = database.snapshot();
-                let (applied, held) = match hold(&frozen, group, files.as_deref()) {
-                    Ok((applied, held)) => (Ok(applied), held),
-                    Err(error) => (Err(error), None),
-                };
-                let taken = applied.is_ok();
-                // Dropping the `SnapshotSource` closes both channels, which ends this thread.
-                if applied_tx.send(applied).is_err() || !taken || go_rx.recv().is_err() {
-                    return;
-                }
-                match send_chunks(&frozen, group, live, held, &chunk_tx) {
-                    Ok(()) => sent_all.store(true, Ordering::Release),
-                    Err(Stop::Failed(error)) => drop(chunk_tx.send(Err(error))),
-                    Err(Stop::Dropped) => {}
-                }
-            })
-            .map_err(|e| StoreError::Database {
-                context: "starting a snapshot thread",
-                message: e.to_string(),
-            })?;
+        let read = move || {
+            let frozen = database.snapshot();
+            let (applied, held) = match hold(&frozen, group, files.as_deref()) {
+                Ok((applied, held)) => (Ok(applied), held),
+                Err(error) => (Err(error), None),
+            };
+            let taken = applied.is_ok();
+            // Dropping the `SnapshotSource` closes both channels, which ends this thread.
+            if applied_tx.send(applied).is_err() || !taken || go_rx.recv().is_err() {
+                return;
+            }
+            match send_chunks(&frozen, group, live, held, &chunk_tx) {
+                Ok(()) => sent_all.store(true, Ordering::Release),
+                Err(Stop::Failed(error)) => drop(chunk_tx.send(Err(error))),
+                Err(Stop::Dropped) => {}
+            }
+        };
+        let thread = threads.spawn(format!("snapshot-{group}"), read).map_err(|e| {
+            StoreError::Database { context: "starting a snapshot thread", message: e.to_string() }
+        })?;
         let applied = applied_rx.recv().map_err(|_| StoreError::Closed)??;
-        Ok(Self { applied: applied.unwrap_or_default(), chunks, go, complete })
+        Ok(Self { applied: applied.unwrap_or_default(), chunks, go, complete, _thread: thread })
     }
 
     /// Returns the next chunk; `None` after the last. This function blocks.

@@ -18,6 +18,7 @@ use crate::db::envelopes::EnvelopeCache;
 use crate::db::integrity::finding::{DAMAGED, Finding};
 use crate::db::integrity::watermark::{self, Mark, Watermark};
 use crate::db::integrity::{self, Logs};
+use crate::db::view_threads::ViewThreads;
 use crate::db::write_back::WriteBackCaches;
 use crate::db::{StoreError, keys};
 
@@ -128,6 +129,7 @@ impl Database {
             body_flush_bytes: sizes.body_buffer_bytes as u64 / 16 * 7,
             gc_enabled: Mutex::new(false),
             captures: Captures::default(),
+            view_threads: ViewThreads::default(),
             recents: WriteBackCaches::default(),
             envelopes: EnvelopeCache::default(),
             suspects: Arc::default(),
