@@ -9,14 +9,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use convoy_base::clock::{Instant, monotonic};
 use http_body_util::{BodyExt as _, Full};
-use hyper::Request;
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http1;
+use hyper::header::{CONNECTION, TRANSFER_ENCODING};
 use hyper::http::response::Parts;
+use hyper::{Request, Version};
 use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 
-use crate::stream::{ActivityStream, Progress, Stream};
+use crate::stream::{ActivityStream, HalfClose, Progress, Stream};
 
 /// Maximum size of the response headers.
 const MAX_HEADER_BYTES: usize = 16 << 10;
@@ -56,6 +57,7 @@ pub(crate) struct Connection {
     sender: http1::SendRequest<Full<Bytes>>,
     driver: Driver,
     progress: Progress,
+    half_close: HalfClose,
     pub(crate) opened: Instant,
 }
 
@@ -71,11 +73,12 @@ impl Driver {
 
 impl Connection {
     pub(crate) async fn new(stream: Stream) -> Result<Self, ExchangeError> {
-        let (stream, progress) = ActivityStream::new(stream);
+        let (stream, progress, half_close) = ActivityStream::new(stream);
         let mut builder = http1::Builder::new();
         builder.max_buf_size(MAX_HEADER_BYTES);
         let (sender, driver) = Box::pin(builder.handshake(TokioIo::new(stream))).await?;
-        Ok(Self { sender, driver: Driver(Some(Box::new(driver))), progress, opened: monotonic() })
+        let driver = Driver(Some(Box::new(driver)));
+        Ok(Self { sender, driver, progress, half_close, opened: monotonic() })
     }
 
     /// Sends a request and reads the response.
@@ -84,9 +87,15 @@ impl Connection {
         request: Request<Full<Bytes>>,
         limits: BodyLimits,
     ) -> Result<Received, ExchangeError> {
+        let keeps_alive = !request.headers().contains_key(CONNECTION);
         let response = self.sender.send_request(request);
         let mut receiving = pin!(async {
             let (head, incoming) = response.await?.into_parts();
+            if keeps_alive && has_no_end(&head, &incoming) {
+                self.half_close.request();
+                // Lets the driver act on the request.
+                tokio::task::yield_now().await;
+            }
             let mut body = Vec::new();
             let reading = read_body(incoming, &mut body, limits.max_bytes);
             let end = match limits.time {
@@ -122,6 +131,19 @@ impl Connection {
         self.driver.poll(&mut Context::from_waker(Waker::noop()));
         self.driver.0.is_some() && self.sender.is_ready()
     }
+}
+
+/// Whether only the end of the connection can end the body, although the server has not said that
+/// it will close. Such a server waits for the next request, until the client closes its side.
+fn has_no_end(head: &Parts, body: &Incoming) -> bool {
+    let has_length =
+        body.size_hint().exact().is_some() || head.headers.contains_key(TRANSFER_ENCODING);
+    let closes = head.version < Version::HTTP_11
+        || head
+            .headers
+            .get(CONNECTION)
+            .is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close"));
+    !has_length && !closes
 }
 
 /// Reads the start of a response body, up to `max_bytes`.

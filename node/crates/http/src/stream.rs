@@ -3,7 +3,8 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
@@ -47,6 +48,18 @@ impl Stream {
 pub(crate) struct ActivityStream {
     stream: Stream,
     progress: Progress,
+    half_close: HalfClose,
+}
+
+/// A handle for closing the stream's sending side from outside.
+#[derive(Clone, Default)]
+pub(crate) struct HalfClose(Arc<AtomicBool>);
+
+impl HalfClose {
+    /// Closes the sending side before the next read.
+    pub(crate) fn request(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
 }
 
 /// A handle for observing the stream's activity from outside.
@@ -54,9 +67,11 @@ pub(crate) struct ActivityStream {
 pub(crate) struct Progress(Arc<Mutex<Instant>>);
 
 impl ActivityStream {
-    pub(crate) fn new(stream: Stream) -> (Self, Progress) {
+    pub(crate) fn new(stream: Stream) -> (Self, Progress, HalfClose) {
         let progress = Progress(Arc::new(Mutex::new(monotonic())));
-        (Self { stream, progress: progress.clone() }, progress)
+        let half_close = HalfClose::default();
+        let stream = Self { stream, progress: progress.clone(), half_close: half_close.clone() };
+        (stream, progress, half_close)
     }
 
     fn note<T>(&self, result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
@@ -91,6 +106,11 @@ impl AsyncRead for ActivityStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self.half_close.0.load(Ordering::Relaxed) {
+            // The read reports a broken connection.
+            let _ = ready!(self.stream.io().poll_shutdown(context));
+            self.half_close.0.store(false, Ordering::Relaxed);
+        }
         let result = self.stream.io().poll_read(context, buffer);
         if result.is_pending() {
             self.stream.acknowledge_now();

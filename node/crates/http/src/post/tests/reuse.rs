@@ -153,6 +153,17 @@ async fn posts_and_queries_share_one_connection() {
     assert_eq!(server.seen(), (1, 4));
 }
 
+/// Python's `http.server` answers like this if a handler for HTTP/1.1 sends no `Content-Length`.
+#[tokio::test]
+async fn a_response_without_a_length_is_read_although_the_server_keeps_the_connection() {
+    let server = Server::start([Step::Send("HTTP/1.1 200 OK\r\n\r\nok")]).await;
+    let (poster, to) = (poster(NO_EXPIRY), server.endpoint());
+    for _ in 0..2 {
+        assert_eq!(poster.query(&to, post(), &[], 100).await, Ok((200, b"ok".to_vec())));
+    }
+    assert_eq!(server.seen(), (2, 2));
+}
+
 #[tokio::test]
 async fn http_delivery_and_a_client_without_reuse_never_repeat_a_request() {
     let server = Server::start([Step::Send(OK), Step::SendAndClose("")]).await;
