@@ -27,7 +27,7 @@ const MIN_MESSAGES: u32 = 20;
 /// The path of the build that is one format version ahead.
 fn next() -> Result<PathBuf> {
     let path = program("mtad-next");
-    let how = "cargo build --workspace --features convoy-node/next-format --bin mtad-next";
+    let how = "`make build-tests` builds it";
     ensure!(path.exists(), "{} is missing: {how}", path.display());
     Ok(path)
 }

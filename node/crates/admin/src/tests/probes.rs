@@ -107,7 +107,11 @@ async fn metrics_reflect_the_values_of_the_ports() {
         "convoy_connections{direction=\"in\"} 3",
         "convoy_accounting_rows_waiting 3",
         "convoy_group_has_leader{group=\"p0\"} 0",
-        "convoy_info{version=\"0.1.0\",node=\"n1\",host=\"mx.example.com\"} 1",
+        concat!(
+            "convoy_info{version=\"",
+            env!("CARGO_PKG_VERSION"),
+            "\",node=\"n1\",host=\"mx.example.com\"} 1"
+        ),
     ] {
         assert!(text.lines().any(|l| l == line), "{line} is missing in\n{text}");
     }
