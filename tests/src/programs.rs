@@ -27,6 +27,7 @@ pub async fn run(program: &str, arguments: &[&str]) -> Result<String> {
 /// Fails if it cannot be started.
 pub async fn try_run(program: &str, arguments: &[&str]) -> Result<(bool, String)> {
     let output = Command::new(program)
+        .args(ignore_user_configuration(program))
         .args(arguments)
         .stdin(Stdio::null())
         .output()
@@ -38,6 +39,15 @@ pub async fn try_run(program: &str, arguments: &[&str]) -> Result<(bool, String)
         String::from_utf8_lossy(&output.stderr)
     );
     Ok((output.status.success(), text))
+}
+
+/// The leading arguments that keep `program` from reading a configuration file of the user.
+fn ignore_user_configuration(program: &str) -> &'static [&'static str] {
+    match program {
+        "curl" => &["--disable"],
+        "swaks" => &["--config", "/dev/null"],
+        _ => &[],
+    }
 }
 
 /// A free port on 127.0.0.1 for a program that cannot pick one itself. No other test gets it while
@@ -115,25 +125,6 @@ impl Postfix {
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
         self.child.id()
-    }
-
-    /// Submits a message to Postfix's queue with `sendmail`.
-    ///
-    /// # Errors
-    ///
-    /// Fails if `sendmail` rejects it.
-    pub async fn submit(&self, from: &str, to: &str, message: &str) -> Result<()> {
-        use tokio::io::AsyncWriteExt as _;
-        let mut child = Command::new("sendmail")
-            .args(["-C", &self.directory.display().to_string(), "-f", from, to])
-            .stdin(Stdio::piped())
-            .spawn()
-            .context("cannot run sendmail")?;
-        let mut stdin = child.stdin.take().context("sendmail has no standard input")?;
-        stdin.write_all(message.as_bytes()).await?;
-        drop(stdin);
-        ensure!(child.wait().await?.success(), "sendmail refused the message");
-        Ok(())
     }
 
     /// Postfix's log so far.

@@ -72,6 +72,7 @@ fn convoy_verifies(case: &Case, servers: &[Identity]) -> Result<bool> {
 
 const SCRIPT: &str = "set -u
 cd \"$1\"
+export MAIL_CONFIG=$PWD
 ip link set lo up
 ip addr add 127.0.0.2/32 dev lo
 mount --bind resolv.conf /etc/resolv.conf
@@ -135,6 +136,7 @@ async fn prepare(directory_path: &Path, servers: &[Identity], cases: &[Case]) ->
         directory_path.join("resolv.conf"),
         "nameserver 127.0.0.1\noptions edns0 trust-ad\n",
     )?;
+    std::fs::write(directory_path.join("main.cf"), "compatibility_level = 3.6\n")?;
     std::fs::write(directory_path.join("cases"), list)?;
     std::fs::write(directory_path.join("run.sh"), SCRIPT)?;
     for (number, identity) in servers.iter().enumerate() {

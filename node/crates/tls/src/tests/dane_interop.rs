@@ -145,6 +145,8 @@ fn openssl_accepts(server: &Server, records: &[Tlsa]) -> bool {
     command.arg(server.address.to_string()).args(["-dane_tlsa_domain", HOST]);
     // As in mail servers, names are not checked for usage 3 (RFC 7672 3.1.1).
     command.arg("-dane_ee_no_namechecks");
+    // The usages 2 and 3 need no trust store, and loading the machine's takes most of the time.
+    command.args(["-no-CAfile", "-no-CApath", "-no-CAstore"]);
     for record in records {
         command.args(["-dane_tlsa_rrdata", &record.to_string()]);
     }
