@@ -67,6 +67,11 @@ async fn a_learned_rate_is_explained_survives_its_leader_and_can_be_overridden()
     ensure!(why.contains("adaptive shaping limits 127.0.0.1 to "), "{why}");
     ensure!(why.contains("attempts throttled in") && !why.contains("backoff since"), "{why}");
 
+    // The first report may contain only refusals, and a blocked controller is not cut again.
+    let is_open = |one: &Value| one["state"] != "blocked";
+    let open = async || controller(&cluster, 1, "perHour").await.ok().filter(is_open);
+    eventually("a controller that is not blocked", open).await.with_context(|| cluster.logs())?;
+
     let leader = cluster.leader("meta").await?;
     cluster.kill(leader).await?;
     let survivor = cluster.all_running()[0];

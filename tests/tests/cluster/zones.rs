@@ -85,8 +85,12 @@ async fn six_nodes_in_three_zones_survive_the_loss_of_a_zone() -> Result<()> {
     let directory = TempDir::new()?;
     let (mut trial, source) = start(&directory, "aabbcc").await?;
     status_says(&trial.cluster, &["Can lose: any one of", "Can lose: any one zone"]).await?;
-    let status = trial.cluster.json(0, &["cluster", "status"]).await?;
-    assert_eq!(status["canLoseZones"], Value::from(["a", "b", "c"].as_slice()), "{status}");
+    // Under load, a replica can fall behind between two calls.
+    let status = eventually("a status in which each zone can be lost", async || {
+        let status = trial.cluster.json(0, &["cluster", "status"]).await.ok()?;
+        (status["canLoseZones"] == Value::from(["a", "b", "c"].as_slice())).then_some(status)
+    })
+    .await?;
     assert_eq!(status["member"][5]["zone"], "c", "{status}");
 
     trial.kill(0).await?;
