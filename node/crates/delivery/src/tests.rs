@@ -26,10 +26,11 @@ mod volume;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
+use convoy_base::testing::time::{fast_forward, fast_forward_while};
 use convoy_dns::mx_cache::MxCache;
 use convoy_dns::{DnsError, Mx};
 use convoy_message::{Class, Notify, Outcomes, Record, RecordType, RequireTls, Span, Status};
-use convoy_state::model::PauseRules;
+use convoy_state::model::{PauseRules, Stored};
 
 use super::*;
 use crate::limits::LimitAllocator;
@@ -102,11 +103,28 @@ impl Harness {
         self.queue.until_empty().await;
     }
 
-    /// Waits until a queue has no connections.
+    /// Runs `work`, and fast-forwards the clock whenever all mail waits for a retry.
+    async fn across_retries<T>(&self, work: impl Future<Output = T>) -> T {
+        fast_forward_while(|| self.is_all_mail_deferred(), work).await
+    }
+
+    /// Whether each recipient, or else its queue, has a retry time in the future.
+    fn is_all_mail_deferred(&self) -> bool {
+        let (now, activity) = (Timestamp::now(), self.delivery.activity());
+        let is_deferred = |Stored { envelope, waiting, .. }: &Stored| {
+            waiting.iter().all(|open| {
+                let queue = &envelope.recipients[usize::from(open.recipient)].queue;
+                open.due > now || activity.get(queue).is_some_and(|a| a.retry_at > Some(now))
+            })
+        };
+        self.queue.inspect(|state| state.messages.values().all(|(stored, _)| is_deferred(stored)))
+    }
+
+    /// Fast-forwards the clock until the connections of a queue without due mail have closed.
     async fn until_idle(&self, queue: &str) {
         let queue: QueueName = queue.parse().unwrap();
         while self.delivery.activity().get(&queue).is_some_and(|a| a.connections > 0) {
-            tokio::task::yield_now().await;
+            fast_forward(Duration::from_millis(50)).await;
         }
     }
 
@@ -214,6 +232,7 @@ async fn recipients_share_a_transaction_and_have_their_own_results() {
     assert!(due > Timestamp::now() + Duration::from_secs(500), "retry-recipients-after");
     // The queue's status shows that retry time to operators.
     let queue: QueueName = "x.example".parse().unwrap();
+    site.until_idle("x.example").await;
     while site.delivery.activity()[&queue].next_due != Some(due) {
         tokio::task::yield_now().await;
     }
@@ -460,9 +479,12 @@ async fn a_message_deferred_after_the_queue_was_read_is_not_sent() {
     gate.add_permits(2);
     let queue: QueueName = "x.example".parse().unwrap();
     let next_due = || site.delivery.activity().get(&queue).and_then(|activity| activity.next_due);
-    while next_due() != Some(later) && sink.arrivals() < 2 {
-        tokio::task::yield_now().await;
-    }
+    let idle = async {
+        while next_due() != Some(later) && sink.arrivals() < 2 {
+            tokio::task::yield_now().await;
+        }
+    };
+    site.across_retries(idle).await;
     assert_eq!(sink.arrivals(), 1);
 }
 
@@ -610,6 +632,7 @@ async fn a_trace_shows_the_next_connection_to_its_end() {
     let site = Harness::start(&domain("x.example", &sink, ""));
     let mut lines = site.delivery.trace("x.example".parse().unwrap()).unwrap();
     site.send(Message::default()).await;
+    site.until_idle("x.example").await;
     let mut text = String::new();
     while let Some((_, line)) = lines.recv().await {
         text.push_str(&line);
@@ -682,7 +705,8 @@ async fn a_destination_that_panics_is_restarted() {
     let sink = Sink::start(Behaviour::default()).await;
     let site = Harness::start(&domain("x.example", &sink, ""));
     *site.queue.panics.lock() = true;
-    site.send(Message::default()).await;
+    let awaits_restart = || !*site.queue.panics.lock() && sink.connections() == 0;
+    fast_forward_while(awaits_restart, site.send(Message::default())).await;
     assert_eq!(sink.messages().len(), 1);
     assert!(!*site.queue.panics.lock());
 }
@@ -747,7 +771,8 @@ async fn a_message_is_not_resent_when_committing_its_result_needs_retries() {
     let sink = Sink::start(Behaviour::default()).await;
     let site = Harness::start(&domain("x.example", &sink, ""));
     *site.queue.refusals.lock() = 2;
-    site.send(Message::default()).await;
+    let was_refused = || *site.queue.refusals.lock() < 2;
+    fast_forward_while(was_refused, site.send(Message::default())).await;
     assert_eq!(sink.messages().len(), 1);
     site.queue.inspect(|state| assert_eq!(state.reports.len(), 1));
 }

@@ -177,6 +177,8 @@ impl Sink {
     }
 
     async fn serve(&self, stream: TcpStream, behaviour: &Behaviour) -> std::io::Result<()> {
+        // Otherwise the replies to pipelined commands wait 40 ms for the client's delayed ACK.
+        stream.set_nodelay(true)?;
         let mut clear = BufStream::new(stream);
         write_line(&mut clear, behaviour.greeting).await?;
         if !self.serve_commands(&mut clear, behaviour, false).await? {

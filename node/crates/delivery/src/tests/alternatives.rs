@@ -114,7 +114,7 @@ async fn after_a_drop_at_the_final_dot_only_the_retry_goes_to_the_next_host() {
     site.queue.submit(Message::default());
     until_outcomes(&site, 1).await;
     assert_eq!((counts(&site), second.connections()), ([0, 1, 0], 0));
-    site.queue.until_empty().await;
+    site.across_retries(site.queue.until_empty()).await;
     assert_eq!((first.arrivals(), second.arrivals()), (1, 1));
 }
 
@@ -151,7 +151,7 @@ async fn the_recipient_limit_is_kept_for_the_retry_if_reconnecting_fails() {
     let (too_many, first_greetings) = (Some((2, "421 enough")), &["220 hello", "421 too soon"]);
     let sink = Sink::start(Behaviour { too_many, first_greetings, ..Behaviour::default() }).await;
     let site = site(&[port(&sink)], &format!("{SOON}\n max-smtp-out 1"));
-    site.send(to(FIVE)).await;
+    site.across_retries(site.send(to(FIVE))).await;
     assert_eq!(recipients(&sink), FIVE);
     assert_eq!(sink.connections(), 3);
 }
@@ -161,7 +161,8 @@ async fn a_recipient_that_always_gets_a_421_does_not_block_the_others() {
     let sink = replying(&[("RCPT TO:<c@", "421 4.3.0 lookup failed")]).await;
     let site = site(&[port(&sink)], SOON);
     site.queue.submit(to(FIVE));
-    site.queue.until(|state| (state.count(Class::Delivered) == 4).then_some(())).await;
+    let others = site.queue.until(|state| (state.count(Class::Delivered) == 4).then_some(()));
+    site.across_retries(others).await;
     assert_eq!(recipients(&sink), [FIVE[0], FIVE[1], FIVE[3], FIVE[4]]);
 }
 
@@ -173,7 +174,7 @@ async fn each_retry_after_greylisting_comes_from_the_same_source_address() {
     for n in 0..24 {
         site.queue.submit(Message { vmta: "four", ..to(&[&format!("u{n}@x.example")]) });
     }
-    site.queue.until_empty().await;
+    site.across_retries(site.queue.until_empty()).await;
     assert_eq!(counts(&site), [24, 24, 0]);
     let names: BTreeSet<_> = sink.messages().into_iter().map(|message| message.helo).collect();
     assert_eq!(names.len(), 4, "new mail still uses all addresses");
@@ -184,7 +185,7 @@ async fn a_queue_that_is_greylisted_in_the_greeting_keeps_its_source_address() {
     let first_greetings = &["421 4.7.0 greylisted"];
     let sink = Sink::start(Behaviour { first_greetings, ..Behaviour::default() }).await;
     let site = site(&[port(&sink)], SOON);
-    site.send(Message { vmta: "four", ..Message::default() }).await;
+    site.across_retries(site.send(Message { vmta: "four", ..Message::default() })).await;
     let delivered = site.queue.inspect(|state| state.rows().remove(0));
     assert_eq!(delivered.dlv_source_ip, site.queue_row().await.dlv_source_ip);
 }
@@ -195,7 +196,7 @@ async fn a_greylisted_message_gives_up_a_source_address_that_cannot_connect() {
     let sink = Sink::start(Behaviour { greylists, first_greetings, ..Behaviour::default() }).await;
     let site = site(&[port(&sink)], &format!("{SOON}\n max-smtp-out 1\n max-msg-per-connection 1"));
     site.queue.submit(Message { vmta: "four", ..Message::default() });
-    until_outcomes(&site, 2).await;
+    site.across_retries(until_outcomes(&site, 2)).await;
     let sessions = sink.sessions();
     assert_ne!(sessions[1][0], sessions[0][0], "the retry begins with another address");
     assert_eq!(sessions[3][0], sessions[1][0], "and returns to it");

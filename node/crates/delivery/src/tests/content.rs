@@ -176,7 +176,7 @@ async fn unsigned_mail_is_held_until_its_key_is_there() {
     assert_eq!(sink.messages().len(), 1, "a DSN is not held");
     assert_eq!(site.delivery.unsigned_messages()[0], ("no-key", 1, 1));
     let record = add_key(&site, directory.path(), &text);
-    site.queue.until_empty().await;
+    site.across_retries(site.queue.until_empty()).await;
     assert_signed(&sink.messages()[1].data, &record);
 }
 

@@ -89,7 +89,7 @@ async fn an_unavailable_body_is_deferred_even_past_its_expiry_and_sent_after_its
     assert!(deferred.due > Timestamp::now() && deferred.attempts == 0, "{deferred:?}");
     assert!(deferred.last.unwrap().reason.contains("waiting for another replica"));
     site.queue.faults.lock().clear();
-    site.queue.until_empty().await;
+    site.across_retries(site.queue.until_empty()).await;
     site.queue.inspect(|state| {
         assert_eq!((state.count(Class::Deferred), state.count(Class::Delivered)), (1, 2));
         assert_eq!(state.records, [], "the queue has not failed");

@@ -92,7 +92,9 @@ async fn receiver(hosts: [(bool, Duration); 3], line: &str) -> String {
     let port = sink.address.port();
     let text = format!("<domain x.example>\n default-smtp-port {port}\n {line}\n</domain>\n");
     let site = Harness::with_resolver(&text, table);
-    site.send(to(&["u@x.example"])).await;
+    // Until the sink is reached, delivery only waits for lookups and retries: the other hosts
+    // refuse a connection at once.
+    fast_forward_while(|| sink.connections() == 0, site.send(to(&["u@x.example"]))).await;
     site.queue.inspect(|state| {
         assert_eq!(state.records.len(), usize::from(line.contains("attempts")), "deferrals");
         state.rows()[0].dsn_mta.split(' ').next().unwrap().to_owned()

@@ -73,7 +73,7 @@ async fn a_queue_that_had_to_reconnect_keeps_its_idle_connection_longer() {
     let site = Harness::start(&domain("*", &sink, ""));
     send_to(&site, [0]).await;
     for _ in 0..2 {
-        tokio::time::sleep(Duration::from_secs(3)).await;
+        fast_forward(Duration::from_secs(3)).await;
         send_to(&site, [0]).await;
         assert_eq!(sink.connections(), 2);
     }

@@ -62,7 +62,7 @@ async fn a_server_with_broken_tls_that_refuses_an_immediate_reconnect_still_gets
     let behaviour = Behaviour { first_greetings, tls: Tls::Hangs, ..Behaviour::default() };
     let sink = Sink::start(behaviour).await;
     let site = Harness::start(&domain("x.example", &sink, "use-starttls yes\n retry-after 1s"));
-    site.send(Message::default()).await;
+    site.across_retries(site.send(Message::default())).await;
     assert_eq!(sink.connections(), 5, "the third attempt starts in plaintext");
 }
 

@@ -77,7 +77,7 @@ async fn mx_connection_attempts_limits_the_hosts_and_the_next_attempt_tries_the_
     let busy = Sink::start(Behaviour { greeting, ..Behaviour::default() }).await;
     let good = Sink::start(Behaviour::default()).await;
     let site = site(&[&busy, &good], "mx-connection-attempts 1\n retry-after 1s");
-    site.send(Message::default()).await;
+    site.across_retries(site.send(Message::default())).await;
     assert_eq!((busy.connections(), good.connections()), (1, 1));
     // The queue was deferred between the two attempts.
     site.queue.inspect(|state| assert_eq!(state.records.len(), 1));
