@@ -3,6 +3,7 @@ mod unsigned_zones;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use convoy_base::testing::time::fast_forward_while;
 use hickory_resolver::proto::op::Message;
 use hickory_resolver::proto::rr::Record;
 use hickory_resolver::proto::rr::rdata::{A, AAAA, CNAME, MX, NULL, PTR, SOA, TXT};
@@ -180,7 +181,8 @@ async fn addresses_of_both_families_are_found() {
 async fn an_unanswered_aaaa_query_does_not_hold_back_a_records() {
     let server = Server::start().await;
     let resolver = SystemResolver::new(&[server.address], None).unwrap();
-    let found = timeout(TRY_TIMEOUT, resolver.addresses("halfsilent4.test")).await;
+    let lookup = timeout(TRY_TIMEOUT, resolver.addresses("halfsilent4.test"));
+    let found = fast_forward_while(|| server.queries.load(Ordering::SeqCst) >= 2, lookup).await;
     assert_eq!(found, Ok(Ok(vec!["192.0.2.4".parse().unwrap()])));
 }
 

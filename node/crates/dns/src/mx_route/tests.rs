@@ -317,7 +317,7 @@ async fn configured_hosts_are_ordered_by_level() {
     check(&[], RouteError::NoMx).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_route_waits_only_for_its_most_preferred_new_address() {
     let mut zone = Zone::new(&[
         "d.test mx 10 one.test",

@@ -80,7 +80,7 @@ impl Fixture {
 
 const GOOD: &str = "x-sender: a@b.example\nx-receiver: c@d.example\nx-job: j\nSubject: s\n\nhi\n";
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn valid_files_are_stored_and_invalid_files_are_moved_away() {
     let mut site = Fixture::new("<acct-file a.csv>\n records r\n</acct-file>\n");
     assert_eq!(site.scanner.run_once().await, SCAN_INTERVAL);
@@ -105,7 +105,7 @@ async fn valid_files_are_stored_and_invalid_files_are_moved_away() {
     assert_eq!((row.src_type.as_str(), row.src_mta.as_str()), ("api", "mx.example (127.0.0.1)"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_file_stays_until_it_is_stored_and_keeps_its_id() {
     let mut site = Fixture::new("");
     site.scanner.run_once().await;
@@ -132,7 +132,7 @@ async fn a_file_stays_until_it_is_stored_and_keeps_its_id() {
     assert!(ids[0] == ids[1] && ids[1] == ids[2] && ids[2] != ids[3], "{ids:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_partially_stored_file_resumes_with_the_remaining_messages() {
     let mut site = Fixture::new("");
     site.scanner.run_once().await;
@@ -154,7 +154,7 @@ async fn a_partially_stored_file_resumes_with_the_remaining_messages() {
     assert!(site.scanner.partial.lock().is_empty());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_file_can_request_verp() {
     let mut site = Fixture::new("");
     site.scanner.run_once().await;

@@ -2,7 +2,9 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use actix_rt::{Arbiter, ArbiterHandle};
 use base64::Engine as _;
+use convoy_base::testing::time::fast_forward;
 use convoy_config::model::content_filter::Hook;
 use convoy_message::headers::Headers;
 use convoy_proto::objects::Tenant;
@@ -63,6 +65,15 @@ fn acme(filters: &[&str]) -> Tenant {
 
 /// Starts a node whose mail belongs to `acme`, which has the filter `a` with these options.
 fn start(level: u32, options: &str, more: &str) -> (Fixture, Arc<FakeHook>, Directory) {
+    start_on(Arbiter::new().handle(), level, options, more)
+}
+
+fn start_on(
+    arbiter: ArbiterHandle,
+    level: u32,
+    options: &str,
+    more: &str,
+) -> (Fixture, Arc<FakeHook>, Directory) {
     let text = format!(
         "{LISTENER}{more}<source 0/0>\n default-tenant acme\n allow-mailmerge yes\n</source>\n\
          <content-filter a>\n hook-url http://127.0.0.1:1/a\n {options}\n</content-filter>\n\
@@ -80,7 +91,7 @@ fn start(level: u32, options: &str, more: &str) -> (Fixture, Arc<FakeHook>, Dire
         members: watch::channel(Arc::new(cluster)).1,
         ..IngressDeps::standalone(Arc::<LocalhostResolver>::default())
     };
-    let arbiters = vec![actix_rt::Arbiter::new().handle()];
+    let arbiters = vec![arbiter];
     let ingress =
         Ingress::start(Arc::clone(&config), store.clone(), Arc::default(), arbiters, deps);
     (Fixture { ingress: ingress.unwrap(), config, store }, hook, directory)
@@ -264,12 +275,12 @@ fn a_hanging_filter_times_out_and_mail_that_gets_no_connection_is_deferred() {
 #[test]
 fn a_retry_during_a_slow_scan_is_not_stored_twice() {
     system(async {
-        let (site, hook, _) = start(2, "", "");
+        let (site, hook, _) = start_on(Arbiter::current(), 2, "", "");
         let text = "Message-ID: <1@b.example>\r\nSubject: wait\r\n";
         let first = async { site.greeted().await.message(text, "250").await };
         let retry = async {
             until(|| hook.waiting.load(Ordering::Relaxed) == 1).await;
-            tokio::time::sleep(CommitTimeouts::default().slow + Duration::from_millis(500)).await;
+            fast_forward(CommitTimeouts::default().slow + Duration::from_millis(500)).await;
             site.greeted().await.message(text, "451").await;
             hook.gate.add_permits(1);
         };

@@ -237,6 +237,8 @@ fn a_transmission_belongs_to_its_api_key_and_shares_its_text() {
 #[test]
 fn a_pickup_file_belongs_to_its_directory() {
     system(async {
+        // The scanner and its disk I/O run on this runtime, and no client connects.
+        tokio::time::pause();
         let files = tempfile::tempdir().unwrap();
         let (at, directory) = (files.path().display(), files.path().join("in"));
         std::fs::create_dir(&directory).unwrap();

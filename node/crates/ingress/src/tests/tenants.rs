@@ -251,6 +251,8 @@ fn a_limit_is_status_429_over_http() {
 #[test]
 fn pickup_files_wait_for_their_tenant() {
     system(async {
+        // The scanner and its disk I/O run on this runtime, and no client connects.
+        tokio::time::pause();
         let place = tempfile::tempdir().unwrap();
         let at = place.path().display();
         let pickup = format!(

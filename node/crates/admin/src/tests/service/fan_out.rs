@@ -1,6 +1,7 @@
 //! Tests of fan-out across three nodes, one of which is unreachable.
 
 use convoy_base::id::{NodeId, QueueName};
+use convoy_base::testing::time::fast_forward_while;
 use convoy_message::Outcomes;
 use convoy_state::model::RaftGroupStatus;
 use convoy_state::partition::audit::PartitionAudit;
@@ -448,7 +449,10 @@ async fn a_deletion_with_dsns_spares_generated_mail_and_mail_in_flight() {
         *node.delivery.bounced.lock() = Some(Vec::new());
     }
     let request = proto::DeleteRequest { filter: of_queue("*/*"), no_accounting: false };
-    let progress = all(one.client.delete_with_dsn(request).await.unwrap().into_inner()).await;
+    let progress = all(one.client.delete_with_dsn(request).await.unwrap().into_inner());
+    // The first node waits for its recipient in flight before it calls the second.
+    let has_begun = |node: &Fixture| node.delivery.bounced.lock().iter().any(|all| !all.is_empty());
+    let progress = fast_forward_while(|| has_begun(&one) && !has_begun(&two), progress).await;
     let last = progress.last().unwrap();
     assert_eq!((last.deleted, last.notified, last.in_flight, last.generated), (5, 5, 1, 3));
     let bounced = two.delivery.bounced.lock().clone().unwrap();

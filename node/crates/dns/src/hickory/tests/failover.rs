@@ -50,7 +50,10 @@ async fn the_next_server_is_asked_after_any_failure() {
     for fault in codes.into_iter().chain([Fault::Bare, Fault::Lame, Fault::Silent, Fault::Forged]) {
         let servers = [fault.server().await, fault.server().await, Server::start().await];
         let resolver = SystemResolver::new(&servers.each_ref().map(|s| s.address), None).unwrap();
-        let found = timeout(TRY_TIMEOUT, resolver.mx("d.test")).await.expect("no timeout");
+        let is_asked = |server: usize| servers[server].queries.load(Ordering::SeqCst) > 0;
+        let lookup = timeout(TRY_TIMEOUT, resolver.mx("d.test"));
+        let found = fast_forward_while(|| is_asked(0) && !is_asked(2), lookup).await;
+        let found = found.expect("no timeout");
         assert_eq!(found.map(|hosts| hosts.len()), Ok(2), "{fault:?}");
         assert_eq!(resolver.mx("gone.test").await, Err(DnsError::NoSuchDomain), "{fault:?}");
     }
