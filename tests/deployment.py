@@ -71,6 +71,11 @@ def kubernetes(folder):
     job = kinds["Job"]["convoy-found"]["spec"]["template"]["spec"]
     renewal = kinds["CronJob"]["convoy-renew"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
     check(renewal == job, "the renewal is another job")
+    check(job["containers"][0]["image"] == container["image"], "the Job needs another image")
+    expires = "ttlSecondsAfterFinished" in kinds["Job"]["convoy-found"]["spec"]
+    check(expires, "the finished Job would make the next change of the image fail")
+    for rule in kinds["Role"]["convoy-found"]["rules"]:
+        check(rule.get("resourceNames"), f"the Job has rights to all {rule['resources']}")
     for volume in [*volumes.values(), *job["volumes"]]:
         if "configMap" in volume:
             check(volume["configMap"]["name"] in maps, f"no ConfigMap {volume['configMap']}")

@@ -16,6 +16,11 @@ secret=${CONVOY_SECRET:-convoy-join}
 shared=${CONVOY_SHARED:-/scripts/cluster.conf}
 update=${CONVOY_UPDATE:-no}
 
+if ! command -v kubectl > /dev/null; then
+    echo "This image has no kubectl. Convoy's image has it since release 0.3.0." >&2
+    exit 1
+fi
+
 node() { kubectl exec -i "$pod" -c mtad -- "$@"; }
 
 until node mtactl status < /dev/null > /dev/null 2>&1; do
@@ -34,7 +39,7 @@ credentials=$(mktemp)
 trap 'rm -f "$credentials"' EXIT
 node mtactl cluster operator nodes --role admin --ttl 825d < /dev/null > "$credentials"
 kubectl create secret generic "$secret" --from-file=credentials.pem="$credentials" \
-    --dry-run=client -o yaml | kubectl apply -f -
+    --dry-run=client -o yaml | kubectl apply --server-side --force-conflicts -f -
 # This comes last because a push needs every member, and a member that has lost its disk needs the
 # credentials. If a member is restarting, the push fails and Kubernetes runs the script again.
 if [ "$update" = yes ]; then

@@ -6,6 +6,8 @@ metadata:
   name: convoy-found
 spec:
   backoffLimit: 20
+  # A Job's image cannot be changed, so the Job must be gone before a new image is applied.
+  ttlSecondsAfterFinished: 3600
   template:
     metadata:
       labels:
@@ -20,8 +22,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: found
-          # Any image with sh and kubectl.
-          image: docker.io/alpine/kubectl:1.32.4
+          image: convoy
           command: ["/bin/sh", "/scripts/found.sh"]
           securityContext:
             allowPrivilegeEscalation: false
@@ -61,8 +62,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: found
-              # Any image with sh and kubectl.
-              image: docker.io/alpine/kubectl:1.32.4
+              image: convoy
               command: ["/bin/sh", "/scripts/found.sh"]
               securityContext:
                 allowPrivilegeEscalation: false
@@ -99,11 +99,8 @@ rules:
   - apiGroups: [""]
     resources: [secrets]
     resourceNames: [convoy-join]
-    verbs: [get, patch]
-  # RBAC cannot restrict "create" to a resource name.
-  - apiGroups: [""]
-    resources: [secrets]
-    verbs: [create]
+    # The script uses server-side apply, for which RBAC can restrict "create" to a name.
+    verbs: [create, get, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -19,6 +19,9 @@ spec:
 # `type: LoadBalancer` with `externalTrafficPolicy: Local` and a load balancer that preserves client
 # addresses. Otherwise external clients appear to be pods, which cluster.conf allows to relay, and
 # the cluster becomes an open relay.
+#
+# The service has the primary address family of the Kubernetes cluster. For both families, first let
+# the pods' networks of both relay in cluster.conf, then add `ipFamilyPolicy: PreferDualStack`.
 apiVersion: v1
 kind: Service
 metadata:

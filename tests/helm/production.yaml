@@ -18,10 +18,11 @@ sealingKey: {secretName: sealing}
 zones: {whenUnsatisfiable: DoNotSchedule}
 storage: {size: 1Ti, className: local}
 resources: {requests: {cpu: 4, memory: 8Gi}, limits: {memory: 8Gi}}
-service: {port: 2525, annotations: {example.com/team: mail}}
+service: {port: 2525, annotations: {example.com/team: mail}, ipFamilyPolicy: PreferDualStack}
 externalService:
   enabled: true
   ports: [25, 587]
+  ipFamilyPolicy: RequireDualStack
   annotations: {example.com/proxy-protocol: "*"}
   loadBalancerSourceRanges: [192.0.2.0/24]
   trustedProxies: [10.0.0.0/24]

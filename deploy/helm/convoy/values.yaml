@@ -76,6 +76,9 @@ resources:
 service:
   port: 25
   annotations: {}
+  # Empty selects the cluster's primary address family. Before you set PreferDualStack, list the pod
+  # networks of both families in config.relayNetworks, because clients may then use either.
+  ipFamilyPolicy: ""
 
 # The service for bounces and for clients outside Kubernetes. It leads to a listener of its own, on
 # which relayNetworks does not apply, because a load balancer may hide the addresses of clients.
@@ -84,6 +87,8 @@ externalService:
   type: LoadBalancer
   ports: [25]
   annotations: {}
+  # PreferDualStack asks for an IPv4 and an IPv6 address.
+  ipFamilyPolicy: ""
   externalTrafficPolicy: Local
   loadBalancerSourceRanges: []
   # The networks of a load balancer that sends the PROXY protocol. Other peers are then refused.
@@ -117,8 +122,8 @@ networkPolicy:
 
 # The Job that bootstraps the cluster, and the CronJob that renews the credentials for joining it.
 bootstrap:
-  # Any image with sh and kubectl.
-  image: docker.io/alpine/kubectl:1.32.4
+  # Empty selects the image of the nodes. Any other image needs sh and kubectl.
+  image: ""
   renewSchedule: "0 3 1 * *"
   resources:
     requests:

@@ -1,6 +1,8 @@
 //! Tests of the Helm chart and the Kustomize files, without a Kubernetes cluster. The names of the
 //! tests that need Helm begin with `helm_`.
 
+mod listeners;
+
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -26,12 +28,16 @@ fn text(path: &Path) -> String {
     path.display().to_string()
 }
 
-/// Runs a command of the Helm that `make test` installed, or else of the one on the `PATH`.
 async fn helm(command: &[&str], options: &[&str]) -> Result<String> {
+    helm_on(&repository("deploy/helm/convoy"), command, options).await
+}
+
+/// Runs a command of the Helm that `make test` installed, or else of the one on the `PATH`.
+async fn helm_on(chart: &str, command: &[&str], options: &[&str]) -> Result<String> {
     let installed = Some(tools().join("bin/helm")).filter(|path| path.exists());
     let output = Command::new(installed.unwrap_or_else(|| PathBuf::from("helm")))
         .args(command)
-        .args([&repository("deploy/helm/convoy"), "--namespace", "mail"])
+        .args([chart, "--namespace", "mail"])
         .args(options)
         .env("KUBECONFIG", "/dev/null")
         .stdin(Stdio::null())
@@ -42,6 +48,17 @@ async fn helm(command: &[&str], options: &[&str]) -> Result<String> {
     let (said, errors) = (said?, errors?);
     ensure!(output.status.success(), "{said}{errors}");
     Ok(said)
+}
+
+/// The notes that Helm prints after an installation. `helm template` omits them, so a copy of the
+/// chart gets a template that includes them.
+async fn notes(options: &[&str]) -> Result<String> {
+    let directory = TempDir::new()?;
+    let chart = text(&directory.path().join("convoy"));
+    run("cp", &["-R", &repository("deploy/helm/convoy"), &chart]).await?;
+    let template = r#"notes: {{ include "convoy/templates/NOTES.txt" . | quote }}"#;
+    std::fs::write(format!("{chart}/templates/notes.yaml"), template)?;
+    helm_on(&chart, &["template", "convoy", "--show-only", "templates/notes.yaml"], options).await
 }
 
 /// Kubernetes objects, with a directory that holds their YAML.
@@ -174,6 +191,7 @@ async fn helm_refuses_wrong_values() -> Result<()> {
         ("config.hostName=a b", "hostName"),
         ("service.type=LoadBalancer", "type"),
         ("storage.size=50GB", "size"),
+        ("service.ipFamilyPolicy=IPv6", "ipFamilyPolicy"),
     ] {
         let refusal =
             helm(&["template", "convoy"], &["--set", value]).await.err().context(value)?;
@@ -187,7 +205,8 @@ async fn helm_refuses_wrong_values() -> Result<()> {
 async fn helm_lets_only_listed_networks_relay_and_only_through_the_internal_service() -> Result<()>
 {
     let external = "externalService.enabled=true,config.relayNetworks={10.244.0.0/16}";
-    for (options, expected) in [(&[][..], &[][..]), (&["--set", external], &["10.244.0.7 2525"])] {
+    let internal = ["10.244.0.7 0.0.0.0:2525", "10.244.0.7 [::]:2525"];
+    for (options, expected) in [(&[][..], &[][..]), (&["--set", external], &internal)] {
         let objects = Objects::of_chart("convoy", options).await?;
         let whole = format!("{}{}", objects.node_config()?, objects.shared_config()?);
         let config = Config::from_text(&whole.replace("@HOST@", "pod.example"));
@@ -196,7 +215,7 @@ async fn helm_lets_only_listed_networks_relay_and_only_through_the_internal_serv
         for listener in &config.listeners {
             for client in ["10.244.0.7", "10.1.0.7", "192.0.2.7", "127.0.0.1", "2001:db8::7"] {
                 let source = config.source(client.parse()?, listener.source.as_deref(), None);
-                let pair = format!("{client} {}", listener.address.port());
+                let pair = format!("{client} {}", listener.address);
                 relaying.extend(source.always_allow_relaying.then_some(pair));
             }
         }
@@ -208,6 +227,79 @@ async fn helm_lets_only_listed_networks_relay_and_only_through_the_internal_serv
     let ports = objects.get("StatefulSet", "/spec/template/spec/containers/0/ports")?;
     let port = json!({"name": target, "containerPort": 2527});
     ensure!(ports.as_array().is_some_and(|ports| ports.contains(&port)), "{ports}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn helm_gives_each_smtp_port_one_listener_for_each_family() -> Result<()> {
+    let external = "externalService.enabled=true,externalService.trustedProxies={10.0.0.0/24}";
+    let own = "config.extraNode=smtp-listener ::/0:2525 source=own";
+    for (options, source) in [(&[][..], ""), (&["--set", own], "own")] {
+        let objects =
+            Objects::of_chart("convoy", &[&["--set", external], options].concat()).await?;
+        let node = objects.node_config()?.replace("@HOST@", "pod.example");
+        let whole = format!("{node}{}<source own>\n</source>\n", objects.shared_config()?);
+        let config = Config::from_text(&whole).ok().context(whole)?;
+        let listeners = config.listeners.iter().map(|listener| {
+            let source = listener.source.as_deref().unwrap_or_default();
+            (listener.address.to_string(), source, listener.proxies.is_some())
+        });
+        let expected = [
+            ("0.0.0.0:2525".to_owned(), "", false),
+            ("[::]:2525".to_owned(), source, false),
+            ("0.0.0.0:2527".to_owned(), "external", true),
+            ("[::]:2527".to_owned(), "external", true),
+        ];
+        assert_eq!(listeners.collect::<BTreeSet<_>>(), BTreeSet::from(expected));
+    }
+    Ok(())
+}
+
+/// A second family would move clients to addresses that `config.relayNetworks` may not list.
+#[tokio::test]
+async fn helm_makes_services_dual_stack_only_on_request() -> Result<()> {
+    let production = repository("tests/helm/production.yaml");
+    for (options, expected) in [
+        (["--set", "externalService.enabled=true"], json!([null, null, null])),
+        (["--values", &production], json!([null, "PreferDualStack", "RequireDualStack"])),
+    ] {
+        let objects = Objects::of_chart("convoy", &options).await?;
+        let services = objects.all.iter().filter(|object| object["kind"] == "Service");
+        let policies = services.map(|service| service["spec"]["ipFamilyPolicy"].clone());
+        assert_eq!(policies.collect::<Value>(), expected);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn helm_runs_the_jobs_on_the_image_of_the_nodes_unless_another_is_set() -> Result<()> {
+    let (nodes, other) = ("example.org/convoy:7", "example.org/kubectl:1");
+    let former_default = "docker.io/alpine/kubectl:1.32.4";
+    for (value, expected, warns) in
+        [("", nodes, false), (former_default, nodes, true), (other, other, false)]
+    {
+        let set =
+            format!("image.repository=example.org/convoy,image.tag=7,bootstrap.image={value}");
+        let options = ["--set-string", &set];
+        let objects = Objects::of_chart("convoy", &options).await?;
+        let image = "/spec/template/spec/containers/0/image";
+        assert_eq!(objects.string("StatefulSet", image)?, nodes);
+        assert_eq!(objects.string("Job", image)?, expected);
+        assert_eq!(objects.string("CronJob", &format!("/spec/jobTemplate{image}"))?, expected);
+        let notes = notes(&options).await?;
+        ensure!(notes.contains("WARNING: bootstrap.image") == warns, "{value}: {notes}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_chart_and_the_kustomize_files_name_the_version_of_this_tree() -> Result<()> {
+    let version = env!("CARGO_PKG_VERSION");
+    let read = |path: &str| std::fs::read_to_string(repository(path));
+    let chart = Objects::parse(&read("deploy/helm/convoy/Chart.yaml")?).await?;
+    assert_eq!([&chart.all[0]["version"], &chart.all[0]["appVersion"]], [version; 2]);
+    let files = Objects::parse(&read("deploy/kubernetes/kustomization.yaml")?).await?;
+    assert_eq!(files.string("Kustomization", "/images/0/newTag")?, version);
     Ok(())
 }
 
@@ -310,8 +402,19 @@ async fn helm_and_kustomize_run_the_same_pods() -> Result<()> {
 const KUBECTL: &str = "#!/bin/sh\ncase \"$*\" in\n\
     'exec -i mta-0 -c mtad -- '*) shift 6; exec \"$@\";;\n\
     'create secret generic mta-join '*) cat \"${5##*=}\";;\n\
-    'apply -f -') cat > \"$HERE/secret\";;\n\
+    'apply --server-side --force-conflicts -f -') cat > \"$HERE/secret\";;\n\
     *) exit 1;;\nesac\n";
+
+fn install_kubectl(directory: &Path) -> Result<()> {
+    let path = directory.join("kubectl");
+    std::fs::write(&path, KUBECTL)?;
+    Ok(std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755))?)
+}
+
+/// A `PATH` with the stand-ins in `directory`, the programs under test and the system's tools.
+fn search_path(directory: &Path) -> String {
+    format!("{}:{}:/usr/sbin:/usr/bin:/sbin:/bin", text(directory), text(&program("")))
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_job_bootstraps_a_node_and_updates_its_configuration_if_asked() -> Result<()> {
@@ -319,9 +422,7 @@ async fn the_job_bootstraps_a_node_and_updates_its_configuration_if_asked() -> R
     let at = |name: &str| text(&directory.path().join(name));
     let own = format!("smtp-listener 127.0.0.1:0\ncluster-listener 127.0.0.1:{}\n", free_port()?);
     let node = Node::start(directory.path(), &own).await?;
-    std::fs::write(at("kubectl"), KUBECTL)?;
-    std::fs::set_permissions(at("kubectl"), std::fs::Permissions::from_mode(0o755))?;
-    let programs = program("mtactl").parent().map(text).unwrap_or_default();
+    install_kubectl(directory.path())?;
     for (limit, update, succeeds, active) in [
         ("7", "yes", true, "7"),
         ("8", "no", true, "7"),
@@ -331,7 +432,7 @@ async fn the_job_bootstraps_a_node_and_updates_its_configuration_if_asked() -> R
     ] {
         std::fs::write(at("shared"), format!("<domain *>\n max-smtp-out {limit}\n</domain>\n"))?;
         let command = [
-            &format!("PATH={}:{programs}:/usr/bin:/bin", at("")),
+            &format!("PATH={}", search_path(directory.path())),
             &format!("HERE={}", at("")),
             &format!("MTACTL_SOCKET={}", at("mtad.sock")),
             &format!("CONVOY_SHARED={}", at("shared")),
@@ -348,4 +449,14 @@ async fn the_job_bootstraps_a_node_and_updates_its_configuration_if_asked() -> R
         ensure!(config.contains(&format!("max-smtp-out {active}\n")), "{limit}: {config}");
     }
     node.stop().await
+}
+
+#[tokio::test]
+async fn the_job_fails_on_an_image_without_kubectl() -> Result<()> {
+    let empty = TempDir::new()?;
+    let path = format!("PATH={}", text(empty.path()));
+    let (succeeded, said) =
+        try_run("env", &[&path, &repository("deploy/kubernetes/found.sh")]).await?;
+    ensure!(!succeeded && said.contains("no kubectl"), "{said}");
+    Ok(())
 }

@@ -1,15 +1,19 @@
-{{/* A node's own file. convoy-start replaces @HOST@ with the pod's name, and adds cluster-zone. */}}
+{{/*
+A node's own file. convoy-start replaces @HOST@ with the pod's name, adds cluster-zone, and restricts
+the listeners to IPv4 if the kernel has no IPv6.
+*/}}
 {{- define "convoy.nodeConfig" -}}
 host-name {{ .Values.config.hostName | default "@HOST@" }}
 spool /var/lib/convoy
 admin-socket /run/convoy/mtad.sock
-cluster-listener 0.0.0.0:2526
+cluster-listener [::]:2526
 cluster-address @HOST@:2526
-health-listener 0.0.0.0:8080
-smtp-listener 0.0.0.0:2525
+health-listener [::]:8080
+{{ include "convoy.smtpListeners" (list . 2525 "") }}
 {{- with .Values.externalService }}
 {{- if .enabled }}
-smtp-listener 0.0.0.0:2527 source=external{{ if .trustedProxies }} proxy-protocol=yes{{ end }}
+{{- $proxy := empty .trustedProxies | ternary "" " proxy-protocol=yes" }}
+{{ include "convoy.smtpListeners" (list $ 2527 (print " source=external" $proxy)) }}
 {{- range .trustedProxies }}
 proxy-trusted-source {{ . }}
 {{- end }}
@@ -24,6 +28,20 @@ sealing-key-file /secrets/sealing/sealing.key
 {{- end }}
 {{- with .Values.config.extraNode }}
 {{ include "convoy.text" . }}
+{{- end }}
+{{- end -}}
+
+{{/*
+The SMTP listeners of one port, one for each address family. Takes the root context, the port and the
+options. An IPv6 listener in config.extraNode takes precedence, because a second one is an error.
+*/}}
+{{- define "convoy.smtpListeners" -}}
+{{- $extra := include "convoy.text" (index . 0).Values.config.extraNode -}}
+{{- $port := index . 1 -}}
+{{- $options := index . 2 -}}
+smtp-listener 0.0.0.0:{{ $port }}{{ $options }}
+{{- if not (regexMatch (printf `(?im)^\s*<?smtp-listener\s+(\[::\]|::/0):%d\b` $port) $extra) }}
+smtp-listener [::]:{{ $port }}{{ $options }}
 {{- end }}
 {{- end -}}
 

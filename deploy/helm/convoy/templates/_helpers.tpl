@@ -27,6 +27,18 @@ labels:
   helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end -}}
 
+{{- define "convoy.image" -}}
+{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{- end -}}
+
+{{/*
+The default of bootstrap.image in release 0.2.0, which --reuse-values and copies of values.yaml keep.
+It counts as unset, because that tag may not exist.
+*/}}
+{{- define "convoy.obsoleteBootstrapImage" -}}
+docker.io/alpine/kubectl:1.32.4
+{{- end -}}
+
 {{/* The DNS domain of the pods. */}}
 {{- define "convoy.domain" -}}
 {{ include "convoy.fullname" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
@@ -61,7 +73,12 @@ spec:
       type: RuntimeDefault
   containers:
     - name: bootstrap
+      {{- if has .Values.bootstrap.image (list "" (include "convoy.obsoleteBootstrapImage" .)) }}
+      image: {{ include "convoy.image" . | quote }}
+      imagePullPolicy: {{ .Values.image.pullPolicy }}
+      {{- else }}
       image: {{ .Values.bootstrap.image | quote }}
+      {{- end }}
       command: ["/bin/sh", "/scripts/found.sh"]
       env:
         - name: CONVOY_POD

@@ -24,6 +24,9 @@ metadata:
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
+  {{- with .Values.service.ipFamilyPolicy }}
+  ipFamilyPolicy: {{ . }}
+  {{- end }}
   selector: {{- include "convoy.selector" . | nindent 4 }}
   ports:
     - name: smtp
@@ -42,6 +45,9 @@ metadata:
   {{- end }}
 spec:
   type: {{ .type }}
+  {{- with .ipFamilyPolicy }}
+  ipFamilyPolicy: {{ . }}
+  {{- end }}
   externalTrafficPolicy: {{ .externalTrafficPolicy }}
   {{- with .loadBalancerSourceRanges }}
   loadBalancerSourceRanges: {{ toJson . }}

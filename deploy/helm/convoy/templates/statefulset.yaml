@@ -60,7 +60,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: mtad
-          image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          image: {{ include "convoy.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           env:
             - name: POD
