@@ -677,6 +677,9 @@ async fn a_changed_configuration_applies_to_the_next_message() {
     site.send(Message::default()).await;
     site.config.store(Arc::new(configuration(&domain("x.example", &two, ""))));
     site.delivery.config_changed();
+    // The notification is asynchronous, and new mail could overtake it.
+    let scheduler = site.delivery.scheduler.lock().clone();
+    scheduler.send(SettingsChanged).await.unwrap();
     site.send(Message::default()).await;
     assert_eq!((one.messages().len(), two.messages().len()), (1, 1));
 }

@@ -44,10 +44,19 @@ impl Server {
         Self { address, queries }
     }
 
-    /// A resolver that queries only this server, with a short timeout and no retries.
+    /// A resolver that queries only this server, without retries.
     fn resolver(&self, hosts: &str) -> SystemResolver {
+        self.resolver_with(Duration::from_secs(10), hosts)
+    }
+
+    /// The same with a short timeout, for names that the server leaves unanswered.
+    fn impatient_resolver(&self) -> SystemResolver {
+        self.resolver_with(Duration::from_millis(200), "")
+    }
+
+    fn resolver_with(&self, timeout: Duration, hosts: &str) -> SystemResolver {
         let mut options = ResolverOpts::default();
-        options.timeout = Duration::from_millis(200);
+        options.timeout = timeout;
         options.attempts = 0;
         let mut table = Hosts::default();
         table.read_hosts_conf(hosts.as_bytes()).unwrap();
@@ -148,7 +157,7 @@ async fn mx_lookups_follow_cnames() {
 #[tokio::test]
 async fn negative_responses_are_distinguished_from_lookup_failures() {
     let server = Server::start().await;
-    let resolver = server.resolver("");
+    let resolver = server.impatient_resolver();
     let check = async |domain: &str, expected: DnsError| {
         assert_eq!(resolver.mx(domain).await, Err(expected.clone()), "{domain}");
         assert_eq!(resolver.addresses(domain).await, Err(expected), "{domain}");
@@ -168,7 +177,7 @@ async fn negative_responses_are_distinguished_from_lookup_failures() {
 #[tokio::test]
 async fn addresses_of_both_families_are_found() {
     let server = Server::start().await;
-    let resolver = server.resolver("");
+    let resolver = server.impatient_resolver();
     let both = vec!["2001:db8::1".parse().unwrap(), "192.0.2.1".parse().unwrap()];
     assert_eq!(resolver.addresses("mx1.d.test").await, Ok(both));
     // A failure in one family neither hides the other's addresses nor counts as having none.

@@ -77,7 +77,7 @@ async fn if_all_servers_fail_the_lookup_is_temporary_and_names_the_cause() {
         (Fault::Lame, "does not offer recursion"),
         (Fault::Forged, "timed out"),
     ] {
-        let error = fault.server().await.resolver("").mx("d.test").await.unwrap_err();
+        let error = fault.server().await.impatient_resolver().mx("d.test").await.unwrap_err();
         assert!(error.clone().temporary().is_some_and(|text| text.contains(cause)), "{error}");
     }
 }
