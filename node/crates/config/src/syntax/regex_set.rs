@@ -136,9 +136,14 @@ mod tests {
 
     #[test]
     fn patterns_that_are_too_large_together_still_match() {
-        let large: Vec<String> = (0..60).map(|n| format!("{n}\\w{{400}}x")).collect();
+        let large: Vec<String> = (0..6).map(|n| format!("{n}\\w{{50}}x")).collect();
         let mut patterns: Vec<&str> = large.iter().map(String::as_str).collect();
+        assert!(set(&patterns[..1]).is_some() && set(&patterns).is_none());
+        // This one is too large for a set even alone.
+        patterns.push("\\w{400}x");
         patterns.extend(["^421", "^42"]);
-        assert_eq!(numbered(&patterns).first("421 no"), Some(60));
+        let all = numbered(&patterns);
+        assert_eq!(all.first("421 no"), Some(7));
+        assert_eq!(all.first(&format!("5{}x", "a".repeat(50))), Some(5));
     }
 }
