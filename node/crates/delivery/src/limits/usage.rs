@@ -338,7 +338,7 @@ impl Slot {
     /// waiter. Returns whether it did.
     pub(super) fn pass_on(
         &self,
-        predecessor: &mut Option<Predecessor<Slot>>,
+        predecessor: &mut Option<Predecessor<Self>>,
         now: Instant,
     ) -> bool {
         let (mut lines, shared) = (self.table.state.lock(), &*self.table.shared);
@@ -353,7 +353,7 @@ impl Slot {
     }
 
     /// Makes `recall` the holder of the slot, which is not free in between.
-    pub(super) fn move_to(&mut self, recall: &Arc<Preemption<Slot>>) {
+    pub(super) fn move_to(&mut self, recall: &Arc<Preemption<Self>>) {
         if let Some(places) = self.table.state.lock().connections.get_mut(&self.key) {
             places.queue.leave(self.number, self.priority);
             places.queue.enter(self.number, recall);
