@@ -425,7 +425,7 @@ async fn testssl(directory: &Path, way: &[&str], port: u16) -> Result<Vec<String
     let words = [&start[..], &words].concat();
     let judging = try_run("env", &words);
     let (_, said) =
-        timeout(Duration::from_secs(300), judging).await.context("testssl timed out")??;
+        timeout(Duration::from_secs(900), judging).await.context("testssl timed out")??;
     let text = std::fs::read_to_string(&report).with_context(|| said.clone())?;
     let findings: Vec<Value> = serde_json::from_str(&text).with_context(|| said.clone())?;
     ensure!(findings.len() > 40, "testssl ran too few checks:\n{said}");

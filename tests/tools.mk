@@ -1,0 +1,262 @@
+# Installs the Debian packages and tools that the targets of the Makefile need.
+
+TOOLS := $(CACHE)/tools
+VENV := $(CACHE)/venv
+
+CARGO_DENY_VERSION := 0.20.2
+NEXTEST_VERSION := 0.9.143
+CARGO_CYCLONEDX_VERSION := 0.5.10
+CYCLONEDX_LIB_VERSION := 11.12.0
+AIOSMTPD_VERSION := 1.4.6
+SSLYZE_VERSION := 6.3.1
+SMTP_SERVER_VERSION := 3.21.7
+NODEMAILER_VERSION := 10.6.7
+NODEMAILER := $(TOOLS)/nodemailer/$(SMTP_SERVER_VERSION)-$(NODEMAILER_VERSION)
+PLAYWRIGHT_VERSION := 1.66.1
+ESLINT_VERSION := 10.17.0
+TYPESCRIPT_VERSION := 7.1.2
+# The console's browser test and its checks. uPlot is installed only for its types.
+BROWSER_MODULES := playwright-core@$(PLAYWRIGHT_VERSION) eslint@$(ESLINT_VERSION) @eslint/js@10.0.1 \
+  typescript@$(TYPESCRIPT_VERSION) @types/node@20.19.25 uplot@$(file < node/crates/console/assets/uplot/VERSION)
+BROWSER_TOOLS := $(TOOLS)/browser
+BROWSER_STAMP := $(BROWSER_TOOLS)/$(PLAYWRIGHT_VERSION)-$(ESLINT_VERSION)-$(TYPESCRIPT_VERSION)
+DKIMPY_VERSION := 1.1.8
+CHECKDMARC_VERSION := 6.0.4
+SPARKPOST_VERSION := 1.3.10
+STANDARDWEBHOOKS_VERSION := 1.4.2
+CODESPELL_VERSION := 2.4.1
+RUFF_VERSION := 0.17.8
+GRPCIO_VERSION := 1.86.0
+SCHEMATHESIS_VERSION := 4.32.5
+OPENAPI_CLIENT_VERSION := 0.29.1
+HELM_VERSION := 4.2.0
+KUBERNETES_VALIDATE_VERSION := 1.37.0
+PEERS := $(CACHE)/peers
+HARAKA_VERSION := 3.3.4
+HARAKA_DKIM_VERSION := 1.3.1
+HARAKA := $(PEERS)/haraka-$(HARAKA_VERSION)-dkim-$(HARAKA_DKIM_VERSION)
+
+# What the build needs (bindgen for RocksDB wants libclang), and the programs that tests talk to.
+BUILD_PACKAGES := build-essential libclang-dev xz-utils
+CHECK_PACKAGES := valgrind openssl python3 python3-venv python3-yaml bsdextrautils procps curl \
+  iproute2 util-linux protobuf-compiler
+TEST_PACKAGES := $(CHECK_PACKAGES) swaks libnet-ssleay-perl libdigest-hmac-perl libmail-dmarc-perl \
+  postfix opendkim rspamd haproxy bind9 bind9-utils bind9-dnsutils nftables pebble chromium
+# For network partitions and per-node disks.
+CHAOS_PACKAGES := iproute2 nftables mount
+export DEBIAN_FRONTEND := noninteractive
+
+# Installs the Debian packages among $(1) that are missing; prints the list if it lacks permission.
+# RUNLEVEL=1 keeps packages from starting daemons.
+define install
+missing=""; for package in $(1); do \
+  dpkg-query -W -f '$${Status}' $$package 2>/dev/null | grep -q "ok installed" \
+    || missing="$$missing $$package"; \
+done; \
+if [ -n "$$missing" ]; then \
+  echo "installing$$missing"; \
+  root=""; [ "$$(id -u)" = 0 ] || root="sudo"; \
+  { $$root apt-get update -qq \
+    && RUNLEVEL=1 $$root apt-get install -y -qq --no-install-recommends $$missing >/dev/null; } \
+    || { echo "install these packages first:$$missing" >&2; exit 1; }; \
+fi
+endef
+
+# Installs one optional package. If that fails, it is not tried again for a week.
+define install-if-there
+refused=$(CACHE)/refused/$(1); \
+if [ -z "$$(find $$refused -mtime -7 2>/dev/null)" ]; then \
+  ($(call install,$(1))) || { mkdir -p $(CACHE)/refused; touch $$refused; }; \
+fi
+endef
+
+.PHONY: setup-build
+setup-build:
+	@command -v cargo >/dev/null || { echo "Rust is missing: see https://rustup.rs" >&2; exit 1; }
+	@$(call install,$(BUILD_PACKAGES))
+
+.PHONY: setup-lint
+setup-lint: setup-build $(TOOLS)/cargo-deny-$(CARGO_DENY_VERSION) $(BROWSER_STAMP) \
+  $(VENV)/codespell-$(CODESPELL_VERSION) $(VENV)/ruff-$(RUFF_VERSION)
+	@$(call install,shellcheck)
+
+.PHONY: setup-check
+setup-check: setup-lint $(TOOLS)/nextest $(VENV)/dkimpy-$(DKIMPY_VERSION)
+	@$(call install,$(CHECK_PACKAGES))
+
+.PHONY: setup-test
+setup-test: setup-check setup-release setup-machines $(TOOLS)/debian-13 $(NODEMAILER) \
+  $(TOOLS)/bin/promtool $(TOOLS)/helm-$(HELM_VERSION) \
+  $(TOOLS)/checkdmarc/$(CHECKDMARC_VERSION) $(TOOLS)/cyclonedx/$(CYCLONEDX_LIB_VERSION) \
+  $(TOOLS)/kubernetes-validate/$(KUBERNETES_VALIDATE_VERSION) \
+  $(addprefix $(VENV)/,aiosmtpd-$(AIOSMTPD_VERSION) sslyze-$(SSLYZE_VERSION) \
+    schemathesis-$(SCHEMATHESIS_VERSION) openapi-python-client-$(OPENAPI_CLIENT_VERSION) \
+    sparkpost-$(SPARKPOST_VERSION) grpcio-$(GRPCIO_VERSION) \
+    standardwebhooks-$(STANDARDWEBHOOKS_VERSION))
+	@$(call install,$(TEST_PACKAGES) $(CHAOS_PACKAGES))
+
+.PHONY: setup-release
+setup-release: setup-build $(TOOLS)/cargo-cyclonedx-$(CARGO_CYCLONEDX_VERSION)
+	@$(call install,debhelper rpm jq)
+
+$(TOOLS)/cargo-deny-$(CARGO_DENY_VERSION):
+	CARGO_TARGET_DIR=$(TOOLS)/build cargo install cargo-deny --version $(CARGO_DENY_VERSION) \
+	  --locked --debug --quiet --root $(TOOLS)
+	rm -rf $(TOOLS)/build
+	touch $@
+
+$(TOOLS)/cargo-cyclonedx-$(CARGO_CYCLONEDX_VERSION):
+	CARGO_TARGET_DIR=$(TOOLS)/build-cyclonedx cargo install cargo-cyclonedx \
+	  --version $(CARGO_CYCLONEDX_VERSION) --locked --debug --quiet --root $(TOOLS)
+	rm -rf $(TOOLS)/build-cyclonedx
+	touch $@
+
+$(TOOLS)/cyclonedx/$(CYCLONEDX_LIB_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
+	python3 -m venv $(@D)
+	@# The library's own extra json-validation brings a parser that takes 20 seconds for the URLs.
+	$(@D)/bin/pip install --quiet cyclonedx-python-lib==$(CYCLONEDX_LIB_VERSION) "jsonschema[format]"
+	touch $@
+
+.PHONY: setup-machines
+setup-machines:
+	@$(call install,gdb)
+	@if tests/machine.sh --check 2>/dev/null; then \
+	  $(call install,mmdebstrap systemd-container); \
+	  $(MAKE) --no-print-directory --silent $(TOOLS)/base-system; \
+	else echo "containers cannot run here: the test of the tutorial is skipped"; fi
+
+# A minimal system of this machine's release, with systemd and the dependencies of the package.
+$(TOOLS)/base-system:
+	rm -rf --one-file-system $@.new && mkdir -p $(@D)
+	mmdebstrap --quiet --variant=apt \
+	  --include=systemd,systemd-sysv,dbus,adduser,ca-certificates,tzdata,libstdc++6 \
+	  "$$(. /etc/os-release && echo $$VERSION_CODENAME)" $@.new
+	mv $@.new $@
+
+# Any version that is there will do.
+$(TOOLS)/nextest:
+	mkdir -p $(TOOLS)
+	command -v cargo-nextest || CARGO_TARGET_DIR=$(TOOLS)/build cargo install cargo-nextest \
+	  --version $(NEXTEST_VERSION) --locked --debug --quiet --root $(TOOLS)
+	rm -rf $(TOOLS)/build
+	touch $@
+
+$(VENV)/aiosmtpd-$(AIOSMTPD_VERSION):
+	@$(call install,python3 python3-venv)
+	python3 -m venv $(VENV)
+	$(VENV)/bin/pip install --quiet aiosmtpd==$(AIOSMTPD_VERSION)
+	touch $@
+
+$(VENV)/sslyze-$(SSLYZE_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
+	$(VENV)/bin/pip install --quiet sslyze==$(SSLYZE_VERSION)
+	touch $@
+
+# Exim and OpenSMTPD cannot be installed beside Postfix, so they are unpacked and run in a place of
+# their own. They are those of Debian 13: the OpenSMTPD of Debian 12 fails at every handshake as a
+# server, with any client, since it is incompatible with OpenSSL 3. testssl.sh comes from there as
+# well, so that every machine uses the same version.
+$(TOOLS)/debian-13: tests/debian-programs.sh
+	tests/debian-programs.sh $@ trixie opensmtpd exim4-daemon-light testssl.sh
+	touch $@
+
+# The package is only unpacked, because installing it would enable a Prometheus server. Debian 12
+# has promtool in the package prometheus, and later releases in a package of its own.
+$(TOOLS)/bin/promtool: | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
+	rm -rf $(TOOLS)/promtool.tmp && mkdir -p $(TOOLS)/promtool.tmp
+	cd $(TOOLS)/promtool.tmp \
+	  && { apt-get download -qq promtool 2>/dev/null || apt-get download -qq prometheus; } \
+	  && dpkg -x *.deb .
+	install -D $(TOOLS)/promtool.tmp/usr/bin/promtool $@
+	rm -rf $(TOOLS)/promtool.tmp
+
+$(NODEMAILER):
+	@if command -v npm >/dev/null; then \
+	  mkdir -p $(@D) && npm install --silent --no-audit --no-fund --prefix $(@D) \
+	    smtp-server@$(SMTP_SERVER_VERSION) nodemailer@$(NODEMAILER_VERSION) && touch $@; \
+	else echo "Node.js with npm is missing: the test with nodemailer is skipped"; fi
+
+$(BROWSER_STAMP):
+	@if command -v npm >/dev/null; then \
+	  mkdir -p $(@D) && npm install --silent --no-audit --no-fund --prefix $(@D) \
+	    $(BROWSER_MODULES) && touch $@; \
+	else echo "Node.js with npm is missing: the browser test of the console is skipped"; fi
+
+$(VENV)/dkimpy-$(DKIMPY_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
+	$(VENV)/bin/pip install --quiet "dkimpy[ed25519]==$(DKIMPY_VERSION)"
+	touch $@
+
+# In an environment of its own, because it and sslyze constrain the version of cryptography.
+$(TOOLS)/checkdmarc/$(CHECKDMARC_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
+	python3 -m venv $(@D)
+	$(@D)/bin/pip install --quiet checkdmarc==$(CHECKDMARC_VERSION)
+	touch $@
+
+# Debian has no Helm. It comes from conda-forge if micromamba is installed; otherwise the tests use
+# the helm on the PATH.
+$(TOOLS)/helm-$(HELM_VERSION):
+	@if command -v micromamba >/dev/null; then \
+	  rm -rf $@.tmp; mkdir -p $(TOOLS); \
+	  micromamba create --quiet --yes --prefix $@.tmp --override-channels --channel conda-forge \
+	    kubernetes-helm=$(HELM_VERSION); \
+	  install -D $@.tmp/bin/helm $(TOOLS)/bin/helm; rm -rf $@.tmp; touch $@; \
+	elif ! command -v helm >/dev/null; then \
+	  echo "Helm and micromamba are missing: the tests of the Helm chart are skipped"; fi
+
+# In an environment of its own, so that it does not constrain the libraries of schemathesis.
+$(TOOLS)/kubernetes-validate/$(KUBERNETES_VALIDATE_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
+	python3 -m venv $(@D)
+	$(@D)/bin/pip install --quiet kubernetes-validate==$(KUBERNETES_VALIDATE_VERSION)
+	touch $@
+
+$(VENV)/grpcio-$(GRPCIO_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
+	$(VENV)/bin/pip install --quiet grpcio-reflection==$(GRPCIO_VERSION)
+	touch $@
+
+$(VENV)/sparkpost-$(SPARKPOST_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
+	$(VENV)/bin/pip install --quiet sparkpost==$(SPARKPOST_VERSION)
+	touch $@
+
+$(VENV)/standardwebhooks-$(STANDARDWEBHOOKS_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
+	$(VENV)/bin/pip install --quiet standardwebhooks==$(STANDARDWEBHOOKS_VERSION)
+	touch $@
+
+$(VENV)/schemathesis-$(SCHEMATHESIS_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
+	$(VENV)/bin/pip install --quiet schemathesis==$(SCHEMATHESIS_VERSION)
+	touch $@
+
+$(VENV)/openapi-python-client-$(OPENAPI_CLIENT_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
+	$(VENV)/bin/pip install --quiet openapi-python-client==$(OPENAPI_CLIENT_VERSION)
+	touch $@
+
+$(VENV)/ruff-$(RUFF_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
+	$(VENV)/bin/pip install --quiet ruff==$(RUFF_VERSION)
+	touch $@
+
+$(VENV)/codespell-$(CODESPELL_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
+	$(VENV)/bin/pip install --quiet codespell==$(CODESPELL_VERSION)
+	touch $@
+
+# A server that cannot be installed is not measured; the report says so.
+.PHONY: peers
+peers:
+	@$(call install-if-there,postfix)
+	@$(call install-if-there,opendkim)
+	@# For ss, which counts the bytes between nodes.
+	@$(call install-if-there,iproute2)
+	@$(MAKE) --no-print-directory $(HARAKA) || echo "no Haraka" >&2
+	@$(MAKE) --no-print-directory $(PEERS)/exim/usr/sbin/exim4 || echo "no Exim" >&2
+
+$(HARAKA):
+	@command -v npm >/dev/null || { $(call install,nodejs npm); }
+	rm -rf $(PEERS)/haraka && mkdir -p $(PEERS)/haraka
+	cd $(PEERS)/haraka && npm install --silent --no-audit --no-fund --omit=optional --omit=dev \
+	  --no-save Haraka@$(HARAKA_VERSION) haraka-plugin-dkim@$(HARAKA_DKIM_VERSION)
+	touch $@
+
+# Its packages and Postfix's exclude each other, so they are unpacked instead of installed.
+$(PEERS)/exim/usr/sbin/exim4:
+	mkdir -p $(PEERS)/exim.tmp
+	cd $(PEERS)/exim.tmp && apt-get download -qq exim4-daemon-light libidn12
+	for package in $(PEERS)/exim.tmp/*.deb; do dpkg -x $$package $(PEERS)/exim; done
+	chmod u-s $@
+	rm -rf $(PEERS)/exim.tmp
