@@ -13,8 +13,8 @@ BIN := $(CARGO_TARGET_DIR)/debug
 
 include tests/tools.mk deploy/build.mk tests/checks.mk tests/released.mk
 
-.PHONY: help demo playground cluster run check test fix reference chaos fuzz model shaping bench \
-  install install-debug package release profile man
+.PHONY: help demo playground cluster run check test test-only fix reference chaos fuzz model \
+  shaping bench install install-debug package release profile man
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -40,6 +40,9 @@ test: setup-test lint build-tests ## run all checks and tests
 	$(NEXTEST) -E 'not ($(CANNOT_RUN))'
 	@# The seed is fixed, so that a failure can be reproduced.
 	CONVOY_FUZZ_SECONDS=60 $(NEXTEST) --test fuzz --test-threads $(FUZZ_TARGETS)
+
+test-only: setup-test build-tests ## run the tests that the nextest filter TESTS selects, without linters
+	$(NEXTEST) -E '$(or $(TESTS),all())' $(ARGS)
 
 fix: ## format, and apply clippy's automatic fixes
 	cargo fmt --all
