@@ -211,8 +211,9 @@ fn warn_of_contact(error: Error) {
     warn!("acme-contact has no effect, and the order continues: {}", Failure::from(error).reason);
 }
 
-/// Has the CA validate the names, and waits until it has.
-async fn validate(order: &mut Order) -> Result<(), Failure> {
+/// Has the CA validate the names, and waits until it has. A failed validation can already be in the
+/// response to the request that starts it.
+async fn run_challenges(order: &mut Order) -> Result<OrderStatus, Error> {
     let mut authorizations = order.authorizations();
     while let Some(next) = authorizations.next().await {
         let mut authorization = next?;
@@ -223,7 +224,12 @@ async fn validate(order: &mut Order) -> Result<(), Failure> {
             challenge.set_ready().await?;
         }
     }
-    let general = match order.poll_ready(&POLLING).await {
+    order.poll_ready(&POLLING).await
+}
+
+/// Runs the challenges, and finds the reason if they fail.
+async fn validate(order: &mut Order) -> Result<(), Failure> {
+    let general = match run_challenges(order).await {
         Ok(OrderStatus::Ready) => return Ok(()),
         Ok(_) => Failure::new(Void::Order, "the CA has rejected the order without a reason"),
         Err(error @ Error::Api(_)) => error.into(),
