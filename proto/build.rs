@@ -1,7 +1,11 @@
-//! Compiles every .proto file of `convoy/` without `protoc`.
+//! Generates the types of release 0.2.0 from `released.bin`, the descriptors of its schemas. That
+//! file never changes. `convoy-schema` generates what the files in `convoy/` have gained since.
 
 use std::io;
 use std::path::{Path, PathBuf};
+
+use protox::prost_reflect::prost::Message as _;
+use protox::prost_reflect::prost_types::FileDescriptorSet;
 
 /// The calls of `Peer` that release 0.1.0 lacks. They get default bodies, so that an implementation
 /// of that release's server trait still compiles.
@@ -9,22 +13,9 @@ const OPTIONAL_PEER_CALLS: [&str; 4] =
     ["position", "fetch_body", "tenant_counters", "tenant_ledger"];
 
 fn main() -> io::Result<()> {
-    let folder = Path::new("convoy");
-    println!("cargo::rerun-if-changed={}", folder.display());
-    let mut files = Vec::new();
-    for entry in std::fs::read_dir(folder)? {
-        let path = entry?.path();
-        if path.extension().is_some_and(|e| e == "proto") {
-            files.push(path);
-        }
-    }
-    files.sort();
-    let failed = |error: protox::Error| io::Error::other(format!("{error:?}"));
-    let mut compiler = protox::Compiler::new(["."]).map_err(failed)?;
-    compiler.include_source_info(true).include_imports(true).open_files(&files).map_err(failed)?;
+    println!("cargo::rerun-if-changed=released.bin");
+    let descriptors = FileDescriptorSet::decode(&*std::fs::read("released.bin")?)?;
     let out = PathBuf::from(std::env::var_os("OUT_DIR").ok_or(io::ErrorKind::NotFound)?);
-    std::fs::write(out.join("descriptors.bin"), compiler.encode_file_descriptor_set())?;
-    let descriptors = compiler.file_descriptor_set();
     let generator = tonic_prost_build::configure().bytes(".").emit_rerun_if_changed(false);
     generator.compile_fds(descriptors)?;
     add_default_bodies(&out.join("convoy.peer.v1.rs"), &OPTIONAL_PEER_CALLS)

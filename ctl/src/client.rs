@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use convoy_proto::admin::Api;
-use convoy_proto::admin::admin_client::AdminClient;
+use convoy_schema::admin::Api;
+use convoy_schema::admin::admin_client::AdminClient;
 use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject as _;

@@ -20,7 +20,7 @@ pub(crate) mod tenant;
 pub(crate) mod tls;
 pub(crate) mod top;
 
-use convoy_proto::admin::MessageContentRequest;
+use convoy_schema::admin::MessageContentRequest;
 
 use self::acct::{find, stats};
 use self::cluster::audit;
@@ -186,11 +186,11 @@ async fn run_config(client: Client, output: &mut Output, what: Config) -> Comman
 }
 
 /// Converts the chosen sort order, or else the command's default, to its protobuf value.
-fn sort(chosen: Option<Sort>, otherwise: Option<Sort>) -> convoy_proto::admin::Sort {
+fn sort(chosen: Option<Sort>, otherwise: Option<Sort>) -> convoy_schema::admin::Sort {
     match chosen.or(otherwise) {
-        None | Some(Sort::Name) => convoy_proto::admin::Sort::Name,
-        Some(Sort::Rcpt) => convoy_proto::admin::Sort::Recipients,
-        Some(Sort::Size) => convoy_proto::admin::Sort::Size,
+        None | Some(Sort::Name) => convoy_schema::admin::Sort::Name,
+        Some(Sort::Rcpt) => convoy_schema::admin::Sort::Recipients,
+        Some(Sort::Size) => convoy_schema::admin::Sort::Size,
     }
 }
 

@@ -6,8 +6,8 @@ use std::ffi::OsStr;
 use std::io::{self, Write};
 use std::path::Path;
 
-use convoy_proto::admin::Missing;
-use convoy_proto::{dom, powermta, xml};
+use convoy_schema::admin::Missing;
+use convoy_schema::{dom, powermta, xml};
 use serde_json::{Value, json};
 
 use crate::error::Error;

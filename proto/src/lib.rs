@@ -23,8 +23,8 @@ pub mod xml;
 /// builds have none.
 pub const PROFILE: Option<&str> = option_env!("CONVOY_PROFILE");
 
-/// The encoded `FileDescriptorSet` of all packages, for gRPC reflection.
-pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+/// The encoded `FileDescriptorSet` of these packages, for gRPC reflection.
+pub const DESCRIPTORS: &[u8] = include_bytes!("../released.bin");
 
 /// Maximum size of a backup file, without its suppression lists.
 pub const MAX_BACKUP_BYTES: usize = 256 << 20;

@@ -5,7 +5,7 @@ pub(crate) mod find;
 mod normalize_reply;
 pub(crate) mod stats;
 
-use convoy_proto::admin::{
+use convoy_schema::admin::{
     AcctFile, AcctReplica, AcctStatusReply, AcctStatusRequest, AcctWebhook, RotateAcctRequest,
 };
 use serde_json::{Value, json};

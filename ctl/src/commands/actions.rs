@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
-use convoy_proto::admin::{ActionsReply, ActionsRequest};
-use convoy_proto::objects::{Action, ActionLog};
+use convoy_schema::admin::{ActionsReply, ActionsRequest};
+use convoy_schema::objects::{Action, ActionLog};
 use serde_json::{Value, json};
 
 use crate::client::Client;

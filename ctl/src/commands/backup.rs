@@ -8,10 +8,10 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use convoy_proto::MAX_BACKUP_BYTES;
-use convoy_proto::admin::ConfigOutcome;
-use convoy_proto::backup::backups_client::BackupsClient;
-use convoy_proto::backup::{Count, RestoreReply, RestoreRequest, SaveReply, SaveRequest};
+use convoy_schema::MAX_BACKUP_BYTES;
+use convoy_schema::admin::ConfigOutcome;
+use convoy_schema::backup::backups_client::BackupsClient;
+use convoy_schema::backup::{Count, RestoreReply, RestoreRequest, SaveReply, SaveRequest};
 use serde_json::{Value, json};
 use tonic::Code;
 

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Subcommand;
-use convoy_proto::admin as proto;
+use convoy_schema::admin as proto;
 use serde_json::json;
 
 use super::CommandStatus;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use convoy_proto::admin::{
+use convoy_schema::admin::{
     ClearDnsCacheRequest, DrainReply, DrainRequest, ResetCountersRequest, RotateLogRequest,
 };
 use serde_json::json;

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use convoy_proto::admin::{AcctEvent, EventsRequest};
+use convoy_schema::admin::{AcctEvent, EventsRequest};
 use tonic::{Code, Status};
 
 use crate::client::Client;

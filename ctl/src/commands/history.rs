@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser as NonEmpty;
 use clap::{ArgGroup, Args};
-use convoy_proto::admin::{
+use convoy_schema::admin::{
     HistoryEvent, HistoryEventKind as Kind, HistoryReply, HistoryRequest, Timeline,
 };
-use convoy_proto::format::{history_event, plain};
+use convoy_schema::format::{history_event, plain};
 use serde_json::{Value, json};
 
 use crate::client::Client;

@@ -15,10 +15,10 @@ pub(crate) mod totals;
 pub(crate) mod warm_up;
 pub(crate) mod why;
 
-use convoy_proto::admin::queue_item::Item;
-use convoy_proto::admin::{EventKind, ListEnd, QueueEvent, QueueMode, QueueRow, QueuesRequest};
-use convoy_proto::powermta::tables::{self, state};
-use convoy_proto::tree;
+use convoy_schema::admin::queue_item::Item;
+use convoy_schema::admin::{EventKind, ListEnd, QueueEvent, QueueMode, QueueRow, QueuesRequest};
+use convoy_schema::powermta::tables::{self, state};
+use convoy_schema::tree;
 
 use super::{CommandStatus, sort, truncated_reply};
 use crate::cli::{Mode, Queues, Sort};
@@ -73,7 +73,7 @@ fn note_shared_queue<'a>(
     pattern: &str,
     shown: impl Iterator<Item = &'a str>,
 ) {
-    if let Some(note) = convoy_proto::format::shared_queue(pattern, shown) {
+    if let Some(note) = convoy_schema::format::shared_queue(pattern, shown) {
         answer.text += &format!("{note}\n");
     }
 }

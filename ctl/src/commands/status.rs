@@ -1,13 +1,13 @@
 //! The `status` and `show version` commands.
 
-use convoy_proto::admin::{
+use convoy_schema::admin::{
     AcctReplica, AcctStatusRequest, Connections, DamagedFile, Missing, StatusReply, StatusRequest,
     TrafficWindows, VersionReply, VersionRequest,
 };
-use convoy_proto::format::damaged_file;
-use convoy_proto::powermta;
-use convoy_proto::status_text::{self, directions};
-use convoy_proto::tree::{self, run_state};
+use convoy_schema::format::damaged_file;
+use convoy_schema::powermta;
+use convoy_schema::status_text::{self, directions};
+use convoy_schema::tree::{self, run_state};
 use serde_json::json;
 
 use super::CommandStatus;
@@ -128,7 +128,7 @@ fn nodes_text(reply: &StatusReply) -> String {
 
 #[cfg(test)]
 mod tests {
-    use convoy_proto::admin::{
+    use convoy_schema::admin::{
         Partition, QueueTotals, RunState, Store, Traffic, TrafficBoth, Tunnels,
     };
     use serde_json::Value;

@@ -12,8 +12,8 @@ use std::path::PathBuf;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
-use convoy_proto::objects::suppressions_client::SuppressionsClient;
-use convoy_proto::objects::{
+use convoy_schema::objects::suppressions_client::SuppressionsClient;
+use convoy_schema::objects::{
     AddSuppressionsRequest, CheckSuppressionRequest, RemoveSuppressionsRequest, Suppression,
 };
 use serde_json::json;

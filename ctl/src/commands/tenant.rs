@@ -3,8 +3,8 @@
 mod render;
 pub(crate) mod values;
 
-use convoy_proto::objects::tenants_client::TenantsClient;
-use convoy_proto::objects::{
+use convoy_schema::objects::tenants_client::TenantsClient;
+use convoy_schema::objects::{
     DeleteTenantRequest, GetRequest, ListRequest, NameRequest, Tenant, TenantReply,
     UpdateTenantRequest,
 };

@@ -4,7 +4,7 @@ pub(crate) mod cert;
 pub(crate) mod sts;
 pub(crate) mod tlsrpt;
 
-use convoy_proto::admin::{
+use convoy_schema::admin::{
     BrokenTlsHost, BrokenTlsReply, BrokenTlsRequest, ForgetBrokenTlsRequest, TlsCount, TlsFailure,
     TlsReply, TlsRequest, TlsTally,
 };
@@ -105,7 +105,7 @@ fn render_stats(reply: &TlsReply, detailed: bool) -> CommandOutput {
     let end = reply.end.clone().unwrap_or_default();
     let known = |tally: &&TlsTally| **tally != none;
     let domains = || {
-        let domain = |row: &'_ convoy_proto::admin::TlsDomain| {
+        let domain = |row: &'_ convoy_schema::admin::TlsDomain| {
             (row.domain.clone(), row.tally.clone().unwrap_or_default())
         };
         reply.domains.iter().map(domain)
@@ -246,7 +246,7 @@ fn data(tally: &TlsTally) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use convoy_proto::admin::{ListEnd, Missing, TlsDomain};
+    use convoy_schema::admin::{ListEnd, Missing, TlsDomain};
 
     use super::*;
     use crate::output::{to_json, to_text};

@@ -11,9 +11,9 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use convoy_proto::csv_cell;
-use convoy_proto::idn::matches_address;
-use convoy_proto::wildcard::matches;
+use convoy_schema::csv_cell;
+use convoy_schema::idn::matches_address;
+use convoy_schema::wildcard::matches;
 use csv::ByteRecord;
 
 pub(crate) use self::dialect::text;

@@ -1,6 +1,6 @@
 //! The `acct find` command, which searches accounting files for rows.
 
-use convoy_proto::csv_cell;
+use convoy_schema::csv_cell;
 use serde_json::{Map, Value, json};
 
 use super::csv_reader::{self, Column, Row};

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::HashMap;
 
-use convoy_proto::format::percent;
+use convoy_schema::format::percent;
 use serde_json::{Value, json};
 
 use super::csv_reader::{self, Column, Row, Skipped};
@@ -150,7 +150,7 @@ fn key<'a>(row: &'a Row<'_>, by: GroupBy) -> Cow<'a, str> {
     let value = row.get(column(by));
     match by {
         GroupBy::Domain => {
-            convoy_proto::idn::to_ascii(value.rsplit_once('@').map_or("", |(_, of)| of)).into()
+            convoy_schema::idn::to_ascii(value.rsplit_once('@').map_or("", |(_, of)| of)).into()
         }
         GroupBy::Answer => normalize_reply(&value, &row.get(Column::Rcpt)).into(),
         GroupBy::Day => date_prefix(&row.time_logged(), "2026-01-31".len()).into(),

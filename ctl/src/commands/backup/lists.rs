@@ -7,9 +7,9 @@ use std::fs::File;
 use std::io::{self, Read, Seek as _, SeekFrom, Write};
 use std::path::Path;
 
-use convoy_proto::MAX_BACKUP_BYTES;
-use convoy_proto::backup_file::{CHECKSUM_BYTES, HEADER_BYTES, head_before_lists};
-use convoy_proto::objects::{Suppression, SuppressionPage};
+use convoy_schema::MAX_BACKUP_BYTES;
+use convoy_schema::backup_file::{CHECKSUM_BYTES, HEADER_BYTES, head_before_lists};
+use convoy_schema::objects::{Suppression, SuppressionPage};
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
@@ -145,7 +145,7 @@ fn damaged<T>() -> io::Result<T> {
 
 #[cfg(test)]
 mod tests {
-    use convoy_proto::backup_file::{MAGIC, WITH_LISTS};
+    use convoy_schema::backup_file::{MAGIC, WITH_LISTS};
 
     use super::*;
 

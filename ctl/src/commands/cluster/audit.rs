@@ -5,10 +5,10 @@ mod tenants;
 use std::time::Duration;
 
 use clap::Args;
-use convoy_proto::admin::{
+use convoy_schema::admin::{
     AuditFigures, AuditReply, AuditRequest, AuditedPartition, StatusRequest,
 };
-use convoy_proto::tree;
+use convoy_schema::tree;
 use serde_json::{Value, json};
 
 use crate::client::Client;

@@ -7,8 +7,8 @@ use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 use clap::Subcommand;
-use convoy_proto::admin as proto;
-use convoy_proto::admin::{ClusterGroup, ClusterMember, ClusterStatusReply, MemberStanding};
+use convoy_schema::admin as proto;
+use convoy_schema::admin::{ClusterGroup, ClusterMember, ClusterStatusReply, MemberStanding};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

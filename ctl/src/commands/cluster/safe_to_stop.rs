@@ -4,7 +4,7 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
-use convoy_proto::admin::{ClusterMember, ClusterStatusReply, MemberStanding};
+use convoy_schema::admin::{ClusterMember, ClusterStatusReply, MemberStanding};
 use tokio::time::Instant;
 
 use super::members;

@@ -5,7 +5,7 @@
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use convoy_proto::admin::{ConfigBundle, ConfigFile};
+use convoy_schema::admin::{ConfigBundle, ConfigFile};
 
 use crate::error::Error;
 

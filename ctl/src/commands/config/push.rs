@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use convoy_proto::admin::{
+use convoy_schema::admin::{
     ConfigMember, ConfigOutcome, ConfigPushReply, ConfigPushRequest, ConfigRollbackRequest,
     Diagnostic, Severity,
 };

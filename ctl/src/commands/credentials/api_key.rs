@@ -1,7 +1,7 @@
 //! The `apikey` commands, which manage replicated API keys.
 
 use clap::{Args, Subcommand, ValueEnum};
-use convoy_proto::objects::{self, ApiKey, ApiKeyReply, CreateApiKeyRequest, GetRequest};
+use convoy_schema::objects::{self, ApiKey, ApiKeyReply, CreateApiKeyRequest, GetRequest};
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;

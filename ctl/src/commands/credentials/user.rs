@@ -1,7 +1,7 @@
 //! The `user` commands, which manage replicated SMTP users.
 
 use clap::{ArgGroup, Args, Subcommand};
-use convoy_proto::objects::{CreateUserRequest, GetRequest, UpdateUserRequest, User, UserReply};
+use convoy_schema::objects::{CreateUserRequest, GetRequest, UpdateUserRequest, User, UserReply};
 use serde_json::{Value, json};
 
 use super::password::Password;

@@ -1,6 +1,6 @@
 //! The `show limits` command.
 
-use convoy_proto::admin::{LimitRow, LimitState, LimitsReply, LimitsRequest};
+use convoy_schema::admin::{LimitRow, LimitState, LimitsReply, LimitsRequest};
 use serde_json::{Value, json};
 
 use crate::cli::Limits;
@@ -113,7 +113,7 @@ fn data(row: &LimitRow) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use convoy_proto::admin::ListEnd;
+    use convoy_schema::admin::ListEnd;
 
     use super::*;
     use crate::output::{to_json, to_text};
@@ -158,7 +158,7 @@ mod tests {
             end: Some(ListEnd {
                 shown: 2,
                 total: 9,
-                missing: vec![convoy_proto::admin::Missing { node: 1, reason: "gone".into() }],
+                missing: vec![convoy_schema::admin::Missing { node: 1, reason: "gone".into() }],
             }),
         };
         let expected = "\

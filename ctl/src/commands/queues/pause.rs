@@ -2,12 +2,12 @@
 
 use std::io::{self, IsTerminal as _, Write as _};
 
-use convoy_proto::admin::{
+use convoy_schema::admin::{
     JobRequest, PauseRequest, QueueRequest, QueueRow, QueuesRequest, ScheduleReply,
     ScheduleRequest, SetQueueModeRequest, Sort, SwitchReply, TenantRequest,
 };
-use convoy_proto::format::caveats;
-use convoy_proto::objects::PauseTarget;
+use convoy_schema::format::caveats;
+use convoy_schema::objects::PauseTarget;
 use serde_json::json;
 
 use super as queues;

@@ -1,9 +1,9 @@
 //! The `show pauses` command.
 
-use convoy_proto::admin::{PausesReply, PausesRequest};
-use convoy_proto::format::{pause_target, paused_name};
-use convoy_proto::objects::Pause;
-use convoy_proto::tree;
+use convoy_schema::admin::{PausesReply, PausesRequest};
+use convoy_schema::format::{pause_target, paused_name};
+use convoy_schema::objects::Pause;
+use convoy_schema::tree;
 use serde_json::{Value, json};
 
 use crate::client::Client;

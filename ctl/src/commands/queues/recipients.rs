@@ -4,13 +4,13 @@
 use std::collections::HashMap;
 use std::io::{self, IsTerminal, Write};
 
-use convoy_proto::admin::list_item::Item;
-use convoy_proto::admin::{
+use convoy_schema::admin::list_item::Item;
+use convoy_schema::admin::{
     DeleteProgress, DeleteRequest, Filter as Conditions, ListAction, ListDone, ListRequest, ListRow,
 };
-use convoy_proto::format::{deletion, is_of_other_domain, other_domains};
-use convoy_proto::powermta::tables;
-use convoy_proto::tree;
+use convoy_schema::format::{deletion, is_of_other_domain, other_domains};
+use convoy_schema::powermta::tables;
+use convoy_schema::tree;
 use serde_json::json;
 
 use crate::cli::{Delete, Filter, List, Reroute};
@@ -391,7 +391,7 @@ fn render_dry_run(queues: HashMap<String, u64>, done: &ListDone) -> CommandOutpu
 
 #[cfg(test)]
 mod tests {
-    use convoy_proto::admin::UnknownAttempt;
+    use convoy_schema::admin::UnknownAttempt;
 
     use super::*;
 

@@ -4,10 +4,10 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use convoy_proto::shaping::{
+use convoy_schema::shaping::{
     Adjustment, Controller, FixRequest, Limits, ResetRequest, ShowReply, ShowRequest,
 };
-use convoy_proto::shaping_text::{self as text, UNTIL_RESET};
+use convoy_schema::shaping_text::{self as text, UNTIL_RESET};
 use serde_json::{Value, json};
 use tonic::Code;
 

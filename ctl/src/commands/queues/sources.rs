@@ -3,12 +3,12 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use convoy_proto::admin::{
+use convoy_schema::admin::{
     DisableSourceRequest, DisabledSource, DisabledSourcesRequest, EnableSourceRequest,
     QueuesRequest,
 };
-use convoy_proto::powermta::tables;
-use convoy_proto::tree;
+use convoy_schema::powermta::tables;
+use convoy_schema::tree;
 
 use super::diversions;
 use super::pause::{confirmation, print_result, suggest_other_vmtas};

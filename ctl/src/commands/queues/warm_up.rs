@@ -1,6 +1,6 @@
 //! The `show warmup` command.
 
-use convoy_proto::admin::{WarmUpRow, WarmUpsReply, WarmUpsRequest};
+use convoy_schema::admin::{WarmUpRow, WarmUpsReply, WarmUpsRequest};
 use serde_json::{Value, json};
 
 use crate::cli::Warmup;
@@ -63,7 +63,7 @@ fn data(row: &WarmUpRow) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use convoy_proto::admin::ListEnd;
+    use convoy_schema::admin::ListEnd;
 
     use super::*;
     use crate::output::{to_json, to_text};

@@ -3,14 +3,14 @@
 use std::collections::HashMap;
 
 use clap::Args;
-use convoy_proto::admin::{
+use convoy_schema::admin::{
     Advice, DisabledSource, DisabledSourcesReply, DisabledSourcesRequest, LimitsReply,
     LimitsRequest, ListEnd, QueueMode, QueueRow, QueuesRequest, Sort,
 };
-use convoy_proto::objects::Diversion;
-use convoy_proto::obstacles::{disabled_sources, exhausted_limits};
-use convoy_proto::shaping::Controller;
-use convoy_proto::tree;
+use convoy_schema::objects::Diversion;
+use convoy_schema::obstacles::{disabled_sources, exhausted_limits};
+use convoy_schema::shaping::Controller;
+use convoy_schema::tree;
 use serde_json::{Value, json};
 
 use super as queues;
@@ -154,8 +154,8 @@ fn explain_queue(row: &QueueRow, asked: &str, found: &QueueDetails) -> String {
     text.push('\n');
     let mut line = |entry: String| text.push_str(&format!("    {entry}\n"));
     for pause in &row.pauses {
-        line(convoy_proto::format::pause(pause));
-        for note in convoy_proto::format::breaker_notes(pause) {
+        line(convoy_schema::format::pause(pause));
+        for note in convoy_schema::format::breaker_notes(pause) {
             line(format!("    {note}"));
         }
     }
@@ -237,7 +237,7 @@ fn source_data(one: &DisabledSource) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use convoy_proto::admin::{LimitRow, QueueEvent};
+    use convoy_schema::admin::{LimitRow, QueueEvent};
 
     use super::*;
     use crate::output::{to_json, to_text};

@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use convoy_proto::csv_cell;
-use convoy_proto::objects::Suppression;
+use convoy_schema::csv_cell;
+use convoy_schema::objects::Suppression;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 

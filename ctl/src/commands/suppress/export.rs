@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use convoy_proto::objects::Suppression;
+use convoy_schema::objects::Suppression;
 use serde_json::json;
 
 use super::progress::Progress;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use convoy_proto::objects::Suppression;
+use convoy_schema::objects::Suppression;
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
 

@@ -10,8 +10,8 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::io::{self, Read};
 
-use convoy_proto::csv_cell;
-use convoy_proto::objects::Suppression;
+use convoy_schema::csv_cell;
+use convoy_schema::objects::Suppression;
 
 use self::layout::{Header, Layout};
 use self::lines::Lines;

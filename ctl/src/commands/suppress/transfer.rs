@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use convoy_proto::objects::{
+use convoy_schema::objects::{
     AddSuppressionsReply, AddSuppressionsRequest, ListSuppressionsRequest, Suppression,
 };
 use prost::Message as _;

@@ -6,7 +6,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use convoy_proto::admin::{
+use convoy_schema::admin::{
     TlsReportDay, TlsReportPreviewRequest, TlsReportState, TlsReportsReply, TlsReportsRequest,
 };
 use convoy_tlsrpt::{PolicyReport, Report, carry};

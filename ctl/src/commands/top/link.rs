@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use convoy_proto::admin::{
+use convoy_schema::admin::{
     OverviewReply, OverviewRequest, TrafficReply, TrafficRequest, TrafficSpan,
 };
 use tonic::{Code, Response, Status};

@@ -1,6 +1,6 @@
 //! Prints the overview once, for scripts and for output that is not a terminal.
 
-use convoy_proto::admin::{
+use convoy_schema::admin::{
     HealthFinding, NodeOverview, OverviewReply, ProviderOverview, SourceOutcomes, TrafficReply,
     TrafficSpan,
 };
@@ -96,7 +96,7 @@ fn provider(provider: &ProviderOverview) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use convoy_proto::admin::TrafficStep;
+    use convoy_schema::admin::TrafficStep;
 
     use super::*;
 

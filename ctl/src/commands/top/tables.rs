@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use convoy_proto::admin::{
+use convoy_schema::admin::{
     HealthFinding, HealthLevel, NodeOverview, OverviewReply, ProviderOverview, TrafficSpan,
     TrafficStep,
 };

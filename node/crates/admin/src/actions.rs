@@ -10,9 +10,9 @@ mod result;
 use std::sync::Arc;
 use std::time::Duration;
 
-use convoy_proto::admin::{ActionsReply, ActionsRequest, ObjectsAwaitRequest};
-use convoy_proto::format::plain;
-use convoy_proto::objects::{Action as Row, ActionLog};
+use convoy_schema::admin::{ActionsReply, ActionsRequest, ObjectsAwaitRequest};
+use convoy_schema::format::plain;
+use convoy_schema::objects::{Action as Row, ActionLog};
 use convoy_state::format::Feature;
 use convoy_state::meta::model::Change;
 use futures_util::StreamExt as _;

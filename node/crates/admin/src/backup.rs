@@ -8,7 +8,7 @@ mod objects;
 mod plan;
 pub mod service;
 
-pub use convoy_proto::backup::Backup;
+pub use convoy_schema::backup::Backup;
 
 pub use self::file::{BackupFileError, MAX_FILE_BYTES, decode, encode};
 pub use self::history::Versions;

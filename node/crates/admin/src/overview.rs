@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_message::attempt_stats::RECENT_WINDOW;
-use convoy_proto::admin as proto;
+use convoy_schema::admin as proto;
 
 use crate::cluster::members;
 use crate::queues::pause;

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use convoy_proto::admin as proto;
-use convoy_proto::admin::admin_server::Admin;
-use convoy_proto::objects::PauseTarget;
-use convoy_proto::shaping::{ChangeReply, FixRequest, ResetRequest, ShowReply, ShowRequest};
+use convoy_schema::admin as proto;
+use convoy_schema::admin::admin_server::Admin;
+use convoy_schema::objects::PauseTarget;
+use convoy_schema::shaping::{ChangeReply, FixRequest, ResetRequest, ShowReply, ShowRequest};
 use futures_util::FutureExt as _;
 use tonic::{Request, Response};
 

@@ -19,11 +19,17 @@ pub use std::time::Instant;
 pub struct Timestamp(pub u64);
 
 impl Timestamp {
-    /// The current wall-clock time. A system clock set before 1970 yields the epoch. In a test
+    /// The current wall-clock time.
+    #[must_use]
+    pub fn now() -> Self {
+        Self::system()
+    }
+
+    /// The time on this machine's own clock. A system clock set before 1970 yields the epoch. In a test
     /// that pauses or advances tokio's clock, this time moves with that clock.
     #[must_use]
     #[expect(clippy::disallowed_methods, reason = "this module owns the clocks")]
-    pub fn now() -> Self {
+    pub fn system() -> Self {
         let now = std::time::SystemTime::now();
         #[cfg(any(test, feature = "testing"))]
         let now = paused::wall_clock().unwrap_or(now);

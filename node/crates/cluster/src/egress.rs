@@ -29,9 +29,9 @@ use convoy_config::Config;
 use convoy_delivery::route::egress::{
     Egress, OpenTunnelError, SourceLocation, Tunnel, TunnelRoute,
 };
-use convoy_proto::egress as proto;
-use convoy_proto::egress::egress_client::EgressClient;
-use convoy_proto::egress::egress_server::EgressServer;
+use convoy_schema::egress as proto;
+use convoy_schema::egress::egress_client::EgressClient;
+use convoy_schema::egress::egress_server::EgressServer;
 use convoy_state::api::{Meta, Peers};
 use convoy_state::meta::model::Cluster;
 use futures_util::FutureExt as _;

@@ -4,6 +4,7 @@
 //! - Limits: leases that enforce cluster-wide limits.
 //! - Transport: two connections to every other node, one for control messages and log entries and
 //!   one for bulk data (snapshots, tunnels).
+//! - Probes: the reports on the other nodes' machines, and the round-trip times to them.
 //! - Placement: the nodes on which each Raft group should have its replicas.
 //! - MTA-STS: a policy cache shared by all nodes.
 //! - Reconciler: moves the groups to their placement and keeps them there. It also detects leaders
@@ -23,6 +24,7 @@ pub mod in_doubt;
 pub mod limits;
 pub mod membership;
 pub mod pki;
+pub mod probe;
 pub mod rpc;
 pub mod tls;
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use convoy_admin::rpc::calls::{Admin, Suppressions, Tenants};
 use convoy_base::clock::Timestamp;
-use convoy_proto::admin::{self, Missing, SwitchReply};
-use convoy_proto::format::{caveats, deletion};
-use convoy_proto::objects::{self, PauseTarget};
+use convoy_schema::admin::{self, Missing, SwitchReply};
+use convoy_schema::format::{caveats, deletion};
+use convoy_schema::objects::{self, PauseTarget};
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _};
 use hyper::StatusCode;
@@ -169,7 +169,7 @@ async fn set_diversion(context: &Context, enabled: bool) -> Outcome {
 async fn reset_shaping(context: &Context) -> Outcome {
     let (source, provider) = (context.text("source"), context.text("name"));
     let done = format!("Removed the adaptive limits of {source} for {provider}.");
-    let request = convoy_proto::shaping::ResetRequest { provider, source };
+    let request = convoy_schema::shaping::ResetRequest { provider, source };
     let changed = context.change(Admin::reset_shaping, request).await?.changed > 0;
     Ok(switched(done, &SwitchReply { changed, ..SwitchReply::default() }))
 }

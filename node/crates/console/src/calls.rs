@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use convoy_admin::rpc::calls::{Admin, Call};
 use convoy_admin::rpc::client::Client;
-use convoy_proto::admin::{self, ListDone, ListEnd, ListRow, QueueRow, list_item, queue_item};
+use convoy_schema::admin::{self, ListDone, ListEnd, ListRow, QueueRow, list_item, queue_item};
 use futures_util::StreamExt as _;
 use tokio::time::timeout;
 use tonic::Status;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use convoy_proto::admin::Missing;
+use convoy_schema::admin::Missing;
 use parking_lot::Mutex;
 use tonic::{Code, Status};
 

@@ -20,9 +20,9 @@ use std::time::Duration;
 
 use convoy_config::DomainSettings;
 use convoy_config::settings::{DeliveryType, Rate};
-use convoy_proto::shaping::Limits;
-use convoy_proto::shaping::controller::Phase;
-use convoy_proto::shaping_text::{CONNECTION_LIMIT, UNLIMITED_CONNECTIONS};
+use convoy_schema::shaping::Limits;
+use convoy_schema::shaping::controller::Phase;
+use convoy_schema::shaping_text::{CONNECTION_LIMIT, UNLIMITED_CONNECTIONS};
 use convoy_state::format::Feature;
 use convoy_state::meta::model::Cluster;
 use convoy_state::meta::shaping::Controllers;

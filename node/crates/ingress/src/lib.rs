@@ -34,7 +34,7 @@ use convoy_config::settings::{Config, ServerTls, SmtpListener};
 use convoy_dns::Resolve;
 use convoy_dns::mx_cache::MxCache;
 use convoy_message::address::Address;
-use convoy_proto::admin::{PreflightRequest, SendTestRequest, TestMessage};
+use convoy_schema::admin::{PreflightRequest, SendTestRequest, TestMessage};
 use convoy_state::api::Inbox;
 use convoy_state::meta::model::Cluster;
 use convoy_state::preview::Composed;

@@ -14,7 +14,7 @@ use convoy_message::esmtp_params::{BodyType, Notify};
 use convoy_message::header_repair::repair;
 use convoy_message::headers::Headers;
 use convoy_message::{loose_address, submitted_text};
-use convoy_proto::admin::PreflightRequest;
+use convoy_schema::admin::PreflightRequest;
 use convoy_smtp::command::{MailFrom, RcptTo};
 use convoy_smtp::merge::{MessageOrBatch, apply_verp};
 use convoy_smtp::server::{Greeting, HEADROOM_BYTES, Incoming, MAX_HEADER_BYTES, MessageOverrides};

@@ -20,7 +20,7 @@ use convoy_base::clock::monotonic;
 use convoy_base::id::MessageId;
 use convoy_config::settings::{Config, SourceSettings};
 use convoy_message::Envelope;
-use convoy_proto::objects::{Tenant, User};
+use convoy_schema::objects::{Tenant, User};
 use convoy_smtp::reply::Reply;
 use convoy_state::api::{Inbox, TenantLedger};
 use convoy_state::format::Feature;

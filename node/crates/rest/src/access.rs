@@ -13,7 +13,7 @@ use convoy_admin::rpc::calls::{Call, Services, Suppressions};
 use convoy_admin::web::Client;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::Role;
-use convoy_proto::objects::{ApiKey, Scope};
+use convoy_schema::objects::{ApiKey, Scope};
 use convoy_state::meta::directory::{Directory, LapsedKey};
 
 use crate::error::{ErrorCode, Result};

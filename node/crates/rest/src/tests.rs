@@ -13,7 +13,7 @@ use axum::body::Body;
 use axum::http::{HeaderMap, Request};
 use convoy_admin::rpc::calls::Services;
 use convoy_admin::web::Client;
-use convoy_proto::objects::{ApiKey, Scope};
+use convoy_schema::objects::{ApiKey, Scope};
 use convoy_state::meta::directory::{Directory, token_hash};
 use http_body_util::BodyExt as _;
 use serde_json::Value;

@@ -19,7 +19,7 @@ use convoy_message::{
     BodyType, Class, Envelope, Notify, Origin, Outcome, Recipient, RequireTls, Ret, Schedule, Span,
     Status,
 };
-use convoy_proto::storage as proto;
+use convoy_schema::storage as proto;
 use prost::Message as _;
 
 pub use self::acceptance::{Acceptance, CollectedRow, acceptance, read_row};

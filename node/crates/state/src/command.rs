@@ -10,7 +10,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{MessageId, NodeId};
 use convoy_message::Record;
 use convoy_message::headers::Headers;
-use convoy_proto::storage as proto;
+use convoy_schema::storage as proto;
 use prost::Message;
 
 use crate::codec;

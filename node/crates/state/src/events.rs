@@ -8,8 +8,8 @@ mod position;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_proto::accounting::{EventBounds, EventChunk};
-use convoy_proto::admin::{AcctEvent, EventPage};
+use convoy_schema::accounting::{EventBounds, EventChunk};
+use convoy_schema::admin::{AcctEvent, EventPage};
 use prost::Message;
 
 pub use self::position::{InvalidPosition, Position, Start};

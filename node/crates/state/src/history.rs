@@ -15,7 +15,7 @@ mod timeline;
 pub mod traffic;
 mod writer;
 
-use convoy_proto::accounting::{HistoryBounds, HistorySettings, Layout};
+use convoy_schema::accounting::{HistoryBounds, HistorySettings, Layout};
 use prost::Message;
 
 pub use self::event::{NewEvents, header_message_id};

@@ -4,7 +4,7 @@
 use bytes::{BufMut as _, Bytes};
 use convoy_base::clock::Timestamp;
 use convoy_message::priority;
-use convoy_proto::objects::Tenant;
+use convoy_schema::objects::Tenant;
 
 use crate::meta::directory::Directory;
 use crate::model::DueCursor;

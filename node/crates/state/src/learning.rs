@@ -10,8 +10,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use convoy_base::id::GroupId;
-use convoy_proto::objects::{LearnedFrom, RowPosition, Suppression, SuppressionChange};
-use convoy_proto::storage::LearnedPart;
+use convoy_schema::objects::{LearnedFrom, RowPosition, Suppression, SuppressionChange};
+use convoy_schema::storage::LearnedPart;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use prost::Message as _;

@@ -8,6 +8,7 @@ pub mod damage;
 pub mod events;
 pub mod excerpt;
 pub mod format;
+pub mod health;
 pub mod history;
 pub mod idempotency;
 pub mod lane;

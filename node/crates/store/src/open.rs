@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::thread;
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_proto::storage as proto;
+use convoy_schema::storage as proto;
 use convoy_state::damage::DamageLog;
 use convoy_state::machine::StateMachine;
 use convoy_state::meta::apply::{MetaMachine, MetaView};

@@ -14,6 +14,7 @@ use convoy_state::api::Peers;
 use convoy_state::command::Draft;
 use convoy_state::damage::DamageLog;
 use convoy_state::format::{Feature, formats};
+use convoy_state::health::MachineHealth;
 use convoy_state::machine::{MachineError, StateMachine};
 use convoy_state::meta::apply::MetaView;
 use convoy_state::model::Pressure;
@@ -172,6 +173,7 @@ pub struct Queue {
     pub(crate) members: Arc<BTreeMap<GroupId, LocalReplica>>,
     pub(crate) groups: Arc<BTreeMap<GroupId, Arc<Group>>>,
     pub(crate) peers: Arc<dyn Peers>,
+    pub(crate) health: Arc<MachineHealth>,
     pub(crate) index: Arc<Index>,
     pub(crate) fresh: Arc<RecentCache>,
     /// The texts against which new bodies are encoded.
@@ -239,6 +241,7 @@ impl Queue {
             members: Arc::new(members),
             groups: Arc::new(groups),
             peers,
+            health: Arc::default(),
             index: opened.index,
             fresh: opened.fresh,
             texts: Arc::default(),

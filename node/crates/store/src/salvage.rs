@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_proto::storage as proto;
+use convoy_schema::storage as proto;
 use convoy_state::damage::DamageLog;
 use convoy_state::machine::{CommittedEntry, MachineError, StateMachine, Table};
 use convoy_state::meta::apply::MetaMachine;

@@ -20,7 +20,7 @@ use convoy_dns::mx_cache::MxCache;
 use convoy_dns::mx_route::Candidate;
 use convoy_message::attempt_stats::LabelledAttempts;
 use convoy_message::{Attempts, Outcome, Outcomes, RecentTlsStats, TlsStats};
-use convoy_proto::admin as proto;
+use convoy_schema::admin as proto;
 use convoy_state::activity::Activity;
 use convoy_state::api::ReportError;
 use convoy_state::meta::model::BrokenHost;

@@ -9,8 +9,8 @@ use convoy_accounting::{Accounting, AccountingSetup, BreakerDeps};
 use convoy_base::id::QueueName;
 use convoy_cluster::egress::{self, Tunnels};
 use convoy_cluster::in_doubt::{Journal, PeerTransactions};
-use convoy_cluster::limits;
 use convoy_cluster::pki::credentials::Credentials;
+use convoy_cluster::{limits, probe};
 use convoy_config::Config;
 use convoy_delivery::route::departures::ConfiguredDepartures;
 use convoy_delivery::{Delivery, DeliveryDeps};
@@ -74,6 +74,7 @@ impl Components {
     pub(super) async fn start(opened: OpenedNode, threads: &Threads) -> Result<(Self, Tasks)> {
         let runtime = threads.runtime().clone();
         let OpenedNode { credentials, accounting_setup, peers, queue, config, .. } = opened;
+        let probing = runtime.spawn(probe::run(queue.me(), Arc::clone(&peers), queue.health()));
         init_level(&queue, &runtime).await?;
         let started_with = Arc::new(config);
         let config = Arc::new(ArcSwap::new(Arc::clone(&started_with)));
@@ -91,6 +92,7 @@ impl Components {
         let (limits, limiting) = start_limits(&queue, &peers, &runtime);
         let InDoubtTracking { journal, peer_transactions, tasks: mut until_drained } =
             start_in_doubt_tracking(&started_with.server.spool, &queue, &runtime).await?;
+        until_drained.push(probing);
         let tls = TlsServices::new(&queue, &resolvers.default, &config, &runtime);
         let tunnels = start_tunnels(&config, &queue, &peers, &runtime);
         let deps = delivery_deps(&queue, journal, &resolvers, &tls, &limits, &tunnels);

@@ -18,6 +18,7 @@ use convoy_cluster::in_doubt::{InDoubtService, PeerTransactions};
 use convoy_cluster::limits;
 use convoy_cluster::membership::join_service;
 use convoy_cluster::pki::credentials::Credentials;
+use convoy_cluster::probe::ProbeService;
 use convoy_cluster::rpc::accept::accept;
 use convoy_cluster::rpc::authorize::{AuthorizeLayer, RequiredAccess};
 use convoy_config::Config;
@@ -114,6 +115,7 @@ fn services(deps: &ClusterRpcDeps) -> Routes {
     let mut services = deps.operator_routes.clone();
     services
         .add_service(deps.queue.peer_service())
+        .add_service(ProbeService::server(deps.queue.health()))
         .add_service(deps.accounting.service())
         .add_service(deps.accounting.file_service())
         .add_service(deps.limits.service())

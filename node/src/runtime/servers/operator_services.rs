@@ -8,10 +8,10 @@ use convoy_admin::objects::{credentials, signing_keys, suppressions, tenants};
 use convoy_admin::rpc::calls::Services;
 use convoy_console::Console;
 use convoy_ingress::Ingress;
-use convoy_proto::objects::credentials_server::CredentialsServer;
-use convoy_proto::objects::signing_keys_server::SigningKeysServer;
-use convoy_proto::objects::tenants_server::TenantsServer;
 use convoy_rest::Api;
+use convoy_schema::objects::credentials_server::CredentialsServer;
+use convoy_schema::objects::signing_keys_server::SigningKeysServer;
+use convoy_schema::objects::tenants_server::TenantsServer;
 use convoy_store::Queue;
 use tonic::service::{Routes, RoutesBuilder};
 use tonic_health::pb::health_server::HealthServer;
@@ -88,7 +88,7 @@ impl OperatorServices {
 fn add_reflection(routes: &mut RoutesBuilder) -> Result<(), tonic_reflection::server::Error> {
     let builder = || {
         let described = Builder::configure()
-            .register_encoded_file_descriptor_set(convoy_proto::DESCRIPTORS)
+            .register_encoded_file_descriptor_set(convoy_schema::DESCRIPTORS)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET);
         let listed = PUBLIC.iter().chain(&STANDARD[..1]);
         listed.fold(described, |builder, name| builder.with_service_name(*name))

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use convoy_proto::admin::{NodeOverview, ProviderOverview, TrafficReply, TrafficSpan, TrafficStep};
+use convoy_schema::admin::{
+    NodeOverview, ProviderOverview, TrafficReply, TrafficSpan, TrafficStep,
+};
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 use ratatui::buffer::Buffer;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_proto::admin::{EventPage, EventsRequest};
+use convoy_schema::admin::{EventPage, EventsRequest};
 use convoy_state::events::{NoEvents, Start};
 use convoy_state::format::Feature;
 use tonic::{Code, Status};

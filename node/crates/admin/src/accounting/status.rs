@@ -2,7 +2,7 @@
 //! other nodes.
 
 use convoy_base::id::NodeId;
-use convoy_proto::admin as proto;
+use convoy_schema::admin as proto;
 
 use crate::Ports;
 use crate::ports::LocalAcctStatus;

@@ -5,11 +5,11 @@
 
 use std::fmt::Display;
 
-use convoy_proto::admin::cluster_authority_request::Step;
-use convoy_proto::admin::{self, ListAction, MemberStanding, QueueMode};
-use convoy_proto::backup;
-use convoy_proto::format::pause_target;
-use convoy_proto::objects::{self, ActionLog, Rate};
+use convoy_schema::admin::cluster_authority_request::Step;
+use convoy_schema::admin::{self, ListAction, MemberStanding, QueueMode};
+use convoy_schema::backup;
+use convoy_schema::format::pause_target;
+use convoy_schema::objects::{self, ActionLog, Rate};
 
 /// How many addresses a change of a suppression list names.
 const NAMED_ADDRESSES: usize = 3;
@@ -31,7 +31,7 @@ impl Words {
         if !self.0.is_empty() {
             self.0.push(' ');
         }
-        self.0 += &convoy_proto::format::shell_word(&word);
+        self.0 += &convoy_schema::format::shell_word(&word);
         self
     }
 
@@ -132,13 +132,13 @@ arguments! {
     admin::ListRequest: |r, w| list(r, w),
         if !matches!(r.action(), ListAction::Show | ListAction::Unspecified);
     admin::SetQueueModeRequest: |r, w| w.option("mode", mode(r.mode())).word(&r.pattern);
-    convoy_proto::shaping::FixRequest: |r, w| w
+    convoy_schema::shaping::FixRequest: |r, w| w
         .word(&r.provider)
         .option("source", &r.source)
         .optional("msg-rate", r.limits.and_then(|it| it.per_hour).map(|it| format!("{it}/h")))
         .optional("smtp-out", r.limits.and_then(|it| it.connections))
         .duration("for", r.duration_ms);
-    convoy_proto::shaping::ResetRequest: |r, w| w.word(&r.provider).option("source", &r.source);
+    convoy_schema::shaping::ResetRequest: |r, w| w.word(&r.provider).option("source", &r.source);
     admin::DisableSourceRequest: |r, w| w
         .duration("reenable-after", r.reenable_after_ms)
         .word(&r.source)

@@ -1,10 +1,10 @@
 //! Summarises replies for the action log, without any token or key that they contain. Performs no
 //! I/O.
 
-use convoy_proto::admin::list_item::Item;
-use convoy_proto::admin::{self, ConfigOutcome, Missing};
-use convoy_proto::format::{caveats, deletion, time};
-use convoy_proto::{backup, objects};
+use convoy_schema::admin::list_item::Item;
+use convoy_schema::admin::{self, ConfigOutcome, Missing};
+use convoy_schema::format::{caveats, deletion, time};
+use convoy_schema::{backup, objects};
 
 use crate::objects::signing_keys::describe;
 use crate::rpc::reply::Stream;
@@ -57,7 +57,7 @@ macro_rules! summaries {
 
 summaries! {
     admin::SwitchReply: |r| switched(r);
-    convoy_proto::shaping::ChangeReply: |r| changed(r.changed > 0);
+    convoy_schema::shaping::ChangeReply: |r| changed(r.changed > 0);
     admin::ScheduleReply: |r| {
         except(format!("{} of {} matching queues scheduled", r.scheduled, r.matching), &r.missing)
     };

@@ -5,7 +5,7 @@
 
 use convoy_base::DAYS_MAX;
 use convoy_config::Bundle;
-use convoy_proto::storage as proto;
+use convoy_schema::storage as proto;
 use convoy_state::meta::model::throttle::read as read_word;
 use convoy_state::meta::model::{BrokenHost, Configuration, OperatorCertRecord, ReplicationFactor};
 use convoy_state::meta::queue_pattern::QueuePattern;

@@ -5,8 +5,8 @@
 //! without ever becoming active, so no mail is handled under an old version. A cluster that has no
 //! configuration yet keeps the version numbers from the backup.
 
-use convoy_proto::storage as proto;
-use convoy_proto::storage::cluster_change::{Kind, Restore};
+use convoy_schema::storage as proto;
+use convoy_schema::storage::cluster_change::{Kind, Restore};
 use convoy_state::meta::apply::configuration::MAX_CONFIG_VERSIONS;
 use convoy_state::meta::model::Change;
 

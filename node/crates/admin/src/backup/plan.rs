@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use convoy_base::clock::Timestamp;
-use convoy_proto::objects::Pause;
-use convoy_proto::storage as proto;
-use convoy_proto::storage::cluster_change as command;
-use convoy_proto::storage::cluster_change::Kind as Command;
+use convoy_schema::objects::Pause;
+use convoy_schema::storage as proto;
+use convoy_schema::storage::cluster_change as command;
+use convoy_schema::storage::cluster_change::Kind as Command;
 use convoy_state::meta::apply::tls::is_kept as is_kept_tls_day;
 use convoy_state::meta::apply::warm_up::{is_kept as is_kept_warm_up, merged as merged_warm_up};
 use convoy_state::meta::model::tls::day_of;

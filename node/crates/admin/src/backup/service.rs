@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_config::Bundle;
-use convoy_proto::admin::{
+use convoy_schema::admin::{
     ConfigMember, ConfigOutcome, ConfigPushReply, SetReplicationFactorRequest,
 };
-use convoy_proto::backup as proto;
-use convoy_proto::backup::backups_server::{Backups, BackupsServer};
+use convoy_schema::backup as proto;
+use convoy_schema::backup::backups_server::{Backups, BackupsServer};
 use convoy_state::api::Export;
 use convoy_state::format::Feature;
 use convoy_state::meta::model::{ChangeOutcome, Configuration, ReplicationFactor};

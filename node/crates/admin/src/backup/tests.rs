@@ -2,8 +2,8 @@
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
-use convoy_proto::objects::{ApiKey, DkimKey, StoredObject, Tenant, User};
-use convoy_proto::storage as proto;
+use convoy_schema::objects::{ApiKey, DkimKey, StoredObject, Tenant, User};
+use convoy_schema::storage as proto;
 use convoy_state::command::{Draft, entry};
 use convoy_state::format::Feature;
 use convoy_state::machine::Memory;
@@ -132,7 +132,7 @@ fn full() -> Backup {
         configurations: vec![version(7, "old"), version(8, "new")],
         paused_queues: vec!["a.example/*".into()],
         paused_jobs: vec!["spring".into()],
-        pause_notes: vec![convoy_proto::objects::Pause {
+        pause_notes: vec![convoy_schema::objects::Pause {
             tenant: Some("acme".into()),
             ..convoy_state::meta::pause::PauseKind::PausedJobs
                 .pause("spring".into(), Some(Default::default()))

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_proto::admin as proto;
+use convoy_schema::admin as proto;
 use convoy_state::api::{AuditError, AuditPoint};
 use convoy_state::format::Feature;
 use convoy_state::model::{OutboxPosition, RaftGroupStatus};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{NodeId, Role};
-use convoy_proto::admin as proto;
+use convoy_schema::admin as proto;
 use convoy_state::format::Feature;
 use convoy_state::meta::model::{Cluster, MemberLifecycle, ReplicationFactor};
 use tonic::Status;

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_proto::admin as proto;
+use convoy_schema::admin as proto;
 use convoy_state::format::formats;
 use convoy_state::meta::model::{Cluster, Member, MemberLifecycle};
 use convoy_state::model::RaftGroupStatus;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use convoy_base::clock;
 use convoy_base::id::NodeId;
-use convoy_proto::admin as proto;
-use convoy_proto::admin::UpgradeMember;
+use convoy_schema::admin as proto;
+use convoy_schema::admin::UpgradeMember;
 use convoy_state::format::{Formats, formats};
 use convoy_state::meta::model::Cluster;
 use tonic::Status;

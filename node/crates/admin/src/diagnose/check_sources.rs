@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use convoy_config::Config;
 use convoy_dns::{DnsError, Family, Resolve};
-use convoy_proto::admin as proto;
+use convoy_schema::admin as proto;
 use futures_util::{StreamExt as _, stream};
 use tonic::Status;
 

@@ -20,7 +20,7 @@ use convoy_base::clock::Timestamp;
 use convoy_config::Config;
 use convoy_dns::Resolve;
 use convoy_message::address::check_domain;
-use convoy_proto::admin::{self as proto, DoctorFinding};
+use convoy_schema::admin::{self as proto, DoctorFinding};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tonic::Status;

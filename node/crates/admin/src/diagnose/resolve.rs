@@ -12,7 +12,7 @@ use convoy_base::id::{DEFAULT_VMTA, QueueName};
 use convoy_config::model::rollups::is_rollup;
 use convoy_config::settings::{DeliveryType, RouteHost, RouteTarget};
 use convoy_dns::{DnsError, Mx, Resolve};
-use convoy_proto::admin as proto;
+use convoy_schema::admin as proto;
 use convoy_state::meta::queue_pattern::QueuePattern;
 use futures_util::StreamExt as _;
 use futures_util::future::select_all;

@@ -12,7 +12,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, QueueName};
 use convoy_message::attempt_stats::{Attempts, DELIVERY_TIME_BOUNDS_S, SUBJECTS};
 use convoy_message::{TlsIncompatibility, TlsStats};
-use convoy_proto::admin as proto;
+use convoy_schema::admin as proto;
 
 use super::breakdown::Breakdown;
 use super::health::Unready;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_proto::admin as proto;
-use convoy_proto::objects::Tenant;
+use convoy_schema::admin as proto;
+use convoy_schema::objects::Tenant;
 use convoy_state::api::ReportError;
 use convoy_state::format::Feature;
 use convoy_state::meta::directory::{self, Directory, Entry, Object};

@@ -5,8 +5,8 @@ mod users;
 
 use std::sync::Arc;
 
-use convoy_proto::objects::credentials_server::Credentials;
-use convoy_proto::objects::{
+use convoy_schema::objects::credentials_server::Credentials;
+use convoy_schema::objects::{
     ApiKey, ApiKeyPage, ApiKeyReply, CreateApiKeyRequest, CreateUserRequest, DeleteReply,
     GetRequest, ListRequest, NameRequest, UpdateUserRequest, User, UserPage, UserReply,
 };

@@ -9,8 +9,8 @@ pub(crate) mod verify;
 
 use std::sync::Arc;
 
-use convoy_proto::objects::signing_keys_server::SigningKeys;
-use convoy_proto::objects::{
+use convoy_schema::objects::signing_keys_server::SigningKeys;
+use convoy_schema::objects::{
     CreateDkimKeyRequest, DeleteReply, DkimKey, DkimKeyPage, DkimKeyReply, GetRequest,
     ImportDkimKeyRequest, ListRequest, NameRequest,
 };

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
-use convoy_proto::objects::suppressions_server::{Suppressions, SuppressionsServer};
-use convoy_proto::objects::{
+use convoy_schema::objects::suppressions_server::{Suppressions, SuppressionsServer};
+use convoy_schema::objects::{
     AddSuppressionsReply, AddSuppressionsRequest, CheckSuppressionReply, CheckSuppressionRequest,
     ListSuppressionsRequest, RemoveSuppressionsReply, RemoveSuppressionsRequest, SkippedEntry,
     Suppression, SuppressionChange, SuppressionKey, SuppressionPage,

@@ -6,9 +6,9 @@ mod settings;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use convoy_proto::admin::SwitchReply;
-use convoy_proto::objects::tenants_server::Tenants;
-use convoy_proto::objects::{
+use convoy_schema::admin::SwitchReply;
+use convoy_schema::objects::tenants_server::Tenants;
+use convoy_schema::objects::{
     self as proto, ApiKey, DkimKey, Pause, PauseNote, Tenant, TenantReply, User,
 };
 use convoy_state::meta::directory::{Entry, Object};

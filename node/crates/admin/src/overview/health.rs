@@ -5,8 +5,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use convoy_base::id::GroupId;
-use convoy_proto::admin::HealthLevel::{Critical, Warning};
-use convoy_proto::admin::{
+use convoy_schema::admin::HealthLevel::{Critical, Warning};
+use convoy_schema::admin::{
     ClusterGroup, ClusterMember, ClusterStatusReply, HealthFinding, HealthLevel, MemberStanding,
     NodeOverview, OverviewReply,
 };

@@ -1,7 +1,7 @@
 //! Judges the health of one node from its own status. Performs no I/O.
 
 use convoy_base::id::NodeId;
-use convoy_proto::admin::{HealthFinding, HealthLevel, NodeOverview};
+use convoy_schema::admin::{HealthFinding, HealthLevel, NodeOverview};
 use convoy_state::damage::Repair;
 
 use super::{finding, highest};

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use convoy_proto::admin::{ProviderOverview, SourceOutcomes};
+use convoy_schema::admin::{ProviderOverview, SourceOutcomes};
 
 use super::trouble::{self, Condition};
 

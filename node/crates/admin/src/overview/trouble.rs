@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use convoy_proto::admin::{ProviderOverview, SourceOutcomes};
+use convoy_schema::admin::{ProviderOverview, SourceOutcomes};
 
 /// Below this many outcomes, the shares of deferrals and bounces say too little.
 const MIN_OUTCOMES: u64 = 20;

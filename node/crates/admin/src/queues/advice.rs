@@ -11,7 +11,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_message::reply_urls;
-use convoy_proto::admin::{Advice, AdviceKind, EventKind, QueueEvent, QueueRow};
+use convoy_schema::admin::{Advice, AdviceKind, EventKind, QueueEvent, QueueRow};
 
 /// An older event no longer describes the queue.
 const MAX_EVENT_AGE: Duration = Duration::from_secs(15 * 60);

@@ -9,7 +9,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{DEFAULT_VMTA, QueueName};
 use convoy_config::Config;
 use convoy_config::settings::SourceHost;
-use convoy_proto::admin as proto;
+use convoy_schema::admin as proto;
 use convoy_state::meta::model::{Change, ChangeOutcome, ThrottleProposal};
 use convoy_state::meta::queue_pattern::QueuePattern;
 use convoy_state::meta::throttle::{

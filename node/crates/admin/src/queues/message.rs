@@ -8,7 +8,7 @@ use convoy_config::Config;
 use convoy_config::settings::AcctTarget;
 use convoy_message::schedule::ScheduleState;
 use convoy_message::{Origin, Outcome, Recipient};
-use convoy_proto::admin as proto;
+use convoy_schema::admin as proto;
 use convoy_state::activity::Activity;
 use convoy_state::api::Located;
 use convoy_state::meta::queue_pattern::PauseMatcher;
@@ -376,7 +376,7 @@ pub(crate) fn waiting_for(
         }
         (false, None, None) if held.holds(&stored.envelope) => {
             if let Some(pause) = held.tripped_job(&stored.envelope) {
-                let command = convoy_proto::format::resume_command(&pause);
+                let command = convoy_schema::format::resume_command(&pause);
                 return format!(
                     "until its job is resumed after a circuit breaker's pause: {command}"
                 );

@@ -5,8 +5,8 @@ pub(crate) mod list;
 
 use std::time::Duration;
 
-use convoy_proto::admin as proto;
-use convoy_proto::objects::{Pause, PauseNote, PauseTarget};
+use convoy_schema::admin as proto;
+use convoy_schema::objects::{Pause, PauseNote, PauseTarget};
 use convoy_state::format::Feature;
 use convoy_state::meta::model::{Change, ChangeOutcome};
 use convoy_state::meta::pause::{

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_message::{Recipient, priority};
-use convoy_proto::admin as proto;
-use convoy_proto::admin::list_item::Item;
+use convoy_schema::admin as proto;
+use convoy_schema::admin::list_item::Item;
 use convoy_state::format::Feature;
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::model::{OpenRecipient, Operation, Stored, Target};

@@ -6,11 +6,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use convoy_base::id::QueueName;
-use convoy_proto::shaping::controller::Phase;
-use convoy_proto::shaping::{
+use convoy_schema::shaping::controller::Phase;
+use convoy_schema::shaping::{
     ChangeReply, Controller, FixRequest, Limits, ResetRequest, ShowReply, ShowRequest, Update,
 };
-use convoy_proto::shaping_text::UNTIL_RESET;
+use convoy_schema::shaping_text::UNTIL_RESET;
 use convoy_state::meta::model::{Change, ChangeOutcome};
 use convoy_state::meta::queue_pattern::QueuePattern;
 use convoy_state::meta::shaping::{MAX_UPDATES, note_adjustment};

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
-use convoy_proto::admin as proto;
-use convoy_proto::idn;
+use convoy_schema::admin as proto;
+use convoy_schema::idn;
 use convoy_state::activity::{Activity, Event, EventKind};
 use convoy_state::meta::queue_pattern::{PauseMatcher, QueuePattern, matches};
 use convoy_state::model::QueueStats;

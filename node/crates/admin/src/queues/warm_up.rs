@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
-use convoy_proto::admin as proto;
+use convoy_schema::admin as proto;
 use convoy_state::meta::model::warm_up::{WarmUp, given_on, limit_on};
 use tonic::Status;
 

@@ -2,7 +2,7 @@
 //! node's Unix socket may make any call.
 
 use convoy_base::id::Role;
-use convoy_proto::objects::{ApiKey, Scope};
+use convoy_schema::objects::{ApiKey, Scope};
 
 use super::calls::{Admin, Entry, entries};
 
@@ -56,6 +56,7 @@ mod tests {
         "convoy.indoubt.v1.InDoubt",
         "convoy.join.v1.Join",
         "convoy.limits.v1.Limits",
+        "convoy.machine.v1.Probe",
         "convoy.peer.v1.Peer",
         "convoy.repeats.v1.Repeats",
         "convoy.shaping.v1.Shaping",
@@ -94,7 +95,7 @@ mod tests {
     #[test]
     fn every_rpc_has_exactly_one_table_entry() {
         let mut calls = Vec::new();
-        for file in DescriptorSet::decode(convoy_proto::DESCRIPTORS).unwrap().files {
+        for file in DescriptorSet::decode(convoy_schema::DESCRIPTORS).unwrap().files {
             for service in file.services {
                 let name = format!("{}.{}", file.package, service.name);
                 calls.extend(service.methods.into_iter().map(|call| (name.clone(), call.name)));

@@ -29,7 +29,7 @@ services! {
         Monitor: rates(RatesRequest) -> RatesReply;
         Monitor: limits(LimitsRequest) -> LimitsReply;
         Monitor: warm_ups(WarmUpsRequest) -> WarmUpsReply;
-        Monitor: shaping(convoy_proto::shaping::ShowRequest) -> convoy_proto::shaping::ShowReply;
+        Monitor: shaping(convoy_schema::shaping::ShowRequest) -> convoy_schema::shaping::ShowReply;
         Monitor: settings(SettingsRequest) -> SettingsReply;
         Monitor: message(MessageRequest) -> MessageReply;
         Monitor: resolve(ResolveRequest) -> Stream<ResolveStep>;
@@ -67,10 +67,10 @@ services! {
         Operator: pause_tenant(TenantRequest) -> SwitchReply;
         Operator: resume_tenant(TenantRequest) -> SwitchReply;
         Operator: set_queue_mode(SetQueueModeRequest) -> SwitchReply;
-        Operator: fix_shaping(convoy_proto::shaping::FixRequest)
-            -> convoy_proto::shaping::ChangeReply;
-        Operator: reset_shaping(convoy_proto::shaping::ResetRequest)
-            -> convoy_proto::shaping::ChangeReply;
+        Operator: fix_shaping(convoy_schema::shaping::FixRequest)
+            -> convoy_schema::shaping::ChangeReply;
+        Operator: reset_shaping(convoy_schema::shaping::ResetRequest)
+            -> convoy_schema::shaping::ChangeReply;
         Operator: disable_source(DisableSourceRequest) -> SwitchReply;
         Operator: enable_source(EnableSourceRequest) -> SwitchReply;
         Operator: set_diversion(SetDiversionRequest) -> SwitchReply;

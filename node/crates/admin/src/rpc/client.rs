@@ -42,7 +42,7 @@ impl Client {
 
 #[cfg(test)]
 mod tests {
-    use convoy_proto::objects::{NameRequest, TenantReply};
+    use convoy_schema::objects::{NameRequest, TenantReply};
     use parking_lot::Mutex;
     use tonic::Code;
 

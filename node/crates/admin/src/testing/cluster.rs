@@ -157,7 +157,7 @@ impl FakeMetaGroup {
     }
 
     fn change(&self, change: Change) -> ChangeOutcome {
-        use convoy_proto::storage::cluster_change::Kind;
+        use convoy_schema::storage::cluster_change::Kind;
         let Some(Kind::Restrain(said)) = change.0.kind else { return self.configure(change) };
         let mut taken = 0;
         self.edit(|cluster| {
@@ -169,7 +169,7 @@ impl FakeMetaGroup {
     }
 
     fn configure(&self, change: Change) -> ChangeOutcome {
-        use convoy_proto::storage::cluster_change::Kind;
+        use convoy_schema::storage::cluster_change::Kind;
         let Some(Kind::Configure(configure)) = change.0.kind else { return ChangeOutcome::Refused };
         let configuration = Configuration::from(configure.configuration.unwrap());
         if std::mem::take(&mut *self.overtaken.lock()) {

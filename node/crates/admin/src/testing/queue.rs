@@ -8,7 +8,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, MessageId, QueueName};
 use convoy_message::address::{Address, ReversePath};
 use convoy_message::{Envelope, Notify, Origin, Recipient, Record};
-use convoy_proto::objects::TenantUsage;
+use convoy_schema::objects::TenantUsage;
 use convoy_state::api::{AuditError, AuditPartitions, AuditPoint, Inspect, Located, ReportError};
 use convoy_state::meta::pause::{PauseChange, PauseOutcome};
 use convoy_state::model::{Oldest, OpenRecipient, Operation, PauseRules, QueueStats, Stored};

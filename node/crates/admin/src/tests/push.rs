@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use convoy_base::id::NodeId;
 use convoy_config::{ActiveConfigVersion, Config};
-use convoy_proto::admin as proto;
-use convoy_proto::admin::admin_client::AdminClient;
+use convoy_schema::admin as proto;
+use convoy_schema::admin::admin_client::AdminClient;
 use convoy_state::api::Peers;
 use convoy_state::meta::model::{Member, MemberLifecycle};
 use hyper_util::rt::TokioIo;

@@ -4,8 +4,8 @@
 //! In JSON, a list has a plural name and is accompanied by totals over all rows. In XML, the parent
 //! element contains only the rows, because clients treat each of its children as a row.
 
-use convoy_proto::admin::{ListDone, ListEnd, ListRow};
-use convoy_proto::{powermta, tree, xml};
+use convoy_schema::admin::{ListDone, ListEnd, ListRow};
+use convoy_schema::{powermta, tree, xml};
 use serde_json::{Value, json};
 
 use super::data::PageData;
@@ -130,7 +130,7 @@ pub(super) fn failure(form: ResponseFormat, message: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use convoy_proto::admin::{QueueRow, StatusReply, VmtaRow};
+    use convoy_schema::admin::{QueueRow, StatusReply, VmtaRow};
 
     use super::*;
 

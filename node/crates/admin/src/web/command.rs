@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use convoy_base::id::{Peer, Role};
-use convoy_proto::admin as proto;
-use convoy_proto::admin::admin_server::Admin as _;
-use convoy_proto::format::{caveats, deletion};
+use convoy_schema::admin as proto;
+use convoy_schema::admin::admin_server::Admin as _;
+use convoy_schema::format::{caveats, deletion};
 use futures_util::StreamExt as _;
 use tonic::{Request, Status};
 

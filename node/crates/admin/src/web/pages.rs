@@ -3,12 +3,12 @@
 mod cluster;
 mod mail;
 
-use convoy_proto::admin as proto;
-use convoy_proto::admin::{Connections, Missing, QueueTotals, Traffic, TrafficWindows};
-use convoy_proto::format::{
+use convoy_schema::admin as proto;
+use convoy_schema::admin::{Connections, Missing, QueueTotals, Traffic, TrafficWindows};
+use convoy_schema::format::{
     breaker_notes, damaged_file, kbytes, pause, percent, shared_queue, time, uptime,
 };
-use convoy_proto::tree::run_state;
+use convoy_schema::tree::run_state;
 
 use super::data::{MAX_ROWS, PageData};
 use super::html::{Cell, Html};

@@ -3,10 +3,10 @@
 
 mod parse;
 
-use convoy_proto::admin as proto;
-use convoy_proto::format::plain;
-use convoy_proto::powermta::{self, tables};
-use convoy_proto::{status_text, tree, xml};
+use convoy_schema::admin as proto;
+use convoy_schema::format::plain;
+use convoy_schema::powermta::{self, tables};
+use convoy_schema::{status_text, tree, xml};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 use tonic::Status;

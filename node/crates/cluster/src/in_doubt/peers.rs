@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, NodeId};
-use convoy_proto::indoubt as proto;
+use convoy_schema::indoubt as proto;
 use convoy_state::model::FinalDot;
 use parking_lot::Mutex;
 

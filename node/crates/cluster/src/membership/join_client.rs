@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::NodeId;
-use convoy_proto::join as proto;
-use convoy_proto::join::join_client::JoinClient;
+use convoy_schema::join as proto;
+use convoy_schema::join::join_client::JoinClient;
 use data_encoding::HEXLOWER;
 use hyper_util::rt::TokioIo;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};

@@ -2,8 +2,8 @@
 
 use askama::Template;
 use convoy_admin::rpc::calls::Admin;
-use convoy_proto::admin::{ActionsReply, ActionsRequest};
-use convoy_proto::objects::{Action, ActionLog};
+use convoy_schema::admin::{ActionsReply, ActionsRequest};
+use convoy_schema::objects::{Action, ActionLog};
 
 use crate::context::Context;
 use crate::figures::Figure as _;

@@ -2,7 +2,7 @@
 
 use askama::Template;
 use convoy_admin::rpc::calls::Admin;
-use convoy_proto::admin::{CertNode, CertShowReply, CertShowRequest, CertificateLink};
+use convoy_schema::admin::{CertNode, CertShowReply, CertShowRequest, CertificateLink};
 
 use crate::context::Context;
 use crate::figures::Figure as _;

@@ -5,9 +5,9 @@ use std::time::Duration;
 use askama::Template;
 use convoy_admin::rpc::calls::{Suppressions, Tenants};
 use convoy_base::clock::Timestamp;
-use convoy_proto::admin::{ListRow, QueuesRequest};
-use convoy_proto::format;
-use convoy_proto::objects::{CheckSuppressionRequest, GetRequest};
+use convoy_schema::admin::{ListRow, QueuesRequest};
+use convoy_schema::format;
+use convoy_schema::objects::{CheckSuppressionRequest, GetRequest};
 use tonic::Status;
 
 use crate::context::Context;

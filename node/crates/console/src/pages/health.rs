@@ -2,7 +2,7 @@
 
 use askama::Template;
 use convoy_admin::rpc::calls::Admin;
-use convoy_proto::admin::{HealthLevel, OverviewReply, OverviewRequest};
+use convoy_schema::admin::{HealthLevel, OverviewReply, OverviewRequest};
 
 use crate::context::Context;
 use crate::notice::{Loaded, Notice};

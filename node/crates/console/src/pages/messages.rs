@@ -2,7 +2,7 @@
 
 use askama::Template;
 use convoy_admin::rpc::calls::Admin;
-use convoy_proto::admin::{HistoryReply, HistoryRequest};
+use convoy_schema::admin::{HistoryReply, HistoryRequest};
 
 use super::timeline;
 use crate::context::Context;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use askama::Template;
 use convoy_admin::rpc::calls::Admin;
-use convoy_proto::admin::{
+use convoy_schema::admin::{
     OverviewReply, OverviewRequest, ProviderOverview, TrafficReply, TrafficRequest, TrafficSpan,
     TrafficStep,
 };

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use askama::Template;
 use convoy_admin::rpc::calls::Admin;
-use convoy_proto::admin::{
+use convoy_schema::admin::{
     DisabledSource, DisabledSourcesRequest, LimitRow, LimitsRequest, ListRow, QueueMode, QueueRow,
     QueuesRequest, Sort,
 };
-use convoy_proto::advice::is_web_url;
-use convoy_proto::objects::Diversion;
-use convoy_proto::shaping::{Controller, ShowRequest};
-use convoy_proto::{format, obstacles, shaping_text};
+use convoy_schema::advice::is_web_url;
+use convoy_schema::objects::Diversion;
+use convoy_schema::shaping::{Controller, ShowRequest};
+use convoy_schema::{format, obstacles, shaping_text};
 use tonic::Status;
 
 use self::replies::ReplyGroup;

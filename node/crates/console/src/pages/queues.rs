@@ -1,7 +1,7 @@
 //! The list of queues, those with the most recipients first.
 
 use askama::Template;
-use convoy_proto::admin::{ListEnd, QueueMode, QueueRow, QueuesRequest, Sort};
+use convoy_schema::admin::{ListEnd, QueueMode, QueueRow, QueuesRequest, Sort};
 
 use crate::context::Context;
 use crate::figures::Figure as _;

@@ -2,7 +2,7 @@
 
 use askama::Template;
 use convoy_admin::rpc::calls::Suppressions;
-use convoy_proto::objects::{
+use convoy_schema::objects::{
     CheckSuppressionRequest, ListSuppressionsRequest, Suppression, SuppressionPage,
 };
 

@@ -2,7 +2,7 @@
 
 use askama::Template;
 use convoy_admin::rpc::calls::Tenants;
-use convoy_proto::objects::{GetRequest, ListRequest, Rate, Tenant, TenantUsage};
+use convoy_schema::objects::{GetRequest, ListRequest, Rate, Tenant, TenantUsage};
 use futures_util::future::join_all;
 
 use crate::context::Context;

@@ -1,6 +1,6 @@
 //! The wording of a recipient's timeline. Performs no I/O.
 
-use convoy_proto::admin::{HistoryEvent, HistoryEventKind};
+use convoy_schema::admin::{HistoryEvent, HistoryEventKind};
 
 /// The CSS class and the name of an event.
 pub(super) fn badge(event: &HistoryEvent) -> (&'static str, &'static str) {

@@ -2,10 +2,10 @@
 
 use askama::Template;
 use convoy_admin::rpc::calls::Admin;
-use convoy_proto::admin::{
+use convoy_schema::admin::{
     BrokenTlsReply, BrokenTlsRequest, TlsCount, TlsReply, TlsRequest, TlsTally,
 };
-use convoy_proto::format::percent;
+use convoy_schema::format::percent;
 
 use crate::context::Context;
 use crate::figures::Figure as _;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::{GroupId, QueueName};
-use convoy_proto::format::plain;
-use convoy_proto::objects::DiversionChange;
+use convoy_schema::format::plain;
+use convoy_schema::objects::DiversionChange;
 use convoy_state::api::Meta;
 use convoy_state::format::Feature;
 use convoy_state::meta::diversions::MAX_DIVERSIONS;

@@ -9,8 +9,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, Timestamp};
-use convoy_proto::shaping::{self as proto, ReportRequest, Sample, Update};
-use convoy_proto::shaping_text;
+use convoy_schema::shaping::{self as proto, ReportRequest, Sample, Update};
+use convoy_schema::shaping_text;
 use convoy_state::meta::shaping::{Controllers, note_adjustment};
 
 use super::controller::{Conditions, Controller, RatePhase, ShapedLimits};

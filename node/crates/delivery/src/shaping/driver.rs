@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::GroupId;
-use convoy_proto::shaping::shaping_client::ShapingClient;
-use convoy_proto::shaping::shaping_server::{self, ShapingServer};
-use convoy_proto::shaping::{ReportReply, ReportRequest, Update};
+use convoy_schema::shaping::shaping_client::ShapingClient;
+use convoy_schema::shaping::shaping_server::{self, ShapingServer};
+use convoy_schema::shaping::{ReportReply, ReportRequest, Update};
 use convoy_state::api::{Meta, Peers};
 use convoy_state::meta::model::Change;
 use convoy_state::meta::shaping::MAX_UPDATES;

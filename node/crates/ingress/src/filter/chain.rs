@@ -7,7 +7,7 @@ use convoy_base::id::MessageId;
 use convoy_config::model::content_filter::{ContentFilter, OnFailure};
 use convoy_config::settings::{Config, SourceSettings};
 use convoy_message::headers::Headers;
-use convoy_proto::objects::Tenant;
+use convoy_schema::objects::Tenant;
 use convoy_smtp::reply::Reply;
 use convoy_state::format::Feature;
 use convoy_state::meta::directory::Entry;

@@ -7,8 +7,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use convoy_config::settings::Config;
-use convoy_proto::objects::Tenant;
-use convoy_proto::submission::{RejectedRecipient, SubmitReply, SubmitRequest};
+use convoy_schema::objects::Tenant;
+use convoy_schema::submission::{RejectedRecipient, SubmitReply, SubmitRequest};
 use convoy_secret::login::{self, Protocol, Reason};
 use convoy_smtp::reply::Reply;
 use convoy_state::idempotency::KeyedRequest;

@@ -14,8 +14,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::Locator;
-use convoy_proto::objects::Tenant;
-use convoy_proto::peer::{TenantLedgerReply, TenantLedgerRequest};
+use convoy_schema::objects::Tenant;
+use convoy_schema::peer::{TenantLedgerReply, TenantLedgerRequest};
 use convoy_state::api::TenantLedger;
 use convoy_state::model::{Accepted, SubmitError};
 use convoy_state::partition::tenants::{TenantIndex, Volume};

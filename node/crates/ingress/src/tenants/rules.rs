@@ -4,7 +4,7 @@ use convoy_base::id::DEFAULT_VMTA;
 use convoy_config::settings::{Config, SourceSettings};
 use convoy_message::address::{ReversePath, domain_key};
 use convoy_message::headers::Headers;
-use convoy_proto::objects::Tenant;
+use convoy_schema::objects::Tenant;
 
 use super::authors;
 use super::refusal::{Reason, Refusal};

@@ -1,8 +1,8 @@
 //! Tests of HTTP and gRPC submission: credentials, personalised messages and idempotency keys.
 
 use convoy_base::clock::Timestamp;
-use convoy_proto::objects::{ApiKey, Scope, Tenant};
-use convoy_proto::submission::SubmitRequest;
+use convoy_schema::objects::{ApiKey, Scope, Tenant};
+use convoy_schema::submission::SubmitRequest;
 use convoy_state::idempotency::{KeyedRequest, Reservation};
 use convoy_state::meta::directory::token_hash;
 use http_body_util::{BodyExt as _, StreamBody};

@@ -7,8 +7,8 @@ use base64::Engine as _;
 use convoy_base::testing::time::fast_forward;
 use convoy_config::model::content_filter::Hook;
 use convoy_message::headers::Headers;
-use convoy_proto::objects::Tenant;
-use convoy_proto::submission::SubmitRequest;
+use convoy_schema::objects::Tenant;
+use convoy_schema::submission::SubmitRequest;
 use convoy_state::meta::directory::Directory;
 use serde_json::Value;
 

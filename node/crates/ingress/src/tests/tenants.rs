@@ -2,7 +2,7 @@
 //! nothing, so all stored mail keeps counting.
 
 use convoy_base::clock::Timestamp;
-use convoy_proto::objects::{Rate, Tenant, User};
+use convoy_schema::objects::{Rate, Tenant, User};
 use convoy_state::meta::directory::Directory;
 use convoy_state::partition::tenants::{TenantIndex, Volume};
 use futures_util::future::join_all;
@@ -296,7 +296,7 @@ impl Inbox for Holding {
 async fn a_retry_needs_room_only_for_its_missing_messages() {
     let (cluster, counters) = (Arc::new(Cluster::default()), Arc::<TenantIndex>::default());
     cluster.directory.insert(Tenant { max_queued_recipients: Some(3), ..acme() }, "");
-    let row = convoy_proto::storage::TenantRow {
+    let row = convoy_schema::storage::TenantRow {
         open_recipients: 2,
         changed_at: 1,
         ..Default::default()

@@ -4,8 +4,8 @@ use std::num::{NonZeroU32, NonZeroU64};
 
 use axum::Json;
 use convoy_admin::rpc::calls::Admin;
-use convoy_proto::admin as proto;
-use convoy_proto::objects::{self, ActionLog};
+use convoy_schema::admin as proto;
+use convoy_schema::objects::{self, ActionLog};
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 use utoipa::{IntoParams, ToSchema};

@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::http::StatusCode;
 use convoy_admin::rpc::calls::Credentials;
-use convoy_proto::objects as proto;
+use convoy_schema::objects as proto;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::routes;

@@ -5,7 +5,7 @@ use std::num::NonZeroU64;
 use axum::Json;
 use axum::extract::State;
 use convoy_admin::rpc::calls::Admin;
-use convoy_proto::admin as proto;
+use convoy_schema::admin as proto;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;

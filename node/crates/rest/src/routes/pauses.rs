@@ -4,8 +4,8 @@ use std::num::NonZeroU64;
 
 use axum::Json;
 use convoy_admin::rpc::calls::Admin;
-use convoy_proto::admin as proto;
-use convoy_proto::objects::{self, PauseTarget};
+use convoy_schema::admin as proto;
+use convoy_schema::objects::{self, PauseTarget};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::routes;

@@ -2,8 +2,8 @@
 
 use axum::Json;
 use convoy_admin::rpc::calls::Admin;
-use convoy_proto::admin as proto;
-use convoy_proto::admin::{job_item, queue_item};
+use convoy_schema::admin as proto;
+use convoy_schema::admin::{job_item, queue_item};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;

@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 
 use axum::Json;
 use convoy_admin::rpc::calls::Suppressions;
-use convoy_proto::objects as proto;
+use convoy_schema::objects as proto;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;

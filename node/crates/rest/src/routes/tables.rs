@@ -5,7 +5,7 @@
 use std::num::NonZeroU32;
 
 use convoy_admin::rpc::calls::Stream;
-use convoy_proto::admin as proto;
+use convoy_schema::admin as proto;
 use serde::Serialize;
 use tokio_stream::StreamExt as _;
 use utoipa::ToSchema;

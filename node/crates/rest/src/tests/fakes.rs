@@ -5,8 +5,8 @@ use std::sync::Mutex;
 
 use convoy_admin::rpc::calls::{self, Pending, Stream};
 use convoy_base::id::Peer;
-use convoy_proto::admin::{self, job_item, list_item, queue_item};
-use convoy_proto::objects::*;
+use convoy_schema::admin::{self, job_item, list_item, queue_item};
+use convoy_schema::objects::*;
 use tokio::sync::mpsc;
 use tonic::{Code, Request, Response, Status};
 

@@ -1,6 +1,6 @@
 //! What administration needs from the message history.
 
-use convoy_proto::admin::{HistoryReply, RecipientIndexReply, TrafficReply, TrafficSpan};
+use convoy_schema::admin::{HistoryReply, RecipientIndexReply, TrafficReply, TrafficSpan};
 use futures_util::future::BoxFuture;
 
 use crate::history::{Query, SearchError};

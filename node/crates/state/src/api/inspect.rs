@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, MessageId, QueueName};
-use convoy_proto::admin::EventPage;
-use convoy_proto::objects::TenantUsage;
+use convoy_schema::admin::EventPage;
+use convoy_schema::objects::TenantUsage;
 use futures_util::future::BoxFuture;
 
 use super::{History, ReportError};

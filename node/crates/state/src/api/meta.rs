@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_proto::admin::{ActionsReply, ActionsRequest};
-use convoy_proto::objects::{Suppression, SuppressionPage};
+use convoy_schema::admin::{ActionsReply, ActionsRequest};
+use convoy_schema::objects::{Suppression, SuppressionPage};
 use futures_util::future::BoxFuture;
 
 use super::{ListsUnreadable, ReportError};
+use crate::health::MachineHealth;
 use crate::meta::model::tls::TlsDay;
 use crate::meta::model::warm_up::WarmUp;
 use crate::meta::model::{Change, ChangeOutcome, Cluster, Configuration, Placement};
@@ -85,6 +86,11 @@ pub trait Meta: Send + Sync + 'static {
     fn now(&self) -> Timestamp {
         Timestamp::now()
     }
+
+    /// The condition of this node's machine and of the others. The default has no reports.
+    fn health(&self) -> Arc<MachineHealth> {
+        Arc::default()
+    }
 }
 
 /// The interface through which the placement controller manages this node's Raft groups.
@@ -113,4 +119,9 @@ pub trait RaftGroups: Send + Sync + 'static {
 
     /// Starts a leadership transfer of `group` to `to`, without waiting for the result.
     fn transfer(&self, group: GroupId, to: NodeId) -> BoxFuture<'_, Result<(), String>>;
+
+    /// The condition of this node's machine and of the others. The default has no reports.
+    fn health(&self) -> Arc<MachineHealth> {
+        Arc::default()
+    }
 }

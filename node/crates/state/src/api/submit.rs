@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use convoy_base::id::MessageId;
-use convoy_proto::peer::{TenantLedgerReply, TenantLedgerRequest};
+use convoy_schema::peer::{TenantLedgerReply, TenantLedgerRequest};
 use futures_util::future::BoxFuture;
 
 use crate::idempotency::{KeyedRequest, Reservation};

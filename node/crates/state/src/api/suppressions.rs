@@ -1,6 +1,6 @@
 //! Reading the suppression lists, as this node has applied them.
 
-use convoy_proto::objects::Suppression;
+use convoy_schema::objects::Suppression;
 use futures_util::future::BoxFuture;
 
 /// The suppression lists cannot be read, so it is unknown whether mail may be sent.

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use convoy_message::{Envelope, Record};
-use convoy_proto::storage as proto;
+use convoy_schema::storage as proto;
 use prost::Message as _;
 
 use super::record::from_fields;

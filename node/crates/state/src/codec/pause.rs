@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use convoy_proto::objects::Pause;
-use convoy_proto::storage as proto;
+use convoy_schema::objects::Pause;
+use convoy_schema::storage as proto;
 
 use super::{Result, Unreadable};
 use crate::meta::pause::{PauseAction, PauseChange, PauseKind, TrippedJobs};

@@ -5,8 +5,8 @@ use convoy_base::clock::Timestamp;
 use convoy_message::learning::Learned;
 use convoy_message::signal::{Harm, ReportedCopy, Signal};
 use convoy_message::{Record, RecordType, ReportFields};
-use convoy_proto::objects::{BreakerSignal, Suppression, breaker_signal};
-use convoy_proto::storage as proto;
+use convoy_schema::objects::{BreakerSignal, Suppression, breaker_signal};
+use convoy_schema::storage as proto;
 use prost::Message as _;
 
 use super::{Result, Unreadable, message_id, read_message_id};

@@ -5,8 +5,8 @@ use std::borrow::Cow;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
 use convoy_message::{Record, RecordType, report};
-use convoy_proto::accounting::{HistorySettings, RecipientEvent};
-use convoy_proto::admin::{HistoryEvent, HistoryEventKind as Kind};
+use convoy_schema::accounting::{HistorySettings, RecipientEvent};
+use convoy_schema::admin::{HistoryEvent, HistoryEventKind as Kind};
 
 use crate::codec::{self, Acceptance};
 use crate::privacy::Privacy;

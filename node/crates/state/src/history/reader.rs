@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::rc::Rc;
 
-use convoy_proto::accounting::{HistoryBounds, HistoryChunk, RecipientEvent};
+use convoy_schema::accounting::{HistoryBounds, HistoryChunk, RecipientEvent};
 
 use super::get;
 use super::keys::{Kind, Position, TABLE};

@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashSet};
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::MessageId;
-use convoy_proto::accounting::{HistorySegment, HistorySettings, RecipientEvent};
-use convoy_proto::admin::{
+use convoy_schema::accounting::{HistorySegment, HistorySettings, RecipientEvent};
+use convoy_schema::admin::{
     HistoryEventKind, HistoryReply, HistoryRequest, IndexedRange, RecipientIndexReply,
 };
 use prost::Message as _;

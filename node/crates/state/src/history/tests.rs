@@ -2,10 +2,10 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, MessageId};
 use convoy_message::address::Address;
 use convoy_message::{Envelope, Record, RecordType, ReportFields};
-use convoy_proto::accounting::privacy::Method;
-use convoy_proto::accounting::{self as wire, HistorySettings, Layout};
-use convoy_proto::admin::{HistoryReply, HistoryRequest, Timeline, TrafficSpan};
-use convoy_proto::format::history_event;
+use convoy_schema::accounting::privacy::Method;
+use convoy_schema::accounting::{self as wire, HistorySettings, Layout};
+use convoy_schema::admin::{HistoryReply, HistoryRequest, Timeline, TrafficSpan};
+use convoy_schema::format::history_event;
 use prost::Message as _;
 
 use super::keys::{Kind, TABLE};

@@ -3,8 +3,8 @@
 //! Attempts have the id of their message. A bounce or complaint that arrives by mail has only the
 //! Message-ID header that it returns, so it belongs to the last acceptance with that header.
 
-use convoy_proto::accounting::RecipientEvent;
-use convoy_proto::admin::{HistoryEventKind as Kind, Timeline};
+use convoy_schema::accounting::RecipientEvent;
+use convoy_schema::admin::{HistoryEventKind as Kind, Timeline};
 
 use super::event::{is_report, kind};
 use super::reader::{Found, Reader, Scan};

@@ -2,7 +2,7 @@
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
-use convoy_proto::accounting::{
+use convoy_schema::accounting::{
     HistoryBounds, HistoryChunk, HistorySegment, HistorySettings, PartitionCoverage, RecipientEvent,
 };
 use prost::Message as _;

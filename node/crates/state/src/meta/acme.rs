@@ -4,8 +4,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use convoy_proto::storage::cluster_change::Kind;
-use convoy_proto::storage::{AcmeKey, AcmeState, ClusterChange};
+use convoy_schema::storage::cluster_change::Kind;
+use convoy_schema::storage::{AcmeKey, AcmeState, ClusterChange};
 use prost::Message as _;
 
 use super::model::Change;

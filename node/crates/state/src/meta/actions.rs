@@ -2,11 +2,11 @@
 //!
 //! The actions of a log are numbered without gaps, so the oldest one is found by subtraction.
 
-use convoy_proto::admin::{ActionsReply, ActionsRequest};
-use convoy_proto::objects::Action;
-use convoy_proto::storage::ClusterChange;
-use convoy_proto::storage::cluster_change::Kind;
-use convoy_proto::wildcard::matches;
+use convoy_schema::admin::{ActionsReply, ActionsRequest};
+use convoy_schema::objects::Action;
+use convoy_schema::storage::ClusterChange;
+use convoy_schema::storage::cluster_change::Kind;
+use convoy_schema::wildcard::matches;
 use prost::Message as _;
 
 use super::model::{BadRow, Change};

@@ -31,9 +31,9 @@ pub mod warm_up;
 use std::sync::Arc;
 
 use convoy_base::id::NodeId;
-use convoy_proto::objects::Action;
-use convoy_proto::storage as proto;
-use convoy_proto::storage::cluster_change::Kind;
+use convoy_schema::objects::Action;
+use convoy_schema::storage as proto;
+use convoy_schema::storage::cluster_change::Kind;
 use tokio::sync::watch;
 
 use self::rows::{decode, number};

@@ -3,13 +3,13 @@
 //! Every replica of the accounting group may propose a trip. The meta group decides whether it has
 //! an effect, so that it is recorded once, and never on evidence from before a `resume`.
 
-use convoy_proto::format::{BREAKER_AUTHOR, pause_target, paused_name};
-use convoy_proto::objects::{
+use convoy_schema::format::{BREAKER_AUTHOR, pause_target, paused_name};
+use convoy_schema::objects::{
     Action, ActionLog, BreakerTrip, Pause, PauseNote, PauseTarget, Resumption, Tenant,
 };
-use convoy_proto::storage::ClusterChange;
-use convoy_proto::storage::cluster_change::Kind;
-use convoy_proto::wildcard::matches;
+use convoy_schema::storage::ClusterChange;
+use convoy_schema::storage::cluster_change::Kind;
+use convoy_schema::wildcard::matches;
 
 use super::directory::Directory;
 use super::model::Change;

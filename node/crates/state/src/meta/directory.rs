@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
-use convoy_proto::objects::{ApiKey, DkimKey, Tenant, User};
+use convoy_schema::objects::{ApiKey, DkimKey, Tenant, User};
 use parking_lot::RwLock;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;

@@ -5,10 +5,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use convoy_proto::objects::{Diversion, DiversionChange, DiversionChanges};
-use convoy_proto::storage::ClusterChange;
-use convoy_proto::storage::cluster_change::Kind;
-use convoy_proto::wildcard::matches;
+use convoy_schema::objects::{Diversion, DiversionChange, DiversionChanges};
+use convoy_schema::storage::ClusterChange;
+use convoy_schema::storage::cluster_change::Kind;
+use convoy_schema::wildcard::matches;
 
 use super::model::Change;
 

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use convoy_base::id::GroupId;
 use convoy_message::learning::LearningOptions;
-use convoy_proto::objects::{Suppression, SuppressionChange, Tenant};
-use convoy_proto::storage::ClusterChange;
-use convoy_proto::storage::cluster_change::Kind;
+use convoy_schema::objects::{Suppression, SuppressionChange, Tenant};
+use convoy_schema::storage::ClusterChange;
+use convoy_schema::storage::cluster_change::Kind;
 use tracing::debug;
 
 use super::model::{Change, Cluster};

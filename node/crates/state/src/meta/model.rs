@@ -18,8 +18,8 @@ use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_proto::storage as proto;
-use convoy_proto::storage::cluster_change::{Kind, SetReplicationFactor};
+use convoy_schema::storage as proto;
+use convoy_schema::storage::cluster_change::{Kind, SetReplicationFactor};
 
 pub use self::ca_rotation::{InactiveCa, trust_fingerprint};
 pub(crate) use self::codec::{BadRow, octets_of, standing};

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use convoy_proto::objects::{Pause, PauseNote, PauseTarget};
-use convoy_proto::storage::ClusterChange;
-use convoy_proto::storage::cluster_change::Kind;
+use convoy_schema::objects::{Pause, PauseNote, PauseTarget};
+use convoy_schema::storage::ClusterChange;
+use convoy_schema::storage::cluster_change::Kind;
 
 use super::model::Change;
 use super::queue_pattern::QueuePattern;

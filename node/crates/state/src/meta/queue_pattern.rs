@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use convoy_base::id::{DEFAULT_VMTA, QueueName};
 use convoy_message::{Envelope, Recipient};
-use convoy_proto::idn;
-use convoy_proto::objects::Pause;
-pub use convoy_proto::wildcard::matches;
+use convoy_schema::idn;
+use convoy_schema::objects::Pause;
+pub use convoy_schema::wildcard::matches;
 
 use super::pause::TrippedJobs;
 use crate::model::PauseRules;

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use convoy_proto::shaping::{Adjustment, Controller, Update, Updates};
-use convoy_proto::storage::ClusterChange;
-use convoy_proto::storage::cluster_change::Kind;
+use convoy_schema::shaping::{Adjustment, Controller, Update, Updates};
+use convoy_schema::storage::ClusterChange;
+use convoy_schema::storage::cluster_change::Kind;
 
 use super::model::Change;
 

@@ -5,7 +5,7 @@
 
 use convoy_base::clock::Timestamp;
 use convoy_message::address::{Address, AddressError};
-use convoy_proto::objects::{Suppression, SuppressionKey, SuppressionPage, SuppressionRow};
+use convoy_schema::objects::{Suppression, SuppressionKey, SuppressionPage, SuppressionRow};
 use prost::Message as _;
 
 use super::model::BadRow;

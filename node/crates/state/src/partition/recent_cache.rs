@@ -12,7 +12,7 @@ use bytes::Bytes;
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::{GroupId, Locator};
 use convoy_message::{Recipient, priority};
-use convoy_proto::storage as proto;
+use convoy_schema::storage as proto;
 use parking_lot::Mutex;
 
 use crate::codec::{self, Unreadable};

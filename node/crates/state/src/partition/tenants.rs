@@ -6,8 +6,8 @@ mod index;
 use std::collections::BTreeMap;
 
 use convoy_base::clock::Timestamp;
-use convoy_proto::peer::MailVolume;
-use convoy_proto::storage::{RecipientRow, SubmissionSlot, TenantRow};
+use convoy_schema::peer::MailVolume;
+use convoy_schema::storage::{RecipientRow, SubmissionSlot, TenantRow};
 use prost::Message as _;
 
 pub use self::index::{TenantIndex, TenantIndexView};

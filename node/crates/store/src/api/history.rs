@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
-use convoy_proto::admin::{HistoryReply, RecipientIndexReply, TrafficReply, TrafficSpan};
+use convoy_schema::admin::{HistoryReply, RecipientIndexReply, TrafficReply, TrafficSpan};
 use convoy_state::api::History;
 use convoy_state::command::Draft;
 use convoy_state::format::Feature;

@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_proto::admin::{ActionsReply, ActionsRequest};
-use convoy_proto::objects::{Suppression, SuppressionPage};
-use convoy_proto::storage as proto;
+use convoy_schema::admin::{ActionsReply, ActionsRequest};
+use convoy_schema::objects::{Suppression, SuppressionPage};
+use convoy_schema::storage as proto;
 use convoy_state::api::{ListsUnreadable, Meta, Peers, RaftGroups, ReportError};
 use convoy_state::command::Draft;
+use convoy_state::health::MachineHealth;
 use convoy_state::machine::{CommandResult, MachineError, Row, Table};
 use convoy_state::meta::apply::keys;
 use convoy_state::meta::model::tls::TlsDay;
@@ -52,6 +53,12 @@ impl Queue {
     #[must_use]
     pub fn peers(&self) -> Arc<dyn Peers> {
         Arc::clone(&self.peers)
+    }
+
+    /// The condition of this node's machine and of the others.
+    #[must_use]
+    pub fn health(&self) -> Arc<MachineHealth> {
+        Arc::clone(&self.health)
     }
 }
 
@@ -159,6 +166,10 @@ impl Meta for Queue {
     fn now(&self) -> Timestamp {
         self.groups.get(&GroupId::META).map_or_else(Timestamp::now, |meta| meta.now())
     }
+
+    fn health(&self) -> Arc<MachineHealth> {
+        Arc::clone(&self.health)
+    }
 }
 
 impl RaftGroups for Queue {
@@ -195,5 +206,9 @@ impl RaftGroups for Queue {
             let group = self.groups.get(&group).ok_or_else(|| format!("no group {group} here"))?;
             group.transfer(to).await
         })
+    }
+
+    fn health(&self) -> Arc<MachineHealth> {
+        Arc::clone(&self.health)
     }
 }

@@ -6,9 +6,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use convoy_base::id::{GroupId, MessageId, NodeId};
-use convoy_proto::objects::{Tenant, TenantUsage};
-use convoy_proto::peer::peer_client::PeerClient;
-use convoy_proto::peer::{TenantCountersReply, TenantCountersRequest, TenantRows};
+use convoy_schema::objects::{Tenant, TenantUsage};
+use convoy_schema::peer::peer_client::PeerClient;
+use convoy_schema::peer::{TenantCountersReply, TenantCountersRequest, TenantRows};
 use convoy_state::api::{MESSAGE_BYTES, Peers};
 use futures_util::future::join_all;
 use tokio::task::JoinHandle;

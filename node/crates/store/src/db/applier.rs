@@ -16,7 +16,7 @@ use std::vec::IntoIter;
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::GroupId;
-use convoy_proto::storage as proto;
+use convoy_schema::storage as proto;
 use convoy_state::format::formats;
 use convoy_state::machine::{
     BodyPart, CommandResult, CommittedEntry, Files, LiveBodies, MachineError, StateMachine,

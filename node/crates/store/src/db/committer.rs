@@ -9,7 +9,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 
 use convoy_base::id::GroupId;
-use convoy_proto::storage as proto;
+use convoy_schema::storage as proto;
 use convoy_state::machine::BodyPart;
 use parking_lot::Mutex;
 use prost::Message;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use convoy_base::id::Locator;
-use convoy_proto::storage as proto;
+use convoy_schema::storage as proto;
 use parking_lot::Mutex;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use prost::{DecodeError, Message as _};

@@ -12,7 +12,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use convoy_base::id::GroupId;
-use convoy_proto::storage as proto;
+use convoy_schema::storage as proto;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, RwLockReadGuard, watch};
 

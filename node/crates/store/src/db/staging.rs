@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use convoy_base::id::GroupId;
-use convoy_proto::storage as proto;
+use convoy_schema::storage as proto;
 use convoy_state::machine::{Files, ReceivedFiles};
 use parking_lot::Mutex;
 use prost::Message as _;

@@ -4,7 +4,7 @@ mod batches;
 mod format;
 
 use bytes::Bytes;
-use convoy_proto::storage as proto;
+use convoy_schema::storage as proto;
 use convoy_state::machine::Memory;
 use convoy_state::machine::{
     BodyPart, Changes, CommandResult, CommittedEntry, LiveBodies, MachineError, Row, StateMachine,

@@ -8,7 +8,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use convoy_base::id::GroupId;
-use convoy_proto::objects::SuppressionChange;
+use convoy_schema::objects::SuppressionChange;
 use convoy_state::api::Meta as _;
 use convoy_state::meta::model::Change;
 use convoy_state::meta::suppression::{self, Expired};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::{GroupId, NodeId};
-use convoy_proto::storage as proto;
+use convoy_schema::storage as proto;
 use convoy_state::api::Peers;
 use convoy_state::command::Proposal;
 use convoy_state::format::formats;
@@ -197,7 +197,7 @@ impl Group {
     pub(super) async fn stage(
         &self,
         format: u32,
-        frames: tonic::Streaming<convoy_proto::peer::SnapshotFrame>,
+        frames: tonic::Streaming<convoy_schema::peer::SnapshotFrame>,
     ) -> Result<Staged, tonic::Status> {
         if let Err(error) = formats().check(format, || format!("a snapshot of {}", self.id())) {
             self.parts.fatal.report(&error.to_string());

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::NodeId;
-use convoy_proto::peer;
-use convoy_proto::peer::peer_client::PeerClient;
+use convoy_schema::peer;
+use convoy_schema::peer::peer_client::PeerClient;
 use convoy_state::api::Peers;
 use futures_util::future::join_all;
 use parking_lot::Mutex;

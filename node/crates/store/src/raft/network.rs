@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_proto::peer;
-use convoy_proto::peer::peer_client::PeerClient;
+use convoy_schema::peer;
+use convoy_schema::peer::peer_client::PeerClient;
 use convoy_state::api::{MESSAGE_BYTES, Peers};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, Stream, StreamExt as _, TryFutureExt as _};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_proto::peer;
+use convoy_schema::peer;
 use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{Stream, StreamExt as _};
 use openraft::raft::{StreamAppendError, StreamAppendResult};

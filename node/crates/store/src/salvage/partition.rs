@@ -10,7 +10,7 @@ use std::sync::Arc;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::Locator;
 use convoy_message::priority;
-use convoy_proto::storage as proto;
+use convoy_schema::storage as proto;
 use convoy_state::codec;
 use convoy_state::format::Feature;
 use convoy_state::lane::Lane;

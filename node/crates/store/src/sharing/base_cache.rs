@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use convoy_base::clock::{Instant, monotonic};
-use convoy_proto::storage as proto;
+use convoy_schema::storage as proto;
 use convoy_state::partition::recent_cache::CachedBody;
 use parking_lot::Mutex;
 

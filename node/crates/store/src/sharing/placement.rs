@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::GroupId;
-use convoy_proto::storage as proto;
+use convoy_schema::storage as proto;
 use convoy_state::codec;
 use convoy_state::command::{CHUNK_BYTES, Draft};
 use convoy_state::machine::CommandResult;

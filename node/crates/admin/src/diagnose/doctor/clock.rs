@@ -4,7 +4,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use convoy_base::clock::{Timestamp, monotonic};
-use convoy_proto::admin::{CertShowRequest, DoctorFinding, DoctorStatus};
+use convoy_schema::admin::{CertShowRequest, DoctorFinding, DoctorStatus};
 use tokio::process::Command;
 use tonic::Status;
 
@@ -92,7 +92,7 @@ impl Reading {
 
 #[cfg(test)]
 mod tests {
-    use convoy_proto::admin::DoctorStatus::{Error, NotChecked, Ok, Warning};
+    use convoy_schema::admin::DoctorStatus::{Error, NotChecked, Ok, Warning};
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use convoy_proto::admin::{DoctorFinding, DoctorStatus, PreflightStatus};
+use convoy_schema::admin::{DoctorFinding, DoctorStatus, PreflightStatus};
 
 use crate::diagnose::preflight::findings::{Finding, publish_txt};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use convoy_base::clock::monotonic;
 use convoy_base::descriptors::{self, Consumer};
-use convoy_proto::admin::{DoctorFinding, DoctorStatus};
+use convoy_schema::admin::{DoctorFinding, DoctorStatus};
 use convoy_state::damage::Repair;
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
@@ -160,7 +160,7 @@ fn judge_fsync(spool: &str, median: Option<Duration>) -> DoctorFinding {
 
 #[cfg(test)]
 mod tests {
-    use convoy_proto::admin::DoctorStatus::{Error, NotChecked, Ok, Warning};
+    use convoy_schema::admin::DoctorStatus::{Error, NotChecked, Ok, Warning};
 
     use super::*;
     use crate::testing::node_figures;

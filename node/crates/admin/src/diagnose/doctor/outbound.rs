@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use convoy_base::id::QueueName;
 use convoy_config::settings::{DeliveryType, SourceHost};
-use convoy_proto::admin::{DoctorFinding, DoctorStatus, ResolveStep, StepKind};
+use convoy_schema::admin::{DoctorFinding, DoctorStatus, ResolveStep, StepKind};
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use tokio::time::{Instant, timeout_at};

@@ -1,6 +1,6 @@
 //! Judges from `cluster status` which failures the cluster survives. Performs no I/O.
 
-use convoy_proto::admin::{ClusterStatusReply, DoctorFinding};
+use convoy_schema::admin::{ClusterStatusReply, DoctorFinding};
 
 use super::findings::Check;
 use crate::cluster::members::Outage;
@@ -48,8 +48,8 @@ fn tolerance(status: &ClusterStatusReply) -> DoctorFinding {
 
 #[cfg(test)]
 mod tests {
-    use convoy_proto::admin::ClusterMember;
-    use convoy_proto::admin::DoctorStatus::{Error, Ok, Warning};
+    use convoy_schema::admin::ClusterMember;
+    use convoy_schema::admin::DoctorStatus::{Error, Ok, Warning};
 
     use super::*;
 

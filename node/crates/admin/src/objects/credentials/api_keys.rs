@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use convoy_proto::objects::{ApiKey, ApiKeyReply, CreateApiKeyRequest, Scope};
+use convoy_schema::objects::{ApiKey, ApiKeyReply, CreateApiKeyRequest, Scope};
 use convoy_secret::token;
 use convoy_state::meta::directory::{Object as _, token_hash};
 use tonic::Status;

@@ -3,7 +3,7 @@
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
 use convoy_config::Config;
-use convoy_proto::objects::{Scope, Tenant};
+use convoy_schema::objects::{Scope, Tenant};
 use convoy_secret::password::PasswordHash;
 use convoy_state::api::{Meta, ReportError};
 use convoy_state::command::{Draft, entry};

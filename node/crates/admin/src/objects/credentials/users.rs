@@ -1,7 +1,7 @@
 //! Validates, creates and changes SMTP users.
 
 use bytes::Bytes;
-use convoy_proto::objects::{CreateUserRequest, UpdateUserRequest, User, UserReply};
+use convoy_schema::objects::{CreateUserRequest, UpdateUserRequest, User, UserReply};
 use convoy_secret::password::{PasswordError, PasswordHash};
 use convoy_secret::token;
 use convoy_state::meta::directory::Entry;

@@ -4,7 +4,7 @@ use std::future::ready;
 
 use convoy_base::id::{GroupId, NodeId};
 use convoy_config::Config;
-use convoy_proto::storage::cluster_change::Kind;
+use convoy_schema::storage::cluster_change::Kind;
 use convoy_state::api::{Meta, ReportError};
 use convoy_state::command::{Draft, entry};
 use convoy_state::machine::{CommandResult, CommittedEntry, Memory, StateMachine as _};

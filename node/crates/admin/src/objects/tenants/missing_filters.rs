@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use convoy_config::Config;
-use convoy_proto::objects::Tenant;
+use convoy_schema::objects::Tenant;
 use convoy_state::meta::directory::Directory;
 
 /// How many tenants a warning names.

@@ -1,7 +1,7 @@
 //! Validates the settings of a tenant, and brings them into the form in which they are stored.
 
 use convoy_config::Config;
-use convoy_proto::objects::{Rate, Tenant};
+use convoy_schema::objects::{Rate, Tenant};
 use tonic::Status;
 
 use crate::rpc::reply::refused;

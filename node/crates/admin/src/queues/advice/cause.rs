@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use convoy_config::Config;
-use convoy_proto::admin::AdviceKind::{
+use convoy_schema::admin::AdviceKind::{
     self, AddressBlocked, Authentication, Connections, Content, DomainListed, DomainReputation,
     Greylisting, Mailbox, Rate, ReverseDns, Tls, Unknown,
 };

@@ -2,7 +2,7 @@
 
 use convoy_base::id::QueueName;
 use convoy_config::Config;
-use convoy_proto::admin::{Advice, AdviceKind, AdviceStep, QueueMode, QueueRow};
+use convoy_schema::admin::{Advice, AdviceKind, AdviceStep, QueueMode, QueueRow};
 
 /// The advice for a cause in a queue, without the parts that come from the reply.
 pub(super) fn for_cause(config: &Config, kind: AdviceKind, row: &QueueRow) -> Advice {

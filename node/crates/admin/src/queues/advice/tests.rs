@@ -1,4 +1,4 @@
-use convoy_proto::admin::QueueMode;
+use convoy_schema::admin::QueueMode;
 
 use super::*;
 

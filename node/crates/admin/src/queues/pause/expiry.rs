@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::id::GroupId;
-use convoy_proto::format;
-use convoy_proto::objects::{ActionLog, Pause, PauseTarget};
+use convoy_schema::format;
+use convoy_schema::objects::{ActionLog, Pause, PauseTarget};
 use convoy_state::meta::model::{Change, ChangeOutcome};
 use tonic::Status;
 

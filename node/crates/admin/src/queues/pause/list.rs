@@ -1,8 +1,8 @@
 //! Lists the pauses of queues, jobs and tenants, as this node has applied them.
 
-use convoy_proto::admin::PausesReply;
-use convoy_proto::format::is_by_breaker;
-use convoy_proto::objects::{Pause, PauseTarget, Tenant};
+use convoy_schema::admin::PausesReply;
+use convoy_schema::format::is_by_breaker;
+use convoy_schema::objects::{Pause, PauseTarget, Tenant};
 use convoy_state::meta::pause::PauseKind;
 use convoy_state::model::PauseRules;
 

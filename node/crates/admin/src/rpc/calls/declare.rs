@@ -42,7 +42,7 @@ macro_rules! services {
 
             #[doc = concat!("The in-process interface of `", $name, "`.")]
             pub mod $field {
-                use convoy_proto::$package::*;
+                use convoy_schema::$package::*;
 
                 #[allow(unused_imports, reason = "not every service has a stream")]
                 use super::{Call, Pending, Stream};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_config::Config;
-use convoy_proto::storage::{AcmeRequest, AcmeState};
+use convoy_schema::storage::{AcmeRequest, AcmeState};
 use convoy_state::format::Feature;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_mailauth::dkim::Key;
-use convoy_proto::objects::DkimKey;
+use convoy_schema::objects::DkimKey;
 use convoy_secret::seal::{Owner, SealError, SealingKeys};
 use convoy_state::meta::directory::Entry;
 use parking_lot::Mutex;

@@ -1,7 +1,7 @@
 //! Sealing keys and replicated DKIM keys for tests.
 
 use convoy_mailauth::dkim::{self, Algorithm, Key};
-use convoy_proto::objects::{DkimKey, DkimKeyState, Tenant};
+use convoy_schema::objects::{DkimKey, DkimKeyState, Tenant};
 use convoy_secret::seal::{Owner, SealingKeys};
 use convoy_state::meta::directory::Entry;
 

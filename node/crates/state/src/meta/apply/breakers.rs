@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use convoy_proto::objects::{BreakerTrip, ObjectChange, Resumption, StoredBreakers, Tenant};
+use convoy_schema::objects::{BreakerTrip, ObjectChange, Resumption, StoredBreakers, Tenant};
 use prost::Message as _;
 
 use super::rows::decode;

@@ -1,8 +1,8 @@
 //! Applying new versions of the shared configuration. Only the active version's text is held in
 //! memory; that of the others is kept only in rows.
 
-use convoy_proto::storage as proto;
-use convoy_proto::storage::cluster_change::Configure;
+use convoy_schema::storage as proto;
+use convoy_schema::storage::cluster_change::Configure;
 use prost::Message;
 
 use super::keys;

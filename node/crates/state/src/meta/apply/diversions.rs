@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use convoy_proto::objects::{Action, Diversion, DiversionChange, DiversionChanges, DiversionState};
+use convoy_schema::objects::{
+    Action, Diversion, DiversionChange, DiversionChanges, DiversionState,
+};
 use prost::Message as _;
 
 use super::rows::{decode, for_each_row};
@@ -60,7 +62,7 @@ fn is_acceptable(known: &Diversions, batch: &DiversionChanges) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use convoy_proto::admin::ActionsRequest;
+    use convoy_schema::admin::ActionsRequest;
 
     use super::*;
     use crate::machine::Memory;

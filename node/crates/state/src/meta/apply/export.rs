@@ -4,8 +4,8 @@
 //! action log are left out: they describe one cluster, and a new cluster has its own. The entries
 //! of the suppression lists are in another table, and are read in pages.
 
-use convoy_proto::backup::Backup;
-use convoy_proto::storage as proto;
+use convoy_schema::backup::Backup;
+use convoy_schema::storage as proto;
 
 use super::rows::decode;
 use super::{keys, suppression};

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_proto::objects::{Diversion, ObjectKind};
+use convoy_schema::objects::{Diversion, ObjectKind};
 
 use crate::meta::model::Serial;
 use crate::meta::throttle::ThrottleTarget;

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use convoy_proto::objects::object_change::edit::Action;
-use convoy_proto::objects::object_change::{Delete, Edit};
-use convoy_proto::objects::stored_object::Object as Any;
-use convoy_proto::objects::{
+use convoy_schema::objects::object_change::edit::Action;
+use convoy_schema::objects::object_change::{Delete, Edit};
+use convoy_schema::objects::stored_object::Object as Any;
+use convoy_schema::objects::{
     ApiKey, DkimKey, ObjectChange, ObjectKind, Revision, StoredObject, Tenant, User,
 };
 use prost::Message as _;

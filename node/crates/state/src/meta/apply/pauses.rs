@@ -1,7 +1,7 @@
 //! Applying changes to the pause rules, which are stored in a single row.
 
-use convoy_proto::objects::{Pause, PauseTarget};
-use convoy_proto::storage as proto;
+use convoy_schema::objects::{Pause, PauseTarget};
+use convoy_schema::storage as proto;
 use prost::Message as _;
 
 use super::keys::SWITCHES;

@@ -1,6 +1,6 @@
 //! Backup restore: applies the parts of a restore for which no other command exists.
 
-use convoy_proto::storage::cluster_change::Restore;
+use convoy_schema::storage::cluster_change::Restore;
 
 use super::{EntryInfo, configuration, tls, warm_up};
 use crate::machine::{Changes, CommandResult, MachineError};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use convoy_proto::objects::{Action, ActionLog};
-use convoy_proto::shaping::{Controller, Update, Updates};
+use convoy_schema::objects::{Action, ActionLog};
+use convoy_schema::shaping::{Controller, Update, Updates};
 use prost::Message as _;
 
 use super::EntryInfo;
@@ -86,7 +86,7 @@ fn store(
 
 #[cfg(test)]
 mod tests {
-    use convoy_proto::admin::ActionsRequest;
+    use convoy_schema::admin::ActionsRequest;
 
     use super::*;
     use crate::machine::Memory;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use convoy_base::clock::Timestamp;
-use convoy_proto::objects::{
+use convoy_schema::objects::{
     LearnedFrom, RowPosition, Suppression, SuppressionChange, SuppressionKey, SuppressionRow,
     Tenant,
 };

@@ -3,8 +3,8 @@
 
 use convoy_base::DAYS_MAX;
 use convoy_base::clock::Timestamp;
-use convoy_proto::storage::cluster_change::ClaimWarmUp;
-use convoy_proto::storage::{WarmUp, WarmUpTally};
+use convoy_schema::storage::cluster_change::ClaimWarmUp;
+use convoy_schema::storage::{WarmUp, WarmUpTally};
 use prost::Message;
 
 use super::rows::{decode, for_each_row};

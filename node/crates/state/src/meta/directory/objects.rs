@@ -4,11 +4,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use convoy_proto::objects::object_change::{Delete, Edit, edit};
-use convoy_proto::objects::stored_object::Object as Any;
-use convoy_proto::objects::{ApiKey, DkimKey, ObjectKind, Revision, StoredObject, Tenant, User};
-use convoy_proto::storage::ClusterChange;
-use convoy_proto::storage::cluster_change::Kind;
+use convoy_schema::objects::object_change::{Delete, Edit, edit};
+use convoy_schema::objects::stored_object::Object as Any;
+use convoy_schema::objects::{ApiKey, DkimKey, ObjectKind, Revision, StoredObject, Tenant, User};
+use convoy_schema::storage::ClusterChange;
+use convoy_schema::storage::cluster_change::Kind;
 
 use super::{Collection, Contents};
 use crate::meta::model::Change;
@@ -171,13 +171,13 @@ impl Change {
     /// Applies all edits or none. The outcome is the version of the stored objects.
     #[must_use]
     pub const fn objects(edits: Vec<Edit>) -> Self {
-        let change = convoy_proto::objects::ObjectChange { edits };
+        let change = convoy_schema::objects::ObjectChange { edits };
         Self(ClusterChange { kind: Some(Kind::Objects(change)) })
     }
 
     /// Changes suppression lists. The outcome is the number of entries that changed.
     #[must_use]
-    pub const fn suppress(change: convoy_proto::objects::SuppressionChange) -> Self {
+    pub const fn suppress(change: convoy_schema::objects::SuppressionChange) -> Self {
         Self(ClusterChange { kind: Some(Kind::Suppress(change)) })
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{MessageId, NodeId};
-pub use convoy_proto::storage::{TlsDay, TlsFailure, TlsPolicyCounts, TlsPolicyKind};
+pub use convoy_schema::storage::{TlsDay, TlsFailure, TlsPolicyCounts, TlsPolicyKind};
 use proto::cluster_change::Kind;
 
 use super::{Change, change, proto};

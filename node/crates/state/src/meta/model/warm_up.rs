@@ -5,7 +5,7 @@
 //! share of the remaining quota at a time. The unused part of a share is lost if the node stops.
 //! The mail sent in a day may therefore stay below the quota, but never exceeds it.
 
-pub use convoy_proto::storage::WarmUp;
+pub use convoy_schema::storage::WarmUp;
 
 use super::{Change, change, proto};
 use proto::cluster_change::{ClaimWarmUp, Kind};

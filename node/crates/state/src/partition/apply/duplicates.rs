@@ -12,7 +12,7 @@
 //! recipients with interrupted attempts are due first.
 
 use convoy_base::id::Locator;
-use convoy_proto::storage as proto;
+use convoy_schema::storage as proto;
 use prost::Message as _;
 
 use super::machine::{ApplyContext, decode};

@@ -1,4 +1,4 @@
-use convoy_proto::storage::{AcmeAccount, AcmeCertificate, AcmeOrder};
+use convoy_schema::storage::{AcmeAccount, AcmeCertificate, AcmeOrder};
 
 use super::*;
 

@@ -1,9 +1,9 @@
 //! Tests of the trips of circuit breakers.
 
 use bytes::Bytes;
-use convoy_proto::admin::ActionsRequest;
-use convoy_proto::format;
-use convoy_proto::objects::{ActionLog, BreakerTrip, PauseNote, Tenant};
+use convoy_schema::admin::ActionsRequest;
+use convoy_schema::format;
+use convoy_schema::objects::{ActionLog, BreakerTrip, PauseNote, Tenant};
 
 use super::*;
 use crate::meta::pause::MAX_TRIPPED_JOBS_OF_TENANT;

@@ -2,8 +2,8 @@
 //! that refused a change which another version applies would diverge from it.
 
 use bytes::Bytes;
-use convoy_proto::objects::{BreakerTrip, DiversionChanges, ObjectChange, SuppressionChange};
-use convoy_proto::storage::cluster_change::{Restore, SetReplicationFactor};
+use convoy_schema::objects::{BreakerTrip, DiversionChanges, ObjectChange, SuppressionChange};
+use convoy_schema::storage::cluster_change::{Restore, SetReplicationFactor};
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Tests of pauses with notes.
 
-use convoy_proto::objects::{Action, Pause, PauseNote};
+use convoy_schema::objects::{Action, Pause, PauseNote};
 
 use super::*;
 

@@ -1,0 +1,83 @@
+//! Probes: each node asks every other node for the report on its machine, and times the answer.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_base::clock::{Timestamp, monotonic};
+use convoy_base::id::NodeId;
+use convoy_schema::machine::probe_client::ProbeClient;
+use convoy_schema::machine::probe_server::{Probe, ProbeServer};
+use convoy_schema::machine::{MachineReport, ReportRequest};
+use convoy_state::api::Peers;
+use convoy_state::health::{Answer, MachineHealth};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{sleep, timeout};
+use tonic::{Code, Request, Response, Status};
+
+/// The interval between probes of a node that answers.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The interval between probes of a node that has not answered.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// How long an answer may take.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Answers the probes of other nodes.
+pub struct ProbeService(Arc<MachineHealth>);
+
+impl ProbeService {
+    /// The gRPC service for the cluster listener.
+    pub fn server(health: Arc<MachineHealth>) -> ProbeServer<Self> {
+        ProbeServer::new(Self(health))
+    }
+}
+
+#[tonic::async_trait]
+impl Probe for ProbeService {
+    async fn report(&self, _: Request<ReportRequest>) -> Result<Response<MachineReport>, Status> {
+        let system_time_ms = Timestamp::system().as_millis();
+        Ok(Response::new(MachineReport { system_time_ms, ..self.0.own() }))
+    }
+}
+
+/// Probes all other nodes until it is dropped. Each node has its own task, so that a silent node
+/// delays no other.
+pub async fn run(me: NodeId, peers: Arc<dyn Peers>, health: Arc<MachineHealth>) {
+    let mut tasks = JoinSet::new();
+    let mut probed: HashMap<NodeId, AbortHandle> = HashMap::new();
+    loop {
+        let known = peers.known();
+        probed.extract_if(|node, _| !known.contains(node)).for_each(|(_, task)| task.abort());
+        while tasks.try_join_next().is_some() {}
+        for node in known.into_iter().filter(|node| *node != me) {
+            let start = || tasks.spawn(follow(node, Arc::clone(&peers), Arc::clone(&health)));
+            probed.entry(node).or_insert_with(start);
+        }
+        sleep(INTERVAL).await;
+    }
+}
+
+async fn follow(node: NodeId, peers: Arc<dyn Peers>, health: Arc<MachineHealth>) {
+    loop {
+        match timeout(TIMEOUT, ask(node, &*peers)).await {
+            Ok(Some(answer)) => {
+                health.record(node, answer);
+                sleep(INTERVAL).await;
+            }
+            Ok(None) | Err(_) => sleep(RETRY_INTERVAL).await,
+        }
+    }
+}
+
+async fn ask(node: NodeId, peers: &dyn Peers) -> Option<Answer> {
+    let mut client = ProbeClient::new(peers.channel(node).ok()?);
+    let sent = monotonic();
+    let report = match client.report(ReportRequest {}).await {
+        Ok(report) => Some(report.into_inner()),
+        // The refusal of an older version takes one round trip too.
+        Err(status) if status.code() == Code::Unimplemented => None,
+        Err(_) => return None,
+    };
+    let received = monotonic();
+    Some(Answer { report, received, round_trip: received.saturating_duration_since(sent) })
+}

@@ -1,0 +1,173 @@
+//! The condition of this node's machine, and the latest reports of the other nodes.
+//!
+//! The component that measures something writes it here. The probes exchange the reports, and the
+//! reconciler and the admin service read them. Nothing here is replicated or stored.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use convoy_base::clock::{Instant, monotonic};
+use convoy_base::id::{GroupId, NodeId};
+use convoy_schema::machine::{Cause, Impairment, Link, MachineReport};
+use parking_lot::Mutex;
+
+/// A node that has not answered for this long has no report.
+const MAX_AGE: Duration = Duration::from_secs(5);
+/// The number of probes whose median is a link's round-trip time.
+const ROUND_TRIPS: usize = 5;
+
+/// One answer to a probe.
+#[derive(Clone, Debug)]
+pub struct Answer {
+    /// The node's report. A node of release 0.2.0 or earlier sends none.
+    pub report: Option<MachineReport>,
+    /// When the answer arrived.
+    pub received: Instant,
+    /// How long the answer took.
+    pub round_trip: Duration,
+}
+
+#[derive(Debug)]
+struct Peer {
+    latest: Answer,
+    round_trips: VecDeque<Duration>,
+}
+
+impl Peer {
+    fn is_recent(&self) -> bool {
+        monotonic().saturating_duration_since(self.latest.received) < MAX_AGE
+    }
+
+    fn round_trip(&self) -> Duration {
+        let mut sorted: Vec<Duration> = self.round_trips.iter().copied().collect();
+        sorted.sort_unstable();
+        sorted.get(sorted.len() / 2).copied().unwrap_or_default()
+    }
+}
+
+/// What one node knows about its own machine and those of the others.
+#[derive(Debug, Default)]
+pub struct MachineHealth {
+    own: Mutex<MachineReport>,
+    peers: Mutex<BTreeMap<NodeId, Peer>>,
+}
+
+impl MachineHealth {
+    /// Changes this node's report.
+    pub fn update(&self, change: impl FnOnce(&mut MachineReport)) {
+        change(&mut self.own.lock());
+    }
+
+    /// Declares this node unfit to lead `groups`, or any group if there are none. It replaces an
+    /// earlier impairment with the same cause.
+    pub fn impair(&self, cause: Cause, groups: &[GroupId], detail: String) {
+        let groups = groups.iter().map(|group| group.0).collect();
+        let impairments = &mut self.own.lock().impairments;
+        impairments.retain(|known| known.cause() != cause);
+        impairments.push(Impairment { cause: cause.into(), groups, detail });
+        impairments.sort_by_key(|known| known.cause);
+    }
+
+    /// Withdraws the impairment with this cause, if there is one.
+    pub fn recover(&self, cause: Cause) {
+        self.own.lock().impairments.retain(|known| known.cause() != cause);
+    }
+
+    /// This node's report, without `system_time_ms`.
+    pub fn own(&self) -> MachineReport {
+        let link = |(node, round_trip): (NodeId, Duration)| Link {
+            node: node.0,
+            round_trip_us: u64::try_from(round_trip.as_micros()).unwrap_or(u64::MAX),
+        };
+        let links = self.round_trips().into_iter().map(link).collect();
+        MachineReport { links, ..self.own.lock().clone() }
+    }
+
+    /// Why this node should not lead `group`.
+    pub fn own_impairment(&self, group: GroupId) -> Option<Impairment> {
+        impairment(&self.own.lock(), group)
+    }
+
+    /// Why another node should not lead `group`, according to its recent report.
+    pub fn impairment_of(&self, node: NodeId, group: GroupId) -> Option<Impairment> {
+        let peers = self.peers.lock();
+        impairment(peers.get(&node).filter(|peer| peer.is_recent())?.latest.report.as_ref()?, group)
+    }
+
+    /// Records a node's answer to a probe.
+    pub fn record(&self, node: NodeId, latest: Answer) {
+        let mut peers = self.peers.lock();
+        peers.retain(|_, peer| peer.is_recent());
+        let mut round_trips = peers.remove(&node).map(|peer| peer.round_trips).unwrap_or_default();
+        round_trips.push_front(latest.round_trip);
+        round_trips.truncate(ROUND_TRIPS);
+        peers.insert(node, Peer { latest, round_trips });
+    }
+
+    /// The latest answer of each node that has answered recently.
+    pub fn answers(&self) -> BTreeMap<NodeId, Answer> {
+        self.recent(|peer| peer.latest.clone())
+    }
+
+    /// The round-trip time to each node that has answered recently.
+    pub fn round_trips(&self) -> BTreeMap<NodeId, Duration> {
+        self.recent(Peer::round_trip)
+    }
+
+    fn recent<T>(&self, read: impl Fn(&Peer) -> T) -> BTreeMap<NodeId, T> {
+        let peers = self.peers.lock();
+        let recent = peers.iter().filter(|(_, peer)| peer.is_recent());
+        recent.map(|(node, peer)| (*node, read(peer))).collect()
+    }
+}
+
+fn impairment(report: &MachineReport, group: GroupId) -> Option<Impairment> {
+    let applies = |one: &&Impairment| one.groups.is_empty() || one.groups.contains(&group.0);
+    report.impairments.iter().find(applies).cloned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn answer(report: MachineReport, round_trip_ms: u64) -> Answer {
+        let round_trip = Duration::from_millis(round_trip_ms);
+        Answer { report: Some(report), received: monotonic(), round_trip }
+    }
+
+    #[test]
+    fn an_impairment_applies_only_to_its_groups_until_it_is_withdrawn() {
+        let health = MachineHealth::default();
+        let cause = |group| health.own_impairment(group).map(|one| one.cause());
+        health.impair(Cause::StalledRole, &[GroupId::META], String::new());
+        assert_eq!(cause(GroupId::META), Some(Cause::StalledRole));
+        assert_eq!(cause(GroupId::ACCOUNTING), None);
+        health.impair(Cause::WrongClock, &[], String::new());
+        health.recover(Cause::StalledRole);
+        assert_eq!(cause(GroupId::META), Some(Cause::WrongClock));
+        assert_eq!(cause(GroupId::ACCOUNTING), Some(Cause::WrongClock));
+    }
+
+    #[test]
+    fn one_late_answer_does_not_change_the_round_trip_time() {
+        let health = MachineHealth::default();
+        for round_trip_ms in [30, 31, 900] {
+            health.record(NodeId(2), answer(MachineReport::default(), round_trip_ms));
+        }
+        assert_eq!(health.own().links, [Link { node: 2, round_trip_us: 31_000 }]);
+    }
+
+    #[test]
+    fn the_report_of_a_silent_node_is_forgotten() {
+        let (health, other) = (MachineHealth::default(), MachineHealth::default());
+        other.impair(Cause::Slow, &[], String::new());
+        health.record(NodeId(2), answer(other.own(), 1));
+        assert!(health.impairment_of(NodeId(2), GroupId::META).is_some());
+        health.record(
+            NodeId(2),
+            Answer { received: monotonic() - MAX_AGE, ..answer(other.own(), 1) },
+        );
+        assert_eq!(health.impairment_of(NodeId(2), GroupId::META), None);
+        assert!(health.answers().is_empty());
+    }
+}
