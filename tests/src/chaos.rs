@@ -1,6 +1,8 @@
 //! Chaos testing: declarative fault scenarios, and the engine that runs them against a cluster.
 
+mod draw;
 mod engine;
+mod fault;
 mod objects;
 mod report;
 mod scenarios;
@@ -11,6 +13,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub use self::engine::{Options, run};
+pub use self::fault::FaultKind;
 pub use self::report::{IdleUsage, Outcome, Report};
 pub use self::scenarios::SCENARIOS;
 pub use self::stats::TargetCheck;
@@ -28,13 +31,47 @@ pub struct Scenario {
     pub steps: &'static [Step],
     /// How many times the steps are executed.
     pub times: u32,
+    /// For how long pairs of faults are drawn after the steps.
+    pub draws_for: Duration,
+    /// Whether the mail belongs to a tenant. Such a scenario cannot push a configuration.
+    pub has_tenant: bool,
+    /// The share of [`Options::rate`] at which mail is submitted.
+    pub load_share: f64,
 }
 
 impl Scenario {
     /// A scenario that executes its steps once and has no special requirements.
     #[must_use]
     pub const fn new(name: &'static str, about: &'static str, steps: &'static [Step]) -> Self {
-        Self { name, about, needs: Needs::Nothing, steps, times: 1 }
+        Self {
+            name,
+            about,
+            needs: Needs::Nothing,
+            steps,
+            times: 1,
+            draws_for: Duration::ZERO,
+            has_tenant: false,
+            load_share: 1.0,
+        }
+    }
+
+    /// A scenario with faults of single machines. Its mail belongs to a tenant, and is little
+    /// enough for the shares of the limits that two nodes have.
+    #[must_use]
+    pub const fn of_machines(
+        name: &'static str,
+        about: &'static str,
+        needs: Needs,
+        steps: &'static [Step],
+    ) -> Self {
+        Self { needs, has_tenant: true, load_share: 0.5, ..Self::new(name, about, steps) }
+    }
+
+    /// Sets for how long pairs of faults are drawn.
+    #[must_use]
+    pub const fn draws_for(mut self, time: Duration) -> Self {
+        self.draws_for = time;
+        self
     }
 
     /// Sets what the scenario requires of the test machine.
@@ -65,6 +102,8 @@ pub enum Needs {
     SmallDisks,
     /// TCP proxies between the nodes.
     Proxies,
+    /// All of these.
+    Everything,
 }
 
 /// Selects the node that a step applies to.
@@ -81,10 +120,12 @@ pub enum NodeSelector {
     Granting,
     /// The leader of the meta group.
     Meta,
+    /// The node this many places after the one that was selected last; 0 is that node itself.
+    Next(u8),
 }
 
 /// One step of a scenario.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Waits for about this many milliseconds.
     Wait(u64),
@@ -103,20 +144,6 @@ pub enum Step {
     Restart,
     /// Sends SIGTERM and waits for the node to exit.
     Terminate(NodeSelector),
-    /// Sends SIGSTOP.
-    Pause(NodeSelector),
-    /// Sends SIGCONT to the paused node.
-    Resume,
-    /// Drops all packets between this node and the others.
-    Isolate(NodeSelector),
-    /// Drops all packets between this node and one other; the remaining nodes still reach both.
-    Bridge(NodeSelector),
-    /// Drops all packets from this node to the others, but not the reverse.
-    Mute(NodeSelector),
-    /// Ends all network partitions.
-    Heal,
-    /// Sets the network delay and jitter between the nodes, in milliseconds.
-    Delay(u64, u64),
     /// Runs `cluster drain` and measures how long the drain takes.
     Drain(NodeSelector),
     /// Runs `cluster undrain` on the node that was drained.
@@ -129,16 +156,19 @@ pub enum Step {
     Remove(NodeSelector),
     /// Runs `config push` with a modified configuration.
     Push,
-    /// Fills a node's disk.
-    Fill(NodeSelector),
-    /// Frees the disk space again, and restarts the node if it has exited.
-    Free,
     /// Makes the node's fsyncs fail; the node must exit.
     FailSync(NodeSelector),
-    /// Delays each of the node's fsyncs by this many milliseconds; 0 removes the delay.
-    SlowDisk(NodeSelector, u64),
-    /// Offsets the node's wall clock by this many milliseconds.
-    Clock(NodeSelector, i64),
+    /// Begins a fault, in addition to those that have not ended.
+    Begin(FaultKind, NodeSelector),
+    /// Checks that faulty nodes hand over their roles and that mail flows, if a majority is
+    /// healthy. During a backlog, it waits until the nodes reply `452` instead.
+    Check,
+    /// Kills the selected node and starts it again, while the faults last.
+    Reboot,
+    /// Ends all faults, starts the nodes that are down, and waits until the cluster has recovered.
+    End,
+    /// `Begin`, `Check` and `End`.
+    Inject(FaultKind, NodeSelector),
 }
 
 /// How long the load continues after the last step.

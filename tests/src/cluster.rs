@@ -18,7 +18,8 @@ use crate::client::submit;
 use crate::disk::SmallDisk;
 use crate::node::{Launch, Node, json, mtactl_as, program};
 use crate::proxy::{LinkConditions, Proxy};
-use crate::shim::Shim;
+use crate::shim::{Control, Shim};
+use crate::throttle::Throttle;
 use crate::topology::Topology;
 
 /// How long a cluster may take to become healthy.
@@ -42,6 +43,8 @@ pub struct ClusterSpec {
     pub disk_mib: Option<u32>,
     /// Whether to put a proxy in front of every cluster listener.
     pub proxies: bool,
+    /// The round-trip time that each node's proxy has from the start.
+    pub round_trip: Duration,
     /// An alternative `mtad` binary for each node's first start. Its `mtactl` must be in the same
     /// directory.
     pub program: Option<PathBuf>,
@@ -59,6 +62,7 @@ impl ClusterSpec {
             shim: None,
             disk_mib: None,
             proxies: false,
+            round_trip: Duration::ZERO,
             program: None,
         }
     }
@@ -80,6 +84,7 @@ struct Template {
     shim: Option<Shim>,
     disk_mib: Option<u32>,
     proxies: bool,
+    round_trip: Duration,
     program: Option<PathBuf>,
     clustered: bool,
 }
@@ -117,10 +122,20 @@ impl Cluster {
     ///
     /// Fails if a node or a command fails, or the cluster does not become healthy in time.
     pub async fn bootstrap(plan: ClusterSpec) -> Result<Self> {
-        let ClusterSpec { nodes, topology, directory, shared, shim, disk_mib, proxies, program } =
-            plan;
+        let ClusterSpec {
+            nodes,
+            topology,
+            directory,
+            shared,
+            shim,
+            disk_mib,
+            proxies,
+            round_trip,
+            program,
+        } = plan;
         let clustered = nodes > 1;
-        let plan = Template { directory, shared, shim, disk_mib, proxies, program, clustered };
+        let plan =
+            Template { directory, shared, shim, disk_mib, proxies, round_trip, program, clustered };
         let mut cluster = Self { topology, members: Vec::new(), plan };
         let first = cluster.prepare().await?;
         cluster.start(first).await?;
@@ -172,6 +187,12 @@ impl Cluster {
         std::fs::create_dir_all(&directory)?;
         let mount = |mib| SmallDisk::mount(&directory, mib);
         let disk = self.plan.disk_mib.map(mount).transpose()?;
+        if disk.is_some() {
+            // The harness's own records must not depend on free space on the node's disk.
+            for name in ["stderr", "chaos-synced"] {
+                std::os::unix::fs::symlink(directory.with_extension(name), directory.join(name))?;
+            }
+        }
         let (smtp, peer) = (self.topology.free_port(number)?, self.topology.free_port(number)?);
         let mut launch = Launch {
             directory: directory.clone(),
@@ -183,7 +204,9 @@ impl Cluster {
             launch.environment = shim.environment(&directory)?;
         }
         let proxy = if self.plan.proxies {
-            Some(Proxy::start(SocketAddr::new(peer.ip(), 0), peer).await?)
+            let proxy = self.topology.start_proxy(number, peer).await?;
+            proxy.set(LinkConditions::round_trip(self.plan.round_trip));
+            Some(proxy)
         } else {
             None
         };
@@ -234,17 +257,17 @@ impl Cluster {
     async fn join_with(&mut self, contact: u8, token: &str) -> Result<u8> {
         let contact = self.member(contact).peer;
         let number = self.prepare().await?;
-        let member = &mut self.members[usize::from(number)];
-        let words = ["--join", &contact.to_string(), "--token", token];
-        member.launch.arguments = words.map(str::to_owned).to_vec();
-        self.start(number).await?;
-        // Restarts need neither `--join` nor `--token`.
-        self.member_mut(number).launch.arguments.clear();
+        self.restart_with(number, &["--join", &contact.to_string(), "--token", token]).await?;
         self.learn_id(number).await?;
         Ok(number)
     }
 
-    async fn learn_id(&mut self, number: u8) -> Result<()> {
+    /// Asks a node for its id, which changes when it joins again.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node does not respond.
+    pub async fn learn_id(&mut self, number: u8) -> Result<()> {
         let reply = self.json(number, &["status"]).await?;
         let id = reply["mta"]["hostId"].as_u64();
         let id = id.with_context(|| format!("no node id in {reply}"))?;

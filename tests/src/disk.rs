@@ -20,23 +20,36 @@ impl SmallDisk {
     ///
     /// Fails if mounting fails; it requires root.
     pub fn mount(path: &Path, mib: u32) -> Result<Self> {
-        let size = format!("size={mib}m");
-        let output = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", &size, "chaos"])
-            .arg(path)
-            .output()
-            .context("cannot run mount")?;
-        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        mount(path, &format!("size={mib}m"))?;
         Ok(Self { path: path.to_owned() })
     }
 
-    /// Fills all free space with a ballast file.
+    /// Changes the size of the file system, also under a running node.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the files take more than `mib` MiB.
+    pub fn resize(&self, mib: u32) -> Result<()> {
+        mount(&self.path, &format!("remount,size={mib}m"))
+    }
+
+    /// The space that the files take, including preallocated and deleted but open ones, in MiB.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file system cannot be queried.
+    pub fn used_mib(&self) -> Result<u64> {
+        let space = rustix::fs::statvfs(&self.path)?;
+        Ok(((space.f_blocks - space.f_bfree) * space.f_frsize) >> 20)
+    }
+
+    /// Fills all free space with a ballast file, or adds to it.
     ///
     /// # Errors
     ///
     /// Fails on any write error other than a full disk.
     pub fn fill(&self) -> Result<()> {
-        let mut ballast = File::create(self.ballast())?;
+        let mut ballast = File::options().create(true).append(true).open(self.ballast())?;
         // Finish with small writes, so that no space at all is left.
         for size in [1 << 20, 4096, 1] {
             let piece = vec![0; size];
@@ -76,6 +89,16 @@ pub fn sweep(directory: &Path) {
     let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
     let points = mounts.lines().filter_map(|line| line.split(' ').nth(1)).map(Path::new);
     points.filter(|point| point.starts_with(directory)).for_each(unmount);
+}
+
+fn mount(path: &Path, options: &str) -> Result<()> {
+    let output = Command::new("mount")
+        .args(["-t", "tmpfs", "-o", options, "chaos"])
+        .arg(path)
+        .output()
+        .context("cannot run mount")?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
 }
 
 fn unmount(path: &Path) {

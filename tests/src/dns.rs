@@ -2,7 +2,7 @@
 //! other names.
 
 use std::collections::HashMap;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use anyhow::Result;
 use tokio::net::UdpSocket;
@@ -38,7 +38,16 @@ pub enum Entry {
 ///
 /// Fails if no port can be bound.
 pub async fn serve(zone: HashMap<&'static str, Entry>) -> Result<SocketAddr> {
-    let socket = UdpSocket::bind("127.0.0.1:0").await?;
+    serve_on(Ipv4Addr::LOCALHOST.into(), zone).await
+}
+
+/// Like [`serve`], on another address of this machine.
+///
+/// # Errors
+///
+/// Fails if no port can be bound.
+pub async fn serve_on(host: IpAddr, zone: HashMap<&'static str, Entry>) -> Result<SocketAddr> {
+    let socket = UdpSocket::bind((host, 0)).await?;
     let address = socket.local_addr()?;
     tokio::spawn(async move {
         let mut packet = [0; 512];

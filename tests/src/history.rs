@@ -68,7 +68,7 @@ pub struct Sent {
     pub id: u32,
     /// How many recipients it has.
     pub recipients: u16,
-    /// The recipients that the receiver always rejects.
+    /// The recipients that must bounce: the receiver rejects them, or they are suppressed.
     pub refused: Vec<u16>,
     /// The submission attempts, oldest first.
     pub attempts: Vec<Attempt>,
@@ -236,4 +236,8 @@ pub struct History {
     pub rows: Vec<Row>,
     /// The accounting files, node by node.
     pub replicas: Vec<Replica>,
+    /// The delivery and bounce events, node by node.
+    pub events: Vec<(u8, Vec<Row>)>,
+    /// The recipients that are on a suppression list.
+    pub suppressed: Vec<Recipient>,
 }

@@ -11,14 +11,18 @@
 //! 6. Nothing is sent in plaintext where TLS is required.
 //! 7. No node replies `250` without a quorum.
 //! 8. A delivered body equals the submitted one, and campaign mail has a valid DKIM signature.
+//!
+//! [`check_results`] adds those that hold once a cluster has recovered from its faults.
 
 mod accounting;
 mod limits;
 mod mail;
+mod results;
 
 use std::fmt;
 
 pub use self::limits::Peak;
+pub use self::results::check_results;
 use crate::history::{At, Fault, History, Recipient, Transaction};
 
 /// The invariant that was violated.
@@ -44,6 +48,18 @@ pub enum Invariant {
     Drain,
     /// An acknowledged change to a tenant, API key or suppression list is missing on a node.
     ChangesKept,
+    /// A recipient bounced although its receiver would have accepted it.
+    NothingBounced,
+    /// A suppressed address got mail.
+    Suppressed,
+    /// A node's event stream differs from the accounting files.
+    EventsOnce,
+    /// A healthy majority did not accept, deliver or account for mail in time.
+    MailFlows,
+    /// A faulty node kept a role for too long.
+    HandOver,
+    /// Mail caused a failed write, or its space was not freed in time.
+    DiskSpace,
 }
 
 /// A violation of an invariant.

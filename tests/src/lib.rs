@@ -34,6 +34,7 @@ pub mod signature;
 pub mod sink;
 pub mod test_message;
 pub mod test_run;
+pub mod throttle;
 pub mod topology;
 pub mod transcript;
 pub mod web;

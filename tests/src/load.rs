@@ -52,12 +52,18 @@ pub struct Load {
     pub campaign: bool,
     /// The fraction of recipients that the receiver will reject, from 0 to 1.
     pub bounces: f64,
+    /// Whether the load includes the recipients of [`Load::suppressed`].
+    pub has_suppressed: bool,
     /// How messages are paced.
     pub pace: Pace,
     /// The maximum number of retries for a message that did not get a `250` reply.
     pub retries: u32,
     /// Whether a connection moves on to the next node after a failure.
     pub fails_over: bool,
+    /// Whether it goes back to its first node for the next message.
+    pub returns_home: bool,
+    /// The number of the first message.
+    pub first_id: u32,
     /// The total number of messages.
     pub total: u32,
     /// The seed for sizes, recipients and bounces.
@@ -79,12 +85,38 @@ impl Load {
             text: test_message::text,
             campaign: false,
             bounces: 0.0,
+            has_suppressed: false,
             pace: Pace::Closed,
             retries: 0,
             fails_over: true,
+            returns_home: false,
+            first_id: 0,
             total: most,
             seed: 0,
         }
+    }
+
+    /// The position of a recipient's domain in `domains`.
+    #[must_use]
+    pub fn domain_of(&self, to: Recipient) -> usize {
+        (to.id as usize + usize::from(to.n)) % self.domains.len()
+    }
+
+    /// The address of a recipient.
+    #[must_use]
+    pub fn address(&self, to: Recipient, kind: Kind) -> String {
+        test_message::address(to, kind, &self.domains[self.domain_of(to)])
+    }
+
+    /// The recipients that the caller must put on a suppression list before the load starts.
+    pub fn suppressed(&self) -> impl Iterator<Item = Recipient> + '_ {
+        let ids = self.first_id..self.first_id + self.total;
+        ids.map(|id| Recipient { id, n: 0 }).filter(|to| self.is_suppressed(*to))
+    }
+
+    const fn is_suppressed(&self, to: Recipient) -> bool {
+        // The period is prime, so that every form of message and every domain has such recipients.
+        self.has_suppressed && to.n == 0 && to.id.is_multiple_of(23)
     }
 }
 
@@ -179,7 +211,7 @@ impl Shared {
         if number >= self.load.total {
             self.permits.close();
         }
-        (number < self.load.total && !self.stopped()).then_some(number)
+        (number < self.load.total && !self.stopped()).then(|| self.load.first_id + number)
     }
 }
 
@@ -201,7 +233,7 @@ async fn pace(shared: Arc<Shared>, rate: f64) {
 /// A message to send: its recipient addresses and its content.
 struct OutgoingMessage {
     to: Vec<String>,
-    /// The recipients that the receiver will reject.
+    /// The recipients that must bounce.
     refused: Vec<u16>,
     text: String,
     /// For a mail merge, the `XDFN` command of each recipient; otherwise empty.
@@ -215,10 +247,14 @@ fn build_message(load: &Load, id: u32) -> OutgoingMessage {
     let mut refused = Vec::new();
     let mut address = |n: u16| {
         let bounces = load.bounces > 0.0 && rng.random_bool(load.bounces);
-        refused.extend(bounces.then_some(n));
-        let kind = if bounces { Kind::Bounce } else { Kind::Mail };
-        let domain = &load.domains[(id as usize + usize::from(n)) % load.domains.len()];
-        test_message::address(Recipient { id, n }, kind, domain)
+        let to = Recipient { id, n };
+        let kind = match (load.is_suppressed(to), bounces) {
+            (true, _) => Kind::Suppressed,
+            (false, true) => Kind::Bounce,
+            (false, false) => Kind::Mail,
+        };
+        refused.extend((kind != Kind::Mail).then_some(n));
+        load.address(to, kind)
     };
     let to = (0..count).map(&mut address).collect();
     let form = if load.campaign { Form::of(id) } else { Form::Other };
@@ -233,8 +269,13 @@ fn build_message(load: &Load, id: u32) -> OutgoingMessage {
 
 /// A worker that sends messages, reconnecting as needed, until all are sent.
 async fn work(shared: Arc<Shared>, number: usize) {
-    let mut link = Link { shared: &shared, node: number % shared.load.nodes.len(), open: None };
+    let home = number % shared.load.nodes.len();
+    let mut link = Link { shared: &shared, node: home, open: None };
     while let Some(id) = shared.next().await {
+        if shared.load.returns_home && link.node != home {
+            link.close().await;
+            link.node = home;
+        }
         let parcel = build_message(&shared.load, id);
         let mut attempts = Vec::new();
         loop {

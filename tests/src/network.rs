@@ -14,6 +14,8 @@ use anyhow::{Context, Result, ensure};
 
 const PREFIX: &str = "cvy";
 const HOST: u8 = 254;
+/// The last octet of a proxy's address exceeds that of its node by this much.
+const PROXY_OFFSET: u8 = 128;
 
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
@@ -25,6 +27,7 @@ pub struct Network {
     base: [u8; 3],
     namespaces: u8,
     cuts: Vec<(u8, u8)>,
+    has_proxies: bool,
 }
 
 impl Network {
@@ -62,7 +65,7 @@ impl Network {
         let number = NEXT.fetch_add(1, Ordering::SeqCst);
         let name = format!("{PREFIX}{}x{number}", std::process::id());
         let base = free_base()?;
-        let network = Self { name, base, namespaces: 0, cuts: Vec::new() };
+        let network = Self { name, base, namespaces: 0, cuts: Vec::new(), has_proxies: false };
         let bridge = network.bridge();
         ip(&["link", "add", &bridge, "type", "bridge"])?;
         let address = format!("{}/24", network.host());
@@ -105,6 +108,19 @@ impl Network {
         let address = self.on(last);
         let space = self.namespace(node);
         ip(&["-n", &space, "addr", "add", &format!("{address}/24"), "dev", "eth0"])?;
+        Ok(address)
+    }
+
+    /// Gives the host the [`proxy_address`] of a node, and returns it. Cuts then apply to packets
+    /// from that address as to the node's own.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the address cannot be added.
+    pub fn add_proxy_address(&mut self, node: u8) -> Result<IpAddr> {
+        let address = proxy_address(self.address(node));
+        ip(&["addr", "add", &format!("{address}/24"), "dev", &self.bridge()])?;
+        self.has_proxies = true;
         Ok(address)
     }
 
@@ -186,8 +202,11 @@ impl Network {
     /// Rewrites the packet filter rules of a node's namespace to match the current cuts.
     fn filter(&self, node: u8) -> Result<()> {
         let from = self.cuts.iter().filter(|(_, to)| *to == node).map(|(from, _)| *from);
-        let rules: String =
-            from.map(|from| format!("ip saddr {} drop\n", self.address(from))).collect();
+        let mut sources: Vec<IpAddr> = from.map(|from| self.address(from)).collect();
+        if self.has_proxies {
+            sources.extend(sources.clone().into_iter().map(proxy_address));
+        }
+        let rules: String = sources.iter().map(|from| format!("ip saddr {from} drop\n")).collect();
         let chain = "type filter hook input priority 0; policy accept;";
         // Older versions of nft require a newline after every brace.
         let text = format!(
@@ -206,6 +225,14 @@ impl Drop for Network {
         }
         let _ = ip(&["link", "del", &self.bridge()]);
     }
+}
+
+/// The host's address from which proxies forward the packets of the node with this address.
+#[must_use]
+pub fn proxy_address(node: IpAddr) -> IpAddr {
+    let IpAddr::V4(node) = node else { return node };
+    let [a, b, c, last] = node.octets();
+    Ipv4Addr::new(a, b, c, last | PROXY_OFFSET).into()
 }
 
 /// Removes the namespaces and links left behind by processes that no longer exist.

@@ -1,14 +1,14 @@
 //! A fault-injecting TCP proxy in front of a node's cluster listener. It can add delay and jitter,
 //! stall traffic, or refuse connections.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Result;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -29,6 +29,14 @@ pub struct LinkConditions {
     pub stalled_after_bytes: Option<u64>,
 }
 
+impl LinkConditions {
+    /// A link with this round-trip time. Timers add up to a millisecond in each direction.
+    #[must_use]
+    pub fn round_trip(time: Duration) -> Self {
+        Self { delay: time / 2, ..Self::default() }
+    }
+}
+
 /// A running proxy; it stops when dropped.
 pub struct Proxy {
     /// The address on which it listens.
@@ -40,6 +48,8 @@ pub struct Proxy {
 
 /// The number of chunks buffered per direction. Further data waits in the sender's socket.
 const MAX_BUFFERED_CHUNKS: usize = 64;
+/// The same for a link with a delay, where the buffer must not limit the bandwidth.
+const MAX_DELAYED_CHUNKS: usize = 8192;
 const CHUNK_BYTES: usize = 16 * 1024;
 
 impl Proxy {
@@ -49,12 +59,26 @@ impl Proxy {
     ///
     /// Fails if the address cannot be bound.
     pub async fn start(listen: SocketAddr, to: SocketAddr) -> Result<Self> {
+        Self::start_with_source(listen, to, |_| Ipv4Addr::UNSPECIFIED.into()).await
+    }
+
+    /// Like [`Self::start`]. `source` maps a client's address to the one from which the proxy
+    /// connects for that client.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the address cannot be bound.
+    pub async fn start_with_source(
+        listen: SocketAddr,
+        to: SocketAddr,
+        source: fn(IpAddr) -> IpAddr,
+    ) -> Result<Self> {
         let listener = TcpListener::bind(listen).await?;
         let address = listener.local_addr()?;
         let (conditions, watched) = watch::channel(LinkConditions::default());
         let mut tasks = JoinSet::new();
         let has_stalled = Arc::new(AtomicBool::new(false));
-        tasks.spawn(accept(listener, to, watched, Arc::clone(&has_stalled)));
+        tasks.spawn(accept(listener, to, source, watched, Arc::clone(&has_stalled)));
         Ok(Self { address, conditions, has_stalled, _tasks: tasks })
     }
 
@@ -74,6 +98,7 @@ impl Proxy {
 async fn accept(
     listener: TcpListener,
     to: SocketAddr,
+    source: fn(IpAddr) -> IpAddr,
     conditions: watch::Receiver<LinkConditions>,
     has_stalled: Arc<AtomicBool>,
 ) {
@@ -81,8 +106,9 @@ async fn accept(
     loop {
         tokio::select! {
             accepted = listener.accept() => {
-                if let Ok((stream, _)) = accepted {
-                    links.spawn(link(stream, to, conditions.clone(), Arc::clone(&has_stalled)));
+                if let Ok((stream, client)) = accepted {
+                    let (from, has_stalled) = (source(client.ip()), Arc::clone(&has_stalled));
+                    links.spawn(link(stream, from, to, conditions.clone(), has_stalled));
                 }
             }
             Some(_) = links.join_next() => {}
@@ -90,8 +116,15 @@ async fn accept(
     }
 }
 
+async fn connect(from: IpAddr, to: SocketAddr) -> std::io::Result<TcpStream> {
+    let socket = TcpSocket::new_v4()?;
+    socket.bind((from, 0).into())?;
+    socket.connect(to).await
+}
+
 async fn link(
     near: TcpStream,
+    from: IpAddr,
     to: SocketAddr,
     mut conditions: watch::Receiver<LinkConditions>,
     has_stalled: Arc<AtomicBool>,
@@ -99,7 +132,7 @@ async fn link(
     if conditions.borrow().refused {
         return;
     }
-    let Ok(far) = TcpStream::connect(to).await else { return };
+    let Ok(far) = connect(from, to).await else { return };
     // Disable Nagle's algorithm. Errors are ignored, because a dead socket will fail soon anyway.
     let _ = (near.set_nodelay(true), far.set_nodelay(true));
     let (near_read, near_write) = near.into_split();
@@ -119,7 +152,7 @@ async fn forward(
     mut conditions: watch::Receiver<LinkConditions>,
     has_stalled: &AtomicBool,
 ) {
-    let (pieces, mut due) = mpsc::channel::<(Instant, Arc<[u8]>)>(MAX_BUFFERED_CHUNKS);
+    let (pieces, mut due) = mpsc::channel::<(Instant, Arc<[u8]>)>(MAX_DELAYED_CHUNKS);
     let reading = {
         let conditions = conditions.clone();
         async move {
@@ -127,7 +160,10 @@ async fn forward(
             while let Ok(n @ 1..) = from.read(&mut buffer).await {
                 let LinkConditions { delay, jitter, .. } = *conditions.borrow();
                 let at = Instant::now() + delay + jitter.mul_f64(rand::random());
-                if pieces.send((at, buffer[..n].into())).await.is_err() {
+                let unused =
+                    if delay.is_zero() { MAX_DELAYED_CHUNKS - MAX_BUFFERED_CHUNKS } else { 0 };
+                let has_room = pieces.reserve_many(unused + 1).await.is_ok();
+                if !has_room || pieces.send((at, buffer[..n].into())).await.is_err() {
                     return;
                 }
             }
@@ -136,7 +172,10 @@ async fn forward(
     let writing = async move {
         let mut carried_bytes = 0;
         while let Some((at, piece)) = due.recv().await {
-            tokio::time::sleep_until(at).await;
+            // A timer would round even a past deadline up to the next millisecond.
+            if at > Instant::now() {
+                tokio::time::sleep_until(at).await;
+            }
             let is_open = |conditions: &LinkConditions| {
                 let is_spent =
                     conditions.stalled_after_bytes.is_some_and(|most| carried_bytes >= most);
@@ -172,6 +211,17 @@ mod tests {
             }
         });
         address
+    }
+
+    #[tokio::test]
+    async fn a_delay_does_not_limit_the_bandwidth() {
+        let proxy = Proxy::start("127.0.0.1:0".parse().unwrap(), echo().await).await.unwrap();
+        let round_trip = Duration::from_secs(1);
+        proxy.set(LinkConditions::round_trip(round_trip));
+        let (mut read, mut write) = TcpStream::connect(proxy.address).await.unwrap().into_split();
+        let (sent, mut received, start) = (vec![1; 24 << 20], vec![0; 24 << 20], Instant::now());
+        tokio::try_join!(write.write_all(&sent), read.read_exact(&mut received)).unwrap();
+        assert!((round_trip..6 * round_trip).contains(&start.elapsed()), "{:?}", start.elapsed());
     }
 
     #[tokio::test]

@@ -35,9 +35,7 @@ pub fn read(directory: &Path, stem: &str) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     for path in files(directory, stem)? {
         let text = std::fs::read(&path)?;
-        // The last line may be partly written, so read only complete lines.
-        let whole = text.iter().rposition(|b| *b == b'\n').map_or(0, |n| n + 1);
-        let mut reader = csv::Reader::from_reader(&text[..whole]);
+        let mut reader = csv::Reader::from_reader(complete_lines(&text));
         let headers = reader.headers().with_context(|| path.display().to_string())?.clone();
         for record in reader.records() {
             let record = record.with_context(|| path.display().to_string())?;
@@ -46,4 +44,9 @@ pub fn read(directory: &Path, stem: &str) -> Result<Vec<Row>> {
         }
     }
     Ok(rows)
+}
+
+/// The text without its last line, if that is only partly written.
+pub(crate) fn complete_lines(text: &[u8]) -> &[u8] {
+    &text[..text.iter().rposition(|b| *b == b'\n').map_or(0, |n| n + 1)]
 }

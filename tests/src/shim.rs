@@ -1,8 +1,9 @@
-//! Fault injection with `LD_PRELOAD`: slow disks, failing fsyncs, power cuts and clock jumps. The
-//! library (`shim.c`) is preloaded into a node and controlled through files.
+//! Fault injection with `LD_PRELOAD`: slow and hung disks, failing fsyncs, power cuts and clock
+//! jumps. The library (`shim.c`) is preloaded into a node and controlled through files.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -16,7 +17,13 @@ const SOURCE: &str = include_str!("shim/shim.c");
 const DELAY: u64 = 0;
 const FAILURES: u64 = 8;
 const WALL: u64 = 16;
-const CONTROL: usize = 24;
+const HANGING: u64 = 24;
+const HANGING_PREFIX: u64 = 32;
+const MAX_PREFIX_BYTES: usize = 1024;
+const CONTROL: usize = HANGING_PREFIX as usize + MAX_PREFIX_BYTES;
+
+/// A day, in the unit of [`Control::shift_wall`].
+pub const DAY_MS: i64 = 86_400_000;
 
 /// The environment variable that sets a constant fsync delay, in microseconds.
 pub const ALWAYS_SLOW: &str = "CHAOS_DELAY_US";
@@ -75,12 +82,34 @@ impl Shim {
         ];
         Ok(pairs.map(|(name, path)| (name.to_owned(), path.display().to_string())).to_vec())
     }
+
+    /// Control over a node that is yet to start in `directory`, which is created if necessary.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the control file cannot be written.
+    pub fn control(&self, directory: &Path) -> Result<Control> {
+        fs::create_dir_all(directory)?;
+        self.environment(directory)?;
+        Control::of(directory)
+    }
 }
 
-/// Control over the disk and the clock of a node that was started with the library.
+/// The calls that block on a hung disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hang {
+    /// `fsync` and `fdatasync`.
+    Syncs = 1,
+    /// Those, and every write.
+    SyncsAndWrites = 3,
+}
+
+/// Control over the disk and the clock of a node that was started with the library. Its
+/// settings outlast a restart of the node.
 #[derive(Debug)]
 pub struct Control {
     file: File,
+    directory: PathBuf,
 }
 
 impl Control {
@@ -95,7 +124,7 @@ impl Control {
             .write(true)
             .open(path)
             .context("the node was not started with the fault injection library")?;
-        Ok(Self { file })
+        Ok(Self { file, directory: directory.canonicalize()? })
     }
 
     /// Adds `delay` to every fsync from now on.
@@ -115,6 +144,28 @@ impl Control {
     /// Fails if the control file cannot be written.
     pub fn fail(&self, syncs: u64) -> Result<()> {
         Ok(self.file.write_all_at(&syncs.to_ne_bytes(), FAILURES)?)
+    }
+
+    /// Blocks these calls until [`Self::release`], on the files in the node's directory whose
+    /// relative path starts with `prefix`: `""` for all, `"spool"`, or `"acct"` for `acct*.csv`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the control file cannot be written.
+    pub fn hang(&self, calls: Hang, prefix: &str) -> Result<()> {
+        let prefix = [self.directory.join(prefix).as_os_str().as_bytes(), &[0]].concat();
+        ensure!(prefix.len() <= MAX_PREFIX_BYTES, "the path is too long");
+        self.file.write_all_at(&prefix, HANGING_PREFIX)?;
+        Ok(self.file.write_all_at(&(calls as u64).to_ne_bytes(), HANGING)?)
+    }
+
+    /// Lets the blocked calls continue.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the control file cannot be written.
+    pub fn release(&self) -> Result<()> {
+        Ok(self.file.write_all_at(&0_u64.to_ne_bytes(), HANGING)?)
     }
 
     /// Offsets the wall clock by `ms` milliseconds. The monotonic clock is not affected.
@@ -203,6 +254,23 @@ mod tests {
     }
 
     #[test]
+    fn only_the_chosen_calls_on_the_chosen_files_hang() {
+        let directory = tempfile::tempdir().unwrap();
+        let shim = Shim::build(directory.path()).unwrap();
+        let path = directory.path();
+        let control = shim.control(path).unwrap();
+        let script = "for call in 'sync acct' 'dd status=none if=shim.c of=acct' 'sync other'; do \
+                      timeout 1 $call; echo $?; done";
+        shell(&shim, path, "touch acct other");
+        control.hang(Hang::Syncs, "acct").unwrap();
+        assert_eq!(shell(&shim, path, script), "124\n0\n0\n");
+        control.hang(Hang::SyncsAndWrites, "acct").unwrap();
+        assert_eq!(shell(&shim, path, script), "124\n124\n0\n");
+        control.release().unwrap();
+        assert_eq!(shell(&shim, path, script), "0\n0\n0\n");
+    }
+
+    #[test]
     fn fsync_failures_and_clock_jumps_are_injected() {
         let directory = tempfile::tempdir().unwrap();
         let build = tempfile::tempdir().unwrap();
@@ -211,7 +279,7 @@ mod tests {
         shim.environment(path).unwrap();
         let control = Control::of(path).unwrap();
         control.fail(1).unwrap();
-        control.shift_wall(-86_400_000 * 365).unwrap();
+        control.shift_wall(-365 * DAY_MS).unwrap();
         let script = "printf a > a; sync a 2>&- || echo fails; sync a && echo works; date +%Y";
         let said = shell(&shim, path, script);
         let years = said.strip_prefix("fails\nworks\n").unwrap().trim().parse::<u32>().unwrap();

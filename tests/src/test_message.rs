@@ -20,6 +20,8 @@ pub enum Kind {
     Mail,
     /// Reject the recipient permanently.
     Bounce,
+    /// Accept the recipient, although it is suppressed and should get no mail.
+    Suppressed,
 }
 
 impl Kind {
@@ -27,6 +29,7 @@ impl Kind {
         match self {
             Self::Mail => 'm',
             Self::Bounce => 'b',
+            Self::Suppressed => 's',
         }
     }
 }
@@ -45,6 +48,7 @@ pub fn recognise(address: &str) -> Option<(Kind, Recipient)> {
     let (kind, numbers) = match local.split_at_checked(1)? {
         ("m", numbers) => (Kind::Mail, numbers),
         ("b", numbers) => (Kind::Bounce, numbers),
+        ("s", numbers) => (Kind::Suppressed, numbers),
         _ => return None,
     };
     let (id, n) = numbers.split_once('.')?;
@@ -177,7 +181,7 @@ mod tests {
     #[test]
     fn addresses_round_trip() {
         let recipient = Recipient { id: 12, n: 3 };
-        for kind in [Kind::Mail, Kind::Bounce] {
+        for kind in [Kind::Mail, Kind::Bounce, Kind::Suppressed] {
             let text = address(recipient, kind, "one.example");
             assert_eq!(recognise(&text), Some((kind, recipient)));
             assert_eq!(recognise(&format!("<{text}> NOTIFY=NEVER")), Some((kind, recipient)));

@@ -165,8 +165,8 @@ impl TestRun {
         let shared = configuration(&targets, &receivers, &extra_config);
         let encrypted = targets.iter().zip(0..).filter(|(target, _)| target.encrypted);
         let encrypted_only = encrypted.map(|(_, number)| number).collect();
-        let plan =
-            ClusterSpec { nodes, topology, directory, shared, shim, disk_mib, proxies, program };
+        let plain = ClusterSpec::new(nodes, &directory, shared);
+        let plan = ClusterSpec { topology, shim, disk_mib, proxies, program, ..plain };
         let cluster = Cluster::bootstrap(plan).await?;
         let (limits, faults, minorities) = Default::default();
         Ok(Self {
@@ -401,11 +401,21 @@ fn configuration(targets: &[Target], receivers: &[Receiver], extra_config: &str)
 
 /// The delivery and bounce rows of a node, in file order.
 pub(crate) fn read(directory: &Path) -> Result<Vec<Row>> {
-    let row = |row: rows::Row| {
-        let (_, recipient) = test_message::recognise(row.get("rcpt")?)?;
-        Some(Row { recipient, delivered: row.get("type")? == "d" })
-    };
-    Ok(rows::read(directory, "acct")?.into_iter().filter_map(row).collect())
+    let mut found = Vec::new();
+    for path in rows::files(directory, "acct")? {
+        let text = std::fs::read(&path)?;
+        let mut reader = csv::Reader::from_reader(rows::complete_lines(&text));
+        let header = reader.headers()?;
+        let column = |name| header.iter().position(|title| title == name);
+        let (Some(kind), Some(rcpt)) = (column("type"), column("rcpt")) else { continue };
+        let mut record = csv::StringRecord::new();
+        while reader.read_record(&mut record).with_context(|| path.display().to_string())? {
+            let delivered = &record[kind] == "d";
+            let recognised = test_message::recognise(&record[rcpt]);
+            found.extend(recognised.map(|(_, recipient)| Row { recipient, delivered }));
+        }
+    }
+    Ok(found)
 }
 
 fn replica(node: u8, member: &crate::cluster::Member) -> Result<Replica> {

@@ -4,7 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use anyhow::{Result, bail};
 
-use crate::network::Network;
+use crate::network::{Network, proxy_address};
+use crate::proxy::Proxy;
 
 /// The network on which the nodes run.
 #[derive(Debug)]
@@ -84,6 +85,21 @@ impl Topology {
             Self::Namespaces(_) => Ipv4Addr::LOCALHOST.into(),
         };
         Ok(SocketAddr::new(self.address(node), crate::ports::reserve(probed)?))
+    }
+
+    /// Starts a proxy in front of a node's listener. Partitions also apply to its traffic.
+    ///
+    /// # Errors
+    ///
+    /// Fails if its address cannot be added or bound.
+    pub async fn start_proxy(&mut self, node: u8, listener: SocketAddr) -> Result<Proxy> {
+        match self {
+            Self::Loopback(_) => Proxy::start(SocketAddr::new(listener.ip(), 0), listener).await,
+            Self::Namespaces(network) => {
+                let address = SocketAddr::new(network.add_proxy_address(node)?, 0);
+                Proxy::start_with_source(address, listener, proxy_address).await
+            }
+        }
     }
 
     /// The namespace network, which can inject partitions.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use tokio::task::spawn_blocking;
 
 use super::campaign::Form;
@@ -48,6 +48,8 @@ pub struct Workload {
     pub lines: &'static str,
     /// Whether Convoy needs what replicated DKIM keys depend on: a sealing key and their DNS records.
     pub has_tenant_keys: bool,
+    /// The round-trip time between Convoy's nodes. If it is set, they connect through proxies.
+    pub round_trip: Option<Duration>,
 }
 
 /// What the messages of a workload contain.
@@ -74,6 +76,8 @@ pub enum Receivers {
 
 /// The number of nodes of a cluster that store each message.
 const REPLICAS: u8 = 3;
+/// How long the nodes take to notice another round-trip time.
+const ADAPTATION_TIME: Duration = Duration::from_secs(3);
 /// Bytes in a MiB.
 pub(super) const MIB: f64 = (1 << 20) as f64;
 
@@ -129,6 +133,29 @@ pub async fn domains(stage: &Testbed<'_>, workload: &Workload) -> Result<Sample>
         if let [Some(before), Some(many), Some(after)] = all {
             sample.metrics.insert(percent, 100.0 * many / f64::midpoint(before, after));
         }
+    }
+    Ok(sample)
+}
+
+/// Measures the workload with its round-trip time between the nodes, and compares it with the same
+/// nodes without a delay, before and after. All three runs pay for the proxies.
+///
+/// # Errors
+///
+/// As [`flow`].
+pub async fn distance(stage: &Testbed<'_>, workload: &Workload) -> Result<Sample> {
+    let round_trip = workload.round_trip.context("the workload has no round-trip time")?;
+    let with = async |round_trip| {
+        stage.running.set_round_trip(round_trip)?;
+        tokio::time::sleep(ADAPTATION_TIME).await;
+        flow(stage, workload).await
+    };
+    let before = with(Duration::ZERO).await?;
+    let mut sample = with(round_trip).await?;
+    let after = with(Duration::ZERO).await?;
+    let rates = [&before, &sample, &after].map(|sample| sample.metrics.get(&Metric::Rate).copied());
+    if let [Some(before), Some(delayed), Some(after)] = rates {
+        sample.metrics.insert(Metric::BaselineRate, 100.0 * delayed / f64::midpoint(before, after));
     }
     Ok(sample)
 }

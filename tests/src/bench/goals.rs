@@ -45,6 +45,15 @@ type Row = (&'static str, System, Measure, Bound);
 const GOALS: &[(&str, &[Row])] = &[
     ("campaign", CAMPAIGN),
     (
+        "distance-30ms",
+        &[(
+            "% of the rate without a delay",
+            Convoy3,
+            Absolute(Metric::BaselineRate),
+            AtLeast(70.0),
+        )],
+    ),
+    (
         "flow",
         &[
             ("one node, x postfix", Convoy, TimesPostfix, AtLeast(12.0)),

@@ -62,7 +62,7 @@ pub enum Metric {
     FanOutCpu,
     /// The delivery rate as a percentage of the rate limit.
     LimitUsed,
-    /// The rate with many objects, in percent of that of a system without them.
+    /// The rate in percent of that of a system without the objects, history or delay under test.
     BaselineRate,
     /// The memory per node beyond that of a system without the objects, in MiB.
     ExtraMemory,

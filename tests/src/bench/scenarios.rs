@@ -6,7 +6,7 @@ use anyhow::Result;
 
 use super::backlog::{backlog, restart};
 use super::campaign::Form;
-use super::flow::{Content, Receivers, Workload, campaign, crowd, domains, flow, nodes};
+use super::flow::{Content, Receivers, Workload, campaign, crowd, distance, domains, flow, nodes};
 use super::handshakes::{connections, handshakes};
 use super::latency::latency;
 use super::lookups;
@@ -50,6 +50,8 @@ pub enum Method {
     Campaign,
     /// Maximum throughput, alternating with a single-domain baseline.
     Domains,
+    /// Maximum throughput with a delay between the nodes, alternating with none.
+    Distance,
     /// Maximum throughput, with the sessions multiplied by the number of nodes.
     Nodes,
     /// More concurrent message data than the server may hold in memory.
@@ -90,6 +92,7 @@ impl Method {
             Self::Flow | Self::Campaign | Self::Domains | Self::Connections => Some(Metric::Rate),
             Self::Handshakes => Some(Metric::Handshakes),
             Self::Nodes
+            | Self::Distance
             | Self::Crowd
             | Self::Latency
             | Self::Backlog
@@ -124,6 +127,7 @@ impl Method {
             Self::HistoryLookup => lookups::delivered(stage, workload).await,
             Self::QueueLookup => lookups::queued(stage, workload).await,
             Self::Domains => domains(stage, workload).await,
+            Self::Distance => distance(stage, workload).await,
             Self::Nodes => nodes(stage, workload).await,
             Self::Crowd => crowd(stage, workload).await,
             Self::Latency => latency(stage, workload).await,
@@ -173,6 +177,7 @@ fn default_workload() -> Workload {
         rate_limit: None,
         lines: "",
         has_tenant_keys: false,
+        round_trip: None,
     }
 }
 
@@ -215,6 +220,7 @@ impl Scenario {
 pub fn scenarios() -> Vec<Scenario> {
     let groups = [
         campaign_scenarios,
+        distance_scenarios,
         mail_scenarios,
         domain_scenarios,
         client_scenarios,
@@ -267,6 +273,22 @@ fn campaign_scenarios() -> Vec<Scenario> {
             ..one("campaign-merge", "the campaign by XMRG, 500 recipients each", merge)
         },
         one("campaign-hops", "the campaign, with a next hop for each domain", hops),
+    ]
+}
+
+fn distance_scenarios() -> Vec<Scenario> {
+    let one = |name, about, ms| {
+        let round_trip = Some(Duration::from_millis(ms));
+        // Each session waits a round trip for every reply to a final dot.
+        let workload =
+            Workload { round_trip, sessions: 400, amount: seconds(10), ..campaign_workload() };
+        let scenario = Scenario::new(name, about, workload);
+        Scenario { method: Method::Distance, systems: &[System::Convoy3], ..scenario }
+    };
+    vec![
+        one("distance-2ms", "the campaign, 400 sessions, round trips of 2 ms between nodes", 2),
+        one("distance-30ms", "the campaign, 400 sessions, round trips of 30 ms between nodes", 30),
+        one("distance-80ms", "the campaign, 400 sessions, round trips of 80 ms between nodes", 80),
     ]
 }
 

@@ -71,6 +71,8 @@ pub struct SystemSetup {
     pub reply_delay: Duration,
     /// Convoy's `max-msg-rate` for each domain, in messages per second.
     pub rate_limit: Option<u32>,
+    /// Whether Convoy's nodes connect to each other through proxies.
+    pub has_proxies: bool,
     /// The directory in which Haraka and Exim are installed.
     pub peers: PathBuf,
     /// Extra lines for Convoy's configuration.
@@ -154,6 +156,8 @@ impl System {
             Some("it has no mail merge".to_owned())
         } else if workload.rate_limit.is_some() && !is_convoy {
             Some("the benchmark sets no rate limit for it".to_owned())
+        } else if workload.round_trip.is_some() && self.nodes() < Some(2) {
+            Some("it has no links between nodes to delay".to_owned())
         } else if workload.receivers == Receivers::EachWithRsa && !has_routes {
             Some("the benchmark gives it only one next hop".to_owned())
         } else {
@@ -257,6 +261,16 @@ impl Running {
         let (began, processes) = convoy::restart(cluster, end).await?;
         self.processes = processes;
         Ok(began)
+    }
+
+    /// Sets the round-trip time between the nodes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the system is not a cluster with proxies.
+    pub fn set_round_trip(&self, time: Duration) -> Result<()> {
+        let Kind::Convoy(cluster) = &self.kind else { bail!("only Convoy has several nodes") };
+        cluster.set_round_trip(time)
     }
 
     /// The number of queued recipients.

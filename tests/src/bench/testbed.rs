@@ -132,6 +132,7 @@ impl Bench {
             dkim_key: campaign.as_ref().map(|_| self.dkim_key.clone()),
             reply_delay: *workload.target.policy.delay.end(),
             rate_limit: workload.rate_limit,
+            has_proxies: workload.round_trip.is_some(),
             peers: self.peers.clone(),
             lines,
         };

@@ -1,29 +1,50 @@
 //! `make chaos`: runs clusters of real nodes under load and injected faults, prints a table and
 //! writes `chaos-report.json`.
 
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use convoy_tests::chaos::storage::Cell;
-use convoy_tests::chaos::{Options, Report, SCENARIOS, Scenario, run};
+use convoy_tests::chaos::{Options, Outcome, Report, SCENARIOS, Scenario, run};
 use convoy_tests::network;
+use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 /// Runs clusters of real nodes under load and injected faults, and checks that all invariants hold.
 #[derive(Debug, Parser)]
 #[command(name = "chaos", max_term_width = 100, after_help = EXAMPLES)]
 struct Arguments {
-    /// Seed for delays, message sizes and recipients; use it to reproduce a run.
+    /// Seed for faults, delays, message sizes and recipients; use it to reproduce a run.
     #[arg(long, value_name = "NUMBER")]
     seed: Option<u64>,
 
     /// Run only scenarios whose name contains this; may be given more than once.
     #[arg(long, value_name = "TEXT")]
     only: Vec<String>,
+
+    /// Leave out scenarios whose name contains this; may be given more than once.
+    #[arg(long, value_name = "TEXT")]
+    skip: Vec<String>,
+
+    /// How many scenarios run at a time. The default is two for each CPU; use 1 to measure times.
+    #[arg(long, value_name = "NUMBER")]
+    jobs: Option<NonZeroUsize>,
+
+    /// Messages per second instead of 20, for slow machines or unoptimised programs. Scenarios with
+    /// a tenant use half of it.
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u8).range(1..))]
+    rate: Option<u8>,
+
+    /// For how many minutes the scenario two-faults draws faults, instead of 20.
+    #[arg(long, value_name = "MINUTES")]
+    draw_minutes: Option<u64>,
 
     /// Repeat the scenarios with new seeds, and start no further scenario after this many minutes.
     /// By default each scenario runs once.
@@ -43,19 +64,21 @@ const EXAMPLES: &str = "Examples:
   chaos --list
   chaos --only kill-leader --seed 7
   chaos --only storage-blob --only snapshot-sender
-  chaos --minutes 60
+  chaos --only two-faults --draw-minutes 60
+  chaos --skip two-faults --minutes 60
 
 Exit status: 0 if all invariants held, 1 if one was violated or a run failed.";
 
 /// A scenario of fault steps under load, or a cell of the storage fault matrix.
+#[derive(Clone, Copy)]
 enum Run {
-    Steps(&'static Scenario),
+    Steps(Scenario),
     Storage(Cell),
 }
 
 impl Run {
     fn run_all() -> impl Iterator<Item = Self> {
-        SCENARIOS.iter().map(Self::Steps).chain(Cell::all().into_iter().map(Self::Storage))
+        SCENARIOS.iter().copied().map(Self::Steps).chain(Cell::all().into_iter().map(Self::Storage))
     }
 
     fn name(&self) -> String {
@@ -72,15 +95,22 @@ impl Run {
         }
     }
 
-    async fn add_to(&self, report: &mut Report, seed: u64) {
+    /// Returns the name and the reason if the scenario cannot run on this machine.
+    async fn run(self, options: Options) -> Result<Outcome, (&'static str, String)> {
         match self {
-            Self::Steps(scenario) => match run(scenario, Options::new(seed)).await {
-                Ok(outcome) => report.outcomes.push(outcome),
-                Err(why) => report.skipped.push((scenario.name, why)),
-            },
-            Self::Storage(cell) => report.outcomes.push(cell.run(seed).await),
+            Self::Steps(scenario) => {
+                run(&scenario, options).await.map_err(|why| (scenario.name, why))
+            }
+            Self::Storage(cell) => Ok(cell.run(options.seed).await),
         }
     }
+}
+
+/// The runs that have yet to start, each with its options, and the report on those that have ended.
+struct Progress {
+    waiting: Box<dyn Iterator<Item = (Run, Options)> + Send>,
+    report: Report,
+    path: PathBuf,
 }
 
 #[tokio::main]
@@ -92,10 +122,7 @@ async fn main() -> ExitCode {
         }
         return ExitCode::SUCCESS;
     }
-    let done = tokio::select! {
-        done = run_all(&arguments) => done,
-        why = interrupted() => why.and_then(|name| anyhow::bail!("interrupted by {name}")),
-    };
+    let done = run_all(&arguments).await;
     // Remove any network namespaces that a run left behind.
     network::sweep();
     match done {
@@ -116,49 +143,92 @@ async fn interrupted() -> Result<&'static str> {
     }
 }
 
+fn select(arguments: &Arguments) -> Vec<Run> {
+    let wanted = |run: &Run| {
+        let has_any =
+            |parts: &[String]| parts.iter().any(|part| run.name().contains(part.as_str()));
+        (arguments.only.is_empty() || has_any(&arguments.only)) && !has_any(&arguments.skip)
+    };
+    let adjust = |run| match (run, arguments.draw_minutes) {
+        (Run::Steps(scenario), Some(minutes)) if !scenario.draws_for.is_zero() => {
+            Run::Steps(scenario.draws_for(Duration::from_secs(minutes * 60)))
+        }
+        _ => run,
+    };
+    Run::run_all().filter(wanted).map(adjust).collect()
+}
+
 async fn run_all(arguments: &Arguments) -> Result<bool> {
     let seed = arguments.seed.unwrap_or_else(|| u64::from(rand::random::<u32>()));
     println!("chaos: seed {seed}");
-    let wanted = |scenario: &Run| {
-        let mut only = arguments.only.iter();
-        arguments.only.is_empty() || only.any(|part| scenario.name().contains(part.as_str()))
-    };
-    let chosen: Vec<Run> = Run::run_all().filter(wanted).collect();
+    let chosen = select(arguments);
     ensure!(!chosen.is_empty(), "no scenario has that name; --list shows the names");
     let end = arguments.minutes.map(|minutes| Instant::now() + Duration::from_secs(minutes * 60));
-    let mut report = Report { seed, ..Report::default() };
-    for round in 0.. {
-        for scenario in &chosen {
-            if end.is_some_and(|end| Instant::now() > end) {
-                return finish(arguments, &report);
-            }
-            let seed = seed.wrapping_add(round);
-            println!("chaos: {} (seed {seed}): {}", scenario.name(), scenario.about());
-            scenario.add_to(&mut report, seed).await;
-            report.load_average = load_average();
-            write(arguments, &report)?;
-        }
-        if end.is_none() {
-            break;
-        }
+    let first = Options::new(seed);
+    let rate = arguments.rate.map_or(first.rate, f64::from);
+    let rounds = 0..if end.is_some() { u64::MAX } else { 1 };
+    let waiting = rounds
+        .flat_map(move |round| {
+            let options = Options { seed: seed.wrapping_add(round), rate, ..first };
+            chosen.clone().into_iter().map(move |run| (run, options))
+        })
+        .take_while(move |_| end.is_none_or(|end| Instant::now() <= end));
+    let progress = Arc::new(Mutex::new(Progress {
+        waiting: Box::new(waiting),
+        report: Report { seed, ..Report::default() },
+        path: arguments.report.clone(),
+    }));
+    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+    let mut jobs = JoinSet::new();
+    for _ in 0..arguments.jobs.map_or(2 * cpus, usize::from) {
+        let (runtime, progress) = (Handle::current(), Arc::clone(&progress));
+        // A scenario makes blocking calls, which must not delay the others or their receivers.
+        jobs.spawn_blocking(move || runtime.block_on(work_until_interrupted(&progress)));
     }
-    finish(arguments, &report)
+    let done: Result<()> = jobs.join_all().await.into_iter().collect();
+    let progress = progress.lock().expect("the lock is not poisoned");
+    print!("\n{}", progress.report.table());
+    println!("chaos: the report is in {}", arguments.report.display());
+    done.map(|()| progress.report.passed())
+}
+
+async fn work_until_interrupted(progress: &Mutex<Progress>) -> Result<()> {
+    tokio::select! {
+        done = Box::pin(work(progress)) => done,
+        why = interrupted() => why.and_then(|name| anyhow::bail!("interrupted by {name}")),
+    }
+}
+
+/// Executes one waiting run after another.
+async fn work(progress: &Mutex<Progress>) -> Result<()> {
+    let lock = || progress.lock().expect("the lock is not poisoned");
+    let next = || lock().waiting.next();
+    while let Some((run, options)) = next() {
+        println!("chaos: {} (seed {}): {}", run.name(), options.seed, run.about());
+        let result = Box::pin(run.run(options)).await;
+        lock().record(result)?;
+    }
+    Ok(())
+}
+
+impl Progress {
+    fn record(&mut self, result: Result<Outcome, (&'static str, String)>) -> Result<()> {
+        match result {
+            Ok(outcome) => {
+                let verdict = if outcome.passed() { "passed" } else { "FAILED" };
+                println!("chaos: {} {verdict} after {:.0?}", outcome.name, outcome.took);
+                self.report.outcomes.push(outcome);
+            }
+            Err(skipped) => self.report.skipped.push(skipped),
+        }
+        self.report.load_average = load_average();
+        std::fs::write(&self.path, format!("{:#}\n", self.report.json()))
+            .with_context(|| format!("cannot write {}", self.path.display()))
+    }
 }
 
 /// The one-minute load average. Timings measured on a busy machine are unreliable.
 fn load_average() -> f64 {
     let text = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     text.split(' ').next().and_then(|first| first.parse().ok()).unwrap_or(0.0)
-}
-
-fn write(arguments: &Arguments, report: &Report) -> Result<()> {
-    let text = format!("{:#}\n", report.json());
-    std::fs::write(&arguments.report, text)
-        .with_context(|| format!("cannot write {}", arguments.report.display()))
-}
-
-fn finish(arguments: &Arguments, report: &Report) -> Result<bool> {
-    print!("\n{}", report.table());
-    println!("chaos: the report is in {}", arguments.report.display());
-    Ok(report.passed())
 }

@@ -2,43 +2,55 @@
 //! recorded history.
 
 mod disks;
+mod faults;
 mod idle;
+mod liveness;
+mod mail;
 
+use std::collections::{BTreeMap, HashSet};
+use std::fs::File;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use convoy_base::clock::Timestamp;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::{Instant, sleep, timeout};
 
+use self::disks::Bulk;
 use self::idle::idle;
+use super::draw::draw;
+use super::fault::healthy_majority;
 use super::objects::ObjectWriter;
 use super::report::{IdleUsage, Outcome};
-use super::{LOAD_AFTER_LAST_STEP, Needs, NodeSelector, Scenario, Step};
-use crate::history::{At, Limit, Rule, Sent, SubmitResult};
-use crate::invariants::{CheckResult, Invariant, Tolerance, Violation, check_invariants};
+use super::{FaultKind, LOAD_AFTER_LAST_STEP, Needs, NodeSelector, Scenario, Step};
+use crate::history::{At, Recipient, Sent, SubmitResult};
+use crate::invariants::{
+    CheckResult, Invariant, Tolerance, Violation, check_invariants, check_results,
+};
 use crate::load::{Load, Pace, Source};
 use crate::network::Network;
+use crate::node::eventually;
 use crate::proxy::LinkConditions;
 use crate::receiver::ReceiverPolicy;
-use crate::shim::{self, Control, Shim};
-use crate::test_run::{RunSpec, Target, TestRun};
+use crate::shim::{self, Shim};
+use crate::test_message::random_text;
+use crate::test_run::{self, RunSpec, TestRun};
+use crate::throttle::Throttle;
 use crate::topology::Topology;
 
-/// The maximum number of messages in one scenario.
-const MESSAGES: u32 = 20_000;
 /// The smallest cluster that survives the loss of one node.
 const NODES: u8 = 3;
-/// The cluster-wide connection limit for `limited.example`.
-const CONNECTIONS: u32 = 5;
-/// The cluster-wide limit of recipients per minute for `rate.example`.
-const PER_MINUTE: u32 = 900;
-/// A scenario fails if it takes longer than this.
-const SCENARIO_TIMEOUT: Duration = Duration::from_secs(600);
+/// A scenario fails if it takes longer than this, beyond the time for which it draws faults.
+const SCENARIO_TIMEOUT: Duration = Duration::from_secs(900);
 /// How long to wait for all accepted mail to reach a final result.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(180);
-const DISK_MIB: u32 = 192;
+const POLL_INTERVAL: Duration = Duration::from_millis(400);
+const DISK_MIB: u32 = 384;
+/// The receiver of [`FaultKind::Deferrals`].
+const DEFERRING: usize = 0;
 
 /// The options of a chaos run.
 #[derive(Clone, Copy, Debug)]
@@ -68,98 +80,66 @@ pub async fn run(scenario: &Scenario, options: Options) -> Result<Outcome, Strin
     let started = Instant::now();
     let setting = setting(scenario).map_err(|error| format!("{error:#}"))?;
     let mut outcome = Outcome::new(scenario.name);
-    let tried = timeout(SCENARIO_TIMEOUT, attempt(scenario, setting, options, &mut outcome)).await;
+    let limit = time_limit(scenario);
+    let tried = timeout(limit, Box::pin(attempt(scenario, setting, options, &mut outcome))).await;
     outcome.check = match tried {
         Ok(Ok(judgement)) => Ok(judgement),
         Ok(Err(error)) => Err(format!("{error:#}")),
-        Err(_) => Err(format!("timed out after {SCENARIO_TIMEOUT:?}")),
+        Err(_) => Err(format!("timed out after {limit:?}")),
     };
     outcome.took = started.elapsed();
     Ok(outcome)
 }
 
+fn time_limit(scenario: &Scenario) -> Duration {
+    SCENARIO_TIMEOUT + scenario.draws_for
+}
+
 fn setting(scenario: &Scenario) -> Result<RunSpec> {
-    let root = || rustix::process::geteuid().is_root();
+    let needs = |one| scenario.needs == one || scenario.needs == Needs::Everything;
     let directory = super::directory(scenario.name)?;
-    let place = if scenario.needs == Needs::Namespaces {
+    let place = if needs(Needs::Namespaces) {
         Network::available().map_err(anyhow::Error::msg)?;
         Topology::namespaces()?
     } else {
         Topology::loopback()
     };
-    let mut setting = RunSpec::new(NODES, place, directory.clone(), targets());
+    let mut setting = RunSpec::new(NODES, place, directory.clone(), mail::targets());
     setting.sign_mail()?;
-    match scenario.needs {
-        Needs::Nothing | Needs::Namespaces => {}
-        Needs::Shim => setting.shim = Some(Shim::build(&directory)?),
-        Needs::SmallDisks => {
-            ensure!(root(), "small disks need root");
-            setting.disk_mib = Some(DISK_MIB);
-        }
-        Needs::Proxies => setting.proxies = true,
+    setting.extra_config += mail::EVENT_STREAM;
+    setting.shim = needs(Needs::Shim).then(|| Shim::build(&directory)).transpose()?;
+    if needs(Needs::SmallDisks) {
+        ensure!(rustix::process::geteuid().is_root(), "small disks need root");
+        setting.disk_mib = Some(DISK_MIB);
     }
+    setting.proxies = needs(Needs::Proxies);
     Ok(setting)
-}
-
-fn targets() -> Vec<Target> {
-    let manner = |low, high| ReceiverPolicy {
-        delay: Duration::from_millis(low)..=Duration::from_millis(high),
-        ..ReceiverPolicy::default()
-    };
-    let target = |domain: &str, directives: String, encrypted, manner| Target {
-        domain: domain.to_owned(),
-        directives,
-        encrypted,
-        policy: manner,
-    };
-    let flaky = ReceiverPolicy { defer_recipients: 0.05, defer_messages: 0.05, ..manner(5, 20) };
-    vec![
-        // This receiver is slow, so that every node always has a message that is waiting for the
-        // reply to its final dot.
-        target("slow.example", String::new(), false, manner(300, 600)),
-        target("limited.example", format!(" max-smtp-out {CONNECTIONS}"), false, manner(150, 350)),
-        target("tls.example", String::new(), true, flaky),
-        target("rate.example", format!(" max-msg-rate {PER_MINUTE}/m"), false, manner(5, 20)),
-    ]
-}
-
-fn limits() -> Vec<Limit> {
-    let limit = |receiver, rule| Limit { receiver, source: None, rule };
-    let minute = Duration::from_secs(60);
-    vec![limit(1, Rule::Connections(CONNECTIONS)), limit(3, Rule::Recipients(PER_MINUTE, minute))]
-}
-
-fn load(trial: &TestRun, options: Options) -> Load {
-    let mut load = trial.load(MESSAGES);
-    load.pace = Pace::Open(options.rate);
-    load.connections = 12;
-    load.per_connection = 10;
-    load.recipients = 1..=3;
-    load.sizes = vec![300, 2_000, 2_000, 20_000, 200_000];
-    load.campaign = true;
-    load.bounces = 0.03;
-    load.retries = 30;
-    load.seed = options.seed;
-    load
 }
 
 async fn attempt(
     scenario: &Scenario,
-    setting: RunSpec,
+    mut setting: RunSpec,
     options: Options,
     outcome: &mut Outcome,
 ) -> Result<CheckResult> {
     let directory = setting.directory.clone();
+    if scenario.has_tenant {
+        let directives = mail::tenant_directives(&setting).await?;
+        setting.extra_config += &directives;
+    }
     let mut trial = TestRun::start(setting).await?;
-    trial.limits = limits();
-    let tried = attempt_on(&mut trial, scenario, options, outcome).await;
+    trial.limits = mail::limits();
+    let tried = Box::pin(attempt_on(&mut trial, scenario, options, &directory, outcome)).await;
     if tried.as_ref().is_ok_and(|judgement| judgement.violations.is_empty()) {
         drop(trial);
         // A successful run needs no inspection, so reclaim its disk space.
         let _ = std::fs::remove_dir_all(&directory);
         return tried;
     }
-    std::fs::write(directory.join("logs"), trial.cluster.logs())?;
+    // A node's own disk disappears with the run.
+    for node in trial.cluster.all() {
+        std::fs::write(directory.join(format!("node{node}.log")), trial.cluster.log(node))?;
+    }
     tried.with_context(|| format!("see {}", directory.display()))
 }
 
@@ -167,53 +147,125 @@ async fn attempt_on(
     trial: &mut TestRun,
     scenario: &Scenario,
     options: Options,
+    directory: &Path,
     outcome: &mut Outcome,
 ) -> Result<CheckResult> {
-    outcome.idle = idle(trial, options.idle).await?;
-    let source = trial.send(load(trial, options));
-    let writer = ObjectWriter::start(&trial.cluster);
-    let rng = StdRng::seed_from_u64(options.seed);
-    let (last, found) = (Vec::new(), Vec::new());
-    let mut engine = Engine {
-        trial,
-        source: &source,
-        outcome,
-        rng,
-        selected: last,
-        violations: found,
-        since: At::ZERO,
-        pushes: 0,
-    };
-    for _ in 0..scenario.times {
-        for step in scenario.steps {
-            engine.step(*step).await.with_context(|| format!("{step:?}"))?;
-        }
+    // One measurement is enough, so only the scenario without faults makes it.
+    if scenario.steps.iter().all(|step| matches!(step, Step::Wait(_))) && !scenario.has_tenant {
+        outcome.idle = idle(trial, options.idle).await?;
     }
-    let found = engine.violations;
+    let load = mail::load(trial, scenario, options);
+    if scenario.has_tenant {
+        mail::create_tenant(trial, directory).await?;
+    }
+    mail::suppress(trial, &load, scenario.has_tenant).await?;
+    let source = trial.send(load.clone());
+    let writer = ObjectWriter::start(&trial.cluster);
+    let journal = File::create(directory.join("steps"))?;
+    let mut engine = Engine::new(trial, &load, &source, outcome, journal);
+    let played = engine.play(scenario).await;
+    let Engine { violations, bulk_sent, .. } = engine;
+    played.with_context(|| {
+        let earlier: Vec<_> = violations.iter().map(ToString::to_string).collect();
+        format!("after the violations {earlier:?}")
+    })?;
     sleep(LOAD_AFTER_LAST_STEP).await;
     let (sent, changes) = tokio::join!(source.stop(), writer.stop());
-    trial.wait_for_rows(&sent, DELIVERY_TIMEOUT).await;
-    let mut judgement = check_invariants(&trial.history(sent).await?, Tolerance::default());
-    judgement.violations.extend(found);
+    let history = mail::history(trial, &load, [sent, bulk_sent].concat()).await?;
+    let mut judgement = check_invariants(&history, Tolerance::default());
+    judgement.violations.extend(check_results(&history));
+    judgement.violations.extend(violations);
     judgement.violations.extend(changes?.check(&trial.cluster).await?);
     Ok(judgement)
 }
 
 struct Engine<'a> {
     trial: &'a mut TestRun,
+    load: &'a Load,
     source: &'a Source,
     outcome: &'a mut Outcome,
+    /// The file that lists the steps with their times, for comparison with the nodes' logs.
+    journal: File,
     rng: StdRng,
     /// The nodes selected by the most recent step that selected any.
     selected: Vec<u8>,
-    /// When the current fault began.
+    /// The faults that have begun and not ended, each with its node.
+    faults: Vec<(FaultKind, u8)>,
+    /// When a fault last began or ended.
     since: At,
+    /// The nodes that these faults have left without a quorum, and since when.
+    minorities: Vec<(u8, At)>,
+    throttles: Vec<Throttle>,
+    bulk: Option<Bulk>,
+    /// The large messages of all faults so far.
+    bulk_sent: Vec<Sent>,
     /// Violations that the steps themselves detected.
     violations: Vec<Violation>,
     pushes: u32,
 }
 
-impl Engine<'_> {
+impl<'a> Engine<'a> {
+    fn new(
+        trial: &'a mut TestRun,
+        load: &'a Load,
+        source: &'a Source,
+        outcome: &'a mut Outcome,
+        journal: File,
+    ) -> Self {
+        Self {
+            trial,
+            load,
+            source,
+            outcome,
+            journal,
+            rng: StdRng::seed_from_u64(load.seed),
+            selected: Vec::new(),
+            faults: Vec::new(),
+            since: At::ZERO,
+            minorities: Vec::new(),
+            throttles: Vec::new(),
+            bulk: None,
+            bulk_sent: Vec::new(),
+            violations: Vec::new(),
+            pushes: 0,
+        }
+    }
+
+    async fn play(&mut self, scenario: &Scenario) -> Result<()> {
+        for _ in 0..scenario.times {
+            self.execute(scenario.steps).await?;
+        }
+        let end = Instant::now() + scenario.draws_for;
+        for round in (0..).take_while(|_| Instant::now() < end) {
+            self.note(&format!("round {round}"));
+            self.execute(&draw(self.load.seed, round)).await?;
+        }
+        Ok(())
+    }
+
+    async fn execute(&mut self, steps: &[Step]) -> Result<()> {
+        for step in steps {
+            self.note(&format!("{step:?}"));
+            let done = Box::pin(self.step(*step)).await;
+            // An exit is the likely cause of any other failure.
+            let done = self.check_exits().and(done);
+            done.with_context(|| format!("{step:?} during {:?}", self.faults))?;
+        }
+        Ok(())
+    }
+
+    fn note(&self, what: &str) {
+        // A run is valid without its journal.
+        let _ = writeln!(&self.journal, "{} {:.1?} {what}", Timestamp::now(), self.trial.now());
+    }
+
+    fn violate(&mut self, invariant: Invariant, what: &str) {
+        let what = format!("at {:.0?}, during {:?}: {what}", self.trial.now(), self.faults);
+        let violation = Violation::new(invariant, what);
+        self.note(&violation.to_string());
+        self.violations.push(violation);
+    }
+
     async fn step(&mut self, step: Step) -> Result<()> {
         match step {
             Step::Wait(ms) => {
@@ -228,18 +280,6 @@ impl Engine<'_> {
             }
             Step::Restart => self.restart().await,
             Step::Terminate(who) => self.terminate(who).await,
-            Step::Pause(who) => self.pause(who).await,
-            Step::Resume => self.resume(),
-            Step::Isolate(who) | Step::Bridge(who) | Step::Mute(who) => self.cut(step, who).await,
-            Step::Heal => self.heal(),
-            Step::Delay(delay, jitter) => {
-                let (delay, jitter) = (Duration::from_millis(delay), Duration::from_millis(jitter));
-                self.trial.cluster.set_conditions(LinkConditions {
-                    delay,
-                    jitter,
-                    ..LinkConditions::default()
-                })
-            }
             Step::Drain(who) => self.drain(who).await,
             Step::Undrain => {
                 let id = self.id(self.chosen()?);
@@ -254,11 +294,14 @@ impl Engine<'_> {
             }
             Step::Remove(who) => self.remove(who).await,
             Step::Push => self.push().await,
-            Step::Fill(_) | Step::Free => self.fill(step).await,
-            Step::SlowDisk(who, ms) => self.slow(who, ms).await,
-            Step::Clock(who, ms) => {
-                let node = self.choose_again(who).await?;
-                Control::of(&self.trial.cluster.member(node).directory)?.shift_wall(ms)
+            Step::Begin(kind, who) => self.begin(kind, who).await,
+            Step::Check => self.check().await,
+            Step::Reboot => self.reboot().await,
+            Step::End => self.end().await,
+            Step::Inject(kind, who) => {
+                self.begin(kind, who).await?;
+                self.check().await?;
+                self.end().await
             }
         }
     }
@@ -279,6 +322,7 @@ impl Engine<'_> {
             // Shares of limits are granted by partition leaders. The leader of `p0` grants as many
             // as any other, so it is a suitable choice.
             NodeSelector::Granting => cluster.wait_leader("p0").await?,
+            NodeSelector::Next(places) => (self.chosen()? + places) % NODES,
             NodeSelector::Leader | NodeSelector::Follower => {
                 let status = cluster.status().await?;
                 let leads = |node: &u8| {
@@ -295,14 +339,6 @@ impl Engine<'_> {
         };
         self.selected = vec![node];
         Ok(node)
-    }
-
-    /// The node that an earlier step selected, or else a newly selected one.
-    async fn choose_again(&mut self, who: NodeSelector) -> Result<u8> {
-        match self.selected.first() {
-            Some(node) => Ok(*node),
-            None => self.choose(who).await,
-        }
     }
 
     async fn gather(&mut self, who: NodeSelector) -> Result<()> {
@@ -341,7 +377,7 @@ impl Engine<'_> {
 
     async fn fail_sync(&mut self, node: u8) -> Result<At> {
         let from = self.trial.now();
-        let control = Control::of(&self.trial.cluster.member(node).directory)?;
+        let control = self.trial.cluster.control(node)?;
         // Fail every fsync until the node exits. A single failure might hit an accounting file,
         // which is not fatal.
         control.fail(u64::MAX)?;
@@ -380,45 +416,6 @@ impl Engine<'_> {
     async fn terminate(&mut self, who: NodeSelector) -> Result<()> {
         let node = self.choose(who).await?;
         self.trial.cluster.terminate(node).await
-    }
-
-    async fn pause(&mut self, who: NodeSelector) -> Result<()> {
-        let node = self.choose(who).await?;
-        self.trial.begin_fault("SIGSTOP", Some(node), true);
-        self.trial.cluster.pause(node).map(drop)
-    }
-
-    fn resume(&mut self) -> Result<()> {
-        self.trial.cluster.resume(self.chosen()?)?;
-        self.trial.end_faults();
-        Ok(())
-    }
-
-    async fn cut(&mut self, step: Step, who: NodeSelector) -> Result<()> {
-        let node = self.choose(who).await?;
-        let others: Vec<u8> =
-            self.trial.cluster.all().into_iter().filter(|other| *other != node).collect();
-        let next = *others.first().context("there is no other node")?;
-        let network = self.trial.cluster.topology.network()?;
-        match step {
-            Step::Isolate(_) => network.partition(&[node], &others)?,
-            Step::Bridge(_) => network.partition(&[node], &[next])?,
-            _ => others.iter().try_for_each(|other| network.cut(node, *other))?,
-        }
-        self.since = self.trial.now();
-        // The cut can change the leader of any Raft group, so delivery results may be lost on any
-        // node. The fault is therefore not tied to one node.
-        self.trial.begin_fault("cut", None, false);
-        self.selected = if matches!(step, Step::Isolate(_)) { vec![node] } else { Vec::new() };
-        Ok(())
-    }
-
-    fn heal(&mut self) -> Result<()> {
-        if let Ok(node) = self.chosen() {
-            self.trial.record_minority(node, self.since);
-        }
-        self.trial.end_faults();
-        self.trial.cluster.topology.network()?.heal()
     }
 
     /// Drains a node and waits until it leads no group.

@@ -1,52 +1,95 @@
 //! The table of scenarios that `make chaos` runs.
 
-use super::{Needs, NodeSelector, Scenario, Step};
+use std::time::Duration;
 
-use Step::{
-    Bridge, Clock, Delay, Drain, FailSync, Fill, Free, Gather, Heal, Healthy, Isolate, Join, Kill,
-    KillAll, Mute, Pause, PowerCut, Push, Remove, Replace, Restart, Resume, SlowDisk, Terminate,
-    Undrain, Wait,
+use super::FaultKind::{
+    Backlog, Bridged, Clock, Deferrals, Distance, FilledDisk, HungDisk, Isolated, Jitter,
+    LostSpool, Muted, Outage, Paused, SlowDisk, SlowNode, SmallerDisk, Throttling,
 };
+use super::NodeSelector::{Collector, Follower, Granting, Leader, Meta, Next};
+use super::Step::{
+    Begin, Check, Drain, End, FailSync, Gather, Healthy, Inject, Join, Kill, KillAll, PowerCut,
+    Push, Reboot, Remove, Replace, Restart, Terminate, Undrain, Wait,
+};
+use super::fault::ACCOUNTING_FILES;
+use super::{FaultKind, Needs, Scenario, Step};
+use crate::shim::{DAY_MS, Hang};
 
-/// All scenarios, in the order in which they run.
+/// Injects a fault into each role in turn. The node that has just handed over leads nothing, and so
+/// is the follower. The node that leads all partitions also coordinates every limit.
+const fn in_each_role(kind: FaultKind) -> [Step; 7] {
+    [
+        Wait(2_000),
+        Inject(kind, Collector),
+        Inject(kind, Follower),
+        Inject(kind, Meta),
+        Gather(Leader),
+        Inject(kind, Next(0)),
+        Check,
+    ]
+}
+
+/// Like [`in_each_role`] for a wrong clock, with deferred mail in the queue. In the end, a node
+/// also starts with its clock wrong.
+const fn wrong_clocks(days: i64) -> [Step; 15] {
+    let (clock, defer) = (Clock(days * DAY_MS), Begin(Deferrals, Leader));
+    [
+        defer,
+        Wait(2_000),
+        Inject(clock, Collector),
+        defer,
+        Inject(clock, Follower),
+        defer,
+        Inject(clock, Meta),
+        defer,
+        Gather(Leader),
+        Begin(clock, Next(0)),
+        Check,
+        Reboot,
+        Check,
+        End,
+        Check,
+    ]
+}
+
+/// All scenarios, in the order in which they start.
 pub const SCENARIOS: &[Scenario] = &[
+    Scenario::of_machines(
+        "two-faults",
+        "pairs of faults of all kinds, drawn from the seed",
+        Needs::Everything,
+        &[Wait(2_000)],
+    )
+    .draws_for(Duration::from_secs(20 * 60)),
     Scenario::new("calm", "load without faults: nothing may be delivered twice", &[Wait(10_000)]),
     Scenario::new(
         "kill-leader",
         "repeated kill -9 of the node that leads the most partitions",
-        &[Wait(3_000), Kill(NodeSelector::Leader), Wait(1_500), Restart, Healthy],
+        &[Wait(3_000), Kill(Leader), Wait(1_500), Restart, Healthy],
     )
     .times(8),
     Scenario::new(
         "kill-busiest",
         "kill -9 of a node that leads every partition and uses the whole of every limit",
-        &[
-            Wait(1_000),
-            Gather(NodeSelector::Leader),
-            Wait(4_000),
-            Kill(NodeSelector::Leader),
-            Wait(1_500),
-            Restart,
-            Healthy,
-        ],
+        &[Wait(1_000), Gather(Leader), Wait(4_000), Kill(Leader), Wait(1_500), Restart, Healthy],
     )
     .times(2),
     Scenario::new(
         "kill-follower",
         "kill -9 of the node that leads the fewest partitions",
-        &[Wait(2_000), Kill(NodeSelector::Follower), Wait(3_000), Restart, Healthy],
+        &[Wait(2_000), Kill(Follower), Wait(3_000), Restart, Healthy],
     )
     .times(2),
     Scenario::new(
         "kill-collector",
         "kill -9 of the node that writes accounting rows",
-        &[Wait(2_000), Kill(NodeSelector::Collector), Wait(3_000), Restart, Healthy],
+        &[Wait(2_000), Kill(Collector), Wait(3_000), Restart, Healthy],
     )
     .times(3),
     Scenario::new(
         "kill-granting",
         "kill -9 of the node that grants shares of limits",
-        &[Wait(4_000), Kill(NodeSelector::Granting), Wait(8_000), Restart, Healthy],
+        &[Wait(4_000), Kill(Granting), Wait(8_000), Restart, Healthy],
     )
     .times(2),
     Scenario::new(
@@ -58,42 +101,34 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario::new(
         "pause",
         "SIGSTOP of a leader for longer than its lease, then SIGCONT",
-        &[Wait(3_000), Pause(NodeSelector::Leader), Wait(8_000), Resume, Healthy],
+        &[Wait(3_000), Begin(Paused, Leader), Wait(8_000), End],
     )
     .times(2),
     Scenario::new(
         "minority",
         "a leader is partitioned from the other nodes",
-        &[Wait(3_000), Isolate(NodeSelector::Leader), Wait(8_000), Heal, Healthy],
+        &[Wait(3_000), Begin(Isolated, Leader), Wait(8_000), End],
     )
     .needs(Needs::Namespaces)
     .times(2),
     Scenario::new(
         "bridge",
         "a partial partition: two nodes reach the third but not each other",
-        &[Wait(3_000), Bridge(NodeSelector::Leader), Wait(8_000), Heal, Healthy],
+        &[Wait(3_000), Begin(Bridged, Leader), Wait(8_000), End],
     )
     .needs(Needs::Namespaces)
     .times(2),
     Scenario::new(
         "one-way",
         "a one-way partition: a leader receives packets but its own are dropped",
-        &[Wait(3_000), Mute(NodeSelector::Leader), Wait(8_000), Heal, Healthy],
+        &[Wait(3_000), Begin(Muted, Leader), Wait(8_000), End],
     )
     .needs(Needs::Namespaces)
     .times(2),
     Scenario::new(
         "jitter",
         "delay and jitter between the nodes, and a kill",
-        &[
-            Delay(20, 40),
-            Wait(4_000),
-            Kill(NodeSelector::Leader),
-            Wait(3_000),
-            Restart,
-            Healthy,
-            Delay(0, 0),
-        ],
+        &[Begin(Jitter, Leader), Wait(4_000), Kill(Leader), Wait(3_000), Restart, Healthy, End],
     )
     .needs(Needs::Proxies),
     Scenario::new(
@@ -101,11 +136,11 @@ pub const SCENARIOS: &[Scenario] = &[
         "drain and undrain under load, then a graceful stop",
         &[
             Wait(3_000),
-            Drain(NodeSelector::Leader),
+            Drain(Leader),
             Wait(3_000),
             Undrain,
             Healthy,
-            Terminate(NodeSelector::Leader),
+            Terminate(Leader),
             Wait(1_000),
             Restart,
             Healthy,
@@ -114,7 +149,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario::new(
         "replace",
         "a node and its disk are lost, and a new node replaces it",
-        &[Wait(3_000), Replace(NodeSelector::Leader), Healthy, Wait(2_000)],
+        &[Wait(3_000), Replace(Leader), Healthy, Wait(2_000)],
     ),
     Scenario::new(
         "grow-and-shrink",
@@ -123,11 +158,11 @@ pub const SCENARIOS: &[Scenario] = &[
             Wait(2_000),
             Join,
             Push,
-            Kill(NodeSelector::Leader),
+            Kill(Leader),
             Wait(1_000),
             Restart,
             Healthy,
-            Remove(NodeSelector::Follower),
+            Remove(Follower),
             Push,
             Healthy,
         ],
@@ -135,56 +170,30 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario::new(
         "change-paused",
         "a node joins and a configuration is pushed while another node is paused",
-        &[
-            Wait(2_000),
-            Pause(NodeSelector::Leader),
-            Wait(2_000),
-            Push,
-            Join,
-            Wait(1_000),
-            Resume,
-            Healthy,
-        ],
+        &[Wait(2_000), Begin(Paused, Leader), Wait(2_000), Push, Join, Wait(1_000), End],
     ),
     Scenario::new(
         "change-parted",
         "a node joins and a configuration is pushed while a leader is partitioned",
-        &[
-            Wait(2_000),
-            Isolate(NodeSelector::Leader),
-            Wait(2_000),
-            Push,
-            Join,
-            Wait(1_000),
-            Heal,
-            Healthy,
-        ],
+        &[Wait(2_000), Begin(Isolated, Leader), Wait(2_000), Push, Join, Wait(1_000), End],
     )
     .needs(Needs::Namespaces),
     Scenario::new(
         "change-slow-disk",
         "a node joins and a configuration is pushed while a leader's disk is slow",
-        &[
-            Wait(2_000),
-            SlowDisk(NodeSelector::Leader, 150),
-            Push,
-            Join,
-            Wait(1_000),
-            SlowDisk(NodeSelector::Leader, 0),
-            Healthy,
-        ],
+        &[Wait(2_000), Begin(SlowDisk, Leader), Push, Join, Wait(1_000), End],
     )
     .needs(Needs::Shim),
     Scenario::new(
         "change-sync-error",
         "a node joins and a configuration is pushed after a leader exited on an fsync error",
-        &[Wait(2_000), FailSync(NodeSelector::Leader), Push, Join, Restart, Healthy],
+        &[Wait(2_000), FailSync(Leader), Push, Join, Restart, Healthy],
     )
     .needs(Needs::Shim),
     Scenario::new(
         "change-disk-full",
         "a node joins and a configuration is pushed while a leader's disk is full",
-        &[Wait(2_000), Fill(NodeSelector::Leader), Wait(1_000), Push, Join, Free, Healthy],
+        &[Wait(2_000), Begin(FilledDisk, Leader), Wait(1_000), Push, Join, End],
     )
     .needs(Needs::SmallDisks),
     Scenario::new(
@@ -198,37 +207,30 @@ pub const SCENARIOS: &[Scenario] = &[
         "a node joins and a configuration is pushed while a leader's clock is skewed",
         &[
             Wait(2_000),
-            Clock(NodeSelector::Leader, 60_000),
+            Begin(Clock(60_000), Leader),
             Push,
             Join,
-            Clock(NodeSelector::Leader, -60_000),
+            Begin(Clock(-60_000), Next(0)),
             Push,
             Wait(1_000),
-            Clock(NodeSelector::Leader, 0),
-            Healthy,
+            End,
         ],
     )
     .needs(Needs::Shim),
     Scenario::new(
         "change-replace",
         "a configuration is pushed while a lost node is replaced",
-        &[Wait(2_000), Replace(NodeSelector::Collector), Push, Healthy],
+        &[Wait(2_000), Replace(Collector), Push, Healthy],
     ),
     Scenario::new(
         "push",
         "config push during load and while a node is down",
-        &[Wait(2_000), Push, Wait(1_000), Kill(NodeSelector::Meta), Push, Restart, Healthy, Push],
+        &[Wait(2_000), Push, Wait(1_000), Kill(Meta), Push, Restart, Healthy, Push],
     ),
-    Scenario::new(
-        "disk-full",
-        "a leader's disk fills up, then space is freed",
-        &[Wait(3_000), Fill(NodeSelector::Leader), Wait(8_000), Free, Healthy],
-    )
-    .needs(Needs::SmallDisks),
     Scenario::new(
         "sync-error",
         "a leader's fsync fails: the node exits and the others take over",
-        &[Wait(3_000), FailSync(NodeSelector::Leader), Wait(2_000), Restart, Healthy],
+        &[Wait(3_000), FailSync(Leader), Wait(2_000), Restart, Healthy],
     )
     .needs(Needs::Shim)
     .times(2),
@@ -242,29 +244,104 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario::new(
         "slow-disk",
         "every fsync of a leader takes 150 ms longer",
-        &[
-            Wait(2_000),
-            SlowDisk(NodeSelector::Leader, 150),
-            Wait(8_000),
-            SlowDisk(NodeSelector::Leader, 0),
-            Healthy,
-        ],
+        &[Wait(2_000), Begin(SlowDisk, Leader), Wait(8_000), End],
     )
     .needs(Needs::Shim),
-    Scenario::new(
-        "clock",
-        "wall clocks jump a minute ahead and back",
+    Scenario::of_machines(
+        "clock-ahead",
+        "the clock is nine days ahead, in each role and at a node's start",
+        Needs::Shim,
+        &wrong_clocks(9),
+    ),
+    Scenario::of_machines(
+        "clock-behind",
+        "the clock is six days behind, in each role and at a node's start",
+        Needs::Shim,
+        &wrong_clocks(-6),
+    ),
+    Scenario::of_machines(
+        "disk-full",
+        "another program fills the disk, in each role and at a node's start",
+        Needs::SmallDisks,
         &[
             Wait(2_000),
-            Clock(NodeSelector::Leader, 60_000),
-            Wait(3_000),
-            Clock(NodeSelector::Leader, -60_000),
-            Wait(3_000),
-            Clock(NodeSelector::Leader, 0),
-            Wait(1_000),
+            Inject(FilledDisk, Collector),
+            Inject(FilledDisk, Follower),
+            Inject(FilledDisk, Meta),
+            Gather(Leader),
+            Begin(FilledDisk, Next(0)),
+            Check,
+            Reboot,
+            Check,
+            End,
+            Check,
         ],
-    )
-    .needs(Needs::Shim),
+    ),
+    Scenario::of_machines(
+        "disk-backlog",
+        "a backlog fills all disks, a node restarts, and the mail is delivered",
+        Needs::SmallDisks,
+        &[Begin(Backlog, Collector), Check, Wait(5_000), Reboot, Wait(3_000), End, Check],
+    ),
+    Scenario::of_machines(
+        "disk-smaller",
+        "a backlog grows while the disk of the collector, then of a follower, is smaller",
+        Needs::SmallDisks,
+        &[Inject(SmallerDisk, Collector), Check, Inject(SmallerDisk, Follower), Check],
+    ),
+    Scenario::of_machines(
+        "disk-outage",
+        "the space of mail that was delivered while a node was down returns",
+        Needs::SmallDisks,
+        &[Wait(2_000), Inject(Outage, Collector), Check],
+    ),
+    Scenario::of_machines(
+        "hung-sync",
+        "fsync never returns, in each role",
+        Needs::Shim,
+        &in_each_role(HungDisk(Hang::Syncs, "")),
+    ),
+    Scenario::of_machines(
+        "hung-write",
+        "writes hang on the collector's accounting files, then on the spool of the meta leader",
+        Needs::Shim,
+        &[
+            Wait(2_000),
+            Inject(HungDisk(Hang::SyncsAndWrites, ACCOUNTING_FILES), Collector),
+            Inject(HungDisk(Hang::SyncsAndWrites, "spool"), Meta),
+            Check,
+        ],
+    ),
+    Scenario::of_machines(
+        "distance",
+        "round trips of 100 and 150 ms between all nodes, and a kill at 150 ms",
+        Needs::Proxies,
+        &[
+            Inject(Distance(100), Leader),
+            Begin(Distance(150), Leader),
+            Check,
+            Inject(FaultKind::Crash, Collector),
+            Check,
+        ],
+    ),
+    Scenario::of_machines(
+        "throttled",
+        "all nodes run for only 50 ms in every 200",
+        Needs::Nothing,
+        &[Wait(2_000), Begin(Throttling, Leader), Wait(8_000), Check, End],
+    ),
+    Scenario::of_machines(
+        "slow-node",
+        "one node runs for only 50 ms in every 450, in each role",
+        Needs::Nothing,
+        &in_each_role(SlowNode),
+    ),
+    Scenario::of_machines(
+        "lost-spool",
+        "a node starts with an empty spool, refuses mail and rejoins, in each role",
+        Needs::Nothing,
+        &in_each_role(LostSpool),
+    ),
 ];
 
 #[cfg(test)]
@@ -284,12 +361,10 @@ mod tests {
             };
             let pairs = [
                 (last(kills), last(|step| matches!(step, Restart))),
-                (last(|step| matches!(step, Pause(_))), last(|step| matches!(step, Resume))),
                 (
-                    last(|step| matches!(step, Isolate(_) | Bridge(_) | Mute(_))),
-                    last(|step| matches!(step, Heal)),
+                    last(|step| matches!(step, Begin(..))),
+                    last(|step| matches!(step, End | Inject(..))),
                 ),
-                (last(|step| matches!(step, Fill(_))), last(|step| matches!(step, Free))),
             ];
             for (broken, mended) in pairs {
                 assert!(broken.is_none() || broken < mended, "{name}");

@@ -83,6 +83,18 @@ impl Cluster {
         self.start(number).await
     }
 
+    /// Starts a node that is down with additional arguments, which later restarts do not get.
+    ///
+    /// # Errors
+    ///
+    /// As [`Cluster::restart`].
+    pub async fn restart_with(&mut self, number: u8, arguments: &[&str]) -> Result<()> {
+        self.member_mut(number).launch.arguments = arguments.iter().map(|&w| w.into()).collect();
+        let started = self.restart(number).await;
+        self.member_mut(number).launch.arguments.clear();
+        started
+    }
+
     /// Starts several nodes concurrently, so that none of them blocks waiting for a quorum.
     ///
     /// # Errors
@@ -167,6 +179,34 @@ impl Cluster {
         Ok(())
     }
 
+    /// Sets the round-trip time between all nodes. It does not limit the bandwidth.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the cluster has no proxies.
+    pub fn set_round_trip(&self, time: Duration) -> Result<()> {
+        self.set_conditions(LinkConditions::round_trip(time))
+    }
+
+    /// Control over a node's disk and clock.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the cluster has no fault injection library.
+    pub fn control(&self, number: u8) -> Result<Control> {
+        Control::of(&self.member(number).directory)
+    }
+
+    /// Alternately stops a node for about `stopped` and lets it run for `running`, until the result
+    /// is dropped.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node is not running.
+    pub fn throttle(&self, number: u8, stopped: Duration, running: Duration) -> Result<Throttle> {
+        Throttle::start(self.node(number)?.pid().context("the node has exited")?, stopped, running)
+    }
+
     /// The proxy in front of a node's cluster listener.
     ///
     /// # Errors
@@ -240,11 +280,20 @@ impl Cluster {
     ///
     /// Fails if the node is running or its files cannot be removed.
     pub fn wipe(&mut self, number: u8) -> Result<()> {
-        let member = self.member_mut(number);
-        ensure!(matches!(member.state, State::Down), "node {number} is not down");
-        member.state = State::Gone;
-        std::fs::remove_dir_all(member.directory.join("spool"))?;
+        self.wipe_spool(number)?;
+        self.member_mut(number).state = State::Gone;
         Ok(())
+    }
+
+    /// Deletes the spool of a stopped node, which keeps its other files and can be restarted.
+    ///
+    /// # Errors
+    ///
+    /// As [`Cluster::wipe`].
+    pub fn wipe_spool(&self, number: u8) -> Result<()> {
+        let member = self.member(number);
+        ensure!(matches!(member.state, State::Down), "node {number} is not down");
+        Ok(std::fs::remove_dir_all(member.directory.join("spool"))?)
     }
 
     /// Starts a new node to replace a lost one, and returns its number.
@@ -258,6 +307,19 @@ impl Cluster {
         let token = token.lines().last().context("no token for the new node")?.trim().to_owned();
         let contact = self.running().context("no node is running")?;
         self.join_with(contact, &token).await
+    }
+
+    /// Starts a node that has lost its spool and joins it again, under a new id.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no join token is issued or the node does not become ready.
+    pub async fn rejoin(&mut self, number: u8) -> Result<()> {
+        let issue = async || self.mtactl_any(&["cluster", "token"]).await.ok();
+        let token = crate::node::eventually("a join token", issue).await?;
+        let contact = self.member(self.running().context("no node is running")?).peer.to_string();
+        self.restart_with(number, &["--join", &contact, "--token", token.trim()]).await?;
+        self.learn_id(number).await
     }
 
     /// The last lines of all nodes' logs, for failure reports.

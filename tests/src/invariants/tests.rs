@@ -94,6 +94,24 @@ fn accepted_mail_must_be_delivered_bounced_or_queued() {
 }
 
 #[test]
+fn after_a_recovery_every_recipient_has_its_proper_result_and_event() {
+    let violated = |history: History| -> Vec<Invariant> {
+        check_results(&history).iter().map(|violation| violation.invariant).collect()
+    };
+    let events = |events| History { events: vec![(0, vec![row(1, true)]), (1, events)], ..good() };
+    assert_eq!(violated(events(vec![row(1, true)])), []);
+    for wrong in [vec![], vec![row(1, false)], vec![row(1, true); 2]] {
+        assert_eq!(violated(events(wrong)), [Invariant::EventsOnce]);
+    }
+    assert_eq!(violated(History { rows: vec![], queued: 1, ..good() }), [Invariant::MailFlows]);
+    assert_eq!(violated(History { suppressed: vec![to(1)], ..good() }), [Invariant::Suppressed]);
+    let mut bounced = History { rows: vec![row(1, false)], ..good() };
+    assert_eq!(violated(bounced.clone()), [Invariant::NothingBounced]);
+    bounced.sent[0].refused = vec![0];
+    assert_eq!(violated(bounced), []);
+}
+
+#[test]
 fn rejected_mail_must_not_arrive_but_in_doubt_mail_may() {
     let cases = [
         (SubmitResult::Refused(550), vec![Invariant::RefusedStaysOut]),

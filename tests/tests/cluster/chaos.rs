@@ -1,10 +1,12 @@
 //! A short subset of `make chaos`: three real nodes under continuous load must maintain the
-//! invariants through a kill, a network partition, a drain and the loss of a disk.
+//! invariants through a kill, a network partition, a drain, the loss of a disk, a wrong clock and a
+//! hung disk.
 
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
-use convoy_tests::chaos::{Needs, NodeSelector, Options, Outcome, Scenario, Step, run};
+use convoy_tests::chaos::{FaultKind, Needs, NodeSelector, Options, Outcome, Scenario, Step, run};
+use convoy_tests::shim::{DAY_MS, Hang};
 use tokio::sync::Mutex;
 
 /// Ensures that only one cluster runs at a time, regardless of the number of test threads.
@@ -36,13 +38,24 @@ const PARTITIONED: Scenario = Scenario::new(
     "a leader is partitioned from the other two nodes",
     &[
         Step::Wait(2_000),
-        Step::Isolate(NodeSelector::Leader),
+        Step::Begin(FaultKind::Isolated, NodeSelector::Leader),
         Step::Wait(4_000),
-        Step::Heal,
-        Step::Healthy,
+        Step::End,
     ],
 )
 .needs(Needs::Namespaces);
+
+const FAULTY_MACHINES: Scenario = Scenario::of_machines(
+    "test-machines",
+    "the collector's clock is wrong while mail is deferred, then the next collector's disk hangs",
+    Needs::Shim,
+    &[
+        Step::Begin(FaultKind::Deferrals, NodeSelector::Leader),
+        Step::Wait(2_000),
+        Step::Inject(FaultKind::Clock(9 * DAY_MS), NodeSelector::Collector),
+        Step::Inject(FaultKind::HungDisk(Hang::Syncs, ""), NodeSelector::Collector),
+    ],
+);
 
 fn check(outcome: &Outcome) -> Result<()> {
     let name = &outcome.name;
@@ -71,4 +84,10 @@ async fn a_leader_without_a_majority_accepts_nothing_and_nothing_is_lost() -> Re
     let _guard = EXCLUSIVE.lock().await;
     let outcome = run(&PARTITIONED, OPTIONS).await;
     check(&outcome.map_err(|why| anyhow!("this machine cannot partition nodes: {why}"))?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_clock_and_a_hung_disk_harm_no_other_node() -> Result<()> {
+    let _guard = EXCLUSIVE.lock().await;
+    check(&run(&FAULTY_MACHINES, OPTIONS).await.map_err(anyhow::Error::msg)?)
 }

@@ -24,7 +24,8 @@ pub(super) async fn start(setting: &SystemSetup, nodes: u8) -> Result<Running> {
         // Two partitions per node, so that every node leads the same number.
         shared += &format!("queue-partitions {}\n", 2 * nodes);
     }
-    let cluster = Cluster::bootstrap(ClusterSpec::new(nodes, &setting.directory, shared)).await?;
+    let spec = ClusterSpec::new(nodes, &setting.directory, shared);
+    let cluster = Cluster::bootstrap(ClusterSpec { proxies: setting.has_proxies, ..spec }).await?;
     let members = cluster.all().into_iter().filter(|_| nodes > 1);
     Ok(Running {
         peers: members.map(|number| cluster.member(number).peer).collect(),

@@ -1,30 +1,147 @@
-//! The steps that make a node's disk full or slow.
+//! The faults that put much mail on the nodes' disks, and the check that the space returns.
 
 use super::*;
 
+/// The size of the disk of [`FaultKind::SmallerDisk`].
+const SMALLER_DISK_MIB: u32 = 256;
+/// The size of the disks during an outage, so that no lack of space makes a node clean up.
+const LARGE_DISK_MIB: u32 = 1024;
+/// A disk that is resized keeps at least this much free space.
+const MIN_FREE_MIB: u32 = 96;
+const MESSAGE_BYTES: usize = 300_000;
+const OUTAGE_MESSAGES: u32 = 500;
+/// More messages than the disks can hold.
+const BACKLOG_MESSAGES: u32 = 5_000;
+const FILL_TIMEOUT: Duration = Duration::from_secs(180);
+/// How soon the space of delivered mail must be free again.
+const RECLAIM_TIME: Duration = Duration::from_secs(60);
+/// The growth that the ordinary load may cause meanwhile.
+const OTHER_GROWTH_MIB: u64 = 16;
+const FAILED_WRITE: &str = "No space left on device";
+
+/// A load of large messages, and the state of the nodes before it.
+pub(super) struct Bulk {
+    /// `None` once all messages are submitted.
+    source: Option<Source>,
+    first_id: u32,
+    before: Vec<DiskState>,
+}
+
+struct DiskState {
+    node: u8,
+    used_mib: u64,
+    failed_writes: usize,
+}
+
 impl Engine<'_> {
-    pub(super) async fn fill(&mut self, step: Step) -> Result<()> {
-        if let Step::Fill(who) = step {
-            let node = self.choose(who).await?;
-            self.trial.begin_fault("disk full", Some(node), false);
-            return self.trial.cluster.disk(node)?.fill();
+    pub(super) async fn begin_backlog(&mut self, smaller: Option<u8>) -> Result<()> {
+        if let Some(node) = smaller {
+            self.resize(node, SMALLER_DISK_MIB)?;
         }
-        let node = self.chosen()?;
-        self.trial.cluster.disk(node)?.free()?;
-        self.trial.end_faults();
-        if self.trial.cluster.has_ended(node)? {
-            self.trial.cluster.restart(node).await?;
+        self.trial.cluster.mtactl_any(&["pause", "queue", mail::BULK_QUEUES]).await?;
+        let load = Load { fails_over: false, retries: 3, ..self.bulk_load(BACKLOG_MESSAGES) };
+        let (first_id, before) = (load.first_id, self.disk_states()?);
+        self.bulk = Some(Bulk { source: Some(self.trial.send(load)), first_id, before });
+        Ok(())
+    }
+
+    pub(super) async fn begin_outage(&mut self, node: u8) -> Result<()> {
+        self.trial.cluster.all().into_iter().try_for_each(|n| self.resize(n, LARGE_DISK_MIB))?;
+        let load = Load { retries: 100, ..self.bulk_load(OUTAGE_MESSAGES) };
+        self.bulk =
+            Some(Bulk { source: None, first_id: load.first_id, before: self.disk_states()? });
+        self.trial.kill(node).await?;
+        let sent = self.trial.send(load).finish().await;
+        self.wait_for_bulk(sent).await
+    }
+
+    fn bulk_load(&self, count: u32) -> Load {
+        let first_id = self.bulk_sent.iter().map(|sent| sent.id + 1).max();
+        let first_id = first_id.unwrap_or(self.load.total);
+        let load = Load::new(self.trial.cluster.listeners(), &[mail::BULK_DOMAIN], count);
+        Load { first_id, sizes: vec![MESSAGE_BYTES], text: random_text, ..load }
+    }
+
+    fn resize(&self, node: u8, mib: u32) -> Result<()> {
+        let disk = self.trial.cluster.disk(node)?;
+        disk.resize(mib.max(u32::try_from(disk.used_mib()?)? + MIN_FREE_MIB))
+    }
+
+    fn disk_states(&self) -> Result<Vec<DiskState>> {
+        let cluster = &self.trial.cluster;
+        let state = |node| {
+            let failed_writes = cluster.log(node).matches(FAILED_WRITE).count();
+            anyhow::Ok(DiskState { node, used_mib: cluster.disk(node)?.used_mib()?, failed_writes })
+        };
+        cluster.all().into_iter().map(state).collect()
+    }
+
+    /// Waits until each of these nodes has replied `452` to the backlog.
+    pub(super) async fn wait_full(&mut self, nodes: &[u8]) -> Result<()> {
+        let end = Instant::now() + FILL_TIMEOUT;
+        loop {
+            self.check_exits()?;
+            let source = self.bulk.as_ref().and_then(|bulk| bulk.source.as_ref());
+            let sent = source.context("there is no backlog")?.sent();
+            let is_full = |node: &u8| {
+                let full = [SubmitResult::Refused(452), SubmitResult::Deferred(452)];
+                let mut attempts = sent.iter().flat_map(|sent| &sent.attempts);
+                attempts.any(|attempt| attempt.node == *node && full.contains(&attempt.result))
+            };
+            if nodes.iter().all(is_full) {
+                return Ok(());
+            }
+            ensure!(Instant::now() < end, "not all of the nodes {nodes:?} have replied 452");
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn wait_for_bulk(&mut self, sent: Vec<Sent>) -> Result<()> {
+        let waiting = self.trial.wait_for_rows(&sent, DELIVERY_TIMEOUT).await.len();
+        self.bulk_sent.extend(sent);
+        ensure!(waiting == 0, "{waiting} of the large messages were not delivered");
+        Ok(())
+    }
+
+    /// Delivers the large messages, if there are any, and checks what they have left on the disks.
+    pub(super) async fn end_bulk(&mut self) -> Result<()> {
+        let Some(Bulk { source, first_id, before }) = self.bulk.take() else { return Ok(()) };
+        if let Some(source) = source {
+            let sent = source.stop().await;
+            self.trial.cluster.mtactl_any(&["resume", "queue", mail::BULK_QUEUES]).await?;
+            self.wait_for_bulk(sent).await?;
+        }
+        let stored = self.bulk_sent.iter().filter(|sent| sent.id >= first_id && sent.is_accepted());
+        let stored_mib = ((stored.count() * MESSAGE_BYTES) >> 20) as u64;
+        self.note(&format!("{stored_mib} MiB of large messages are delivered"));
+        ensure!(stored_mib > 0, "the nodes accepted none of the large messages");
+        self.check_space(&before, stored_mib / 4 + OTHER_GROWTH_MIB).await?;
+        for (before, now) in before.iter().zip(self.disk_states()?) {
+            let is_filled = self.faults.contains(&(FaultKind::FilledDisk, now.node));
+            if now.failed_writes > before.failed_writes && !is_filled {
+                let what = format!("node {} logged \"{FAILED_WRITE}\"", now.node);
+                self.violate(Invariant::DiskSpace, &what);
+            }
+            self.resize(now.node, DISK_MIB)?;
         }
         Ok(())
     }
 
-    pub(super) async fn slow(&mut self, who: NodeSelector, ms: u64) -> Result<()> {
-        let node = self.choose_again(who).await?;
-        Control::of(&self.trial.cluster.member(node).directory)?.slow(Duration::from_millis(ms))?;
-        if ms > 0 {
-            self.trial.begin_fault("slow disk", Some(node), false);
-        } else {
-            self.trial.end_faults();
+    async fn check_space(&mut self, before: &[DiskState], allowed_mib: u64) -> Result<()> {
+        let end = Instant::now() + RECLAIM_TIME;
+        for DiskState { node, used_mib, .. } in before {
+            loop {
+                let kept = self.trial.cluster.disk(*node)?.used_mib()?.saturating_sub(*used_mib);
+                if kept <= allowed_mib {
+                    break;
+                }
+                if Instant::now() > end {
+                    let what = format!("node {node} keeps {kept} MiB more after {RECLAIM_TIME:?}");
+                    self.violate(Invariant::DiskSpace, &what);
+                    break;
+                }
+                sleep(POLL_INTERVAL).await;
+            }
         }
         Ok(())
     }

@@ -27,6 +27,8 @@ const QUEUES: &str = "queued.example/*";
 /// The sizes of the random bodies. They cover both kinds of storage: bodies below 1 KiB are stored
 /// in table files, larger ones in blob files.
 const SIZES: [usize; 3] = [200, 2_000, 20_000];
+/// The number of messages that are queued right before the write-ahead log is damaged.
+const LAST_MESSAGES: u32 = 70;
 /// The timeout for delivering a queue: this base plus an amount per message.
 const DELIVERY_TIME: Duration = Duration::from_secs(60);
 const TIME_PER_MESSAGE: Duration = Duration::from_millis(10);
@@ -112,6 +114,14 @@ impl CellFixture {
         Ok(())
     }
 
+    async fn queue_more(&mut self, count: u32) -> Result<()> {
+        let first_id = u32::try_from(self.sent.len())?;
+        let (domains, sizes) = (vec![QUEUED_DOMAIN.to_owned()], SIZES.to_vec());
+        self.submit(Load { domains, sizes, first_id, ..self.trial.load(count) }).await?;
+        self.queued.extend(first_id..first_id + count);
+        Ok(())
+    }
+
     async fn submit(&mut self, mut load: Load) -> Result<()> {
         let running = self.trial.cluster.all_running().into_iter();
         load.nodes = running.map(|node| self.trial.cluster.member(node).smtp).collect();
@@ -133,6 +143,8 @@ impl CellFixture {
         fault: Corruption,
     ) -> Result<Damaged> {
         if file == File::Log {
+            // A node empties that log soon after it has delivered mail.
+            self.queue_more(LAST_MESSAGES).await?;
             self.trial.kill(node).await?;
         } else {
             self.trial.cluster.terminate(node).await?;

@@ -1,0 +1,204 @@
+//! Begins and ends the faults that last for a while.
+
+use super::*;
+use crate::chaos::fault::bridged_from;
+use crate::node::EarlyExit;
+
+const SLOW_SYNC: Duration = Duration::from_millis(150);
+/// A throttled process runs for this long at a time.
+const TIME_SLICE: Duration = Duration::from_millis(50);
+/// How long a node may take to exit after a failed write.
+const EXIT_TIME: Duration = Duration::from_millis(1500);
+
+impl Engine<'_> {
+    pub(super) async fn begin(&mut self, kind: FaultKind, who: NodeSelector) -> Result<()> {
+        let node = self.choose(who).await?;
+        self.note(&format!("{kind:?} begins at node {node} ({})", self.id(node)));
+        self.faults.push((kind, node));
+        self.excuse_duplicates(kind, node);
+        self.inject(kind, node).await?;
+        self.since = self.trial.now();
+        if kind == FaultKind::Isolated {
+            self.minorities.push((node, self.since));
+        }
+        Ok(())
+    }
+
+    /// Records the faults that can lose the result of a delivery. A kill records itself.
+    fn excuse_duplicates(&mut self, kind: FaultKind, node: u8) {
+        use FaultKind::*;
+        let name = format!("{kind:?}");
+        // A cut can change the leader of any group, so any node may lose results.
+        if self.healthy_majority().is_none() || matches!(kind, Isolated | Muted) {
+            self.trial.begin_fault(&name, None, false);
+        }
+        if matches!(kind, HungDisk(..) | SlowDisk | FilledDisk | SlowNode | Paused) {
+            self.trial.begin_fault(&name, Some(node), kind == Paused);
+        }
+    }
+
+    async fn inject(&mut self, kind: FaultKind, node: u8) -> Result<()> {
+        let (ms, cluster) = (Duration::from_millis, &mut self.trial.cluster);
+        match kind {
+            FaultKind::Deferrals => self.defer(1.0),
+            FaultKind::Distance(round_trip) => cluster.set_round_trip(ms(round_trip))?,
+            FaultKind::Jitter => {
+                let plain = LinkConditions::default();
+                cluster.set_conditions(LinkConditions {
+                    delay: ms(20),
+                    jitter: ms(40),
+                    ..plain
+                })?;
+            }
+            FaultKind::Throttling => {
+                for node in cluster.all_running() {
+                    self.throttles.push(cluster.throttle(node, ms(150), TIME_SLICE)?);
+                }
+            }
+            FaultKind::Backlog => self.begin_backlog(None).await?,
+            FaultKind::SmallerDisk => self.begin_backlog(Some(node)).await?,
+            FaultKind::Draining => self.administer("drain", node).await?,
+            FaultKind::Shutdown => cluster.terminate(node).await?,
+            FaultKind::SyncError => _ = self.fail_sync(node).await?,
+            FaultKind::Outage => self.begin_outage(node).await?,
+            FaultKind::Clock(offset) => cluster.control(node)?.shift_wall(offset)?,
+            FaultKind::HungDisk(calls, prefix) => cluster.control(node)?.hang(calls, prefix)?,
+            FaultKind::SlowDisk => cluster.control(node)?.slow(SLOW_SYNC)?,
+            FaultKind::FilledDisk => cluster.disk(node)?.fill()?,
+            FaultKind::Isolated | FaultKind::Bridged | FaultKind::Muted => self.cut(kind, node)?,
+            FaultKind::SlowNode => {
+                self.throttles.push(cluster.throttle(node, ms(400), TIME_SLICE)?);
+            }
+            FaultKind::Paused => _ = cluster.pause(node)?,
+            FaultKind::Crash => _ = self.trial.kill(node).await?,
+            FaultKind::PowerLoss => {
+                self.trial.kill(node).await?;
+                shim::cut_power(&self.trial.cluster.member(node).directory)?;
+            }
+            FaultKind::DamagedStore => {
+                self.trial.kill(node).await?;
+                let directory = &self.trial.cluster.member(node).directory;
+                std::fs::remove_file(directory.join("spool/store/CURRENT"))?;
+            }
+            FaultKind::LostSpool => self.lose_spool(node).await?,
+        }
+        Ok(())
+    }
+
+    /// Ends all faults, and waits until the cluster has recovered.
+    pub(super) async fn end(&mut self) -> Result<()> {
+        for (node, from) in std::mem::take(&mut self.minorities) {
+            self.trial.record_minority(node, from);
+        }
+        self.throttles.clear();
+        let faults = self.faults.clone();
+        for &(kind, node) in &faults {
+            self.lift(kind, node)?;
+        }
+        let node_with = |wanted| faults.iter().find(|(kind, _)| *kind == wanted).map(|(_, n)| *n);
+        if node_with(FaultKind::FilledDisk).is_some() {
+            sleep(EXIT_TIME).await;
+        }
+        self.check_exits()?;
+        let (emptied, mut down) = (node_with(FaultKind::LostSpool), self.trial.cluster.all_down());
+        down.retain(|node| Some(*node) != emptied);
+        self.trial.cluster.restart_all(&down).await?;
+        if let Some(node) = emptied {
+            self.trial.cluster.rejoin(node).await?;
+        }
+        if let Some(node) = node_with(FaultKind::Draining) {
+            self.administer("undrain", node).await?;
+        }
+        self.wait_recovered().await?;
+        self.trial.end_faults();
+        self.end_bulk().await?;
+        self.faults.clear();
+        self.since = self.trial.now();
+        Ok(())
+    }
+
+    /// Undoes what a fault has done to the machine, the network or the receivers.
+    fn lift(&mut self, kind: FaultKind, node: u8) -> Result<()> {
+        use FaultKind::*;
+        let cluster = &mut self.trial.cluster;
+        match kind {
+            Deferrals => self.defer(0.0),
+            Distance(_) | Jitter => cluster.set_conditions(LinkConditions::default())?,
+            Clock(_) => cluster.control(node)?.shift_wall(0)?,
+            HungDisk(..) => cluster.control(node)?.release()?,
+            SlowDisk => cluster.control(node)?.slow(Duration::ZERO)?,
+            FilledDisk => cluster.disk(node)?.free()?,
+            Isolated | Bridged | Muted => cluster.topology.network()?.heal()?,
+            Paused => cluster.resume(node)?,
+            Throttling | Backlog | SmallerDisk | Draining | Shutdown | SyncError | Outage
+            | SlowNode | Crash | PowerLoss | DamagedStore | LostSpool => {}
+        }
+        Ok(())
+    }
+
+    /// Waits until the cluster is healthy and reports that it can lose any node.
+    async fn wait_recovered(&self) -> Result<()> {
+        let cluster = &self.trial.cluster;
+        cluster.wait_healthy().await?;
+        // A node with a full disk need not count until the backlog is gone.
+        if self.has_backlog() {
+            return Ok(());
+        }
+        let is_safe = async || (cluster.status().await.ok()?.can_lose_any > 0).then_some(());
+        eventually("a cluster that can lose any node", is_safe).await
+    }
+
+    /// Makes the first receiver defer this share of the recipients.
+    fn defer(&self, defer_recipients: f64) {
+        let usual = mail::targets().swap_remove(DEFERRING).policy;
+        self.trial.receivers[DEFERRING].set_policy(ReceiverPolicy { defer_recipients, ..usual });
+    }
+
+    /// Runs a `cluster` command about a node as soon as the cluster accepts it.
+    async fn administer(&self, command: &str, node: u8) -> Result<()> {
+        let (cluster, id) = (&self.trial.cluster, self.id(node));
+        let accepted = async || cluster.mtactl_any(&["cluster", command, &id]).await.ok();
+        eventually(&format!("cluster {command} {id}"), accepted).await.map(drop)
+    }
+
+    fn cut(&mut self, kind: FaultKind, node: u8) -> Result<()> {
+        let all = self.trial.cluster.all();
+        let others: Vec<u8> = all.iter().copied().filter(|other| *other != node).collect();
+        let network = self.trial.cluster.topology.network()?;
+        match kind {
+            FaultKind::Isolated => network.partition(&[node], &others),
+            FaultKind::Bridged => network.partition(&[node], bridged_from(node, &all).as_slice()),
+            _ => others.iter().try_for_each(|other| network.cut(node, *other)),
+        }
+    }
+
+    async fn lose_spool(&mut self, node: u8) -> Result<()> {
+        self.trial.kill(node).await?;
+        let cluster = &mut self.trial.cluster;
+        cluster.wipe_spool(node)?;
+        let Err(error) = cluster.restart(node).await else {
+            bail!("node {node} runs although it has lost its spool")
+        };
+        let exit = error.downcast_ref::<EarlyExit>();
+        if exit.is_some_and(|exit| exit.stderr.contains("--join")) { Ok(()) } else { Err(error) }
+    }
+
+    /// Kills the selected node, unless it has exited, and starts it while the faults last.
+    pub(super) async fn reboot(&mut self) -> Result<()> {
+        let node = self.chosen()?;
+        if self.trial.cluster.all_running().contains(&node) {
+            self.trial.kill(node).await?;
+        }
+        if self.faults.contains(&(FaultKind::FilledDisk, node)) {
+            self.trial.cluster.disk(node)?.fill()?;
+        }
+        // A node trusts this record of its time only until the machine reboots.
+        let clock = self.trial.cluster.member(node).directory.join("spool/clock");
+        if clock.exists() {
+            std::fs::remove_file(clock)?;
+        }
+        self.trial.cluster.restart(node).await?;
+        self.since = self.trial.now();
+        Ok(())
+    }
+}

@@ -1,0 +1,155 @@
+//! The mail of a scenario: its receivers, limits, tenant and suppressed addresses, and the
+//! collection of its results.
+
+use std::collections::HashMap;
+use std::os::unix::fs::PermissionsExt as _;
+use std::sync::LazyLock;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use convoy_schema::objects::{AddSuppressionsRequest, Suppression};
+use rcgen::PublicKeyData as _;
+
+use super::*;
+use crate::dns::{self, Entry};
+use crate::history::{History, Limit, Row, Rule};
+use crate::objects::Objects;
+use crate::test_run::Target;
+use crate::{signature, test_message};
+
+/// The domain of the large messages, which the ordinary load does not use.
+pub(super) const BULK_DOMAIN: &str = "bulk.example";
+pub(super) const BULK_QUEUES: &str = "bulk.example/*";
+pub(super) const EVENT_STREAM: &str =
+    "<acct-file events>\n event-stream yes\n records d, b\n</acct-file>\n";
+const TENANT: &str = "load";
+/// The cluster-wide connection limit for `limited.example`.
+const CONNECTIONS: u32 = 5;
+/// The cluster-wide limit of recipients per minute for `rate.example`.
+const PER_MINUTE: u32 = 900;
+/// Shorter than the errors of the wrong clocks, so that these would let the entries expire.
+const SUPPRESSION_TIME: Duration = Duration::from_secs(2 * 86_400);
+/// How long the nodes may take to agree on the last rows and events.
+const CONVERGENCE_TIME: Duration = Duration::from_secs(20);
+
+pub(super) fn targets() -> Vec<Target> {
+    let manner = |low, high| ReceiverPolicy {
+        delay: Duration::from_millis(low)..=Duration::from_millis(high),
+        ..ReceiverPolicy::default()
+    };
+    let target = |domain: &str, directives: String, encrypted, manner| Target {
+        domain: domain.to_owned(),
+        directives,
+        encrypted,
+        policy: manner,
+    };
+    let flaky = ReceiverPolicy { defer_recipients: 0.05, defer_messages: 0.05, ..manner(5, 20) };
+    vec![
+        // This receiver is slow, so that every node always has a message that is waiting for the
+        // reply to its final dot.
+        target("slow.example", String::new(), false, manner(300, 600)),
+        target("limited.example", format!(" max-smtp-out {CONNECTIONS}"), false, manner(150, 350)),
+        target("tls.example", String::new(), true, flaky),
+        target("rate.example", format!(" max-msg-rate {PER_MINUTE}/m"), false, manner(5, 20)),
+        target(BULK_DOMAIN, String::new(), false, manner(0, 0)),
+    ]
+}
+
+pub(super) fn limits() -> Vec<Limit> {
+    let limit = |receiver, rule| Limit { receiver, source: None, rule };
+    let minute = Duration::from_secs(60);
+    vec![limit(1, Rule::Connections(CONNECTIONS)), limit(3, Rule::Recipients(PER_MINUTE, minute))]
+}
+
+/// The ordinary load, with enough messages for the longest that the scenario may take.
+pub(super) fn load(trial: &TestRun, scenario: &Scenario, options: Options) -> Load {
+    let rate = options.rate * scenario.load_share;
+    let mut load = trial.load((rate * time_limit(scenario).as_secs_f64()) as u32);
+    load.domains.retain(|domain| domain != BULK_DOMAIN);
+    load.pace = Pace::Open(rate);
+    load.connections = 12;
+    load.per_connection = 10;
+    load.recipients = 1..=3;
+    load.sizes = vec![300, 2_000, 2_000, 20_000, 200_000];
+    load.campaign = true;
+    load.bounces = 0.03;
+    load.has_suppressed = true;
+    load.retries = 30;
+    load.returns_home = true;
+    load.seed = options.seed;
+    load
+}
+
+/// The directives that give all mail to the tenant, and that its DKIM key needs.
+pub(super) async fn tenant_directives(spec: &RunSpec) -> Result<String> {
+    static NAME: LazyLock<String> =
+        LazyLock::new(|| format!("{}._domainkey.load.example", signature::SELECTOR));
+    static RECORD: LazyLock<String> = LazyLock::new(|| {
+        let key = BASE64_STANDARD.encode(signature::KEY.subject_public_key_info());
+        format!("v=DKIM1; k=rsa; p={key}")
+    });
+    let (host, sealing_key) = (spec.topology.host(), spec.directory.join("sealing.key"));
+    let zone = HashMap::from([(NAME.as_str(), Entry::Text(RECORD.as_str()))]);
+    let name_server = dns::serve_on(host, zone).await?;
+    std::fs::write(&sealing_key, format!("{:064x}\n", 1))?;
+    std::fs::set_permissions(&sealing_key, std::fs::Permissions::from_mode(0o600))?;
+    let clients = if host.is_loopback() { "127.0.0.0/8".to_owned() } else { host.to_string() };
+    Ok(format!(
+        "name-server {name_server}\nsealing-key-file {}\n\
+         <source {clients}>\n default-tenant {TENANT}\n</source>\n",
+        sealing_key.display()
+    ))
+}
+
+/// Creates the tenant, with limits that the load does not reach, and its DKIM key.
+pub(super) async fn create_tenant(trial: &TestRun, directory: &Path) -> Result<()> {
+    let limits = ["--max-msg-rate", "10000/s", "--max-queued-recipients", "1000000"];
+    trial.cluster.mtactl(0, &[&["tenant", "create", TENANT][..], &limits].concat()).await?;
+    let key = signature::write_key(directory)?.display().to_string();
+    let import = ["dkim", "import", "load.example", &key, "--selector", signature::SELECTOR];
+    let said = trial.cluster.mtactl(0, &[&import[..], &["--tenant", TENANT]].concat()).await?;
+    ensure!(said.contains("which is active"), "{said}");
+    Ok(())
+}
+
+/// Lists the load's suppressed addresses: all globally, or every other one for the tenant.
+pub(super) async fn suppress(trial: &TestRun, load: &Load, has_tenant: bool) -> Result<()> {
+    let expires_at = Some((Timestamp::now() + SUPPRESSION_TIME).as_millis());
+    let entry = |(n, to): (usize, Recipient)| Suppression {
+        tenant: if has_tenant && n.is_multiple_of(2) { TENANT.to_owned() } else { String::new() },
+        address: load.address(to, test_message::Kind::Suppressed),
+        expires_at,
+        ..Suppression::default()
+    };
+    let entries: Vec<_> = load.suppressed().enumerate().map(entry).collect();
+    let node = Objects::connect(&trial.cluster.member(0).directory, CONVERGENCE_TIME).await?;
+    for entries in entries.chunks(500) {
+        node.suppressions().add(AddSuppressionsRequest { entries: entries.to_vec() }).await?;
+    }
+    Ok(())
+}
+
+/// The history of a run whose load has ended, with the events of every replica.
+pub(super) async fn history(trial: &TestRun, load: &Load, sent: Vec<Sent>) -> Result<History> {
+    trial.wait_for_rows(&sent, DELIVERY_TIMEOUT).await;
+    let end = Instant::now() + CONVERGENCE_TIME;
+    loop {
+        let mut history = trial.history(sent.clone()).await?;
+        history.suppressed = load.suppressed().collect();
+        for node in history.replicas.iter().map(|replica| replica.node) {
+            let lines = trial.cluster.mtactl(node, &["--local", "events"]).await?;
+            history.events.push((node, lines.lines().filter_map(event).collect()));
+        }
+        // Mail whose submission got no reply may still be in flight.
+        let is_settled = history.events.iter().all(|(_, events)| *events == history.rows);
+        if is_settled || Instant::now() > end {
+            return Ok(history);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn event(line: &str) -> Option<Row> {
+    let record = serde_json::from_str::<serde_json::Value>(line).ok()?["record"].take();
+    let (_, recipient) = test_message::recognise(record["rcpt"].as_str()?)?;
+    Some(Row { recipient, delivered: record["type"] == "d" })
+}
