@@ -40,6 +40,17 @@ struct Arguments {
     #[arg(long, value_name = "TOKEN", env = "MTAD_TOKEN", hide_env = true)]
     token: Option<String>,
 
+    /// With --join: exit after joining. A service manager can then start the node.
+    #[arg(long, requires = "join", conflicts_with_all = ["check_config", "split_config",
+        "others_are_lost", "salvage"])]
+    join_only: bool,
+
+    /// Allow a former cluster member with an empty spool to start as a new single node, and exit.
+    /// Without this, such a node does not start until it joins again.
+    #[arg(long, conflicts_with_all = ["check_config", "split_config", "join_only",
+        "others_are_lost", "salvage"])]
+    forget_cluster: bool,
+
     /// Force a new cluster from this node alone, and exit. Use only if all other nodes and their
     /// disks are permanently lost. This node must be stopped.
     #[arg(long, conflicts_with_all = ["check_config", "split_config"])]
@@ -149,10 +160,14 @@ pub(crate) fn main() -> ExitCode {
         runtime::salvage(&arguments.config, arguments.others_are_lost)
     } else if arguments.others_are_lost {
         runtime::force_new_cluster(&arguments.config)
+    } else if arguments.forget_cluster {
+        runtime::forget_cluster(&arguments.config)
     } else {
         let token = arguments.token;
-        let join = arguments.join.map(|address| runtime::JoinWith { address, token });
-        runtime::run(&arguments.config, join)
+        match arguments.join.map(|address| runtime::JoinWith { address, token }) {
+            Some(with) if arguments.join_only => runtime::join_only(&arguments.config, with),
+            join => runtime::run(&arguments.config, join),
+        }
     };
     match done {
         Ok(true) => ExitCode::SUCCESS,

@@ -11,8 +11,9 @@
 //!   sink;
 //! - adapters that implement the admin, health, DNS and webhook interfaces on top of the node's
 //!   components;
-//! - cluster tasks: bootstrap, joining, forcing a new cluster, the reconciler, in-doubt deliveries,
-//!   deduplication of submissions, MTA-STS policies and TLS reports;
+//! - cluster tasks: bootstrap, joining, detection of a lost spool, forcing a new cluster, the
+//!   reconciler, in-doubt deliveries, deduplication of submissions, MTA-STS policies and TLS
+//!   reports;
 //! - repair of a damaged store, including `mtad --salvage`.
 
 mod adapters;
@@ -45,6 +46,11 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 pub use self::cluster::force_new_cluster::force_new_cluster;
 use self::cluster::join;
 pub use self::cluster::join::JoinWith;
+#[doc(hidden)]
+pub use self::cluster::join::join_only;
+#[doc(hidden)]
+pub use self::cluster::lost_spool::forget_cluster;
+use self::cluster::lost_spool::{self, Spool, SpoolGuard};
 use self::config::versions::{self, LocalConfig};
 use self::log::{Log, LogSettings};
 use self::node::Node;
@@ -70,9 +76,11 @@ pub fn run(path: &Path, join: Option<JoinWith>) -> Result<bool> {
     // know this node's working directory.
     let path = &std::path::absolute(path).context("cannot determine the working directory")?;
     let Some(opening) = versions::open(path, join.is_some()) else {
+        lost_spool::explain_rejection(path)?;
         eprintln!("mtad: {} is refused", path.display());
         return Ok(false);
     };
+    convoy_cluster::clock::restore(&opening.local.server.spool);
     let (log, layer) =
         Log::start(LogSettings::of(&opening.local.server)).context("cannot open the log file")?;
     tracing_subscriber::registry().with(layer).init();
@@ -82,7 +90,8 @@ pub fn run(path: &Path, join: Option<JoinWith>) -> Result<bool> {
     let log = Arc::new(log);
     let ended = serve(opening, join, &log);
     if let Err(error) = &ended {
-        tracing::error!("mtad cannot run: {}", format_error_chain(error));
+        let text = format!("mtad cannot run: {}", format_error_chain(error));
+        text.lines().for_each(|line| tracing::error!("{line}"));
     }
     log.stop();
     match ended? {
@@ -108,15 +117,18 @@ fn serve(opening: LocalConfig, join: Option<JoinWith>, log: &Arc<Log>) -> Result
     let local = opening.local.clone();
     let (spool, damage) = (&local.server.spool, DamageLog::default());
     let credentials = Arc::new(Credentials::open_reporting(spool, damage.clone())?);
-    repair::prepare(spool, &credentials, &damage)?;
+    let guard = SpoolGuard::new(&opening.path, &local.server)?;
+    let found = guard.inspect(&credentials, join::is_asked(&local, join.as_ref()))?;
+    // A node that joins again has no store to repair.
+    if !matches!(found, Spool::Lost(_)) {
+        repair::prepare(spool, &credentials, &damage)?;
+    }
     let is_repairable = || repair::is_repairable(spool, &credentials);
     let ended = threads.block_on(async {
         let mut signals = Signals::listen()?;
         let failure = signals.fatal_hook();
         let starting = async {
-            join::join_if_asked(&local, &credentials, join, threads.runtime())
-                .await
-                .context("this node did not join")?;
+            guard.join_or_check(found, &local, &credentials, join, threads.runtime()).await?;
             OpenedNode::new(opening, &credentials, threads.runtime(), failure, &damage).await
         };
         // Startup can wait a long time for other nodes, so it must be interruptible.
@@ -130,7 +142,7 @@ fn serve(opening: LocalConfig, join: Option<JoinWith>, log: &Arc<Log>) -> Result
         };
         let opened = match opened {
             Err(_) if is_repairable()? => return Ok(StopReason::Repairing),
-            opened => opened?,
+            opened => opened.map_err(|error| guard.explain(error, &credentials))?,
         };
         // From here on mail may be in flight, so startup is no longer interruptible. A signal is
         // handled only once the node has started and can shut down cleanly.

@@ -70,7 +70,7 @@ smtp-server-tls-certificate {certificate}
 smtp-server-tls-key {key}
 #acme-listener {http}
 
-# For the other nodes of a cluster. The port is closed until this node is a member of one.
+# For the other nodes of a cluster. The port is not served until this node is a member of one.
 cluster-listener {cluster}
 cluster-address {reached_at}
 

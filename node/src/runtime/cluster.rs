@@ -7,6 +7,7 @@ pub(crate) mod description;
 pub(crate) mod force_new_cluster;
 pub(crate) mod in_doubt;
 pub(crate) mod join;
+pub(crate) mod lost_spool;
 pub(crate) mod reconciler;
 pub(crate) mod shared_tls;
 pub(crate) mod tls_policies;

@@ -10,7 +10,7 @@ use convoy_base::id::NodeId;
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_cluster::rpc::dial::transport;
 use convoy_config::{ActiveConfigVersion, Config};
-use convoy_state::api::Peers;
+use convoy_state::api::{Meta as _, Peers};
 use convoy_state::damage::DamageLog;
 use convoy_store::db::FatalHook;
 use convoy_store::db::database::Sizes;
@@ -19,6 +19,8 @@ use convoy_store::repair::rebuild;
 use convoy_store::{Queue, QueueOptions};
 use tokio::runtime::Handle;
 
+use super::cluster::lost_spool;
+use super::cluster::lost_spool::recorder::Recorder;
 use super::config::versions::{self, LocalConfig};
 use super::store::repair;
 
@@ -66,6 +68,9 @@ impl OpenedNode {
         let queue = open_queue(options, spool, credentials, damage, runtime).await?;
         runtime.spawn(repair::record_peers(spool.clone(), Arc::downgrade(&queue)));
         let path = opening.path.clone();
+        lost_spool::note_store(spool);
+        let recorder = Recorder::new(&path, &local.server, queue.me(), credentials.card());
+        runtime.spawn(recorder.run(queue.cluster()));
         let settled =
             versions::load_full_config(opening, Arc::clone(credentials), Arc::clone(&queue));
         let (config, in_force) =

@@ -29,7 +29,6 @@ use convoy_schema::admin as proto;
 use convoy_state::api::{Inbox as _, Meta};
 use convoy_state::model::{OutboxPosition, Pressure};
 use convoy_state::preview::Composed;
-use convoy_store as queue;
 use convoy_store::Queue;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -38,6 +37,7 @@ use tokio::sync::watch;
 use super::{health, webhooks};
 use crate::runtime::cluster::admission::Admission;
 use crate::runtime::cluster::description::Describer;
+use crate::runtime::cluster::lost_spool::recorder;
 use crate::runtime::cluster::reconciler;
 use crate::runtime::config::check::{self, Shared};
 use crate::runtime::config::reload::Reloader;
@@ -218,7 +218,7 @@ impl RuntimePort for RuntimeAdapter {
         let is_low = self.ingress.is_low_on_memory();
         let pressure = if is_low { Pressure::LowMemory } else { self.queue.pressure() };
         let node = self.queue.me();
-        let space = queue::space(&self.spool).unwrap_or_default();
+        let disk = self.queue.health().own().disk.unwrap_or_default();
         let memory = self.ingress.memory();
         let groups = self.queue.groups().into_iter().map(|(group, term)| proto::Partition {
             name: group.to_string(),
@@ -233,8 +233,8 @@ impl RuntimePort for RuntimeAdapter {
             most_outbound: config.server.total_max_smtp_out,
             started: self.started,
             state: self.run_state.get(),
-            free_bytes: space.free_bytes,
-            size_bytes: space.size_bytes,
+            free_bytes: disk.free_bytes,
+            size_bytes: disk.total_bytes,
             memory_bytes: memory.used_bytes,
             most_memory_bytes: memory.total_bytes,
             pressure,
@@ -266,6 +266,10 @@ impl RuntimePort for RuntimeAdapter {
 
     fn descriptor_shortfall(&self) -> Option<(String, String)> {
         open_files::shortfall_and_remedy(descriptors::budget()?, &self.config.load())
+    }
+
+    fn unrecorded_membership(&self) -> Option<(String, String)> {
+        recorder::problem_and_remedy()
     }
 
     fn settings(&self, domain: &str, vmta: &str) -> Result<proto::SettingsReply, Refusal> {

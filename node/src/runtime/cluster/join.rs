@@ -1,6 +1,7 @@
 //! `mtad --join` and `cluster-join`: joins a cluster before the rest of the node starts.
 
 use std::net::TcpListener;
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
@@ -13,6 +14,7 @@ use convoy_state::format::formats;
 use tokio::runtime::Handle;
 
 use super::bootstrap;
+use crate::runtime::config::versions;
 use crate::runtime::print_line;
 
 /// Maximum size of a token file.
@@ -27,6 +29,40 @@ pub struct JoinWith {
     pub token: Option<String>,
 }
 
+/// What the process does after joining.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Then {
+    Run,
+    Exit,
+}
+
+/// Implements `mtad --join-only`: joins a cluster without starting the node. Returns false if the
+/// configuration is rejected; the diagnostics have then been printed.
+///
+/// # Errors
+///
+/// Fails if the node is not admitted.
+pub fn join_only(path: &Path, with: JoinWith) -> Result<bool> {
+    let path = &std::path::absolute(path).context("cannot determine the working directory")?;
+    let Some(opening) = versions::open(path, true) else {
+        eprintln!("mtad: {} is refused", path.display());
+        return Ok(false);
+    };
+    let credentials = Arc::new(Credentials::open(&opening.local.server.spool)?);
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .context("cannot start the runtime")?;
+    let joining = join(&opening.local, &credentials, with, Then::Exit, runtime.handle());
+    runtime.block_on(joining).context("this node did not join")?;
+    Ok(true)
+}
+
+/// Whether the command line or the configuration names a cluster to join.
+pub(crate) const fn is_asked(config: &Config, options: Option<&JoinWith>) -> bool {
+    options.is_some() || config.server.cluster_join.is_some()
+}
+
 /// Joins the cluster that the command line names, or else the one that `cluster-join` names.
 pub(crate) async fn join_if_asked(
     config: &Config,
@@ -35,10 +71,10 @@ pub(crate) async fn join_if_asked(
     runtime: &Handle,
 ) -> Result<()> {
     match (options, &config.server.cluster_join) {
-        (Some(with), _) => join(config, credentials, with, runtime).await,
+        (Some(with), _) => join(config, credentials, with, Then::Run, runtime).await,
         (None, Some(configured)) if credentials.card().is_none() => {
             let with = read_token(configured)?;
-            let joined = join(config, credentials, with, runtime).await;
+            let joined = join(config, credentials, with, Then::Run, runtime).await;
             joined.map_err(|error| with_advice(error, configured))
         }
         (None, _) => Ok(()),
@@ -76,6 +112,7 @@ async fn join(
     config: &Config,
     credentials: &Arc<Credentials>,
     with: JoinWith,
+    then: Then,
     runtime: &Handle,
 ) -> Result<()> {
     let Some(text) = with.token else {
@@ -97,7 +134,10 @@ async fn join(
         "a node that joins needs a cluster-listener in its configuration, for instance \
          `cluster-listener 0.0.0.0:2526`",
     )?;
-    check_listeners(config)?;
+    // Only the service may have the privilege to bind ports such as 25.
+    if then == Then::Run {
+        check_listeners(config)?;
+    }
     let own = bootstrap::description(&config.server.host_name, own);
     let applicant = Applicant {
         address: own.address,
