@@ -161,6 +161,12 @@ static void shift(struct timespec *time, int64_t ms) {
  * A deadline before 2001 is one of the monotonic clock. */
 int pthread_cond_timedwait(pthread_cond_t *condition, pthread_mutex_t *mutex,
                            const struct timespec *deadline) {
+    /* The allocator starts a thread before `start` has ended. That gets a spurious wakeup. */
+    if (!real_cond_timedwait) {
+        pthread_mutex_unlock(mutex);
+        usleep(1000);
+        return pthread_mutex_lock(mutex);
+    }
     struct timespec real = *deadline;
     if (real.tv_sec > 1000000000)
         shift(&real, -control->wall_ms);
