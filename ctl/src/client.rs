@@ -101,7 +101,12 @@ impl Target {
 
 /// Connects to the node's admin service. With `local`, calls apply to that node only.
 pub(crate) async fn connect(target: &Target, local: bool) -> Result<Client, Error> {
-    Ok(AdminClient::new(open(target, local).await?).max_decoding_message_size(MAX_REPLY_BYTES))
+    Ok(admin_client(open(target, local).await?))
+}
+
+/// A client of the admin service on an open connection.
+pub(crate) fn admin_client(connection: Connection) -> Client {
+    AdminClient::new(connection).max_decoding_message_size(MAX_REPLY_BYTES)
 }
 
 /// Opens a connection to the node that any gRPC service can use. With `local`, calls apply to that

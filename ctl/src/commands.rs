@@ -23,7 +23,8 @@ pub(crate) mod top;
 use convoy_schema::admin::MessageContentRequest;
 
 use self::acct::{find, stats};
-use self::cluster::audit;
+use self::cluster::members::{self, Members};
+use self::cluster::{Cluster, audit};
 use self::config::{push, settings, versions};
 use self::credentials::{api_key, user};
 use self::diagnose::{dkim, doctor, preflight, send_test, spf};
@@ -54,6 +55,9 @@ pub(crate) async fn run(cli: Cli, output: &mut Output) -> CommandStatus {
         }
         Command::Restore(options) => {
             return backup::restore(open(&target()?, cli.local).await?, output, options).await;
+        }
+        Command::Cluster(Cluster::Members(Members::Status)) => {
+            return members::status(open(&target()?, cli.local).await?, output).await;
         }
         Command::Tenant(what) => {
             return tenant::run(open(&target()?, cli.local).await?, output, what).await;

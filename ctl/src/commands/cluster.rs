@@ -4,7 +4,7 @@
 pub(crate) mod audit;
 mod ca;
 mod init;
-mod members;
+pub(crate) mod members;
 mod operators;
 pub(crate) mod safe_to_stop;
 mod upgrade;

@@ -1,5 +1,6 @@
 //! The `cluster status` command, and the commands that change membership and leadership.
 
+mod machines;
 mod replicas;
 
 use std::collections::BTreeSet;
@@ -9,13 +10,14 @@ use std::time::Duration;
 use clap::Subcommand;
 use convoy_schema::admin as proto;
 use convoy_schema::admin::{ClusterGroup, ClusterMember, ClusterStatusReply, MemberStanding};
+use convoy_schema::machine::Machine;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super as cluster;
 use super::safe_to_stop::{self, Deadline};
 use super::{parse_node, upgrade};
-use crate::client::Client;
+use crate::client::{Client, Connection, admin_client};
 use crate::commands::CommandStatus;
 use crate::error::Error;
 use crate::format::{parse_duration, plain};
@@ -28,7 +30,9 @@ const STATUS_EXAMPLES: &str = "Examples:
   mtactl --json cluster status
 
 `Can lose` lists the nodes and zones that could fail right now, disks included, without any mail
-being lost or delayed: without them, every Raft group still has a majority of in-sync voters.";
+being lost or delayed: without them, every Raft group still has a majority of in-sync voters.
+`Round trip` has the times that each node measures to the others. A warning names a node whose clock
+is wrong, whose disk is stalled or filling up, or that gives up its leaderships for another cause.";
 
 const DRAIN_EXAMPLES: &str = "Examples:
   mtactl cluster drain n2 && ssh mx2 systemctl stop mtad
@@ -131,10 +135,8 @@ pub(crate) enum Members {
 /// Runs a membership or leadership command.
 pub(crate) async fn run(mut client: Client, output: &Output, what: Members) -> CommandStatus {
     match what {
-        Members::Status => {
-            let reply = fetch_status(&mut client).await?;
-            Ok(output.answer(&CommandOutput::data(text(&reply), data(&reply)))?)
-        }
+        // This command needs a second service, so `commands::run` calls `status` itself.
+        Members::Status => Ok(()),
         Members::Drain { node, timeout } => drain(client, output, node, timeout).await,
         Members::Undrain { node } => {
             set_member_state(&mut client, node, MemberStanding::MemberActive, false).await?;
@@ -164,6 +166,13 @@ pub(crate) async fn run(mut client: Client, output: &Output, what: Members) -> C
             missing::print_result(output, answer, &reply.missing)
         }
     }
+}
+
+/// Runs `cluster status`.
+pub(crate) async fn status(connection: Connection, output: &Output) -> CommandStatus {
+    let reply = fetch_status(&mut admin_client(connection.clone())).await?;
+    let machines = machines::fetch(connection).await?;
+    Ok(output.answer(&CommandOutput::data(text(&reply, &machines), data(&reply, &machines)))?)
 }
 
 /// Fetches the cluster status from the node.
@@ -300,7 +309,7 @@ async fn remove(mut client: Client, output: &Output, node: u64, yes: bool) -> Co
     Err(output.fail_with(&answer, "Nothing was done. To remove the node anyway, add --yes."))
 }
 
-fn text(reply: &ClusterStatusReply) -> String {
+fn text(reply: &ClusterStatusReply, machines: &[Machine]) -> String {
     // With `--local`, the reply has no members. It holds only the node's own Raft groups, and is
     // meant to be merged with the replies of the other nodes.
     if reply.members.is_empty() {
@@ -313,10 +322,11 @@ fn text(reply: &ClusterStatusReply) -> String {
     let warnings: String =
         reply.warnings.iter().map(|w| format!("warning: {}\n", plain(w))).collect();
     format!(
-        "{name}, asked n{}\n\n{}\n{}\n{}\n{}\n{}\n{}{warnings}{}{}{}",
+        "{name}, asked n{}\n\n{}\n{}\n{}{}\n{}\n{}\n{}{warnings}{}{}{}",
         reply.me,
         members(reply),
         groups(&reply.groups),
+        machines::round_trips(machines),
         upgrade::line(reply),
         replicas::line(reply),
         fault_tolerance(reply),
@@ -472,7 +482,7 @@ fn groups(groups: &[ClusterGroup]) -> String {
     table.text()
 }
 
-fn data(reply: &ClusterStatusReply) -> Value {
+fn data(reply: &ClusterStatusReply, machines: &[Machine]) -> Value {
     let member = |m: &ClusterMember| {
         json!({
             "node": m.node, "name": m.name, "address": m.address, "standing": member_state(m),
@@ -507,6 +517,7 @@ fn data(reply: &ClusterStatusReply) -> Value {
         "canLose": reply.can_lose,
         "canLoseAnyZone": reply.can_lose_any_zone,
         "canLoseZones": reply.can_lose_zones,
+        "machine": machines.iter().map(machines::data).collect::<Vec<_>>(),
         "warning": reply.warnings,
         "missing": missing::data(&reply.missing),
     })

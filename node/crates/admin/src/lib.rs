@@ -24,6 +24,8 @@ mod service;
 pub mod tls;
 pub mod web;
 
+pub use self::accounting::lag::AccountingLag;
+pub use self::cluster::machines::{Service as MachineService, Unwritable};
 pub use self::diagnose::preflight::sources::is_public;
 pub use self::ports::Ports;
 pub use self::queues::pause::expiry::run as end_expired_pauses;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use convoy_message::attempt_stats::RECENT_WINDOW;
 use convoy_schema::admin as proto;
 
-use crate::cluster::members;
+use crate::cluster::{machines, members};
 use crate::queues::pause;
 use crate::rpc::fan_out::{self, Scope};
 use crate::service::Ports;
@@ -36,7 +36,7 @@ pub(crate) async fn overview(ports: &Arc<Ports>, scope: Scope) -> proto::Overvie
         Ok(peer.overview(proto::OverviewRequest {}).await?.into_inner())
     });
     let (status, (others, _), own) =
-        tokio::join!(members::status(ports, scope), others, here(ports));
+        tokio::join!(members::replication_status(ports, scope), others, here(ports));
     let (pauses, window_ms) = (own.pauses, own.window_ms);
     let mut reports: health::Reports = others.into_iter().map(|(id, one)| (id.0, one)).collect();
     reports.insert(status.me, own);
@@ -59,7 +59,9 @@ async fn here(ports: &Arc<Ports>) -> proto::OverviewReply {
     let survey = tokio::time::timeout(SURVEY_TIMEOUT, surveying).await.ok().and_then(Result::ok);
     let is_complete = is_counted && survey.is_some();
     let survey::Survey { queued_recipients, providers } = survey.unwrap_or_default();
-    let (mut own, findings) = node::assess(ports.cluster.me(), &ports.runtime.figures());
+    let of_machine = machines::own_findings(ports).into_iter().map(Into::into).collect();
+    let (mut own, findings) =
+        node::assess(ports.cluster.me(), &ports.runtime.figures(), of_machine);
     own.queued_recipients = queued_recipients;
     own.connections = ports.delivery.connections().current;
     proto::OverviewReply {

@@ -498,6 +498,12 @@ pub trait RuntimePort: Send + Sync + 'static {
         None
     }
 
+    /// If the node is a cluster member but cannot record that outside its spool: the problem, and
+    /// what to do about it.
+    fn unrecorded_membership(&self) -> Option<(String, String)> {
+        None
+    }
+
     /// The effective settings of the queue `domain/vmta`.
     fn settings(&self, domain: &str, vmta: &str) -> Result<proto::SettingsReply, Refusal>;
 

@@ -473,7 +473,7 @@ impl Admin for Service {
 
     async fn events(&self, request: Request<proto::EventsRequest>) -> Reply<Self::EventsStream> {
         let scope = Scope::of(&request);
-        accounting::events::events(&self.ports, scope, request.into_inner()).map(Response::new)
+        accounting::events::events(&self.ports, scope, request.into_inner())
     }
 
     async fn history(&self, request: Request<proto::HistoryRequest>) -> Reply<proto::HistoryReply> {

@@ -119,6 +119,15 @@ impl Caller {
     pub(crate) async fn call<Q, R>(&self, call: Call<Q, R>, message: Q) -> Result<R> {
         Ok(self.client.call(call, message).await?)
     }
+
+    /// Like [`Self::call`], but keeps the metadata of the response.
+    pub(crate) async fn respond<Q, R>(
+        &self,
+        call: Call<Q, R>,
+        message: Q,
+    ) -> Result<tonic::Response<R>> {
+        Ok(self.client.respond(call, message).await?)
+    }
 }
 
 /// The revoked or expired key whose token a request carries.

@@ -8,6 +8,7 @@ mod controls;
 mod diversions;
 mod dkim_keys;
 mod events;
+mod machines;
 mod messages;
 mod objects;
 mod pauses;
@@ -76,6 +77,7 @@ pub(crate) fn all() -> Routes {
         dkim_keys::routes(),
         suppressions::routes(),
         status::routes(),
+        machines::routes(),
         queues::routes(),
         controls::routes(),
         diversions::routes(),

@@ -101,6 +101,7 @@ impl Site {
             signing_keys: fake.clone(),
             suppressions: fake.clone(),
             admin: fake.clone(),
+            machines: fake.clone(),
         };
         Self { api: Api::with_timeouts(Arc::new(services), directory, timeouts), fake }
     }

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
-use convoy_admin::Ports;
 use convoy_admin::node::health::{self, Unready};
 use convoy_admin::node::probes::Probes;
 use convoy_admin::ports::{CertificateExpiry, HealthPort, Leadership, NodeSnapshot};
+use convoy_admin::{Ports, Unwritable};
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_ingress::Ingress;
 use convoy_state::api::{DeliverySource as _, Meta as _, RaftGroups};
@@ -60,7 +60,9 @@ pub(crate) fn has_leader(queue: &Queue) -> bool {
 fn leaderships(queue: &Queue) -> Vec<Leadership> {
     let (me, led) = (queue.me(), queue.groups());
     let term = |group| led.iter().find(|(led, _)| *led == group).and_then(|(_, term)| *term);
-    let leadership = |status: RaftGroupStatus| {
+    let unwritable = Unwritable::new(me, &queue.health());
+    let leadership = |mut status: RaftGroupStatus| {
+        unwritable.discount(&mut status);
         let group = status.group;
         let is_here = status.voters.contains(&me) || status.learners.contains(&me);
         let leader = match term(group) {

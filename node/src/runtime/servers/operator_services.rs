@@ -9,6 +9,7 @@ use convoy_admin::rpc::calls::Services;
 use convoy_console::Console;
 use convoy_ingress::Ingress;
 use convoy_rest::Api;
+use convoy_schema::machine::machines_server::MachinesServer;
 use convoy_schema::objects::credentials_server::CredentialsServer;
 use convoy_schema::objects::signing_keys_server::SigningKeysServer;
 use convoy_schema::objects::tenants_server::TenantsServer;
@@ -25,9 +26,10 @@ use super::submission;
 pub(super) const SUBMISSION: &str = "convoy.submission.v1.Submission";
 
 /// Convoy's services that are meant for clients. The others are protocols between nodes.
-pub(super) const PUBLIC: [&str; 7] = [
+pub(super) const PUBLIC: [&str; 8] = [
     "convoy.admin.v1.Admin",
     "convoy.backup.v1.Backups",
+    "convoy.machine.v1.Machines",
     "convoy.objects.v1.Credentials",
     "convoy.objects.v1.SigningKeys",
     "convoy.objects.v1.Suppressions",
@@ -60,6 +62,7 @@ impl OperatorServices {
         let directory = ports.meta.cluster().borrow().directory.clone();
         let ports = || Arc::clone(ports);
         let commands = admin::Service::new(ports());
+        let machines = Arc::new(admin::MachineService::new(ports()));
         let tenants = Arc::new(tenants::Service::new(ports()));
         let credentials = Arc::new(credentials::Service::new(ports()));
         let signing_keys = Arc::new(signing_keys::Service::new(ports()));
@@ -67,6 +70,7 @@ impl OperatorServices {
         let mut grpc = Routes::builder();
         grpc.add_service(admin::server(commands.clone()))
             .add_service(admin::backup::service::server(ports(), queue.clone()))
+            .add_service(MachinesServer::from_arc(Arc::clone(&machines)))
             .add_service(TenantsServer::from_arc(Arc::clone(&tenants)))
             .add_service(CredentialsServer::from_arc(Arc::clone(&credentials)))
             .add_service(SigningKeysServer::from_arc(Arc::clone(&signing_keys)))
@@ -78,7 +82,8 @@ impl OperatorServices {
         }
         let admin = Arc::new(commands);
         let services =
-            Arc::new(Services { admin, tenants, credentials, signing_keys, suppressions });
+            Services { admin, machines, tenants, credentials, signing_keys, suppressions };
+        let services = Arc::new(services);
         let console = Arc::new(Console::new(Arc::clone(&services), directory.clone()));
         Self { grpc, rest: Arc::new(Api::new(services, directory)), console }
     }

@@ -20,6 +20,7 @@ pub(crate) use self::takeover::Leaders;
 pub(crate) use self::warnings::Outage;
 use self::warnings::warnings;
 use self::wire::{read_view, view};
+use super::machines::{self, Unwritable};
 use super::quorum::{GroupVoters, fault_tolerance, keeps_quorum};
 use super::upgrade::{self, Programs};
 use crate::rpc::fan_out::{self, Scope};
@@ -61,11 +62,23 @@ pub(crate) async fn collect_reports(ports: &Ports, scope: Scope) -> NodeReports 
             zones.insert(node, reply.zone);
         }
     }
+    let unwritable = Unwritable::new(me, &ports.meta.health());
+    views.values_mut().flatten().for_each(|group| unwritable.discount(group));
     NodeReports { views, programs, zones, missing }
 }
 
 /// Handles `cluster status`.
 pub(crate) async fn status(ports: &Ports, scope: Scope) -> proto::ClusterStatusReply {
+    let mut reply = replication_status(ports, scope).await;
+    let reachable = reply.members.iter().filter(|member| member.reachable);
+    let warnings = machines::warnings(ports, reachable.map(|member| NodeId(member.node)));
+    reply.warnings.extend(warnings);
+    reply
+}
+
+/// The cluster status without the warnings about machines, for the calls in which each node reports
+/// on its own.
+pub(crate) async fn replication_status(ports: &Ports, scope: Scope) -> proto::ClusterStatusReply {
     let me = ports.cluster.me();
     if scope == Scope::Here {
         let views = ports.cluster.groups().iter().map(view).collect();

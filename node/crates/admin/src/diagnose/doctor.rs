@@ -27,7 +27,7 @@ use tonic::Status;
 
 use self::findings::Check;
 use super::preflight::deadline::UntilDeadline;
-use crate::cluster::members;
+use crate::cluster::{machines, members};
 use crate::rpc::fan_out::{self, Scope};
 use crate::rpc::reply::refused;
 use crate::service::Ports;
@@ -139,6 +139,7 @@ async fn check_node(call: &Call<'_>) -> Vec<DoctorFinding> {
     );
     found.extend(of_sources.into_iter().chain(of_domains).chain([fsync, clock]));
     found.extend(machine::check(ports));
+    machine::add_findings(&mut found, machines::own_findings(ports));
     let in_use = ports.certificates.certificates();
     found.extend(certificates::judge(config, &in_use, Timestamp::now()));
     let acme = ports.certificates.acme();
@@ -151,7 +152,8 @@ async fn check_cluster(ports: &Ports, scope: Scope) -> Vec<DoctorFinding> {
     if scope == Scope::Here {
         return Vec::new();
     }
-    let (status, skew) = tokio::join!(members::status(ports, scope), clock::skew(ports));
+    let (status, skew) =
+        tokio::join!(members::replication_status(ports, scope), clock::skew(ports));
     [redundancy::judge(&status), skew].concat()
 }
 

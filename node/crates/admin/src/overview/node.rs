@@ -1,5 +1,7 @@
 //! Judges the health of one node from its own status. Performs no I/O.
 
+use std::cmp::Reverse;
+
 use convoy_base::id::NodeId;
 use convoy_schema::admin::{HealthFinding, HealthLevel, NodeOverview};
 use convoy_state::damage::Repair;
@@ -10,8 +12,12 @@ use crate::ports::{NodeSnapshot, Unready};
 /// The state of a node that accepts mail.
 pub(super) const UP: &str = "up";
 
-/// The node's row, without its figures, and its findings.
-pub(super) fn assess(id: NodeId, node: &NodeSnapshot) -> (NodeOverview, Vec<HealthFinding>) {
+/// The node's row, without its figures, and its findings, which include those `of_machine`.
+pub(super) fn assess(
+    id: NodeId,
+    node: &NodeSnapshot,
+    of_machine: Vec<HealthFinding>,
+) -> (NodeOverview, Vec<HealthFinding>) {
     let refusal = node
         .refusing
         .map(|reason| finding(state_of(reason).1, format!("{id} accepts no mail: {reason}")));
@@ -21,7 +27,8 @@ pub(super) fn assess(id: NodeId, node: &NodeSnapshot) -> (NodeOverview, Vec<Heal
         let text = || format!("{id} {verb} {count} damaged file(s): see mtactl show status");
         (count > 0).then(|| finding(HealthLevel::Warning, text()))
     });
-    let findings: Vec<_> = refusal.into_iter().chain(damage).collect();
+    let mut findings: Vec<_> = refusal.into_iter().chain(of_machine).chain(damage).collect();
+    findings.sort_by_key(|one| Reverse(one.level));
     let row = NodeOverview {
         id: id.0,
         name: node.host_name.clone(),
@@ -61,7 +68,7 @@ mod tests {
             (Some(Unready::DiskFull), "refusing", Critical, Some("n2 accepts no mail: disk full")),
         ] {
             let node = NodeSnapshot { refusing, damage: Vec::new(), ..node_figures() };
-            let (row, findings) = assess(NodeId(2), &node);
+            let (row, findings) = assess(NodeId(2), &node, Vec::new());
             assert_eq!((row.state.as_str(), row.level()), (state, level));
             assert_eq!(findings.first().map(|one| one.text.as_str()), text);
         }

@@ -111,6 +111,12 @@ services! {
         Admin: operator_revoke(OperatorRevokeRequest) -> OperatorRevokeReply;
     }
 
+    Machines("convoy.machine.v1.Machines") in machines:
+        machine::machines_server::Machines for crate::MachineService
+    {
+        Monitor: list(ListMachinesRequest) -> ListMachinesReply;
+    }
+
     Tenants("convoy.objects.v1.Tenants") in tenants:
         objects::tenants_server::Tenants for crate::objects::tenants::Service
     {

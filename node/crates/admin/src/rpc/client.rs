@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use convoy_base::id::{Peer, Role};
-use tonic::{Request, Status};
+use tonic::{Request, Response, Status};
 
 use super::calls::{Call, Services};
 
@@ -29,6 +29,15 @@ impl Client {
     ///
     /// Fails if the caller's role is too low, or with the status of the service.
     pub async fn call<Q, R>(&self, call: Call<Q, R>, message: Q) -> Result<R, Status> {
+        Ok(self.respond(call, message).await?.into_inner())
+    }
+
+    /// Like [`Self::call`], but keeps the metadata of the response.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Self::call`].
+    pub async fn respond<Q, R>(&self, call: Call<Q, R>, message: Q) -> Result<Response<R>, Status> {
         let (needed, role) = (call.role, self.role);
         if role < needed {
             let text = format!("this needs the role {needed}, and you have the role {role}");
@@ -36,7 +45,7 @@ impl Client {
         }
         let mut request = Request::new(message);
         request.extensions_mut().insert(Peer::Operator { name: self.name.clone(), role });
-        Ok((call.start)(&self.services, request).await?.into_inner())
+        (call.start)(&self.services, request).await
     }
 }
 
@@ -55,6 +64,7 @@ mod tests {
 
     impl calls::admin::Methods for Callers {}
     impl calls::credentials::Methods for Callers {}
+    impl calls::machines::Methods for Callers {}
     impl calls::signing_keys::Methods for Callers {}
     impl calls::suppressions::Methods for Callers {}
     impl calls::tenants::Methods for Callers {
@@ -69,6 +79,7 @@ mod tests {
         let callers = Arc::new(Callers::default());
         let services = Arc::new(Services {
             admin: callers.clone(),
+            machines: callers.clone(),
             tenants: callers.clone(),
             credentials: callers.clone(),
             signing_keys: callers.clone(),

@@ -81,7 +81,8 @@ pub(crate) fn missing(node: NodeId, reason: &str) -> proto::Missing {
     proto::Missing { node: node.0, reason: reason.to_owned() }
 }
 
-/// Calls all other nodes in `scope` concurrently, each with the timeout `deadline`.
+/// Calls all other nodes in `scope` concurrently, each with the timeout `deadline`, which a longer
+/// `cluster-election-timeout` extends.
 pub(crate) async fn call_all<T, F>(
     ports: &Ports,
     scope: Scope,
@@ -107,6 +108,7 @@ pub(crate) async fn call_some<T, F>(
 where
     F: Future<Output = Result<T, Status>>,
 {
+    let deadline = ports.peers.call_timeout(deadline);
     let (mut peers, mut gone) = others(ports, Scope::Everywhere);
     peers.retain(|(node, _)| wanted(*node));
     gone.retain(|gone| wanted(NodeId(gone.node)));

@@ -6,6 +6,7 @@ use std::sync::Mutex;
 use convoy_admin::rpc::calls::{self, Pending, Stream};
 use convoy_base::id::Peer;
 use convoy_schema::admin::{self, job_item, list_item, queue_item};
+use convoy_schema::machine::{ListMachinesReply, ListMachinesRequest, Machine};
 use convoy_schema::objects::*;
 use tokio::sync::mpsc;
 use tonic::{Code, Request, Response, Status};
@@ -122,6 +123,11 @@ fake! { Suppressions in suppressions:
     check(CheckSuppressionRequest) -> CheckSuppressionReply =
         CheckSuppressionReply { entries: entries() };
     list(ListSuppressionsRequest) -> SuppressionPage = SuppressionPage::default();
+}
+
+fake! { Machines in machines:
+    list(ListMachinesRequest) -> ListMachinesReply =
+        ListMachinesReply { machines: vec![Machine::default()] };
 }
 
 fn stream<T>(items: impl Iterator<Item = T>) -> Stream<T> {

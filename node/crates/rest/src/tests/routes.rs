@@ -39,6 +39,7 @@ suppress | Suppressions.remove | ["a@b", "c@d"] | POST /suppressions/remove {"ad
 suppress | Suppressions.check | address: "a+x@b" | GET /suppressions/a+x@b
 suppress | Suppressions.remove | ["a@b"] | DELETE /suppressions/a@b
 monitor | Admin.status | StatusRequest | GET /status
+monitor | Machines.list | ListMachinesRequest | GET /machines
 monitor | Admin.queues | running: true | GET /queues?paused=false
 monitor | Admin.jobs | sort: Size | GET /jobs?sort=bytes
 monitor | Admin.message | id: "m" | GET /messages/m

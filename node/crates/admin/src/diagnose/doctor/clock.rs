@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_schema::admin::{CertShowRequest, DoctorFinding, DoctorStatus};
+use convoy_state::health::Answer;
 use tokio::process::Command;
 use tonic::Status;
 
@@ -17,7 +18,8 @@ const WARNING_SKEW: Duration = Duration::from_secs(1);
 /// A larger difference is an error. The message history allows for this much.
 const ERROR_SKEW: Duration = Duration::from_secs(60);
 const TIMEDATECTL_TIMEOUT: Duration = Duration::from_secs(5);
-const ENABLE_NTP: &str = "run an NTP client such as chrony or systemd-timesyncd on the machine";
+pub(super) const ENABLE_NTP: &str =
+    "run an NTP client such as chrony or systemd-timesyncd on the machine";
 
 /// Asks systemd for the kernel's synchronisation state, which every NTP client sets. The service
 /// may not call adjtimex(2) itself (`ProtectClock=yes`).
@@ -37,7 +39,7 @@ pub(super) async fn synchronisation() -> DoctorFinding {
     }
 }
 
-/// Another node's time, read between two readings of this node's clock.
+/// Another machine's time, read between two readings of this machine's clock.
 struct Reading {
     sent_at: Timestamp,
     round_trip: Duration,
@@ -48,9 +50,11 @@ struct Reading {
 pub(super) async fn skew(ports: &Ports) -> Vec<DoctorFinding> {
     let (readings, missing) =
         fan_out::call_all(ports, Scope::Everywhere, 2 * fan_out::DEADLINE, read).await;
-    let me = ports.cluster.me();
-    let judged =
-        readings.iter().map(|(node, it)| it.judge(&format!("the clocks of {me} and {node}")));
+    let (me, answers) = (ports.cluster.me(), ports.meta.health().answers());
+    let judged = readings.into_iter().map(|(node, reading)| {
+        let reading = answers.get(&node).and_then(Reading::of_probe).unwrap_or(reading);
+        reading.judge(&format!("the clocks of {me} and {node}"))
+    });
     let unread = missing.iter().map(|gone| {
         let detail = format!("the clock of n{} was not read: {}", gone.node, gone.reason);
         Check::Clock.not_checked(detail, "resolve the finding on that node")
@@ -62,7 +66,7 @@ pub(super) async fn skew(ports: &Ports) -> Vec<DoctorFinding> {
 /// so the second is measured.
 async fn read(mut peer: Peer) -> Result<Reading, Status> {
     peer.cert_show(CertShowRequest {}).await?;
-    let (sent_at, start) = (Timestamp::now(), monotonic());
+    let (sent_at, start) = (Timestamp::system(), monotonic());
     let reply = peer.cert_show(CertShowRequest {}).await?.into_inner();
     let round_trip = monotonic().saturating_duration_since(start);
     let node = reply.nodes.first().ok_or_else(|| Status::internal("its reply has no time"))?;
@@ -70,6 +74,15 @@ async fn read(mut peer: Peer) -> Result<Reading, Status> {
 }
 
 impl Reading {
+    /// A node that sends reports corrects its time, so only a report has its machine's clock.
+    fn of_probe(answer: &Answer) -> Option<Self> {
+        let theirs = Timestamp(answer.report.as_ref()?.system_time_ms);
+        let ago = monotonic().saturating_duration_since(answer.received) + answer.round_trip;
+        let ago_ms = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
+        let sent_at = Timestamp(Timestamp::system().as_millis().saturating_sub(ago_ms));
+        Some(Self { sent_at, round_trip: answer.round_trip, theirs })
+    }
+
     fn judge(&self, clocks: &str) -> DoctorFinding {
         let margin = self.round_trip / 2;
         let own = self.sent_at + margin;
@@ -93,8 +106,22 @@ impl Reading {
 #[cfg(test)]
 mod tests {
     use convoy_schema::admin::DoctorStatus::{Error, NotChecked, Ok, Warning};
+    use convoy_schema::machine::MachineReport;
 
     use super::*;
+
+    #[test]
+    fn the_age_of_a_report_is_not_taken_for_skew() {
+        for (behind_ms, expected) in [(4000, Ok), (90_000, Error)] {
+            let system_time_ms = Timestamp::system().as_millis() - behind_ms;
+            let answer = Answer {
+                report: Some(MachineReport { system_time_ms, ..MachineReport::default() }),
+                received: monotonic() - Duration::from_secs(4),
+                round_trip: Duration::from_millis(2),
+            };
+            assert_eq!(Reading::of_probe(&answer).unwrap().judge("both").status(), expected);
+        }
+    }
 
     #[test]
     fn the_round_trip_is_not_taken_for_skew() {

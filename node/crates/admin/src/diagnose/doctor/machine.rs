@@ -7,16 +7,18 @@ use std::time::Duration;
 
 use convoy_base::clock::monotonic;
 use convoy_base::descriptors::{self, Consumer};
-use convoy_schema::admin::{DoctorFinding, DoctorStatus};
+use convoy_schema::admin::{DoctorFinding, DoctorStatus, HealthLevel};
 use convoy_state::damage::Repair;
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 
+use super::clock::ENABLE_NTP;
 use super::findings::Check;
+use crate::cluster::machines::{Finding, Subject};
 use crate::ports::{NodeSnapshot, Unready};
 use crate::service::Ports;
 
-/// Less room than this above `min-free-space` is a warning.
+/// Less room than this above the reserve is a warning.
 const LOW_ROOM_BYTES: u64 = 1 << 30;
 /// A smaller free part of the file system than this is a warning.
 const LOW_FREE_PERCENT: u64 = 10;
@@ -28,6 +30,8 @@ const SLOW_FSYNC: Duration = Duration::from_millis(50);
 const FSYNC_TIMEOUT: Duration = Duration::from_secs(10);
 /// The `f_type` of a tmpfs in statfs(2).
 const TMPFS_MAGIC: i128 = 0x0102_1994;
+const FREE_SPACE: &str = "free or add disk space; `mtactl show topqueues` shows the queued mail";
+const CHECK_DISK: &str = "check the disk, and the kernel's log";
 
 /// Held while the disk is measured, so that a stalled disk does not collect blocked threads.
 static MEASURING: Mutex<()> = Mutex::new(());
@@ -37,12 +41,36 @@ pub(super) fn check(ports: &Ports) -> Vec<DoctorFinding> {
     let (node, runtime) = (ports.runtime.figures(), &ports.runtime);
     let shortages = Consumer::ALL.into_iter().map(descriptors::shortages).sum();
     let limit = descriptors::budget().map(|budget| budget.limit());
-    let min_free_bytes = runtime.config().server.min_free_space_bytes;
-    vec![
+    let disk = ports.meta.health().own().disk.unwrap_or_default();
+    let reserve_bytes = disk.free_bytes.saturating_sub(disk.usable_bytes);
+    let reserve_bytes = reserve_bytes.max(runtime.config().server.min_free_space_bytes);
+    let mut found = vec![
         state(&node),
         open_files(limit, runtime.descriptor_shortfall(), shortages),
-        space(&node, &runtime.spool(), min_free_bytes),
-    ]
+        space(&node, &runtime.spool(), reserve_bytes),
+    ];
+    let unrecorded = runtime.unrecorded_membership();
+    found.extend(unrecorded.map(|(problem, remedy)| Check::Node.warning(problem, remedy)));
+    found
+}
+
+/// Adds what the node has noticed about its machine. A check that this concerns is no longer ok.
+pub(super) fn add_findings(found: &mut Vec<DoctorFinding>, of_machine: Vec<Finding>) {
+    for Finding { subject, level, text } in of_machine {
+        let (check, fix) = match subject {
+            Subject::Clock => (Check::Clock, ENABLE_NTP),
+            Subject::Space => (Check::Disk, FREE_SPACE),
+            Subject::Sync => (Check::Fsync, CHECK_DISK),
+            Subject::Load => (Check::Node, "check the machine's load, and the node's log"),
+            Subject::Link => (Check::Node, "check the network, or lengthen the timeouts"),
+        };
+        let finding = match level {
+            HealthLevel::Ok | HealthLevel::Warning => check.warning(text, fix),
+            HealthLevel::Critical => check.error(text, fix),
+        };
+        found.retain(|one| one.check != finding.check || one.status() != DoctorStatus::Ok);
+        found.push(finding);
+    }
 }
 
 fn state(node: &NodeSnapshot) -> DoctorFinding {
@@ -89,7 +117,7 @@ fn open_files(
     }
 }
 
-fn space(node: &NodeSnapshot, spool: &Path, min_free_bytes: u64) -> DoctorFinding {
+fn space(node: &NodeSnapshot, spool: &Path, reserve_bytes: u64) -> DoctorFinding {
     let (NodeSnapshot { free_bytes, size_bytes, .. }, spool) = (node, spool.display());
     if *size_bytes == 0 {
         let detail = format!("the free space of {spool} cannot be determined");
@@ -97,10 +125,10 @@ fn space(node: &NodeSnapshot, spool: &Path, min_free_bytes: u64) -> DoctorFindin
     }
     let [free, size] = [free_bytes, size_bytes].map(|bytes| *bytes as f64 / 1e9);
     let detail = format!("{spool} has {free:.1} of {size:.1} GB free");
-    let fix = "free or add disk space; `mtactl show topqueues` shows the queued mail";
-    let is_low = free_bytes.saturating_sub(min_free_bytes) < LOW_ROOM_BYTES
+    let fix = FREE_SPACE;
+    let is_low = free_bytes.saturating_sub(reserve_bytes) < LOW_ROOM_BYTES
         || *free_bytes < size_bytes / 100 * LOW_FREE_PERCENT;
-    if node.refusing == Some(Unready::DiskFull) || *free_bytes < min_free_bytes {
+    if node.refusing == Some(Unready::DiskFull) || *free_bytes < reserve_bytes {
         Check::Disk.error(format!("{detail}, too little to accept mail (min-free-space)"), fix)
     } else if is_low {
         Check::Disk.warning(format!("only a little room is left: {detail}"), fix)
@@ -113,7 +141,7 @@ fn space(node: &NodeSnapshot, spool: &Path, min_free_bytes: u64) -> DoctorFindin
 pub(super) async fn fsync(spool: PathBuf) -> DoctorFinding {
     let shown = spool.display().to_string();
     let measuring = tokio::time::timeout(FSYNC_TIMEOUT, spawn_blocking(move || measure(&spool)));
-    let fix = "check the disk, and the kernel's log";
+    let fix = CHECK_DISK;
     match measuring.await.map(|ended| ended.map_err(io::Error::other).flatten()) {
         Ok(Ok(median)) => judge_fsync(&shown, median),
         Ok(Err(error)) => Check::Fsync.error(format!("a write in {shown} failed: {error}"), fix),
@@ -178,6 +206,14 @@ mod tests {
             let node = NodeSnapshot { free_bytes, size_bytes, refusing: None, ..node_figures() };
             assert_eq!(space(&node, Path::new("/s"), minimum << 30).status(), expected, "{free}");
         }
+    }
+
+    #[test]
+    fn a_finding_on_the_machine_replaces_only_the_ok_of_its_check() {
+        let mut found = vec![Check::Disk.ok(""), Check::Fsync.ok("")];
+        let (subject, level) = (Subject::Sync, HealthLevel::Critical);
+        add_findings(&mut found, vec![Finding { subject, level, text: "stalled".to_owned() }]);
+        assert_eq!(found, [Check::Disk.ok(""), Check::Fsync.error("stalled", CHECK_DISK)]);
     }
 
     #[test]

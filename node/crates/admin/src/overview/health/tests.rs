@@ -11,7 +11,7 @@ const NO_MAJORITY: &str = "no majority answers for meta p0: no mail is accepted 
 
 fn report(id: u64, refusing: Option<Unready>) -> OverviewReply {
     let snapshot = NodeSnapshot { refusing, damage: Vec::new(), ..node_figures() };
-    let (row, findings) = node::assess(NodeId(id), &snapshot);
+    let (row, findings) = node::assess(NodeId(id), &snapshot, Vec::new());
     OverviewReply { nodes: vec![row], findings, ..OverviewReply::default() }
 }
 

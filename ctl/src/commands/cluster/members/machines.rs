@@ -1,0 +1,96 @@
+//! The figures of the nodes' machines in `cluster status`. The node's warnings say what is wrong
+//! with them.
+
+use convoy_schema::admin::HealthFinding;
+use convoy_schema::machine::machines_client::MachinesClient;
+use convoy_schema::machine::{Impairment, Link, ListMachinesRequest, Machine};
+use serde_json::{Value, json};
+use tonic::Code;
+
+use crate::client::Connection;
+use crate::error::Error;
+
+/// The machines that the node knows of. A node of release 0.2.0 or earlier knows of none.
+pub(super) async fn fetch(connection: Connection) -> Result<Vec<Machine>, Error> {
+    match MachinesClient::new(connection).list(ListMachinesRequest {}).await {
+        Ok(reply) => Ok(reply.into_inner().machines),
+        // The cluster listener refuses a call that it does not know.
+        Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
+            Ok(Vec::new())
+        }
+        Err(status) => Err(status.into()),
+    }
+}
+
+/// One line for each node that has measured its links.
+pub(super) fn round_trips(machines: &[Machine]) -> String {
+    let link = |link: &Link| format!("n{} {:.1} ms", link.node, link.round_trip_us as f64 / 1e3);
+    let line = |machine: &Machine| {
+        let links: Vec<_> = machine.report.as_ref()?.links.iter().map(link).collect();
+        let line = format!("Round trip from n{}: {}\n", machine.node, links.join(", "));
+        (!links.is_empty()).then_some(line)
+    };
+    machines.iter().filter_map(line).collect()
+}
+
+pub(super) fn data(machine: &Machine) -> Value {
+    let report = machine.report.clone().unwrap_or_default();
+    let clock = report.clock.map(|clock| {
+        json!({"state": name(clock.state().as_str_name(), "CLOCK_STATE_"),
+               "offsetMs": clock.offset_ms, "holdLeftMs": clock.hold_left_ms})
+    });
+    let disk = report.disk.map(|disk| {
+        json!({"totalBytes": disk.total_bytes, "freeBytes": disk.free_bytes,
+               "usableBytes": disk.usable_bytes, "fullInSeconds": disk.full_in_s})
+    });
+    let impairment = |one: &Impairment| {
+        let cause = name(one.cause().as_str_name(), "CAUSE_");
+        json!({"cause": cause, "detail": one.detail})
+    };
+    let link = |link: &Link| json!({"node": link.node, "roundTripUs": link.round_trip_us});
+    let finding = |one: &HealthFinding| {
+        let level = name(one.level().as_str_name(), "HEALTH_LEVEL_");
+        json!({"level": level, "text": one.text})
+    };
+    json!({
+        "node": machine.node,
+        "clock": clock,
+        "disk": disk,
+        "syncUs": report.latency.map(|latency| latency.sync_us),
+        "schedulingUs": report.latency.map(|latency| latency.scheduling_us),
+        "impairment": report.impairments.iter().map(impairment).collect::<Vec<_>>(),
+        "link": report.links.iter().map(link).collect::<Vec<_>>(),
+        "finding": machine.findings.iter().map(finding).collect::<Vec<_>>(),
+    })
+}
+
+/// The name of a protobuf enum's value, in lower case and without its prefix.
+fn name(value: &str, prefix: &str) -> String {
+    value.trim_start_matches(prefix).to_lowercase()
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_schema::machine::{Cause, Clock, ClockState, MachineReport};
+
+    use super::*;
+
+    #[test]
+    fn a_node_without_a_report_appears_only_in_the_links_of_the_others() {
+        let report = MachineReport {
+            links: vec![
+                Link { node: 2, round_trip_us: 420 },
+                Link { node: 3, round_trip_us: 80_160 },
+            ],
+            clock: Some(Clock { state: ClockState::Wrong.into(), offset_ms: -5, hold_left_ms: 0 }),
+            impairments: vec![Impairment { cause: Cause::WrongClock.into(), ..Default::default() }],
+            ..MachineReport::default()
+        };
+        let new = Machine { node: 1, report: Some(report), findings: Vec::new() };
+        let old = Machine { node: 2, ..Machine::default() };
+        assert_eq!(data(&new)["clock"], json!({"state": "wrong", "offsetMs": -5, "holdLeftMs": 0}));
+        assert_eq!(data(&new)["impairment"][0]["cause"], "wrong_clock");
+        assert_eq!(data(&old)["clock"], Value::Null);
+        assert_eq!(round_trips(&[new, old]), "Round trip from n1: n2 0.4 ms, n3 80.2 ms\n");
+    }
+}

@@ -1,0 +1,135 @@
+//! The `Machines` service: the condition of each node's machine, as this node knows it from its
+//! probes. Everything here is read from memory, so it also answers while a disk hangs.
+
+mod findings;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use convoy_base::id::NodeId;
+use convoy_schema::machine::machines_server::Machines;
+use convoy_schema::machine::{
+    Cause, ListMachinesReply, ListMachinesRequest, Machine, MachineReport,
+};
+use convoy_state::health::MachineHealth;
+use convoy_state::model::RaftGroupStatus;
+use tonic::{Request, Response, Status};
+
+use self::findings::Survey;
+pub(crate) use self::findings::{Finding, Subject};
+use crate::ports::Ports;
+
+/// The machine service of a node.
+pub struct Service {
+    ports: Arc<Ports>,
+}
+
+impl Service {
+    /// Creates the service on top of `ports`.
+    #[must_use]
+    pub const fn new(ports: Arc<Ports>) -> Self {
+        Self { ports }
+    }
+}
+
+#[tonic::async_trait]
+impl Machines for Service {
+    async fn list(
+        &self,
+        _: Request<ListMachinesRequest>,
+    ) -> Result<Response<ListMachinesReply>, Status> {
+        let survey = survey(&self.ports);
+        let machine = |(node, report): (&NodeId, &Option<MachineReport>)| Machine {
+            node: node.0,
+            report: report.clone(),
+            findings: survey.findings(*node).into_iter().map(Into::into).collect(),
+        };
+        let machines = survey.reports.iter().map(machine).collect();
+        Ok(Response::new(ListMachinesReply { machines }))
+    }
+}
+
+/// The reports of this node and of the members that answer its probes.
+fn survey(ports: &Ports) -> Survey {
+    let (me, cluster, health) = (ports.cluster.me(), ports.cluster.cluster(), ports.meta.health());
+    let is_member = |node: NodeId| cluster.members.contains_key(&node);
+    let tidy = |mut report: MachineReport| {
+        report.links.retain(|link| is_member(NodeId(link.node)));
+        MachineReport { system_time_ms: 0, ..report }
+    };
+    let others = health.answers().into_iter().filter(|(node, _)| is_member(*node));
+    let all = others.map(|(node, answer)| (node, answer.report)).chain([(me, Some(health.own()))]);
+    Survey {
+        reports: all.map(|(node, report)| (node, report.map(tidy))).collect(),
+        max_round_trip: ports.runtime.config().cluster_timing.max_round_trip(),
+    }
+}
+
+/// What is wrong with this node's machine.
+pub(crate) fn own_findings(ports: &Ports) -> Vec<Finding> {
+    survey(ports).findings(ports.cluster.me())
+}
+
+/// What is wrong with the machines of `nodes`, as warnings of `cluster status`.
+pub(crate) fn warnings(ports: &Ports, nodes: impl Iterator<Item = NodeId>) -> Vec<String> {
+    let survey = survey(ports);
+    nodes.flat_map(|node| survey.findings(node)).map(|finding| finding.text).collect()
+}
+
+/// The nodes that could not store a log entry now. While a group is idle, their replicas have
+/// every entry, so its leader takes them to be in sync.
+pub struct Unwritable(BTreeSet<NodeId>);
+
+impl Unwritable {
+    /// Finds the nodes in the reports that the node `me` has.
+    #[must_use]
+    pub fn new(me: NodeId, health: &MachineHealth) -> Self {
+        let others = health.answers().into_iter();
+        let others = others.filter_map(|(node, answer)| Some((node, answer.report?)));
+        let all = others.chain([(me, health.own())]);
+        Self(all.filter(|(_, report)| !stores_entries(report)).map(|(node, _)| node).collect())
+    }
+
+    /// Takes the nodes out of a group's in-sync replicas. A sole voter is in sync with itself.
+    pub fn discount(&self, group: &mut RaftGroupStatus) {
+        if let Some(in_sync) = group.in_sync.as_mut().filter(|_| group.voters.len() > 1) {
+            in_sync.nodes.retain(|node| !self.0.contains(node));
+        }
+    }
+}
+
+fn stores_entries(report: &MachineReport) -> bool {
+    report
+        .impairments
+        .iter()
+        .all(|one| !matches!(one.cause(), Cause::StalledDisk | Cause::FullDisk))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use convoy_base::clock::monotonic;
+    use convoy_state::health::Answer;
+    use convoy_state::model::InSync;
+
+    use super::*;
+
+    #[test]
+    fn only_a_node_that_takes_no_entries_is_out_of_sync() {
+        let health = MachineHealth::default();
+        health.impair(Cause::WrongClock, &[], String::new());
+        for (node, cause) in [(2, Cause::StalledDisk), (3, Cause::FullDisk), (4, Cause::Slow)] {
+            let other = MachineHealth::default();
+            other.impair(Cause::WrongClock, &[], String::new());
+            other.impair(cause, &[], String::new());
+            let (report, round_trip) = (Some(other.own()), Duration::ZERO);
+            health.record(NodeId(node), Answer { report, received: monotonic(), round_trip });
+        }
+        let voters: BTreeSet<_> = (1..=5).map(NodeId).collect();
+        let in_sync = Some(InSync { index: 0, nodes: voters.clone() });
+        let mut group = RaftGroupStatus { voters, in_sync, ..RaftGroupStatus::default() };
+        Unwritable::new(NodeId(1), &health).discount(&mut group);
+        assert_eq!(group.in_sync.unwrap().nodes, [1, 4, 5].map(NodeId).into());
+    }
+}

@@ -1,0 +1,194 @@
+//! Judges the nodes' machines from their reports. `cluster status`, `top`, the console and `doctor`
+//! all take their sentences and levels from here. Performs no I/O.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use convoy_base::id::{GroupId, NodeId};
+use convoy_schema::admin::{HealthFinding, HealthLevel};
+use convoy_schema::format::age;
+use convoy_schema::machine::{Cause, Clock, ClockState, Disk, Impairment, MachineReport};
+
+// The alert `ConvoyDiskFullSoon` has the first three of these limits too.
+/// A disk that is full within this time is reported, however much space it has.
+const FULL_SOON_S: u64 = 10 * 60;
+/// A disk that is low on space is reported if it is full within this time. A large disk is not,
+/// because every campaign would fill it if its rate lasted for hours.
+const FULL_LATER_S: u64 = 24 * 3600;
+/// A disk is low on space if a smaller part of it is usable.
+const LOW_PERCENT: u64 = 10;
+/// A disk that is low on space and has fewer usable bytes is reported even if it is not filling.
+const LOW_BYTES: u64 = 1 << 30;
+/// A probe also takes CPU time on both nodes, so it may exceed the allowed round trip by this much.
+const ROUND_TRIP_MARGIN_PERCENT: u128 = 10;
+
+/// The part of a machine that a finding is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Subject {
+    Clock,
+    Space,
+    Sync,
+    Load,
+    Link,
+}
+
+/// One thing that is wrong with a machine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Finding {
+    pub(crate) subject: Subject,
+    pub(crate) level: HealthLevel,
+    pub(crate) text: String,
+}
+
+impl Finding {
+    const fn warning(subject: Subject, text: String) -> Self {
+        Self { subject, level: HealthLevel::Warning, text }
+    }
+}
+
+impl From<Finding> for HealthFinding {
+    fn from(finding: Finding) -> Self {
+        Self { level: finding.level.into(), text: finding.text }
+    }
+}
+
+/// The machines that one node knows of.
+pub(super) struct Survey {
+    /// The nodes that answer. One of release 0.2.0 or earlier has no report.
+    pub(super) reports: BTreeMap<NodeId, Option<MachineReport>>,
+    /// The longest round trip that the cluster's timeouts allow.
+    pub(super) max_round_trip: Duration,
+}
+
+impl Survey {
+    /// What is wrong with the machine of `node`, the most severe first.
+    pub(super) fn findings(&self, node: NodeId) -> Vec<Finding> {
+        let Some(report) = self.report(node) else { return Vec::new() };
+        // The findings on the clock and on free space say more than these impairments would.
+        let clock = report.clock.and_then(|clock| self.clock(node, report, clock));
+        let is_full = impairment(report, Cause::FullDisk).is_some();
+        let space = report.disk.filter(|_| !is_full).and_then(|disk| space(node, disk));
+        let others = report.impairments.iter();
+        let others = others.filter(|one| one.cause() != Cause::WrongClock || clock.is_none());
+        let mut findings: Vec<_> = others.map(|one| self.impaired(node, one)).collect();
+        findings.extend([clock, space, self.distance(node, report)].into_iter().flatten());
+        findings.sort_by_key(|finding| Reverse(finding.level));
+        findings
+    }
+
+    fn report(&self, node: NodeId) -> Option<&MachineReport> {
+        self.reports.get(&node)?.as_ref()
+    }
+
+    fn impaired(&self, node: NodeId, impairment: &Impairment) -> Finding {
+        use HealthLevel::{Critical, Warning};
+        let (subject, level, what) = match impairment.cause() {
+            Cause::WrongClock => (Subject::Clock, Warning, "has a wrong clock"),
+            Cause::StalledDisk => (Subject::Sync, Critical, "has a stalled disk"),
+            Cause::FullDisk => (Subject::Space, Critical, "has a full disk"),
+            Cause::Slow => (Subject::Load, Warning, "is slow"),
+            Cause::StalledRole => (Subject::Load, Warning, "has a stalled task"),
+            Cause::Unspecified => (Subject::Load, Warning, "is impaired"),
+        };
+        let (transfer, detail) = (self.transfer(node, impairment), &impairment.detail);
+        Finding { subject, level, text: format!("{node} {what}{transfer}: {detail}") }
+    }
+
+    /// The clause on the leaderships that `node` gives up. It is empty if no node could take them.
+    fn transfer(&self, node: NodeId, impairment: &Impairment) -> String {
+        let is_fit = |other: NodeId| {
+            let impairments = self.report(other).map_or(&[][..], |report| &report.impairments);
+            impairments.iter().all(|one| !one.groups.is_empty())
+        };
+        if !self.reports.keys().any(|other| *other != node && is_fit(*other)) {
+            return String::new();
+        }
+        if impairment.groups.is_empty() {
+            return " and gives up its leaderships".to_owned();
+        }
+        let groups: Vec<_> = impairment.groups.iter().map(|id| GroupId(*id).to_string()).collect();
+        format!(" and gives up the leadership of {}", groups.join(" "))
+    }
+
+    fn clock(&self, node: NodeId, report: &MachineReport, clock: Clock) -> Option<Finding> {
+        let side = if clock.offset_ms < 0 { "behind" } else { "ahead" };
+        let offset = rough_age(clock.offset_ms.unsigned_abs());
+        let impaired = impairment(report, Cause::WrongClock);
+        let transfer = impaired.map(|one| self.transfer(node, one)).unwrap_or_default();
+        let until = match clock.hold_left_ms {
+            0 => "until a majority agrees".to_owned(),
+            left_ms => format!("for another {}", rough_age(left_ms)),
+        };
+        let text = match clock.state() {
+            ClockState::Right => return None,
+            ClockState::Wrong => format!(
+                "the clock of {node} is {offset} {side}: {node} uses the majority's time{transfer}"
+            ),
+            ClockState::Jumped => format!(
+                "the clock of {node} has jumped and is {offset} {side}: {node} keeps its earlier \
+                 time {until}{transfer}"
+            ),
+            ClockState::Unconfirmed => {
+                format!("no majority confirms the clock of {node}, so {node} cannot correct it")
+            }
+        };
+        Some(Finding::warning(Subject::Clock, text))
+    }
+
+    /// The longest link of `node` that is too long. Each link belongs to one of its two nodes, and
+    /// the better of their measurements counts. A slow node's links show its load, not a distance.
+    fn distance(&self, node: NodeId, report: &MachineReport) -> Option<Finding> {
+        let is_slow = |report: &MachineReport| impairment(report, Cause::Slow).is_some();
+        let links = report.links.iter().filter(|_| !is_slow(report)).filter_map(|link| {
+            let other = NodeId(link.node);
+            let Some(theirs) = self.report(other) else { return Some((link.round_trip_us, other)) };
+            let back = theirs.links.iter().find(|back| back.node == node.0)?;
+            let round_trip_us = link.round_trip_us.min(back.round_trip_us);
+            (node < other && !is_slow(theirs)).then_some((round_trip_us, other))
+        });
+        let (round_trip_us, other) = links.max()?;
+        let limit_us = self.max_round_trip.as_micros() * (100 + ROUND_TRIP_MARGIN_PERCENT) / 100;
+        let text = format!(
+            "a round trip between {node} and {other} takes {} ms, but the timeouts allow {} ms: \
+             raise cluster-election-timeout",
+            round_trip_us / 1000,
+            self.max_round_trip.as_millis()
+        );
+        (u128::from(round_trip_us) > limit_us).then(|| Finding::warning(Subject::Link, text))
+    }
+}
+
+fn impairment(report: &MachineReport, cause: Cause) -> Option<&Impairment> {
+    report.impairments.iter().find(|one| one.cause() == cause)
+}
+
+fn space(node: NodeId, disk: Disk) -> Option<Finding> {
+    let is_low = disk.usable_bytes < disk.total_bytes / 100 * LOW_PERCENT;
+    let horizon_s = if is_low { FULL_LATER_S } else { FULL_SOON_S };
+    let state = match disk.full_in_s.filter(|left_s| *left_s <= horizon_s) {
+        _ if is_low && disk.usable_bytes == 0 => "is full".to_owned(),
+        Some(left_s) => format!("will be full in {} at the recent rate", age(left_s)),
+        None if is_low && disk.usable_bytes < LOW_BYTES => "is nearly full".to_owned(),
+        None => return None,
+    };
+    let left = match disk.usable_bytes {
+        ..1_000_000_000 => format!("{} MB", disk.usable_bytes / 1_000_000),
+        bytes => format!("{:.1} GB", bytes as f64 / 1e9),
+    };
+    let text = format!("the disk of {node} {state}: {left} left for mail");
+    Some(Finding::warning(Subject::Space, text))
+}
+
+/// Rounds to the smallest unit that [`age`] shows, so that a measured 8.99999 days are `9d0h`.
+fn rough_age(millis: u64) -> String {
+    let unit_s = match millis / 1000 {
+        ..60 => 1,
+        60..86_400 => 60,
+        _ => 3600,
+    };
+    age(millis.saturating_add(unit_s * 500) / (unit_s * 1000) * unit_s)
+}
+
+#[cfg(test)]
+mod tests;

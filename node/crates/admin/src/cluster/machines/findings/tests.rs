@@ -1,0 +1,138 @@
+//! Tests of the sentences and levels that follow from the nodes' reports.
+
+use convoy_schema::machine::Link;
+
+use super::*;
+
+const GB: u64 = 1_000_000_000;
+const DAY_MS: i64 = 86_400_000;
+
+/// The findings on all nodes, which are numbered from 1.
+fn judge(reports: Vec<Option<MachineReport>>) -> Vec<Finding> {
+    let reports = (1..).map(NodeId).zip(reports).collect();
+    let survey = Survey { reports, max_round_trip: Duration::from_millis(150) };
+    survey.reports.keys().flat_map(|node| survey.findings(*node)).collect()
+}
+
+fn texts(reports: Vec<Option<MachineReport>>) -> Vec<String> {
+    judge(reports).into_iter().map(|finding| finding.text).collect()
+}
+
+fn impaired(cause: Cause, groups: &[GroupId]) -> MachineReport {
+    let groups = groups.iter().map(|group| group.0).collect();
+    let impairment = Impairment { cause: cause.into(), groups, detail: "why".to_owned() };
+    MachineReport { impairments: vec![impairment], ..MachineReport::default() }
+}
+
+fn clock(state: ClockState, offset_ms: i64) -> Option<Clock> {
+    Some(Clock { state: state.into(), offset_ms, hold_left_ms: 3_480_000 })
+}
+
+#[test]
+fn a_clock_is_reported_once_with_its_offset_and_the_consequence() {
+    use ClockState::{Jumped, Right, Unconfirmed, Wrong};
+    let (fit, unfit) = (MachineReport::default(), impaired(Cause::WrongClock, &[]));
+    for (report, state, offset_ms, expected) in [
+        (&fit, Right, 40, None),
+        (
+            &unfit,
+            Wrong,
+            9 * DAY_MS - 3,
+            Some(
+                "the clock of n1 is 9d0h ahead: n1 uses the majority's time and gives up its \
+                 leaderships",
+            ),
+        ),
+        (&fit, Wrong, -119_998, Some("the clock of n1 is 2m behind: n1 uses the majority's time")),
+        (
+            &fit,
+            Jumped,
+            -6 * DAY_MS,
+            Some(
+                "the clock of n1 has jumped and is 6d0h behind: n1 keeps its earlier time for \
+                 another 58m",
+            ),
+        ),
+        (
+            &fit,
+            Unconfirmed,
+            0,
+            Some("no majority confirms the clock of n1, so n1 cannot correct it"),
+        ),
+    ] {
+        let report = MachineReport { clock: clock(state, offset_ms), ..report.clone() };
+        assert_eq!(texts(vec![Some(report), Some(fit.clone())]), Vec::from_iter(expected));
+    }
+}
+
+#[test]
+fn an_impairment_has_its_level_and_evidence() {
+    use HealthLevel::{Critical, Warning};
+    let all = "and gives up its leaderships";
+    for (cause, groups, level, what, transfer) in [
+        (Cause::StalledDisk, &[][..], Critical, "has a stalled disk", all),
+        (Cause::FullDisk, &[], Critical, "has a full disk", all),
+        (Cause::Slow, &[], Warning, "is slow", all),
+        (Cause::Unspecified, &[], Warning, "is impaired", all),
+        (
+            Cause::StalledRole,
+            &[GroupId::ACCOUNTING],
+            Warning,
+            "has a stalled task",
+            "and gives up the leadership of accounting",
+        ),
+    ] {
+        let [found] = &judge(vec![None, Some(impaired(cause, groups))])[..] else { panic!() };
+        assert_eq!((found.level, &found.text), (level, &format!("n2 {what} {transfer}: why")));
+    }
+}
+
+#[test]
+fn no_transfer_is_claimed_without_a_fit_node() {
+    let full = || Some(impaired(Cause::FullDisk, &[]));
+    assert_eq!(texts(vec![full()]), ["n1 has a full disk: why"]);
+    assert_eq!(texts(vec![full(), full()]), ["n1 has a full disk: why", "n2 has a full disk: why"]);
+}
+
+#[test]
+fn a_disk_is_reported_earlier_the_less_space_it_has() {
+    for (usable_bytes, full_in_s, expected) in [
+        (800 * GB, None, None),
+        // A campaign begins on a large disk.
+        (800 * GB, Some(3600), None),
+        (200 * GB, Some(540), Some("will be full in 9m at the recent rate: 200.0 GB")),
+        (90 * GB, Some(12_000), Some("will be full in 3h20m at the recent rate: 90.0 GB")),
+        (90 * GB, Some(200_000), None),
+        (90 * GB, None, None),
+        (GB / 2, None, Some("is nearly full: 500 MB")),
+        (0, Some(0), Some("is full: 0 MB")),
+    ] {
+        let disk = Disk { total_bytes: 1000 * GB, free_bytes: 0, usable_bytes, full_in_s };
+        let report = MachineReport { disk: Some(disk), ..MachineReport::default() };
+        let expected = expected.map(|text| format!("the disk of n1 {text} left for mail"));
+        assert_eq!(texts(vec![Some(report)]), Vec::from_iter(expected));
+    }
+    let small = Disk { total_bytes: GB, free_bytes: GB, usable_bytes: GB / 2, full_in_s: None };
+    assert_eq!(space(NodeId(1), small), None);
+}
+
+#[test]
+fn a_long_link_is_reported_once_and_only_if_both_nodes_measure_it() {
+    let linked = |node, millis: u64, report| {
+        let links = vec![Link { node, round_trip_us: millis * 1000 }];
+        Some(MachineReport { links, ..report })
+    };
+    let fit = MachineReport::default;
+    let long = "a round trip between n1 and n2 takes 240 ms, but the timeouts allow 150 ms: \
+                raise cluster-election-timeout";
+    let slow = "n2 is slow and gives up its leaderships: why";
+    for (millis, other, expected) in [
+        (153, linked(1, 153, fit()), None),
+        (240, linked(1, 250, fit()), Some(long)),
+        (240, None, Some(long)),
+        (240, linked(1, 2, fit()), None),
+        (240, linked(1, 250, impaired(Cause::Slow, &[])), Some(slow)),
+    ] {
+        assert_eq!(texts(vec![linked(2, millis, fit()), other]), Vec::from_iter(expected));
+    }
+}
