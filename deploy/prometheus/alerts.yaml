@@ -70,9 +70,71 @@ groups:
         annotations:
           summary: "Only {{ $value | humanize1024 }}B are free for the store of {{ $labels.instance }}"
           description: >-
-            A node stops accepting mail when free space falls below min-free-space. Check whether
-            the queue has grown, or old accounting and log files are filling the disk.
+            A node stops accepting mail when only its reserve is free. Check whether the queue has
+            grown, or old accounting and log files are filling the disk.
           next: mtactl show topqueues
+
+      # The limits are those of the warning in `mtactl top` and the console.
+      - alert: ConvoyDiskFullSoon
+        expr: |
+          convoy_store_full_in_seconds <= 600
+          or (
+            convoy_store_full_in_seconds <= 86400
+            and convoy_store_usable_bytes < 0.1 * convoy_store_size_bytes
+          )
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will be full in {{ $value | humanizeDuration }}"
+          description: >-
+            At the recent rate, clients will then get 452. Submit less mail, resume or delete the
+            largest queues, or free or add disk space.
+          next: mtactl show topqueues
+
+      - alert: ConvoyDiskFilling
+        expr: convoy_store_full_in_seconds <= 6 * 3600
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will be full in {{ $value | humanizeDuration }}"
+          description: >-
+            The free space has been shrinking for half an hour. Check whether mail arrives faster
+            than it leaves, or another program is filling the disk.
+          next: mtactl show topqueues
+
+      - alert: ConvoyClockWrong
+        expr: convoy_clock_offset_seconds and ignoring (state) convoy_clock_state{state=~"wrong|jumped"} == 1
+        labels: {severity: ticket}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is off by {{ $value | humanizeDuration }}"
+          description: >-
+            The node does not use this clock for now. A single node accepts a clock that has jumped
+            after the time that the status shows, and may then expire mail and delete old files.
+            Correct the clock, and run an NTP client.
+          next: mtactl cluster status
+
+      - alert: ConvoyClockUnconfirmed
+        expr: convoy_clock_state{state="unconfirmed"} == 1
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "No majority confirms the clock of {{ $labels.instance }}"
+          description: >-
+            Too few nodes answer, or their clocks disagree, so a wrong clock cannot be corrected.
+            A node that has just started neither accepts nor sends mail until a majority agrees.
+            Bring all nodes up, and run an NTP client on every machine.
+          next: mtactl doctor
+
+      - alert: ConvoyNodeSlow
+        expr: convoy_impaired{cause="slow"} == 1
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} is much slower than the other nodes"
+          description: >-
+            The node has given up its leaderships, so the others do its work. Check its CPU limit,
+            its disk, and the other programs on the machine.
+          next: mtactl cluster status
 
       - alert: ConvoyFileDamaged
         expr: convoy_damaged_files{state="repairing"} == 1
@@ -315,6 +377,17 @@ groups:
             accumulate in the store and use disk space.
           next: mtactl acct status
 
+      - alert: ConvoyAccountingBehind
+        expr: max by (job, namespace) (convoy_accounting_lag_seconds) > 30
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Accounting in {{ or $labels.namespace $labels.job }} is {{ $value | humanizeDuration }} behind"
+          description: >-
+            The collector has stopped or cannot keep up. No rows are lost, but accounting files,
+            webhooks, events and the message history lack the latest mail.
+          next: mtactl acct status
+
       - alert: ConvoyWebhookFails
         expr: convoy_webhook_failing == 1
         for: 1h
@@ -347,4 +420,28 @@ groups:
           description: >-
             The group has no leader, has no majority, or has pending entries that a majority cannot
             store. It accepts no mail and records no delivery results until it commits again.
+          next: mtactl cluster status
+
+      - alert: ConvoyDiskStalled
+        expr: convoy_impaired{cause="stalled_disk"} == 1
+        for: 10s
+        labels: {severity: page}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} does not answer"
+          description: >-
+            The node stores nothing, and other nodes take over its leaderships if there are any. The
+            cluster has one replica fewer, so do not stop another node. Check the disk and the
+            kernel log.
+          next: mtactl cluster status
+
+      - alert: ConvoyRoleStalled
+        expr: convoy_impaired{cause="stalled_role"} == 1
+        for: 10s
+        labels: {severity: page}
+        annotations:
+          summary: "A task of {{ $labels.instance }} makes no progress"
+          description: >-
+            The status names the task, such as the accounting collector. Another node takes it over
+            if there is one. Check the disk of the accounting files and the node's log, and restart
+            the node if the stall lasts.
           next: mtactl cluster status

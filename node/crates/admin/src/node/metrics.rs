@@ -4,6 +4,7 @@
 //! address or job, so the number of series does not grow with the mail.
 
 mod labelled;
+mod machine;
 
 use std::fmt::{Display, Write as _};
 use std::time::Duration;
@@ -13,6 +14,7 @@ use convoy_base::id::{GroupId, QueueName};
 use convoy_message::attempt_stats::{Attempts, DELIVERY_TIME_BOUNDS_S, SUBJECTS};
 use convoy_message::{TlsIncompatibility, TlsStats};
 use convoy_schema::admin as proto;
+use convoy_schema::machine::MachineReport;
 
 use super::breakdown::Breakdown;
 use super::health::Unready;
@@ -27,6 +29,7 @@ pub(crate) struct MetricsSnapshot {
     pub(crate) now: Timestamp,
     pub(crate) version: &'static str,
     pub(crate) node: NodeSnapshot,
+    pub(crate) machine: MachineReport,
     pub(crate) readiness: Result<(), Unready>,
     pub(crate) groups: Vec<Leadership>,
     /// Whether each group's log is stalled, for the groups where this node can tell.
@@ -56,10 +59,11 @@ pub(crate) struct MetricsSnapshot {
     pub(crate) breakdown: Breakdown,
     /// The age of the oldest message in each of the largest queues.
     pub(crate) queue_ages: Vec<(QueueName, Duration)>,
-    /// Accounting rows that the collector has not received yet.
-    pub(crate) waiting_rows: u64,
+    /// Accounting rows that the collector has not received yet. This and the next field are `None`
+    /// if the store has not answered in time.
+    pub(crate) waiting_rows: Option<u64>,
     /// Whether rows cannot reach the collector, or accounting files cannot be written.
-    pub(crate) accounting_fails: bool,
+    pub(crate) accounting_fails: Option<bool>,
     /// The webhooks that this node posts to, by accounting file.
     pub(crate) webhooks: Vec<(String, proto::AcctWebhook)>,
     /// TLS counters of outbound sessions since startup.
@@ -89,6 +93,7 @@ pub(crate) fn text(figures: &MetricsSnapshot) -> String {
     let mut page = MetricsWriter::default();
     node(&mut page, figures);
     damage(&mut page, &figures.node);
+    machine::write(&mut page, &figures.machine);
     mail(&mut page, figures);
     attempts(&mut page, &figures.attempts);
     labelled::write(&mut page, figures);
@@ -301,11 +306,18 @@ fn attempts(page: &mut MetricsWriter, attempts: &Attempts) {
 /// collector.
 fn accounting(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
     let about = "Accounting rows that the collector has not received yet.";
-    page.one("convoy_accounting_rows_waiting", "gauge", about, figures.waiting_rows);
+    page.family("convoy_accounting_rows_waiting", "gauge", about, unlabelled(figures.waiting_rows));
+    page.family(
+        "convoy_accounting_lag_seconds",
+        "gauge",
+        "How long the oldest accounting row of the partitions that this node leads has waited for \
+         the collector.",
+        unlabelled(figures.machine.latency.map(|latency| latency.accounting_us as f64 / 1e6)),
+    );
     let about = "1 while accounting rows cannot reach the collector, or accounting files cannot be \
          written.";
-    let failing = u8::from(figures.accounting_fails);
-    page.one("convoy_accounting_failing", "gauge", about, failing);
+    let failing = unlabelled(figures.accounting_fails.map(u8::from));
+    page.family("convoy_accounting_failing", "gauge", about, failing);
     let all = |value: fn(&proto::AcctWebhook) -> u64| {
         figures.webhooks.iter().map(move |(file, known)| (label("file", file), value(known)))
     };
@@ -453,6 +465,11 @@ fn label(name: &str, value: &str) -> String {
     format!("{name}=\"{escaped}\"")
 }
 
+/// The sample of a metric without labels that may be absent.
+fn unlabelled<V>(value: Option<V>) -> Option<(String, V)> {
+    value.map(|value| (String::new(), value))
+}
+
 #[derive(Default)]
 struct MetricsWriter {
     text: String,
@@ -558,6 +575,7 @@ mod tests {
                 },
                 ..node_figures()
             },
+            machine: machine::tests::report(),
             readiness: Err(Unready::NoLeader),
             groups: vec![
                 Leadership {
@@ -595,8 +613,8 @@ mod tests {
             },
             breakdown: Breakdown::default(),
             queue_ages: Vec::new(),
-            waiting_rows: 14,
-            accounting_fails: true,
+            waiting_rows: Some(14),
+            accounting_fails: Some(true),
             webhooks: vec![(
                 "hook.json".to_owned(),
                 proto::AcctWebhook { waiting: 34, posted: 35, failing_ms: 1, ..Default::default() },
@@ -664,6 +682,7 @@ mod tests {
             "convoy_unknown_recipients_total 36",
             "convoy_unrecorded_recipients_total 43",
             "convoy_accounting_rows_waiting 14",
+            "convoy_accounting_lag_seconds 1.5",
             "convoy_accounting_failing 1",
             r#"convoy_webhook_batches_waiting{file="hook.json"} 34"#,
             r#"convoy_webhook_batches_posted_total{file="hook.json"} 35"#,
@@ -707,7 +726,7 @@ mod tests {
             assert!(text.lines().any(|l| l == line), "{line} is missing in\n{text}");
         }
         let samples = text.lines().filter(|line| !line.starts_with('#')).count();
-        assert_eq!(samples, 115, "{text}");
+        assert_eq!(samples, 131, "{text}");
     }
 
     #[test]

@@ -15,6 +15,7 @@ use convoy_state::model::QueueStats;
 use hyper::{Method, StatusCode};
 use tokio::net::TcpListener;
 use tokio::sync::Mutex;
+use tokio::time::timeout;
 
 use super::breakdown::Breakdown;
 use super::health::{self, Unready};
@@ -26,8 +27,9 @@ use crate::ports::HealthPort;
 use crate::queues::backoff::Modes;
 use crate::service::Ports;
 
-/// How long a scrape waits for the count of the queued recipients that follows a startup.
-const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a scrape waits for the store: for the count of the queued recipients that follows a
+/// startup, and for reads, which a stalled disk blocks. It then omits the values concerned.
+const STORE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The running health listener. It stops when dropped.
 pub struct Probes(Listener);
@@ -106,11 +108,14 @@ impl HealthSite {
 
     async fn snapshot(&self) -> MetricsSnapshot {
         let ports = &self.ports;
-        let is_counted = tokio::time::timeout(COUNT_TIMEOUT, ports.queue.counted()).await.is_ok();
+        let (counted, oldest, accounting) = tokio::join!(
+            timeout(STORE_TIMEOUT, ports.queue.counted()),
+            timeout(STORE_TIMEOUT, ports.queue.oldest_of_all()),
+            timeout(STORE_TIMEOUT, ports.accounting.figures())
+        );
+        let accounting = accounting.ok().map(|status| status.here);
         let queues = ports.queue.queues();
         let sum = |of: fn(&QueueStats) -> u64| queues.iter().map(|(_, figures)| of(figures)).sum();
-        let oldest = ports.queue.oldest_of_all().await;
-        let accounting = ports.accounting.figures().await.here;
         let breakdown = Breakdown::new(
             ports.delivery.labelled_attempts(),
             &queues,
@@ -123,16 +128,17 @@ impl HealthSite {
             now: Timestamp::now(),
             version: convoy_base::version(),
             node: ports.runtime.figures(),
+            machine: ports.meta.health().own(),
             readiness: self.readiness(),
             groups: self.health.groups(),
             stalls: stalls(ports),
             certificates: self.health.certificates(),
             unknown: self.health.marked_unknown(),
-            is_counted,
+            is_counted: counted.is_ok(),
             queues: queues.len() as u64,
             recipients: sum(|figures| figures.recipients),
             bytes: sum(|figures| figures.bytes),
-            oldest,
+            oldest: oldest.ok().flatten(),
             held: held(ports, &queues),
             tripped: crate::queues::pause::list::tripped(ports),
             inbound: ports.ingress.connections().current,
@@ -142,11 +148,11 @@ impl HealthSite {
             attempts: ports.delivery.attempts(),
             breakdown,
             queue_ages,
-            waiting_rows: accounting.waiting_rows,
-            accounting_fails: !accounting.error.is_empty(),
+            waiting_rows: accounting.as_ref().map(|here| here.waiting_rows),
+            accounting_fails: accounting.as_ref().map(|here| !here.error.is_empty()),
             webhooks: accounting
-                .files
                 .into_iter()
+                .flat_map(|here| here.files)
                 .filter_map(|file| Some((file.target, file.webhook?)))
                 .collect(),
             tls: ports.delivery.tls_since_start(),

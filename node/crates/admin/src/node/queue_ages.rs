@@ -14,6 +14,8 @@ pub(crate) const QUEUES_MAX: usize = 100;
 const MAX_STALENESS: Duration = Duration::from_secs(30);
 /// The time after which a scrape starts no further read.
 const READ_BUDGET: Duration = Duration::from_millis(100);
+/// The time after which a scrape gives up a read, which a stalled disk blocks.
+const READ_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The latest reading of each exported queue.
 #[derive(Debug, Default)]
@@ -36,7 +38,8 @@ impl QueueAges {
         self.0.retain(|queue, _| queues.contains(queue));
         let began = monotonic();
         for queue in self.stale(queues, began) {
-            let oldest = store.oldest(queue.clone()).await;
+            let reading = tokio::time::timeout(READ_TIMEOUT, store.oldest(queue.clone()));
+            let Ok(oldest) = reading.await else { break };
             let age = oldest.map(|oldest| Timestamp::now().since(oldest.received_at));
             let at = monotonic();
             self.0.insert(queue.clone(), Reading { at, age });

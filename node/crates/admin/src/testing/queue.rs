@@ -73,6 +73,8 @@ pub(crate) struct Store {
     pub(crate) refuses: Mutex<Option<ReportError>>,
     /// Why the mail of tenants cannot be counted.
     pub(crate) usage_problem: Option<String>,
+    /// Whether the reads of the oldest messages never end, as on a stalled disk.
+    pub(crate) hangs: bool,
 }
 
 impl Store {
@@ -162,6 +164,9 @@ impl Inspect for Store {
     }
 
     fn oldest(&self, queue: QueueName) -> BoxFuture<'_, Option<Oldest>> {
+        if self.hangs {
+            return std::future::pending().boxed();
+        }
         let messages = self.messages.lock();
         let is_there = |stored: &&Stored| {
             let recipients = &stored.envelope.recipients;
@@ -174,6 +179,9 @@ impl Inspect for Store {
     }
 
     fn oldest_of_all(&self) -> BoxFuture<'_, Option<Timestamp>> {
+        if self.hangs {
+            return std::future::pending().boxed();
+        }
         let messages = self.messages.lock();
         ready(messages.values().map(|stored| stored.envelope.received_at).min()).boxed()
     }

@@ -49,7 +49,11 @@ struct Site {
 
 impl Site {
     async fn start() -> Self {
-        let store = Arc::new(Store::default());
+        Self::with(Store::default()).await
+    }
+
+    async fn with(store: Store) -> Self {
+        let store = Arc::new(store);
         store.insert(stored(1, 1000));
         store.switches.lock().paused_queues.push("yahoo.com/vm1".to_owned());
         let config = Config::from_text("host-name mx.example.com").unwrap();
@@ -115,6 +119,15 @@ async fn metrics_reflect_the_values_of_the_ports() {
     ] {
         assert!(text.lines().any(|l| l == line), "{line} is missing in\n{text}");
     }
+}
+
+#[tokio::test]
+async fn a_scrape_omits_what_a_stalled_disk_withholds() {
+    let site = Site::with(Store { hangs: true, ..Store::default() }).await;
+    let (_, text) = site.ask("GET", "/metrics").await;
+    let has = |name: &str| text.lines().any(|line| line.starts_with(name));
+    assert!(has("convoy_queue_recipients 3") && has("convoy_impaired{"), "{text}");
+    assert!(!has("convoy_queue_oldest_seconds") && !has("convoy_provider_queue_oldest"), "{text}");
 }
 
 #[tokio::test]

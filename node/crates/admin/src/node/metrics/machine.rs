@@ -1,0 +1,144 @@
+//! The metrics of the node's machine: its clock, disk and links, and its fitness to lead.
+
+use convoy_base::id::NodeId;
+use convoy_schema::machine::{Cause, ClockState, MachineReport};
+
+use super::{MetricsWriter, label, unlabelled};
+
+const CLOCK_STATES: [(ClockState, &str); 4] = [
+    (ClockState::Right, "right"),
+    (ClockState::Unconfirmed, "unconfirmed"),
+    (ClockState::Wrong, "wrong"),
+    (ClockState::Jumped, "jumped"),
+];
+
+const CAUSES: [(Cause, &str); 5] = [
+    (Cause::WrongClock, "wrong_clock"),
+    (Cause::StalledDisk, "stalled_disk"),
+    (Cause::FullDisk, "full_disk"),
+    (Cause::Slow, "slow"),
+    (Cause::StalledRole, "stalled_role"),
+];
+
+pub(super) fn write(page: &mut MetricsWriter, report: &MachineReport) {
+    let has = |cause| report.impairments.iter().any(|one| one.cause() == cause);
+    page.family(
+        "convoy_impaired",
+        "gauge",
+        "1 while the node is unfit to lead, by cause: wrong_clock, stalled_disk, full_disk, slow \
+         or stalled_role.",
+        CAUSES.map(|(cause, name)| (label("cause", name), u8::from(has(cause)))),
+    );
+    clock(page, report);
+    disk(page, report);
+    page.family(
+        "convoy_scheduling_delay_seconds",
+        "gauge",
+        "How late the node's timers have recently fired, because it waited for a CPU.",
+        unlabelled(report.latency.map(|latency| seconds(latency.scheduling_us))),
+    );
+    page.family(
+        "convoy_peer_round_trip_seconds",
+        "gauge",
+        "Median round-trip time of the latest probes of another node; absent while that node does \
+         not answer.",
+        report.links.iter().map(|link| {
+            (label("peer", &NodeId(link.node).to_string()), seconds(link.round_trip_us))
+        }),
+    );
+}
+
+fn clock(page: &mut MetricsWriter, report: &MachineReport) {
+    let states = report.clock.into_iter().flat_map(|clock| {
+        CLOCK_STATES.map(|(state, name)| (label("state", name), u8::from(clock.state() == state)))
+    });
+    page.family(
+        "convoy_clock_state",
+        "gauge",
+        "1 for the state of the machine's clock: right, unconfirmed, wrong or jumped.",
+        states,
+    );
+    page.family(
+        "convoy_clock_offset_seconds",
+        "gauge",
+        "How far the machine's clock is ahead of the time that the node uses; negative if it is \
+         behind.",
+        unlabelled(report.clock.map(|clock| clock.offset_ms as f64 / 1e3)),
+    );
+}
+
+fn disk(page: &mut MetricsWriter, report: &MachineReport) {
+    page.family(
+        "convoy_store_usable_bytes",
+        "gauge",
+        "Free space that new mail may use, without the node's reserve.",
+        unlabelled(report.disk.map(|disk| disk.usable_bytes)),
+    );
+    page.family(
+        "convoy_store_full_in_seconds",
+        "gauge",
+        "Time until the usable space runs out at the recent rate; absent if it is not shrinking.",
+        unlabelled(report.disk.and_then(|disk| disk.full_in_s)),
+    );
+    page.family(
+        "convoy_store_sync_seconds",
+        "gauge",
+        "How long a sync of the log has recently taken.",
+        unlabelled(report.latency.map(|latency| seconds(latency.sync_us))),
+    );
+}
+
+fn seconds(micros: u64) -> f64 {
+    micros as f64 / 1e6
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use convoy_schema::machine::{Clock, Disk, Impairment, Latency, Link};
+
+    use super::*;
+
+    /// A report with a sample for each metric.
+    pub(in crate::node::metrics) fn report() -> MachineReport {
+        let (state, cause) = (ClockState::Wrong.into(), Cause::WrongClock.into());
+        MachineReport {
+            system_time_ms: 0,
+            impairments: vec![Impairment { cause, ..Impairment::default() }],
+            clock: Some(Clock { state, offset_ms: -90_500, hold_left_ms: 0 }),
+            disk: Some(Disk { usable_bytes: 60, full_in_s: Some(61), ..Disk::default() }),
+            links: vec![Link { node: 3, round_trip_us: 30_250 }],
+            latency: Some(Latency { sync_us: 2000, scheduling_us: 500, accounting_us: 1_500_000 }),
+        }
+    }
+
+    fn samples(report: &MachineReport) -> Vec<String> {
+        let mut page = MetricsWriter::default();
+        write(&mut page, report);
+        page.text.lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn every_value_is_exported_in_base_units() {
+        let samples = samples(&report());
+        for line in [
+            r#"convoy_impaired{cause="wrong_clock"} 1"#,
+            r#"convoy_impaired{cause="stalled_disk"} 0"#,
+            r#"convoy_clock_state{state="right"} 0"#,
+            r#"convoy_clock_state{state="wrong"} 1"#,
+            "convoy_clock_offset_seconds -90.5",
+            "convoy_store_usable_bytes 60",
+            "convoy_store_full_in_seconds 61",
+            "convoy_store_sync_seconds 0.002",
+            "convoy_scheduling_delay_seconds 0.0005",
+            r#"convoy_peer_round_trip_seconds{peer="n3"} 0.03025"#,
+        ] {
+            assert!(samples.iter().any(|one| one == line), "{line} is missing in {samples:#?}");
+        }
+    }
+
+    #[test]
+    fn nothing_is_exported_before_it_is_measured() {
+        let samples = samples(&MachineReport::default());
+        assert!(samples.iter().all(|one| one.starts_with("convoy_impaired{")), "{samples:#?}");
+    }
+}
