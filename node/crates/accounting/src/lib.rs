@@ -14,6 +14,7 @@ mod collector;
 mod export;
 pub mod files;
 mod format;
+mod lag;
 mod model;
 mod service;
 mod streamer;
@@ -30,7 +31,9 @@ use convoy_base::id::{GroupId, MessageId, NodeId};
 use convoy_config::settings::Config;
 use convoy_state::api::{Meta, Outbox, Peers, Propose, RaftGroups};
 use convoy_state::damage::DamageLog;
+use convoy_state::health::MachineHealth;
 use convoy_state::model::OutboxPosition;
+use convoy_state::watchdog::Affects;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -93,6 +96,11 @@ impl AccountingSetup {
     pub fn reporting_to(self, damage: DamageLog, is_member: bool) -> Self {
         let integrity = Integrity::new(self.dirs.base.clone(), damage, is_member);
         Self { shared: SharedState::new(self.shared.proposer, integrity), ..self }
+    }
+
+    /// Reports stalled tasks and the lag to `health`. Call this before [`Accounting::start`].
+    pub fn report_to(&self, health: Arc<MachineHealth>) {
+        self.shared.health.get_or_init(|| health);
     }
 
     /// Creates the state machine of [`GroupId::ACCOUNTING`]. Only one may be in use at a time.
@@ -201,9 +209,10 @@ impl Accounting {
             requests,
             stopping: stopped,
         };
+        let (watchdog, collecting) = (shared.health().watchdog(), collector.run(request_receiver));
         let tasks = Mutex::new(vec![
-            tokio::spawn(collector.run(request_receiver)),
-            tokio::spawn(streamer.run()),
+            tokio::spawn(watchdog.watch("collector", Affects::ACCOUNTING, collecting)),
+            tokio::spawn(watchdog.watch("streamer", Affects::Partitions, streamer.run())),
         ]);
         let (base, searching) = (setup.dirs.base.clone(), tokio::sync::Mutex::new(()));
         Self {
@@ -222,7 +231,8 @@ impl Accounting {
     }
 
     /// Starts the task that transfers leadership of the accounting group to another replica when
-    /// this node (`me`) cannot write its files. Call it once, inside the Tokio runtime.
+    /// this node (`me`) cannot write its files. Call it once, inside the Tokio runtime. A program
+    /// that runs the cluster's reconciler does not need it.
     pub fn give_way(&self, me: NodeId, groups: Arc<dyn RaftGroups>) {
         let stopping = self.stopping.subscribe();
         let task = StepDown { shared: Arc::clone(&self.shared), groups, me, stopping };
@@ -237,6 +247,11 @@ impl Accounting {
             stopping: self.stopping.subscribe(),
         };
         self.tasks.lock().push(tokio::spawn(Scrub { verifier, meta, peers }.run()));
+    }
+
+    /// Keeps the lag in the node's report up to date, until the future is dropped.
+    pub fn measure_lag(&self) -> impl Future<Output = ()> + use<> {
+        lag::run(Arc::clone(&self.shared), Arc::clone(&self.outbox), Arc::clone(&self.progress))
     }
 
     /// Runs the circuit breakers, until the future is dropped.

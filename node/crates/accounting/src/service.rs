@@ -78,7 +78,9 @@ impl wire::accounting_collector_server::AccountingCollector for CollectorService
         &self,
         _: Request<wire::HindranceRequest>,
     ) -> Result<Response<wire::HindranceReply>, Status> {
-        let reason = self.shared.error().unwrap_or_default();
+        // A leader of release 0.2.0 reads no reports, and learns of an impairment only here.
+        let impairment = || Some(self.shared.health().own_impairment(GroupId::ACCOUNTING)?.detail);
+        let reason = self.shared.error().or_else(impairment).unwrap_or_default();
         Ok(Response::new(wire::HindranceReply { reason }))
     }
 }

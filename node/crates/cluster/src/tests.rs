@@ -1,6 +1,7 @@
 mod accept;
 mod affinity;
 mod failover;
+mod impairments;
 mod repair;
 mod shared_bodies;
 mod tenants;

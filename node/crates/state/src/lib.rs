@@ -22,3 +22,4 @@ pub mod privacy;
 pub mod sharing;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+pub mod watchdog;

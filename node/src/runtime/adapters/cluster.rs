@@ -48,6 +48,13 @@ impl ClusterPort for ClusterAdapter {
 
     fn transfer(&self, group: GroupId, node: NodeId) -> BoxFuture<'_, Result<(), Refusal>> {
         async move {
+            let health = self.queue.health();
+            if health.own_impairment(group).is_none()
+                && let Some(impairment) = health.impairment_of(node, group)
+            {
+                let text = format!("{node} would give {group} up again: {}", impairment.detail);
+                return Err(Refusal::Refused(text));
+            }
             let transferred = self.reconciler.hand_over(group, node).await;
             transferred.map_err(|error| Refusal::Unavailable(error.to_string()))
         }
@@ -121,6 +128,7 @@ impl ClusterPort for ClusterAdapter {
                 // If the preferred node cannot take over now, leadership moves to it automatically
                 // later.
                 if *preferred != me
+                    && self.queue.health().impairment_of(*preferred, led.group).is_none()
                     && self.reconciler.hand_over(led.group, *preferred).await.is_ok()
                 {
                     moved += 1;

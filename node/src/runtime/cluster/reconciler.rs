@@ -7,6 +7,7 @@ use std::time::Duration;
 use convoy_accounting as accounting;
 use convoy_base::id::{GroupId, NodeId};
 use convoy_cluster::membership::reconciler::{Collecting, Reconciler, Sending, TransferSummary};
+use convoy_cluster::slowness;
 use convoy_config::ActiveConfigVersion;
 use convoy_delivery::Delivery;
 use convoy_state::api::Peers;
@@ -85,6 +86,7 @@ impl ReconcilerTasks {
         let (stop, stopped) = watch::channel(false);
         let tasks = vec![
             tokio::spawn(Arc::clone(reconciler).run(stopped)),
+            tokio::spawn(slowness::run(reconciler.meta.health())),
             tokio::spawn(Arc::clone(admission).watch_member_state(in_force)),
             tokio::spawn(Arc::clone(describer).run()),
         ];

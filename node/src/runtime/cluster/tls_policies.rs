@@ -13,6 +13,7 @@ use convoy_config::Config;
 use convoy_dns::Resolve;
 use convoy_http::client::HttpsClient;
 use convoy_state::meta::model::tls::StsPolicy;
+use convoy_state::watchdog::{Affects, Watchdog};
 use convoy_store::Queue;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -61,11 +62,13 @@ impl TlsServices {
     }
 
     /// Starts the tasks that refresh policies, flush counters and send reports.
-    pub(crate) fn spawn_tasks(&self, runtime: &Handle) -> Vec<JoinHandle<()>> {
+    pub(crate) fn spawn_tasks(&self, runtime: &Handle, watchdog: &Watchdog) -> Vec<JoinHandle<()>> {
+        let refreshing = Arc::clone(&self.policies).renew();
+        let reporting = Arc::clone(&self.report_sender).run();
         vec![
-            runtime.spawn(Arc::clone(&self.policies).renew()),
+            runtime.spawn(watchdog.watch("MTA-STS refresh", Affects::META, refreshing)),
             runtime.spawn(Arc::clone(&self.counter).run()),
-            runtime.spawn(Arc::clone(&self.report_sender).run()),
+            runtime.spawn(watchdog.watch("TLS report sender", Affects::META, reporting)),
         ]
     }
 

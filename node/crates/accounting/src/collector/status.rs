@@ -1,10 +1,11 @@
 //! Shared collector state. The state machine publishes it; the proposing task, the gRPC service and
 //! status commands read it.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
+use convoy_state::health::MachineHealth;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::watch;
 use tracing::{error, info};
@@ -32,6 +33,8 @@ pub(crate) struct SharedState {
     pub breakers: Mutex<Counts>,
     /// Signals that the pending batches of a webhook may have changed.
     pub batches_changed: watch::Sender<()>,
+    /// The node's health, which is created after the state machine.
+    pub health: OnceLock<Arc<MachineHealth>>,
     applied_state: Mutex<AppliedState>,
     retry_state: Mutex<RetryState>,
     stopped: Condvar,
@@ -68,10 +71,15 @@ impl SharedState {
             pipes: Pipes::default(),
             breakers: Mutex::default(),
             batches_changed: watch::Sender::new(()),
+            health: OnceLock::new(),
             applied_state: Mutex::default(),
             retry_state: Mutex::default(),
             stopped: Condvar::new(),
         })
+    }
+
+    pub(crate) fn health(&self) -> &MachineHealth {
+        self.health.get_or_init(Arc::default)
     }
 
     pub(crate) fn applied_state(&self) -> AppliedState {

@@ -1,5 +1,6 @@
-//! Collector step-down. A replica that cannot write its files must not remain the collector,
-//! because the rows of all nodes would wait for it.
+//! Collector step-down for programs that run accounting without the cluster's reconciler. A replica
+//! that cannot write its files must not remain the collector, because the rows of all nodes would
+//! wait for it.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -148,7 +148,7 @@ impl Collector {
 
     /// Stops pipes and webhooks; the next collector takes them over.
     fn stop_exports(&self) {
-        self.shared.pipes.set(&wire::Layout::default());
+        self.shared.pipes.set(&wire::Layout::default(), self.shared.health().watchdog());
         self.webhooks.set(&wire::Layout::default());
     }
 
@@ -159,7 +159,7 @@ impl Collector {
             return;
         }
         let mut layout = (self.layouts)();
-        self.shared.pipes.set(&layout);
+        self.shared.pipes.set(&layout, self.shared.health().watchdog());
         self.webhooks.set(&layout);
         let state = self.shared.applied_state();
         if *layout != *state.layout && !self.propose.has_active_configuration() {

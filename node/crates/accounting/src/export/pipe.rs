@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use convoy_state::watchdog::{Affects, Watchdog};
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, ChildStdin, Command};
@@ -56,12 +57,12 @@ impl PipeHandle {
 impl Pipes {
     /// Starts the pipes of the layout that are not running yet, and stops those that were removed
     /// or changed. Must be called inside the Tokio runtime.
-    pub(crate) fn set(&self, layout: &wire::Layout) {
+    pub(crate) fn set(&self, layout: &wire::Layout, watchdog: &Watchdog) {
         let wanted = |d: &wire::AcctFile| layout.files.iter().any(|file| file == d);
         let mut running = self.running.lock();
         running.retain(|_, feed| wanted(&feed.definition));
         for file in layout.files.iter().filter(|file| !file.command.is_empty()) {
-            running.entry(file.command.clone()).or_insert_with(|| start(file));
+            running.entry(file.command.clone()).or_insert_with(|| start(file, watchdog));
         }
     }
 
@@ -74,7 +75,7 @@ impl Pipes {
     }
 }
 
-fn start(file: &wire::AcctFile) -> PipeHandle {
+fn start(file: &wire::AcctFile, watchdog: &Watchdog) -> PipeHandle {
     let (rows, waiting) = mpsc::unbounded_channel();
     let (waiting_bytes, lost) = (Arc::<AtomicUsize>::default(), Arc::<AtomicU64>::default());
     let pipe = Pipe {
@@ -87,7 +88,7 @@ fn start(file: &wire::AcctFile) -> PipeHandle {
         waiting_bytes: Arc::clone(&waiting_bytes),
         lost: Arc::clone(&lost),
     };
-    tokio::spawn(pipe.run());
+    tokio::spawn(watchdog.watch("accounting pipe", Affects::ACCOUNTING, pipe.run()));
     PipeHandle { definition: file.clone(), rows, waiting_bytes, lost }
 }
 
@@ -266,12 +267,12 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let command = script(directory.path(), "cat > \"$1\"; echo end >> \"$1\"");
         let pipes = Pipes::default();
-        pipes.set(&layout(&command));
+        pipes.set(&layout(&command), &Watchdog::default());
         for row in ["d,a\r\n", "d,b\r\n"] {
             pipes.feed(&command, row.into());
         }
         output_becomes(directory.path(), "type,rcpt\r\nd,a\r\nd,b\r\n").await;
-        pipes.set(&wire::Layout::default());
+        pipes.set(&wire::Layout::default(), &Watchdog::default());
         output_becomes(directory.path(), "type,rcpt\r\nd,a\r\nd,b\r\nend\n").await;
         pipes.feed(&command, "d,c\r\n".into());
     }
@@ -285,7 +286,7 @@ mod tests {
             "if [ -e \"$1\" ]; then exec cat >> \"$1\"; fi; head -n 1 > \"$1\"; exit 3",
         );
         let pipes = Pipes::default();
-        pipes.set(&layout(&command));
+        pipes.set(&layout(&command), &Watchdog::default());
         output_becomes(directory.path(), "type,rcpt\r\ntype,rcpt\r\n").await;
         pipes.feed(&command, "d,a\r\n".into());
         output_becomes(directory.path(), "type,rcpt\r\ntype,rcpt\r\nd,a\r\n").await;
@@ -297,7 +298,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let command = script(directory.path(), "exec cat > \"$1\"");
         let pipes = Pipes::default();
-        pipes.set(&layout(&command));
+        pipes.set(&layout(&command), &Watchdog::default());
         for _ in 0..ROWS {
             pipes.feed(&command, "d,a\r\n".into());
         }
@@ -310,7 +311,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let command = script(directory.path(), "exec sleep 1000");
         let pipes = Pipes::default();
-        pipes.set(&layout(&command));
+        pipes.set(&layout(&command), &Watchdog::default());
         for _ in 0..=MAX_BUFFERED_BYTES >> 20 {
             pipes.feed(&command, vec![b'x'; 1 << 20]);
         }

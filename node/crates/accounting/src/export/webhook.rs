@@ -15,12 +15,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
+use convoy_state::watchdog::Affects;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use self::poster::Poster;
+use self::poster::{Poster, TASK};
 use crate::collector::status::SharedState;
 use crate::collector::task::CollectorRequest;
 use crate::wire;
@@ -123,7 +124,9 @@ impl Webhooks {
             web: Arc::clone(&self.web),
             stats: Arc::clone(&stats),
         };
-        Running { definition: file.clone(), stats, task: tokio::spawn(poster.run()) }
+        let posting =
+            self.shared.health().watchdog().watch(TASK, Affects::ACCOUNTING, poster.run());
+        Running { definition: file.clone(), stats, task: tokio::spawn(posting) }
     }
 
     /// Webhook statistics by configured path. Empty if another node is the collector.

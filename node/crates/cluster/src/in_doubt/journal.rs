@@ -6,11 +6,15 @@
 //! written together with the next begin record, or when no transaction is open. An end record may
 //! therefore be missing after a crash. That is harmless: the transaction's result is already
 //! committed, so marking it as in doubt has no effect.
+//!
+//! The session writes its record itself, so that it is in the file before the final dot is sent.
+//! The file has its own lock: a write that hangs blocks that session's thread, but no other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use convoy_base::id::{GroupId, Locator};
 use convoy_state::api::{InDoubtHandle, TrackInDoubt};
@@ -28,21 +32,32 @@ const COMPACT_BYTES: u64 = 1 << 20;
 const MAX_OPEN_RECIPIENTS: usize = 1 << 18;
 /// Maximum number of unpublished changes. Beyond that, other nodes are sent the full state.
 const CHANGES_MAX: usize = 1 << 16;
+/// How long a session waits for another's write. Its record is then left to the next write.
+const MAX_WRITE_WAIT: Duration = Duration::from_millis(100);
 /// The ticket of a transaction that is not tracked.
 const UNTRACKED: InDoubtHandle = InDoubtHandle(0);
 
 /// The journal of this node's open transactions.
 pub struct Journal {
+    /// Locked before `state`.
+    file: Mutex<JournalFile>,
     state: Mutex<State>,
     changed: Notify,
     doubted: Notify,
 }
 
-struct State {
+struct JournalFile {
     path: PathBuf,
     file: File,
     bytes: u64,
-    /// End records that have not been written to the file yet.
+    /// The records of the current write.
+    buffer: Vec<u8>,
+    /// Whether the last write failed, so that a failure is logged only once.
+    failed: bool,
+}
+
+struct State {
+    /// Records that have not been written to the file yet.
     unwritten: Vec<u8>,
     next: u64,
     open: BTreeMap<u64, FinalDot>,
@@ -54,8 +69,6 @@ struct State {
     /// For each partition, the Raft term in which this node took it over and marked the
     /// transactions that earlier leaders left open.
     taken_over: BTreeMap<GroupId, u64>,
-    /// Whether the last write failed, so that a failure is logged only once.
-    failed: bool,
 }
 
 /// The changes since the last update was published to other nodes.
@@ -121,10 +134,9 @@ impl Journal {
         let open = record::read_open(&bytes);
         let doubtful = open.keys().copied().collect();
         let (file, bytes) = rewrite(path, &open)?;
+        let file =
+            JournalFile { path: path.to_owned(), file, bytes, buffer: Vec::new(), failed: false };
         let state = State {
-            path: path.to_owned(),
-            file,
-            bytes,
             unwritten: Vec::new(),
             next: open.keys().next_back().map_or(1, |last| last + 1),
             recipients: open.values().map(|dot| dot.recipients.len()).sum(),
@@ -132,9 +144,21 @@ impl Journal {
             in_doubt: doubtful,
             changes: Changes::default(),
             taken_over: BTreeMap::new(),
-            failed: false,
         };
-        Ok(Self { state: Mutex::new(state), changed: Notify::new(), doubted: Notify::new() })
+        let (file, state) = (Mutex::new(file), Mutex::new(state));
+        Ok(Self { file, state, changed: Notify::new(), doubted: Notify::new() })
+    }
+
+    /// Writes the unwritten records, and compacts the file if it has grown too large.
+    fn write(&self) {
+        let Some(mut file) = self.file.try_lock_for(MAX_WRITE_WAIT) else { return };
+        let mut state = self.state.lock();
+        std::mem::swap(&mut state.unwritten, &mut file.buffer);
+        let live = (state.recipients + state.open.len()) as u64 * record::RECORD_BYTES as u64;
+        let is_too_large = file.bytes + file.buffer.len() as u64 > COMPACT_BYTES.max(2 * live);
+        let compact_to = is_too_large.then(|| state.open.clone());
+        drop(state);
+        file.write(compact_to.as_ref());
     }
 
     /// The transactions whose result will never be committed.
@@ -187,8 +211,8 @@ impl TrackInDoubt for Journal {
         state.recipients += dot.recipients.len();
         state.open.insert(ticket, dot);
         state.changes.begin(ticket);
-        state.write();
         drop(state);
+        self.write();
         self.changed.notify_one();
         InDoubtHandle(ticket)
     }
@@ -210,10 +234,11 @@ impl TrackInDoubt for Journal {
         state.in_doubt.remove(&ticket.0);
         state.changes.end(ticket.0);
         record::end(&mut state.unwritten, ticket.0);
-        if state.open.is_empty() {
-            state.write();
-        }
+        let is_idle = state.open.is_empty();
         drop(state);
+        if is_idle {
+            self.write();
+        }
         self.changed.notify_one();
     }
 
@@ -226,25 +251,30 @@ impl TrackInDoubt for Journal {
     }
 }
 
-impl Drop for State {
+impl Drop for Journal {
     fn drop(&mut self) {
+        let (file, state) = (&mut self.file.get_mut().file, self.state.get_mut());
         // A failure is harmless: the results of ended transactions are already committed.
-        let _written = self.file.write_all(&self.unwritten);
-        if self.open.is_empty() {
+        let _written = file.write_all(&state.unwritten);
+        if state.open.is_empty() {
             // Empty the file. Otherwise, if its obsolete records were damaged, the next startup
             // would report lost data.
-            let _emptied = self.file.set_len(0);
+            let _emptied = file.set_len(0);
         }
     }
 }
 
-impl State {
-    fn write(&mut self) {
-        let written = self.file.write_all(&self.unwritten).and_then(|()| {
-            self.bytes += self.unwritten.len() as u64;
-            self.compact()
+impl JournalFile {
+    /// Appends the buffer, and then rewrites the file with only `compact_to`, if that is given.
+    fn write(&mut self, compact_to: Option<&BTreeMap<u64, FinalDot>>) {
+        let written = self.file.write_all(&self.buffer).and_then(|()| {
+            self.bytes += self.buffer.len() as u64;
+            if let Some(open) = compact_to {
+                (self.file, self.bytes) = rewrite(&self.path, open)?;
+            }
+            Ok(())
         });
-        self.unwritten.clear();
+        self.buffer.clear();
         match written {
             Ok(()) => self.failed = false,
             Err(error) if !self.failed => {
@@ -257,15 +287,6 @@ impl State {
             }
             Err(_) => {}
         }
-    }
-
-    /// Rewrites the file without the ended transactions if it has grown too large.
-    fn compact(&mut self) -> io::Result<()> {
-        let live = (self.recipients + self.open.len()) as u64 * record::RECORD_BYTES as u64;
-        if self.bytes > COMPACT_BYTES.max(2 * live) {
-            (self.file, self.bytes) = rewrite(&self.path, &self.open)?;
-        }
-        Ok(())
     }
 }
 
@@ -313,6 +334,19 @@ mod tests {
         again.end(open, true);
         again.end(next, true);
         assert_eq!(Journal::open(&path).unwrap().in_doubt(), []);
+    }
+
+    #[test]
+    fn a_write_that_hangs_blocks_no_other_caller_and_loses_no_record() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("in-doubt");
+        let journal = Journal::open(&path).unwrap();
+        let hanging = journal.file.lock();
+        let during = journal.begin(dot(2, 1, &[(0, 0)]));
+        assert_eq!(open_now(&journal), [during.0]);
+        drop(hanging);
+        let after = journal.begin(dot(2, 2, &[(0, 0)]));
+        assert_eq!(open_now(&Journal::open(&path).unwrap()), [during.0, after.0]);
     }
 
     #[test]

@@ -289,9 +289,10 @@ impl Driver {
             incarnation: self.incarnation,
             asks: asks.iter().map(|(group, ask)| wire::ask(*group, ask)).collect(),
         };
+        let timeout = self.deps.peers.call_timeout(TIMEOUT);
         Some(async move {
             let mut client = LimitsClient::new(channel).max_decoding_message_size(MESSAGE_MAX);
-            let asked = tokio::time::timeout(TIMEOUT, client.share(request)).await;
+            let asked = tokio::time::timeout(timeout, client.share(request)).await;
             let answers = match asked {
                 Ok(Ok(reply)) => reply.into_inner().answers,
                 Ok(Err(status)) => {

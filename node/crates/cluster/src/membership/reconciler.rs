@@ -5,6 +5,10 @@
 //! leader of each group moves that group to its placement step by step, and transfers leadership to
 //! the preferred node, or to any other node if its own is draining. No decision depends on state
 //! from earlier passes, so a new leader simply continues any unfinished work.
+//!
+//! A pass may wait for commits, so a separate task hands over the groups of an impaired node.
+
+mod step_down;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,12 +21,15 @@ use convoy_state::meta::model::{
     Change, ChangeOutcome, Cluster, Member, MemberLifecycle, NodeDescription, Placement,
 };
 use convoy_state::model::{MoveProgress, RaftGroupStatus};
+use convoy_state::watchdog::Affects;
 use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tracing::{debug, info, warn};
 
+use super::fitness::Fitness;
 use super::placement;
 use super::quorum_log::QuorumLog;
 use super::stall_detector::StallDetector;
@@ -31,12 +38,19 @@ use super::stall_detector::StallDetector;
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for one step. A step that times out is retried in a later pass.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a node leads a group before it transfers leadership to the preferred node.
+/// How long a node leads a group before it transfers leadership to the preferred node, and how long
+/// that node must have been without an impairment.
 const MIN_LEADER_TENURE: Duration = Duration::from_secs(10);
+/// The tenure on a node that waits for a CPU, where a transfer interrupts its group for long.
+const BUSY_LEADER_TENURE: Duration = Duration::from_secs(60);
+/// The mean wait for a CPU, in microseconds, above which [`BUSY_LEADER_TENURE`] applies.
+const BUSY_US: u64 = 10_000;
 /// Minimum interval between two leadership transfers for balancing.
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a leadership transfer waits for the replies to final dots that are in flight.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long it waits on a stalled node, which may never record them.
+const STALLED_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for announcing to the cluster that this node is leaving.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A quorum that has been silent for longer than this is considered lost.
@@ -122,7 +136,6 @@ struct PassState {
     led_since: BTreeMap<GroupId, Instant>,
     last_transfer: Option<Instant>,
     last_logged: BTreeMap<GroupId, String>,
-    stall_detector: StallDetector,
     quorum_log: QuorumLog,
     /// Whether this node has published its description since it started.
     described: bool,
@@ -131,6 +144,18 @@ struct PassState {
 impl Reconciler {
     /// Runs until `stopped` becomes true.
     pub async fn run(self: Arc<Self>, mut stopped: watch::Receiver<bool>) {
+        let mut tasks = JoinSet::new();
+        tasks.spawn(step_down::run(Arc::clone(&self)));
+        let health = self.meta.health();
+        tasks.spawn(health.watchdog().watch("reconciler", Affects::All, self.run_passes()));
+        tokio::select! {
+            // After a panic in a pass, the other task must still hand over the groups.
+            () = async { while let Some(Err(_panic)) = tasks.join_next().await {} } => {}
+            _ = stopped.wait_for(|stopped| *stopped) => {}
+        }
+    }
+
+    async fn run_passes(self: Arc<Self>) {
         let mut cluster = self.meta.cluster();
         let mut description = self.description.clone();
         let mut tick = interval(RECONCILE_INTERVAL);
@@ -141,15 +166,10 @@ impl Reconciler {
                 _ = tick.tick() => {}
                 changed = cluster.changed() => if changed.is_err() { return },
                 changed = description.changed() => if changed.is_err() { return },
-                _ = stopped.wait_for(|stopped| *stopped) => return,
             }
             let seen = cluster.borrow_and_update().clone();
-            if seen.identity.is_none() {
-                continue;
-            }
-            tokio::select! {
-                () = self.reconcile(&seen, &mut state) => {}
-                _ = stopped.wait_for(|stopped| *stopped) => return,
+            if seen.identity.is_some() {
+                self.reconcile(&seen, &mut state).await;
             }
         }
     }
@@ -157,12 +177,15 @@ impl Reconciler {
     async fn reconcile(self: &Arc<Self>, cluster: &Cluster, state: &mut PassState) {
         let me = self.meta.me();
         // Log quorum loss first, because the following steps are slow without a quorum.
-        for line in state.quorum_log.observe(me, &self.groups.figures(), monotonic()) {
+        let mut current = self.groups.figures();
+        current.retain(|stats| !self.is_outdated(stats));
+        for line in state.quorum_log.observe(me, &current, monotonic()) {
             warn!("{line}");
         }
         self.describe(cluster, state).await;
         let groups = self.groups.figures();
-        let led: Vec<_> = groups.iter().filter(|stats| stats.leader == Some(me)).collect();
+        let leads = |stats: &&RaftGroupStatus| stats.leader == Some(me) && !self.is_outdated(stats);
+        let led: Vec<_> = groups.iter().filter(leads).collect();
         state.led_since.retain(|group, _| led.iter().any(|stats| stats.group == *group));
         for stats in &led {
             state.led_since.entry(stats.group).or_insert_with(monotonic);
@@ -173,6 +196,11 @@ impl Reconciler {
         for stats in led {
             self.reconcile_group(cluster, stats, state).await;
         }
+    }
+
+    /// Whether a replica still names a leader that has been replaced, because its disk hangs.
+    fn is_outdated(&self, stats: &RaftGroupStatus) -> bool {
+        stats.leader.zip(self.meta.leader(stats.group)).is_some_and(|(old, new)| old != new)
     }
 
     async fn change(&self, change: Change) -> Option<ChangeOutcome> {
@@ -254,11 +282,7 @@ impl Reconciler {
             && stats.joint.is_empty()
             && stats.voters == placement.voters.iter().copied().collect()
             && stats.learners == placement.learners.iter().copied().collect();
-        // Skip stall detection for the accounting group, because the collector steps down by itself
-        // if it cannot write its files.
-        let may_hang = group != GroupId::ACCOUNTING;
-        let drains = cluster.members.get(&me).is_some_and(|m| !m.is_active())
-            || may_hang && state.stall_detector.is_stalled(stats, monotonic());
+        let drains = cluster.members.get(&me).is_some_and(|m| !m.is_active());
         if !settled && (stays || !self.step_down_before_leaving(stats, placement).await) {
             match timeout(STEP_TIMEOUT, self.groups.move_to(group, placement.clone())).await {
                 Ok(Ok(moved)) => state.log_step(group, &moved),
@@ -284,10 +308,12 @@ impl Reconciler {
         stats: &RaftGroupStatus,
         placement: &Placement,
     ) -> bool {
-        let eligible = self.groups.successors(stats.group);
-        let next = placement.voters.iter().find(|node| eligible.contains(node));
-        match next {
-            Some(next) => self.step_down(stats.group, *next).await,
+        let group = stats.group;
+        let can_lead = |node: &NodeId| {
+            placement.voters.contains(node) && self.fitness(*node, group) < Fitness::Stalled
+        };
+        match self.candidates(group).into_iter().find(can_lead) {
+            Some(next) => self.step_down(group, next).await,
             None => false,
         }
     }
@@ -301,21 +327,28 @@ impl Reconciler {
         state: &mut PassState,
     ) {
         let group = stats.group;
-        let eligible = self.groups.successors(group);
-        let is_active = |node: &NodeId| cluster.members.get(node).is_some_and(Member::is_active);
-        let preferred = placement.voters.first().filter(|node| eligible.contains(node));
-        let next = match preferred {
-            Some(preferred) if is_active(preferred) => *preferred,
-            _ if drains => match eligible.iter().find(|node| is_active(node)) {
-                Some(other) => *other,
-                None => return,
-            },
-            _ => return,
+        let preferred = placement.voters.first();
+        if preferred.is_some_and(|node| self.meta.health().impairment_of(*node, group).is_some()) {
+            state.led_since.insert(group, monotonic());
+        }
+        let is_wanted = |node: &NodeId| {
+            let is_active = cluster.members.get(node).is_some_and(Member::is_active);
+            if drains {
+                is_active && self.fitness(*node, group) < Fitness::Stalled
+            } else {
+                preferred == Some(node) && self.fitness(*node, group) == Fitness::Fit
+            }
         };
+        if !drains && preferred == Some(&self.meta.me()) {
+            return;
+        }
+        let Some(next) = self.candidates(group).into_iter().find(is_wanted) else { return };
+        let waits_us = self.meta.health().own().latency.map_or(0, |it| it.scheduling_us);
+        let tenure = if waits_us > BUSY_US { BUSY_LEADER_TENURE } else { MIN_LEADER_TENURE };
         let may_rebalance =
-            state.led_since.get(&group).is_some_and(|since| since.elapsed() >= MIN_LEADER_TENURE)
+            state.led_since.get(&group).is_some_and(|since| since.elapsed() >= tenure)
                 && state.last_transfer.is_none_or(|at| at.elapsed() >= TRANSFER_INTERVAL);
-        if next == self.meta.me() || !(drains || may_rebalance) {
+        if !(drains || may_rebalance) {
             return;
         }
         state.last_transfer = Some(monotonic());
@@ -386,16 +419,20 @@ impl Reconciler {
                 tokio::time::sleep(TAKE_OVER_POLL).await;
             }
         };
-        // A timeout is harmless: a leader that never started sending has nothing in flight.
-        let _late = timeout(TAKE_OVER_TIMEOUT, retired).await;
+        let drained = async {
+            // A timeout is harmless: a leader that never started sending has nothing in flight.
+            let _late = timeout(TAKE_OVER_TIMEOUT, retired).await;
+            timeout(DRAIN_TIMEOUT, self.sending.idle(group)).await
+        };
         tokio::select! {
-            idle = timeout(DRAIN_TIMEOUT, self.sending.idle(group)) => if idle.is_err() {
+            biased;
+            idle = drained => if idle.is_err() {
                 warn!("transferring leadership of {group} although some of its sessions are still \
                      running");
             },
-            () = self.apply_stalled(group) => {
-                warn!("transferring leadership of {group} with delivery results not yet applied: \
-                     the local disk is stalled");
+            () = self.stalled(group) => {
+                warn!("transferring leadership of {group} without waiting for its delivery \
+                     results: this node is stalled");
             }
             () = self.quorum_lost(group) => {
                 self.groups.resume(group);
@@ -420,13 +457,16 @@ impl Reconciler {
         }
     }
 
-    /// Resolves when this node has stopped applying a group's entries. Pending results cannot be
-    /// recorded then.
-    async fn apply_stalled(&self, group: GroupId) {
+    /// Resolves when this node is too stalled to record a group's pending results.
+    async fn stalled(&self, group: GroupId) {
+        // The node's report is not enough, because it is not updated during shutdown.
         let mut detector = StallDetector::default();
         let mut hangs =
             |f: &RaftGroupStatus| f.group == group && detector.is_stalled(f, monotonic());
         while !self.groups.figures().iter().any(&mut hangs) {
+            if self.fitness(self.meta.me(), group) == Fitness::Stalled {
+                return tokio::time::sleep(STALLED_DRAIN_TIMEOUT).await;
+            }
             tokio::time::sleep(HEALTH_POLL).await;
         }
     }
@@ -496,18 +536,33 @@ impl Reconciler {
         if self.meta.leader(group) == Some(self.meta.me()) { Err(last) } else { Ok(()) }
     }
 
-    /// The candidates for leading a group, best first. They follow the group's placement order,
-    /// which spreads the groups over different nodes.
+    /// The candidates for leading a group, best first. Equally fit ones follow the group's
+    /// placement order, which spreads the groups over different nodes.
     fn candidates(&self, group: GroupId) -> Vec<NodeId> {
         let cluster = self.meta.cluster().borrow().clone();
         let placed = cluster.placement.get(&group).map(|p| p.voters.clone()).unwrap_or_default();
         let rank = |node: &NodeId| {
-            let active = cluster.members.get(node).is_some_and(Member::is_active);
-            (!active, placed.iter().position(|voter| voter == node).unwrap_or(usize::MAX))
+            let place = placed.iter().position(|voter| voter == node).unwrap_or(usize::MAX);
+            let is_active = cluster.members.get(node).is_some_and(Member::is_active);
+            (self.fitness(*node, group), !is_active, place)
         };
         let mut candidates = self.groups.successors(group);
-        candidates.sort_by_key(rank);
+        candidates.sort_by_cached_key(rank);
         candidates
+    }
+
+    /// How well `node` can lead a group. A node that sends no report counts as unimpaired.
+    fn fitness(&self, node: NodeId, group: GroupId) -> Fitness {
+        let (health, cluster) = (self.meta.health(), self.meta.cluster().borrow().clone());
+        let report = if node == self.meta.me() {
+            Some(health.own())
+        } else {
+            health.answers().remove(&node).and_then(|answer| answer.report)
+        };
+        let reported = report.map_or(Fitness::Fit, |report| Fitness::of(&report, group));
+        let stays = cluster.members.get(&node).is_some_and(Member::is_active)
+            && cluster.placement.get(&group).is_none_or(|placed| placed.voters.contains(&node));
+        if stays { reported } else { reported.max(Fitness::Leaving) }
     }
 }
 

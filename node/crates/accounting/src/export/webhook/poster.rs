@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use convoy_base::clock::{Timestamp, monotonic};
+use convoy_state::watchdog::Affects;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
@@ -21,6 +22,8 @@ use crate::files::disk::SystemDisk;
 use crate::files::integrity::{self, MISMATCH};
 use crate::wire;
 
+/// The task's name for the watchdog.
+pub(super) const TASK: &str = "webhook poster";
 /// How often to check for rejected batches that are due, and to repeat a failed step.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -89,13 +92,32 @@ impl Poster {
     async fn refresh_backlog(&self, listed: &mut Option<PendingBatches>, backlog: &mut Backlog) {
         let pending = self.pending_batches();
         if pending != *listed && backlog.may_list(monotonic()) {
-            match list(pending.clone()).await {
+            match self.list(pending.clone()).await {
                 Ok(names) => backlog.replace(names, monotonic()),
                 Err(e) => return error!("cannot list the webhook batches of {}: {e}", self.path),
             }
             *listed = pending;
         }
         self.stats.lock().waiting = backlog.len();
+    }
+
+    async fn list(&self, pending: Option<PendingBatches>) -> io::Result<Vec<String>> {
+        let Some(pending) = pending else { return Ok(Vec::new()) };
+        self.on_disk(move || pending.list(&SystemDisk)).await
+    }
+
+    /// Runs file I/O on another thread. The watchdog lists it until the disk answers, even if this
+    /// task is aborted meanwhile, so that the node does not become the collector again.
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let watchdog = self.shared.health().watchdog().clone();
+        let done = spawn_blocking(move || {
+            let _step = watchdog.step(TASK, Affects::ACCOUNTING);
+            work()
+        });
+        done.await.unwrap_or_else(|e| Err(io::Error::other(e)))
     }
 
     /// The range of pending batches according to the group's log.
@@ -110,8 +132,7 @@ impl Poster {
     /// Reads a batch. Returns `None` if `delete-after` or the operator has already removed it.
     async fn read(&self, pending: &PendingBatches, name: &str) -> Result<Option<Bytes>, String> {
         let path = pending.directory().join(name);
-        let read = spawn_blocking(move || std::fs::read(path)).await;
-        match read.unwrap_or_else(|e| Err(io::Error::other(e))) {
+        match self.on_disk(move || std::fs::read(path)).await {
             Ok(body) => Ok(Some(body.into())),
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(e) => Err(format!("{name} cannot be read: {e}")),
@@ -181,12 +202,6 @@ impl Poster {
         let since = stats.failing.as_ref().map_or_else(Timestamp::now, |(since, _)| *since);
         stats.failing = Some((since, why.to_owned()));
     }
-}
-
-async fn list(pending: Option<PendingBatches>) -> io::Result<Vec<String>> {
-    let Some(pending) = pending else { return Ok(Vec::new()) };
-    let listing = spawn_blocking(move || pending.list(&SystemDisk)).await;
-    listing.unwrap_or_else(|e| Err(io::Error::other(e)))
 }
 
 fn waiting(backlog: &Backlog) -> String {
