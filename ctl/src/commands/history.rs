@@ -105,8 +105,9 @@ pub(crate) async fn history(
 fn summary(request: &HistoryRequest, last: &HistoryReply, is_empty: bool) -> (String, Value) {
     let (mut text, more) = (String::new(), !last.next_page_token.is_empty());
     if is_empty {
-        let _ =
-            writeln!(text, "No mail matches. The history begins at {}.", time(last.kept_since_ms));
+        let so_far = if last.warning.is_empty() { "" } else { " so far" };
+        let begins = time(last.kept_since_ms);
+        let _ = writeln!(text, "No mail matches{so_far}. The history begins at {begins}.");
         text.extend(hints(request).map(|hint| hint + "\n"));
     }
     if more {

@@ -2,5 +2,6 @@
 
 pub(crate) mod events;
 pub(crate) mod history;
+pub(crate) mod lag;
 pub(crate) mod rows;
 pub(crate) mod status;

@@ -10,8 +10,9 @@ use convoy_base::id::{GroupId, NodeId};
 use convoy_schema::admin::{EventPage, EventsRequest};
 use convoy_state::events::{NoEvents, Start};
 use convoy_state::format::Feature;
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 
+use super::lag::AccountingLag;
 use crate::ports::Ports;
 use crate::rpc::fan_out::{self, Peer, Scope};
 use crate::rpc::reply::{Stream, refused, stream_with_buffer};
@@ -26,19 +27,21 @@ const FAILOVER_WAIT: Duration = Duration::from_secs(30);
 /// A leader that has heard from a majority within this time cannot have been replaced yet.
 const RECENT_CONTACT: Duration = Duration::from_millis(300);
 
-/// Streams one page or, with `follow`, all pages until the client disconnects.
+/// Streams one page or, with `follow`, all pages until the client disconnects. The response's
+/// metadata has the lag at the start of the call.
 pub(crate) fn events(
     ports: &Arc<Ports>,
     scope: Scope,
     mut request: EventsRequest,
-) -> Result<Stream<EventPage>, Status> {
+) -> Result<Response<Stream<EventPage>>, Status> {
     check(ports, &request)?;
     if request.page_size == 0 {
         request.page_size = DEFAULT_PAGE_SIZE;
     }
+    let lag = AccountingLag::of(ports);
     let (ports, mut wait) = (Arc::clone(ports), Duration::from_millis(request.wait_ms.into()));
     // A page has up to a megabyte, so no more than one waits for a slow client.
-    Ok(stream_with_buffer(1, move |pages| async move {
+    let mut response = Response::new(stream_with_buffer(1, move |pages| async move {
         loop {
             let page = tokio::select! {
                 page = next_page(&ports, scope, &mut request, wait) => page?,
@@ -53,7 +56,9 @@ pub(crate) fn events(
             }
             wait = MAX_WAIT;
         }
-    }))
+    }));
+    lag.write(response.metadata_mut());
+    Ok(response)
 }
 
 fn check(ports: &Ports, request: &EventsRequest) -> Result<(), Status> {

@@ -5,13 +5,15 @@
 
 use std::time::Duration;
 
+use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::admin as proto;
+use convoy_schema::{admin as proto, format};
 use convoy_state::api::History;
 use convoy_state::format::Feature;
 use convoy_state::history::{Query, SearchError};
 use tonic::{Code, Response, Status};
 
+use super::lag::AccountingLag;
 use crate::ports::Ports;
 use crate::rpc::fan_out::{self, Peer, Scope};
 
@@ -38,14 +40,41 @@ pub(crate) async fn search(
     request: proto::HistoryRequest,
 ) -> Result<proto::HistoryReply, Status> {
     let query = Query::new(request.clone()).map_err(status)?;
-    let here = async { replica(ports)?.search(query).await.map_err(status) };
+    let here = async {
+        let reply = replica(ports)?.search(query).await.map_err(status)?;
+        Ok(proto::HistoryReply { warning: lag_of_replica(ports).await.warning, ..reply })
+    };
     let there = |mut peer: Peer| {
         let request = request.clone();
         async move { peer.history(request).await }
     };
     let (reply, failure) = read(ports, (scope, SEARCH_DEADLINE), here, there).await?;
-    let warning = failure.map(|reason| format!("recent events may be missing: {reason}"));
-    Ok(proto::HistoryReply { warning: warning.unwrap_or_default(), ..reply })
+    // The node that answered may be too old to warn, or may not hear the node whose rows wait.
+    let mut lag = AccountingLag::of(ports);
+    if !reply.warning.is_empty() {
+        lag.warning.clone_from(&reply.warning);
+    }
+    if let Some(reason) = failure {
+        lag.add(&reason);
+    }
+    Ok(proto::HistoryReply { warning: lag.warning, ..reply })
+}
+
+/// The lag of this node's replica. Only the collector knows that it has every collected row.
+async fn lag_of_replica(ports: &Ports) -> AccountingLag {
+    let (me, mut lag) = (ports.meta.me(), AccountingLag::of(ports));
+    let is_collector = (ports.cluster.groups().iter())
+        .any(|it| (it.group, it.leader) == (GroupId::ACCOUNTING, Some(me)) && it.is_led(me));
+    if !is_collector {
+        lag.add(&match ports.accounting.figures().await.here.applied_ms {
+            0 => format!("the copy on {me} is empty"),
+            at => {
+                let age = format::age(Timestamp::now().since(Timestamp(at)).as_secs());
+                format!("the copy on {me} was last updated {age} ago")
+            }
+        });
+    }
+    lag
 }
 
 pub(crate) async fn traffic(

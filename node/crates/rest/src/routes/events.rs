@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 use axum::Json;
+use convoy_admin::AccountingLag;
 use convoy_admin::rpc::calls::Admin;
 use convoy_schema::admin as proto;
 use serde::{Deserialize, Serialize};
@@ -51,6 +52,10 @@ struct Events {
     position: String,
     /// Whether further events are stored already.
     more: bool,
+    /// How far the stream was behind the mail when the request began; normally 0.
+    lag_seconds: u64,
+    /// Why recent events may be missing; normally empty.
+    warning: String,
 }
 
 /// Read accounting records after a position
@@ -70,7 +75,9 @@ async fn list_events(caller: Caller, Params(choice): Params<EventChoice>) -> Res
         wait_ms: choice.wait_seconds.unwrap_or(0).saturating_mul(1000),
         follow: false,
     };
-    let page = caller.call(Admin::events, request).await?.next().await;
+    let response = caller.respond(Admin::events, request).await?;
+    let AccountingLag { seconds: lag_seconds, warning } = AccountingLag::read(response.metadata());
+    let page = response.into_inner().next().await;
     let page = page.ok_or_else(|| ErrorCode::Unavailable.because("the node is stopping"))??;
     let event = |proto::AcctEvent { position, record }| {
         let record = serde_json::from_str(&record);
@@ -80,5 +87,5 @@ async fn list_events(caller: Caller, Params(choice): Params<EventChoice>) -> Res
         })
     };
     let items = page.events.into_iter().map(event).collect::<Result<_>>()?;
-    Ok(Json(Events { items, position: page.position, more: page.more }))
+    Ok(Json(Events { items, position: page.position, more: page.more, lag_seconds, warning }))
 }

@@ -1,0 +1,116 @@
+//! How far the history and the event stream are behind the mail, from the nodes' reports.
+
+use std::time::Duration;
+
+use convoy_base::id::{GroupId, NodeId};
+use convoy_schema::format;
+use convoy_schema::machine::MachineReport;
+use convoy_state::model::RaftGroupStatus;
+use tonic::metadata::MetadataMap;
+
+use crate::ports::Ports;
+
+/// Rows normally reach the collector within this time.
+const NORMAL: Duration = Duration::from_secs(1);
+/// The keys of the response metadata of the `events` call.
+const SECONDS_KEY: &str = "convoy-lag-seconds";
+const WARNING_KEY: &str = "convoy-warning";
+const WARNING_PREFIX: &str = "recent events may be missing: ";
+
+/// What a reader of the history or the events is told about their lag.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AccountingLag {
+    /// How long the oldest uncollected row is known to have waited; 0 if that is normal.
+    pub seconds: u64,
+    /// Why recent events may be missing; empty if there is no reason.
+    pub warning: String,
+}
+
+impl AccountingLag {
+    /// The lag as this node knows it, without a call or a read.
+    pub(crate) fn of(ports: &Ports) -> Self {
+        let health = ports.meta.health();
+        let others = health.answers().into_values().filter_map(|answer| answer.report);
+        let waited_us = |report: MachineReport| report.latency.unwrap_or_default().accounting_us;
+        let longest_us = others.chain([health.own()]).map(waited_us).max().unwrap_or(0);
+        // A replica whose disk hangs still names a leader that has been replaced.
+        let mut groups = ports.cluster.groups();
+        groups.retain(|it| ports.meta.leader(it.group).is_none_or(|node| it.leader == Some(node)));
+        Self::new(Duration::from_micros(longest_us), ports.meta.me(), &groups)
+    }
+
+    fn new(waited: Duration, me: NodeId, groups: &[RaftGroupStatus]) -> Self {
+        let mut lag = Self::default();
+        if waited >= NORMAL {
+            lag.seconds = waited.as_secs();
+            lag.add(&format!("accounting is {} behind", format::age(lag.seconds)));
+        }
+        // No node reports the rows of a partition without a leader.
+        let is_stopped = |it: &&RaftGroupStatus| {
+            it.group != GroupId::META && (it.stalled || it.leader == Some(me) && !it.is_led(me))
+        };
+        let stopped: Vec<_> =
+            groups.iter().filter(is_stopped).map(|it| it.group.to_string()).collect();
+        if !stopped.is_empty() {
+            lag.add(&format!("the log of {} does not commit", stopped.join(" ")));
+        }
+        lag
+    }
+
+    /// Adds a reason to the warning.
+    pub(crate) fn add(&mut self, reason: &str) {
+        self.warning += if self.warning.is_empty() { WARNING_PREFIX } else { "; " };
+        self.warning += reason;
+    }
+
+    /// Writes the lag into the metadata of a response, if there is one.
+    pub(crate) fn write(&self, metadata: &mut MetadataMap) {
+        if let Some(warning) = self.warning.parse().ok().filter(|_| !self.warning.is_empty()) {
+            metadata.insert(WARNING_KEY, warning);
+            metadata.insert(SECONDS_KEY, self.seconds.into());
+        }
+    }
+
+    /// Reads the lag from the metadata of a response to the `events` call.
+    #[must_use]
+    pub fn read(metadata: &MetadataMap) -> Self {
+        let text = |key: &str| metadata.get(key).and_then(|it| it.to_str().ok()).unwrap_or("");
+        let seconds = text(SECONDS_KEY).parse().unwrap_or(0);
+        Self { seconds, warning: text(WARNING_KEY).to_owned() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reader_is_warned_of_waiting_rows_and_of_groups_that_cannot_report_theirs() {
+        let status = |group, stalled| RaftGroupStatus { group, stalled, ..Default::default() };
+        let partition = GroupId::partition(0);
+        let deposed = RaftGroupStatus {
+            leader: Some(NodeId(1)),
+            voters: (1..=3).map(NodeId).collect(),
+            ..status(GroupId::ACCOUNTING, false)
+        };
+        for (waited_ms, group, seconds, reasons) in [
+            (900, status(partition, false), 0, ""),
+            (0, status(GroupId::META, true), 0, ""),
+            (12_400, status(partition, false), 12, "accounting is 12s behind"),
+            (0, deposed, 0, "the log of accounting does not commit"),
+            (
+                200_000,
+                status(partition, true),
+                200,
+                "accounting is 3m behind; the log of p0 does not commit",
+            ),
+        ] {
+            let lag = AccountingLag::new(Duration::from_millis(waited_ms), NodeId(1), &[group]);
+            let told = lag.warning.trim_start_matches(WARNING_PREFIX);
+            assert_eq!((lag.seconds, told), (seconds, reasons));
+            let mut metadata = MetadataMap::new();
+            lag.write(&mut metadata);
+            assert_eq!(AccountingLag::read(&metadata), lag);
+        }
+    }
+}
