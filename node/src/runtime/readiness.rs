@@ -2,15 +2,17 @@
 //! to standard output, the log and the service manager.
 //!
 //! A node starts with its listeners on hold, so clients can connect but get no greeting. The hold
-//! ends when a partition has a leader and the node has caught up with the `meta` group. Catching up
-//! must come first, because replaying old `meta` entries could make the node drop clients that it
-//! has already greeted. If there is no leader after `HOLD_TIMEOUT`, clients get `421`.
+//! ends when a partition has a leader, the node's time is confirmed, and the node has caught up
+//! with the `meta` group. Catching up must come first, because replaying old `meta` entries could
+//! make the node drop clients that it has already greeted. If there is no leader or no confirmed
+//! time after `HOLD_TIMEOUT`, clients get `421`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_admin::node::health::Unready;
 use convoy_admin::ports::RuntimePort;
+use convoy_base::clock;
 use convoy_ingress::Ingress;
 use convoy_state::api::Export as _;
 use convoy_state::api::Meta as _;
@@ -35,25 +37,29 @@ const STATUS_STEP: Duration = Duration::from_secs(1);
 /// Ends the hold on the listeners.
 pub(super) async fn open(queue: Arc<Queue>, ingress: Arc<Ingress>, admission: Arc<Admission>) {
     let starting = async {
-        wait_for_leader(&queue, STARTING_STEP).await;
+        wait_until_storable(&queue, STARTING_STEP).await;
         let is_alone = queue.cluster().borrow().members.len() < 2;
         while !is_alone && queue.catch_up().await.is_err() {
             sleep(WAITING_STEP).await;
         }
     };
-    // After a timeout, reject clients only if no partition has a leader. Failing to catch up with
+    // After a timeout, reject clients only if mail cannot be stored. Failing to catch up with
     // the `meta` group is no reason to, because partitions can store mail even while that group has
     // no quorum.
-    if timeout(HOLD_TIMEOUT, starting).await.is_err() && !health::has_leader(&queue) {
+    if timeout(HOLD_TIMEOUT, starting).await.is_err() && !can_store(&queue) {
         ingress.end_hold(true);
-        wait_for_leader(&queue, WAITING_STEP).await;
+        wait_until_storable(&queue, WAITING_STEP).await;
         let _timed_out = timeout(HOLD_TIMEOUT, queue.catch_up()).await;
     }
     admission.open();
 }
 
-async fn wait_for_leader(queue: &Queue, step: Duration) {
-    while !health::has_leader(queue) {
+fn can_store(queue: &Queue) -> bool {
+    clock::is_confirmed() && health::has_leader(queue)
+}
+
+async fn wait_until_storable(queue: &Queue, step: Duration) {
+    while !can_store(queue) {
         sleep(step).await;
     }
 }

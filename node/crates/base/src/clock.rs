@@ -7,6 +7,7 @@
 pub mod lazy_timer;
 #[cfg(any(test, feature = "testing"))]
 mod paused;
+mod trusted;
 
 use std::fmt;
 use std::ops::{Add, Sub};
@@ -14,19 +15,24 @@ use std::time::Duration;
 
 pub use std::time::Instant;
 
+pub use self::trusted::{
+    Reference, Skipped, TOLERANCE, confirmed, confirms_stamps, is_confirmed, set_reference,
+    skipped_since,
+};
+
 /// Wall-clock time in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub u64);
 
 impl Timestamp {
-    /// The current wall-clock time.
+    /// The current time: that of the system clock, unless it contradicts the node's [`Reference`].
     #[must_use]
     pub fn now() -> Self {
-        Self::system()
+        trusted::CLOCK.check(Self::system())
     }
 
-    /// The time on this machine's own clock. A system clock set before 1970 yields the epoch. In a test
-    /// that pauses or advances tokio's clock, this time moves with that clock.
+    /// The time on this machine's own clock. A system clock set before 1970 yields the epoch. In a
+    /// test that pauses or advances tokio's clock, this time moves with that clock.
     #[must_use]
     #[expect(clippy::disallowed_methods, reason = "this module owns the clocks")]
     pub fn system() -> Self {
@@ -53,6 +59,12 @@ impl Timestamp {
     #[must_use]
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
+    }
+
+    /// Whether the two times differ by at most [`TOLERANCE`].
+    #[must_use]
+    pub fn agrees_with(self, other: Self) -> bool {
+        Duration::from_millis(self.0.abs_diff(other.0)) <= TOLERANCE
     }
 
     /// The day number in the local time zone, counted from 1970-01-01.

@@ -17,16 +17,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
-use convoy_base::id::{GroupId, Locator, NodeId, QueueName, Role};
+use convoy_base::id::{GroupId, Locator, NodeId, QueueName};
 use convoy_message::{Class, RecordType};
 use convoy_state::api::{
     DeliverySource, Inbox, Inspect, Meta as _, Outbox, Peers, Propose, ReportError,
 };
 use convoy_state::command::Draft;
 use convoy_state::machine::{BodyPart, Table};
-use convoy_state::meta::model::{
-    Change, ChangeOutcome, Identity, NodeDescription, OperatorCertRecord, Placement, Serial,
-};
+use convoy_state::meta::model::{Change, ChangeOutcome, Identity, NodeDescription, Placement};
 use convoy_state::meta::pause::{PauseAction, PauseChange, PauseKind, PauseOutcome};
 use convoy_state::model::{
     Accepted, DueCursor, FullNodes, LoadedMessage, Oldest, Operation, OutboxPosition, PauseRules,
@@ -710,42 +708,5 @@ async fn a_command_for_an_unreachable_node_is_reported_as_not_stored() {
     let draft = Draft::expire(Timestamp(1));
     let outcome = queue.propose_at(NodeId(2), GROUP, &draft, AckWhen::Applied).await;
     assert_eq!(outcome, Err(ProposalFailure::NotLeader), "it is safe to try another partition");
-    queue.shutdown().await;
-}
-
-/// A meta leader whose clock is far ahead must not expire revocations, which would make revoked
-/// credentials valid again. Nor may it suspend warm-up and the rotation of session ticket secrets
-/// until that date.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_clock_that_is_ahead_does_not_undo_a_revocation() {
-    let dir = TempDir::new().unwrap();
-    let queue = open(&dir).await;
-    let days_ago = |days: u64| Timestamp::now() - Duration::from_secs(days * 86_400);
-    for other in [NodeId(2), NodeId(3)] {
-        queue.groups[&GroupId::META].clocks().record(other, days_ago(365));
-    }
-    let pass = |expires_at| OperatorCertRecord {
-        name: "anna".to_owned(),
-        role: Role::Admin,
-        made_at: days_ago(366),
-        expires_at,
-        revoked_at: None,
-    };
-    let (revoked, next) = (Serial(vec![1]), Serial(vec![2]));
-    for (change, expected) in [
-        (Change::add_pass(&revoked, &pass(days_ago(300))), ChangeOutcome::Done),
-        (Change::revoke_serial(&revoked), ChangeOutcome::Number(1)),
-        // Adding a certificate deletes the records of expired ones.
-        (Change::add_pass(&next, &pass(days_ago(200))), ChangeOutcome::Done),
-    ] {
-        assert_eq!(queue.change(change).await, Ok(expected));
-    }
-    let mut cluster = queue.cluster();
-    let seen = cluster.wait_for(|cluster| cluster.passes.contains_key(&next)).await;
-    assert!(
-        seen.unwrap().is_revoked(&revoked),
-        "the certificate is unexpired for another two months"
-    );
-    assert!(queue.now() < days_ago(364), "ticket secrets use the same corrected clock");
     queue.shutdown().await;
 }

@@ -82,6 +82,10 @@ impl Target {
     /// the file.
     pub(super) fn rotate_at_midnight(&mut self, now: Timestamp) -> io::Result<()> {
         let today = now.local().date();
+        // A day in the future came from a wrong clock, and must not suspend rotation.
+        if today.tomorrow().is_ok_and(|tomorrow| tomorrow < self.day) {
+            self.day = today;
+        }
         if today <= self.day {
             return Ok(());
         }

@@ -44,6 +44,18 @@ fn old_files_are_numbered_and_the_oldest_is_dropped() {
 }
 
 #[test]
+fn a_date_from_a_wrong_clock_does_not_suspend_rotation() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("log");
+    let day = |day: u64| Timestamp::now() + std::time::Duration::from_millis(DAY_MS * day);
+    let mut target = Target::open(settings(&path, 2), day(30)).unwrap();
+    line(&mut target, day(0), "today");
+    assert_eq!(read(&path, ".1"), None);
+    line(&mut target, day(2), "later");
+    assert!(read(&path, ".1").unwrap().ends_with("today\n"));
+}
+
+#[test]
 fn lines_of_one_day_share_a_file_and_have_timestamps() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("made/log");

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-use convoy_base::clock::Timestamp;
+use convoy_base::clock::{self, Timestamp};
 use tracing::Level;
 
 use super::file::Target;
@@ -34,7 +34,7 @@ pub(super) fn run(
             Err(RecvTimeoutError::Timeout) => false,
             Err(RecvTimeoutError::Disconnected) => true,
         };
-        count_error(dropped, target.rotate_at_midnight(Timestamp::now()));
+        rotate_at_midnight(&mut target, dropped, Timestamp::now());
         report_dropped(&mut target, dropped);
         count_error(dropped, target.flush());
         for command in commands.try_iter() {
@@ -63,10 +63,17 @@ fn write_waiting(
 fn write(target: &mut Target, dropped: &AtomicU64, item: Item) {
     match item {
         Item::Line(at, level, text) => {
-            count_error(dropped, target.rotate_at_midnight(at));
+            rotate_at_midnight(target, dropped, at);
             count_error(dropped, target.write(at, level, &text));
         }
         Item::Nudge => {}
+    }
+}
+
+/// Rotation deletes the oldest file, so it needs a time that is confirmed and was not corrected.
+fn rotate_at_midnight(target: &mut Target, dropped: &AtomicU64, at: Timestamp) {
+    if clock::is_confirmed() && at.agrees_with(Timestamp::now()) {
+        count_error(dropped, target.rotate_at_midnight(at));
     }
 }
 

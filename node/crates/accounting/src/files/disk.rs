@@ -5,7 +5,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use convoy_base::clock::Timestamp;
 
@@ -202,6 +202,7 @@ fn create_synced(
     let file =
         OpenOptions::new().write(true).create(true).truncate(truncate).mode(bits).open(path)?;
     fill(&file)?;
+    correct_mtime(&file);
     if mode == Mode::World {
         // The process's umask must not override `world-readable`.
         file.set_permissions(fs::Permissions::from_mode(bits))?;
@@ -220,7 +221,18 @@ fn write(path: &Path, at: u64, bytes: &[u8]) -> io::Result<File> {
         file.set_len(at)?;
     }
     file.write_all_at(bytes, at)?;
+    correct_mtime(&file);
     Ok(file)
+}
+
+/// Replaces the modification time that a wrong system clock has given a file, because
+/// `delete-after` counts from it.
+fn correct_mtime(file: &File) {
+    let now = Timestamp::now();
+    if now.as_secs().abs_diff(Timestamp::system().as_secs()) > 1 {
+        // This fails only for a file of another user, which is no reason to stop accounting.
+        let _ = file.set_modified(UNIX_EPOCH + Duration::from_millis(now.as_millis()));
+    }
 }
 
 fn absent_is_none<T>(result: io::Result<T>) -> io::Result<Option<T>> {

@@ -24,6 +24,7 @@ use crate::outcome::attempt::{Attempt, DeliveryPath};
 use crate::outcome::classify::{self, QueueFailure};
 use crate::outcome::damaged_body;
 use crate::outcome::results::{self, AttemptResults, RecipientOutcome};
+use crate::outcome::retry::reaches_age;
 use crate::store::QueueStore;
 use crate::store::commit::{commit_reports, commit_results};
 
@@ -189,7 +190,7 @@ impl Sweep {
     async fn is_all_young(&self, group: GroupId) -> bool {
         let SweepAction::Bounce { after, .. } = self.action else { return false };
         let first = self.store.source.first_received(group).await;
-        first.is_none_or(|received_at| received_at + after > Timestamp::now())
+        first.is_none_or(|received_at| reaches_age(received_at, after) > Timestamp::now())
     }
 
     async fn page(&self, term: u64, due: Vec<Due>, young_from: u64) -> Vec<MessageResult> {
@@ -216,7 +217,7 @@ impl Sweep {
         if schedule_ended(stored, now) {
             return None;
         }
-        if stored.envelope.received_at + after > now {
+        if reaches_age(stored.envelope.received_at, after) > now {
             return Some(MessageResult::Young(stored.locator.index));
         }
         // A scheduled message expires when its schedule ends, not by age. It is not reported as

@@ -1,11 +1,11 @@
-//! The retry schedule: when to retry and when to give up. These are pure functions; time and jitter
-//! are arguments.
+//! The retry schedule: when to retry and when to give up. The current time and the jitter are
+//! arguments.
 
 pub(crate) mod greylisting;
 
 use std::time::Duration;
 
-use convoy_base::clock::Timestamp;
+use convoy_base::clock::{self, Timestamp};
 use convoy_config::DomainSettings;
 use convoy_message::{Envelope, Schedule, ScheduleState};
 
@@ -47,10 +47,15 @@ pub(crate) fn dns_wait(settings: &DomainSettings, jitter: f64) -> Duration {
     with_jitter(settings.retry_after_dns_error, jitter)
 }
 
+/// When a message reaches `age`. Time that a correction of the clock has skipped does not count.
+pub(crate) fn reaches_age(received_at: Timestamp, age: Duration) -> Timestamp {
+    received_at + age + clock::skipped_since(received_at)
+}
+
 /// When a message expires: after `bounce-after`, or at the end of its schedule.
 pub(crate) fn expires_at(settings: &DomainSettings, envelope: &Envelope) -> Timestamp {
     match &envelope.schedule {
-        None => envelope.received_at + settings.bounce_after,
+        None => reaches_age(envelope.received_at, settings.bounce_after),
         Some(schedule) => schedule.end(),
     }
 }

@@ -7,11 +7,13 @@
 use std::sync::Weak;
 use std::time::Duration;
 
+use convoy_base::clock;
 use convoy_base::id::GroupId;
 use convoy_schema::objects::SuppressionChange;
 use convoy_state::api::Meta as _;
 use convoy_state::meta::model::Change;
 use convoy_state::meta::suppression::{self, Expired};
+use convoy_state::watchdog::Affects;
 use tokio::task::JoinHandle;
 
 use crate::queue::Queue;
@@ -25,16 +27,17 @@ const SHORT_PAUSE: Duration = Duration::from_secs(1);
 
 /// Spawns the task.
 pub(crate) fn spawn(queue: Weak<Queue>) -> JoinHandle<()> {
-    tokio::spawn(async move {
+    let health = queue.upgrade().map(|queue| queue.health()).unwrap_or_default();
+    tokio::spawn(health.watchdog().watch("suppression expiry", Affects::META, async move {
         let (mut cursor, mut pause) = (Vec::new(), PAUSE);
         loop {
             tokio::time::sleep(pause).await;
             let Some(queue) = queue.upgrade() else { return };
-            let leads = queue.leader_of(GroupId::META) == Some(queue.node);
+            let leads = queue.leader_of(GroupId::META) == Some(queue.node) && clock::is_confirmed();
             let found = if leads { step(&queue, &mut cursor).await } else { 0 };
             pause = if found > STEP_ROWS / 2 { SHORT_PAUSE } else { PAUSE };
         }
-    })
+    }))
 }
 
 /// Deletes the expired entries among the rows at `cursor`, advances it, and returns their number.

@@ -1,0 +1,276 @@
+//! The state machine that decides which time a node uses. It reads no clock itself.
+//!
+//! The node's time advances with a steady clock, which counts from boot and cannot be set. Only a
+//! majority of the members can step it. A single node steps it once a jump of its system clock has
+//! lasted for [`HOLD`].
+
+use std::time::Duration;
+
+use convoy_base::clock::{Reference, Skipped, TOLERANCE, Timestamp};
+use convoy_schema::machine::{Clock, ClockState};
+
+/// How long a single node waits before it accepts a jump. NTP clients can take over half an hour to
+/// undo one.
+pub(super) const HOLD: Duration = Duration::from_secs(3600);
+/// The age above which another node's reading is ignored.
+pub(super) const MAX_READING_AGE: Duration = Duration::from_secs(3);
+/// How long a majority must agree on a new time. This outlasts a reading, so that two clocks that
+/// are wrong one after the other do not form a majority.
+const SETTLE: Duration = Duration::from_secs(4);
+/// How long a starting node that has a quorum waits for an agreement.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// How long the time may be unconfirmed before the node reports it.
+const GRACE: Duration = Duration::from_secs(10);
+/// The time follows a slewed system clock by at most one part in this many. NTP clients slew by up
+/// to one in twelve.
+const SLEW_DIVISOR: u32 = 10;
+
+/// Another member's clocks, advanced to the present.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Reading {
+    pub system: Timestamp,
+    /// The time that the member uses.
+    pub used: Timestamp,
+    pub is_confirmed: bool,
+}
+
+/// Everything that one decision is based on.
+#[derive(Clone, Debug)]
+pub(super) struct Observation {
+    pub steady: Duration,
+    pub system: Timestamp,
+    /// The number of members, including this node and those that are down.
+    pub members: usize,
+    pub others: Vec<Reading>,
+    /// Whether any group has a leader with a quorum. Only a starting node needs to know.
+    pub has_quorum: bool,
+}
+
+impl Observation {
+    /// The time on which a majority's system clocks agree. A majority always includes the median;
+    /// of an even number of clocks, that is the time between the middle two that is nearest `near`.
+    fn majority(&self, near: Timestamp) -> Option<Timestamp> {
+        let mut all: Vec<_> = self.others.iter().map(|other| other.system).collect();
+        all.push(self.system);
+        all.sort_unstable();
+        let median = near.clamp(all[(all.len() - 1) / 2], all[all.len() / 2]);
+        let agreeing = all.iter().filter(|time| time.agrees_with(median)).count();
+        (self.members > 1 && agreeing > self.members / 2).then_some(median)
+    }
+
+    fn confirmed_times(&self) -> impl Iterator<Item = Timestamp> {
+        self.others.iter().filter(|other| other.is_confirmed).map(|other| other.used)
+    }
+}
+
+/// What a node remembers across a restart.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Memory {
+    pub time: Timestamp,
+    /// The steady clock at `time`.
+    pub steady: Duration,
+    /// Whether a majority has ever agreed with this time.
+    pub is_agreed: bool,
+    pub skipped: Skipped,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Phase {
+    /// The node has no confirmed time yet.
+    Starting {
+        since: Duration,
+        /// The last time before the restart; the present cannot be earlier.
+        floor: Timestamp,
+        quorum_since: Option<Duration>,
+    },
+    Running,
+}
+
+/// A time that contradicts the node's, as it was first seen.
+#[derive(Clone, Copy, Debug)]
+struct Candidate {
+    time: Timestamp,
+    since: Duration,
+}
+
+/// Keeps one node's time.
+#[derive(Clone, Debug)]
+pub(super) struct Keeper {
+    now: Memory,
+    phase: Phase,
+    candidate: Option<Candidate>,
+    /// Since when another member has used another time, with no majority to decide.
+    disputed_since: Option<Duration>,
+    report: Clock,
+}
+
+impl Keeper {
+    /// Starts from the system clock, or from the remembered time if that is later.
+    pub(super) fn after_boot(before: Memory, steady: Duration, system: Timestamp) -> Self {
+        let now = Memory { time: system.max(before.time), steady, is_agreed: false, ..before };
+        Self::new(now, Phase::Starting { since: steady, floor: before.time, quorum_since: None })
+    }
+
+    /// Continues with the time of a process that ran since the same boot.
+    pub(super) fn after_restart(before: Memory, steady: Duration) -> Self {
+        let mut keeper = Self::new(before, Phase::Running);
+        keeper.advance(steady);
+        keeper
+    }
+
+    fn new(now: Memory, phase: Phase) -> Self {
+        Self { now, phase, candidate: None, disputed_since: None, report: Clock::default() }
+    }
+
+    pub(super) fn reference(&self) -> Reference {
+        Reference {
+            time: self.now.time,
+            follows_system: !self.is_off(),
+            is_confirmed: matches!(self.phase, Phase::Running),
+            skipped: self.now.skipped,
+        }
+    }
+
+    /// What to remember; nothing while the time is unconfirmed.
+    pub(super) const fn memory(&self) -> Option<Memory> {
+        match self.phase {
+            Phase::Starting { .. } => None,
+            Phase::Running => Some(self.now),
+        }
+    }
+
+    /// The state for the node's report; none during a normal start.
+    pub(super) fn report(&self) -> Option<Clock> {
+        match self.phase {
+            Phase::Starting { since, .. } => (self.elapsed(since) >= GRACE)
+                .then(|| Clock { state: ClockState::Unconfirmed.into(), ..Clock::default() }),
+            Phase::Running => Some(self.report),
+        }
+    }
+
+    /// Decides on the time at `seen.steady`.
+    pub(super) fn observe(&mut self, seen: &Observation) {
+        let max_slew = self.advance(seen.steady) / SLEW_DIVISOR;
+        let majority = seen.majority(self.now.time);
+        if !self.start(seen, majority) {
+            return;
+        }
+        match majority {
+            Some(time) => self.follow_majority(seen, time),
+            None => self.follow_system(seen, max_slew),
+        }
+        self.judge(seen, majority);
+    }
+
+    /// Advances the time by whole milliseconds, and returns by how much.
+    fn advance(&mut self, steady: Duration) -> Duration {
+        let time = self.now.time + steady.saturating_sub(self.now.steady);
+        let elapsed = time.since(self.now.time);
+        self.now = Memory { time, steady: self.now.steady + elapsed, ..self.now };
+        elapsed
+    }
+
+    /// Chooses the first time of a starting node, and returns whether the node has one.
+    fn start(&mut self, seen: &Observation, majority: Option<Timestamp>) -> bool {
+        let Phase::Starting { since, floor, quorum_since } = self.phase else { return true };
+        let quorum_since = seen.has_quorum.then(|| quorum_since.unwrap_or(self.now.steady));
+        let has_waited = quorum_since.is_some_and(|since| self.elapsed(since) >= PATIENCE);
+        // By the earliest of the possible times, nothing expires sooner than by any other.
+        let earliest = || {
+            let all = seen.others.iter().map(|other| other.system).chain([seen.system]);
+            all.filter(|time| *time + TOLERANCE >= floor).min().unwrap_or(self.now.time)
+        };
+        let first = majority
+            .or_else(|| seen.confirmed_times().min())
+            .or_else(|| (seen.members < 2 || has_waited).then(earliest));
+        self.phase = match first {
+            Some(_) => Phase::Running,
+            None => Phase::Starting { since, floor, quorum_since },
+        };
+        self.now.time = first.unwrap_or(self.now.time);
+        first.is_some()
+    }
+
+    fn follow_majority(&mut self, seen: &Observation, time: Timestamp) {
+        if time.agrees_with(self.now.time) {
+            (self.now.time, self.candidate) = (time, None);
+        } else if seen.confirmed_times().any(|used| used.agrees_with(time))
+            || self.persistence(time) >= SETTLE
+        {
+            self.step(time);
+        } else {
+            return;
+        }
+        self.now.is_agreed = true;
+    }
+
+    fn follow_system(&mut self, seen: &Observation, max_slew: Duration) {
+        if !self.is_contradicted_by(seen.system) {
+            self.now.time = seen.system.clamp(self.now.time - max_slew, self.now.time + max_slew);
+            self.candidate = None;
+        } else if seen.members > 1 {
+            self.candidate = None;
+        } else if self.persistence(seen.system) >= HOLD {
+            self.now.is_agreed = false;
+            self.step(seen.system);
+        }
+    }
+
+    /// How long `time` has been the candidate for a step.
+    fn persistence(&mut self, time: Timestamp) -> Duration {
+        let same = self.candidate.filter(|it| time.agrees_with(it.time + self.elapsed(it.since)));
+        let candidate = same.unwrap_or(Candidate { time, since: self.now.steady });
+        self.candidate = Some(candidate);
+        self.elapsed(candidate.since)
+    }
+
+    /// Sets the time. If no majority had agreed with the old one, it may have been behind all
+    /// along, and the mail that it stamped is younger than it now looks.
+    fn step(&mut self, time: Timestamp) {
+        let skipped = Skipped { from: self.now.time, length: time.since(self.now.time) };
+        self.now.skipped = if self.now.is_agreed { Skipped::default() } else { skipped };
+        (self.now.time, self.candidate) = (time, None);
+    }
+
+    fn judge(&mut self, seen: &Observation, majority: Option<Timestamp>) {
+        let time = self.now.time;
+        let is_disputed =
+            majority.is_none() && seen.others.iter().any(|other| !other.used.agrees_with(time));
+        self.disputed_since = is_disputed.then(|| self.disputed_since.unwrap_or(self.now.steady));
+        let is_outvoted = majority
+            .map_or(self.report.state() == ClockState::Wrong, |agreed| agreed.agrees_with(time));
+        let state = match (self.is_contradicted_by(seen.system), is_outvoted) {
+            (true, true) => ClockState::Wrong,
+            (true, false) => ClockState::Jumped,
+            (false, _) if self.disputed_since.is_some_and(|at| self.elapsed(at) >= GRACE) => {
+                ClockState::Unconfirmed
+            }
+            (false, _) => ClockState::Right,
+        };
+        let held = self.candidate.filter(|_| seen.members < 2);
+        let hold_left = held.map(|it| HOLD.saturating_sub(self.elapsed(it.since)));
+        self.report = Clock {
+            state: state.into(),
+            offset_ms: seen.system.0.wrapping_sub(time.0).cast_signed(),
+            hold_left_ms: u64::try_from(hold_left.unwrap_or_default().as_millis()).unwrap_or(0),
+        };
+    }
+
+    /// A clock that is off must come well within the tolerance again, so that the state of one
+    /// that is near the limit does not alternate.
+    fn is_contradicted_by(&self, system: Timestamp) -> bool {
+        let limit = if self.is_off() { TOLERANCE / 2 } else { TOLERANCE };
+        Duration::from_millis(system.0.abs_diff(self.now.time.0)) > limit
+    }
+
+    fn is_off(&self) -> bool {
+        matches!(self.report.state(), ClockState::Wrong | ClockState::Jumped)
+    }
+
+    const fn elapsed(&self, since: Duration) -> Duration {
+        self.now.steady.saturating_sub(since)
+    }
+}
+
+#[cfg(test)]
+mod tests;
