@@ -4,3 +4,4 @@ pub mod ca;
 pub mod credentials;
 pub mod renewal;
 pub mod subject;
+mod verifier;

@@ -192,11 +192,12 @@ fn client_config(file: Option<&Path>) -> Result<ClientConfig, String> {
         None => Roots::system().ok_or_else(none)?,
     };
     let provider = Arc::new(aws_lc_rs::default_provider());
-    let config = ClientConfig::builder_with_provider(provider)
+    let mut config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?
         .with_root_certificates(Arc::clone(roots.store()))
         .with_no_client_auth();
+    config.time_provider = convoy_tls::clock::time_provider();
     Ok(config)
 }
 

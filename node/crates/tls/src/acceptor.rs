@@ -89,6 +89,7 @@ pub fn load(
         builder.with_no_client_auth()
     };
     let mut config = builder.with_cert_resolver(Arc::new(certificates));
+    config.time_provider = crate::clock::time_provider();
     // ALPN guards against cross-protocol attacks: a client that asks for another protocol was
     // tricked into connecting to this port.
     config.alpn_protocols = vec![b"smtp".to_vec()];
@@ -142,6 +143,7 @@ pub fn for_browsers(tls: &ServerTls) -> Result<(Arc<ServerConfig>, Vec<CertInfo>
         builder.with_no_client_auth()
     };
     let mut config = builder.with_cert_resolver(Arc::new(certificates));
+    config.time_provider = crate::clock::time_provider();
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     config.session_storage = Arc::new(NoServerSessionStorage {});
     // There is no ticketer, so sessions cannot be resumed.

@@ -8,6 +8,7 @@
 
 pub mod acceptor;
 pub mod cert;
+pub mod clock;
 pub mod config_check;
 pub mod connector;
 pub mod dane;

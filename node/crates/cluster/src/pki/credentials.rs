@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use convoy_state::damage::{DamageLog, FileKind};
 use parking_lot::Mutex;
-use rustls::client::Resumption;
+use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject as _;
@@ -20,6 +20,7 @@ use tokio::sync::watch;
 
 use super::ca::{self, CaError, CertifiedKeyPem, NodeKey};
 use super::subject::Validity;
+use super::verifier::ClockTolerant;
 use crate::membership::identity_files::{
     self, FileDamage, IdentityFiles, IdentityFilesError, Inspection, NodeIdentity,
 };
@@ -308,7 +309,7 @@ fn server(
             let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), provider)
                 .build()
                 .map_err(|error| CredentialsError::Unusable(error.to_string()))?;
-            builder.with_client_cert_verifier(verifier)
+            builder.with_client_cert_verifier(Arc::new(ClockTolerant(verifier)))
         }
         None => builder.with_no_client_auth(),
     };
@@ -326,9 +327,13 @@ fn client(
     roots: Arc<RootCertStore>,
 ) -> Result<ClientConfig, CredentialsError> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let verifier = WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider))
+        .build()
+        .map_err(|error| CredentialsError::Unusable(error.to_string()))?;
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?
-        .with_root_certificates(roots)
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(ClockTolerant(verifier)))
         .with_client_auth_cert(own, key)?;
     config.alpn_protocols = vec![PROTOCOL.to_vec()];
     config.resumption = Resumption::disabled();

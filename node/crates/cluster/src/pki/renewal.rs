@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use convoy_base::clock::Timestamp;
+use convoy_base::clock::{self, Timestamp};
 use convoy_base::id::NodeId;
 use convoy_config::syntax::host_port;
 use convoy_state::api::Meta;
@@ -20,11 +20,14 @@ use crate::membership::identity_files::NodeIdentity;
 
 /// How often the certificate is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// How long the first check waits for the node's time to be confirmed.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Checks and renews the certificate for as long as the node runs.
 pub async fn run(credentials: Arc<Credentials>, meta: Arc<dyn Meta>, partitions: u32) {
     let mut cluster = meta.cluster();
     let mut failed = String::new();
+    let _unconfirmed = tokio::time::timeout(CONFIRMATION_TIMEOUT, clock::confirmed()).await;
     loop {
         let known = Arc::clone(&cluster.borrow_and_update());
         match renew_if_due(&credentials, &known, meta.me(), partitions).await {
@@ -50,10 +53,13 @@ async fn renew_if_due(
     partitions: u32,
 ) -> Result<(), String> {
     let Some(identity) = cluster.identity.clone() else { return Ok(()) };
-    let now = Timestamp::now();
+    let (is_confirmed, now) = (clock::is_confirmed(), Timestamp::now());
     let due = |validity: Validity| validity.is_due(now);
     let trusted = identity.trusted_pem();
     let card = match credentials.loaded() {
+        // Only an expired certificate is replaced by an unconfirmed time, because no other node
+        // would accept the connection that confirms it.
+        Some(loaded) if !is_confirmed && now < loaded.validity.until => return Ok(()),
         Some(loaded) if !due(loaded.validity) && loaded.trusted_pem == trusted => return Ok(()),
         Some(loaded) => loaded.card.clone(),
         None => bootstrap_identity(&identity, cluster, me, partitions)
