@@ -340,7 +340,17 @@ pub const SCENARIOS: &[Scenario] = &[
         "lost-spool",
         "a node starts with an empty spool, refuses mail and rejoins, in each role",
         Needs::Nothing,
-        &in_each_role(LostSpool),
+        &[
+            Wait(2_000),
+            Gather(Collector),
+            Inject(LostSpool, Next(0)),
+            Inject(LostSpool, Follower),
+            // A lost node's shares of the limits stay reserved for 70 s, so a third loss within
+            // that time would leave none for the others.
+            Wait(100_000),
+            Inject(LostSpool, Meta),
+            Check,
+        ],
     ),
 ];
 

@@ -103,14 +103,21 @@ impl Engine<'_> {
         Ok(())
     }
 
-    /// Delivers the large messages, if there are any, and checks what they have left on the disks.
+    /// Stops adding to the backlog, if there is one, and waits until it is delivered.
+    pub(super) async fn deliver_backlog(&mut self) -> Result<()> {
+        let Some(source) = self.bulk.as_mut().and_then(|bulk| bulk.source.take()) else {
+            return Ok(());
+        };
+        let (sent, cluster) = (source.stop().await, &self.trial.cluster);
+        let resume =
+            async || cluster.mtactl_any(&["resume", "queue", mail::BULK_QUEUES]).await.ok();
+        eventually("the queue to be resumed", resume).await?;
+        self.wait_for_bulk(sent).await
+    }
+
+    /// Checks what the large messages, if there were any, have left on the disks.
     pub(super) async fn end_bulk(&mut self) -> Result<()> {
-        let Some(Bulk { source, first_id, before }) = self.bulk.take() else { return Ok(()) };
-        if let Some(source) = source {
-            let sent = source.stop().await;
-            self.trial.cluster.mtactl_any(&["resume", "queue", mail::BULK_QUEUES]).await?;
-            self.wait_for_bulk(sent).await?;
-        }
+        let Some(Bulk { first_id, before, .. }) = self.bulk.take() else { return Ok(()) };
         let stored = self.bulk_sent.iter().filter(|sent| sent.id >= first_id && sent.is_accepted());
         let stored_mib = ((stored.count() * MESSAGE_BYTES) >> 20) as u64;
         self.note(&format!("{stored_mib} MiB of large messages are delivered"));

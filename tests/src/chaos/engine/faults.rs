@@ -109,6 +109,8 @@ impl Engine<'_> {
         if let Some(node) = node_with(FaultKind::Draining) {
             self.administer("undrain", node).await?;
         }
+        // A node with a full disk catches up only once the backlog is gone.
+        self.deliver_backlog().await?;
         self.wait_recovered().await?;
         self.trial.end_faults();
         self.end_bulk().await?;
@@ -140,10 +142,6 @@ impl Engine<'_> {
     async fn wait_recovered(&self) -> Result<()> {
         let cluster = &self.trial.cluster;
         cluster.wait_healthy().await?;
-        // A node with a full disk need not count until the backlog is gone.
-        if self.has_backlog() {
-            return Ok(());
-        }
         let is_safe = async || (cluster.status().await.ok()?.can_lose_any > 0).then_some(());
         eventually("a cluster that can lose any node", is_safe).await
     }

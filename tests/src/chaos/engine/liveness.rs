@@ -11,10 +11,6 @@ impl Engine<'_> {
         healthy_majority(&self.faults, &self.trial.cluster.all())
     }
 
-    pub(super) fn has_backlog(&self) -> bool {
-        self.faults.iter().any(|(kind, _)| kind.is_backlog())
-    }
-
     /// Lets the current faults take effect. If a majority is healthy, it must do all the work.
     pub(super) async fn check(&mut self) -> Result<()> {
         let healthy = self.healthy_majority();
@@ -26,7 +22,7 @@ impl Engine<'_> {
         let duration = self.faults.iter().map(|(kind, _)| kind.min_duration()).max();
         sleep((self.since + duration.unwrap_or_default()).saturating_sub(self.trial.now())).await;
         let Some(healthy) = healthy else { return Ok(()) };
-        if self.has_backlog() {
+        if self.faults.iter().any(|(kind, _)| kind.is_backlog()) {
             return self.wait_full(&healthy).await;
         }
         self.check_flow(&healthy).await?;
