@@ -6,6 +6,7 @@ pub mod api;
 pub(crate) mod bounce_categories;
 pub(crate) mod builtin_categories;
 pub mod circuit_breakers;
+pub mod cluster_timing;
 pub mod content_filter;
 pub mod domain_keys;
 pub mod host_limits;

@@ -64,6 +64,8 @@ pub struct Config {
     pub api: Api,
     /// The certificate that the cluster orders by ACME.
     pub acme: Acme,
+    /// `cluster-election-timeout`.
+    pub cluster_timing: crate::model::cluster_timing::ClusterTiming,
     /// How addresses are added to the replicated suppression lists.
     pub learning: Learning,
     /// `<smtp-user>` by name.

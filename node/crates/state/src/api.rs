@@ -21,6 +21,8 @@ pub use self::history::History;
 pub use self::inspect::{AuditError, AuditPartitions, AuditPoint, Inspect, Located};
 pub use self::meta::{Meta, RaftGroups};
 pub use self::outbox::{Outbox, Propose};
-pub use self::peers::{MESSAGE_BYTES, NoPeers, Peers};
+pub use self::peers::{
+    DEFAULT_ELECTION_TIMEOUT, MAX_ELECTION_TIMEOUT, MESSAGE_BYTES, NoPeers, Peers,
+};
 pub use self::submit::{Inbox, TenantLedger};
 pub use self::suppressions::{ListsUnreadable, SuppressionQuery, Suppressions};

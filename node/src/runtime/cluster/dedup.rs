@@ -58,7 +58,7 @@ async fn tell(peers: &dyn Peers, node: NodeId, submissions: Vec<proto::Submissio
     let announcement = client.tell(proto::TellRequest { submissions });
     // Ignore failures: an announcement matters only if the client retries at another node, and it
     // may retry at this node or not at all.
-    let _ = tokio::time::timeout(CALL_TIMEOUT, announcement).await;
+    let _ = tokio::time::timeout(peers.call_timeout(CALL_TIMEOUT), announcement).await;
 }
 
 fn to_proto(announcement: DedupUpdate) -> proto::Submission {

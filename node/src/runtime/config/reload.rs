@@ -71,6 +71,7 @@ impl Reloader {
 
     /// Reloads whenever a new version of the shared configuration is applied on this node.
     pub(crate) async fn watch_shared_config(self: Arc<Self>) {
+        self.apply_cluster_timing();
         let mut cluster = self.queue.cluster();
         loop {
             let active =
@@ -90,6 +91,10 @@ impl Reloader {
                 return;
             }
         }
+    }
+
+    fn apply_cluster_timing(&self) {
+        self.queue.peers().set_election_timeout(self.config.load().cluster_timing.election_timeout);
     }
 
     async fn reload_locked(&self) -> Result<Vec<proto::Diagnostic>, Refusal> {
@@ -135,6 +140,7 @@ impl Reloader {
                 format!("cannot switch to the new log file, the old one stays in use: {failed}");
             findings.push(general(proto::Severity::Warning, text));
         }
+        self.apply_cluster_timing();
         self.tunnels.config_changed();
         self.delivery.config_changed();
         self.certificates.read(files);

@@ -142,7 +142,8 @@ async fn send_update(
 ) -> (NodeId, bool) {
     let Ok(channel) = peers.channel(node) else { return (node, false) };
     let mut client = InDoubtClient::new(channel);
-    let in_sync = match tokio::time::timeout(RESPONSE_TIMEOUT, client.tell(message)).await {
+    let timeout = peers.call_timeout(RESPONSE_TIMEOUT);
+    let in_sync = match tokio::time::timeout(timeout, client.tell(message)).await {
         Ok(Ok(reply)) => !reply.into_inner().again,
         Ok(Err(_)) | Err(_) => false,
     };

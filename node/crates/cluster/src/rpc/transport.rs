@@ -8,12 +8,12 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use convoy_base::id::NodeId;
-use convoy_state::api::Peers;
+use convoy_state::api::{DEFAULT_ELECTION_TIMEOUT, Peers};
 use futures_util::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
@@ -21,8 +21,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::{Channel, Endpoint, Uri};
 use tracing::{info, warn};
 
-/// Timeout for establishing a connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for establishing a connection until the node has the shared configuration. A new member
+/// fetches that over links whose round-trip time it does not know.
+const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval and timeout of HTTP/2 keep-alive pings.
 const KEEPALIVE: Duration = Duration::from_secs(2);
 /// HTTP/2 flow control windows, per call and per connection.
@@ -42,17 +43,29 @@ pub trait Dial: Send + Sync + 'static {
 /// The nodes whose control connection has broken and has not been re-established.
 type Lost = Arc<Mutex<HashSet<NodeId>>>;
 
+/// The configured election timeout, which is also the timeout for establishing a connection. It is
+/// unset until the configuration is applied.
+type ElectionTimeout = Arc<Mutex<Option<Duration>>>;
+
 /// Connections to all nodes.
 pub struct Transport {
     dial: Arc<dyn Dial>,
     known: Mutex<Known>,
     lost: Lost,
+    election_timeout: ElectionTimeout,
 }
 
 #[derive(Default)]
 struct Known {
     addresses: BTreeMap<NodeId, String>,
-    channels: HashMap<(NodeId, Purpose), Channel>,
+    channels: HashMap<(NodeId, Purpose), Connection>,
+}
+
+struct Connection {
+    channel: Channel,
+    /// The channel reports its node as lost only while this is kept. A channel that has been
+    /// replaced closes when its last call ends, which says nothing about the node.
+    _reports: Option<Arc<Lost>>,
 }
 
 /// What a connection is for.
@@ -66,7 +79,12 @@ impl Transport {
     /// Creates a transport that knows no node addresses yet.
     #[must_use]
     pub fn new(dial: Arc<dyn Dial>) -> Arc<Self> {
-        Arc::new(Self { dial, known: Mutex::default(), lost: Lost::default() })
+        Arc::new(Self {
+            dial,
+            known: Mutex::default(),
+            lost: Lost::default(),
+            election_timeout: ElectionTimeout::default(),
+        })
     }
 
     fn get(&self, node: NodeId, purpose: Purpose) -> Result<Channel, String> {
@@ -74,12 +92,15 @@ impl Transport {
         let Some(address) = known.addresses.get(&node).cloned() else {
             return Err(format!("{node} is not known"));
         };
-        let channel = known.channels.entry((node, purpose)).or_insert_with(|| {
+        let connection = known.channels.entry((node, purpose)).or_insert_with(|| {
             // Track only the control connection: the bulk connection may not be remade for days.
-            let lost = (purpose == Purpose::Control).then(|| Arc::clone(&self.lost));
-            connect_lazily(Arc::clone(&self.dial), node, address, lost)
+            let reports = (purpose == Purpose::Control).then(|| Arc::new(Arc::clone(&self.lost)));
+            let lost = reports.as_ref().map(Arc::downgrade).unwrap_or_default();
+            let timeout = Arc::clone(&self.election_timeout);
+            let channel = connect_lazily(Arc::clone(&self.dial), node, address, lost, timeout);
+            Connection { channel, _reports: reports }
         });
-        Ok(channel.clone())
+        Ok(connection.channel.clone())
     }
 }
 
@@ -115,14 +136,22 @@ impl Peers for Transport {
     fn is_lost(&self, node: NodeId) -> bool {
         self.lost.lock().contains(&node)
     }
+
+    fn election_timeout(&self) -> Duration {
+        self.election_timeout.lock().unwrap_or(DEFAULT_ELECTION_TIMEOUT)
+    }
+
+    fn set_election_timeout(&self, timeout: Duration) {
+        *self.election_timeout.lock() = Some(timeout);
+    }
 }
 
-/// A connection wrapper that adds the node to `lost`, if set, when the other side closes the
-/// connection.
+/// A connection wrapper that adds the node to `lost`, if it is alive, when the other side closes
+/// the connection.
 struct MonitoredIo {
     io: Box<dyn Io>,
     node: NodeId,
-    lost: Option<Lost>,
+    lost: Weak<Lost>,
 }
 
 impl AsyncRead for MonitoredIo {
@@ -138,7 +167,7 @@ impl AsyncRead for MonitoredIo {
             Poll::Ready(Ok(())) => buffer.filled().len() == before && buffer.remaining() > 0,
             Poll::Ready(Err(_)) => true,
         };
-        if ended && self.lost.as_ref().is_some_and(|lost| lost.lock().insert(self.node)) {
+        if ended && self.lost.upgrade().is_some_and(|lost| lost.lock().insert(self.node)) {
             warn!("lost the connection to {}: it has stopped or is unreachable", self.node);
         }
         read
@@ -179,19 +208,21 @@ fn connect_lazily(
     dial: Arc<dyn Dial>,
     node: NodeId,
     address: String,
-    lost: Option<Lost>,
+    lost: Weak<Lost>,
+    timeout: ElectionTimeout,
 ) -> Channel {
     // The connector ignores the URI, which only exists because HTTP/2 requires one, and dials
     // `address`.
     let connector = tower::service_fn(move |_: Uri| {
         let (dialing, lost) = (dial.dial(node, address.clone()), lost.clone());
+        let timeout = timeout.lock().unwrap_or(FIRST_CONNECT_TIMEOUT);
         async move {
             // Apply the timeout here and not on the endpoint, so that callers can tell that the
             // node never received the call.
-            let io = tokio::time::timeout(CONNECT_TIMEOUT, dialing)
+            let io = tokio::time::timeout(timeout, dialing)
                 .await
                 .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "it does not answer"))??;
-            if lost.as_ref().is_some_and(|lost| lost.lock().remove(&node)) {
+            if lost.upgrade().is_some_and(|lost| lost.lock().remove(&node)) {
                 info!("reconnected to {node}");
             }
             Ok::<_, io::Error>(TokioIo::new(MonitoredIo { io, node, lost }))
@@ -254,11 +285,22 @@ mod tests {
         ];
         for (dial, expected) in dials {
             let transport = Transport::new(dial);
+            transport.set_election_timeout(DEFAULT_ELECTION_TIMEOUT);
             transport.learn(&[(node, "there:1".to_owned())].into());
             let mut client = PeerClient::new(transport.channel(node).unwrap());
             let failed = client.leaders(LeadersRequest::default()).await.unwrap_err();
             assert_eq!(is_connect_error(&failed), expected, "{failed}");
         }
+    }
+
+    #[tokio::test]
+    async fn the_end_of_a_replaced_connection_does_not_mean_that_the_node_is_lost() {
+        let (transport, node) = (Transport::new(Arc::new(ClosingDial)), NodeId(2));
+        transport.learn(&[(node, "there:1".to_owned())].into());
+        let mut client = PeerClient::new(transport.channel(node).unwrap());
+        transport.renew(node);
+        assert!(client.leaders(LeadersRequest::default()).await.is_err());
+        assert!(!transport.is_lost(node));
     }
 
     #[tokio::test]

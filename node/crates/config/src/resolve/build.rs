@@ -5,6 +5,7 @@ mod acme;
 mod address_file;
 mod api;
 mod circuit_breakers;
+mod cluster_timing;
 mod cold_vmta;
 mod content_filter;
 mod dns;
@@ -110,6 +111,7 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
         listeners,
         api: api::api(root, &global, diagnostics),
         acme: acme::acme(&global, diagnostics),
+        cluster_timing: cluster_timing::cluster_timing(&global, diagnostics),
         learning: learning::learning(&global, diagnostics),
         circuit_breakers: circuit_breakers::rules(root, diagnostics),
         users,

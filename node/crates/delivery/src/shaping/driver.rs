@@ -84,7 +84,7 @@ async fn send(
         return Ok(());
     }
     let mut client = ShapingClient::new(peers.channel(leader)?);
-    let sent = timeout(REPORT_TIMEOUT, client.report(report)).await;
+    let sent = timeout(peers.call_timeout(REPORT_TIMEOUT), client.report(report)).await;
     sent.map_err(|late| late.to_string())?.map(drop).map_err(|status| status.to_string())
 }
 

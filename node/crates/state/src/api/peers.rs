@@ -1,6 +1,7 @@
 //! The connection pool that all node-to-node RPC uses.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use convoy_base::id::NodeId;
 use tonic::transport::Channel;
@@ -8,6 +9,11 @@ use tonic::transport::Channel;
 /// The maximum size of a message between nodes, in bytes. It must hold an entry with one large
 /// command and its bodies.
 pub const MESSAGE_BYTES: usize = 64 << 20;
+
+/// The default and the minimum of the election timeout.
+pub const DEFAULT_ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
+/// The maximum of the election timeout.
+pub const MAX_ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Connections to other nodes. The cluster transport implements this trait.
 pub trait Peers: Send + Sync + 'static {
@@ -32,6 +38,21 @@ pub trait Peers: Send + Sync + 'static {
     /// re-established. This means that its process has exited or the network path is broken.
     fn is_lost(&self, _node: NodeId) -> bool {
         false
+    }
+
+    /// How long a leader may be silent before it is replaced: `cluster-election-timeout`.
+    fn election_timeout(&self) -> Duration {
+        DEFAULT_ELECTION_TIMEOUT
+    }
+
+    /// Applies a new value of `cluster-election-timeout`.
+    fn set_election_timeout(&self, _timeout: Duration) {}
+
+    /// The timeout of a call to another node, given its value at the default election timeout.
+    /// Each further second of election timeout allows for about two more of the round trips that
+    /// this second is meant for.
+    fn call_timeout(&self, default: Duration) -> Duration {
+        default + self.election_timeout().saturating_sub(DEFAULT_ELECTION_TIMEOUT) / 3
     }
 }
 

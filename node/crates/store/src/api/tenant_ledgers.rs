@@ -110,7 +110,8 @@ impl Queue {
     ) -> Result<TenantLedgerReply, Status> {
         let channel = self.peers.channel(node).map_err(Status::unavailable)?;
         let mut client = PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES);
-        let reply = tokio::time::timeout(QUERY_TIMEOUT, client.tenant_ledger(request)).await;
+        let timeout = self.peers.call_timeout(QUERY_TIMEOUT);
+        let reply = tokio::time::timeout(timeout, client.tenant_ledger(request)).await;
         self.ledgers.record(node, reply.is_err());
         Ok(reply.map_err(|_| Status::deadline_exceeded("it does not answer"))??.into_inner())
     }

@@ -117,7 +117,8 @@ async fn query(
 ) -> Result<TenantCountersReply, Status> {
     let channel = peers.channel(node).map_err(Status::unavailable)?;
     let mut client = PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES);
-    let reply = tokio::time::timeout(timeout, client.tenant_counters(request)).await;
+    let reply =
+        tokio::time::timeout(peers.call_timeout(timeout), client.tenant_counters(request)).await;
     Ok(reply.map_err(|_| Status::deadline_exceeded("no answer"))??.into_inner())
 }
 

@@ -45,6 +45,17 @@ pub(super) const TABLE: &[Directive] = &[
              consists of up to 63 letters, digits, dots, hyphens and underscores, and is \
              case-insensitive. Requires cluster format version (level) 2.",
         ),
+    Directive::new("cluster-election-timeout", GLOBAL, TIME)
+        .default("1s")
+        .since("convoy 0.3")
+        .example("cluster-election-timeout 3s")
+        .doc(
+            "How long the leader of a Raft group may be silent before the other nodes elect a new \
+             one, from 1s to 10s. The timeouts of other calls between nodes grow with it. Allow \
+             one second for every 150 ms of round-trip time between nodes, so 7s for the longest \
+             supported round trip of 1 s. Failover takes up to one and a half times this long, \
+             plus three round trips. The value can be changed while the cluster is under load.",
+        ),
     Directive::new("health-listener", GLOBAL, &[Arg::required("ADDRESS[:PORT]", Kind::Endpoint)])
         .node_local()
         .at_restart()

@@ -121,8 +121,8 @@ pub(super) const SECTION: &[Directive] = &[
         .example("min-free-space 2G")
         .doc(
             "Stop accepting mail while the store's file system has less free space than this; \
-             MAIL gets a 452 reply. Regardless of this setting, the store reserves the space \
-             that it needs to flush the data that it holds in memory.",
+             MAIL gets a 452 reply. Regardless of this setting, the store keeps a reserve for \
+             its own work and for the results of queued mail.",
         ),
     Directive::new("delete-file-holders", SPOOL, BOOLEAN)
         .default("no")
