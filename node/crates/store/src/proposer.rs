@@ -6,18 +6,22 @@
 //! allowed if they are full. An entry counts as in flight until it is applied, so a lagging state
 //! machine exerts backpressure. The waiting commands are bounded in number and in bytes. If commits
 //! are slow, an entry may [`linger`] to wait for clients.
+//!
+//! If the quorum is far away, a command would wait up to a round trip for the entry in flight, and
+//! another for its own. Several entries are then sent per round trip.
 
 mod linger;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use convoy_base::clock::{self, Instant};
+use convoy_base::clock::{self, Instant, Timestamp};
 use convoy_base::id::Locator;
 use convoy_state::command::{self, Draft, ENTRY_BYTES, ENTRY_COMMANDS, ENTRY_ROWS};
 use convoy_state::format::formats;
 use convoy_state::machine::CommandResult;
 use convoy_state::meta::model::Cluster;
+use convoy_state::watchdog::{Affects, Watchdog};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 use self::linger::Linger;
@@ -29,6 +33,14 @@ const IN_FLIGHT: u32 = 1;
 /// The number of additional entries that may be in flight if they are full, since delaying those
 /// would gain nothing.
 const FULL_IN_FLIGHT: u32 = 3;
+/// From this round-trip time on, the quorum counts as distant.
+const DISTANT: Duration = Duration::from_millis(8);
+/// The maximum number of entries in flight to a distant quorum.
+const DISTANT_IN_FLIGHT: u32 = 16;
+/// The number of entries per round trip to a distant quorum, unless they are full.
+const ENTRIES_PER_ROUND_TRIP: u32 = 6;
+/// The minimum interval between those entries.
+const MIN_SPACING: Duration = Duration::from_millis(4);
 /// An entry of this size counts as full, as does one with the maximum number of commands.
 const FULL_BYTES: usize = ENTRY_BYTES / 2;
 /// The maximum number of waiting commands.
@@ -109,17 +121,19 @@ pub(crate) struct Proposer {
 
 impl Proposer {
     /// Spawns the proposer on the current runtime.
-    pub(crate) fn start(group: Arc<Group>, level: ClusterWatch) -> Self {
+    pub(crate) fn start(group: Arc<Group>, level: ClusterWatch, watchdog: &Watchdog) -> Self {
+        let affects = Affects::Group(group.id());
         let (tx, rx) = mpsc::channel(MAX_WAITING);
         let (stop, stopped) = watch::channel(false);
         let idle = Arc::new(Semaphore::new(0));
         let linger = Arc::<Linger>::default();
-        tokio::spawn(run(
+        let running = run(
             ProposerContext { group, level, linger: linger.clone() },
             rx,
             stopped,
             idle.clone(),
-        ));
+        );
+        tokio::spawn(watchdog.watch("proposer", affects, running));
         Self { tx, bytes: Arc::new(Semaphore::new(MAX_WAITING_KIB as usize)), linger, stop, idle }
     }
 
@@ -195,11 +209,13 @@ async fn run(
 ) {
     let flights = Arc::new(Semaphore::new(IN_FLIGHT as usize));
     let full_flights = Arc::new(Semaphore::new(FULL_IN_FLIGHT as usize));
+    let distant_flights = Arc::new(Semaphore::new(DISTANT_IN_FLIGHT as usize));
     let mut carried = None;
     loop {
         // Acquire the permit before receiving a command, so that commands that arrive while an
         // entry is in flight do not wake this task.
         let Ok(flight) = flights.clone().acquire_owned().await else { break };
+        let Ok(distant_flight) = distant_flights.clone().acquire_owned().await else { break };
         let first = match carried.take() {
             Some(item) => item,
             None => {
@@ -210,6 +226,14 @@ async fn run(
         };
         let batch;
         (batch, carried) = gather(first, &mut rx);
+        if let Some(spacing) = spacing(context.group.round_trip()) {
+            let is_full = is_full(&batch) || carried.is_some();
+            propose(&context, batch, distant_flight).await;
+            if !is_full {
+                tokio::time::sleep(spacing).await;
+            }
+            continue;
+        }
         // A full entry uses one of the additional permits if possible, so that the next entry can
         // start immediately.
         let place =
@@ -219,7 +243,13 @@ async fn run(
     // Wait until every entry in flight has returned its permit.
     let _ = flights.acquire_many(IN_FLIGHT).await;
     let _ = full_flights.acquire_many(FULL_IN_FLIGHT).await;
+    let _ = distant_flights.acquire_many(DISTANT_IN_FLIGHT).await;
     idle.add_permits(Semaphore::MAX_PERMITS >> 1);
+}
+
+/// The interval between entries to a distant quorum; `None` if the quorum is near.
+fn spacing(round_trip: Duration) -> Option<Duration> {
+    (round_trip >= DISTANT).then(|| (round_trip / ENTRIES_PER_ROUND_TRIP).max(MIN_SPACING))
 }
 
 /// Receives the next command; `None` once the proposer is stopping and no command is left.
@@ -300,10 +330,14 @@ async fn start(
     context: &ProposerContext,
     batch: &mut [PendingCommand],
 ) -> Result<Proposed, ProposeError> {
+    // The entry's time determines what expires.
+    if !clock::is_confirmed() {
+        return Err(ProposeError::NotLeader);
+    }
     let term = batch.iter().find_map(|item| item.draft.term);
     let drafts = batch.iter_mut().map(|item| &mut item.draft);
     let format = formats().to_write(context.level.borrow().level);
-    context.group.propose(term, command::entry(format, context.group.now(), drafts)).await
+    context.group.propose(term, command::entry(format, Timestamp::now(), drafts)).await
 }
 
 /// Waits for an entry and acknowledges its commands. Returns those that should be proposed again.
@@ -321,7 +355,7 @@ async fn finish(
         Ok(id) => id,
         Err(error) => return retain_retryable(batch, error),
     };
-    if !is_full(&batch) {
+    if !is_full(&batch) && group.round_trip() < DISTANT {
         let clients = batch.iter().filter(|item| item.is_offered).count();
         linger.answered(clients, clock::monotonic() - began);
     }
@@ -387,9 +421,17 @@ fn fail(items: Vec<PendingCommand>, failure: ProposalFailure) {
 
 #[cfg(test)]
 mod tests {
-    use convoy_base::clock::Timestamp;
-
     use super::*;
+
+    #[test]
+    fn only_entries_to_a_distant_quorum_follow_each_other_without_waiting_for_a_commit() {
+        for (round_trip_ms, expected_ms) in
+            [(0, None), (2, None), (8, Some(4)), (30, Some(5)), (150, Some(25))]
+        {
+            let expected = expected_ms.map(Duration::from_millis);
+            assert_eq!(spacing(Duration::from_millis(round_trip_ms)), expected);
+        }
+    }
 
     /// A discarded entry may have been committed after all, and return in the next leader's
     /// snapshot. If it were reported as not stored, the caller would store the message again in a

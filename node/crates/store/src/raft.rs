@@ -2,16 +2,20 @@
 //!
 //! A [`Group`] is a Raft group as the rest of the queue sees it: it accepts proposals, knows
 //! whether this node is the leader and may send mail, and reports changes of leadership. Data on
-//! disk and on the wire uses our own protobuf messages, because the types of a pre-release library
-//! are not a stable format.
+//! disk and on the wire uses our own protobuf messages, because the types of a library are not a
+//! stable format.
 
 mod clock_skew;
 mod commit_notify;
 mod convert;
 pub mod group;
 pub(crate) mod heartbeat;
+mod heartbeat_client;
 mod lag;
 mod leadership;
+mod lease;
+mod lease_offer;
+mod links;
 mod log;
 pub(crate) mod membership;
 pub mod network;
@@ -21,7 +25,6 @@ mod service;
 mod snapshot_recv;
 mod snapshot_send;
 mod state_machine;
-mod stream_guard;
 pub(crate) mod ticks;
 mod wire;
 

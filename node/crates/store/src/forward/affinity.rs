@@ -95,6 +95,8 @@ impl Queue {
         }
         let led = |group| Some((group, self.leader_of(group)?));
         let mut leaders: Vec<(GroupId, NodeId)> = self.partitions().filter_map(led).collect();
+        // An impaired leader is about to be replaced.
+        leaders.retain(|(group, leader)| self.health.impairment_of(*leader, *group).is_none());
         let cluster = Arc::clone(&self.meta.cluster.borrow());
         let key = policy::key(&queue.domain, host.as_deref());
         let node = policy::sender(key, &sources, &cluster, &leaders)?;

@@ -57,6 +57,19 @@ impl LeaderCache {
         heard.filter(|heard| heard.at + CACHE_TTL > now).map(|heard| heard.leader)
     }
 
+    /// The cached leader of a group, if it is not `known` and leads in a later term.
+    fn successor(
+        &self,
+        group: GroupId,
+        known: NodeId,
+        term: impl FnOnce() -> u64,
+    ) -> Option<NodeId> {
+        let heard = self.heard.lock().get(&group).copied()?;
+        let is_later =
+            heard.leader != known && heard.at + CACHE_TTL > monotonic() && heard.term > term();
+        is_later.then_some(heard.leader)
+    }
+
     /// Whether `node` has answered the last poll, and its next answer is at most `within` overdue.
     fn is_answering(&self, node: NodeId, within: Duration, now: Instant) -> bool {
         self.answered.lock().get(&node).is_some_and(|at| *at + POLL_INTERVAL + within > now)
@@ -83,6 +96,12 @@ impl Queue {
     pub(crate) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         let replica = self.groups.get(&group)?;
         let here = replica.leader();
+        // A replica whose disk hangs cannot store a new vote, and keeps naming the old leader.
+        let term = || replica.figures().term;
+        let successor = here.and_then(|known| self.leaders.successor(group, known, term));
+        if successor.is_some_and(|node| node != self.node) {
+            return successor;
+        }
         if here == Some(self.node) {
             return here;
         }
@@ -124,7 +143,7 @@ impl Queue {
     }
 
     /// The groups to query on each node: every voter is asked about a group whose leader no local
-    /// replica knows.
+    /// replica knows, or whose local replica is impaired and may be out of date.
     fn leaders_to_ask(&self) -> BTreeMap<NodeId, BTreeSet<GroupId>> {
         let cluster = Arc::clone(&self.meta.cluster.borrow());
         if cluster.members.is_empty() {
@@ -136,7 +155,8 @@ impl Queue {
         let mut asks: BTreeMap<NodeId, BTreeSet<GroupId>> = BTreeMap::new();
         for (group, placement) in &cluster.placement {
             let here = self.groups.get(group).and_then(|group| group.leader());
-            if here == Some(self.node) || here.is_some() && placement.names(self.node) {
+            let is_known = here == Some(self.node) || here.is_some() && placement.names(self.node);
+            if is_known && self.health.own_impairment(*group).is_none() {
                 continue;
             }
             for node in placement.voters.iter().filter(|node| **node != self.node) {
@@ -189,7 +209,8 @@ async fn query_leaders(
 ) -> Result<Vec<ReportedLeader>, Status> {
     let mut client = PeerClient::new(peers.channel(node).map_err(Status::unavailable)?);
     let request = peer::LeadersRequest { groups: groups.iter().map(|group| group.0).collect() };
-    let reply = tokio::time::timeout(QUERY_TIMEOUT, client.leaders(request)).await;
+    let reply =
+        tokio::time::timeout(peers.call_timeout(QUERY_TIMEOUT), client.leaders(request)).await;
     let reply = reply.map_err(|_| Status::deadline_exceeded("no answer"))??;
     let leaders = reply.into_inner().leaders.into_iter();
     let read = leaders.map(|said| (GroupId(said.group), NodeId(said.node_id), said.term));

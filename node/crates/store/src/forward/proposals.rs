@@ -32,8 +32,34 @@ const MAX_BODIES_BYTES: u64 = 16 << 20;
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which an unanswered command checks whether its group has a new leader.
 const LEADER_POLL: Duration = Duration::from_millis(100);
+/// The interval at which a local command checks whether this node has given up the group.
+const STEP_DOWN_POLL: Duration = Duration::from_millis(500);
 
 impl Queue {
+    /// Waits for the result of a command in this node's proposer. Gives up when this node is
+    /// impaired and another leads the group, because a proposer on a hung disk never answers.
+    pub(crate) async fn unless_stepped_down(
+        &self,
+        group: GroupId,
+        result: impl Future<Output = Result<ProposalReceipt, ProposalFailure>>,
+    ) -> Result<ProposalReceipt, ProposalFailure> {
+        let stepped_down = async {
+            loop {
+                tokio::time::sleep(STEP_DOWN_POLL).await;
+                if self.health.own_impairment(group).is_some()
+                    && self.leader_of(group).is_some_and(|leader| leader != self.node)
+                {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            result = result => result,
+            () = stepped_down => Err(ProposalFailure::Unknown),
+        }
+    }
+
     /// Asks `node` to propose a command to a group that it leads.
     pub(crate) async fn propose_at(
         &self,
@@ -252,7 +278,7 @@ impl Peer for PeerService {
         &self,
         request: Request<peer::BeatRequest>,
     ) -> Result<Response<Self::BeatStream>, Status> {
-        self.raft.beat(request.into_inner()).map(Response::new)
+        self.raft.beat(request)
     }
 
     async fn vote(
@@ -329,7 +355,9 @@ impl Peer for PeerService {
         let member = member.ok_or_else(|| Status::not_found(format!("no group {group} here")))?;
         let is_submission = matches!(draft.parts().0.kind, Some(proto::command::Kind::Submit(_)));
         let queue = || self.queue.upgrade().filter(|_| is_submission);
+        let is_new_mail = draft.term.is_none() && !draft.parts().1.is_empty();
         if member.group.leads_without_quorum()
+            || (is_new_mail && self.queue.upgrade().is_some_and(|queue| queue.room.is_exhausted()))
             || queue().is_some_and(|queue| queue.tracked_figures(&member.group).stalled)
         {
             // The command would wait here, whereas another group may store it immediately.

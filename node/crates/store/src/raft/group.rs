@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use convoy_base::clock::{Instant, Timestamp, monotonic};
+use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
 use convoy_schema::storage as proto;
 use convoy_state::api::Peers;
@@ -26,10 +26,11 @@ use parking_lot::{Mutex, RwLock};
 use super::clock_skew::PeerClocks;
 use super::convert::{self, RaftLogId, log_id};
 use super::heartbeat::HeartbeatBatcher;
+use super::lease::Promise;
 use super::log::LogAdapter;
 use super::network::Factory;
 use super::state_machine::StateAdapter;
-use super::{AppData, TypeConfig, leadership, snapshot_recv};
+use super::{AppData, TypeConfig, leadership, lease_offer, snapshot_recv};
 use crate::compression;
 use crate::db::applier::Applier;
 use crate::db::database::Database;
@@ -104,6 +105,10 @@ pub(crate) struct Group {
     core: RwLock<Core>,
     /// When the leader was last heard from.
     heard: Mutex<Option<Instant>>,
+    /// The extended lease that this node has granted as a follower.
+    pub(super) promised: Arc<Mutex<Promise>>,
+    /// The round-trip time to the nearest quorum, as last measured while this node led.
+    pub(super) round_trip: Mutex<Duration>,
     pub(super) stopping: AtomicBool,
 }
 
@@ -112,7 +117,6 @@ pub(super) struct Core {
     pub(super) raft: GroupRaft,
     metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
     pub(super) watch: Option<WatchChangeHandle<TypeConfig>>,
-    started: Instant,
 }
 
 /// A proposal in flight. It must be kept until the entry is applied.
@@ -149,14 +153,24 @@ impl Group {
     /// Starts the group.
     pub(crate) async fn start(parts: GroupDeps) -> Result<Arc<Self>, String> {
         let lease = Duration::from_millis(parts.timing.election_max_ms);
-        let core = Core::start(&parts).await?;
+        let promised = Arc::default();
+        let core = Core::start(&parts, &promised).await?;
         let group = Arc::new(Self {
             parts,
             lease,
             core: RwLock::new(core),
             heard: Mutex::new(None),
+            promised,
+            round_trip: Mutex::default(),
             stopping: AtomicBool::new(false),
         });
+        // Unless this node was the leader, it may have granted an extended lease before it stopped.
+        if let Some(vote) = group.parts.log.vote() {
+            let leader = vote.committed.then_some(NodeId(vote.node_id));
+            if leader != Some(group.parts.node) {
+                group.promise(leader, lease_offer::longest_granted(group.parts.database.dir()));
+            }
+        }
         watch(&group);
         Ok(group)
     }
@@ -171,12 +185,19 @@ impl Group {
         *self.heard.lock()
     }
 
-    /// True while a leader's lease may still rely on a reply that this node sent before its Raft
-    /// core started. openraft forgets that lease at a restart, and would vote for another node
-    /// immediately.
-    pub(super) fn may_owe_lease(&self) -> bool {
-        self.parts.log.vote().is_some()
-            && self.core.read().started.elapsed() + LEASE_MARGIN < self.lease
+    /// Promises to elect no node but `leader` for the length of `lease`.
+    pub(super) fn promise(&self, leader: Option<NodeId>, lease: Duration) {
+        self.promised.lock().extend(leader, monotonic() + lease);
+    }
+
+    /// Whether an extended lease forbids this node to vote for `candidate`.
+    pub(super) fn has_promised_against(&self, candidate: NodeId) -> bool {
+        self.promised.lock().forbids(candidate, monotonic())
+    }
+
+    /// On the leader: the round-trip time to the nearest quorum.
+    pub(crate) fn round_trip(&self) -> Duration {
+        *self.round_trip.lock()
     }
 
     /// A handle to the current openraft instance.
@@ -230,13 +251,6 @@ impl Group {
     /// The clocks of other nodes.
     pub(crate) fn clocks(&self) -> &PeerClocks {
         &self.parts.beats.clocks
-    }
-
-    /// The timestamp to put into this group's entries.
-    pub(crate) fn now(&self) -> Timestamp {
-        // Partitions use the local clock, because their times are compared only with the leader's
-        // clock.
-        if self.id() == GroupId::META { self.clocks().now() } else { Timestamp::now() }
     }
 
     /// Starts an election immediately if this node is the only voter, and returns whether it is. If
@@ -356,7 +370,7 @@ impl Group {
     /// Stops the group without transferring leadership.
     pub(crate) async fn stop(&self) {
         self.stopping.store(true, Ordering::Release);
-        if let Err(error) = self.raft().shutdown().await {
+        if let Err(error) = self.raft().try_shutdown().await {
             tracing::error!("group {} did not stop cleanly: {error}", self.id());
         }
         // Close the leadership watch only after Raft has shut down. On a node that was leader at
@@ -370,7 +384,10 @@ impl Group {
 
 impl Core {
     /// Starts openraft on the stored log and state.
-    pub(super) async fn start(parts: &GroupDeps) -> Result<Self, String> {
+    pub(super) async fn start(
+        parts: &GroupDeps,
+        promised: &Arc<Mutex<Promise>>,
+    ) -> Result<Self, String> {
         let id = parts.group;
         let text = |e: &dyn std::fmt::Display| format!("group {id}: {e}");
         let config = Config { enable_elect: parts.log.is_whole(), ..config(id, parts.timing) };
@@ -383,6 +400,8 @@ impl Core {
                 peers: parts.peers.clone(),
                 beats: parts.beats.clone(),
                 log: parts.log.clone(),
+                promised: promised.clone(),
+                lease: Duration::from_millis(parts.timing.election_max_ms),
             },
             LogAdapter::new(parts.log.clone(), parts.applier.clone()),
             StateAdapter::new(parts.log.clone(), parts.applier.clone(), parts.reader.clone()),
@@ -391,7 +410,7 @@ impl Core {
         .map_err(|e| text(&e))?;
 
         let watch = leadership::watch(&raft, id, parts.index.clone());
-        Ok(Self { metrics: raft.metrics(), raft, watch: Some(watch), started: monotonic() })
+        Ok(Self { metrics: raft.metrics(), raft, watch: Some(watch) })
     }
 }
 
@@ -421,8 +440,8 @@ fn config(group: GroupId, timing: Timing) -> Config {
         max_payload_entries: 512,
         max_append_entries: Some(1024),
         api_channel_size: Some(4096),
-        api_batch_capacity: 1024,
-        api_batch_linger_ms: 0,
+        api_batch_capacity: Some(1024),
+        api_batch_linger_ms: Some(0),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(20_000),
         // The log is purged by size in `bound_log`, because openraft alone does not know which
         // replicas are catching up.
@@ -479,7 +498,7 @@ impl Group {
         if released {
             self.parts.applier.clear().await.map_err(|e| text(&e))?;
         }
-        drop(self.replace(Core::start(&self.parts).await?));
+        drop(self.replace(Core::start(&self.parts, &self.promised).await?));
         watch(self);
         self.begin(false).await?;
         Ok(released)
@@ -544,7 +563,7 @@ async fn ended(group: &Weak<Group>) -> Option<Fatal<TypeConfig>> {
 /// Starts Raft again on the same log and state.
 async fn rebuild(group: &Arc<Group>) -> Result<(), String> {
     group.end_core().await.map_err(|e| format!("group {}: {e}", group.id()))?;
-    let core = Core::start(&group.parts).await?;
+    let core = Core::start(&group.parts, &group.promised).await?;
     drop(group.replace(core));
     group.begin(false).await.map(drop)
 }

@@ -8,40 +8,60 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use convoy_base::clock::Timestamp;
+use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::NodeId;
 use convoy_schema::peer;
 use convoy_schema::peer::peer_client::PeerClient;
-use convoy_state::api::Peers;
+use convoy_state::api::{DEFAULT_ELECTION_TIMEOUT, Peers};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use tonic::{Code, Status};
+use tonic::{Code, Request, Status};
 
 use super::clock_skew::PeerClocks;
+use super::group::Timing;
+use super::lease;
+use super::lease_offer::LeaseOffer;
+use super::links::Links;
 
 /// How long the first heartbeat waits for those of other groups.
 const BATCH_DELAY: Duration = Duration::from_millis(3);
-/// The timeout of the combined call; Raft's own timeout is much shorter.
-const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The timeout of the combined call. A late reply still shows that the follower is alive.
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Collects outgoing heartbeats, at most one per group and node at a time.
+/// Collects outgoing heartbeats.
 pub(crate) struct HeartbeatBatcher {
     /// The clocks of other nodes. Both sides include their time in heartbeat messages.
     pub(super) clocks: PeerClocks,
+    /// The extended leases that this node grants as a follower.
+    pub(super) offer: LeaseOffer,
+    pub(super) links: Mutex<Links>,
     peers: Arc<dyn Peers>,
     waiting: Mutex<BTreeMap<NodeId, Vec<PendingHeartbeat>>>,
 }
 
 struct PendingHeartbeat {
     request: peer::AppendRequest,
-    answer: oneshot::Sender<Result<peer::AppendReply, Status>>,
+    answer: oneshot::Sender<Result<Answer, Status>>,
+}
+
+/// A follower's answer to a heartbeat.
+pub(super) struct Answer {
+    pub(super) reply: peer::AppendReply,
+    /// When the extended lease ends, if the follower grants one with an acknowledgement.
+    pub(super) extended_until: Option<Instant>,
 }
 
 impl HeartbeatBatcher {
     /// Creates a batcher with no pending heartbeats.
     pub(crate) fn new(peers: Arc<dyn Peers>) -> Arc<Self> {
-        Arc::new(Self { clocks: PeerClocks::default(), peers, waiting: Mutex::default() })
+        Arc::new(Self {
+            clocks: PeerClocks::default(),
+            offer: LeaseOffer::default(),
+            links: Mutex::default(),
+            peers,
+            waiting: Mutex::default(),
+        })
     }
 
     /// Sends a heartbeat together with those of other groups.
@@ -49,7 +69,7 @@ impl HeartbeatBatcher {
         self: &Arc<Self>,
         node: NodeId,
         request: peer::AppendRequest,
-    ) -> Result<peer::AppendReply, Status> {
+    ) -> Result<Answer, Status> {
         let (answer, answered) = oneshot::channel();
         let is_first = {
             let mut waiting = self.waiting.lock();
@@ -62,7 +82,8 @@ impl HeartbeatBatcher {
             tokio::spawn(async move {
                 tokio::time::sleep(BATCH_DELAY).await;
                 let gathered = beats.waiting.lock().remove(&node).unwrap_or_default();
-                let _late = tokio::time::timeout(CALL_TIMEOUT, beats.call(node, gathered)).await;
+                let timeout = beats.peers.call_timeout(CALL_TIMEOUT);
+                let _late = tokio::time::timeout(timeout, beats.call(node, gathered)).await;
             });
         }
         answered.await.unwrap_or_else(|_| Err(Status::unavailable("no answer")))
@@ -79,21 +100,29 @@ impl HeartbeatBatcher {
         };
         let mut client = PeerClient::new(channel);
         let request = peer::BeatRequest { beats: requests.clone(), time_ms: Timestamp::now().0 };
-        let mut replies = match client.beat(request).await {
-            Ok(replies) => replies.into_inner(),
+        let (mut request, sent) = (Request::new(request), monotonic());
+        if let Some(wanted) = self.wanted_lease(node, sent) {
+            lease::write(request.metadata_mut(), wanted);
+        }
+        let response = match client.beat(request).await {
+            Ok(response) => response,
             // The peer runs an older version without batched heartbeats.
             Err(status) if status.code() == Code::Unimplemented => {
                 return one_by_one(&client, requests, answers).await;
             }
             Err(status) => return fail_all(&mut answers, &status),
         };
+        self.links.lock().record_round_trip(node, monotonic().saturating_duration_since(sent));
+        let extended_until = lease::read(response.metadata()).map(|lease| sent + lease);
+        let mut replies = response.into_inner();
         loop {
             match replies.message().await {
                 Ok(Some(peer::BeatReply { index, reply: Some(reply), time_ms })) => {
                     self.clocks.record(node, Timestamp(time_ms));
+                    self.links.lock().record_reply(node, sent, monotonic());
                     let answer = answers.get_mut(index as usize).and_then(Option::take);
                     // The send fails if the caller has already timed out.
-                    let _ = answer.map(|answer| answer.send(Ok(reply)));
+                    let _ = answer.map(|answer| answer.send(Ok(Answer { reply, extended_until })));
                 }
                 Ok(Some(_)) => {}
                 Ok(None) => return,
@@ -101,9 +130,18 @@ impl HeartbeatBatcher {
             }
         }
     }
+
+    /// An extended lease delays the failover after a crash, so by default a node is asked for one
+    /// only while it answers slowly.
+    fn wanted_lease(&self, node: NodeId, now: Instant) -> Option<Duration> {
+        let configured = Some(self.peers.election_timeout());
+        let usual = Duration::from_millis(Timing::default().election_max_ms);
+        let needed = self.links.lock().needed_extension(node, now).map(|more| usual + more);
+        needed.max(configured.filter(|timeout| *timeout > DEFAULT_ELECTION_TIMEOUT))
+    }
 }
 
-type ReplySenders = Vec<Option<oneshot::Sender<Result<peer::AppendReply, Status>>>>;
+type ReplySenders = Vec<Option<oneshot::Sender<Result<Answer, Status>>>>;
 
 fn fail_all(answers: &mut ReplySenders, status: &Status) {
     for answer in answers.iter_mut().filter_map(Option::take) {
@@ -119,7 +157,9 @@ async fn one_by_one(
     let calls = requests.into_iter().zip(answers).map(|(request, answer)| {
         let mut client = client.clone();
         async move {
-            let reply = client.append_one(request).await.map(tonic::Response::into_inner);
+            let reply = client.append_one(request).await;
+            let reply =
+                reply.map(|reply| Answer { reply: reply.into_inner(), extended_until: None });
             let _ = answer.map(|answer| answer.send(reply));
         }
     });

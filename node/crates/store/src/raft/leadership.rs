@@ -45,7 +45,7 @@ pub(super) fn watch(
 async fn confirmed(raft: &GroupRaft, term: u64) -> bool {
     loop {
         match raft.ensure_linearizable(ReadPolicy::ReadIndex).await {
-            Ok(_) if has_applied_own_term(raft, term) => return true,
+            Ok(_) if has_applied_own_term(raft, term) && knows_time(raft) => return true,
             Ok(_) => {}
             Err(RaftError::Fatal(_)) => return false,
             Err(RaftError::APIError(_)) => {}
@@ -55,6 +55,12 @@ async fn confirmed(raft: &GroupRaft, term: u64) -> bool {
         }
         tokio::time::sleep(CONFIRM_EVERY).await;
     }
+}
+
+/// Whether the node may start a leader's work, which stamps and ages the group's state. The only
+/// voter does not wait, because startup waits for it.
+fn knows_time(raft: &GroupRaft) -> bool {
+    convoy_base::clock::is_confirmed() || raft.voter_ids().count() < 2
 }
 
 /// True once an entry of `term` is applied. The leader's first entry comes after all entries of

@@ -151,7 +151,7 @@ impl Group {
             leader: metrics.current_leader.map(NodeId),
             term: metrics.current_term,
             voters: membership.voter_ids().map(NodeId).collect(),
-            learners: membership.membership().learner_ids().map(NodeId).collect(),
+            learners: membership.membership().non_write_voter_ids().map(NodeId).collect(),
             first: index(&metrics.purged) + 1,
             last: metrics.last_log_index.unwrap_or(0),
             committed: index(&metrics.local_committed),

@@ -9,12 +9,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use convoy_base::clock::monotonic;
 use convoy_base::id::{GroupId, NodeId};
 use convoy_schema::peer;
 use convoy_schema::peer::peer_client::PeerClient;
 use convoy_state::api::{MESSAGE_BYTES, Peers};
 use futures_util::stream::{self, BoxStream};
-use futures_util::{FutureExt as _, Stream, StreamExt as _, TryFutureExt as _};
+use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use openraft::alias::SnapshotOf;
 use openraft::base::BoxFuture;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -23,24 +24,28 @@ use openraft::network::{
     Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential,
 };
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-    StreamAppendResult, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{AnyError, OptionalSend};
+use parking_lot::Mutex;
 use tonic::transport::Channel;
-use tonic::{ConnectError, Status};
+use tonic::{Code, ConnectError, Status};
 
 use super::convert::{self, RaftVote, raft_log_id};
 use super::heartbeat::HeartbeatBatcher;
+use super::heartbeat_client::HeartbeatClient;
 use super::lag::FollowerLag;
+use super::lease::Promise;
 use super::state_machine::SnapshotData;
-use super::stream_guard::guarded;
 use super::{TypeConfig, commit_notify, snapshot_send, wire};
 use crate::db::log::GroupLog;
 
 /// The number of consecutive failed calls after which the connections to a node are re-established.
 const RENEW_AFTER: u32 = 8;
+/// The timeout of a vote or transfer request. openraft's own deadlines are too short for distant or
+/// busy nodes, and it accepts replies that miss them.
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The error with which replication to a lagging replica is ended.
 const TOO_FAR_BEHIND: &str = "the replica lacks entries that the log no longer retains";
 const UNDER_REPAIR: &str = "a body of the next entry is under repair on this node";
@@ -55,6 +60,10 @@ pub(super) struct Factory {
     pub(super) peers: Arc<dyn Peers>,
     pub(super) beats: Arc<HeartbeatBatcher>,
     pub(super) log: Arc<GroupLog>,
+    /// The extended lease that this node has granted.
+    pub(super) promised: Arc<Mutex<Promise>>,
+    /// The length of openraft's lease.
+    pub(super) lease: Duration,
 }
 
 /// A client for one peer of one group.
@@ -65,10 +74,9 @@ pub(super) struct Client {
     failures: u32,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Purpose {
     Entries,
-    Heartbeat,
+    Heartbeat(HeartbeatClient),
     Snapshot,
 }
 
@@ -85,8 +93,13 @@ pub fn is_connect_error(status: &Status) -> bool {
 }
 
 type Refused = Unreachable<TypeConfig>;
-type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
-type AppendResults<'a> = BoxStream<'a, AppendResult>;
+type AppendOutcome = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type AppendResults<'a> = BoxStream<'a, AppendOutcome>;
+
+fn read_append_reply(group: GroupId, reply: &peer::AppendReply) -> AppendOutcome {
+    let result = wire::read_append_reply(reply).map_err(|e| unreachable(group, e))?;
+    Ok(result.map_err(AppendError::from))
+}
 
 fn unreachable(group: GroupId, reason: impl std::fmt::Display) -> Refused {
     Unreachable::new(&AnyError::error(format!("{group}: {reason}")))
@@ -102,7 +115,7 @@ impl Client {
     fn peer(&self) -> Result<PeerClient<Channel>, Refused> {
         let peers = &self.factory.peers;
         let channel = match self.purpose {
-            Purpose::Entries | Purpose::Heartbeat => peers.channel(self.target),
+            Purpose::Entries | Purpose::Heartbeat(_) => peers.channel(self.target),
             Purpose::Snapshot => peers.bulk(self.target),
         };
         let channel = channel.map_err(|reason| unreachable(self.factory.group, reason))?;
@@ -119,7 +132,8 @@ impl Client {
                 Ok(reply)
             }
             Err(status) => {
-                self.failures += 1;
+                // A peer that refuses entries for lack of space is reachable.
+                self.failures += u32::from(status.code() != Code::ResourceExhausted);
                 if self.failures >= RENEW_AFTER {
                     self.failures = 0;
                     self.factory.peers.renew(self.target);
@@ -131,25 +145,39 @@ impl Client {
 
     async fn call<T>(
         &mut self,
-        option: &RPCOption,
         call: impl Future<Output = Result<tonic::Response<T>, Status>>,
     ) -> Result<T, Refused> {
-        let result = match tokio::time::timeout(option.soft_ttl(), call).await {
+        let timeout = self.factory.peers.call_timeout(CALL_TIMEOUT);
+        let result = match tokio::time::timeout(timeout, call).await {
             Ok(result) => result.map(tonic::Response::into_inner),
             Err(_) => Err(Status::deadline_exceeded("the request timed out")),
         };
         self.counted(result)
     }
 
+    /// Whether the node answers a call.
+    async fn answers(&mut self) -> bool {
+        let Ok(mut peer) = self.peer() else { return false };
+        self.call(peer.hello(peer::HelloRequest::default())).await.is_ok()
+    }
+
+    async fn until_it_answers(&mut self) {
+        while !self.answers().await {
+            tokio::time::sleep(BACKOFF_MAX).await;
+        }
+    }
+
     async fn ask_vote(
         &mut self,
         request: &VoteRequest<TypeConfig>,
-        option: &RPCOption,
         pre_vote: bool,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        if !self.factory.may_campaign(request) {
+            return Err(unreachable(self.factory.group, "this node may not campaign").into());
+        }
         let mut peer = self.peer()?;
         let request = wire::vote_request(self.factory.group, request, pre_vote);
-        let reply = self.call(option, peer.vote(request)).await?;
+        let reply = self.call(peer.vote(request)).await?;
         wire::read_vote_reply(&reply).map_err(|e| unreachable(self.factory.group, e).into())
     }
 
@@ -159,15 +187,10 @@ impl Client {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let group = self.factory.group;
-        // Raft applies its back-off when the first request is polled. If connecting fails, the
-        // transport never polls the request stream, so poll it here; otherwise a node that is down
-        // would be retried without a pause.
-        let Some(first) = input.next().await else {
-            return Err(unreachable(group, "nothing to append").into());
-        };
+        // The first request tells how much of the log the replica has.
+        let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
         let has = first.prev_log_id.as_ref().map_or(0, |id| id.index());
         let mut behind = FollowerLag::new(has, self.factory.log.given_up());
-        let (input, tie) = guarded(input);
         let is_cut = Arc::new(AtomicBool::new(false));
         let cut = Arc::clone(&is_cut);
         let input =
@@ -184,9 +207,9 @@ impl Client {
             () = behind.too_far() => return Err(unreachable(group, TOO_FAR_BEHIND).into()),
         };
         let replies = self.counted(called)?.into_inner();
-        let results = replies.map(move |reply| -> AppendResult {
+        let results = replies.map(move |reply| -> AppendOutcome {
             let reply = reply.map_err(|status| unreachable(group, status.message()))?;
-            wire::read_append_reply(&reply).map_err(|e| unreachable(group, e).into())
+            read_append_reply(group, &reply)
         });
         // If the stream was cut at an entry with a damaged body, end it with an error, so that Raft
         // backs off before it reads that entry again.
@@ -194,18 +217,16 @@ impl Client {
             is_cut.load(Ordering::Acquire).then(|| Err(unreachable(group, UNDER_REPAIR).into()))
         });
         let results = results.chain(held_back.filter_map(std::future::ready)).boxed();
-        let results = stream::unfold(Some((results, behind, tie)), move |state| async move {
-            let (mut results, mut behind, tie) = state?;
-            let result: AppendResult = tokio::select! {
+        let results = stream::unfold(Some((results, behind)), move |state| async move {
+            let (mut results, mut behind) = state?;
+            let result: AppendOutcome = tokio::select! {
                 biased;
                 result = results.next() => result?,
                 () = behind.too_far() => Err(unreachable(group, TOO_FAR_BEHIND).into()),
             };
-            // On the first failure Raft ends the replication session and may purge the entries that
-            // its requests would read. So drop the request stream before Raft sees the failure.
             let Ok(Ok(upto)) = &result else { return Some((result, None)) };
             behind.has(upto.map_or(0, |upto| upto.index()));
-            Some((result, Some((results, behind, tie))))
+            Some((result, Some((results, behind))))
         });
         Ok(results.boxed())
     }
@@ -219,7 +240,8 @@ impl RaftNetworkFactory<TypeConfig> for Factory {
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, _node: &BasicNode) -> Client {
-        self.client(target, Purpose::Heartbeat)
+        let heartbeats = HeartbeatClient::new(Arc::clone(&self.beats), NodeId(target), self.lease);
+        self.client(target, Purpose::Heartbeat(heartbeats))
     }
 
     async fn new_snapshot_client(&mut self, target: u64, _node: &BasicNode) -> Client {
@@ -231,6 +253,14 @@ impl Factory {
     fn client(&self, target: u64, purpose: Purpose) -> Client {
         Client { factory: self.clone(), target: NodeId(target), purpose, failures: 0 }
     }
+
+    /// False while the replica lacks entries that it has acknowledged, or its own vote would break
+    /// an extended lease. openraft knows of neither.
+    fn may_campaign(&self, request: &VoteRequest<TypeConfig>) -> bool {
+        let me = NodeId(convert::vote(&request.vote).node_id);
+        let is_transfer = request.leadership_transfer_from.is_some();
+        self.log.is_whole() && (is_transfer || !self.promised.lock().forbids(me, monotonic()))
+    }
 }
 
 impl RaftNetworkV2<TypeConfig> for Client {
@@ -239,28 +269,22 @@ impl RaftNetworkV2<TypeConfig> for Client {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+        _option: RPCOption,
+    ) -> AppendOutcome {
         let group = self.factory.group;
         if !is_complete(&request) {
             return Err(unreachable(group, UNDER_REPAIR).into());
         }
         let mut request = wire::append_request(group, &request);
-        let reply = if self.purpose == Purpose::Heartbeat {
+        let reply = if let Purpose::Heartbeat(heartbeats) = &self.purpose {
             request.everywhere = self.factory.log.replicated_to_all();
-            let beats = Arc::clone(&self.factory.beats);
-            let beat = beats.send(self.target, request).map_ok(tonic::Response::new);
-            self.call(&option, beat).await?
+            let reply = heartbeats.send(request).await;
+            self.counted(reply)?
         } else {
             let mut peer = self.peer()?;
-            self.call(&option, peer.append_one(request)).await?
+            self.call(peer.append_one(request)).await?
         };
-        let result = wire::read_append_reply(&reply).map_err(|e| unreachable(group, e))?;
-        Ok(match result {
-            Ok(upto) => AppendEntriesResponse::PartialSuccess(upto),
-            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
-            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
-        })
+        read_append_reply(group, &reply)
     }
 
     fn stream_append<'s, S>(
@@ -272,7 +296,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         match self.purpose {
-            Purpose::Heartbeat => stream_append_sequential(self, input, option),
+            Purpose::Heartbeat(_) => stream_append_sequential(self, input, option),
             Purpose::Entries | Purpose::Snapshot => self.stream(input).boxed(),
         }
     }
@@ -280,17 +304,17 @@ impl RaftNetworkV2<TypeConfig> for Client {
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_vote(&request, &option, false).await
+        self.ask_vote(&request, false).await
     }
 
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_vote(&request, &option, true).await
+        self.ask_vote(&request, true).await
     }
 
     async fn full_snapshot(
@@ -302,6 +326,15 @@ impl RaftNetworkV2<TypeConfig> for Client {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let group = self.factory.group;
         let mut peer = self.peer()?;
+        let mut cancel = std::pin::pin!(cancel);
+        if !self.answers().await {
+            // A snapshot keeps deleted data on the disk, so none is kept for a node that is down.
+            drop(snapshot);
+            return tokio::select! {
+                () = self.until_it_answers() => Err(unreachable(group, "the node was down").into()),
+                closed = &mut cancel => Err(closed.into()),
+            };
+        }
         let frames =
             snapshot_send::frames(group, &vote, snapshot).map_err(|e| unreachable(group, e))?;
         tracing::info!("{group}: sending a snapshot to {}", self.target);
@@ -319,12 +352,12 @@ impl RaftNetworkV2<TypeConfig> for Client {
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         use peer::transfer_leader_reply::Refused as Kind;
         let mut peer = self.peer()?;
         let wire = wire::transfer_request(self.factory.group, &request);
-        let reply = self.call(&option, peer.transfer_leader(wire)).await?;
+        let reply = self.call(peer.transfer_leader(wire)).await?;
         Ok(match reply.refused {
             None => Ok(()),
             Some(Kind::Vote(actual)) => Err(TransferLeaderError::VoteChanged {

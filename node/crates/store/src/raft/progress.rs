@@ -110,6 +110,9 @@ impl Queue {
         let mut figures = group.figures();
         histories.entry(figures.group).or_default().annotate(self.node, &mut figures, monotonic());
         drop(histories);
+        // A replica whose disk hangs may not have learned that the group has a new leader.
+        figures.stalled &=
+            self.leader_of(figures.group).is_none_or(|it| figures.leader == Some(it));
         // A removed replica may never learn of its removal and would then appear leaderless, so do
         // not report it as stalled.
         let cluster = self.meta.cluster.borrow();

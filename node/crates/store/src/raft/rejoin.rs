@@ -83,8 +83,10 @@ impl Group {
         let vote = proto::Vote { term, node_id: self.parts.node.0, committed: false };
         self.end_core().await.map_err(text)?;
         self.parts.log.raise_floor(floor, Some(vote)).await.map_err(text)?;
-        drop(self.replace(Core::start(&self.parts).await?));
+        drop(self.replace(Core::start(&self.parts, &self.promised).await?));
         group::watch(self);
+        // A lease that the lost replica granted may not have ended.
+        self.promise(None, self.parts.beats.offer.length());
         self.parts.log.end_rejoining();
         Ok(())
     }
@@ -92,7 +94,8 @@ impl Group {
     async fn position_of(&self, node: NodeId) -> Option<(NodeId, PositionReply)> {
         let mut client = PeerClient::new(self.parts.peers.channel(node).ok()?);
         let request = PositionRequest { group: self.id().0 };
-        let reply = tokio::time::timeout(TIMEOUT, client.position(request)).await;
+        let timeout = self.parts.peers.call_timeout(TIMEOUT);
+        let reply = tokio::time::timeout(timeout, client.position(request)).await;
         Some((node, reply.ok()?.ok()?.into_inner()))
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
@@ -16,8 +17,12 @@ use tonic::{Request, Response, Status, Streaming};
 use super::convert::{self, RaftSnapshotMeta, raft_applied};
 use super::group::Group;
 use super::state_machine::SnapshotData;
-use super::{TypeConfig, snapshot_recv, wire};
+use super::{TypeConfig, lease, snapshot_recv, wire};
 use crate::db::entry::LogId;
+use crate::db::headroom;
+
+/// A batch can hold several heartbeats of one group, if its sender is short of CPU time.
+const MAX_BEATS_PER_GROUP: usize = 8;
 
 /// Serves Raft RPCs for all groups of this node.
 #[derive(Clone)]
@@ -89,6 +94,11 @@ impl RaftService {
         if !first.entries.is_empty() && of.parts.applier.is_staging() {
             return Err(Status::unavailable("a snapshot is being received"));
         }
+        let room = Arc::clone(&of.parts.database.headroom);
+        if !room.admits(&first) {
+            drop((first, requests));
+            return Err(headroom::refusal().await);
+        }
         let raft = of.raft();
         let group = first.group;
         let rest = stream::once(std::future::ready(Ok(first))).chain(requests);
@@ -99,13 +109,14 @@ impl RaftService {
                 // Stop accepting entries while a snapshot is staged: their bodies could overwrite
                 // the snapshot's.
                 Ok(request) if !request.entries.is_empty() && applier.is_staging() => None,
+                Ok(request) if !room.admits(&request) => None,
                 Ok(request) if request.group == group => wire::read_append_request(request).ok(),
                 Ok(_) | Err(_) => None,
             };
             std::future::ready(read)
         });
         let replies = raft.stream_append(readable).map(move |result| {
-            let result = result.map_err(stopped)?;
+            let result = result.map_err(stopped)?.map_err(StreamAppendError::from);
             record_leader_contact(&of, &result);
             Ok(wire::append_reply(&result))
         });
@@ -117,13 +128,16 @@ impl RaftService {
         request: peer::AppendRequest,
     ) -> Result<peer::AppendReply, Status> {
         let group = self.group(request.group)?;
+        if !group.parts.database.headroom.admits(&request) {
+            return Err(headroom::refusal().await);
+        }
         let everywhere = request.everywhere;
         let acknowledged = request.previous.map(LogId::from).filter(|_| request.entries.is_empty());
         let request = wire::read_append_request(request).map_err(unreadable)?;
         let one = stream::once(std::future::ready(request));
         let mut replies = Box::pin(group.raft().stream_append(one));
         let result = replies.next().await.ok_or_else(|| stopped("the group has stopped"))?;
-        let result = result.map_err(stopped)?;
+        let result = result.map_err(stopped)?.map_err(StreamAppendError::from);
         record_leader_contact(group, &result);
         // A heartbeat names the last entry that this node has acknowledged to its leader, so a
         // conflict means that the node has lost that entry.
@@ -137,9 +151,13 @@ impl RaftService {
     }
 
     /// Handles a batch of heartbeats; each reply is streamed as soon as its group has answered.
-    pub(crate) fn beat(&self, request: peer::BeatRequest) -> Result<BeatReplies, Status> {
-        // A batch can hold two heartbeats of one group, if the first was not answered in time.
-        if request.beats.len() > 2 * self.groups.len() {
+    pub(crate) fn beat(
+        &self,
+        request: Request<peer::BeatRequest>,
+    ) -> Result<Response<BeatReplies>, Status> {
+        let wanted = lease::read(request.metadata());
+        let request = request.into_inner();
+        if request.beats.len() > MAX_BEATS_PER_GROUP * self.groups.len() {
             return Err(Status::invalid_argument("more heartbeats than groups"));
         }
         let vote = request.beats.first().and_then(|beat| beat.vote.as_ref());
@@ -147,6 +165,7 @@ impl RaftService {
             // The sender is a leader, so its vote carries its own node id.
             group.clocks().record(NodeId(vote.node_id), Timestamp(request.time_ms));
         }
+        let granted = wanted.and_then(|wanted| self.grant_lease(&request.beats, wanted));
         let answers = (0..).zip(request.beats).map(|(index, beat)| {
             let service = self.clone();
             async move {
@@ -156,7 +175,26 @@ impl RaftService {
             }
         });
         let answers: FuturesUnordered<_> = answers.collect();
-        Ok(Box::pin(answers.filter_map(std::future::ready)))
+        let replies: BeatReplies = Box::pin(answers.filter_map(std::future::ready));
+        let mut response = Response::new(replies);
+        if let Some(granted) = granted {
+            lease::write(response.metadata_mut(), granted);
+        }
+        Ok(response)
+    }
+
+    /// Grants an extended lease to the sender of `beats`, and returns its length.
+    fn grant_lease(&self, beats: &[peer::AppendRequest], wanted: Duration) -> Option<Duration> {
+        let lease = self.groups.values().next()?.parts.beats.offer.length().min(wanted);
+        for beat in beats {
+            let group = self.groups.get(&GroupId(beat.group));
+            let Some((group, leader)) = group.zip(beat.vote) else { continue };
+            // Raft rejects a leader of an earlier term, which therefore gets no lease.
+            if group.parts.log.vote().is_none_or(|own| own.term <= leader.term) {
+                group.promise(Some(NodeId(leader.node_id)), lease);
+            }
+        }
+        Some(lease)
     }
 
     /// Answers whether a group that this node leads no longer needs the caller's replica.
@@ -176,13 +214,20 @@ impl RaftService {
                 "the candidate's log lacks an entry that this node has acknowledged",
             ));
         }
-        if !request.leadership_transfer && group.may_owe_lease() {
-            return Err(Status::unavailable("the lease of the last leader may not have ended"));
-        }
+        let read = wire::read_vote_request(&request, group.parts.log.vote()).map_err(unreadable)?;
+        let candidate = NodeId(convert::vote(&read.vote).node_id);
+        let check_promise = || {
+            if !request.leadership_transfer && group.has_promised_against(candidate) {
+                return Err(Status::unavailable("the lease of the last leader may not have ended"));
+            }
+            Ok(())
+        };
+        check_promise()?;
         let raft = group.raft();
-        let read = wire::read_vote_request(&request).map_err(unreadable)?;
         let reply =
             if request.pre_vote { raft.pre_vote(read).await } else { raft.vote(read).await };
+        // A heartbeat may have overtaken the request.
+        check_promise()?;
         reply.map(|reply| wire::vote_reply(&reply)).map_err(stopped)
     }
 
@@ -193,6 +238,10 @@ impl RaftService {
         let mut frames = request.into_inner();
         let head = snapshot_recv::head(&mut frames).await?;
         let group = self.group(head.group)?;
+        if !group.parts.database.headroom.admits_snapshot(group.id()) {
+            drop(frames);
+            return Err(headroom::refusal().await);
+        }
         let applied = head.applied.ok_or_else(|| Status::invalid_argument("no position"))?;
         let (last_log_id, last_membership) = raft_applied(Some(&applied)).map_err(unreadable)?;
         let vote = head.vote.as_ref().map(convert::raft_vote);

@@ -1,15 +1,13 @@
-//! The shared tick of all Raft groups: schedules heartbeats and switches election timers on and
-//! off.
+//! The shared tick of all Raft groups: schedules heartbeats and elections.
 //!
-//! openraft's own timer wakes every group fifty times a second, usually to do nothing. Instead, one
-//! task checks all groups ten times a second. Groups led by this node send their heartbeats at the
-//! same moment. Followers that hear from their leader have the timer disabled, since it only
-//! triggers elections; it is enabled again as soon as a heartbeat is late, long before an election
-//! is due.
+//! One task checks all groups ten times a second. Groups led by this node send their heartbeats at
+//! the same moment, so that they can share a call.
 //!
-//! The election timeout allows for a leader that is merely slow. If the leader's connections have
-//! closed, the followers campaign as soon as its lease has expired, staggered to avoid a split
-//! vote.
+//! When a leader has been silent for the election timeout, its followers campaign in turn, which
+//! avoids a split vote. If the leader's connections have closed, they wait only for its lease.
+//!
+//! All other elections start after a random timeout. That is openraft's by default. It cannot be
+//! changed while a group runs, so a longer one is kept here.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,6 +15,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
+use convoy_state::api::DEFAULT_ELECTION_TIMEOUT;
 use futures_util::FutureExt as _;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{RaftMetrics, ServerState};
@@ -36,7 +35,7 @@ struct TimerGuard(Arc<BTreeMap<GroupId, Arc<Group>>>);
 impl Drop for TimerGuard {
     fn drop(&mut self) {
         for group in self.0.values() {
-            group.raft().runtime_config().tick(true);
+            group.switch_timers(true, group.parts.log.is_whole());
         }
     }
 }
@@ -45,64 +44,116 @@ impl Drop for TimerGuard {
 pub(crate) fn spawn(groups: Arc<BTreeMap<GroupId, Arc<Group>>>, timing: Timing) -> JoinHandle<()> {
     let groups = TimerGuard(groups);
     tokio::spawn(async move {
-        let mut ticker = interval(Duration::from_millis(timing.heartbeat_ms));
-        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        for count in (0..TICKS_PER_HEARTBEAT).cycle() {
-            ticker.tick().await;
-            for group in groups.0.values() {
-                group.pace(count == 0, timing);
-            }
-        }
+        let Some(any) = groups.0.values().next().map(|group| &group.parts) else { return };
+        let offering = any.beats.offer.follow(&*any.peers, any.database.dir());
+        tokio::join!(run(&groups, timing), offering);
     })
 }
 
-/// Whether a follower that last heard from its leader at `heard` needs its election timer.
-fn is_late(heard: Option<Instant>, now: Instant, timing: Timing) -> bool {
-    // Slightly more than one heartbeat interval, so that a lost heartbeat starts the timer but no
-    // election yet.
-    let threshold =
-        Duration::from_millis(timing.heartbeat_ms * u64::from(TICKS_PER_HEARTBEAT) * 5 / 4);
-    heard.is_none_or(|heard| now.saturating_duration_since(heard) >= threshold)
+async fn run(groups: &TimerGuard, timing: Timing) {
+    let tick = Duration::from_millis(timing.heartbeat_ms);
+    let mut ticker = interval(tick);
+    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut next_beat = monotonic();
+    let mut timers: Vec<_> = groups.0.values().map(|_| ElectionTimer::new(next_beat)).collect();
+    loop {
+        ticker.tick().await;
+        // Heartbeats go by the time, because a node that waits for a CPU misses ticks.
+        let now = monotonic();
+        let beats = now >= next_beat;
+        if beats {
+            next_beat = now + tick * TICKS_PER_HEARTBEAT - tick / 2;
+        }
+        for (group, timer) in groups.0.values().zip(&mut timers) {
+            group.pace(beats, timer, timing);
+        }
+    }
 }
 
-/// When the follower with rank `place` starts an election, after the leader has died. `heard` is
-/// when the follower last heard from the leader.
-fn campaign_at(heard: Instant, place: u32, timing: Timing) -> Instant {
-    let lease = Duration::from_millis(timing.election_max_ms);
-    // Stagger the candidates by one heartbeat interval each, which is longer than an election
-    // takes.
-    heard + lease + Duration::from_millis(timing.heartbeat_ms) * TICKS_PER_HEARTBEAT * place
+/// A randomised election timer whose timeout can change.
+#[derive(Debug)]
+struct ElectionTimer {
+    /// The term and the last contact with a leader. A change of either restarts the timer.
+    seen: (u64, Option<Instant>),
+    started: Instant,
+    /// The random factor by which this run of the timer exceeds the timeout.
+    factor: f64,
+}
+
+impl ElectionTimer {
+    fn new(now: Instant) -> Self {
+        Self { seen: (0, None), started: now, factor: rand::random_range(1.0..1.5) }
+    }
+
+    /// Returns whether the timer has expired, and restarts it if so.
+    fn poll(&mut self, seen: (u64, Option<Instant>), timeout: Duration, now: Instant) -> bool {
+        let has_expired = seen == self.seen && now >= self.started + timeout.mul_f64(self.factor);
+        if has_expired || seen != self.seen {
+            *self = Self { seen, ..Self::new(now) };
+        }
+        has_expired
+    }
+}
+
+/// When the followers of a leader that was last `heard` start to campaign. They wait for the end of
+/// its `silence` and of the lease that they have `promised`.
+fn first_turn(heard: Instant, silence: Duration, promised: Option<Instant>) -> Instant {
+    promised.map_or(heard + silence, |promised| promised.max(heard + silence))
 }
 
 impl Group {
-    fn pace(&self, beats: bool, timing: Timing) {
+    fn pace(&self, beats: bool, timer: &mut ElectionTimer, timing: Timing) {
         let raft = self.raft();
-        let may_lead = self.parts.log.is_whole();
-        raft.runtime_config().elect(may_lead);
-        let (leads, others, votes) = {
+        let (leads, others, term) = {
             let metrics = raft.metrics();
             let metrics = metrics.borrow_watched();
-            let (now, committed) =
-                (&metrics.membership_config, &metrics.committed_membership_config);
             self.note_progress(&metrics);
-            let mut voters = now.voter_ids().chain(committed.voter_ids());
-            let votes = voters.any(|id| id == metrics.id);
-            (metrics.state == ServerState::Leader, now.nodes().take(2).count() > 1, votes)
+            let leads = metrics.state == ServerState::Leader;
+            if leads && beats {
+                self.note_round_trip(&metrics);
+            }
+            (leads, metrics.membership_config.nodes().take(2).count() > 1, metrics.current_term)
         };
-        let must_tick = if leads && beats && others {
-            // If the core's request channel is full, the core is busy; enable its own timer to send
-            // the heartbeat.
-            tokio::task::unconstrained(raft.trigger().heartbeat()).now_or_never().is_none()
-        } else {
-            // Only voters can campaign.
-            !leads && votes && is_late(self.heard(), monotonic(), timing)
+        // If the core's request channel is full, the core is busy; enable its own timer to send the
+        // heartbeat.
+        let is_busy = leads
+            && beats
+            && others
+            && tokio::task::unconstrained(raft.trigger().heartbeat()).now_or_never().is_none();
+        let (may_lead, timeout) = (self.parts.log.is_whole(), self.parts.peers.election_timeout());
+        let is_long = timeout > DEFAULT_ELECTION_TIMEOUT;
+        let now = monotonic();
+        // If the turns have produced no leader within a timeout, random timeouts take over.
+        let turn = self.turn(timeout, timing).filter(|turn| now < *turn + timeout);
+        // A leader needs openraft's election timer to recover from a transfer that has failed.
+        self.switch_timers(is_busy, may_lead && (leads || (turn.is_none() && !is_long)));
+        let is_due = match turn {
+            Some(turn) => turn < now,
+            None => is_long && timer.poll((term, self.heard()), timeout, now),
         };
-        raft.runtime_config().tick(must_tick);
-        if must_tick && !leads && may_lead && self.is_next(timing) {
+        if may_lead && !leads && is_due {
             // A needless election attempt is harmless, because a node that still hears the leader
-            // grants no vote. If the core's channel is full, the next tick retries.
+            // grants no vote. If the core's channel is full, a later tick retries.
             let _ = tokio::task::unconstrained(raft.trigger().elect(true)).now_or_never();
         }
+    }
+
+    /// Switches openraft's own timers. Setting a switch wakes the core, so only changes are set.
+    fn switch_timers(&self, heartbeats: bool, elections: bool) {
+        let raft = self.raft();
+        let switches = raft.runtime_config();
+        if switches.is_tick_enabled() != heartbeats {
+            switches.tick(heartbeats);
+        }
+        if switches.is_elect_enabled() != elections {
+            switches.elect(elections);
+        }
+    }
+
+    fn note_round_trip(&self, metrics: &RaftMetrics<TypeConfig>) {
+        let others = metrics.membership_config.voter_ids().filter(|id| *id != metrics.id);
+        let others: Vec<NodeId> = others.map(NodeId).collect();
+        *self.round_trip.lock() = self.parts.beats.links.lock().to_quorum(&others);
     }
 
     /// Records the replicas' progress in the log's retention state, if this node is the leader.
@@ -114,23 +165,26 @@ impl Group {
         self.parts.log.set_lacking(first_lacking(metrics));
     }
 
-    /// Whether the leader has died and this node's time to campaign has come.
-    fn is_next(&self, timing: Timing) -> bool {
-        let Some(heard) = self.heard() else { return false };
-        let rank = self.candidate_rank();
-        rank.is_some_and(|place| campaign_at(heard, place, timing) < monotonic())
+    /// When this node campaigns unless it hears from its leader again; `None` if it follows none.
+    fn turn(&self, timeout: Duration, timing: Timing) -> Option<Instant> {
+        let (heard, (leader, place)) = (self.heard()?, self.candidate_rank()?);
+        let lease = Duration::from_millis(timing.election_max_ms);
+        let usual = lease + Duration::from_millis(timing.election_min_ms);
+        let silence = if self.parts.peers.is_lost(leader) { lease } else { timeout.max(usual) };
+        // Stagger the candidates by one heartbeat interval each, or more on slow links, so that the
+        // first one's vote request arrives before the next one votes for itself.
+        let interval = Duration::from_millis(timing.heartbeat_ms) * TICKS_PER_HEARTBEAT;
+        let stagger = self.parts.peers.call_timeout(interval) * place;
+        Some(first_turn(heard, silence, self.promised.lock().until()) + stagger)
     }
 
-    /// This node's rank among the remaining voters, if the leader's connections have closed. The
-    /// order differs between groups, so that one node does not win them all.
-    fn candidate_rank(&self) -> Option<u32> {
+    /// The leader, and this node's rank among the other voters. The order differs between groups,
+    /// so that one node does not win them all.
+    fn candidate_rank(&self) -> Option<(NodeId, u32)> {
         let raft = self.raft();
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
         let leader = metrics.current_leader?;
-        if !self.parts.peers.is_lost(NodeId(leader)) {
-            return None;
-        }
         let voters = metrics.membership_config.voter_ids();
         let mut candidates: Vec<u64> = voters.filter(|id| *id != leader).collect();
         candidates.sort_unstable();
@@ -138,7 +192,7 @@ impl Group {
         let first = self.id().0 as usize % candidates.len().max(1);
         candidates.rotate_left(first);
         let place = candidates.iter().position(|id| *id == metrics.id)?;
-        u32::try_from(place).ok()
+        Some((NodeId(leader), u32::try_from(place).ok()?))
     }
 }
 
@@ -147,26 +201,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_election_timer_runs_only_when_a_heartbeat_is_late() {
-        let timing = Timing::default();
-        let now = monotonic() + Duration::from_secs(10);
-        let heard = |ms| Some(now - Duration::from_millis(ms));
-        assert!(is_late(None, now, timing));
-        let between = timing.heartbeat_ms * u64::from(TICKS_PER_HEARTBEAT);
-        assert!(!is_late(heard(between), now, timing), "heartbeats are regular");
-        // The check runs once per tick, so it must report lateness one tick before the election is
-        // due.
-        assert!(is_late(heard(timing.election_min_ms - timing.heartbeat_ms), now, timing));
+    fn the_election_timer_expires_only_after_a_silence_of_the_current_timeout() {
+        let start = monotonic();
+        let mut timer = ElectionTimer::new(start);
+        // Each step has the time, the term, the last contact, the timeout and the result.
+        for (now_s, term, heard_s, timeout_s, expected) in [
+            (0, 1, 0, 4, false),
+            (3, 1, 0, 4, false),
+            (9, 1, 9, 4, false),
+            (15, 1, 9, 7, false),
+            (15, 1, 9, 4, true),
+            (18, 1, 9, 4, false),
+            (21, 2, 9, 4, false),
+            (27, 2, 9, 4, true),
+        ] {
+            let at = |s| start + Duration::from_secs(s);
+            let timeout = Duration::from_secs(timeout_s);
+            let has_expired = timer.poll((term, Some(at(heard_s))), timeout, at(now_s));
+            assert_eq!(has_expired, expected, "at {now_s} s");
+        }
     }
 
     #[test]
-    fn candidates_start_after_the_lease_and_before_the_election_timeout() {
-        let timing = Timing::default();
+    fn no_follower_campaigns_before_its_promise_has_ended() {
         let heard = monotonic();
-        let lease = Duration::from_millis(timing.election_max_ms);
-        assert_eq!(campaign_at(heard, 0, timing), heard + lease);
-        let clock = lease + Duration::from_millis(timing.election_min_ms);
-        assert!(campaign_at(heard, 1, timing) < heard + clock, "the second of two");
-        assert!(campaign_at(heard, 1, timing) > campaign_at(heard, 0, timing));
+        let at = |ms| heard + Duration::from_millis(ms);
+        for (promised, expected) in [(None, 600), (Some(100), 600), (Some(1000), 1000)] {
+            let turn = first_turn(heard, Duration::from_millis(600), promised.map(at));
+            assert_eq!(turn, at(expected));
+        }
     }
 }

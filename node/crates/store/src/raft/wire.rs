@@ -116,17 +116,26 @@ pub(super) fn vote_request(
         group: group.0,
         vote: Some(convert::vote(&request.vote)),
         last: request.last_log_id.as_ref().map(to_log_id),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
         pre_vote,
     }
 }
 
+/// Reads a vote request on a node whose own vote is `own`.
+///
+/// openraft waives a lease only for a transfer that the voter's own leader has authorised, but the
+/// message has only a flag. The target of a transfer campaigns in the term after its leader's, and
+/// a term has one leader, so the term identifies that leader.
 pub(super) fn read_vote_request(
     request: &peer::VoteRequest,
+    own: Option<proto::Vote>,
 ) -> io::Result<VoteRequest<TypeConfig>> {
     let vote = read_vote(request.vote.as_ref())?;
     let mut read = VoteRequest::new(vote, request.last.as_ref().map(to_raft_log_id));
-    read.leadership_transfer = request.leadership_transfer;
+    let has_authorised = |own: &proto::Vote| {
+        request.leadership_transfer && own.committed && own.term + 1 == vote.leader_id.term
+    };
+    read.leadership_transfer_from = own.filter(has_authorised).as_ref().map(convert::raft_vote);
     Ok(read)
 }
 
@@ -304,6 +313,27 @@ mod tests {
         let stored: Vec<_> = read.entries.iter().map(convert::entry).collect();
         let sent: Vec<_> = request.entries.iter().map(convert::entry).collect();
         assert_eq!(stored, sent);
+    }
+
+    #[test]
+    fn the_transfer_flag_stands_for_the_leader_of_the_previous_term() {
+        let leader = proto::Vote { term: 4, node_id: 1, committed: true };
+        for (is_transfer, own, is_authorised) in [
+            (true, Some(leader), true),
+            (false, Some(leader), false),
+            (true, Some(proto::Vote { term: 5, ..leader }), false),
+            (true, Some(proto::Vote { term: 3, ..leader }), false),
+            (true, Some(proto::Vote { committed: false, ..leader }), false),
+            (true, None, false),
+        ] {
+            let from = convert::raft_vote(&leader);
+            let mut request = VoteRequest::new(openraft::Vote::new(5, 2), None);
+            request.leadership_transfer_from = is_transfer.then_some(from);
+            let sent = vote_request(GroupId(0), &request, false);
+            assert_eq!(sent.leadership_transfer, is_transfer);
+            let read = read_vote_request(&sent, own).unwrap();
+            assert_eq!(read.leadership_transfer_from, is_authorised.then_some(from), "{own:?}");
+        }
     }
 
     #[test]
