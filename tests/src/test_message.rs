@@ -4,10 +4,9 @@
 use std::fmt::Write as _;
 use std::sync::LazyLock;
 
+use aws_lc_rs::digest::{SHA512, digest};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use memchr::memmem;
-use rand::rngs::StdRng;
-use rand::{RngExt as _, SeedableRng as _};
 
 use crate::history::Recipient;
 use crate::newsletter::{Newsletter, unencoded};
@@ -76,9 +75,12 @@ pub fn text(id: u32, size: usize) -> String {
 /// difference from another body, so it takes its full size on disk and in a snapshot.
 #[must_use]
 pub fn random_text(id: u32, size: usize) -> String {
-    let (mut rng, mut body) = (StdRng::seed_from_u64(id.into()), String::with_capacity(size + 80));
+    let mut body = String::with_capacity(size + 80);
     while body.len() < size {
-        BASE64_STANDARD.encode_string(rng.random::<[u8; 57]>(), &mut body);
+        // Unlike the generic generators of `rand`, a hash is fast in an unoptimised build too.
+        let position = (u64::from(id) << 32) | body.len() as u64;
+        let noise = digest(&SHA512, &position.to_le_bytes());
+        BASE64_STANDARD.encode_string(&noise.as_ref()[..57], &mut body);
         body += "\r\n";
     }
     with_header(id, &body)

@@ -139,6 +139,9 @@ async fn attempt(
     // A node's own disk disappears with the run.
     for node in trial.cluster.all() {
         std::fs::write(directory.join(format!("node{node}.log")), trial.cluster.log(node))?;
+        let path = trial.cluster.member(node).directory.display().to_string();
+        let (_, sizes) = crate::programs::try_run("du", &["-ak", &path]).await?;
+        std::fs::write(directory.join(format!("node{node}.files")), sizes)?;
     }
     tried.with_context(|| format!("see {}", directory.display()))
 }
