@@ -6,18 +6,22 @@
 //! runtime. The database is closed when all threads have stopped.
 
 pub mod applier;
+mod ballast;
 pub(crate) mod captures;
 mod changes;
 pub mod committer;
 pub mod database;
 pub mod entry;
 pub(crate) mod envelopes;
+pub(crate) mod headroom;
 pub(crate) mod integrity;
 pub(crate) mod keys;
 pub mod log;
 mod log_size;
 pub(crate) mod overlay;
 pub mod reader;
+pub(crate) mod reserve;
+mod retention;
 pub mod snapshot;
 pub mod staging;
 pub(crate) mod suspects;
@@ -26,6 +30,7 @@ pub mod testing;
 pub(crate) mod threads;
 pub(crate) mod view_threads;
 pub(crate) mod write_back;
+pub(crate) mod write_timer;
 
 use std::sync::Arc;
 

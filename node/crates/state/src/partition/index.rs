@@ -299,6 +299,14 @@ impl Index {
         queues.map(|figures| figures.recipients).chain(inner.counting.values().copied()).sum()
     }
 
+    /// The sum of the queues in this node's replica of a group; `None` during a count.
+    pub fn queued(&self, group: GroupId) -> Option<QueueStats> {
+        let (inner, mut sum) = (self.inner.lock(), QueueStats::default());
+        let queues = inner.groups.get(&group).into_iter().flat_map(|stats| stats.queues.values());
+        queues.for_each(|part| add(&mut sum, *part));
+        (!inner.counting.contains_key(&group)).then_some(sum)
+    }
+
     /// Statistics per queue, summed over the groups that this node leads and sorted by name. A
     /// group that is being counted is left out, so call [`Self::counted`] first.
     pub fn queues(&self) -> Vec<(QueueName, QueueStats)> {

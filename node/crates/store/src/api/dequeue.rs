@@ -224,6 +224,9 @@ impl DeliverySource for Queue {
             let group = report.locator.group;
             let pieces = async |mail: &Submission| {
                 let id = mail.envelope.id;
+                self.room_for_generated(group, term, mail.body.len())
+                    .await
+                    .map_err(report_error)?;
                 let stored = self.store_pieces(group, id, &mail.body, Some(term));
                 stored.await.map_err(report_error)
             };

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use convoy_base::id::GroupId;
 
-use crate::maintenance::housekeeping;
+use crate::db::reserve::Usage;
 use crate::queue::Queue;
 
 impl Queue {
@@ -37,5 +37,6 @@ pub struct DiskSpace {
 /// The size and free space of the file system that holds `directory`; `None` if the query fails.
 #[must_use]
 pub fn space(directory: &Path) -> Option<DiskSpace> {
-    housekeeping::space(directory).ok()
+    let Usage { free, total, .. } = Usage::of_disk(directory).ok()?;
+    Some(DiskSpace { free_bytes: free, size_bytes: total })
 }

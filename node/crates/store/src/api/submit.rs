@@ -22,6 +22,8 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 
+use crate::db::headroom::Step;
+use crate::db::reserve::Usage;
 use crate::proposer::{AckWhen, ProposalFailure, ProposalReceipt};
 use crate::queue::Queue;
 use crate::sharing::encode::Encoded;
@@ -35,6 +37,10 @@ const CHUNKS_IN_FLIGHT: usize = 4;
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay between attempts to store a message.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// A DSN up to this size relies on the reserve, and never waits for room.
+const SMALL_GENERATED_BYTES: usize = 8 << 10;
+/// How long a larger one waits for finished mail to be removed before it uses the last of the room.
+const ROOM_TIMEOUT: Duration = Duration::from_secs(15);
 /// The maximum number of in-doubt message ids that are remembered.
 const MAX_IN_DOUBT_IDS: usize = 65_536;
 
@@ -169,7 +175,7 @@ impl Queue {
         let id = submission.envelope.id;
         let logged = submission.records.iter().flat_map(|record| &record.headers);
         let logged_bytes: usize = logged.map(|(_, value)| value.len()).sum();
-        let room = self.room.reserve(submission.body.len() + logged_bytes);
+        let room = self.room.reserve(submission.body.len() + logged_bytes, count);
         let in_doubt = || self.uncertain.group_of(id).is_some();
         let _room = room.ok_or_else(|| final_error(SubmitError::Busy, in_doubt()))?;
         let encoded = match sharing {
@@ -297,11 +303,39 @@ impl Queue {
             Some(node) if node != self.node => self.propose_at(node, group, &draft, when).await,
             // The chunks are already stored, so wait for room in the proposer's queue: refusing now
             // would make the client send the whole body again.
-            Some(_) | None if has_pieces => member.proposer.propose(draft, when).await,
+            Some(_) | None if has_pieces => {
+                self.unless_stepped_down(group, member.proposer.propose(draft, when)).await
+            }
             Some(_) | None => {
                 let answer = member.proposer.offer(draft, when)?;
-                answer.await.unwrap_or(Err(ProposalFailure::Unknown))
+                let answer = async { answer.await.unwrap_or(Err(ProposalFailure::Unknown)) };
+                self.unless_stepped_down(group, answer).await
             }
+        }
+    }
+
+    /// Waits until the disk has room for a message that the leader of `term` has generated. A
+    /// backlog that bounces in full would otherwise need its space twice.
+    pub(crate) async fn room_for_generated(
+        &self,
+        group: GroupId,
+        term: u64,
+        size_bytes: usize,
+    ) -> Result<(), ProposalFailure> {
+        if size_bytes <= SMALL_GENERATED_BYTES {
+            return Ok(());
+        }
+        let until = clock::monotonic() + ROOM_TIMEOUT;
+        loop {
+            let is_late = clock::monotonic() >= until;
+            let step: Step = if is_late { Usage::for_finishing } else { Usage::for_replication };
+            if self.database.upgrade().is_none_or(|db| db.headroom.take(size_bytes, step)) {
+                return Ok(());
+            }
+            if self.index.term(group) != Some(term) {
+                return Err(ProposalFailure::NotLeader);
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 

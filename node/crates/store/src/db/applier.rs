@@ -38,6 +38,8 @@ use crate::compression;
 
 /// The number of log entries whose bodies are swept in one batch.
 const SWEEP_STEP: u64 = 4096;
+/// The number of purged entries whose records are worth a compaction, even without finished mail.
+const COMPACT_ENTRIES: u64 = 1000;
 /// The size of the changes at which a batch ends. The size of the entries is no bound for it: those
 /// of a suppression import are compressed, and each has thousands of rows.
 const BATCH_CHANGES_BYTES: usize = 4 << 20;
@@ -97,6 +99,8 @@ struct Worker {
     may_wait: bool,
     epoch: u16,
     swept: u64,
+    /// The last entry that may have finished some mail.
+    finished: u64,
     fatal: FatalHook,
     failed: bool,
 }
@@ -131,7 +135,7 @@ impl Applier {
             staging: StagingLock::default(),
             log: log.clone(),
         });
-        let worker = Worker {
+        let mut worker = Worker {
             group,
             database,
             may_wait: machine.may_wait(),
@@ -141,9 +145,11 @@ impl Applier {
             recent,
             epoch,
             swept,
+            finished: 0,
             fatal,
             failed: false,
         };
+        worker.assume_finished(index);
         let (tx, rx) = channel();
         let thread = std::thread::Builder::new()
             .name(format!("applier-{group}"))
@@ -420,8 +426,12 @@ impl Worker {
                 break;
             }
         }
-        self.recent.add(overlay.into_changes(), applied.clone());
-        let index = index_of(Some(&applied));
+        let (changes, index) = (overlay.into_changes(), index_of(Some(&applied)));
+        if !changes.released.is_empty() {
+            self.finished = index;
+            self.log.note_finished(index);
+        }
+        self.recent.add(changes, applied.clone());
         *self.shared.applied.lock() = Some(applied);
         if !self.may_wait || self.recent.due().is_some_and(|due| due <= monotonic()) {
             self.write_out()?;
@@ -434,8 +444,19 @@ impl Worker {
         Ok(())
     }
 
+    /// Treats the log and the files as holding finished mail up to `index`, when that is unknown.
+    fn assume_finished(&mut self, index: u64) {
+        if self.group.is_partition() && index > 0 {
+            self.finished = index;
+            self.log.note_finished(index);
+            self.database.note_garbage();
+        }
+    }
+
     fn sweep(&mut self) -> Result<(), MachineError> {
         let purged = self.log.removed();
+        let has_finished = self.swept < self.finished.min(purged);
+        let is_long = !self.group.is_partition() && self.swept + COMPACT_ENTRIES <= purged;
         if self.swept < purged {
             // Flush first, so that the database never holds a message whose body has been deleted.
             self.write_out()?;
@@ -458,6 +479,9 @@ impl Worker {
             self.swept = upto;
             self.recent.set_swept(upto);
         }
+        if has_finished || is_long {
+            self.database.note_garbage();
+        }
         Ok(())
     }
 
@@ -479,7 +503,7 @@ impl Worker {
         }
         self.database.write(batch, true)?;
         self.log.clear(left);
-        self.swept = 0;
+        (self.swept, self.finished) = (0, 0);
         *self.shared.applied.lock() = None;
         self.shared.written.store(0, Ordering::Release);
         self.machine.opened(&Overlay::new(&self.database, self.group, self.epoch))?;
@@ -501,6 +525,7 @@ impl Worker {
         self.shared.written.store(index, Ordering::Release);
         self.machine.opened(&Overlay::new(&self.database, self.group, self.epoch))?;
         self.log.set_applied(index);
+        self.assume_finished(index);
         Ok(())
     }
 }

@@ -126,7 +126,7 @@ impl CommitterThread {
                     unseen_bytes = 0;
                     notify.notify_one();
                 }
-                database.write(batch, true)
+                database.write_timer.time(|| database.write(batch, true))
             });
         })?;
         let committer = Committer { tx: tx.clone() };

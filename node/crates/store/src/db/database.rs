@@ -7,11 +7,13 @@ mod options;
 mod page_cache;
 mod replay;
 pub(crate) mod salvage;
+mod space;
 pub(crate) mod verify;
 
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use convoy_base::id::GroupId;
 use convoy_state::damage::DamageLog;
@@ -23,13 +25,17 @@ use rocksdb::{
     WriteOptions,
 };
 
+pub(crate) use self::blob_gc::Blobs;
 pub(crate) use self::open::lock;
+use super::ballast::Ballast;
 use super::captures::Captures;
 use super::envelopes::EnvelopeCache;
+use super::headroom::Headroom;
 use super::integrity::watermark::Watermark;
 use super::suspects::Suspects;
 use super::view_threads::ViewThreads;
 use super::write_back::WriteBackCaches;
+use super::write_timer::WriteTimer;
 use super::{StoreError, keys};
 
 /// A column family.
@@ -117,9 +123,17 @@ pub struct Database {
     /// written. With a higher threshold, this buffer and the next would take most of a node's
     /// memory.
     body_flush_bytes: u64,
-    /// Whether blob garbage collection is enabled, so that compactions move bodies out of old
+    /// Held while blob garbage collection is enabled, so that compactions move bodies out of old
     /// files.
-    gc_enabled: Mutex<bool>,
+    collecting: Mutex<()>,
+    /// Whether deleted mail is waiting for a compaction.
+    has_garbage: AtomicBool,
+    written_bytes: AtomicU64,
+    ballast: Mutex<Ballast>,
+    /// The room for replicated entries and snapshots.
+    pub(crate) headroom: Arc<Headroom>,
+    /// The timing of the committer's writes.
+    pub(crate) write_timer: Arc<WriteTimer>,
     /// Pending requests to snapshot a state at a given log entry.
     pub(crate) captures: Captures,
     /// The threads of snapshots and audits.
@@ -266,6 +280,7 @@ impl Database {
     /// write, because all writes share one write-ahead log.
     pub(crate) fn write(&self, batch: Batch<'_>, sync: bool) -> Result<(), StoreError> {
         let options = WriteOptions::default();
+        self.written_bytes.fetch_add(batch.size_bytes() as u64, Ordering::Relaxed);
         self.db.write_opt(batch.batch, &options).map_err(self.failed("writing"))?;
         if sync {
             let written = self.db.latest_sequence_number();
@@ -300,19 +315,10 @@ impl Database {
         DbSnapshot { database: self, snapshot: self.db.snapshot() }
     }
 
-    /// The size of the memtables that are not yet flushed to table files. Flushing needs that much
-    /// additional disk space until the corresponding WAL is deleted.
-    pub(crate) fn unwritten_bytes(&self) -> u64 {
-        let size = |family: Family| {
-            let property = "rocksdb.cur-size-all-mem-tables";
-            self.db.property_int_value_cf(self.family(family), property).ok().flatten()
-        };
-        Family::ALL.iter().filter_map(|family| size(*family)).sum()
-    }
-
-    /// Whether the body write buffer is large enough to be flushed.
+    /// Whether the body write buffer is large enough to be flushed, and RocksDB would accept that.
     pub(crate) fn should_flush_bodies(&self) -> Result<bool, StoreError> {
-        Ok(self.body_property("rocksdb.cur-size-active-mem-table")? >= self.body_flush_bytes)
+        let size_bytes = self.sum(&[Family::Body], "rocksdb.cur-size-active-mem-table")?;
+        Ok(size_bytes >= self.body_flush_bytes && !self.stalled())
     }
 
     /// Switches to a new body write buffer; the live bodies in the old one are flushed in the
@@ -329,26 +335,6 @@ impl Database {
             let flushed = self.db.flush_cf(self.family(family));
             flushed.map_err(self.failed("flushing the write buffers"))
         })
-    }
-
-    /// Reclaims disk space: flushes the write buffers, so that the WAL can be deleted, and drops
-    /// blob files without live bodies. Live bodies are copied out of old files only if the last
-    /// `update_blob_gc` found enough free space for the copies.
-    pub(crate) fn reclaim(&self) -> Result<(), StoreError> {
-        self.write_buffers()?;
-        self.db.compact_range_cf(self.family(Family::Body), None::<&[u8]>, None::<&[u8]>);
-        Ok(())
-    }
-
-    /// Reclaims the disk space of a group's deleted rows.
-    pub(crate) fn reclaim_group(&self, group: GroupId) -> Result<(), StoreError> {
-        let (from, to) = (group.0.to_be_bytes(), keys::group_end(group));
-        for family in Family::ALL.into_iter().filter(|family| *family != Family::Meta) {
-            let handle = self.family(family);
-            self.db.flush_cf(handle).map_err(self.failed("flushing the write buffers"))?;
-            self.db.compact_range_cf(handle, Some(from), Some(to));
-        }
-        Ok(())
     }
 
     /// True when the database delays or refuses writes because compaction is behind.

@@ -51,6 +51,13 @@ pub(crate) fn numbered(dir: &Path, extension: &str) -> io::Result<Vec<(u64, Path
     Ok(files)
 }
 
+/// The total size of the WAL files.
+pub(crate) fn wal_bytes(dir: &Path) -> io::Result<u64> {
+    // A file may be deleted after it was listed.
+    let size = |(_, path): (u64, PathBuf)| fs::metadata(path).map_or(0, |file| file.len());
+    Ok(numbered(dir, "log")?.into_iter().map(size).sum())
+}
+
 /// The path that RocksDB gives to a numbered file.
 pub(crate) fn file_path(dir: &Path, number: u64, extension: &str) -> PathBuf {
     dir.join(format!("{number:06}.{extension}"))

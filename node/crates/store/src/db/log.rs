@@ -11,6 +11,7 @@ use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
 
+use convoy_base::clock::monotonic;
 use convoy_base::id::GroupId;
 use convoy_schema::storage as proto;
 use parking_lot::Mutex;
@@ -23,6 +24,7 @@ use super::database::{Database, Family, decode};
 use super::entry::{LogEntry, LogId};
 use super::log_size::LogSize;
 use super::reader::Reader;
+use super::retention::{Retention, is_replaceable};
 use super::{StoreError, keys};
 
 /// If the state machine lags, perhaps for lack of disk space, the tail may grow to this multiple of
@@ -86,6 +88,11 @@ struct Tail {
     /// On the leader: the first index that any responsive member lacks.
     lacking: Option<u64>,
     size: LogSize,
+    retention: Retention,
+    /// Entries up to here are due to be purged, whatever the size of the log.
+    expired: Option<u64>,
+    /// Whether a purge is worthwhile even below [`MIN_PURGE_BYTES`].
+    purges_eagerly: bool,
     /// The last entry that an earlier replica on this node may have acknowledged.
     left: Option<LogId>,
     /// Whether an earlier replica on this node was lost, and its vote and last entry are not known
@@ -264,10 +271,36 @@ impl GroupLog {
     }
 
     /// The index up to which the log can be purged. An applied entry can be purged if all members
-    /// have it, or if the entries after it already take `limit_bytes`. `None` if there is no such
-    /// entry or a purge is not worthwhile.
+    /// have it, if the entries after it already take `limit_bytes`, or if it has expired. `None` if
+    /// there is no such entry or a purge is not worthwhile.
     pub(crate) fn purgeable(&self, limit_bytes: u64) -> Option<u64> {
         self.tail.lock().purgeable(limit_bytes)
+    }
+
+    /// The approximate size of the entries, with their bodies.
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.tail.lock().size.total()
+    }
+
+    /// Records that the entries up to `index` hold mail that is finished now.
+    pub(crate) fn note_finished(&self, index: u64) {
+        self.tail.lock().retention.finished(index, monotonic());
+    }
+
+    /// Makes the entries purgeable that have held finished mail for long enough. `snapshot_bytes`
+    /// estimates the size of a snapshot, and is called only if a member lacks such entries.
+    pub(crate) fn expire_finished(&self, snapshot_bytes: impl FnOnce() -> Option<u64>) {
+        let (now, everywhere) = (monotonic(), self.replicated_to_all());
+        let is_held_back = self.tail.lock().retention.is_held_back(now, everywhere);
+        let snapshot_bytes = is_held_back.then(snapshot_bytes).flatten();
+        let mut tail = self.tail.lock();
+        let gives_up = snapshot_bytes.is_some_and(|bytes| is_replaceable(tail.size.total(), bytes));
+        tail.expired = tail.retention.due(now, everywhere, gives_up).filter(|upto| *upto > 0);
+    }
+
+    /// Sets whether the entries that all members have are purged however few they are.
+    pub(crate) fn purge_eagerly(&self, is_eager: bool) {
+        self.tail.lock().purges_eagerly = is_eager;
     }
 
     /// The index up to which all members have the log, as far as this node knows.
@@ -419,6 +452,10 @@ impl Tail {
         self.extent.purged = self.extent.purged.max(Some(upto));
         self.first = self.first.max(upto.index + 1);
         self.size.purge(upto.index);
+        self.retention.purge(upto.index);
+        if self.extent.last.is_none_or(|l| l.index <= upto.index) {
+            self.size = LogSize::default();
+        }
         if self.extent.last.is_none_or(|l| l.index < upto.index) {
             self.extent.last = Some(upto);
             self.durable = self.durable.max(upto.index);
@@ -426,8 +463,9 @@ impl Tail {
     }
 
     fn purgeable(&self, limit_bytes: u64) -> Option<u64> {
-        let known = (self.size.total() >= MIN_PURGE_BYTES).then_some(self.everywhere);
-        let upto = known.max(self.beyond(limit_bytes))?.min(self.applied);
+        let is_worthwhile = self.purges_eagerly || self.size.total() >= MIN_PURGE_BYTES;
+        let known = is_worthwhile.then_some(self.everywhere);
+        let upto = known.max(self.beyond(limit_bytes)).max(self.expired)?.min(self.applied);
         (upto >= self.first).then_some(upto)
     }
 
@@ -501,6 +539,19 @@ impl GroupLog {
         let mut tail = self.tail.lock();
         tail.vote = vote.or(tail.vote);
         Ok(())
+    }
+
+    /// Deletes the bodies beyond the log and the `applied` index, which an unfinished snapshot has
+    /// left. This function blocks.
+    pub(crate) fn discard_bodies(&self, applied: u64) -> Result<(), StoreError> {
+        let (tx, rx) = std::sync::mpsc::channel();
+        let done = Box::new(move |result| drop(tx.send(result)));
+        // Queue the write under the lock, so that it precedes that of any later entry.
+        let tail = self.tail.lock();
+        let beyond = tail.highest.max(applied) + 1..u64::MAX;
+        self.committer.send(self.group, Write::Truncate(beyond), done);
+        drop(tail);
+        rx.recv().unwrap_or(Err(StoreError::Closed))
     }
 
     /// Keeps the log from being truncated.

@@ -8,11 +8,15 @@
 //! - Beyond the end of the local log, no key is in use, so the final key is used too.
 //! - In between, the local log may hold entries that were never committed. These bodies are staged
 //!   under other keys, and moved when the snapshot is installed.
+//!
+//! A snapshot that turns out not to fit on the disk is deleted again.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
+use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::GroupId;
 use convoy_schema::storage as proto;
 use convoy_state::machine::{Files, ReceivedFiles};
@@ -20,9 +24,21 @@ use parking_lot::Mutex;
 use prost::Message as _;
 
 use super::database::{Batch, Database, Family};
+use super::headroom::Step;
 use super::log::GroupLog;
-use super::snapshot::{Chunk, SnapshotSource, of_files};
+use super::reserve::Usage;
+use super::snapshot::{Chunk, SnapshotSource, of_files, read_applied};
 use super::{StoreError, keys};
+
+/// A snapshot up to this size may use the last of the room, because installing it deletes the mail
+/// that has been finished meanwhile.
+const SMALL_BYTES: usize = 1 << 20;
+/// How long a chunk waits for room, which is long enough for two measurements of the disk.
+const ROOM_TIMEOUT: Duration = Duration::from_millis(2500);
+const ROOM_POLL: Duration = Duration::from_millis(50);
+/// After a snapshot did not fit, the next one is refused for up to this many times as long as the
+/// attempt took. The factor is random, so that the groups do not compete for the room again.
+const PAUSE_FACTORS: RangeInclusive<f64> = 2.0..=4.0;
 
 /// A lock that lets only one snapshot at a time be written to the next epoch of a group.
 #[derive(Clone, Default)]
@@ -54,6 +70,8 @@ pub struct Staged {
     log_changes: u64,
     /// The indexes at which the log's bodies may differ from the snapshot's.
     contested: RangeInclusive<u64>,
+    began: Instant,
+    size_bytes: AtomicUsize,
     /// The incoming files of the state machine. They must be dropped before `_guard` releases the
     /// staging lock, because the next snapshot writes to the same place.
     files: Option<Mutex<Box<dyn ReceivedFiles>>>,
@@ -86,7 +104,19 @@ impl Staged {
         database.write(batch, false)?;
         let (highest, log_changes) = log.footprint();
         let contested = applied + 1..=highest;
-        Ok(Self { group, epoch, format, log, log_changes, contested, files, _guard: guard })
+        let (began, size_bytes) = (monotonic(), AtomicUsize::new(0));
+        Ok(Self {
+            group,
+            epoch,
+            format,
+            log,
+            log_changes,
+            contested,
+            began,
+            size_bytes,
+            files,
+            _guard: guard,
+        })
     }
 
     /// Writes a chunk.
@@ -102,6 +132,12 @@ impl Staged {
             }
             Chunk::Bodies(bodies) => {
                 for (part, bytes) in bodies {
+                    // A second copy of a body would need room until the next compaction.
+                    if part.index < *self.contested.start()
+                        && database.body(self.group, *part)?.as_ref() == Some(bytes)
+                    {
+                        continue;
+                    }
                     let waits = self.contested.contains(&part.index);
                     let group = if waits { keys::staging_group(self.group) } else { self.group };
                     batch.put(Family::Body, &keys::body(group, *part), bytes);
@@ -112,10 +148,35 @@ impl Staged {
                     .files
                     .as_ref()
                     .ok_or_else(|| StoreError::Damaged(format!("{} keeps no files", self.group)))?;
+                self.take_room(database, part.bytes.len())?;
                 return files.lock().write(part).map_err(of_files);
             }
         }
+        self.take_room(database, batch.size_bytes())?;
         database.write(batch, false)
+    }
+
+    /// Takes room for a chunk. If there is none, deletes what has been staged, and fails.
+    fn take_room(&self, database: &Database, bytes: usize) -> Result<(), StoreError> {
+        let (group, until) = (self.group, monotonic() + ROOM_TIMEOUT);
+        let is_small = self.size_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes <= SMALL_BYTES;
+        let step: Step = if is_small { Usage::for_finishing } else { Usage::for_snapshots };
+        while monotonic() < until {
+            if group == GroupId::META || database.headroom.take(bytes, step) {
+                return Ok(());
+            }
+            std::thread::sleep(ROOM_POLL);
+        }
+        let pause = self.began.elapsed().mul_f64(rand::random_range(PAUSE_FACTORS));
+        database.headroom.postpone_snapshots(group, pause);
+        let problem = format!("the disk has no room for a snapshot of {group}");
+        tracing::warn!("{problem}; the next attempt is in {} s", pause.as_secs());
+        // Read the position from the database, which has it as soon as a snapshot is installed.
+        let applied = read_applied(&database.snapshot(), group)?.and_then(|found| found.log_id);
+        self.log.discard_bodies(applied.map_or(0, |id| id.index))?;
+        remove_unfinished(database, group)?;
+        database.reclaim_group(group)?;
+        Err(StoreError::Files(problem))
     }
 
     /// Writes all chunks of a source.
@@ -168,7 +229,7 @@ impl Staged {
     }
 }
 
-/// Removes the leftovers of an unfinished snapshot. Called at startup.
+/// Removes the leftovers of an unfinished snapshot.
 pub(crate) fn remove_unfinished(database: &Database, group: GroupId) -> Result<(), StoreError> {
     let Some(epoch) = database.number(group, keys::Meta::Staging)? else { return Ok(()) };
     let epoch = u16::try_from(epoch)

@@ -469,7 +469,7 @@ fn a_reused_write_ahead_log_is_read_back_after_a_crash() {
     for round in 0..8 {
         // After a flush the WAL is no longer needed. Each round is shorter than the last, so a
         // reused WAL file would end with stale records.
-        database.reclaim().unwrap();
+        assert!(database.empty_wal().unwrap());
         for row in rows(round) {
             let mut batch = database.batch();
             batch.put(Family::Body, &key(round, row), &[b'x'; 1000]);

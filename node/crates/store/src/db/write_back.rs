@@ -85,7 +85,9 @@ impl WriteBackCache {
         let mut batch = database.batch_of(held.changes.size_bytes());
         held.changes.write_to(keys::state(self.group, self.epoch), &mut batch);
         // Bodies whose log record still exists are left to the sweep.
+        let mut has_deleted = false;
         for part in held.changes.released.iter().filter(|part| part.index <= held.swept) {
+            has_deleted = true;
             batch.delete(Family::Body, &keys::body(self.group, *part));
         }
         let key = keys::meta(self.group, keys::Meta::Applied(self.epoch));
@@ -93,6 +95,9 @@ impl WriteBackCache {
         database.write(batch, false).inspect_err(|error| {
             self.fatal.report(&format!("{}: {error}", self.group));
         })?;
+        if has_deleted {
+            database.note_garbage();
+        }
         *held = CachedChanges { swept: held.swept, ..CachedChanges::default() };
         Ok(())
     }

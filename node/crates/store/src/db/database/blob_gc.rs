@@ -1,105 +1,112 @@
-//! Blob garbage collection: decides when the disk space of finished bodies is reclaimed.
+//! Blob garbage collection: copies the queued bodies out of blob files that also hold finished ones.
 //!
-//! A blob file is deleted when a compaction finds all its bodies finished. New mail triggers
-//! compactions. After a backlog has been delivered there may be no new mail, so a compaction is
-//! forced when half of the bodies in files are finished.
-//!
-//! A few queued bodies keep their whole file alive, unless RocksDB's blob garbage collection is
-//! enabled. But then every compaction copies the older half of all bodies, whether or not that half
-//! contains garbage, so a growing backlog would be rewritten again and again. Collection is
-//! therefore enabled only while it frees more than it copies, or frees a large share of the
-//! remaining disk space.
-
-use rocksdb::{BottommostLevelCompaction, CompactOptions};
+//! A blob file is deleted when a compaction finds all its bodies finished, so a few queued bodies
+//! keep their whole file alive. RocksDB's garbage collection would copy the oldest bodies in every
+//! compaction, whether or not there is garbage or room for the copies. It is therefore enabled only
+//! for single compactions, each of which covers as many of the oldest files as there is room for.
 
 use super::{Database, Family};
 use crate::db::StoreError;
 
-/// The minimum amount of garbage worth collecting, and also the free space that must remain after
-/// copying.
-const MIN_GARBAGE_BYTES: u64 = 32 << 20;
+/// The most that one step copies. A stopping node waits for the step.
+const STEP_BYTES: u64 = 512 << 20;
 
-/// Whether garbage collection is worthwhile, given the garbage, live data and free space in bytes.
-fn is_worth_collecting(garbage: u64, needed: u64, free: u64) -> bool {
-    let has_room = needed + MIN_GARBAGE_BYTES <= free;
-    has_room && garbage >= MIN_GARBAGE_BYTES && (garbage >= needed || garbage >= free / 4)
+/// The contents of blob files, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Blobs {
+    /// The bodies that are still needed.
+    pub live: u64,
+    /// The bodies that a compaction has found deleted.
+    pub garbage: u64,
+}
+
+/// How many of the oldest files a step covers: as many as fit into `room`, but none after the last
+/// one with garbage.
+fn files_in_step(files: &[Blobs], room: u64) -> usize {
+    let needed = files.iter().rposition(|file| file.garbage > 0).map_or(0, |last| last + 1);
+    let sums = files[..needed].iter().scan(0, |sum, file| {
+        *sum += file.live;
+        Some(*sum)
+    });
+    sums.take_while(|sum| *sum <= room).count()
 }
 
 impl Database {
-    /// Enables blob garbage collection if it is worthwhile and the disk has room for the copies;
-    /// disables it otherwise.
-    pub(crate) fn update_blob_gc(&self, free_bytes: u64) -> Result<(), StoreError> {
-        let all = self.body_property("rocksdb.live-blob-file-size")?;
-        let garbage = self.body_property("rocksdb.live-blob-file-garbage-size")?;
-        let needed = all.saturating_sub(garbage);
-        let enable = self.suspects.files().is_empty()
-            && is_worth_collecting(
-                garbage,
-                needed,
-                free_bytes.saturating_sub(self.unwritten_bytes()),
-            );
-        // If a forced compaction holds the lock, leave the setting to the next check.
-        self.gc_enabled
-            .try_lock()
-            .map_or(Ok(()), |mut collects| self.set_blob_gc(&mut collects, enable))
+    /// The contents of all blob files.
+    pub(crate) fn blobs(&self) -> Result<Blobs, StoreError> {
+        let all = self.sum(&[Family::Body], "rocksdb.live-blob-file-size")?;
+        let garbage = self.sum(&[Family::Body], "rocksdb.live-blob-file-garbage-size")?;
+        Ok(Blobs { live: all.saturating_sub(garbage), garbage })
     }
 
-    /// If at least half of all bodies are finished, runs a compaction that deletes the blob files
-    /// holding only finished bodies. This takes about a second per million bodies. No live body is
-    /// copied, because a stopping node would have to wait for the copying.
-    pub(crate) fn drop_finished(&self) -> Result<(), StoreError> {
-        if self.body_property("rocksdb.live-blob-file-size")? >= MIN_GARBAGE_BYTES
-            && self.is_half_finished()?
-        {
-            let mut collects = self.gc_enabled.lock();
-            self.set_blob_gc(&mut collects, false)?;
-            self.compact_bodies();
+    /// The number of the newest blob file that has garbage, or 0.
+    pub(crate) fn last_blob_file_with_garbage(&self) -> Result<u64, StoreError> {
+        let files = self.blob_contents()?;
+        Ok(files.iter().rfind(|(_, file)| file.garbage > 0).map_or(0, |(number, _)| *number))
+    }
+
+    /// Runs one step of garbage collection on the files up to number `last`. Returns false if it
+    /// copied nothing, because they have no garbage or the disk has no room.
+    pub(crate) fn collect_blobs(&self, last: u64) -> Result<bool, StoreError> {
+        let room = self.room_after_flush()?.saturating_sub(self.table_bytes(&[Family::Body])?);
+        // Leave a third of the room to whatever else is written meanwhile.
+        self.collect_blobs_within(last, (room / 3 * 2).min(STEP_BYTES))
+    }
+
+    fn collect_blobs_within(&self, last: u64, room: u64) -> Result<bool, StoreError> {
+        // RocksDB takes the files to collect as a share of all files.
+        let share = || {
+            let all = self.blob_contents()?;
+            let old = all.iter().filter(|(number, _)| *number <= last).map(|(_, file)| *file);
+            let count = files_in_step(&old.collect::<Vec<_>>(), room);
+            let share = ((count as f64 + 0.5) / all.len() as f64).min(1.0);
+            Ok::<_, StoreError>((count > 0).then_some(share))
+        };
+        let _one_at_a_time = self.collecting.lock();
+        // A compaction that reads a damaged body makes the database read-only.
+        let is_damaged = self.suspects.count() > 0 || !self.suspects.files().is_empty();
+        if is_damaged || share()?.is_none() {
+            return Ok(false);
         }
-        Ok(())
+        // With all rows in the bottom level, each body is copied only once.
+        self.compact_bodies()?;
+        let Some(share) = share()? else { return Ok(false) };
+        self.set_blob_gc(Some(share))?;
+        self.compact(Family::Body, None);
+        self.set_blob_gc(None)?;
+        Ok(true)
     }
 
     /// Compacts away the old, damaged versions of bodies that were repaired, without reading them.
     /// Otherwise garbage collection could later read a damaged version and fail.
     pub(crate) fn drop_replaced(&self) -> Result<(), StoreError> {
-        let mut collects = self.gc_enabled.lock();
-        self.set_blob_gc(&mut collects, false)?;
+        let _not_collecting = self.collecting.lock();
+        self.compact_bodies()
+    }
+
+    fn compact_bodies(&self) -> Result<(), StoreError> {
         self.db.flush_cf(self.family(Family::Body)).map_err(self.failed("flushing"))?;
-        self.compact_bodies();
+        self.compact(Family::Body, None);
         Ok(())
     }
 
-    fn is_half_finished(&self) -> Result<bool, StoreError> {
-        let mut files = self.db.live_files().map_err(StoreError::database("listing files"))?;
-        files.retain(|file| file.column_family_name == Family::Body.name());
-        let rows: u64 = files.iter().map(|file| file.num_entries).sum();
-        let removals: u64 = files.iter().map(|file| file.num_deletions).sum();
-        let finished = removals + self.body_property("rocksdb.num-deletes-active-mem-table")?;
-        Ok(2 * finished >= rows.saturating_sub(removals))
+    /// Enables garbage collection for this share of the files, or disables it.
+    fn set_blob_gc(&self, share: Option<f64>) -> Result<(), StoreError> {
+        let (enable, cutoff) = (share.is_some().to_string(), share.unwrap_or(0.0).to_string());
+        let options = [
+            ("enable_blob_garbage_collection", enable.as_str()),
+            ("blob_garbage_collection_age_cutoff", cutoff.as_str()),
+        ];
+        let set = self.db.set_options_cf(self.family(Family::Body), &options);
+        set.map_err(StoreError::database("setting options"))
     }
 
-    /// Compacts all bodies down to the bottom level, so that no tombstone remains to be counted
-    /// again.
-    fn compact_bodies(&self) {
-        let mut options = CompactOptions::default();
-        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
-        let (family, all) = (self.family(Family::Body), None::<&[u8]>);
-        self.db.compact_range_cf_opt(family, all, all, &options);
-    }
-
-    fn set_blob_gc(&self, collects: &mut bool, enable: bool) -> Result<(), StoreError> {
-        if *collects != enable {
-            let options =
-                [("enable_blob_garbage_collection", if enable { "true" } else { "false" })];
-            let set = self.db.set_options_cf(self.family(Family::Body), &options);
-            set.map_err(StoreError::database("setting options"))?;
-            *collects = enable;
-        }
-        Ok(())
-    }
-
-    pub(super) fn body_property(&self, property: &str) -> Result<u64, StoreError> {
-        let value = self.db.property_int_value_cf(self.family(Family::Body), property);
-        Ok(value.map_err(StoreError::database("querying sizes"))?.unwrap_or(0))
+    /// The number and the contents of each blob file, oldest first.
+    fn blob_contents(&self) -> Result<Vec<(u64, Blobs)>, StoreError> {
+        self.list_blob_files(|field| {
+            let (all, garbage) = (field("total_blob_bytes")?, field("garbage_blob_bytes")?);
+            Some((field("blob_file_number")?, Blobs { live: all.saturating_sub(garbage), garbage }))
+        })
     }
 }
 
@@ -111,10 +118,10 @@ mod tests {
     use super::*;
     use crate::db::database::Sizes;
 
-    /// Runs a garbage check and a compaction, and returns the remaining blob files.
-    fn compacted(database: &Database, free_bytes: u64) -> BTreeSet<OsString> {
-        database.update_blob_gc(free_bytes).unwrap();
-        database.compact_bodies();
+    /// Runs a compaction and a step of garbage collection, and returns the remaining blob files.
+    fn collected(database: &Database, room: u64) -> BTreeSet<OsString> {
+        database.compact_bodies().unwrap();
+        database.collect_blobs_within(u64::MAX, room).unwrap();
         blob_files(database)
     }
 
@@ -124,17 +131,11 @@ mod tests {
     }
 
     #[test]
-    fn garbage_is_collected_sooner_on_a_fuller_disk() {
-        for (garbage, needed, free, expected) in [
-            (0, 0, 100, false),
-            (9, 10, 100, false),
-            (10, 10, 100, true),
-            (5, 10, 20, true),
-            (50, 10, 10, false),
-        ] {
-            let found = is_worth_collecting(garbage << 30, needed << 30, free << 30);
-            assert_eq!(found, expected, "{garbage} {needed} {free}");
-        }
+    fn a_step_ends_at_the_last_garbage_or_when_the_room_is_used() {
+        let files = [(10, 0), (1, 9), (5, 5), (10, 0)];
+        let files = files.map(|(live, garbage)| Blobs { live, garbage });
+        assert_eq!([9, 10, 15, 16, 99].map(|room| files_in_step(&files, room)), [0, 1, 2, 3, 3]);
+        assert_eq!(files_in_step(&files[..1], 99), 0);
     }
 
     #[test]
@@ -149,17 +150,22 @@ mod tests {
             database.write_buffers().unwrap();
         }
         let all = blob_files(&database);
-        for (finished, left) in [(0, 4), (1, 2), (2, 1)] {
+        for finished in 0..4 {
             let mut batch = database.batch();
-            (0..20).for_each(|n| batch.delete(Family::Body, &[finished, n]));
+            if finished % 2 == 0 {
+                batch.delete_range(Family::Body, &[finished], &[finished + 1]);
+            } else {
+                (0..20).for_each(|n| batch.delete(Family::Body, &[finished, n]));
+            }
             database.write(batch, false).unwrap();
-            database.drop_finished().unwrap();
-            assert!(blob_files(&database).iter().eq(all.iter().skip(4 - left)), "{finished}");
+            database.reclaim(Family::Body, u64::MAX).unwrap();
+            let left = all.iter().skip(usize::from(finished) + 1);
+            assert!(blob_files(&database).iter().eq(left), "{finished}");
         }
     }
 
     #[test]
-    fn bodies_are_copied_only_when_most_around_them_are_finished() {
+    fn bodies_are_copied_only_out_of_files_with_garbage_and_as_far_as_there_is_room() {
         let dir = tempfile::tempdir().unwrap();
         let database = Database::open(dir.path(), &Sizes::default()).unwrap();
         let body = vec![7; 1 << 20];
@@ -169,19 +175,21 @@ mod tests {
             database.write(batch, false).unwrap();
             database.write_buffers().unwrap();
         }
-        let backlog = compacted(&database, u64::MAX);
-        assert_eq!(compacted(&database, u64::MAX), backlog, "all bodies are still live");
+        let backlog = blob_files(&database);
+        assert_eq!(collected(&database, u64::MAX), backlog, "all bodies are still live");
 
         // Delete all bodies except one in each of the first two files.
         let mut batch = database.batch();
         batch.delete_range(Family::Body, &[0, 2], &[20]);
         database.write(batch, false).unwrap();
-        compacted(&database, u64::MAX);
-        let kept = compacted(&database, 1 << 20);
+        let kept = collected(&database, 1 << 19);
         assert!(kept.iter().eq(backlog.iter().take(2)), "there is no room for copies: {kept:?}");
+        let second = collected(&database, 3 << 19);
+        assert!(second.intersection(&kept).eq(kept.iter().skip(1)), "room for one: {second:?}");
 
-        compacted(&database, u64::MAX);
-        assert!(database.body_property("rocksdb.live-blob-file-size").unwrap() < 22 << 20);
+        assert!(collected(&database, u64::MAX).is_disjoint(&backlog));
+        let blobs = database.blobs().unwrap();
+        assert!(blobs.garbage == 0 && blobs.live < 3 << 20, "{blobs:?}");
         assert!(database.get(Family::Body, &[0, 0]).unwrap() == Some(body));
     }
 }

@@ -111,18 +111,26 @@ impl Database {
     }
 
     fn blob_files(&self) -> Result<Vec<LiveFile>, StoreError> {
+        self.list_blob_files(|field| {
+            Some(LiveFile {
+                path: file_path(self.dir(), field("blob_file_number")?, "blob"),
+                records: field("total_blob_count")?,
+                record_bytes: field("total_blob_bytes")?,
+            })
+        })
+    }
+
+    /// Describes each blob file, oldest first. `describe` looks up RocksDB's fields by name.
+    pub(super) fn list_blob_files<T>(
+        &self,
+        describe: impl Fn(&dyn Fn(&str) -> Option<u64>) -> Option<T>,
+    ) -> Result<Vec<T>, StoreError> {
         // Parse this property, because the Rust binding of RocksDB has no other way to list blob
         // files.
         let text = self.db.property_value_cf(self.family(Family::Body), "rocksdb.sstables");
         let text = text.map_err(self.failed("listing files"))?.unwrap_or_default();
-        let file = |line: &str| {
-            let number = |name: &str| line.split_once(name)?.1.split(' ').next()?.parse().ok();
-            Some(LiveFile {
-                path: file_path(self.dir(), number("blob_file_number: ")?, "blob"),
-                records: number("total_blob_count: ")?,
-                record_bytes: number("total_blob_bytes: ")?,
-            })
-        };
+        let file =
+            |line: &str| describe(&|name| line.split_once(name)?.1.split(' ').nth(1)?.parse().ok());
         Ok(text.lines().filter_map(file).collect())
     }
 }

@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use convoy_base::clock::Timestamp;
 use convoy_state::damage::{DamageLog, FileKind};
@@ -18,9 +19,10 @@ use crate::db::envelopes::EnvelopeCache;
 use crate::db::integrity::finding::{DAMAGED, Finding};
 use crate::db::integrity::watermark::{self, Mark, Watermark};
 use crate::db::integrity::{self, Logs};
+use crate::db::reserve::{Usage, unit};
 use crate::db::view_threads::ViewThreads;
 use crate::db::write_back::WriteBackCaches;
-use crate::db::{StoreError, keys};
+use crate::db::{StoreError, ballast, keys};
 
 /// Takes the lock of a store's directory; [`StoreError::Busy`] if another process has it.
 pub(crate) fn lock(dir: &Path) -> Result<File, StoreError> {
@@ -32,12 +34,13 @@ pub(crate) fn lock(dir: &Path) -> Result<File, StoreError> {
     }
 }
 
-pub(super) fn families(sizes: &Sizes) -> [ColumnFamilyDescriptor; 9] {
-    families_with(sizes, &Cache::new_lru_cache(sizes.cache_bytes))
+pub(super) fn families(sizes: &Sizes, unit: u64) -> [ColumnFamilyDescriptor; 9] {
+    families_with(sizes, unit, &Cache::new_lru_cache(sizes.cache_bytes))
 }
 
-fn families_with(sizes: &Sizes, cache: &Cache) -> [ColumnFamilyDescriptor; 9] {
-    Family::ALL.map(|f| ColumnFamilyDescriptor::new(f.name(), family_options(f, sizes, cache)))
+fn families_with(sizes: &Sizes, unit: u64, cache: &Cache) -> [ColumnFamilyDescriptor; 9] {
+    let options = |family| family_options(family, sizes, unit, cache);
+    Family::ALL.map(|family| ColumnFamilyDescriptor::new(family.name(), options(family)))
 }
 
 /// Records damage with which the store cannot run, and returns the error for it.
@@ -77,7 +80,7 @@ fn read_mark(dir: &Path, damage: &DamageLog) -> Result<Option<Mark>, StoreError>
 }
 
 /// Fails if the manifest or the WAL lacks something that was synced. Changes no file of RocksDB.
-fn check(dir: &Path, sizes: &Sizes, damage: &DamageLog) -> Result<(), StoreError> {
+fn check(dir: &Path, sizes: &Sizes, unit: u64, damage: &DamageLog) -> Result<(), StoreError> {
     let mark = read_mark(dir, damage)?;
     let mark = mark.as_ref();
     if integrity::is_new(dir, mark).map_err(StoreError::file(dir))? {
@@ -94,8 +97,8 @@ fn check(dir: &Path, sizes: &Sizes, damage: &DamageLog) -> Result<(), StoreError
         Logs::Complete => Ok(()),
         Logs::Damaged(finding) => Err(mark_damaged(dir, damage, &finding)),
         Logs::EndBefore(synced, finding) => {
-            let options = database_options(sizes);
-            let db = DB::open_cf_descriptors_read_only(&options, dir, families(sizes), false)
+            let (options, families) = (database_options(sizes, unit), families(sizes, unit));
+            let db = DB::open_cf_descriptors_read_only(&options, dir, families, false)
                 .map_err(|error| failure(dir, damage, "checking the database", error))?;
             let is_complete = db.latest_sequence_number() >= synced;
             if is_complete { Ok(()) } else { Err(mark_damaged(dir, damage, &finding)) }
@@ -117,17 +120,25 @@ impl Database {
         let _not_ours = fs::set_permissions(dir, Permissions::from_mode(0o700));
         let lock = lock(dir)?;
         let earlier = Finding::read(dir, DAMAGED);
-        check(dir, sizes, damage)?;
+        let disk = Usage::of_disk(dir)?;
+        ballast::release_if_needed(dir, &disk).map_err(StoreError::file(dir))?;
+        let unit = unit(disk.total);
+        check(dir, sizes, unit, damage)?;
         let cache = Cache::new_lru_cache(sizes.cache_bytes);
-        let db =
-            DB::open_cf_descriptors(&database_options(sizes), dir, families_with(sizes, &cache))
-                .map_err(|error| failure(dir, damage, "opening the database", error))?;
+        let families = families_with(sizes, unit, &cache);
+        let db = DB::open_cf_descriptors(&database_options(sizes, unit), dir, families)
+            .map_err(|error| failure(dir, damage, "opening the database", error))?;
         let watermark = Watermark::create(dir, db.latest_sequence_number());
         let database = Self {
             db,
             read_options: ReadOptions::default(),
-            body_flush_bytes: sizes.body_buffer_bytes as u64 / 16 * 7,
-            gc_enabled: Mutex::new(false),
+            body_flush_bytes: (sizes.body_buffer_bytes as u64 / 16 * 7).min(unit / 3),
+            collecting: Mutex::default(),
+            has_garbage: AtomicBool::default(),
+            written_bytes: AtomicU64::default(),
+            ballast: Mutex::default(),
+            headroom: Arc::default(),
+            write_timer: Arc::default(),
             captures: Captures::default(),
             view_threads: ViewThreads::default(),
             recents: WriteBackCaches::default(),

@@ -1,23 +1,27 @@
 //! RocksDB tuning: the options for the database and each column family, with their rationale.
+//!
+//! The sizes of files follow the size of the disk, by its [`unit`](crate::db::reserve::unit).
 
 use convoy_state::machine::Table;
 use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Options};
 
 use super::{Family, Sizes};
 
-/// The maximum total size of the write-ahead logs, which bounds the recovery work after a crash.
-const WAL_BYTES: u64 = 128 << 20;
 /// The number of level 0 files of the body family that triggers a compaction. These files hold
 /// little more than references into blob files.
 const BODY_TABLES: i32 = 12;
 /// The target size of table files in the families that have rows for every message.
 const TABLE_BYTES: u64 = 16 << 20;
+/// The input of one compaction, which needs as much free space.
+const COMPACTION_BYTES: u64 = 25 * TABLE_BYTES;
 /// The delay in seconds before a table file is rewritten merely because it is in the bottommost
 /// level. Most files are deleted by then.
 const BOTTOMMOST_DELAY_S: u32 = 3600;
 
-pub(super) fn database_options(sizes: &Sizes) -> Options {
-    let mut options = Options::default();
+pub(super) fn database_options(sizes: &Sizes, unit: u64) -> Options {
+    // Each WAL file would otherwise take its maximum size at once, and several exist at a time.
+    let options = Options::default().get_options_from_string("allow_fallocate=false");
+    let mut options = options.expect("RocksDB has this option");
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     options.set_max_background_jobs(4);
@@ -25,10 +29,12 @@ pub(super) fn database_options(sizes: &Sizes) -> Options {
     // Start writeback early, so that at most the last megabyte of a large WAL write is left for the
     // sync.
     options.set_wal_bytes_per_sync(512 << 10);
-    options.set_max_total_wal_size(WAL_BYTES);
-    // RocksDB's own log: at most 32 MiB, and its statistics once an hour.
+    // This also bounds the write buffers, and the recovery work after a crash.
+    options.set_max_total_wal_size(unit);
+    options.set_max_manifest_file_size((unit / 4) as usize);
+    // RocksDB's own log: at most a quarter of the unit, and its statistics once an hour.
     options.set_keep_log_file_num(8);
-    options.set_max_log_file_size(4 << 20);
+    options.set_max_log_file_size((unit / 32) as usize);
     options.set_stats_dump_period_sec(3600);
     options.set_paranoid_checks(true);
     options.set_max_open_files(sizes.max_open_files);
@@ -46,7 +52,7 @@ pub(super) fn database_options(sizes: &Sizes) -> Options {
     options
 }
 
-pub(super) fn family_options(family: Family, sizes: &Sizes, cache: &Cache) -> Options {
+pub(super) fn family_options(family: Family, sizes: &Sizes, unit: u64, cache: &Cache) -> Options {
     let mut options = match family {
         Family::Body | Family::Log => appended(),
         Family::Meta | Family::Table(_) => Options::default(),
@@ -55,6 +61,7 @@ pub(super) fn family_options(family: Family, sizes: &Sizes, cache: &Cache) -> Op
         options = compacted_in_place(&options, bytes);
     }
     options.set_compression_type(DBCompressionType::Lz4);
+    options.set_max_compaction_bytes(COMPACTION_BYTES);
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(cache);
     match family {
@@ -64,12 +71,10 @@ pub(super) fn family_options(family: Family, sizes: &Sizes, cache: &Cache) -> Op
             options.set_max_write_buffer_number(4);
             options.set_enable_blob_files(true);
             options.set_min_blob_size(1 << 10);
-            options.set_blob_file_size(256 << 20);
+            options.set_blob_file_size(unit / 3);
             options.set_blob_compression_type(DBCompressionType::None);
-            // While garbage collection is enabled, it works on the older half of the blob files,
-            // and starts immediately when half of the data in those files is garbage.
-            options.set_blob_gc_age_cutoff(0.5);
-            options.set_blob_gc_force_threshold(0.5);
+            // Garbage collection never starts a compaction by itself.
+            options.set_blob_gc_force_threshold(1.0);
             options.set_blob_compaction_readahead_size(1 << 20);
             // Blob files are deleted only by compaction, so force one periodically.
             options.set_periodic_compaction_seconds(6 * 3600);

@@ -147,10 +147,10 @@ fn open_listed(dir: &Path, view: &Path) -> io::Result<Result<DB, String>> {
     let (number, manifest) = integrity::manifest(dir)?.ok_or(io::ErrorKind::InvalidData)?;
     fs::copy(manifest, view.join(format!("MANIFEST-{number:06}")))?;
     fs::copy(dir.join("CURRENT"), view.join("CURRENT"))?;
-    let sizes = Sizes::default();
-    let mut options = database_options(&sizes);
+    let (sizes, unit) = (Sizes::default(), crate::db::reserve::unit(u64::MAX));
+    let mut options = database_options(&sizes, unit);
     options.set_track_and_verify_wals_in_manifest(false);
-    let opened = DB::open_cf_descriptors_read_only(&options, view, families(&sizes), false);
+    let opened = DB::open_cf_descriptors_read_only(&options, view, families(&sizes, unit), false);
     let original = |text: String| text.replace(&*view.to_string_lossy(), &dir.to_string_lossy());
     Ok(opened.map_err(|error| original(error.into_string())))
 }

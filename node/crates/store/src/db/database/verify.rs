@@ -141,8 +141,7 @@ impl Database {
             self.write_buffers()?;
             self.damage.repaired(&path);
         }
-        let size = |(_, path): &(u64, PathBuf)| fs::metadata(path).map_or(0, |found| found.len());
-        Ok(logs()?.iter().map(size).sum())
+        integrity::wal_bytes(dir).map_err(StoreError::file(dir))
     }
 
     /// Empties the block cache and drops old files from the page cache, so that the scrub reads the

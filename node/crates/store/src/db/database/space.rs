@@ -1,0 +1,134 @@
+//! Measuring the database's disk space, and compacting away its deleted rows.
+
+use std::sync::atomic::Ordering;
+
+use convoy_base::id::GroupId;
+use convoy_state::machine::Table;
+use rocksdb::{BottommostLevelCompaction, CompactOptions};
+
+use super::{Database, Family};
+use crate::db::reserve::Usage;
+use crate::db::{StoreError, integrity, keys};
+
+/// The space for the indexes and footers of new table files, and their records in the manifest.
+const FILE_OVERHEAD_BYTES: u64 = 256 << 10;
+
+impl Database {
+    /// The families whose rows are deleted when mail is finished. Bodies come first, because they
+    /// free the most space.
+    pub(crate) const MAIL_FAMILIES: [Family; 6] = [
+        Family::Body,
+        Family::Log,
+        Family::Table(Table::Message),
+        Family::Table(Table::Recipient),
+        Family::Table(Table::Due),
+        Family::Table(Table::Outbox),
+    ];
+
+    /// Measures the disk and the store, and resizes the ballast file to match.
+    pub(crate) fn measure(&self) -> Result<Usage, StoreError> {
+        let usage = self.usage()?;
+        Ok(self.ballast.lock().adjust(self.dir(), usage))
+    }
+
+    /// The disk and the store, without the ballast file.
+    pub(super) fn usage(&self) -> Result<Usage, StoreError> {
+        // Read the buffers first, so that a flush that ends in between is not missed.
+        let unwritten = self.sum(&Family::ALL, "rocksdb.cur-size-all-mem-tables")?;
+        let tables = self.table_bytes(&Family::ALL)?;
+        Ok(Usage { unwritten, tables, ..Usage::of_disk(self.dir())? })
+    }
+
+    /// The size of the table files of these families.
+    pub(crate) fn table_bytes(&self, families: &[Family]) -> Result<u64, StoreError> {
+        self.sum(families, "rocksdb.live-sst-files-size")
+    }
+
+    pub(super) fn sum(&self, families: &[Family], property: &str) -> Result<u64, StoreError> {
+        let value = |family: &Family| {
+            let value = self.db.property_int_value_cf(self.family(*family), property);
+            Ok(value.map_err(StoreError::database("querying sizes"))?.unwrap_or(0))
+        };
+        families.iter().map(value).sum()
+    }
+
+    /// The bytes written since the database was opened. This method reads only memory.
+    pub(crate) fn written_bytes(&self) -> u64 {
+        self.written_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Records that deleted mail is waiting for a compaction.
+    pub(crate) fn note_garbage(&self) {
+        self.has_garbage.store(true, Ordering::Release);
+    }
+
+    /// Whether garbage was noted since the last [`Self::begin_reclaiming`].
+    pub(crate) fn has_garbage(&self) -> bool {
+        self.has_garbage.load(Ordering::Acquire)
+    }
+
+    /// The free space less what a flush writes. This is more than any other write may use, so that
+    /// the work that frees space is the last to stop.
+    pub(super) fn room_after_flush(&self) -> Result<u64, StoreError> {
+        let Usage { free, unwritten, .. } = self.usage()?;
+        // Even empty write buffers take some megabytes of memory.
+        let logged = integrity::wal_bytes(self.dir()).map_err(StoreError::file(self.dir()))?;
+        Ok(free.saturating_sub(unwritten.min(logged) + FILE_OVERHEAD_BYTES))
+    }
+
+    /// Flushes the write buffers, so that the WAL is deleted. Returns false if the disk has no room
+    /// for that.
+    pub(crate) fn empty_wal(&self) -> Result<bool, StoreError> {
+        let has_room = self.room_after_flush()? > 0;
+        if has_room {
+            self.write_buffers()?;
+        }
+        Ok(has_room)
+    }
+
+    /// Prepares for compactions that remove all garbage noted so far. Returns false if the disk has
+    /// no room for that.
+    pub(crate) fn begin_reclaiming(&self) -> Result<bool, StoreError> {
+        self.has_garbage.store(false, Ordering::Release);
+        let flushed = self.empty_wal();
+        // A compaction keeps the rows that an audit or an outgoing snapshot can still see.
+        let views = self.db.property_int_value("rocksdb.num-snapshots");
+        if !matches!((&flushed, views), (Ok(true), Ok(Some(0)))) {
+            self.note_garbage();
+        }
+        flushed
+    }
+
+    /// Compacts a family, of which at most `live_bytes` remain, if the disk has room for that. The
+    /// blob files without a live body are deleted, and no body is copied out of the others.
+    pub(crate) fn reclaim(&self, family: Family, live_bytes: u64) -> Result<(), StoreError> {
+        if self.table_bytes(&[family])?.min(live_bytes) >= self.room_after_flush()? {
+            self.note_garbage();
+            return Ok(());
+        }
+        // The outbox of the accounting group is the event stream, which is not deleted with mail.
+        let is_outbox = family == Family::Table(Table::Outbox);
+        self.compact(family, is_outbox.then(|| GroupId::partition(0).0.to_be_bytes()));
+        Ok(())
+    }
+
+    /// Compacts the rows from a group on down to the bottom level, so that no tombstone remains.
+    pub(super) fn compact(&self, family: Family, from: Option<[u8; 4]>) {
+        let mut options = CompactOptions::default();
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+        self.db.compact_range_cf_opt(self.family(family), from, None::<&[u8]>, &options);
+    }
+
+    /// Reclaims the disk space of a group's deleted rows.
+    pub(crate) fn reclaim_group(&self, group: GroupId) -> Result<(), StoreError> {
+        self.note_garbage();
+        if !self.empty_wal()? {
+            return Ok(());
+        }
+        let (from, to) = (group.0.to_be_bytes(), keys::group_end(group));
+        for family in Family::ALL.into_iter().filter(|family| *family != Family::Meta) {
+            self.db.compact_range_cf(self.family(family), Some(from), Some(to));
+        }
+        Ok(())
+    }
+}

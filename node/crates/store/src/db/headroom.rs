@@ -1,0 +1,184 @@
+//! Admission of the writes that no client of this node has asked for: replicated entries,
+//! snapshots and large generated messages.
+//!
+//! A replica without room refuses them and falls behind, and its leader keeps trying. The `meta`
+//! group is small and is never refused.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use convoy_base::clock::{Instant, monotonic};
+use convoy_base::id::GroupId;
+use convoy_schema::peer::AppendRequest;
+use convoy_schema::peer::log_entry::Payload;
+use parking_lot::Mutex;
+use prost::Message as _;
+use tonic::Status;
+
+use super::reserve::Usage;
+
+/// How long a refusal is delayed. The leader sends megabytes with each attempt, and its own
+/// back-off is short.
+const REFUSAL_DELAY: Duration = Duration::from_secs(3);
+/// How long the disk counts as exhausted after it last had no room for replicated mail.
+const EXHAUSTED_FOR: Duration = Duration::from_secs(5);
+
+/// The step of the reserve down to which a write may go.
+pub(crate) type Step = fn(&Usage) -> u64;
+
+/// The room on the disk: the last measurement, less what has been admitted since. Everything is
+/// admitted until the first measurement.
+#[derive(Default)]
+pub(crate) struct Headroom(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    usage: Option<Usage>,
+    /// The bytes admitted since the last measurement.
+    admitted: u64,
+    /// The bytes admitted before it, which may not have been written in time for it.
+    carried: u64,
+    /// Whether some group has no quorum with room, so that it needs this replica despite its disk.
+    is_needed: bool,
+    exhausted_at: Option<Instant>,
+    /// The groups whose last snapshot did not fit, and when the next one may be tried.
+    postponed: HashMap<GroupId, Instant>,
+}
+
+impl State {
+    fn take(&mut self, bytes: u64, step: Step) -> bool {
+        // Data is written twice: to the WAL, and to a file when its write buffer is flushed.
+        let cost = 2 * (self.carried + self.admitted + bytes);
+        let fits = self.usage.as_ref().is_none_or(|usage| step(usage) > cost);
+        if fits {
+            self.admitted += bytes;
+        }
+        fits
+    }
+}
+
+impl Headroom {
+    /// Records a measurement.
+    pub(crate) fn measured(&self, usage: Usage, is_needed: bool) {
+        let mut state = self.0.lock();
+        state.carried = std::mem::take(&mut state.admitted);
+        (state.usage, state.is_needed) = (Some(usage), is_needed);
+        if usage.for_replication() == 0 {
+            state.exhausted_at = Some(monotonic());
+        }
+    }
+
+    /// Whether the disk has recently had no room for replicated mail.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        let at = self.0.lock().exhausted_at;
+        at.is_some_and(|at| monotonic().saturating_duration_since(at) < EXHAUSTED_FOR)
+    }
+
+    /// Takes room for a write, or returns false.
+    pub(crate) fn take(&self, bytes: usize, step: Step) -> bool {
+        self.0.lock().take(bytes as u64, step)
+    }
+
+    /// Takes room for the entries of a request, or returns false.
+    pub(crate) fn admits(&self, request: &AppendRequest) -> bool {
+        let group = GroupId(request.group);
+        let Some(last) = request.entries.last().filter(|_| group != GroupId::META) else {
+            return true;
+        };
+        let mut payloads = request.entries.iter().map(|entry| &entry.payload);
+        let has_mail =
+            payloads.any(|one| matches!(one, Some(Payload::Normal(one)) if !one.bodies.is_empty()));
+        // A replica that is far behind would use up the room for its snapshot and still not help.
+        let is_current = last.id.map(|id| id.index) >= request.committed.map(|id| id.index);
+        let mut state = self.0.lock();
+        let is_urgent = (group.is_partition() && !has_mail) || (state.is_needed && is_current);
+        let step: Step = if is_urgent { Usage::for_finishing } else { Usage::for_replication };
+        let fits = state.take(request.encoded_len() as u64, step);
+        if !fits {
+            state.exhausted_at = Some(monotonic());
+        }
+        fits
+    }
+
+    /// Whether a snapshot of the group may begin. Its size is not known in advance.
+    pub(crate) fn admits_snapshot(&self, group: GroupId) -> bool {
+        let mut state = self.0.lock();
+        let is_postponed = state.postponed.get(&group).is_some_and(|until| *until > monotonic());
+        group == GroupId::META || (!is_postponed && state.take(0, Usage::for_finishing))
+    }
+
+    /// Refuses the snapshots of a group for a while.
+    pub(super) fn postpone_snapshots(&self, group: GroupId, pause: Duration) {
+        self.0.lock().postponed.insert(group, monotonic() + pause);
+    }
+}
+
+/// The reply to a request that was not admitted. Drop the request's stream first, so that it does
+/// not block its connection.
+pub(crate) async fn refusal() -> Status {
+    tokio::time::sleep(REFUSAL_DELAY).await;
+    Status::resource_exhausted("its disk is full")
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_schema::peer::LogEntry;
+    use convoy_schema::peer::log_entry::Normal;
+    use convoy_schema::storage::LogId;
+
+    use super::*;
+
+    const PARTITION: GroupId = GroupId::partition(0);
+
+    fn headroom(free_mib: u64, is_needed: bool) -> Headroom {
+        let headroom = Headroom::default();
+        headroom.measured(Usage { free: free_mib << 20, ..Usage::default() }, is_needed);
+        headroom
+    }
+
+    /// A request with entry 10.
+    fn request(group: GroupId, body_bytes: Option<usize>, committed: u64) -> AppendRequest {
+        let id = |index| Some(LogId { term: 1, index });
+        let bodies = body_bytes.into_iter().map(|bytes| vec![0; bytes].into()).collect();
+        let payload = Some(Payload::Normal(Normal { bodies, ..Normal::default() }));
+        let entries = vec![LogEntry { id: id(10), payload }];
+        AppendRequest { group: group.0, entries, committed: id(committed), ..Default::default() }
+    }
+
+    #[test]
+    fn a_full_replica_refuses_mail_before_results_and_never_refuses_meta() {
+        for (free_mib, is_needed, group, body, committed, expected) in [
+            (16, false, PARTITION, Some(9), 9, true),
+            (7, false, PARTITION, Some(9), 9, false),
+            (7, false, GroupId::ACCOUNTING, None, 9, false),
+            (7, false, PARTITION, None, 9, true),
+            // A DSN that cannot be committed without this replica.
+            (7, true, PARTITION, Some(9), 9, true),
+            (7, true, GroupId::ACCOUNTING, None, 9, true),
+            // A backlog that this replica has missed.
+            (7, true, PARTITION, Some(9), 500, false),
+            (1, true, PARTITION, None, 9, false),
+            (0, false, GroupId::META, None, 9, true),
+        ] {
+            let found = headroom(free_mib, is_needed).admits(&request(group, body, committed));
+            assert_eq!(found, expected, "{free_mib} {is_needed} {group} {body:?} {committed}");
+        }
+        let heartbeat = AppendRequest { group: PARTITION.0, ..AppendRequest::default() };
+        assert!(headroom(0, false).admits(&heartbeat));
+    }
+
+    #[test]
+    fn entries_between_two_measurements_are_deducted() {
+        let (headroom, mail) = (headroom(22, false), request(PARTITION, Some(1 << 20), 9));
+        assert!((0..3).all(|_| headroom.admits(&mail)) && !headroom.is_exhausted());
+        assert!(!headroom.admits(&mail) && headroom.is_exhausted());
+    }
+
+    #[test]
+    fn a_snapshot_that_did_not_fit_postpones_only_its_group() {
+        let headroom = headroom(7, false);
+        headroom.postpone_snapshots(PARTITION, Duration::from_secs(60));
+        assert!(!headroom.admits_snapshot(PARTITION));
+        assert!(headroom.admits_snapshot(GroupId::partition(1)));
+    }
+}
