@@ -6,7 +6,7 @@
 //! evenly over zones, up to the replication factor. All other nodes are learners of the meta group,
 //! because every node needs its state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use convoy_base::id::{GroupId, NodeId};
 use convoy_state::meta::model::{Cluster, MemberLifecycle, Placement};
@@ -34,8 +34,7 @@ fn place(
     group: GroupId,
     leads: &mut BTreeMap<NodeId, usize>,
 ) -> Option<Placement> {
-    let staying = cluster.members.iter().filter(|(_, m)| m.standing != MemberLifecycle::Removing);
-    let mut rest: Vec<NodeId> = staying.map(|(node, _)| *node).collect();
+    let mut rest = candidates(cluster);
     rest.sort_by_key(|node| std::cmp::Reverse(weight(group, *node)));
     let mut nodes = take_voters(cluster, &mut rest);
     let fewest = nodes.iter().filter_map(|node| leads.get(node).map(|count| (*count, *node)));
@@ -48,6 +47,15 @@ fn place(
     }
     let learners = if group == GroupId::META { rest } else { Vec::new() };
     (!nodes.is_empty()).then_some(Placement { voters: nodes, learners, reached: false })
+}
+
+/// The members that stay. A node that has rejoined counts only once the earlier member at its
+/// address is being removed, because the two together would displace a healthy replica.
+fn candidates(cluster: &Cluster) -> Vec<NodeId> {
+    let staying = cluster.members.iter().filter(|(_, m)| m.standing != MemberLifecycle::Removing);
+    let mut addresses = BTreeSet::new();
+    let distinct = staying.filter(|(_, m)| m.address.is_empty() || addresses.insert(&m.address));
+    distinct.map(|(node, _)| *node).collect()
 }
 
 /// Selects a group's voters and removes them from `ranked`. Each step picks the first node whose
@@ -75,8 +83,6 @@ fn weight(group: GroupId, node: NodeId) -> [u8; 32] {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use convoy_state::meta::model::{Member, ReplicationFactor};
 
     use super::*;
@@ -104,6 +110,23 @@ mod tests {
             *leaders.entry(placement.voters[0]).or_default() += 1;
         }
         leaders
+    }
+
+    #[test]
+    fn a_node_that_rejoins_displaces_only_its_earlier_self() {
+        let (mut cluster, groups) = (cluster(1..=3), groups(14));
+        let at_mx3 =
+            |standing| Member { address: "mx3:2526".into(), standing, ..Member::default() };
+        cluster.members.insert(NodeId(3), at_mx3(MemberLifecycle::Active));
+        apply(&mut cluster, &groups);
+        cluster.members.insert(NodeId(4), at_mx3(MemberLifecycle::Active));
+        assert_eq!(apply(&mut cluster, &groups), 0);
+        cluster.members.insert(NodeId(3), at_mx3(MemberLifecycle::Removing));
+        apply(&mut cluster, &groups);
+        for placement in cluster.placement.values() {
+            let voters: BTreeSet<u64> = placement.voters.iter().map(|node| node.0).collect();
+            assert_eq!(voters, [1, 2, 4].into());
+        }
     }
 
     #[test]
