@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use convoy_tests::client::Client;
 use convoy_tests::cluster::{Cluster, ClusterSpec};
 use convoy_tests::node::eventually;
+use convoy_tests::shim::{Hang, Shim};
 use convoy_tests::sink::{Behaviour, Sink, Tls};
 use tempfile::TempDir;
 
@@ -36,7 +37,9 @@ impl Site {
              <domain *>\n smtp-hosts [127.0.0.1]:{}\n</domain>\n",
             sink.address.port()
         );
-        let spec = ClusterSpec { disk_mib, ..ClusterSpec::new(nodes, directory.path(), shared) };
+        let shim = Some(Shim::build(directory.path())?);
+        let spec =
+            ClusterSpec { shim, disk_mib, ..ClusterSpec::new(nodes, directory.path(), shared) };
         let cluster = Cluster::bootstrap(spec).await?;
         for queues in ["paused.example/*", "kept.example/*"] {
             cluster.mtactl(0, &["pause", "queue", queues]).await?;
@@ -187,6 +190,24 @@ async fn a_node_with_a_smaller_disk_falls_behind_and_catches_up() -> Result<()> 
     site.wait_for_free_disks().await?;
     site.wait_for_mail_from_clients(2).await?;
     site.cluster.wait_audited().await?;
+    site.check_that_no_write_failed()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_disk_hangs_while_the_others_fill_up_catches_up() -> Result<()> {
+    let mut site = Site::start(3, Some(128)).await?;
+    site.cluster.control(2)?.hang(Hang::Syncs, "spool")?;
+    let is_stalled = async || site.cluster.log(2).find("the disk of the store does not respond");
+    // An idle node notices nothing, so make it write.
+    site.cluster.submit_to(0, "a@kept.example").await?;
+    eventually("the node to notice", is_stalled).await?;
+    let at = |node| fill(&site.cluster, node, TOO_MANY);
+    let accepted = <[_; 2]>::from(tokio::try_join!(at(0), at(1))?).concat();
+    site.cluster.control(2)?.release()?;
+
+    site.deliver(&accepted).await?;
+    site.cluster.wait_redundant().await?;
+    site.wait_for_free_disks().await?;
     site.check_that_no_write_failed()
 }
 

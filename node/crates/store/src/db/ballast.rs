@@ -52,11 +52,13 @@ pub(super) struct Ballast {
 }
 
 impl Ballast {
-    /// Resizes the file as far as there is room, and returns `usage` as it is afterwards.
-    pub(super) fn adjust(&mut self, dir: &Path, usage: Usage) -> Usage {
+    /// Resizes the file as far as there is room beside the space that is `promised` to other
+    /// writes, and returns `usage` as it is afterwards.
+    pub(super) fn adjust(&mut self, dir: &Path, usage: Usage, promised: u64) -> Usage {
         let path = dir.join(NAME);
         let before = fs::metadata(&path).map_or(0, |file| file.len());
-        let mut ballast = self.next_size(before, &usage, monotonic());
+        let left = Usage { free: usage.free.saturating_sub(promised), ..usage };
+        let mut ballast = self.next_size(before, &left, monotonic());
         if ballast != before
             && let Err(error) = resize(&path, before, ballast)
         {

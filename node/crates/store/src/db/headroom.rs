@@ -58,10 +58,19 @@ impl State {
 }
 
 impl Headroom {
-    /// Records a measurement.
-    pub(crate) fn measured(&self, usage: Usage, is_needed: bool) {
+    /// The disk space that admitted writes may still take.
+    pub(super) fn promised(&self) -> u64 {
+        let state = self.0.lock();
+        2 * (state.carried + state.admitted)
+    }
+
+    /// Records a measurement. If the committer is busy, `progress` is the bytes written since the
+    /// last one: on a slow or hung disk, admitted entries wait through many measurements.
+    pub(crate) fn measured(&self, usage: Usage, progress: Option<u64>, is_needed: bool) {
         let mut state = self.0.lock();
-        state.carried = std::mem::take(&mut state.admitted);
+        let admitted = std::mem::take(&mut state.admitted);
+        let waiting = progress.map_or(0, |bytes| (state.carried + admitted).saturating_sub(bytes));
+        state.carried = waiting.max(admitted);
         (state.usage, state.is_needed) = (Some(usage), is_needed);
         if usage.for_replication() == 0 {
             state.exhausted_at = Some(monotonic());
@@ -132,7 +141,7 @@ mod tests {
 
     fn headroom(free_mib: u64, is_needed: bool) -> Headroom {
         let headroom = Headroom::default();
-        headroom.measured(Usage { free: free_mib << 20, ..Usage::default() }, is_needed);
+        headroom.measured(Usage { free: free_mib << 20, ..Usage::default() }, None, is_needed);
         headroom
     }
 
@@ -172,6 +181,17 @@ mod tests {
         let (headroom, mail) = (headroom(22, false), request(PARTITION, Some(1 << 20), 9));
         assert!((0..3).all(|_| headroom.admits(&mail)) && !headroom.is_exhausted());
         assert!(!headroom.admits(&mail) && headroom.is_exhausted());
+    }
+
+    #[test]
+    fn entries_that_wait_for_a_hung_disk_stay_deducted() {
+        let (headroom, mail) = (headroom(22, false), request(PARTITION, Some(1 << 20), 9));
+        let admits_after = |progress| {
+            headroom.measured(Usage { free: 22 << 20, ..Usage::default() }, progress, false);
+            headroom.admits(&mail)
+        };
+        assert_eq!([Some(0); 5].map(admits_after), [true, true, true, false, false]);
+        assert!(admits_after(Some(2 << 20)));
     }
 
     #[test]

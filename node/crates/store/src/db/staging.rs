@@ -195,12 +195,17 @@ impl Staged {
     /// Call it before passing the snapshot to Raft, while it can still be refused. This function
     /// blocks.
     pub(crate) fn complete(&self) -> Result<(), StoreError> {
-        if self.log.footprint().1 != self.log_changes {
-            // The new entries may have overwritten bodies of the snapshot.
-            let what = format!("the log of {} grew while a snapshot arrived", self.group);
-            return Err(StoreError::Files(what));
-        }
+        self.check_log()?;
         self.files.as_ref().map_or(Ok(()), |files| files.lock().complete().map_err(of_files))
+    }
+
+    /// Fails if entries were appended since staging began, because they may have overwritten
+    /// bodies of the snapshot. This method reads only memory.
+    pub(crate) fn check_log(&self) -> Result<(), StoreError> {
+        if self.log.footprint().1 == self.log_changes {
+            return Ok(());
+        }
+        Err(StoreError::Files(format!("the log of {} grew while a snapshot arrived", self.group)))
     }
 
     /// Makes the staged epoch the current state in one synced write. Returns the epoch and its

@@ -33,6 +33,18 @@ const OVERDRAFT_BYTES: u64 = 4 << 20;
 /// The room that a full disk must regain before it accepts mail again.
 const RESUME_BYTES: u64 = 4 << 20;
 
+/// What a reader thread finds out about the store.
+struct Measurement {
+    /// The bytes written since it was opened.
+    written: u64,
+    /// Whether the committer is in a write.
+    is_writing: bool,
+    usage: Usage,
+    /// Whether RocksDB delays writes.
+    is_stalled: bool,
+    headroom: Arc<Headroom>,
+}
+
 struct Monitor {
     pressure: watch::Sender<Pressure>,
     trend: Trend,
@@ -63,15 +75,17 @@ impl Monitor {
 
     async fn measure(&mut self, queue: &Queue) {
         let read = |database: &Arc<Database>| {
-            let (written, headroom) = (database.written_bytes(), Arc::clone(&database.headroom));
-            Ok::<_, StoreError>((written, database.measure()?, database.stalled(), headroom))
+            Ok::<_, StoreError>(Measurement {
+                written: database.written_bytes(),
+                is_writing: database.write_timer.running().is_some(),
+                usage: database.measure()?,
+                is_stalled: database.stalled(),
+                headroom: Arc::clone(&database.headroom),
+            })
         };
         self.last.0 = monotonic();
         match queue.reader.read(read).await {
-            Ok((written, usage, is_stalled, headroom)) => {
-                self.last.1 = written;
-                self.update(queue, usage, is_stalled, &headroom);
-            }
+            Ok(measurement) => self.update(queue, measurement),
             Err(StoreError::Closed) => {}
             Err(error) => {
                 tracing::warn!("cannot determine the free space of the queue's disk: {error}");
@@ -79,16 +93,18 @@ impl Monitor {
         }
     }
 
-    fn update(&mut self, queue: &Queue, usage: Usage, is_stalled: bool, headroom: &Headroom) {
+    fn update(&mut self, queue: &Queue, measurement: Measurement) {
+        let Measurement { written, is_writing, usage, is_stalled, headroom } = measurement;
+        let progress = written - std::mem::replace(&mut self.last.1, written);
         let recipients = queue.index.recipients();
         let room = usage.for_clients(recipients, queue.room.min_free_bytes);
         let was_full = matches!(*self.pressure.borrow(), Pressure::DiskFull { .. });
         let usable = if was_full && room < RESUME_BYTES { 0 } else { room };
-        let (at, written) = self.last;
+        let at = self.last.0;
         self.trend.add(Sample { at, level: room + usage.unwritten + usage.ballast, written });
         let QuorumRoom { share, full } = self.quorum_room(queue, usable);
         queue.room.measured(usable, share);
-        headroom.measured(usage, !full.0.is_empty());
+        headroom.measured(usage, is_writing.then_some(progress), !full.0.is_empty());
         self.report(queue, &usage, usable);
         report_exhaustion(queue, headroom.is_exhausted());
         self.publish(if usable == 0 {

@@ -48,6 +48,10 @@ const LEASE_MARGIN: Duration = Duration::from_millis(200);
 /// copies nothing.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long an incoming snapshot waits for the pending writes of its group.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+const APPEND_POLL: Duration = Duration::from_millis(10);
+
 /// How long to wait for a purge to complete.
 const PURGE_TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -224,8 +228,32 @@ impl Group {
             self.parts.fatal.report(&error.to_string());
             return Err(tonic::Status::failed_precondition(error.to_string()));
         }
+        let refused = |error: StoreError| tonic::Status::unavailable(error.to_string());
+        // A disk that hangs would only pile up the snapshot in the WAL and the write buffers.
+        let idle = async {
+            self.appended().await?;
+            self.parts.log.settled().await
+        };
+        let idle = tokio::time::timeout(IDLE_TIMEOUT, idle).await;
+        idle.map_err(|_| tonic::Status::unavailable("its disk does not respond"))?
+            .map_err(refused)?;
         let (applier, database) = (self.parts.applier.clone(), self.parts.database.clone());
-        snapshot_recv::stage(frames, format, applier, database).await
+        let staged = snapshot_recv::stage(frames, format, applier, database).await?;
+        // Raft treats a failed installation as fatal, so refuse now if the log is going to grow.
+        self.appended().await.and_then(|()| staged.check_log()).map_err(refused)?;
+        Ok(staged)
+    }
+
+    /// Waits until the log has the entries of all requests that were passed to Raft.
+    async fn appended(&self) -> Result<(), StoreError> {
+        let raft = self.raft();
+        loop {
+            let accepted = raft.with_raft_state(|state| state.log_ids.last().map(log_id)).await;
+            if accepted.map_err(|_| StoreError::Closed)? <= self.parts.log.extent().last {
+                return Ok(());
+            }
+            tokio::time::sleep(APPEND_POLL).await;
+        }
     }
 
     /// The group's id.

@@ -28,7 +28,7 @@ impl Database {
     /// Measures the disk and the store, and resizes the ballast file to match.
     pub(crate) fn measure(&self) -> Result<Usage, StoreError> {
         let usage = self.usage()?;
-        Ok(self.ballast.lock().adjust(self.dir(), usage))
+        Ok(self.ballast.lock().adjust(self.dir(), usage, self.headroom.promised()))
     }
 
     /// The disk and the store, without the ballast file.
