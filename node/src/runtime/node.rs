@@ -7,6 +7,7 @@
 //! it uses.
 
 mod components;
+mod roles;
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -25,14 +26,12 @@ use convoy_base::clock::Timestamp;
 use convoy_cluster::membership::reconciler::{Reconciler, TransferSummary};
 use convoy_cluster::pki::renewal;
 use convoy_cluster::tls::acme::{Acme, AcmeDeps};
-use convoy_cluster::tls::ticket_secrets;
 use convoy_config::ActiveConfigVersion;
 use convoy_config::settings::AcctTarget;
 use convoy_dns::precache;
 use convoy_ingress::Ingress;
-use convoy_secret::recipient_token::generate_secret;
 use convoy_state::api::Meta as _;
-use convoy_state::meta::learning::ensure_secret;
+use convoy_state::watchdog::Affects;
 use convoy_tls::cert::file_watch::FileSnapshot;
 use futures_util::FutureExt as _;
 use sd_notify::NotifyState;
@@ -140,9 +139,14 @@ impl Node {
         controls.certificates.loaded(&components.config.load());
         // Keep importing from the pickup directory during shutdown, for as long as SMTP clients are
         // served.
-        tasks.until_drained.push(components.runtime.spawn(components.ingress.pick_up()));
+        let picking_up = components.ingress.pick_up();
+        tasks.until_drained.push(components.runtime.spawn(async {
+            convoy_base::clock::confirmed().await;
+            picking_up.await;
+        }));
         let ports = Arc::new(admin_ports(&components, &controls));
         tasks.until_shutdown.extend(spawn_background_tasks(&components, &controls, &ports));
+        tasks.until_shutdown.extend(roles::spawn(&components, &ports, threads.arbiters()));
 
         let operator = OperatorServices::new(&ports, &components.queue, &components.ingress);
         let services = Services::start(
@@ -393,10 +397,11 @@ fn start_acme(
     let reloads = controls.reloader.in_force.subscribe();
     let ports = Arc::clone(admin_ports);
     let peer_keys = move || signing_keys::peer_key_ids(Arc::clone(&ports)).boxed();
+    let renewing = Arc::clone(&controls.acme).renew(peer_keys);
     [
         acme::start(Arc::clone(config), queue.clone(), Arc::clone(&controls.acme), reloads),
         runtime.spawn(Arc::clone(&controls.acme).follow()),
-        runtime.spawn(Arc::clone(&controls.acme).renew(peer_keys)),
+        runtime.spawn(queue.health().watchdog().watch("ACME client", Affects::META, renewing)),
     ]
 }
 
@@ -560,11 +565,8 @@ fn spawn_background_tasks(
     }
     let secrets = Arc::clone(&components.ticket_secrets);
     let resolver = Arc::clone(&resolvers.default);
-    let mut tasks = components.tls.spawn_tasks(runtime);
-    tasks.extend([
+    vec![
         runtime.spawn(sampler::run(Arc::clone(&admin_ports.monitor), ingress, sending)),
-        runtime.spawn(signing_keys::upkeep::run(Arc::clone(admin_ports))),
-        runtime.spawn(convoy_admin::end_expired_pauses(Arc::clone(admin_ports))),
         runtime.spawn(watch_actors(Arc::clone(&components.ingress))),
         runtime.spawn(components.ingress.watch_memory()),
         runtime.spawn(precache::refresh_forever(Arc::clone(config), resolver)),
@@ -573,15 +575,8 @@ fn spawn_background_tasks(
         runtime.spawn(Arc::clone(&controls.certificate_watcher).watch()),
         runtime.spawn(Arc::clone(&controls.reloader).watch_shared_config()),
         runtime.spawn(shared_tls::follow_secrets(queue.clone(), secrets)),
-        runtime.spawn(ticket_secrets::run(queue.clone())),
-        runtime.spawn(ensure_secret(queue.clone(), generate_secret)),
-        runtime.spawn(delivery.shape(queue.clone(), Arc::clone(&components.peers))),
         runtime.spawn(delivery.share_broken_tls(queue.clone())),
-        runtime.spawn(delivery.share_modes(queue.clone(), queue.clone())),
-        runtime.spawn(delivery.route_around_blocks(queue.clone())),
-        runtime.spawn(components.circuit_breakers()),
-    ]);
-    tasks
+    ]
 }
 
 /// Restarts actors that panicked, which actix does not do itself.

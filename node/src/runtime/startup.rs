@@ -141,7 +141,10 @@ async fn open_queue(
 ) -> Result<Arc<Queue>> {
     let opening = runtime.spawn(Queue::open_reporting(options, damage.clone()));
     let opened = opening.await.context("the async runtime has shut down")?;
-    let opened = opened.with_context(|| format!("cannot open the queue in {}", spool.display()))?;
+    let is_full = opened.as_ref().is_err_and(|error| error.to_string().contains("No space left"));
+    let advice = if is_full { " (delete 20 MB of other files from its disk)" } else { "" };
+    let opened =
+        opened.with_context(|| format!("cannot open the queue in {}{advice}", spool.display()))?;
     let credentials = Arc::clone(credentials);
     runtime
         .spawn_blocking(move || credentials.note_started())

@@ -45,6 +45,15 @@ pub fn restore(spool: &Path) {
     clock::set_reference(restored(&saved::path(spool), saved::uptime()).reference());
 }
 
+/// Like [`restore`], for a command that runs while the node is stopped. After a boot, nothing could
+/// confirm the time, so the command uses the system clock.
+pub fn restore_offline(spool: &Path) {
+    let reference = restored(&saved::path(spool), saved::uptime()).reference();
+    if reference.is_confirmed {
+        clock::set_reference(reference);
+    }
+}
+
 fn restored(path: &Path, uptime: Option<Duration>) -> Keeper {
     let (before, boot) = saved::read(path).unwrap_or_default();
     match uptime {

@@ -58,13 +58,19 @@ pub async fn run(me: NodeId, peers: Arc<dyn Peers>, health: Arc<MachineHealth>) 
 }
 
 async fn follow(node: NodeId, peers: Arc<dyn Peers>, health: Arc<MachineHealth>) {
+    let mut is_connected = false;
     loop {
         match timeout(TIMEOUT, ask(node, &*peers)).await {
+            // The time of the first answer includes the handshakes of the connection.
+            Ok(Some(_)) if !is_connected => is_connected = true,
             Ok(Some(answer)) => {
                 health.record(node, answer);
                 sleep(INTERVAL).await;
             }
-            Ok(None) | Err(_) => sleep(RETRY_INTERVAL).await,
+            Ok(None) | Err(_) => {
+                is_connected = false;
+                sleep(RETRY_INTERVAL).await;
+            }
         }
     }
 }

@@ -11,6 +11,8 @@ use convoy_base::id::{GroupId, NodeId};
 use convoy_schema::machine::{Cause, Impairment, Link, MachineReport};
 use parking_lot::Mutex;
 
+use crate::watchdog::Watchdog;
+
 /// A node that has not answered for this long has no report.
 const MAX_AGE: Duration = Duration::from_secs(5);
 /// The number of probes whose median is a link's round-trip time.
@@ -50,9 +52,15 @@ impl Peer {
 pub struct MachineHealth {
     own: Mutex<MachineReport>,
     peers: Mutex<BTreeMap<NodeId, Peer>>,
+    watchdog: Watchdog,
 }
 
 impl MachineHealth {
+    /// The watchdog of this node's tasks.
+    pub const fn watchdog(&self) -> &Watchdog {
+        &self.watchdog
+    }
+
     /// Changes this node's report.
     pub fn update(&self, change: impl FnOnce(&mut MachineReport)) {
         change(&mut self.own.lock());

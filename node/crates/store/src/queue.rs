@@ -38,7 +38,10 @@ use crate::db::{FatalHook, StoreError};
 use crate::forward::affinity::OptionalAffinity;
 use crate::forward::leader_cache::{self, LeaderCache};
 use crate::maintenance::disk_space::DiskBudget;
-use crate::maintenance::{housekeeping, replay_limit, replica_gc, suppression_expiry};
+use crate::maintenance::{
+    disk_stall, housekeeping, log_purge, pressure, reclaim, replay_limit, replica_gc,
+    suppression_expiry,
+};
 use crate::open::{LAYOUT, Opened, open_store};
 use crate::proposer::{AckWhen, ProposalFailure, ProposalReceipt, Proposer};
 use crate::raft::group::{Group, GroupDeps, Timing};
@@ -202,7 +205,7 @@ pub struct Queue {
     pub(crate) suspects: Arc<Suspects>,
     /// The directory of the store.
     pub(crate) dir: PathBuf,
-    log_bytes: u64,
+    pub(crate) log_bytes: u64,
     threads: Arc<Threads>,
     housekeeping: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -233,7 +236,9 @@ impl Queue {
         let mut opened = tokio::task::spawn_blocking(move || open_store(options, &damage))
             .await
             .map_err(|e| QueueError::Group(e.to_string()))??;
-        let (members, alone) = start_groups(&mut opened, node, timing, &peers, founder).await?;
+        let health = Arc::<MachineHealth>::default();
+        let (members, alone) =
+            start_groups(&mut opened, node, timing, &peers, founder, &health).await?;
         let groups = members.iter().map(|(id, member)| (*id, member.group.clone())).collect();
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
         let (pressure_tx, pressure) = watch::channel(Pressure::Normal);
@@ -241,7 +246,7 @@ impl Queue {
             members: Arc::new(members),
             groups: Arc::new(groups),
             peers,
-            health: Arc::default(),
+            health,
             index: opened.index,
             fresh: opened.fresh,
             texts: Arc::default(),
@@ -265,13 +270,13 @@ impl Queue {
             faults: bodies::Faults::default(),
             damage: opened.database.damage.clone(),
             suspects: Arc::clone(&opened.database.suspects),
-            dir: dir.clone(),
+            dir,
             log_bytes,
             threads: opened.threads,
             housekeeping: Mutex::default(),
         });
         queue.lead(&alone).await?;
-        let watching = housekeeping::watch_pressure(&queue, dir, pressure_tx);
+        let watching = pressure::spawn(&queue, pressure_tx).await;
         queue.spawn_background_tasks(watching, timing);
         Ok(queue)
     }
@@ -281,8 +286,9 @@ impl Queue {
         *self.housekeeping.lock() = vec![
             watching,
             housekeeping::expire(Arc::downgrade(self)),
-            housekeeping::bound_logs(Arc::downgrade(self), self.threads.committer.grown()),
-            housekeeping::drop_finished(self.reader.clone()),
+            log_purge::spawn(Arc::downgrade(self), self.threads.committer.grown()),
+            reclaim::spawn(Arc::downgrade(self)),
+            disk_stall::spawn(self),
             replay_limit::spawn(self.reader.clone()),
             meta::follow_addresses(self),
             ticks::spawn(Arc::clone(&self.groups), timing),
@@ -336,40 +342,6 @@ impl Queue {
         self.threads.stop(&self.reader).await;
     }
 
-    /// Purges the Raft logs that exceed their share of the disk. If the disk is full, purges every
-    /// entry that is not needed.
-    pub async fn bound_logs(&self) {
-        let full = matches!(*self.pressure.borrow(), Pressure::DiskFull { .. });
-        let log_bytes = if full { 0 } else { self.log_bytes };
-        let share = log_bytes / self.members.len().max(1) as u64;
-        let mut purges = Vec::new();
-        for LocalReplica { group, .. } in self.members.values() {
-            purges.extend(group.bound_log(share).await.map(|upto| group.wait_for_purge(upto)));
-        }
-        if let Err(error) = self.flush_body_buffer(join_all(purges)).await {
-            tracing::warn!(
-                "cannot flush the buffer of message bodies, write amplification will rise: {error}"
-            );
-        }
-        if let Err(error) = self.reader.read(|database| database.uncache_logs()).await {
-            tracing::debug!("cannot evict the write-ahead logs from the page cache: {error}");
-        }
-        if full && let Err(error) = self.reader.read(|database| database.reclaim()).await {
-            tracing::warn!("cannot reclaim disk space: {error}");
-        }
-    }
-
-    /// Flushes the write buffer of message bodies right after a purge, when few of them are still
-    /// live. If the buffer were left to fill up, every body received since the last purge would be
-    /// written to disk a second time.
-    async fn flush_body_buffer(&self, purged: impl Future) -> Result<(), StoreError> {
-        if self.reader.read(|database| database.should_flush_bodies()).await? {
-            purged.await;
-            self.reader.read(|database| database.flush_bodies()).await?;
-        }
-        Ok(())
-    }
-
     /// Proposes a command to its group's leader, forwarding it if necessary, and waits for the
     /// result. A command that is restricted to a term is never forwarded.
     pub(crate) async fn propose(
@@ -378,6 +350,9 @@ impl Queue {
         draft: Draft,
         mut when: AckWhen,
     ) -> Result<ProposalReceipt, ProposalFailure> {
+        if !self.may_store_stamps(LEADER_TIMEOUT).await {
+            return Err(ProposalFailure::NotLeader);
+        }
         if draft.term.is_some() {
             return self.propose_here(group, draft, when).await;
         }
@@ -414,7 +389,9 @@ impl Queue {
             Some(node) if node != self.node && !self.stopping.load(Ordering::Acquire) => {
                 self.propose_at(node, group, draft, when).await
             }
-            Some(_) | None => self.propose_here(group, draft.clone(), when).await,
+            Some(_) | None => {
+                self.unless_stepped_down(group, self.propose_here(group, draft.clone(), when)).await
+            }
         }
     }
 
@@ -459,6 +436,7 @@ async fn start_groups(
     timing: Timing,
     peers: &Arc<dyn Peers>,
     founder: bool,
+    health: &MachineHealth,
 ) -> Result<(BTreeMap<GroupId, LocalReplica>, Vec<Arc<Group>>), QueueError> {
     peers.learn(&addresses(&opened.meta.cluster.borrow()));
     let beats = HeartbeatBatcher::new(peers.clone());
@@ -481,7 +459,8 @@ async fn start_groups(
         if group.begin(founder).await.map_err(QueueError::Group)? {
             alone.push(group.clone());
         }
-        let proposer = Proposer::start(group.clone(), opened.meta.cluster.clone());
+        let level = opened.meta.cluster.clone();
+        let proposer = Proposer::start(group.clone(), level, health.watchdog());
         let (epoch, open_from) = (applier.epoch(), AtomicU64::default());
         let long_bodies = Semaphore::new(MAX_CONCURRENT_LARGE_BODIES);
         members.insert(id, LocalReplica { group, proposer, long_bodies, epoch, open_from });

@@ -31,6 +31,7 @@ pub fn force_new_cluster(path: &Path) -> Result<bool> {
         return Ok(false);
     };
     let spool = &opening.local.server.spool;
+    convoy_cluster::clock::restore_offline(spool);
     let credentials = Arc::new(Credentials::open(spool)?);
     let Some(card) = credentials.card() else {
         bail!("this node is not a member of a cluster, so there are no other members to remove");

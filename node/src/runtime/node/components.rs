@@ -1,6 +1,7 @@
 //! The components of a node, started in order: accounting, limits, delivery, and ingress last, so
 //! that no mail is accepted before it can be stored and sent.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
@@ -10,7 +11,7 @@ use convoy_base::id::QueueName;
 use convoy_cluster::egress::{self, Tunnels};
 use convoy_cluster::in_doubt::{Journal, PeerTransactions};
 use convoy_cluster::pki::credentials::Credentials;
-use convoy_cluster::{limits, probe};
+use convoy_cluster::{clock, limits, probe};
 use convoy_config::Config;
 use convoy_delivery::route::departures::ConfiguredDepartures;
 use convoy_delivery::{Delivery, DeliveryDeps};
@@ -19,6 +20,7 @@ use convoy_http::post::with_connection_reuse;
 use convoy_ingress::{Ingress, IngressDeps, SuppressionDeps, WarmUpDeps};
 use convoy_state::api::{DeliverySource, Meta as _, Peers};
 use convoy_state::learning::LearningOutbox;
+use convoy_state::watchdog::Affects;
 use convoy_store::Queue;
 use convoy_tls::acceptor::tickets::TicketSecrets;
 use tokio::runtime::Handle;
@@ -75,6 +77,7 @@ impl Components {
         let runtime = threads.runtime().clone();
         let OpenedNode { credentials, accounting_setup, peers, queue, config, .. } = opened;
         let probing = runtime.spawn(probe::run(queue.me(), Arc::clone(&peers), queue.health()));
+        let timekeeping = start_clock(&config.server.spool, &queue, &runtime);
         init_level(&queue, &runtime).await?;
         let started_with = Arc::new(config);
         let config = Arc::new(ArcSwap::new(Arc::clone(&started_with)));
@@ -92,7 +95,7 @@ impl Components {
         let (limits, limiting) = start_limits(&queue, &peers, &runtime);
         let InDoubtTracking { journal, peer_transactions, tasks: mut until_drained } =
             start_in_doubt_tracking(&started_with.server.spool, &queue, &runtime).await?;
-        until_drained.push(probing);
+        until_drained.extend([probing, timekeeping]);
         let tls = TlsServices::new(&queue, &resolvers.default, &config, &runtime);
         let tunnels = start_tunnels(&config, &queue, &peers, &runtime);
         let deps = delivery_deps(&queue, journal, &resolvers, &tls, &limits, &tunnels);
@@ -142,6 +145,17 @@ impl Components {
     }
 }
 
+/// Starts the task that decides which time the node uses. A single node has decided on return.
+fn start_clock(spool: &Path, queue: &Arc<Queue>, runtime: &Handle) -> JoinHandle<()> {
+    let beats = Arc::clone(queue);
+    let deps = clock::ClockDeps {
+        meta: queue.clone(),
+        heartbeat_times: Box::new(move || beats.heartbeat_times()),
+        groups: queue.clone(),
+    };
+    runtime.spawn(clock::start(spool, deps))
+}
+
 /// Initializes a new store to the newest cluster format version, before any mail is accepted.
 async fn init_level(queue: &Arc<Queue>, runtime: &Handle) -> Result<()> {
     let queue = Arc::clone(queue);
@@ -162,16 +176,15 @@ fn start_accounting(
     let webhooks = WebhookAdapter { config: Arc::clone(config), posting };
     let socket = config.load().server.admin_socket.clone();
     let collector = CollectorConnector { meta: queue.clone(), peers: queue.peers(), socket };
-    let accounting = Accounting::start(
+    setup.report_to(queue.health());
+    Arc::new(Accounting::start(
         setup,
         Arc::new(LearningOutbox::new(queue.clone(), queue.clone())),
         queue.clone(),
         Arc::clone(config),
         Arc::new(collector),
         Arc::new(webhooks),
-    );
-    accounting.give_way(queue.me(), queue.clone());
-    Arc::new(accounting)
+    ))
 }
 
 /// Starts the task that shares limits with the other nodes.
@@ -186,7 +199,8 @@ fn start_limits(
         peers: Arc::clone(peers),
         partitions: partitions::count(queue),
     });
-    let task = runtime.spawn(Arc::clone(&limits).run());
+    let (health, running) = (queue.health(), Arc::clone(&limits).run());
+    let task = runtime.spawn(health.watchdog().watch("limits task", Affects::Partitions, running));
     (limits, task)
 }
 

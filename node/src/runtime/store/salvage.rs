@@ -34,6 +34,7 @@ pub fn salvage(path: &Path, others_are_lost: bool) -> Result<bool> {
         return Ok(false);
     };
     let (config, spool) = (&opening.local, &opening.local.server.spool);
+    convoy_cluster::clock::restore_offline(spool);
     let credentials = Arc::new(Credentials::open(spool)?);
     if !others_are_lost && !repair::peers(spool, &credentials).is_empty() {
         bail!(HAS_PEERS);

@@ -188,6 +188,12 @@ impl Keeper {
             None => Phase::Starting { since, floor, quorum_since },
         };
         self.now.time = first.unwrap_or(self.now.time);
+        // The others may have stamped mail with an earlier time, for lack of a majority.
+        if let (Some(first), Some(used)) = (first, seen.confirmed_times().min())
+            && used + TOLERANCE < first
+        {
+            self.now.skipped = Skipped { from: used, length: first.since(used) };
+        }
         first.is_some()
     }
 
@@ -225,10 +231,13 @@ impl Keeper {
     }
 
     /// Sets the time. If no majority had agreed with the old one, it may have been behind all
-    /// along, and the mail that it stamped is younger than it now looks.
+    /// along, and the mail that it stamped is younger than it now looks. Such steps add up.
     fn step(&mut self, time: Timestamp) {
-        let skipped = Skipped { from: self.now.time, length: time.since(self.now.time) };
-        self.now.skipped = if self.now.is_agreed { Skipped::default() } else { skipped };
+        let (old, skipped) = (self.now.time, &mut self.now.skipped);
+        if !self.now.is_agreed {
+            skipped.from = if time > old { old } else { skipped.from };
+            skipped.length = (skipped.length + time.since(old)).saturating_sub(old.since(time));
+        }
         (self.now.time, self.candidate) = (time, None);
     }
 

@@ -180,7 +180,7 @@ async fn missing_expired_and_foreign_certificates_are_rejected() {
     let refusal = fixture.refusal(Some(&expired)).await;
     assert!(refusal.contains("CertificateExpired"), "{refusal}");
 
-    let future = fixture.node(2, now + DAY * 2);
+    let future = fixture.authority().operator("anna", Role::Admin, now + DAY * 2, DAY).unwrap();
     let refusal = fixture.refusal(Some(&future)).await;
     assert!(refusal.contains("alert"), "{refusal}");
 
@@ -188,6 +188,15 @@ async fn missing_expired_and_foreign_certificates_are_rejected() {
     let other = ClusterCa::of(&other).unwrap().operator("anna", Role::Admin, now, DAY).unwrap();
     let refusal = fixture.refusal(Some(&other)).await;
     assert!(refusal.contains("alert"), "{refusal}");
+}
+
+/// A node whose time is behind has to connect in order to learn the right one.
+#[tokio::test]
+async fn a_node_certificate_that_is_not_yet_valid_is_accepted() {
+    let mut fixture = Fixture::start().await;
+    let future = fixture.node(2, Timestamp::now() + DAY * 2);
+    let _there = fixture.client(Some(&future)).await.unwrap();
+    assert_eq!(fixture.next().await.connect_info(), Caller::Known(Peer::Node(NodeId(2))));
 }
 
 #[tokio::test]

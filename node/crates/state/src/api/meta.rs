@@ -81,8 +81,7 @@ pub trait Meta: Send + Sync + 'static {
     /// The leader of `group`, as far as this node knows.
     fn leader(&self, group: GroupId) -> Option<NodeId>;
 
-    /// The time to use for shared state: this node's clock, or that of the majority of nodes if the
-    /// local clock is far off.
+    /// The time to use for shared state. Fakes override it.
     fn now(&self) -> Timestamp {
         Timestamp::now()
     }

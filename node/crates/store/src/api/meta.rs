@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
 use convoy_schema::admin::{ActionsReply, ActionsRequest};
 use convoy_schema::objects::{Suppression, SuppressionPage};
@@ -161,10 +160,6 @@ impl Meta for Queue {
 
     fn leader(&self, group: GroupId) -> Option<NodeId> {
         self.leader_of(group)
-    }
-
-    fn now(&self) -> Timestamp {
-        self.groups.get(&GroupId::META).map_or_else(Timestamp::now, |meta| meta.now())
     }
 
     fn health(&self) -> Arc<MachineHealth> {

@@ -465,7 +465,9 @@ impl Tail {
     fn purgeable(&self, limit_bytes: u64) -> Option<u64> {
         let is_worthwhile = self.purges_eagerly || self.size.total() >= MIN_PURGE_BYTES;
         let known = is_worthwhile.then_some(self.everywhere);
-        let upto = known.max(self.beyond(limit_bytes)).max(self.expired)?.min(self.applied);
+        // A member that is receiving a snapshot needs the entries after it, however long it takes.
+        let expired = self.expired.filter(|_| self.lacking.is_none_or(|index| index >= self.first));
+        let upto = known.max(self.beyond(limit_bytes)).max(expired)?.min(self.applied);
         (upto >= self.first).then_some(upto)
     }
 

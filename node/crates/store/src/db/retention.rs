@@ -40,7 +40,9 @@ impl Retention {
     /// The index up to which the log is due to be purged. All members have it up to `everywhere`.
     pub(super) fn due(&self, now: Instant, everywhere: u64, is_replaceable: bool) -> Option<u64> {
         let for_lagging = self.older_than(if is_replaceable { REPLACEABLE } else { LONGEST }, now);
-        self.older_than(REPLICATED, now).map(|upto| upto.min(everywhere)).max(for_lagging)
+        // The purge includes the younger entries, or the next one would be due a second later.
+        let newest = self.older_than(REPLICATED, now).and(self.0.back());
+        newest.map(|(_, upto)| everywhere.min(*upto)).max(for_lagging)
     }
 
     /// Whether the result of [`Self::due`] depends on the size of a snapshot.
@@ -75,8 +77,8 @@ mod tests {
         }
         for (second, everywhere, snapshot_mib, expected) in [
             (9, 9, 0, None),
-            (10, 9, 0, Some(5)),
-            (15, 9, 0, Some(9)),
+            (10, 9, 0, Some(9)),
+            (15, 7, 0, Some(7)),
             (19, 2, 0, Some(2)),
             (20, 2, 50, Some(5)),
             (20, 2, 51, Some(2)),

@@ -119,7 +119,9 @@ impl Reclaimer {
             return Ok(false);
         }
         let logs: u64 = queue.groups.values().map(|group| group.log().size_bytes()).sum();
-        let live = queue.index.recipients() * RECIPIENT_BYTES + logs;
+        let outboxes = |database: &Arc<Database>| Ok::<_, StoreError>(database.outbox_bytes());
+        let outboxes = queue.reader.read(outboxes).await?;
+        let live = queue.index.recipients() * RECIPIENT_BYTES + logs + outboxes;
         let tables = |database: &Arc<Database>| database.table_bytes(&Database::MAIL_FAMILIES);
         let wait = compaction_wait(queue.reader.read(tables).await?.min(live), is_full);
         if !self.deleted_rows.is_due(true, wait, monotonic())

@@ -17,6 +17,7 @@ use convoy_base::id::NodeId;
 use convoy_schema::peer::peer_client::PeerClient;
 use convoy_schema::peer::{PositionReply, PositionRequest};
 use convoy_schema::storage as proto;
+use convoy_state::api::MAX_ELECTION_TIMEOUT;
 use convoy_state::damage::FileKind;
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver as _;
@@ -86,7 +87,10 @@ impl Group {
         drop(self.replace(Core::start(&self.parts, &self.promised).await?));
         group::watch(self);
         // A lease that the lost replica granted may not have ended.
-        self.promise(None, self.parts.beats.offer.length());
+        // With over three nodes, its holder need not be among those that have answered.
+        let is_large = self.parts.peers.known().len() > 3;
+        let length = if is_large { MAX_ELECTION_TIMEOUT } else { self.parts.beats.offer.length() };
+        self.promise(None, length);
         self.parts.log.end_rejoining();
         Ok(())
     }

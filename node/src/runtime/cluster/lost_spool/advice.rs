@@ -56,7 +56,7 @@ impl Loss {
              If a volume is not mounted, mount it and start the node again.\n\
              {}\
              To start as a new single node instead, without the cluster's suppression lists, users \
-             and settings:\n  {}",
+             and settings, remove any cluster-join from the configuration and run:\n  {}",
             self.evidence,
             self.how_to_rejoin(invocation),
             self.command(invocation, "--forget-cluster", true)

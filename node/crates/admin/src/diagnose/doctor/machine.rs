@@ -68,7 +68,10 @@ pub(super) fn add_findings(found: &mut Vec<DoctorFinding>, of_machine: Vec<Findi
             HealthLevel::Ok | HealthLevel::Warning => check.warning(text, fix),
             HealthLevel::Critical => check.error(text, fix),
         };
-        found.retain(|one| one.check != finding.check || one.status() != DoctorStatus::Ok);
+        // A node with a stalled disk is ready, but may not be able to store what it accepts.
+        let node = (subject == Subject::Sync).then(|| Check::Node.ok("").check);
+        let is_concerned = |check: &String| *check == finding.check || Some(check) == node.as_ref();
+        found.retain(|one| !is_concerned(&one.check) || one.status() != DoctorStatus::Ok);
         found.push(finding);
     }
 }

@@ -203,6 +203,27 @@ fn a_single_node_accepts_a_jump_after_an_hour_and_does_not_age_mail_by_it() {
 }
 
 #[test]
+fn a_later_correction_does_not_age_mail_by_an_earlier_jump() {
+    for correction in [120, -120] {
+        let mut node = Simulation::running(1);
+        node.run(HOUR + 1, &[6 * DAY]);
+        node.run(HOUR + 1, &[6 * DAY + correction]);
+        assert_eq!(node.skipped(0), 6 * DAY + correction);
+    }
+}
+
+#[test]
+fn a_late_member_does_not_age_the_mail_that_the_others_stamped_too_early() {
+    let mut cluster = Simulation::boot(&[0, -1800, DOWN]);
+    cluster.run(10, &[0, -1800, DOWN]);
+    assert_eq!(cluster.node(0).0, -1800);
+    cluster.keepers[2] = cluster.booted(0);
+    cluster.run(10, &[0, -1800, 0]);
+    cluster.check(0, &[Right, Wrong, Right]);
+    assert_eq!([0, 1, 2].map(|node| cluster.skipped(node)), [1800; 3]);
+}
+
+#[test]
 fn another_jump_restarts_the_hold() {
     for between in [0, 2 * DAY] {
         let mut node = Simulation::running(1);

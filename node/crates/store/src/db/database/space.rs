@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use convoy_base::id::GroupId;
 use convoy_state::machine::Table;
-use rocksdb::{BottommostLevelCompaction, CompactOptions};
+use rocksdb::{BottommostLevelCompaction, CompactOptions, Range};
 
 use super::{Database, Family};
 use crate::db::reserve::Usage;
@@ -42,6 +42,13 @@ impl Database {
     /// The size of the table files of these families.
     pub(crate) fn table_bytes(&self, families: &[Family]) -> Result<u64, StoreError> {
         self.sum(families, "rocksdb.live-sst-files-size")
+    }
+
+    /// The size of the partitions' outboxes in table files. They grow while accounting is stopped.
+    pub(crate) fn outbox_bytes(&self) -> u64 {
+        let from = GroupId::partition(0).0.to_be_bytes();
+        let (family, ranges) = (Family::Table(Table::Outbox), [Range::new(&from, &[u8::MAX; 4])]);
+        self.db.get_approximate_sizes_cf(self.family(family), &ranges).iter().sum()
     }
 
     pub(super) fn sum(&self, families: &[Family], property: &str) -> Result<u64, StoreError> {
@@ -127,7 +134,10 @@ impl Database {
         }
         let (from, to) = (group.0.to_be_bytes(), keys::group_end(group));
         for family in Family::ALL.into_iter().filter(|family| *family != Family::Meta) {
-            self.db.compact_range_cf(self.family(family), Some(from), Some(to));
+            // The compaction also rewrites the rows of other groups that share a file.
+            if self.table_bytes(&[family])? < self.room_after_flush()? {
+                self.db.compact_range_cf(self.family(family), Some(from), Some(to));
+            }
         }
         Ok(())
     }
