@@ -107,8 +107,12 @@ async fn round_trips_are_shown_and_too_long_ones_are_a_warning() -> Result<()> {
     ensure!(status.await?.contains("but the timeouts allow 150 ms"));
     cluster.set_round_trip(Duration::from_millis(30))?;
     wait_for(&cluster, STATUS, |text| !text.contains("timeouts allow")).await?;
-    let seconds = metric(&cluster, 0, r#"convoy_peer_round_trip_seconds{peer="n2"}"#).await?;
-    ensure!((0.03..1.0).contains(&seconds), "{seconds}");
+    // The median may still be that of the probes from before the first delay.
+    eventually("a round trip of 30 ms", async || {
+        let seconds = metric(&cluster, 0, r#"convoy_peer_round_trip_seconds{peer="n2"}"#).await;
+        seconds.ok().filter(|seconds| (0.03..0.15).contains(seconds))
+    })
+    .await?;
 
     cluster.kill(2).await?;
     let status = wait_for(&cluster, STATUS, |text| !text.contains("Round trip from n3")).await?;
