@@ -34,7 +34,7 @@ run: build run/smtp-cert.pem ## start a node in the foreground with the sample c
 	cd run && exec $(BIN)/mtad --config ../deploy/sample/config
 
 check: setup-check lint build-tests ## run the linters and the quick tests
-	$(NEXTEST) -E '$(QUICK_TESTS)'
+	$(IN_MEMORY) $(NEXTEST) -E '$(QUICK_TESTS)'
 
 test: setup-test lint build-tests ## run all checks and tests
 	$(NEXTEST) -E 'not ($(CANNOT_RUN))'
