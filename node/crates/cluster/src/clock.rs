@@ -7,6 +7,7 @@ mod saved;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use convoy_base::clock::{self, Instant, Timestamp, monotonic};
@@ -15,7 +16,7 @@ use convoy_schema::machine::{Cause, Clock, ClockState};
 use convoy_state::api::{Meta, RaftGroups};
 use convoy_state::health::Answer;
 use tokio::task::JoinHandle;
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 
 use self::keeper::{Keeper, MAX_READING_AGE, Memory, Observation, Reading};
 
@@ -76,6 +77,7 @@ pub fn start(spool: &Path, deps: ClockDeps) -> impl Future<Output = ()> + Send +
         path,
         logged: ClockState::Right,
         saving: None,
+        save_fails: Arc::default(),
     };
     driver.decide();
     async move {
@@ -97,6 +99,8 @@ struct Driver {
     logged: ClockState,
     /// The latest write of the file.
     saving: Option<(Memory, JoinHandle<()>)>,
+    /// Whether the latest finished write has failed.
+    save_fails: Arc<AtomicBool>,
 }
 
 impl Driver {
@@ -155,16 +159,26 @@ impl Driver {
             write.is_finished() && (has_changed || age >= SAVE_INTERVAL)
         });
         if is_due {
-            let path = self.path.clone();
+            let (path, fails) = (self.path.clone(), Arc::clone(&self.save_fails));
             let write = tokio::task::spawn_blocking(move || {
                 let boot = saved::boot_id().unwrap_or_default();
-                if let Err(error) = saved::write(&path, memory, &boot) {
-                    debug!("cannot write {}: {error}", path.display());
+                if let Some(error) = first_failure(&fails, saved::write(&path, memory, &boot)) {
+                    warn!(
+                        "cannot write {}: {error}; after a restart, the node may not notice that \
+                         its clock has jumped",
+                        path.display()
+                    );
                 }
             });
             self.saving = Some((memory, write));
         }
     }
+}
+
+/// The error of a write, unless the write before it has failed too.
+fn first_failure<E>(fails: &AtomicBool, written: Result<(), E>) -> Option<E> {
+    let has_failed = fails.swap(written.is_err(), Ordering::Relaxed);
+    written.err().filter(|_| !has_failed)
 }
 
 /// The reading in a recent answer to a probe.
@@ -233,5 +247,13 @@ mod tests {
         ] {
             assert_eq!(offset(offset_ms), expected);
         }
+    }
+
+    #[test]
+    fn a_run_of_failed_writes_is_reported_once() {
+        let fails = AtomicBool::new(false);
+        let writes = [Ok(()), Err(1), Err(2), Ok(()), Err(3)].into_iter();
+        let reported: Vec<_> = writes.filter_map(|it| first_failure(&fails, it)).collect();
+        assert_eq!(reported, [1, 3]);
     }
 }

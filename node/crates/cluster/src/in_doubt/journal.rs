@@ -8,7 +8,8 @@
 //! committed, so marking it as in doubt has no effect.
 //!
 //! The session writes its record itself, so that it is in the file before the final dot is sent.
-//! The file has its own lock: a write that hangs blocks that session's thread, but no other.
+//! The file has its own lock: a write that hangs blocks that session's thread, and delays each
+//! write of another thread by `MAX_WRITE_WAIT`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
