@@ -73,7 +73,7 @@ async fn print(
 }
 
 /// Prints the warning of a response to standard error. Returns false if it has none.
-fn warn<T>(response: &Response<T>) -> bool {
+pub(super) fn warn<T>(response: &Response<T>) -> bool {
     let warning = response.metadata().get(WARNING_KEY).and_then(|text| text.to_str().ok());
     warning.inspect(|text| eprintln!("mtactl: warning: {}", plain(text))).is_some()
 }

@@ -385,11 +385,12 @@ fn names(nodes: &[u64]) -> String {
 fn fault_tolerance(reply: &ClusterStatusReply) -> String {
     let reachable: Vec<u64> =
         reply.members.iter().filter(|m| m.reachable).map(|m| m.node).collect();
-    let risky: Vec<u64> =
-        reachable.iter().copied().filter(|node| !reply.can_lose.contains(node)).collect();
-    match (reply.can_lose_any, reply.can_lose.is_empty()) {
-        (0, true) => "Can lose: no node".to_owned(),
-        (0, false) => format!("Can lose: one of {}; not {}", names(&reply.can_lose), names(&risky)),
+    let risky = reachable.iter().filter(|node| !reply.can_lose.contains(node));
+    let risky = risky.map(|node| format!("n{node}")).collect::<Vec<_>>().join(" or ");
+    match (reply.can_lose_any, reply.can_lose.as_slice()) {
+        (0, []) => "Can lose: no node".to_owned(),
+        (0, [only]) => format!("Can lose: only n{only}; not {risky}"),
+        (0, some) => format!("Can lose: one of {}; not {risky}", names(some)),
         (1, _) => format!("Can lose: any one of {}", names(&reachable)),
         (any, _) => format!("Can lose: any {any} of {}", names(&reachable)),
     }

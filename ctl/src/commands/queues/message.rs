@@ -4,13 +4,15 @@ use convoy_schema::admin::{AcctRow, MessageReply, MessageRequest, RecipientState
 use serde_json::{Value, json};
 
 use crate::client::Client;
-use crate::commands::CommandStatus;
+use crate::commands::{CommandStatus, events};
 use crate::format::{kbytes, plain, time, time_zoned};
 use crate::missing;
 use crate::output::{CommandOutput, Output};
 
 pub(crate) async fn message(mut client: Client, output: &Output, id: String) -> CommandStatus {
-    let reply = client.message(MessageRequest { id, in_files: false }).await?.into_inner();
+    let response = client.message(MessageRequest { id, in_files: false }).await?;
+    events::warn(&response);
+    let reply = response.into_inner();
     Ok(output.answer(&CommandOutput::data(text(&reply), data(&reply)))?)
 }
 

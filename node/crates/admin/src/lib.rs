@@ -25,7 +25,9 @@ pub mod tls;
 pub mod web;
 
 pub use self::accounting::lag::AccountingLag;
-pub use self::cluster::machines::{Service as MachineService, Unwritable};
+pub use self::cluster::machines::{
+    Service as MachineService, Unwritable, disks_stall_all_partitions,
+};
 pub use self::diagnose::preflight::sources::is_public;
 pub use self::ports::Ports;
 pub use self::queues::pause::expiry::run as end_expired_pauses;

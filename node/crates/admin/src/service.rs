@@ -158,7 +158,12 @@ impl Admin for Service {
     async fn message(&self, request: Request<proto::MessageRequest>) -> Reply<proto::MessageReply> {
         let (scope, with_past) = (Scope::of(&request), !caller::is_node(&request));
         let request = request.into_inner();
-        reply(async move { message::message(&self.ports, scope, with_past, &request).await }).await
+        let mut response = reply(message::message(&self.ports, scope, with_past, &request)).await?;
+        // The text about a finished message already has the warning.
+        if with_past && response.get_ref().finished.is_empty() {
+            accounting::lag::AccountingLag::of(&self.ports).write(response.metadata_mut());
+        }
+        Ok(response)
     }
 
     type MessageContentStream = Stream<proto::ContentPiece>;

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result};
 use convoy_admin::node::health::{self, Unready};
 use convoy_admin::node::probes::Probes;
 use convoy_admin::ports::{CertificateExpiry, HealthPort, Leadership, NodeSnapshot};
-use convoy_admin::{Ports, Unwritable};
+use convoy_admin::{Ports, Unwritable, disks_stall_all_partitions};
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_ingress::Ingress;
 use convoy_state::api::{DeliverySource as _, Meta as _, RaftGroups};
@@ -48,6 +48,9 @@ pub(crate) fn unready_reason(
     snapshot: &NodeSnapshot,
 ) -> Option<Unready> {
     let refusing = health::ready(snapshot, &leaderships(queue), is_leaving(queue)).err();
+    let is_stalled =
+        || disks_stall_all_partitions(queue.me(), &queue.health(), &RaftGroups::figures(queue));
+    let refusing = refusing.or_else(|| is_stalled().then_some(Unready::Stalled));
     refusing.or_else(|| (!ingress.is_serving()).then_some(Unready::CatchingUp))
 }
 

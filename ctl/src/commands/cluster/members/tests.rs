@@ -94,7 +94,9 @@ fn a_node_that_is_rebuilding_its_store_is_not_to_be_replaced() {
 fn fault_tolerance_is_shown_as_a_sentence() {
     for (any, single, expected) in [
         (0, vec![], "Can lose: no node"),
-        (0, vec![2], "Can lose: one of n2; not n1"),
+        (0, vec![2], "Can lose: only n2; not n1"),
+        (0, vec![3], "Can lose: only n3; not n1 or n2"),
+        (0, vec![2, 3], "Can lose: one of n2 n3; not n1"),
         (1, vec![1, 2], "Can lose: any one of n1 n2"),
         (2, vec![1, 2], "Can lose: any 2 of n1 n2"),
     ] {

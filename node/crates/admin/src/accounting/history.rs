@@ -57,6 +57,9 @@ pub(crate) async fn search(
     if let Some(reason) = failure {
         lag.add(&reason);
     }
+    if scope == Scope::Everywhere && reply.timelines.is_empty() && request.page_token.is_empty() {
+        lag.add_unreported(ports, scope).await;
+    }
     Ok(proto::HistoryReply { warning: lag.warning, ..reply })
 }
 

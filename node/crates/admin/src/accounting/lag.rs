@@ -3,16 +3,22 @@
 use std::time::Duration;
 
 use convoy_base::id::{GroupId, NodeId};
+use convoy_schema::admin::AcctStatusRequest;
 use convoy_schema::format;
 use convoy_schema::machine::MachineReport;
 use convoy_state::model::RaftGroupStatus;
 use tonic::metadata::MetadataMap;
 
 use crate::ports::Ports;
+use crate::rpc::fan_out::{self, Peer, Scope};
 
 /// Rows normally reach the collector within this time.
 const NORMAL: Duration = Duration::from_secs(1);
-/// The keys of the response metadata of the `events` call.
+/// A longer wait of a row is in the reports that this node has.
+const REPORTED_AFTER_S: u64 = 3;
+/// How long a node may take to say whether rows are waiting.
+const ASK_TIMEOUT: Duration = Duration::from_millis(500);
+/// The keys of the response metadata of the `events` and `message` calls.
 const SECONDS_KEY: &str = "convoy-lag-seconds";
 const WARNING_KEY: &str = "convoy-warning";
 const WARNING_PREFIX: &str = "recent events may be missing: ";
@@ -57,6 +63,14 @@ impl AccountingLag {
         lag
     }
 
+    /// For a reader who has found nothing: also warns of rows that have waited too briefly to be in
+    /// the reports.
+    pub(crate) async fn add_unreported(&mut self, ports: &Ports, scope: Scope) {
+        if self.warning.is_empty() && may_have_waiting_rows(ports, scope).await {
+            self.add(&format!("those of the last {REPORTED_AFTER_S}s are still being collected"));
+        }
+    }
+
     /// Adds a reason to the warning.
     pub(crate) fn add(&mut self, reason: &str) {
         self.warning += if self.warning.is_empty() { WARNING_PREFIX } else { "; " };
@@ -80,9 +94,45 @@ impl AccountingLag {
     }
 }
 
+/// Asks this node and the others in `scope` that answer its probes.
+async fn may_have_waiting_rows(ports: &Ports, scope: Scope) -> bool {
+    let answers = ports.meta.health().answers();
+    let is_asked = |node: NodeId| scope == Scope::Everywhere && answers.contains_key(&node);
+    let ask = |mut peer: Peer| async move {
+        Ok(peer.acct_status(AcctStatusRequest {}).await?.into_inner().waiting_rows)
+    };
+    let (own, (others, missing)) = tokio::join!(
+        tokio::time::timeout(ASK_TIMEOUT, ports.accounting.figures()),
+        fan_out::call_some(ports, ASK_TIMEOUT, is_asked, ask)
+    );
+    own.ok().is_none_or(|own| own.here.waiting_rows > 0)
+        || others.iter().any(|(_, rows)| *rows > 0)
+        || !missing.is_empty()
+}
+
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use convoy_config::Config;
+
     use super::*;
+    use crate::testing::{Accounting, Runtime, ports};
+
+    #[tokio::test]
+    async fn rows_that_no_report_has_yet_cause_a_warning() {
+        let waiting = "those of the last 3s are still being collected";
+        for (is_drained, hangs, expected) in
+            [(true, false, ""), (false, false, waiting), (true, true, waiting)]
+        {
+            let accounting = Accounting { is_drained, hangs: hangs.into(), ..Default::default() };
+            let runtime = Arc::new(Runtime::new(Config::from_text("").unwrap()));
+            let ports = Ports { accounting: Arc::new(accounting), ..ports(runtime) };
+            let mut lag = AccountingLag::default();
+            lag.add_unreported(&ports, Scope::Everywhere).await;
+            assert_eq!(lag.warning.trim_start_matches(WARNING_PREFIX), expected);
+        }
+    }
 
     #[test]
     fn a_reader_is_warned_of_waiting_rows_and_of_groups_that_cannot_report_theirs() {

@@ -16,7 +16,8 @@ use convoy_state::model::RaftGroupStatus;
 use tonic::{Request, Response, Status};
 
 use self::findings::Survey;
-pub(crate) use self::findings::{Finding, Subject};
+pub(crate) use self::findings::{Finding, Subject, size};
+use super::quorum::has_majority;
 use crate::ports::Ports;
 
 /// The machine service of a node.
@@ -61,6 +62,7 @@ fn survey(ports: &Ports) -> Survey {
     let all = others.map(|(node, answer)| (node, answer.report)).chain([(me, Some(health.own()))]);
     Survey {
         reports: all.map(|(node, report)| (node, report.map(tidy))).collect(),
+        members: cluster.members.len(),
         max_round_trip: ports.runtime.config().cluster_timing.max_round_trip(),
     }
 }
@@ -78,16 +80,18 @@ pub(crate) fn warnings(ports: &Ports, nodes: impl Iterator<Item = NodeId>) -> Ve
 
 /// The nodes that could not store a log entry now. While a group is idle, their replicas have
 /// every entry, so its leader takes them to be in sync.
+#[derive(Default)]
 pub struct Unwritable(BTreeSet<NodeId>);
 
 impl Unwritable {
     /// Finds the nodes in the reports that the node `me` has.
     #[must_use]
     pub fn new(me: NodeId, health: &MachineHealth) -> Self {
-        let others = health.answers().into_iter();
-        let others = others.filter_map(|(node, answer)| Some((node, answer.report?)));
-        let all = others.chain([(me, health.own())]);
-        Self(all.filter(|(_, report)| !stores_entries(report)).map(|(node, _)| node).collect())
+        Self(impaired(me, health, &[Cause::StalledDisk, Cause::FullDisk]))
+    }
+
+    pub(crate) fn contains(&self, node: NodeId) -> bool {
+        self.0.contains(&node)
     }
 
     /// Takes the nodes out of a group's in-sync replicas. A sole voter is in sync with itself.
@@ -98,11 +102,29 @@ impl Unwritable {
     }
 }
 
-fn stores_entries(report: &MachineReport) -> bool {
-    report
-        .impairments
-        .iter()
-        .all(|one| !matches!(one.cause(), Cause::StalledDisk | Cause::FullDisk))
+/// Whether stalled disks leave no partition with a majority, so that no message can be stored.
+#[must_use]
+pub fn disks_stall_all_partitions(
+    me: NodeId,
+    health: &MachineHealth,
+    groups: &[RaftGroupStatus],
+) -> bool {
+    let stalled = impaired(me, health, &[Cause::StalledDisk]);
+    let is_blocked = |it: &RaftGroupStatus| {
+        !it.voters.is_empty() && !has_majority(&it.voters, &(&it.voters - &stalled))
+    };
+    let mut partitions = groups.iter().filter(|it| it.group.is_partition()).peekable();
+    partitions.peek().is_some() && partitions.all(is_blocked)
+}
+
+/// The nodes that have one of `causes`, according to the reports that the node `me` has.
+fn impaired(me: NodeId, health: &MachineHealth, causes: &[Cause]) -> BTreeSet<NodeId> {
+    let others = health.answers().into_iter();
+    let others = others.filter_map(|(node, answer)| Some((node, answer.report?)));
+    let has_cause =
+        |report: &MachineReport| report.impairments.iter().any(|one| causes.contains(&one.cause()));
+    let all = others.chain([(me, health.own())]);
+    all.filter(|(_, report)| has_cause(report)).map(|(node, _)| node).collect()
 }
 
 #[cfg(test)]
@@ -110,6 +132,7 @@ mod tests {
     use std::time::Duration;
 
     use convoy_base::clock::monotonic;
+    use convoy_base::id::GroupId;
     use convoy_state::health::Answer;
     use convoy_state::model::InSync;
 
@@ -131,5 +154,28 @@ mod tests {
         let mut group = RaftGroupStatus { voters, in_sync, ..RaftGroupStatus::default() };
         Unwritable::new(NodeId(1), &health).discount(&mut group);
         assert_eq!(group.in_sync.unwrap().nodes, [1, 4, 5].map(NodeId).into());
+    }
+
+    #[test]
+    fn stalled_disks_stop_all_mail_only_if_no_partition_keeps_a_majority() {
+        let health = MachineHealth::default();
+        let stalls = |partitions: &[&[u64]]| {
+            let group = |voters: &&[u64]| RaftGroupStatus {
+                group: GroupId::partition(0),
+                voters: voters.iter().copied().map(NodeId).collect(),
+                ..RaftGroupStatus::default()
+            };
+            let groups: Vec<_> = partitions.iter().map(group).collect();
+            disks_stall_all_partitions(NodeId(1), &health, &groups)
+        };
+        health.impair(Cause::Slow, &[], String::new());
+        assert!(!stalls(&[&[1]]));
+        health.impair(Cause::StalledDisk, &[], String::new());
+        assert!(stalls(&[&[1]]));
+        assert!(!stalls(&[&[1, 2, 3]]) && !stalls(&[&[]]) && !stalls(&[]));
+        let (report, round_trip) = (Some(health.own()), Duration::ZERO);
+        health.record(NodeId(2), Answer { report, received: monotonic(), round_trip });
+        assert!(stalls(&[&[1, 2, 3]]));
+        assert!(!stalls(&[&[1, 2, 3], &[1, 3, 4]]));
     }
 }

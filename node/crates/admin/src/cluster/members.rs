@@ -41,6 +41,8 @@ pub(crate) struct NodeReports {
     /// The `cluster-zone` of each node that has one, whether or not it is in effect.
     pub zones: BTreeMap<NodeId, String>,
     pub missing: Vec<proto::Missing>,
+    /// The nodes that `views` do not count as in sync because of their disks.
+    pub unwritable: Unwritable,
 }
 
 /// Asks all nodes for their Raft groups, versions and zones.
@@ -64,7 +66,7 @@ pub(crate) async fn collect_reports(ports: &Ports, scope: Scope) -> NodeReports 
     }
     let unwritable = Unwritable::new(me, &ports.meta.health());
     views.values_mut().flatten().for_each(|group| unwritable.discount(group));
-    NodeReports { views, programs, zones, missing }
+    NodeReports { views, programs, zones, missing, unwritable }
 }
 
 /// Handles `cluster status`.
@@ -86,10 +88,11 @@ pub(crate) async fn replication_status(ports: &Ports, scope: Scope) -> proto::Cl
         let zone = ports.cluster.zone().unwrap_or_default();
         return proto::ClusterStatusReply { me: me.0, views, program, zone, ..Default::default() };
     }
-    let NodeReports { views, programs, zones, missing } = collect_reports(ports, scope).await;
+    let NodeReports { views, programs, zones, missing, unwritable } =
+        collect_reports(ports, scope).await;
     let cluster = known_cluster(ports);
     let programs = upgrade::members(&cluster, &programs, &missing);
-    let mut reply = overview(me, &cluster, &views, missing);
+    let mut reply = overview(me, &cluster, &views, missing, &unwritable);
     upgrade::show(&mut reply, &programs);
     reply.warnings.extend(zones::warning(&cluster, &zones));
     reply
@@ -114,6 +117,7 @@ fn overview(
     cluster: &Cluster,
     views: &Views,
     missing: Vec<proto::Missing>,
+    unwritable: &Unwritable,
 ) -> proto::ClusterStatusReply {
     let groups = groups(views);
     let reachable: BTreeSet<NodeId> = views.keys().copied().collect();
@@ -123,7 +127,7 @@ fn overview(
     let voter_sets = electorates.iter().flat_map(|group| group.voters);
     let factor = voter_sets.map(BTreeSet::len).min().unwrap_or(0);
     let number = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-    let warnings = warnings(cluster, &groups, &reachable);
+    let warnings = warnings(cluster, &groups, &reachable, unwritable);
     proto::ClusterStatusReply {
         cluster: cluster.identity.as_ref().map(|i| i.id.clone()).unwrap_or_default(),
         me: me.0,

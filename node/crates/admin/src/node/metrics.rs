@@ -59,11 +59,10 @@ pub(crate) struct MetricsSnapshot {
     pub(crate) breakdown: Breakdown,
     /// The age of the oldest message in each of the largest queues.
     pub(crate) queue_ages: Vec<(QueueName, Duration)>,
-    /// Accounting rows that the collector has not received yet. This and the next field are `None`
-    /// if the store has not answered in time.
-    pub(crate) waiting_rows: Option<u64>,
+    /// Accounting rows that the collector has not received yet.
+    pub(crate) waiting_rows: u64,
     /// Whether rows cannot reach the collector, or accounting files cannot be written.
-    pub(crate) accounting_fails: Option<bool>,
+    pub(crate) accounting_fails: bool,
     /// The webhooks that this node posts to, by accounting file.
     pub(crate) webhooks: Vec<(String, proto::AcctWebhook)>,
     /// TLS counters of outbound sessions since startup.
@@ -94,7 +93,9 @@ pub(crate) fn text(figures: &MetricsSnapshot) -> String {
     node(&mut page, figures);
     damage(&mut page, &figures.node);
     machine::write(&mut page, &figures.machine);
-    mail(&mut page, figures);
+    queues(&mut page, figures);
+    traffic(&mut page, figures);
+    signatures(&mut page, figures);
     attempts(&mut page, &figures.attempts);
     labelled::write(&mut page, figures);
     accounting(&mut page, figures);
@@ -191,7 +192,7 @@ fn damage(page: &mut MetricsWriter, node: &NodeSnapshot) {
     page.family("convoy_damaged_files", "gauge", about, series);
 }
 
-fn mail(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
+fn queues(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
     let counted = |value: u64| figures.is_counted.then_some((String::new(), value));
     let about = "Queued recipients in the partitions that this node leads.";
     page.family("convoy_queue_recipients", "gauge", about, counted(figures.recipients));
@@ -222,6 +223,9 @@ fn mail(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
          reported within the rule's window.",
         figures.tripped.iter().map(|(action, count)| (label("action", action), count)),
     );
+}
+
+fn traffic(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
     let about = "Recipients marked since startup because it is unknown whether their message was \
          delivered.";
     page.one("convoy_unknown_recipients_total", "counter", about, figures.unknown);
@@ -244,6 +248,9 @@ fn mail(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
             page.one(&name, "counter", &format!("Total {unit} {what} since startup."), n);
         }
     }
+}
+
+fn signatures(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
     let (made, missing) = figures.signatures;
     page.family(
         "convoy_dkim_signatures_total",
@@ -305,8 +312,9 @@ fn attempts(page: &mut MetricsWriter, attempts: &Attempts) {
 /// Exports accounting metrics. There is one webhook series per configured webhook, and only on the
 /// collector.
 fn accounting(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
-    let about = "Accounting rows that the collector has not received yet.";
-    page.family("convoy_accounting_rows_waiting", "gauge", about, unlabelled(figures.waiting_rows));
+    let about = "Accounting rows that the collector has not received yet; the last count while the \
+         store does not answer.";
+    page.one("convoy_accounting_rows_waiting", "gauge", about, figures.waiting_rows);
     page.family(
         "convoy_accounting_lag_seconds",
         "gauge",
@@ -316,8 +324,7 @@ fn accounting(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
     );
     let about = "1 while accounting rows cannot reach the collector, or accounting files cannot be \
          written.";
-    let failing = unlabelled(figures.accounting_fails.map(u8::from));
-    page.family("convoy_accounting_failing", "gauge", about, failing);
+    page.one("convoy_accounting_failing", "gauge", about, u8::from(figures.accounting_fails));
     let all = |value: fn(&proto::AcctWebhook) -> u64| {
         figures.webhooks.iter().map(move |(file, known)| (label("file", file), value(known)))
     };
@@ -613,8 +620,8 @@ mod tests {
             },
             breakdown: Breakdown::default(),
             queue_ages: Vec::new(),
-            waiting_rows: Some(14),
-            accounting_fails: Some(true),
+            waiting_rows: 14,
+            accounting_fails: true,
             webhooks: vec![(
                 "hook.json".to_owned(),
                 proto::AcctWebhook { waiting: 34, posted: 35, failing_ms: 1, ..Default::default() },

@@ -10,6 +10,7 @@ use std::time::Duration;
 use convoy_base::clock::Timestamp;
 use convoy_base::descriptors::Consumer;
 use convoy_base::id::{GroupId, QueueName};
+use convoy_schema::admin::AcctReplica;
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::model::QueueStats;
 use hyper::{Method, StatusCode};
@@ -28,7 +29,8 @@ use crate::queues::backoff::Modes;
 use crate::service::Ports;
 
 /// How long a scrape waits for the store: for the count of the queued recipients that follows a
-/// startup, and for reads, which a stalled disk blocks. It then omits the values concerned.
+/// startup, and for reads, which a stalled disk blocks. It then omits the values concerned,
+/// except those of accounting.
 const STORE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The running health listener. It stops when dropped.
@@ -46,7 +48,12 @@ impl Probes {
         health: Arc<dyn HealthPort>,
     ) -> std::io::Result<Self> {
         let socket = TcpListener::bind(address).await?;
-        let site = HealthSite { ports, health, queue_ages: Mutex::default() };
+        let site = HealthSite {
+            ports,
+            health,
+            queue_ages: Mutex::default(),
+            accounting: Mutex::default(),
+        };
         Ok(Self(Listener::start(socket, Arc::new(site))?))
     }
 
@@ -61,6 +68,8 @@ struct HealthSite {
     ports: Arc<Ports>,
     health: Arc<dyn HealthPort>,
     queue_ages: Mutex<QueueAges>,
+    /// The latest status of accounting that arrived in time.
+    accounting: Mutex<AcctReplica>,
 }
 
 impl Site for HealthSite {
@@ -106,14 +115,25 @@ impl HealthSite {
         node.refusing.map_or(Ok(()), Err)
     }
 
+    /// The status of accounting. While the store does not answer, no row can be read for the
+    /// collector either, so the result is the latest status with an error.
+    async fn accounting(&self) -> AcctReplica {
+        let status = timeout(STORE_TIMEOUT, self.ports.accounting.figures()).await;
+        let mut latest = self.accounting.lock().await;
+        match status {
+            Ok(status) => *latest = status.here,
+            Err(_) => "the store does not answer".clone_into(&mut latest.error),
+        }
+        latest.clone()
+    }
+
     async fn snapshot(&self) -> MetricsSnapshot {
         let ports = &self.ports;
         let (counted, oldest, accounting) = tokio::join!(
             timeout(STORE_TIMEOUT, ports.queue.counted()),
             timeout(STORE_TIMEOUT, ports.queue.oldest_of_all()),
-            timeout(STORE_TIMEOUT, ports.accounting.figures())
+            self.accounting()
         );
-        let accounting = accounting.ok().map(|status| status.here);
         let queues = ports.queue.queues();
         let sum = |of: fn(&QueueStats) -> u64| queues.iter().map(|(_, figures)| of(figures)).sum();
         let breakdown = Breakdown::new(
@@ -148,11 +168,11 @@ impl HealthSite {
             attempts: ports.delivery.attempts(),
             breakdown,
             queue_ages,
-            waiting_rows: accounting.as_ref().map(|here| here.waiting_rows),
-            accounting_fails: accounting.as_ref().map(|here| !here.error.is_empty()),
+            waiting_rows: accounting.waiting_rows,
+            accounting_fails: !accounting.error.is_empty(),
             webhooks: accounting
+                .files
                 .into_iter()
-                .flat_map(|here| here.files)
                 .filter_map(|file| Some((file.target, file.webhook?)))
                 .collect(),
             tls: ports.delivery.tls_since_start(),

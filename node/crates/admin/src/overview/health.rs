@@ -121,6 +121,7 @@ fn redundancy(status: &ClusterStatusReply) -> Option<HealthFinding> {
     }
     let text = match status.can_lose.as_slice() {
         [] => "the cluster can lose no node".to_owned(),
+        [only] => format!("the cluster can lose only n{only}"),
         spare => format!("the cluster can lose only one of {}", names(spare.iter().copied())),
     };
     Some(finding(Warning, text))

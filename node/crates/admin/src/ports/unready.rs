@@ -19,7 +19,7 @@ pub enum Unready {
     /// Too many other nodes have no disk space for messages.
     #[error("the disks of other nodes are full")]
     OthersFull,
-    /// The database is stalling writes because it cannot keep up.
+    /// The database cannot keep up, or stalled disks leave no partition with a majority.
     #[error("the database delays writes")]
     Stalled,
     /// The limit `spool-max-recipients` has been reached.

@@ -17,6 +17,7 @@ use tonic::Status;
 
 use super::backoff::{Backoff, Modes};
 use super::why::ExhaustedLimits;
+use crate::accounting::lag::AccountingLag;
 use crate::accounting::rows::{find_local_rows, find_rows, why_no_row};
 use crate::rpc::fan_out::{self, Scope};
 use crate::rpc::reply::refused;
@@ -67,14 +68,19 @@ pub(crate) async fn message(
     };
     let filed = find_rows(ports, scope, id).await;
     let found = !filed.outcomes.is_empty();
+    let lag = lag_suffix(ports, scope, found).await;
     let best = match best {
         Some(best) => best,
         None if found => proto::MessageReply { id: id.to_string(), ..Default::default() },
-        None => return Err(Status::not_found(not_found_text(ports, id, &missing, &filed).await)),
+        None => {
+            return Err(Status::not_found(
+                not_found_text(ports, id, &missing, &filed).await + &lag,
+            ));
+        }
     };
     let finished = match found {
-        true => FINISHED.to_owned(),
-        false => format!("{FINISHED}; {}", accounting_hint(ports, &filed).await),
+        true => format!("{FINISHED}{lag}"),
+        false => format!("{FINISHED}; {}{lag}", accounting_hint(ports, &filed).await),
     };
     let proto::MessageReply { outcomes, unnamed, cut, .. } = filed;
     Ok(proto::MessageReply { missing, finished, outcomes, unnamed, cut, ..best })
@@ -96,6 +102,15 @@ async fn add_history(
 }
 
 const FINISHED: &str = "all its recipients are finished";
+
+/// The warning that rows are missing from the accounting files, as the end of a sentence.
+async fn lag_suffix(ports: &Ports, scope: Scope, has_rows: bool) -> String {
+    let mut lag = AccountingLag::of(ports);
+    if !has_rows {
+        lag.add_unreported(ports, scope).await;
+    }
+    if lag.warning.is_empty() { lag.warning } else { format!("; {}", lag.warning) }
+}
 
 /// The error text for a message that was not found, with a hint where to look.
 async fn not_found_text(

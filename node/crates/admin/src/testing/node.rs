@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, MessageId, NodeId};
@@ -49,6 +50,10 @@ impl IngressPort for Ingress {
 pub(crate) struct Accounting {
     /// The rows that a search of its files returns.
     pub(crate) rows: Mutex<HashMap<MessageId, Vec<proto::AcctRow>>>,
+    /// Whether no rows are waiting, instead of three.
+    pub(crate) is_drained: bool,
+    /// Whether the status never arrives, as with a stalled disk.
+    pub(crate) hangs: AtomicBool,
 }
 
 impl AccountingPort for Accounting {
@@ -62,12 +67,15 @@ impl AccountingPort for Accounting {
     }
 
     fn figures(&self) -> BoxFuture<'_, LocalAcctStatus> {
+        if self.hangs.load(Ordering::Relaxed) {
+            return std::future::pending().boxed();
+        }
         let file = proto::AcctFile { target: "acct.csv".into(), rows: 7, ..Default::default() };
         let here = proto::AcctReplica {
             node: 1,
             collector: true,
             keeps: true,
-            waiting_rows: 3,
+            waiting_rows: if self.is_drained { 0 } else { 3 },
             files: vec![file],
             ..Default::default()
         };

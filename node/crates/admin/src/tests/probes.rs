@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
@@ -14,7 +15,7 @@ use crate::node::probes::Probes;
 use crate::node::window::Tally;
 use crate::ports::{CertificateExpiry, ConnectionCounts, HealthPort, Leadership};
 use crate::service::Ports;
-use crate::testing::{Ingress, Runtime, Store, ports, stored};
+use crate::testing::{Accounting, Ingress, Runtime, Store, ports, stored};
 
 /// A fake health port whose leader is set by the test.
 #[derive(Default)]
@@ -45,6 +46,7 @@ struct Site {
     probes: Probes,
     health: Arc<Health>,
     ingress: Arc<Ingress>,
+    accounting: Arc<Accounting>,
 }
 
 impl Site {
@@ -58,14 +60,16 @@ impl Site {
         store.switches.lock().paused_queues.push("yahoo.com/vm1".to_owned());
         let config = Config::from_text("host-name mx.example.com").unwrap();
         let (ingress, health) = (Arc::new(Ingress::default()), Arc::new(Health::default()));
+        let accounting = Arc::new(Accounting::default());
         let ports = Ports {
+            accounting: accounting.clone(),
             queue: store,
             ingress: ingress.clone(),
             ..ports(Arc::new(Runtime::new(config)))
         };
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         let probes = Probes::start(any, Arc::new(ports), health.clone()).await.unwrap();
-        Self { probes, health, ingress }
+        Self { probes, health, ingress, accounting }
     }
 
     /// Sends a request, and returns the status line and the body of the response.
@@ -128,6 +132,18 @@ async fn a_scrape_omits_what_a_stalled_disk_withholds() {
     let has = |name: &str| text.lines().any(|line| line.starts_with(name));
     assert!(has("convoy_queue_recipients 3") && has("convoy_impaired{"), "{text}");
     assert!(!has("convoy_queue_oldest_seconds") && !has("convoy_provider_queue_oldest"), "{text}");
+}
+
+#[tokio::test]
+async fn accounting_fails_with_its_last_count_while_the_store_does_not_answer() {
+    let site = Site::start().await;
+    for hangs in [false, true, false] {
+        site.accounting.hangs.store(hangs, Ordering::Relaxed);
+        let (_, text) = site.ask("GET", "/metrics").await;
+        let failing = format!("\nconvoy_accounting_failing {}\n", u8::from(hangs));
+        assert!(text.contains(&failing), "{text}");
+        assert!(text.contains("\nconvoy_accounting_rows_waiting 3\n"), "{text}");
+    }
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use convoy_base::id::{GroupId, NodeId};
+use convoy_config::model::cluster_timing::ClusterTiming;
 use convoy_schema::admin::{HealthFinding, HealthLevel};
 use convoy_schema::format::age;
 use convoy_schema::machine::{Cause, Clock, ClockState, Disk, Impairment, MachineReport};
@@ -22,6 +23,8 @@ const LOW_PERCENT: u64 = 10;
 const LOW_BYTES: u64 = 1 << 30;
 /// A probe also takes CPU time on both nodes, so it may exceed the allowed round trip by this much.
 const ROUND_TRIP_MARGIN_PERCENT: u128 = 10;
+/// The highest value of `cluster-election-timeout`.
+const MAX_ELECTION_TIMEOUT_S: u64 = 10;
 
 /// The part of a machine that a finding is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +60,8 @@ impl From<Finding> for HealthFinding {
 pub(super) struct Survey {
     /// The nodes that answer. One of release 0.2.0 or earlier has no report.
     pub(super) reports: BTreeMap<NodeId, Option<MachineReport>>,
+    /// The number of members, including those that do not answer.
+    pub(super) members: usize,
     /// The longest round trip that the cluster's timeouts allow.
     pub(super) max_round_trip: Duration,
 }
@@ -72,7 +77,7 @@ impl Survey {
         let others = report.impairments.iter();
         let others = others.filter(|one| one.cause() != Cause::WrongClock || clock.is_none());
         let mut findings: Vec<_> = others.map(|one| self.impaired(node, one)).collect();
-        findings.extend([clock, space, self.distance(node, report)].into_iter().flatten());
+        findings.extend(clock.into_iter().chain(space).chain(self.distances(node)));
         findings.sort_by_key(|finding| Reverse(finding.level));
         findings
     }
@@ -97,17 +102,21 @@ impl Survey {
 
     /// The clause on the leaderships that `node` gives up. It is empty if no node could take them.
     fn transfer(&self, node: NodeId, impairment: &Impairment) -> String {
+        let groups = &impairment.groups;
+        let bars_all = |theirs: &Impairment| {
+            theirs.groups.is_empty()
+                || !groups.is_empty() && groups.iter().all(|id| theirs.groups.contains(id))
+        };
         let is_fit = |other: NodeId| {
-            let impairments = self.report(other).map_or(&[][..], |report| &report.impairments);
-            impairments.iter().all(|one| !one.groups.is_empty())
+            self.report(other).is_none_or(|report| !report.impairments.iter().any(bars_all))
         };
         if !self.reports.keys().any(|other| *other != node && is_fit(*other)) {
             return String::new();
         }
-        if impairment.groups.is_empty() {
+        if groups.is_empty() {
             return " and gives up its leaderships".to_owned();
         }
-        let groups: Vec<_> = impairment.groups.iter().map(|id| GroupId(*id).to_string()).collect();
+        let groups: Vec<_> = groups.iter().map(|id| GroupId(*id).to_string()).collect();
         format!(" and gives up the leadership of {}", groups.join(" "))
     }
 
@@ -122,9 +131,13 @@ impl Survey {
         };
         let text = match clock.state() {
             ClockState::Right => return None,
-            ClockState::Wrong => format!(
-                "the clock of {node} is {offset} {side}: {node} uses the majority's time{transfer}"
-            ),
+            ClockState::Wrong => {
+                let time = match self.has_right_majority() {
+                    true => "uses the majority's time",
+                    false => "keeps the time on which a majority last agreed",
+                };
+                format!("the clock of {node} is {offset} {side}: {node} {time}{transfer}")
+            }
             ClockState::Jumped => format!(
                 "the clock of {node} has jumped and is {offset} {side}: {node} keeps its earlier \
                  time {until}{transfer}"
@@ -136,27 +149,58 @@ impl Survey {
         Some(Finding::warning(Subject::Clock, text))
     }
 
-    /// The longest link of `node` that is too long. Each link belongs to one of its two nodes, and
-    /// the better of their measurements counts. A slow node's links show its load, not a distance.
-    fn distance(&self, node: NodeId, report: &MachineReport) -> Option<Finding> {
+    /// Whether a majority of the members answers and has no known trouble with its clock.
+    fn has_right_majority(&self) -> bool {
+        let clocks = self.reports.values().map(|report| report.as_ref()?.clock);
+        let right = clocks.filter(|clock| clock.is_none_or(|it| it.state() == ClockState::Right));
+        right.count() > self.members / 2
+    }
+
+    /// A finding for each long link of `node`. All advise the timeout that the longest link of the
+    /// cluster needs, because the directive is shared.
+    fn distances(&self, node: NodeId) -> Vec<Finding> {
+        let all = self.reports.keys().flat_map(|node| self.long_links(*node));
+        let for_all_s = all.filter_map(|(_, round_trip)| election_timeout_s(round_trip)).max();
+        let finding = |(other, round_trip): (NodeId, Duration)| {
+            let advice = match election_timeout_s(round_trip).and(for_all_s) {
+                Some(seconds) => format!("set cluster-election-timeout {seconds}s"),
+                None => "no cluster-election-timeout allows that much".to_owned(),
+            };
+            let text = format!(
+                "a round trip between {node} and {other} takes {} ms, but the timeouts allow {} \
+                 ms: {advice}",
+                round_trip.as_millis(),
+                self.max_round_trip.as_millis()
+            );
+            Finding::warning(Subject::Link, text)
+        };
+        self.long_links(node).into_iter().map(finding).collect()
+    }
+
+    /// The links of `node` that are too long. Each link belongs to one of its two nodes, and the
+    /// better of their measurements counts. A slow node's links show its load, not a distance.
+    fn long_links(&self, node: NodeId) -> Vec<(NodeId, Duration)> {
         let is_slow = |report: &MachineReport| impairment(report, Cause::Slow).is_some();
-        let links = report.links.iter().filter(|_| !is_slow(report)).filter_map(|link| {
+        let Some(report) = self.report(node).filter(|it| !is_slow(it)) else { return Vec::new() };
+        let links = report.links.iter().filter_map(|link| {
             let other = NodeId(link.node);
-            let Some(theirs) = self.report(other) else { return Some((link.round_trip_us, other)) };
+            let Some(theirs) = self.report(other) else { return Some((other, link.round_trip_us)) };
             let back = theirs.links.iter().find(|back| back.node == node.0)?;
             let round_trip_us = link.round_trip_us.min(back.round_trip_us);
-            (node < other && !is_slow(theirs)).then_some((round_trip_us, other))
+            (node < other && !is_slow(theirs)).then_some((other, round_trip_us))
         });
-        let (round_trip_us, other) = links.max()?;
         let limit_us = self.max_round_trip.as_micros() * (100 + ROUND_TRIP_MARGIN_PERCENT) / 100;
-        let text = format!(
-            "a round trip between {node} and {other} takes {} ms, but the timeouts allow {} ms: \
-             raise cluster-election-timeout",
-            round_trip_us / 1000,
-            self.max_round_trip.as_millis()
-        );
-        (u128::from(round_trip_us) > limit_us).then(|| Finding::warning(Subject::Link, text))
+        let long = links.filter(|(_, round_trip_us)| u128::from(*round_trip_us) > limit_us);
+        long.map(|(other, round_trip_us)| (other, Duration::from_micros(round_trip_us))).collect()
     }
+}
+
+/// The lowest `cluster-election-timeout` that allows for `round_trip`.
+fn election_timeout_s(round_trip: Duration) -> Option<u64> {
+    (1..=MAX_ELECTION_TIMEOUT_S).find(|seconds| {
+        let timing = ClusterTiming { election_timeout: Duration::from_secs(*seconds) };
+        timing.max_round_trip() >= round_trip
+    })
 }
 
 fn impairment(report: &MachineReport, cause: Cause) -> Option<&Impairment> {
@@ -172,12 +216,16 @@ fn space(node: NodeId, disk: Disk) -> Option<Finding> {
         None if is_low && disk.usable_bytes < LOW_BYTES => "is nearly full".to_owned(),
         None => return None,
     };
-    let left = match disk.usable_bytes {
-        ..1_000_000_000 => format!("{} MB", disk.usable_bytes / 1_000_000),
-        bytes => format!("{:.1} GB", bytes as f64 / 1e9),
-    };
-    let text = format!("the disk of {node} {state}: {left} left for mail");
+    let text = format!("the disk of {node} {state}: {} left for mail", size(disk.usable_bytes));
     Some(Finding::warning(Subject::Space, text))
+}
+
+/// An amount of disk space, in MB below 1 GB.
+pub(crate) fn size(bytes: u64) -> String {
+    match bytes {
+        ..1_000_000_000 => format!("{} MB", bytes / 1_000_000),
+        _ => format!("{:.1} GB", bytes as f64 / 1e9),
+    }
 }
 
 /// Rounds to the smallest unit that [`age`] shows, so that a measured 8.99999 days are `9d0h`.

@@ -1,5 +1,7 @@
 //! Tests for merging the nodes' views into the cluster status.
 
+use convoy_schema::machine::Cause;
+use convoy_state::health::MachineHealth;
 use convoy_state::meta::model::{Identity, Placement, ReplicationFactor};
 use convoy_state::model::InSync;
 
@@ -28,6 +30,15 @@ fn cluster(nodes: u64) -> Cluster {
     Cluster { identity: Some(identity), members, ..Cluster::default() }
 }
 
+/// The status at n2, while all disks work.
+fn status_of(
+    cluster: &Cluster,
+    views: &Views,
+    missing: Vec<proto::Missing>,
+) -> proto::ClusterStatusReply {
+    overview(NodeId(2), cluster, views, missing, &Unwritable::default())
+}
+
 /// Three nodes with two groups; n1 leads both, and n3 lags in one.
 fn three() -> Views {
     let voters = &[1, 2, 3];
@@ -40,7 +51,7 @@ fn three() -> Views {
 
 #[test]
 fn groups_are_reported_with_leader_and_lag() {
-    let reply = overview(NodeId(2), &cluster(3), &three(), Vec::new());
+    let reply = status_of(&cluster(3), &three(), Vec::new());
     assert_eq!((reply.cluster.as_str(), reply.me, reply.replication_factor), ("c1", 2, 3));
     let [meta, p0] = &reply.groups[..] else { panic!("{reply:?}") };
     assert_eq!((meta.name.as_str(), meta.leader, meta.term), ("meta", 1, 7));
@@ -63,7 +74,7 @@ fn problems_produce_warnings() {
     );
     let refusing = cluster.members.get_mut(&NodeId(3)).unwrap();
     refusing.configuration_refused = "line 4".into();
-    let reply = overview(NodeId(2), &cluster, &views, gone);
+    let reply = status_of(&cluster, &views, gone);
     assert_eq!((reply.can_lose_any, reply.can_lose), (0, vec![]));
     assert!(!reply.members[0].reachable && reply.members[1].reachable);
     assert_eq!(reply.members[0].unreachable, "connection refused");
@@ -73,7 +84,7 @@ fn problems_produce_warnings() {
         assert!(reply.warnings.iter().any(|w| w.starts_with(expected)), "{:?}", reply.warnings);
     }
     views.remove(&NodeId(3));
-    let reply = overview(NodeId(2), &cluster, &views, Vec::new());
+    let reply = status_of(&cluster, &views, Vec::new());
     let expected = "no majority answers for meta p0: no mail is accepted or sent";
     assert!(reply.warnings[0].starts_with(expected), "{:?}", reply.warnings);
 }
@@ -89,7 +100,7 @@ fn a_lagging_replica_does_not_count_towards_fault_tolerance() {
         NodeId(2),
         vec![figures(0, false, 9, &[1, 2, 3]), figures(2, false, 4_990, &[1, 2, 3])],
     );
-    let reply = overview(NodeId(2), &cluster(3), &views, Vec::new());
+    let reply = status_of(&cluster(3), &views, Vec::new());
     assert_eq!((reply.can_lose_any, reply.can_lose), (0, vec![3]));
     assert_eq!(reply.warnings, ["n3 is catching up with p0"]);
 }
@@ -139,7 +150,7 @@ fn a_replica_with_a_small_lag_counts_only_while_it_is_in_sync() {
         let mut views = three();
         views.insert(NodeId(4), Vec::new());
         p0(&mut views).in_sync = Some(InSync { index, nodes: set(nodes) });
-        let reply = overview(NodeId(2), &cluster(4), &views, Vec::new());
+        let reply = status_of(&cluster(4), &views, Vec::new());
         assert_eq!(reply.groups[1].replicas[2].in_sync, counts);
         assert_eq!(reply.can_lose, if counts { vec![1, 2, 3, 4] } else { vec![3, 4] });
         assert_eq!(reply.warnings == ["n3 is not in sync in p0"], !counts);
@@ -148,10 +159,22 @@ fn a_replica_with_a_small_lag_counts_only_while_it_is_in_sync() {
 }
 
 #[test]
+fn a_node_with_a_full_disk_is_not_said_to_lag() {
+    let health = MachineHealth::default();
+    health.impair(Cause::FullDisk, &[], String::new());
+    let mut views = three();
+    p0(&mut views).in_sync = Some(InSync { index: 100, nodes: set(&[1]) });
+    let unwritable = Unwritable::new(NodeId(2), &health);
+    let reply = overview(NodeId(2), &cluster(3), &views, Vec::new(), &unwritable);
+    assert_eq!(reply.warnings, ["n3 is not in sync in p0"]);
+    assert!(!reply.groups[1].replicas[1].in_sync);
+}
+
+#[test]
 fn a_log_that_does_not_commit_is_reported() {
     let mut views = three();
     p0(&mut views).stalled = true;
-    let reply = overview(NodeId(2), &cluster(3), &views, Vec::new());
+    let reply = status_of(&cluster(3), &views, Vec::new());
     assert_eq!(reply.warnings, ["the log of p0 does not commit"]);
     assert_eq!((reply.groups[0].stalled, reply.groups[1].stalled), (false, true));
 }
@@ -163,12 +186,12 @@ fn five_voters_tolerate_two_losses_once_the_change_is_complete() {
         |node: u64| (NodeId(node), vec![figures(0, true, 9, &all), figures(2, true, 9, &all)]);
     let mut views: Views = all.into_iter().map(view).collect();
     let cluster = Cluster { replication_factor: ReplicationFactor::Five, ..cluster(5) };
-    let reply = overview(NodeId(2), &cluster, &views, Vec::new());
+    let reply = status_of(&cluster, &views, Vec::new());
     assert_eq!((reply.replication_factor, reply.can_lose_any), (5, 2));
     assert!(
         removal_blockers(&cluster, &views, NodeId(5))[0].ends_with("4 replica(s) instead of 5")
     );
     p0(&mut views).joint = vec![set(&[1, 2, 3]), set(&all)];
-    let reply = overview(NodeId(2), &cluster, &views, Vec::new());
+    let reply = status_of(&cluster, &views, Vec::new());
     assert_eq!((reply.replication_factor, reply.can_lose_any), (3, 1));
 }

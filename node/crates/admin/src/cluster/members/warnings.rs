@@ -7,6 +7,7 @@ use convoy_state::meta::model::{Cluster, MemberLifecycle, Placement};
 use convoy_state::model::RaftGroupStatus;
 
 use super::{Groups, in_sync, is_behind, leader, names, replicas};
+use crate::cluster::machines::Unwritable;
 use crate::cluster::quorum::has_majority;
 
 const NO_MAJORITY: &str = "no majority answers for";
@@ -38,9 +39,10 @@ pub(super) fn warnings(
     cluster: &Cluster,
     groups: &Groups<'_>,
     reachable: &BTreeSet<NodeId>,
+    unwritable: &Unwritable,
 ) -> Vec<String> {
-    [unavailable(groups, reachable), moving(cluster, groups), lagging(groups), members(cluster)]
-        .concat()
+    let lagging = lagging(groups, unwritable);
+    [unavailable(groups, reachable), moving(cluster, groups), lagging, members(cluster)].concat()
 }
 
 /// Warnings about groups that cannot commit.
@@ -92,12 +94,13 @@ fn is_placed(view: &RaftGroupStatus, placed: &Placement) -> bool {
     view.joint.is_empty() && view.voters == voters && view.learners == learners
 }
 
-/// Warnings about replicas that are reachable but not in sync.
-fn lagging(groups: &Groups<'_>) -> Vec<String> {
+/// Warnings about replicas that are reachable but not in sync. An `unwritable` node is left out,
+/// because the warning about its disk gives the cause.
+fn lagging(groups: &Groups<'_>, unwritable: &Unwritable) -> Vec<String> {
     let mut lagging: BTreeMap<(NodeId, &str), Vec<GroupId>> = BTreeMap::new();
     for (id, (leading, of)) in groups {
         let current = in_sync(leading, of);
-        for node in replicas(leading).difference(&current) {
+        for node in replicas(leading).difference(&current).filter(|it| !unwritable.contains(**it)) {
             let state = match of.get(node) {
                 Some(view) if is_behind(leading, view) => "is catching up with",
                 Some(_) if leader(of).is_some() => "is not in sync in",

@@ -14,7 +14,7 @@ use tokio::task::spawn_blocking;
 
 use super::clock::ENABLE_NTP;
 use super::findings::Check;
-use crate::cluster::machines::{Finding, Subject};
+use crate::cluster::machines::{Finding, Subject, size};
 use crate::ports::{NodeSnapshot, Unready};
 use crate::service::Ports;
 
@@ -43,11 +43,11 @@ pub(super) fn check(ports: &Ports) -> Vec<DoctorFinding> {
     let limit = descriptors::budget().map(|budget| budget.limit());
     let disk = ports.meta.health().own().disk.unwrap_or_default();
     let reserve_bytes = disk.free_bytes.saturating_sub(disk.usable_bytes);
-    let reserve_bytes = reserve_bytes.max(runtime.config().server.min_free_space_bytes);
+    let min_free_bytes = runtime.config().server.min_free_space_bytes;
     let mut found = vec![
         state(&node),
         open_files(limit, runtime.descriptor_shortfall(), shortages),
-        space(&node, &runtime.spool(), reserve_bytes),
+        space(&node, &runtime.spool(), reserve_bytes, min_free_bytes),
     ];
     let unrecorded = runtime.unrecorded_membership();
     found.extend(unrecorded.map(|(problem, remedy)| Check::Node.warning(problem, remedy)));
@@ -68,7 +68,7 @@ pub(super) fn add_findings(found: &mut Vec<DoctorFinding>, of_machine: Vec<Findi
             HealthLevel::Ok | HealthLevel::Warning => check.warning(text, fix),
             HealthLevel::Critical => check.error(text, fix),
         };
-        // A node with a stalled disk is ready, but may not be able to store what it accepts.
+        // A node with a stalled disk may be ready, but cannot itself store what it accepts.
         let node = (subject == Subject::Sync).then(|| Check::Node.ok("").check);
         let is_concerned = |check: &String| *check == finding.check || Some(check) == node.as_ref();
         found.retain(|one| !is_concerned(&one.check) || one.status() != DoctorStatus::Ok);
@@ -94,7 +94,9 @@ fn state(node: &NodeSnapshot) -> DoctorFinding {
         Unready::Draining => (Warning, "run `mtactl cluster undrain` for it after the maintenance"),
         Unready::Stopping | Unready::CatchingUp => (Warning, "check again in a minute"),
         Unready::DiskFull | Unready::OthersFull => (Error, "resolve the disk findings"),
-        Unready::Stalled => (Error, "move the spool to a faster disk, or submit less mail"),
+        Unready::Stalled => {
+            (Error, "resolve the fsync findings, use a faster disk, or submit less")
+        }
         Unready::Crowded => (Error, "raise spool-max-recipients, or see `mtactl show topqueues`"),
         Unready::LowMemory => (Error, "add memory, or raise max-memory-usage-percent"),
         Unready::NoLeader => (Error, "resolve the redundancy findings"),
@@ -120,19 +122,28 @@ fn open_files(
     }
 }
 
-fn space(node: &NodeSnapshot, spool: &Path, reserve_bytes: u64) -> DoctorFinding {
+fn space(
+    node: &NodeSnapshot,
+    spool: &Path,
+    reserve_bytes: u64,
+    min_free_bytes: u64,
+) -> DoctorFinding {
+    let reserve_bytes = reserve_bytes.max(min_free_bytes);
     let (NodeSnapshot { free_bytes, size_bytes, .. }, spool) = (node, spool.display());
     if *size_bytes == 0 {
         let detail = format!("the free space of {spool} cannot be determined");
         return Check::Disk.not_checked(detail, "check that its file system is mounted");
     }
-    let [free, size] = [free_bytes, size_bytes].map(|bytes| *bytes as f64 / 1e9);
-    let detail = format!("{spool} has {free:.1} of {size:.1} GB free");
+    let detail = format!("{spool} has {} of {} free", size(*free_bytes), size(*size_bytes));
     let fix = FREE_SPACE;
     let is_low = free_bytes.saturating_sub(reserve_bytes) < LOW_ROOM_BYTES
         || *free_bytes < size_bytes / 100 * LOW_FREE_PERCENT;
     if node.refusing == Some(Unready::DiskFull) || *free_bytes < reserve_bytes {
-        Check::Disk.error(format!("{detail}, too little to accept mail (min-free-space)"), fix)
+        let why = match *free_bytes < min_free_bytes {
+            true => format!("min-free-space is {}", size(min_free_bytes)),
+            false => "the node keeps that much in reserve".to_owned(),
+        };
+        Check::Disk.error(format!("{detail}, too little to accept mail: {why}"), fix)
     } else if is_low {
         Check::Disk.warning(format!("only a little room is left: {detail}"), fix)
     } else {
@@ -207,7 +218,26 @@ mod tests {
         ] {
             let (free_bytes, size_bytes) = (free << 30, size << 30);
             let node = NodeSnapshot { free_bytes, size_bytes, refusing: None, ..node_figures() };
-            assert_eq!(space(&node, Path::new("/s"), minimum << 30).status(), expected, "{free}");
+            assert_eq!(
+                space(&node, Path::new("/s"), 0, minimum << 30).status(),
+                expected,
+                "{free}"
+            );
+        }
+    }
+
+    #[test]
+    fn min_free_space_is_blamed_only_if_less_is_free() {
+        let (free_bytes, size_bytes, refusing) =
+            (170_000_000, 268_435_456, Some(Unready::DiskFull));
+        let node = NodeSnapshot { free_bytes, size_bytes, refusing, ..node_figures() };
+        let reserve = "the node keeps that much in reserve";
+        for (minimum, why) in
+            [(0, reserve), (1_000_000, reserve), (2_000_000_000, "min-free-space is 2.0 GB")]
+        {
+            let detail = format!("/s has 170 MB of 268 MB free, too little to accept mail: {why}");
+            let found = space(&node, Path::new("/s"), free_bytes, minimum);
+            assert_eq!(found, Check::Disk.error(detail, FREE_SPACE));
         }
     }
 

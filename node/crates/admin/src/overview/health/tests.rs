@@ -79,3 +79,12 @@ fn nodes_without_figures_are_missing_and_never_healthy() {
     ];
     assert_eq!(found.findings.iter().map(|one| &one.text).collect::<Vec<_>>(), expected);
 }
+
+#[test]
+fn the_nodes_that_the_cluster_can_lose_are_named() {
+    for (can_lose, expected) in [(vec![3], "only n3"), (vec![3, 4], "only one of n3 n4")] {
+        let members = vec![ClusterMember::default(); 4];
+        let status = ClusterStatusReply { members, can_lose, ..ClusterStatusReply::default() };
+        assert_eq!(redundancy(&status).unwrap().text, format!("the cluster can lose {expected}"));
+    }
+}

@@ -214,6 +214,15 @@ async fn a_message_reports_what_each_recipient_waits_for() {
 }
 
 #[tokio::test]
+async fn a_message_that_is_not_found_may_be_among_the_waiting_rows() {
+    let mut node = Fixture::start(0).await;
+    let request =
+        proto::MessageRequest { id: "01K4Z3X5J8Q6W2E9R7T0YBVCNM".into(), in_files: false };
+    let error = node.client.message(request).await.unwrap_err();
+    assert!(error.message().contains("acct.csv; recent events may be missing: "), "{error}");
+}
+
+#[tokio::test]
 async fn a_queue_waiting_for_a_retry_reports_its_time() {
     let mut node = Fixture::start(1).await;
     let later = Timestamp::now() + Duration::from_secs(600);

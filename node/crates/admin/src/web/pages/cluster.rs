@@ -47,6 +47,7 @@ pub(super) fn members(html: &mut Html, reply: &proto::ClusterStatusReply) {
     }
     let can_lose = match (reply.can_lose_any, reply.can_lose.as_slice()) {
         (0, []) => "none".to_owned(),
+        (0, [only]) => format!("only n{only}"),
         (0, some) => format!("one of {}", names(some)),
         (any, _) => format!("any {any}"),
     };

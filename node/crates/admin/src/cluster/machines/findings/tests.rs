@@ -9,8 +9,13 @@ const DAY_MS: i64 = 86_400_000;
 
 /// The findings on all nodes, which are numbered from 1.
 fn judge(reports: Vec<Option<MachineReport>>) -> Vec<Finding> {
+    judge_of(reports.len(), reports)
+}
+
+/// Like [`judge`], in a cluster whose further members do not answer.
+fn judge_of(members: usize, reports: Vec<Option<MachineReport>>) -> Vec<Finding> {
     let reports = (1..).map(NodeId).zip(reports).collect();
-    let survey = Survey { reports, max_round_trip: Duration::from_millis(150) };
+    let survey = Survey { reports, members, max_round_trip: Duration::from_millis(150) };
     survey.reports.keys().flat_map(|node| survey.findings(*node)).collect()
 }
 
@@ -61,7 +66,24 @@ fn a_clock_is_reported_once_with_its_offset_and_the_consequence() {
         ),
     ] {
         let report = MachineReport { clock: clock(state, offset_ms), ..report.clone() };
-        assert_eq!(texts(vec![Some(report), Some(fit.clone())]), Vec::from_iter(expected));
+        assert_eq!(texts(vec![Some(report), Some(fit.clone()), None]), Vec::from_iter(expected));
+    }
+}
+
+#[test]
+fn the_time_of_a_majority_is_claimed_only_while_one_agrees() {
+    let node = |state| Some(MachineReport { clock: clock(state, 120_000), ..Default::default() });
+    let (wrong, right) = (|| node(ClockState::Wrong), || node(ClockState::Right));
+    let earlier = "keeps the time on which a majority last agreed";
+    for (members, reports, expected) in [
+        (3, vec![wrong()], earlier),
+        (3, vec![wrong(), right()], earlier),
+        (3, vec![wrong(), right(), node(ClockState::Jumped)], earlier),
+        (5, vec![wrong(), right(), right()], earlier),
+        (5, vec![wrong(), right(), right(), right()], "uses the majority's time"),
+    ] {
+        let found = judge_of(members, reports);
+        assert_eq!(found[0].text, format!("the clock of n1 is 2m ahead: n1 {expected}"));
     }
 }
 
@@ -92,6 +114,10 @@ fn no_transfer_is_claimed_without_a_fit_node() {
     let full = || Some(impaired(Cause::FullDisk, &[]));
     assert_eq!(texts(vec![full()]), ["n1 has a full disk: why"]);
     assert_eq!(texts(vec![full(), full()]), ["n1 has a full disk: why", "n2 has a full disk: why"]);
+    let stalled = |group| Some(impaired(Cause::StalledRole, &[group]));
+    let first = |theirs| texts(vec![stalled(GroupId::META), stalled(theirs)]).remove(0);
+    assert_eq!(first(GroupId::META), "n1 has a stalled task: why");
+    assert!(first(GroupId::ACCOUNTING).contains("gives up the leadership of meta"));
 }
 
 #[test]
@@ -124,7 +150,7 @@ fn a_long_link_is_reported_once_and_only_if_both_nodes_measure_it() {
     };
     let fit = MachineReport::default;
     let long = "a round trip between n1 and n2 takes 240 ms, but the timeouts allow 150 ms: \
-                raise cluster-election-timeout";
+                set cluster-election-timeout 2s";
     let slow = "n2 is slow and gives up its leaderships: why";
     for (millis, other, expected) in [
         (153, linked(1, 153, fit()), None),
@@ -134,5 +160,29 @@ fn a_long_link_is_reported_once_and_only_if_both_nodes_measure_it() {
         (240, linked(1, 250, impaired(Cause::Slow, &[])), Some(slow)),
     ] {
         assert_eq!(texts(vec![linked(2, millis, fit()), other]), Vec::from_iter(expected));
+    }
+}
+
+#[test]
+fn every_long_link_is_reported_with_one_timeout_that_suits_all() {
+    let none = "no cluster-election-timeout allows that much";
+    let (three, seven) = ("set cluster-election-timeout 3s", "set cluster-election-timeout 7s");
+    for ([first, second, third], advice) in [
+        ([200, 450, 200], [three; 3]),
+        ([200, 200, 1000], [seven; 3]),
+        ([310, 1200, 200], [three, none, three]),
+    ] {
+        let node = |links: [(u64, u64); 2]| {
+            let links = links.map(|(node, ms)| Link { node, round_trip_us: ms * 1000 }).into();
+            Some(MachineReport { links, ..MachineReport::default() })
+        };
+        let links =
+            [[(2, first), (3, second)], [(1, first), (3, third)], [(1, second), (2, third)]];
+        let found = texts(links.map(node).into());
+        assert_eq!(found.len(), 3, "{found:?}");
+        let pairs = ["n1 and n2", "n1 and n3", "n2 and n3"];
+        for ((text, pair), advice) in found.iter().zip(pairs).zip(advice) {
+            assert!(text.contains(pair) && text.ends_with(advice), "{text}");
+        }
     }
 }
