@@ -131,6 +131,7 @@ struct Shared {
     start: Instant,
     next: AtomicU32,
     stop: AtomicBool,
+    is_paused: AtomicBool,
     permits: Semaphore,
     sent: Mutex<Vec<Sent>>,
     accepted: AtomicU32,
@@ -151,6 +152,7 @@ impl Source {
             start,
             next: AtomicU32::new(0),
             stop: AtomicBool::new(false),
+            is_paused: AtomicBool::new(false),
             permits: Semaphore::new(0),
             sent: Mutex::default(),
             accepted: AtomicU32::new(0),
@@ -176,6 +178,14 @@ impl Source {
     #[must_use]
     pub fn sent(&self) -> Vec<Sent> {
         self.shared.sent.lock().expect("the lock is not poisoned").clone()
+    }
+
+    /// Runs `work` while an open loop releases no further messages.
+    pub async fn paused<T>(&self, work: impl Future<Output = T>) -> T {
+        self.shared.is_paused.store(true, Ordering::SeqCst);
+        let result = work.await;
+        self.shared.is_paused.store(false, Ordering::SeqCst);
+        result
     }
 
     /// Stops after the messages in flight, and returns the records.
@@ -225,7 +235,9 @@ async fn pace(shared: Arc<Shared>, rate: f64) {
         last = Instant::now();
         let room = backlog.saturating_sub(shared.permits.available_permits());
         let now = (owed as usize).min(room);
-        shared.permits.add_permits(now);
+        if !shared.is_paused.load(Ordering::SeqCst) {
+            shared.permits.add_permits(now);
+        }
         owed = (owed - owed.floor()).min(1.0);
     }
 }

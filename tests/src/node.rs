@@ -283,6 +283,17 @@ impl Node {
         found.await.with_context(|| format!("the node's log:\n{}", self.log()))
     }
 
+    /// Waits until the log contains `text`. A separate thread writes it, so a line can appear after
+    /// the effects of what it reports.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the text does not appear in time.
+    pub async fn wait_for_log(&self, text: &str) -> Result<()> {
+        let found = eventually(text, async || self.log().contains(text).then_some(()));
+        found.await.with_context(|| format!("the node's log:\n{}", self.log()))
+    }
+
     /// The node's log so far.
     #[must_use]
     pub fn log(&self) -> String {

@@ -194,9 +194,8 @@ impl Sink {
     pub async fn wait_for(&self, count: usize) -> Vec<Received> {
         loop {
             let changed = self.log.changed.notified();
-            let messages = self.messages();
-            if messages.len() >= count {
-                return messages;
+            if self.log.messages.lock().expect("the lock is not poisoned").len() >= count {
+                return self.messages();
             }
             changed.await;
         }

@@ -126,7 +126,7 @@ async fn three_nodes_order_once_and_switch_together() -> Result<()> {
     });
     let second = agreed(&cluster, "gated.example", &ca, &first).await?;
     assert_eq!(ca.orders_and_certificates(), (2, 2));
-    ensure!(cluster.log(1).contains("has issued the certificate"), "{}", cluster.logs());
+    cluster.node(1)?.wait_for_log("has issued the certificate").await?;
 
     // Another CA, whose certificate is soon renewed.
     push(&cluster, place, &brief, NAME).await?;

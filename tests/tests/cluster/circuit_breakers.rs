@@ -219,7 +219,7 @@ async fn the_counts_of_all_nodes_survive_a_failover_but_not_a_resume() -> Result
     }
     eventually("the rejections", async || (cluster.queued().await.ok()? == 0).then_some(()))
         .await?;
-    let collector = cluster.leader("accounting").await?;
+    let collector = cluster.wait_leader("accounting").await?;
     cluster.kill(collector).await?;
     let survivor = (collector + 1) % 3;
     for group in ["meta", "accounting", "p0", "p1", "p2", "p3", "p4", "p5"] {

@@ -93,8 +93,9 @@ impl Site {
 
     /// Stops a node, and makes it look as if its machine was shut down too.
     async fn shut_down(&mut self, node: u8) -> Result<()> {
-        self.cluster.kill(node).await?;
         let path = self.cluster.member(node).directory.join("spool/clock");
+        eventually("the saved time", async || path.exists().then_some(())).await?;
+        self.cluster.kill(node).await?;
         Ok(std::fs::remove_file(path)?)
     }
 

@@ -36,8 +36,12 @@ async fn any_node_reports_cluster_wide_state_and_in_doubt_deliveries() -> Result
     let sink = Sink::start(behaviour).await?;
     let directory = TempDir::new()?;
     let mut cluster = three(&directory, &sink).await?;
-    let status = cluster.mtactl(1, &["cluster", "status"]).await?;
-    ensure!(status.contains("Can lose: any one of n1 n2 n3"), "{status}");
+    // A new leader counts a replica only once that has answered.
+    eventually("a cluster that can lose any node", async || {
+        let status = cluster.mtactl(1, &["cluster", "status"]).await.ok()?;
+        status.contains("Can lose: any one of n1 n2 n3").then_some(())
+    })
+    .await?;
 
     cluster.submit_to(0, "silent@a.example").await?;
     sink.wait_for(1).await;

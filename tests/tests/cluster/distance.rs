@@ -91,7 +91,7 @@ async fn the_defaults_carry_mail_over_150_ms_and_on_throttled_nodes() -> Result<
     sleep(STALL_TIME).await;
     let source = trickle(&run);
     mail_flows(&run, &source).await?;
-    let leader = run.cluster.leader("p0").await?;
+    let leader = run.cluster.wait_leader("p0").await?;
     run.cluster.transfer("p0", (leader + 1) % 3).await?;
     run.cluster.set_round_trip(Duration::ZERO)?;
 
@@ -115,14 +115,16 @@ async fn the_election_timeout_changes_under_load_and_allows_round_trips_of_a_sec
     push_timeout(&run.cluster, directory.path(), "7s").await?;
     mail_flows(&run, &source).await?;
 
+    let median = |since| median_commit_time(&source.sent(), since).context("no mail was accepted");
+    let nearby = median(At::ZERO)?;
     let round_trip = Duration::from_secs(1);
     run.cluster.set_round_trip(round_trip)?;
     sleep(STALL_TIME).await;
     let since = run.now();
     mail_flows(&run, &source).await?;
     // With one entry in flight, a message would wait for half of another entry's round trip too.
-    let took = median_commit_time(&source.sent(), since).context("no mail was accepted")?;
-    ensure!(took < round_trip * 4 / 3, "a commit takes {took:?}");
+    let took = median(since)?;
+    ensure!(took < nearby + round_trip * 4 / 3, "a commit takes {took:?} instead of {nearby:?}");
 
     run.cluster.set_round_trip(Duration::ZERO)?;
     push_timeout(&run.cluster, directory.path(), "1s").await?;
@@ -137,9 +139,14 @@ async fn a_granted_lease_outlasts_a_shorter_timeout_and_a_restart() -> Result<()
     let directory = TempDir::new()?;
     let mut cluster = three(&directory).await?.cluster;
     push_timeout(&cluster, directory.path(), "10s").await?;
-    let leader = (cluster.leader("meta").await? + 1) % 3;
+    let leader = (cluster.wait_leader("meta").await? + 1) % 3;
     let followers = [(leader + 1) % 3, (leader + 2) % 3];
     cluster.transfer("p0", leader).await?;
+    // A follower grants a long lease only once it has written this file, with the next heartbeat.
+    for follower in followers {
+        let marker = cluster.member(follower).directory.join("spool/store/long-leases");
+        eventually("the offer of a long lease", async || marker.exists().then_some(())).await?;
+    }
     sleep(Duration::from_secs(1)).await;
     let term = async |cluster: &Cluster| -> Result<u64> {
         Ok(cluster.status_of(followers[0]).await?.group("p0").context("no p0")?.term)

@@ -1,6 +1,5 @@
 //! Tests of full disks, and of how space and the text of finished mail leave a disk.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -13,6 +12,7 @@ use convoy_tests::node::eventually;
 use convoy_tests::shim::{Hang, Shim};
 use convoy_tests::sink::{Behaviour, Sink, Tls};
 use tempfile::TempDir;
+use tokio::time::{Instant, timeout_at};
 
 const LARGE_BYTES: usize = 400_000;
 /// The number of messages that no disk of these tests has room for.
@@ -53,11 +53,14 @@ impl Site {
     /// Resumes the delivery to `paused.example`, and waits for these messages.
     async fn deliver(&self, ids: &[u32]) -> Result<()> {
         self.cluster.mtactl_any(&["resume", "queue", "paused.example/*"]).await?;
-        let arrived = tokio::time::timeout(DELIVERY_TIME, self.sink.wait_for(ids.len())).await?;
-        let arrived: BTreeSet<_> = arrived.iter().map(|message| &message.recipients[0]).collect();
-        let lacks = |id: &&u32| !arrived.iter().any(|to| to.contains(&address(**id)));
-        let missing: Vec<_> = ids.iter().filter(lacks).collect();
-        ensure!(missing.is_empty(), "messages {missing:?} were not delivered");
+        let (end, mut missing, mut seen) = (Instant::now() + DELIVERY_TIME, ids.to_vec(), 0);
+        // An election may repeat a delivery, so the number of messages alone proves nothing.
+        while !missing.is_empty() {
+            let arrived = timeout_at(end, self.sink.wait_for(seen + missing.len())).await;
+            let arrived = arrived.with_context(|| format!("not all of {missing:?} arrived"))?;
+            seen = arrived.len();
+            missing.retain(|id| !arrived.iter().any(|it| it.recipients[0].contains(&address(*id))));
+        }
         Ok(())
     }
 
@@ -150,7 +153,7 @@ async fn fill(cluster: &Cluster, node: u8, count: u32) -> Result<Vec<u32>> {
 
 /// Whether the node's status says that it refuses mail because of a full disk.
 async fn is_full(cluster: &Cluster, node: u8) -> bool {
-    let status = cluster.mtactl(node, &["status"]).await;
+    let status = cluster.mtactl(node, &["--local", "status"]).await;
     status.is_ok_and(|text| text.contains("disk full") || text.contains("the disk is full on"))
 }
 
@@ -198,8 +201,6 @@ async fn a_node_whose_disk_hangs_while_the_others_fill_up_catches_up() -> Result
     let mut site = Site::start(3, Some(128)).await?;
     site.cluster.control(2)?.hang(Hang::Syncs, "spool")?;
     let is_stalled = async || site.cluster.log(2).find("the disk of the store does not respond");
-    // An idle node notices nothing, so make it write.
-    site.cluster.submit_to(0, "a@kept.example").await?;
     eventually("the node to notice", is_stalled).await?;
     let at = |node| fill(&site.cluster, node, TOO_MANY);
     let accepted = <[_; 2]>::from(tokio::try_join!(at(0), at(1))?).concat();
@@ -241,6 +242,10 @@ async fn a_node_starts_and_delivers_on_a_disk_that_another_program_has_filled() 
     let code = try_submit(site.cluster.member(0).smtp, &[address(99)], "\r\n").await?;
     ensure!(code == 452, "the full node replied {code}");
     site.deliver(&accepted).await?;
+    // The other program takes the rest, but the node has set aside enough for another start.
+    site.cluster.kill(0).await?;
+    site.cluster.disk(0)?.fill()?;
+    site.cluster.restart(0).await?;
 
     site.cluster.disk(0)?.free()?;
     site.wait_for_mail_from_clients(0).await?;

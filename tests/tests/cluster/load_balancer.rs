@@ -83,7 +83,7 @@ async fn proxy_protocol_v1_and_v2_work_with_starttls_and_implicit_tls() -> Resul
     let (good, said) =
         try_run("swaks", &[&base[..], &["127.0.0.1", "--port", &port]].concat()).await?;
     ensure!(!good && !said.contains("<-  220"), "{said}");
-    ensure!(node.log().contains("not a proxy-trusted-source"), "{}", node.log());
+    node.wait_for_log("not a proxy-trusted-source").await?;
     node.stop().await
 }
 
@@ -103,11 +103,13 @@ async fn the_load_balancer_skips_a_drained_node() -> Result<()> {
     let other = balanced(&directory.path().join("other")).await?;
     let front = front()?;
     let mut sections = format!("listen mail\n bind {front}\n option httpchk GET /health/ready\n");
+    // Otherwise a check fails if its response takes longer than the interval.
+    sections.push_str(" timeout check 30s\n");
     for (name, node) in [("one", &one), ("other", &other)] {
         let health = node.health.context("no health-listener")?.port();
         let back = node.listeners[0];
         sections.push_str(&format!(
-            " server {name} {back} send-proxy-v2 check port {health} inter 100ms fall 1\n"
+            " server {name} {back} send-proxy-v2 check port {health} inter 1s fall 1\n"
         ));
     }
     let haproxy = Haproxy::start(directory.path(), &sections, &[front]).await?;

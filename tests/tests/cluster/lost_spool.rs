@@ -54,8 +54,11 @@ async fn run_printed(directory: &Path, said: &str, option: &str, token: &str) ->
 
 /// Checks that a node applies the cluster's suppression list, and delivers other mail.
 async fn is_in_the_cluster(node: &Node, recipient: &str) -> Result<()> {
-    let listed = node.mtactl(&["suppress", "list"]).await?;
-    ensure!(listed.contains("gone@example.net"), "{listed}");
+    // A node waits only a few seconds at its start to catch up with the meta group.
+    eventually("the suppression entry", async || {
+        node.mtactl(&["suppress", "list"]).await.ok()?.find("gone@example.net")
+    })
+    .await?;
     eventually("mail to be accepted", async || node.submit(recipient, "").await.ok()).await?;
     node.row("d", recipient).await.map(drop)
 }
@@ -68,6 +71,12 @@ async fn three_nodes(place: &TempDir) -> Result<Cluster> {
         marker(&cluster.member(number).directory, &cluster.member(2).peer.to_string()).await?;
     }
     Ok(cluster)
+}
+
+/// Issues a join token, once a killed leader of the meta group has been replaced.
+async fn token(cluster: &Cluster, node: u8) -> Result<String> {
+    cluster.wait_leader("meta").await?;
+    cluster.mtactl(node, &["cluster", "token"]).await
 }
 
 /// A cluster of one node.
@@ -90,7 +99,7 @@ async fn the_first_node_waits_for_its_volume_or_rejoins_with_the_printed_command
     // A missing directory, an empty mount point and a new file system all stay as they are, even
     // with a token that is no longer valid.
     fs::rename(&spool, &volume)?;
-    let token = cluster.mtactl(1, &["cluster", "token"]).await?;
+    let token = token(&cluster, 1).await?;
     let stale = ["--join", &cluster.member(0).smtp.to_string(), "--token", token.trim()];
     let said = refusal(&home, &stale).await?;
     ensure!(said.contains("did not join") && !spool.exists(), "{said}");
@@ -133,7 +142,7 @@ async fn a_joined_node_rejoins_after_losing_its_identity_files() -> Result<()> {
     cluster.kill(1).await?;
     fs::remove_dir_all(home.join("spool/cluster"))?;
     let said = refusal(&home, &[]).await?;
-    let token = cluster.mtactl(0, &["cluster", "token"]).await?;
+    let token = token(&cluster, 0).await?;
     let node = run_printed(&home, &said, "--join", &token).await?;
     is_in_the_cluster(&node, "after@example.net").await?;
     node.row("d", "before@example.net").await?;
@@ -162,7 +171,7 @@ async fn the_other_members_reveal_a_node_that_has_lost_its_marker_too() -> Resul
 
     cluster.wipe_spool(0)?;
     let (config, member) = (home.join("config"), cluster.member(1).peer.to_string());
-    let token = cluster.mtactl(1, &["cluster", "token"]).await?;
+    let token = token(&cluster, 1).await?;
     let (config, mtad) = (config.to_string_lossy(), program("mtad"));
     let arguments =
         ["--config", &config, "--join", &member, "--token", token.trim(), "--join-only"];

@@ -78,12 +78,13 @@ async fn wrong_clock(cluster: &Cluster) -> Result<()> {
 async fn hung_disk(cluster: &Cluster) -> Result<()> {
     wait_for(cluster, STATUS, |text| text.contains("Can lose: any one")).await?;
     cluster.control(2)?.hang(Hang::SyncsAndWrites, "spool")?;
-    // A node notices the stall when it writes. The message may be deferred during the failover.
-    let _deferred = cluster.submit_to(0, "ann@a.example").await;
     let said = "n3 has a stalled disk and gives up its leaderships";
+    wait_for(cluster, STATUS, |text| text.contains(said)).await?;
+    // The report may have arrived while the first such status was being put together.
     let status = wait_for(cluster, STATUS, |text| text.contains(said)).await?;
     ensure!(status.matches("stalled disk").count() == 1, "{status}");
-    ensure!(!status.contains("Can lose: any") && !status.contains("one of n1"), "{status}");
+    let untrue = ["Can lose: any", "one of n1", "only n1"];
+    ensure!(untrue.iter().all(|text| !status.contains(text)), "{status}");
     let top = cluster.mtactl(0, &["top"]).await?;
     ensure!(top.contains(&format!("critical: {said}")), "{top}");
     let stalled = r#"convoy_impaired{cause="stalled_disk"}"#;

@@ -51,7 +51,7 @@ async fn a_result_larger_than_a_raft_entry_is_recorded_and_the_message_is_sent_o
     })
     .await?;
     ensure!(sink.messages().len() == 1, "{} copies", sink.messages().len());
-    let collector = cluster.member(cluster.leader("accounting").await?);
+    let collector = cluster.member(cluster.wait_leader("accounting").await?);
     let rows = rows::read(&collector.directory, "acct")?;
     ensure!(rows.len() == 200 && rows.iter().all(|row| row["header_To"].len() == 99_999));
     Ok(())
@@ -66,7 +66,7 @@ async fn a_large_submission_is_replicated_and_one_larger_than_a_raft_entry_is_re
         config(&sink, "records r\nrecord-fields r rcpt, header_To") + "queue-partitions 1\n";
     let cluster = Cluster::bootstrap(ClusterSpec::new(3, directory.path(), shared)).await?;
     // Submit to a follower, so that the command is forwarded to the leader.
-    let follower = cluster.member((cluster.leader("p0").await? + 1) % 3).smtp;
+    let follower = cluster.member((cluster.wait_leader("p0").await? + 1) % 3).smtp;
     let reply = submit_long(follower, 170).await?;
     ensure!(reply.starts_with("552") && reply.contains("logged headers"), "{reply}");
     let reply = submit_long(follower, 40).await?;

@@ -131,9 +131,12 @@ async fn limits_hold_for_all_domains_of_a_rollup_together() -> Result<()> {
         .flat_map(|n| MEMBERS.map(|domain| format!("u{n}@{domain}")))
         .chain(["u@own.test".to_owned()])
         .collect();
+    // A backlog needs a second connection however slowly it was submitted.
+    fixture.node.mtactl(&["pause", "queue", "big.rollup/*"]).await?;
     for to in &to {
         fixture.node.submit(to, "").await?;
     }
+    fixture.node.mtactl(&["resume", "queue", "big.rollup/*"]).await?;
     for to in &to {
         let row = fixture.node.row("d", to).await?;
         let is_alone = to.ends_with("@own.test");

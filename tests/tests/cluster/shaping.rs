@@ -72,7 +72,7 @@ async fn a_learned_rate_is_explained_survives_its_leader_and_can_be_overridden()
     let open = async || controller(&cluster, 1, "perHour").await.ok().filter(is_open);
     eventually("a controller that is not blocked", open).await.with_context(|| cluster.logs())?;
 
-    let leader = cluster.leader("meta").await?;
+    let leader = cluster.wait_leader("meta").await?;
     cluster.kill(leader).await?;
     let survivor = cluster.all_running()[0];
     let first = &learned["adjustment"][0];

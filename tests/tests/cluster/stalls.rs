@@ -69,7 +69,12 @@ async fn a_node_with_a_hung_disk_hands_over_and_forwards_its_clients_mail() -> R
     tokio::try_join!(submit(victim, 0), submit(victim, 1), submit(victim, 2), submit(other, 3))?;
     has_rows(&cluster, other, &recipients).await?;
     ensure!(began.elapsed() < HAND_OVER, "the rows took {:?}", began.elapsed());
-    assert_eq!(led_by(&cluster, victim).await?, [""; 0]);
+    // The rows do not depend on every group, so the others may be handed over later.
+    let led = eventually("the hand-over", async || {
+        let is_due = began.elapsed() >= HAND_OVER;
+        led_by(&cluster, victim).await.ok().filter(|led| is_due || led.is_empty())
+    });
+    assert_eq!(led.await?, [""; 0]);
 
     timeout(HAND_OVER / 2, cluster.submit_to(victim, "later@a.test")).await??;
     recipients.push("later@a.test");
@@ -101,13 +106,13 @@ async fn a_collector_whose_files_hang_gives_up_only_accounting_until_they_work()
     has_rows(&cluster, other, &["first@a.test", "second@a.test"]).await?;
     ensure!(began.elapsed() < HAND_OVER, "the rows took {:?}", began.elapsed());
 
-    eventually("the report of the stall", async || {
-        let shown = cluster.mtactl(other, &["cluster", "status"]).await.ok()?;
-        shown.contains("its replica of accounting applies no entries").then_some(())
-    })
-    .await?;
-    // Every node has that report one probe later.
-    sleep(Duration::from_millis(1500)).await;
+    for node in cluster.all() {
+        eventually("the report of the stall", async || {
+            let shown = cluster.mtactl(node, &["cluster", "status"]).await.ok()?;
+            shown.contains("its replica of accounting applies no entries").then_some(())
+        })
+        .await?;
+    }
     cluster.mtactl(other, &["cluster", "balance"]).await?;
     let transfer = ["cluster", "transfer", "accounting", &cluster.member(victim).id];
     let refused = cluster.mtactl(other, &transfer).await;

@@ -43,9 +43,8 @@ async fn a_stopping_node_transfers_leadership_at_once_without_duplicates() -> Re
     load.retries = 20;
     let source = trial.send(load);
     eventually("a backlog", async || (source.accepted() >= 50).then_some(())).await?;
-    let status = trial.cluster.status().await?;
-    let id = status.leader("p0").context("p0 has no leader")?.to_owned();
-    let node = trial.cluster.by_id(&id).context("no such node")?;
+    let node = trial.cluster.wait_leader("p0").await?;
+    let id = trial.cluster.member(node).id.clone();
     let asked = (0..3).find(|by| *by != node).context("no other node")?;
 
     // A client in the middle of a message delays the exit, but not the leadership transfer.
@@ -99,9 +98,7 @@ async fn the_last_node_stops_promptly_and_logs_the_groups_without_quorum() -> Re
     load.retries = 0;
     let source = trial.send(load);
     eventually("a backlog", async || (source.accepted() >= 20).then_some(())).await?;
-    let status = trial.cluster.status().await?;
-    let id = status.leader("p0").context("p0 has no leader")?.to_owned();
-    let last = trial.cluster.by_id(&id).context("no such node")?;
+    let last = trial.cluster.wait_leader("p0").await?;
     for node in (0..3).filter(|node| *node != last) {
         trial.cluster.kill(node).await?;
     }

@@ -117,11 +117,14 @@ async fn the_connection_limit_of_a_host_holds_across_all_queues() -> Result<()> 
         sink.address.port()
     );
     let node = Node::start(directory.path(), &config).await?;
+    // A backlog needs a second connection however slowly it was submitted.
+    node.mtactl(&["pause", "queue", "*/*"]).await?;
     for n in 0..EACH {
         for domain in DOMAINS {
             node.submit(&format!("u{n}@{domain}"), "").await?;
         }
     }
+    node.mtactl(&["resume", "queue", "*/*"]).await?;
     let seen =
         provider.wait_for_messages(EACH * DOMAINS.len()).await.with_context(|| node.log())?;
     assert_eq!(seen.max_open, 2, "concurrent connections");

@@ -109,7 +109,7 @@ async fn the_quota_is_cluster_wide_and_survives_a_leader_change() -> Result<()> 
         (sink.messages().len() == 3 && cluster.queued().await.ok()? == 0).then_some(())
     })
     .await?;
-    let leader = cluster.leader("meta").await?;
+    let leader = cluster.wait_leader("meta").await?;
     cluster.kill(leader).await?;
     cluster.restart(leader).await?;
     cluster.wait_healthy().await?;

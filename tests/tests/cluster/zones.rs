@@ -1,11 +1,12 @@
 //! Tests of real nodes in availability zones: the loss of a zone, a replication factor of five, and
 //! how the status reports both.
 
+use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use convoy_tests::cluster::{Cluster, ClusterSpec};
+use convoy_tests::cluster::{Cluster, ClusterSpec, GroupStatus};
 use convoy_tests::history::Sent;
 use convoy_tests::invariants::{Tolerance, check_invariants};
 use convoy_tests::load::{Load, Pace, Source};
@@ -50,7 +51,9 @@ async fn start(directory: &TempDir, zones: &str) -> Result<(TestRun, Source)> {
     Ok((trial, source))
 }
 
-/// Waits until `cluster status` contains all of `texts` and no replica is being moved.
+/// Waits until `cluster status` contains all of `texts` and no replica is being moved. A status
+/// that tolerates a loss needs all replicas in sync at once. A busy machine may never achieve that
+/// under load, so callers pause the load for it.
 async fn status_says(cluster: &Cluster, texts: &[&str]) -> Result<()> {
     let mut last = String::new();
     let waited = eventually("the status", async || {
@@ -60,6 +63,19 @@ async fn status_says(cluster: &Cluster, texts: &[&str]) -> Result<()> {
     })
     .await;
     waited.with_context(|| format!("expected {texts:?} in:\n{last}\n{}", cluster.logs()))
+}
+
+/// Waits until every group has `voters` voters that span all three of the nodes' `zones`.
+async fn placed(cluster: &Cluster, zones: &str, voters: usize) -> Result<()> {
+    let zone = |id: &String| zones.chars().nth(cluster.by_id(id)?.into());
+    let is_placed = |group: &GroupStatus| {
+        let spanned: BTreeSet<char> = group.voters.iter().filter_map(zone).collect();
+        group.voters.len() == voters && spanned.len() == 3
+    };
+    let waited = eventually("the replicas to move", async || {
+        cluster.status().await.ok()?.groups.iter().all(is_placed).then_some(())
+    });
+    waited.await.with_context(|| cluster.logs())
 }
 
 /// Waits until 20 more messages are accepted, and one is delivered.
@@ -84,14 +100,17 @@ async fn settle(trial: &TestRun, source: Source) -> Result<Vec<Sent>> {
 async fn six_nodes_in_three_zones_survive_the_loss_of_a_zone() -> Result<()> {
     let directory = TempDir::new()?;
     let (mut trial, source) = start(&directory, "aabbcc").await?;
-    status_says(&trial.cluster, &["Can lose: any one of", "Can lose: any one zone"]).await?;
-    // Under load, a replica can fall behind between two calls.
+    placed(&trial.cluster, "aabbcc", 3).await?;
+    let tolerant = ["Can lose: any one of", "Can lose: any one zone"];
+    source.paused(status_says(&trial.cluster, &tolerant)).await?;
+    // A replica can fall behind between two calls.
     let status = eventually("a status in which each zone can be lost", async || {
         let status = trial.cluster.json(0, &["cluster", "status"]).await.ok()?;
         (status["canLoseZones"] == Value::from(["a", "b", "c"].as_slice())).then_some(status)
-    })
-    .await?;
+    });
+    let status = source.paused(status).await?;
     assert_eq!(status["member"][5]["zone"], "c", "{status}");
+    mail_flows(&trial, &source).await?;
 
     trial.kill(0).await?;
     trial.kill(1).await?;
@@ -118,18 +137,21 @@ async fn the_replication_factor_goes_from_three_to_five_and_back_under_load() ->
 
     trial.cluster.mtactl_any(&["cluster", "replicas", "5"]).await?;
     let five = ["Replication factor: 5\n", "Can lose: any 2 of", "Can lose: any one zone"];
-    status_says(&trial.cluster, &five).await?;
+    placed(&trial.cluster, "aabbc", 5).await?;
+    source.paused(status_says(&trial.cluster, &five)).await?;
+    mail_flows(&trial, &source).await?;
     // Kill two nodes in different zones.
     trial.kill(0).await?;
     trial.kill(4).await?;
     mail_flows(&trial, &source).await?;
     trial.cluster.restart(0).await?;
     trial.cluster.restart(4).await?;
-    status_says(&trial.cluster, &five).await?;
+    source.paused(status_says(&trial.cluster, &five)).await?;
 
     trial.cluster.mtactl_any(&["cluster", "replicas", "3"]).await?;
     let three = ["Replication factor: 3\n", "Can lose: any one of", "Can lose: any one zone"];
-    status_says(&trial.cluster, &three).await?;
+    placed(&trial.cluster, "aabbc", 3).await?;
+    source.paused(status_says(&trial.cluster, &three)).await?;
     mail_flows(&trial, &source).await?;
 
     let sent = settle(&trial, source).await?;

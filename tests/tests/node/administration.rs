@@ -193,13 +193,11 @@ async fn trace_shows_the_smtp_transcript_of_the_next_connection() -> Result<()> 
     node.submit("user@a.example", "").await?;
     let tracing = node.mtactl(&["trace", "a.example"]);
     let going = async {
-        // The trace waits for the queue's next connection, so it does not matter whether the queue
-        // is resumed before or after the trace starts.
+        // The only message must not leave before the trace is installed.
+        node.wait_for_log("trace a.example: started").await?;
         node.mtactl(&["resume", "queue", "a.example"]).await
     };
-    let (traced, resumed) = tokio::join!(tracing, going);
-    resumed?;
-    let traced = traced?;
+    let (traced, _) = tokio::try_join!(tracing, going)?;
     for line in ["220 sink.example", "EHLO ", "MAIL FROM:<sender@client.example>", "354 "] {
         ensure!(traced.contains(line), "no {line:?} in\n{traced}");
     }

@@ -135,11 +135,11 @@ async fn a_matching_reply_throttles_the_queue_until_backoff_expires() -> Result<
         "after back-off, 2 to 4 concurrent connections are expected: {most:?}"
     );
 
+    node.wait_for_log("x.example/{default}: normal mode: it expired").await?;
     let log = node.log();
     let entered = log.lines().find(|line| line.contains("x.example/{default}: backoff mode until"));
     let entered = entered.with_context(|| log.clone())?;
     ensure!(entered.contains(TOO_MANY) && entered.contains("smtp-pattern-list busy"), "{entered}");
-    ensure!(log.contains("x.example/{default}: normal mode: it expired"), "{log}");
     drop(sink);
     node.stop().await
 }

@@ -296,7 +296,7 @@ async fn both_commands_cover_all_nodes_of_a_cluster() -> Result<()> {
         Cluster::bootstrap(ClusterSpec::new(3, site.directory.path(), shared)).await?;
     cluster.wait_redundant().await?;
     let partition = cluster.status().await?.groups.into_iter().find(|it| it.name.starts_with('p'));
-    let leader = cluster.leader(&partition.context("no partition")?.name).await?;
+    let leader = cluster.wait_leader(&partition.context("no partition")?.name).await?;
     let (follower, third) = ((leader + 1) % 3, (leader + 2) % 3);
     let at = &cluster.member(follower).directory.clone();
 

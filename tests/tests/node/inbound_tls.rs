@@ -92,7 +92,7 @@ async fn sni_selects_the_certificate_and_a_changed_file_is_reloaded() -> Result<
         refused.contains("two.crt").then_some(())
     })
     .await?;
-    ensure!(node.log().contains("the old ones stay"), "{}", node.log());
+    node.wait_for_log("the old ones stay").await?;
     let (good, said) = s_client(&node, "-servername two.example").await?;
     ensure!(good && subject(&said) == "CN = two.example", "{said}");
 
@@ -243,9 +243,8 @@ async fn a_listener_that_requires_client_certificates_rejects_other_clients() ->
             ensure!(said.contains("\n221 ") == expected, "{options}: {said}");
         }
     }
-    let log = node.log();
-    ensure!(log.contains("tls:client certificate verified"), "{log}");
-    ensure!(log.contains("tls:handshake failed: "), "{log}");
+    node.wait_for_log("tls:client certificate verified").await?;
+    node.wait_for_log("tls:handshake failed: ").await?;
     node.stop().await
 }
 

@@ -75,8 +75,7 @@ async fn pickup_files_are_submitted_and_invalid_ones_moved_aside() -> Result<()>
         names(&root.join("in")).is_empty().then_some(())
     })
     .await?;
-    let log = node.log();
-    ensure!(log.contains("neither x-sender and x-receiver lines nor SMTP commands"), "{log}");
+    node.wait_for_log("neither x-sender and x-receiver lines nor SMTP commands").await?;
     node.stop().await
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use convoy_tests::certificates::TestCa;
 use convoy_tests::node::{Node, eventually};
-use convoy_tests::programs::run;
+use convoy_tests::programs::{free_port, run};
 use convoy_tests::sink::{Behaviour, Sink, Tls};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -92,8 +92,7 @@ async fn records_are_posted_after_server_failures_and_a_node_restart() -> Result
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let there = directory.path().join("web");
-    // Obtain a port on which nothing listens.
-    let port = Server::start(&there, 0, &[]).await?.port;
+    let port = free_port()?;
     let lines = format!("http-webhook-url http://127.0.0.1:{port}/pmta?key=secret");
     let node = Node::start(directory.path(), &config(&sink, "hook.json", &lines)).await?;
     deliver(&node, "one@x.example").await?;
@@ -103,11 +102,12 @@ async fn records_are_posted_after_server_failures_and_a_node_restart() -> Result
     let failing = failing.await?;
     let error = failing["error"].as_str().unwrap_or_default();
     ensure!(error.contains("cannot connect to") && !error.contains("secret"), "{error}");
-    ensure!(node.log().contains("cannot post accounting records: http://127.0.0.1"));
+    node.wait_for_log("cannot post accounting records: http://127.0.0.1").await?;
     let metrics = node.get_health("/metrics").await?;
     ensure!(metrics.contains("convoy_webhook_failing{file=\"hooks/hook.json\"} 1"), "{metrics}");
 
     node.kill().await?;
+    std::fs::create_dir(&there)?;
     std::fs::write(there.join("status"), "503")?;
     let _server = Server::start(&there, port, &[]).await?;
     let node = Node::restart(directory.path()).await?;
@@ -174,8 +174,8 @@ async fn webhooks_use_mutual_tls_and_retry_a_rejected_batch() -> Result<()> {
     let rcpt = rows.headers()?.iter().position(|name| name == "rcpt").context("no rcpt")?;
     let rows: Vec<_> = rows.records().collect::<Result<_, _>>()?;
     ensure!(rows.len() == 1 && &rows[0][rcpt] == "one@x.example", "{content}");
-    let log = node.log();
-    ensure!(log.contains("400 Bad Request") && log.contains("posted hook-"), "{log}");
+    node.wait_for_log("400 Bad Request").await?;
+    node.wait_for_log("posted hook-").await?;
     node.stop().await
 }
 
@@ -184,8 +184,7 @@ async fn http_delivery_retries_a_down_server_and_bounces_on_422() -> Result<()> 
     let directory = TempDir::new()?;
     let place = directory.path();
     let there = place.join("web");
-    // Obtain a port on which nothing listens.
-    let port = Server::start(&there, 0, &[]).await?.port;
+    let port = free_port()?;
     std::fs::write(place.join("headers"), "Authorization: Bearer token\n")?;
     let config = format!(
         "smtp-listener 127.0.0.1:0\n<source 127.0.0.1>\n always-allow-relaying yes\n</source>\n\
