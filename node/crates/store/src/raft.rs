@@ -5,6 +5,7 @@
 //! disk and on the wire uses our own protobuf messages, because the types of a library are not a
 //! stable format.
 
+mod append_gate;
 mod clock_skew;
 mod commit_notify;
 mod convert;

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use convoy_base::clock::{Instant, monotonic};
+use convoy_base::clock::{self, Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
 use convoy_schema::storage as proto;
 use convoy_state::api::Peers;
@@ -12,17 +12,19 @@ use convoy_state::command::Proposal;
 use convoy_state::format::formats;
 use convoy_state::machine::CommandResult;
 use convoy_state::partition::index::Index;
+use futures_util::Stream;
 use openraft::alias::{OneshotReceiverOf, WatchReceiverOf};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, Fatal, InitializeError, RaftError};
 use openraft::impls::{BasicNode, ProgressResponder};
-use openraft::raft::ClientWriteResult;
+use openraft::raft::{AppendEntriesRequest, ClientWriteResult};
 use openraft::type_config::TypeConfigExt;
 use openraft::{
     Config, Instant as _, Raft, RaftMetrics, ReadPolicy, SnapshotPolicy, WatchChangeHandle,
 };
 use parking_lot::{Mutex, RwLock};
 
+use super::append_gate::AppendGate;
 use super::clock_skew::PeerClocks;
 use super::convert::{self, RaftLogId, log_id};
 use super::heartbeat::HeartbeatBatcher;
@@ -107,6 +109,7 @@ pub(crate) struct Group {
     pub(super) parts: GroupDeps,
     lease: Duration,
     core: RwLock<Core>,
+    gate: AppendGate,
     /// When the leader was last heard from.
     heard: Mutex<Option<Instant>>,
     /// The extended lease that this node has granted as a follower.
@@ -163,6 +166,7 @@ impl Group {
             parts,
             lease,
             core: RwLock::new(core),
+            gate: AppendGate::default(),
             heard: Mutex::new(None),
             promised,
             round_trip: Mutex::default(),
@@ -218,6 +222,19 @@ impl Group {
         self.core.write().watch.take()
     }
 
+    /// Passes a leader's requests on, up to the first one with entries during a snapshot.
+    pub(super) fn unless_staging<S>(
+        &self,
+        requests: S,
+    ) -> impl Stream<Item = S::Item> + Send + use<S>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin,
+    {
+        let applier = self.parts.applier.clone();
+        let has_entries = |request: &S::Item| !request.entries.is_empty();
+        self.gate.pass(requests, has_entries, move || applier.is_staging())
+    }
+
     /// Stages an incoming snapshot: writes it alongside the current state.
     pub(super) async fn stage(
         &self,
@@ -240,6 +257,8 @@ impl Group {
         let (applier, database) = (self.parts.applier.clone(), self.parts.database.clone());
         let staged = snapshot_recv::stage(frames, format, applier, database).await?;
         // Raft treats a failed installation as fatal, so refuse now if the log is going to grow.
+        let drained = tokio::time::timeout(IDLE_TIMEOUT, self.gate.drained()).await;
+        drained.map_err(|_| tonic::Status::unavailable("it is still appending entries"))?;
         self.appended().await.and_then(|()| staged.check_log()).map_err(refused)?;
         Ok(staged)
     }
@@ -325,6 +344,10 @@ impl Group {
     /// node can become leader, even if this node is cut off from the others. Called twice for each
     /// message sent.
     pub(crate) fn may_send(&self, term: u64) -> bool {
+        // The only voter leads before its time is confirmed.
+        if !clock::is_confirmed() {
+            return false;
+        }
         let (core, me) = (self.core.read(), self.parts.node.0);
         let metrics = core.metrics.borrow_watched();
         if convert::vote(&metrics.vote) != (proto::Vote { term, node_id: me, committed: true }) {

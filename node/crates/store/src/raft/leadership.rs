@@ -58,7 +58,7 @@ async fn confirmed(raft: &GroupRaft, term: u64) -> bool {
 }
 
 /// Whether the node may start a leader's work, which stamps and ages the group's state. The only
-/// voter does not wait, because startup waits for it.
+/// voter does not wait, because startup waits for it; it neither proposes nor sends meanwhile.
 fn knows_time(raft: &GroupRaft) -> bool {
     convoy_base::clock::is_confirmed() || raft.voter_ids().count() < 2
 }

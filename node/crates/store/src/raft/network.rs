@@ -72,6 +72,8 @@ pub(super) struct Client {
     target: NodeId,
     purpose: Purpose,
     failures: u32,
+    /// Why the last snapshot failed. Raft repeats the attempt, and the log should not repeat it.
+    snapshot_failure: Option<String>,
 }
 
 enum Purpose {
@@ -251,7 +253,8 @@ impl RaftNetworkFactory<TypeConfig> for Factory {
 
 impl Factory {
     fn client(&self, target: u64, purpose: Purpose) -> Client {
-        Client { factory: self.clone(), target: NodeId(target), purpose, failures: 0 }
+        let (factory, target) = (self.clone(), NodeId(target));
+        Client { factory, target, purpose, failures: 0, snapshot_failure: None }
     }
 
     /// False while the replica lacks entries that it has acknowledged, or its own vote would break
@@ -330,6 +333,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         if !self.answers().await {
             // A snapshot keeps deleted data on the disk, so none is kept for a node that is down.
             drop(snapshot);
+            self.snapshot_failure = None;
             return tokio::select! {
                 () = self.until_it_answers() => Err(unreachable(group, "the node was down").into()),
                 closed = &mut cancel => Err(closed.into()),
@@ -337,12 +341,18 @@ impl RaftNetworkV2<TypeConfig> for Client {
         }
         let frames =
             snapshot_send::frames(group, &vote, snapshot).map_err(|e| unreachable(group, e))?;
-        tracing::info!("{group}: sending a snapshot to {}", self.target);
+        if self.snapshot_failure.is_none() {
+            tracing::info!("{group}: sending a snapshot to {}", self.target);
+        }
         let sending = peer.snapshot(frames);
         let sent = tokio::select! {
             sent = sending => sent.map(tonic::Response::into_inner),
             closed = cancel => return Err(closed.into()),
         };
+        let failure = sent.as_ref().err().map(Status::message);
+        if let Some(news) = snapshot_send::news(&mut self.snapshot_failure, failure) {
+            tracing::info!("{group}: the snapshot for {} {news}", self.target);
+        }
         let reply = self.counted(sent)?;
         let vote = reply.vote.as_ref().map(convert::raft_vote);
         let vote = vote.ok_or_else(|| unreachable(group, "a reply without a vote"))?;

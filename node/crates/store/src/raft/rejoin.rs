@@ -50,6 +50,12 @@ fn bound(replies: &BTreeMap<NodeId, PositionReply>) -> Option<(u64, LogId)> {
     (!configs.is_empty() && configs.iter().all(meets_every_quorum)).then_some((term, floor))
 }
 
+/// How long a lease that the lost replica granted may still last, if this node now `offers` this
+/// length. With over three nodes, its holder need not be among those that have answered.
+const fn forgotten_lease(nodes: usize, offers: Duration) -> Duration {
+    if nodes > 3 { MAX_ELECTION_TIMEOUT } else { offers }
+}
+
 impl Group {
     /// The vote and the end of the log on this node.
     pub(super) fn position(&self) -> PositionReply {
@@ -86,11 +92,8 @@ impl Group {
         self.parts.log.raise_floor(floor, Some(vote)).await.map_err(text)?;
         drop(self.replace(Core::start(&self.parts, &self.promised).await?));
         group::watch(self);
-        // A lease that the lost replica granted may not have ended.
-        // With over three nodes, its holder need not be among those that have answered.
-        let is_large = self.parts.peers.known().len() > 3;
-        let length = if is_large { MAX_ELECTION_TIMEOUT } else { self.parts.beats.offer.length() };
-        self.promise(None, length);
+        let nodes = self.parts.peers.known().len();
+        self.promise(None, forgotten_lease(nodes, self.parts.beats.offer.length()));
         self.parts.log.end_rejoining();
         Ok(())
     }
@@ -158,5 +161,12 @@ mod tests {
         assert_eq!(bound(&replies), Some((7, LogId { term: 1, index: 9 })));
         replies.get_mut(&NodeId(2)).unwrap().floor = Some(proto::LogId { term: 1, index: 10 });
         assert_eq!(bound(&replies), None);
+    }
+
+    #[test]
+    fn a_replica_in_a_large_cluster_assumes_that_it_has_granted_the_longest_lease() {
+        let offers = MAX_ELECTION_TIMEOUT / 2;
+        let leases = [2, 3, 4].map(|nodes| forgotten_lease(nodes, offers));
+        assert_eq!(leases, [offers, offers, MAX_ELECTION_TIMEOUT]);
     }
 }

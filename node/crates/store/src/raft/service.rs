@@ -103,19 +103,15 @@ impl RaftService {
         let group = first.group;
         let rest = stream::once(std::future::ready(Ok(first))).chain(requests);
         // A broken stream ends the input; the requests read before that are still answered.
-        let applier = of.parts.applier.clone();
         let readable = rest.scan((), move |(), request| {
             let read = match request {
-                // Stop accepting entries while a snapshot is staged: their bodies could overwrite
-                // the snapshot's.
-                Ok(request) if !request.entries.is_empty() && applier.is_staging() => None,
                 Ok(request) if !room.admits(&request) => None,
                 Ok(request) if request.group == group => wire::read_append_request(request).ok(),
                 Ok(_) | Err(_) => None,
             };
             std::future::ready(read)
         });
-        let replies = raft.stream_append(readable).map(move |result| {
+        let replies = raft.stream_append(of.unless_staging(readable)).map(move |result| {
             let result = result.map_err(stopped)?.map_err(StreamAppendError::from);
             record_leader_contact(&of, &result);
             Ok(wire::append_reply(&result))
@@ -134,9 +130,10 @@ impl RaftService {
         let everywhere = request.everywhere;
         let acknowledged = request.previous.map(LogId::from).filter(|_| request.entries.is_empty());
         let request = wire::read_append_request(request).map_err(unreadable)?;
-        let one = stream::once(std::future::ready(request));
+        let one = group.unless_staging(stream::iter([request]));
         let mut replies = Box::pin(group.raft().stream_append(one));
-        let result = replies.next().await.ok_or_else(|| stopped("the group has stopped"))?;
+        let unanswered = || stopped("the group has stopped, or is receiving a snapshot");
+        let result = replies.next().await.ok_or_else(unanswered)?;
         let result = result.map_err(stopped)?.map_err(StreamAppendError::from);
         record_leader_contact(group, &result);
         // A heartbeat names the last entry that this node has acknowledged to its leader, so a

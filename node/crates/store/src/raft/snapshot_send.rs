@@ -13,6 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::convert::{self, RaftVote};
 use super::state_machine::SnapshotData;
 use super::{TypeConfig, wire};
+use crate::db::StoreError;
 use crate::db::snapshot::SnapshotSource;
 
 /// The number of frames buffered between the database and the connection.
@@ -45,19 +46,48 @@ pub(super) fn frames(
     Ok(ReceiverStream::new(rx))
 }
 
+/// What to log about an attempt that ended with `failure`, if it differs from the `last` one.
+pub(super) fn news(last: &mut Option<String>, failure: Option<&str>) -> Option<String> {
+    if last.as_deref() == failure {
+        return None;
+    }
+    *last = failure.map(str::to_owned);
+    let failed = |reason| format!("has failed, and is tried again: {reason}");
+    Some(failure.map_or_else(|| "has arrived".to_owned(), failed))
+}
+
+/// Sends frames until the call ends. The caller of [`frames`] learns why it has ended.
 fn send(
     head: Head,
     source: &SnapshotSource,
     tx: &mpsc::Sender<SnapshotFrame>,
-) -> Result<(), String> {
+) -> Result<(), StoreError> {
     let frame = |frame| SnapshotFrame { frame: Some(frame) };
-    let gone = |_| "the connection has ended".to_owned();
-    tx.blocking_send(frame(Frame::Head(head))).map_err(gone)?;
+    let mut is_open = tx.blocking_send(frame(Frame::Head(head))).is_ok();
     let mut frames = 0;
-    while let Some(chunk) = source.next_chunk() {
-        let chunk = chunk.map_err(|e| e.to_string())?;
-        tx.blocking_send(wire::frame(chunk)).map_err(gone)?;
+    while is_open && let Some(chunk) = source.next_chunk() {
+        is_open = tx.blocking_send(wire::frame(chunk?)).is_ok();
         frames += 1;
     }
-    tx.blocking_send(frame(Frame::End(End { frames }))).map_err(gone)
+    let _has_ended = tx.blocking_send(frame(Frame::End(End { frames })));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_reason_of_a_failure_is_logged_once() {
+        let mut last = None;
+        for (failure, expected) in [
+            (None, None),
+            (Some("full"), Some("has failed, and is tried again: full")),
+            (Some("full"), None),
+            (Some("hung"), Some("has failed, and is tried again: hung")),
+            (None, Some("has arrived")),
+        ] {
+            assert_eq!(news(&mut last, failure).as_deref(), expected);
+        }
+    }
 }

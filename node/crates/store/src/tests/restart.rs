@@ -1,6 +1,8 @@
-//! Tests of a start with more recipients than are counted before the queue opens.
+//! Tests of a start: with more recipients than are counted at first, or with an unconfirmed time.
 
 use std::path::Path;
+
+use convoy_base::clock::{Reference, Skipped, set_reference};
 
 use super::*;
 
@@ -78,5 +80,18 @@ async fn a_stop_during_the_count_releases_the_store_and_its_waiters() {
     drop(queue);
     let queue = open(&dir).await;
     check(&queue, MESSAGES, 1).await;
+    queue.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_only_voter_sends_nothing_until_its_time_is_confirmed() {
+    let dir = TempDir::new().unwrap();
+    let queue = open(&dir).await;
+    let may_send = [false, true].map(|is_confirmed| {
+        let (time, skipped) = (Timestamp::now(), Skipped::default());
+        set_reference(Reference { time, follows_system: true, is_confirmed, skipped });
+        queue.may_send(GROUP, term(&queue))
+    });
+    assert_eq!(may_send, [false, true]);
     queue.shutdown().await;
 }
