@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
+use convoy_schema::machine::MachineReport;
 use convoy_schema::objects::suppressions_server::{Suppressions, SuppressionsServer};
 use convoy_schema::objects::{
     AddSuppressionsReply, AddSuppressionsRequest, CheckSuppressionReply, CheckSuppressionRequest,
     ListSuppressionsRequest, RemoveSuppressionsReply, RemoveSuppressionsRequest, SkippedEntry,
     Suppression, SuppressionChange, SuppressionKey, SuppressionPage,
 };
-use convoy_state::api::ListsUnreadable;
+use convoy_state::api::{ListsUnreadable, Meta};
 use convoy_state::meta::model::{Change, ChangeOutcome};
 use convoy_state::meta::suppression::{self, MAX_REASON_BYTES, MAX_SOURCE_BYTES};
 use prost::Message as _;
@@ -161,6 +162,9 @@ impl Service {
     async fn propose(&self, change: SuppressionChange) -> Result<u64, Status> {
         let is_bulk = change.add.len() + change.remove.len() > BULK_ENTRIES;
         let _permit = if is_bulk { self.bulk.acquire().await.ok() } else { None };
+        if change.add.len() > BULK_ENTRIES {
+            check_room(&*self.ports.meta)?;
+        }
         match commit(&self.ports, Change::suppress(change)).await? {
             ChangeOutcome::Number(changed) => Ok(changed),
             ChangeOutcome::Done | ChangeOutcome::Refused => {
@@ -175,6 +179,29 @@ fn check_count(count: usize) -> Result<(), Status> {
         return Err(refused(format_args!("a request has at most {MAX_ENTRIES} addresses")));
     }
     Ok(())
+}
+
+/// Fails if a node has no room for new mail. Every node stores the lists, and none can refuse a
+/// committed change, so its write would fail.
+fn check_room(meta: &dyn Meta) -> Result<(), Status> {
+    let (health, cluster) = (meta.health(), Arc::clone(&meta.cluster().borrow()));
+    let is_full = |report: &MachineReport| report.disk.is_some_and(|disk| disk.usable_bytes == 0);
+    let others = health.answers().into_iter().filter(|(node, answer)| {
+        // Older versions send no report, and say only whether their disk is full.
+        let has_said = || cluster.members.get(node).is_some_and(|member| member.disk_full);
+        answer.report.as_ref().map_or_else(has_said, is_full)
+    });
+    let own = is_full(&health.own()).then(|| meta.me());
+    let full: Vec<_> =
+        own.into_iter().chain(others.map(|(node, _)| node)).map(|node| node.to_string()).collect();
+    if full.is_empty() {
+        return Ok(());
+    }
+    Err(Status::resource_exhausted(format!(
+        "the disk is full on {}, so a request can add at most {BULK_ENTRIES} addresses: free some \
+         space and try again",
+        full.join(", ")
+    )))
 }
 
 fn tenants_of(entries: &[Suppression]) -> BTreeSet<String> {

@@ -2,7 +2,7 @@
 //! snapshots and large generated messages.
 //!
 //! A replica without room refuses them and falls behind, and its leader keeps trying. The `meta`
-//! group is small and is never refused.
+//! group is never refused; the admin service refuses bulk additions to it instead.
 
 use std::collections::HashMap;
 use std::time::Duration;

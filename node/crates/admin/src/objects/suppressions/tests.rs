@@ -1,12 +1,16 @@
 //! Tests of the service on the real state machine of the meta group.
 
 use std::future::ready;
+use std::time::Duration;
 
+use convoy_base::clock::monotonic;
 use convoy_base::id::{GroupId, NodeId};
 use convoy_config::Config;
+use convoy_schema::machine::Disk;
 use convoy_schema::storage::cluster_change::Kind;
 use convoy_state::api::{Meta, ReportError};
 use convoy_state::command::{Draft, entry};
+use convoy_state::health::{Answer, MachineHealth};
 use convoy_state::machine::{CommandResult, CommittedEntry, Memory, StateMachine as _};
 use convoy_state::meta::apply::{MetaMachine, MetaView};
 use convoy_state::meta::model::{Cluster, Configuration};
@@ -22,6 +26,7 @@ use crate::testing;
 /// action log.
 struct Group {
     view: MetaView,
+    health: Arc<MachineHealth>,
     state: Mutex<(MetaMachine, Memory, Vec<usize>)>,
 }
 
@@ -77,11 +82,16 @@ impl Meta for Group {
     fn leader(&self, _: GroupId) -> Option<NodeId> {
         None
     }
+
+    fn health(&self) -> Arc<MachineHealth> {
+        Arc::clone(&self.health)
+    }
 }
 
 async fn start() -> (Service, Arc<Group>) {
     let (machine, view) = MetaMachine::new();
-    let group = Arc::new(Group { view, state: Mutex::new((machine, Memory::default(), vec![])) });
+    let state = Mutex::new((machine, Memory::default(), vec![]));
+    let group = Arc::new(Group { view, health: Arc::default(), state });
     group.change(Change::raise_level(2)).await.unwrap();
     let runtime = Arc::new(testing::Runtime::new(Config::from_text("").unwrap()));
     let ports = Ports { meta: group.clone(), ..testing::ports(runtime) };
@@ -164,4 +174,28 @@ async fn a_large_request_is_split_and_a_larger_one_refused() {
     assert_eq!(service.add(request(vec![orphan])).await.unwrap_err().code(), Code::NotFound);
     let sizes = group.state.lock().2.split_off(1);
     assert!(sizes.len() == 2 && sizes[0] < COMMAND_BYTES + (64 << 10), "{sizes:?}");
+}
+
+#[tokio::test]
+async fn a_full_disk_stops_only_bulk_additions() {
+    let (service, group) = start().await;
+    let addresses = |count| (0..count).map(|n| format!("a{n}@example.com"));
+    let entries = |count| request(addresses(count).map(|address| of(&address)).collect());
+    let disk = |usable_bytes| Some(Disk { usable_bytes, ..Disk::default() });
+    for (own, other, full) in [(0, 9, Some("n1")), (9, 0, Some("n2")), (9, 9, None)] {
+        group.health.update(|report| report.disk = disk(own));
+        let report = Some(MachineReport { disk: disk(other), ..MachineReport::default() });
+        let answer = Answer { report, received: monotonic(), round_trip: Duration::ZERO };
+        group.health.record(NodeId(2), answer);
+        let refusal = service.import(entries(BULK_ENTRIES + 1)).await.err();
+        assert_eq!(refusal.as_ref().map(Status::code), full.map(|_| Code::ResourceExhausted));
+        if let Some((refusal, full)) = refusal.zip(full) {
+            assert!(refusal.message().contains(&format!("full on {full}, so")), "{refusal}");
+        }
+        service.add(entries(BULK_ENTRIES)).await.unwrap();
+        let addresses = addresses(2 * BULK_ENTRIES).collect();
+        let removal = Request::new(RemoveSuppressionsRequest { tenant: String::new(), addresses });
+        let removed = service.remove(removal).await.unwrap().into_inner().removed;
+        assert_eq!(removed, BULK_ENTRIES as u64 + u64::from(full.is_none()));
+    }
 }
