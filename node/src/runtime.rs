@@ -129,7 +129,8 @@ fn serve(opening: LocalConfig, join: Option<JoinWith>, log: &Arc<Log>) -> Result
         let failure = signals.fatal_hook();
         let starting = async {
             guard.join_or_check(found, &local, &credentials, join, threads.runtime()).await?;
-            OpenedNode::new(opening, &credentials, threads.runtime(), failure, &damage).await
+            Box::pin(OpenedNode::new(opening, &credentials, threads.runtime(), failure, &damage))
+                .await
         };
         // Startup can wait a long time for other nodes, so it must be interruptible.
         let opened = tokio::select! {

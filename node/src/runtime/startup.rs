@@ -139,12 +139,16 @@ async fn open_queue(
     damage: &DamageLog,
     runtime: &Handle,
 ) -> Result<Arc<Queue>> {
+    let dir = options.dir.clone();
     let opening = runtime.spawn(Queue::open_reporting(options, damage.clone()));
     let opened = opening.await.context("the async runtime has shut down")?;
-    let is_full = opened.as_ref().is_err_and(|error| error.to_string().contains("No space left"));
-    let advice = if is_full { " (delete 20 MB of other files from its disk)" } else { "" };
-    let opened =
-        opened.with_context(|| format!("cannot open the queue in {}{advice}", spool.display()))?;
+    let opened = opened.with_context(|| {
+        // RocksDB reports a full disk only as text, so the disk is measured.
+        let advice = convoy_store::missing_space(&dir).map(|bytes| {
+            format!(" (its disk is full: delete {} MB of other files)", bytes.div_ceil(1_000_000))
+        });
+        format!("cannot open the queue in {}{}", spool.display(), advice.unwrap_or_default())
+    })?;
     let credentials = Arc::clone(credentials);
     runtime
         .spawn_blocking(move || credentials.note_started())

@@ -6,7 +6,7 @@
 //! runtime. The database is closed when all threads have stopped.
 
 pub mod applier;
-mod ballast;
+pub(crate) mod ballast;
 pub(crate) mod captures;
 mod changes;
 pub mod committer;

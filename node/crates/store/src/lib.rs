@@ -22,7 +22,7 @@ mod sharing;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
-pub use self::api::status::{DiskSpace, space};
+pub use self::api::status::{DiskSpace, missing_space, space};
 pub use self::forward::proposals::PeerService;
 pub use self::maintenance::force_new_cluster::force_new_cluster;
 pub use self::queue::{Queue, QueueError, QueueOptions};

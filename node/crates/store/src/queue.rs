@@ -14,6 +14,7 @@ use convoy_state::api::Peers;
 use convoy_state::command::Draft;
 use convoy_state::damage::DamageLog;
 use convoy_state::format::{Feature, formats};
+use convoy_state::floating::FloatingAddresses;
 use convoy_state::health::MachineHealth;
 use convoy_state::machine::{MachineError, StateMachine};
 use convoy_state::meta::apply::MetaView;
@@ -177,6 +178,7 @@ pub struct Queue {
     pub(crate) groups: Arc<BTreeMap<GroupId, Arc<Group>>>,
     pub(crate) peers: Arc<dyn Peers>,
     pub(crate) health: Arc<MachineHealth>,
+    pub(crate) floating: Arc<FloatingAddresses>,
     pub(crate) index: Arc<Index>,
     pub(crate) fresh: Arc<RecentCache>,
     /// The texts against which new bodies are encoded.
@@ -247,6 +249,7 @@ impl Queue {
             groups: Arc::new(groups),
             peers,
             health,
+            floating: Arc::default(),
             index: opened.index,
             fresh: opened.fresh,
             texts: Arc::default(),

@@ -10,6 +10,7 @@ use convoy_schema::objects::{Suppression, SuppressionPage};
 use convoy_schema::storage as proto;
 use convoy_state::api::{ListsUnreadable, Meta, Peers, RaftGroups, ReportError};
 use convoy_state::command::Draft;
+use convoy_state::floating::FloatingAddresses;
 use convoy_state::health::MachineHealth;
 use convoy_state::machine::{CommandResult, MachineError, Row, Table};
 use convoy_state::meta::apply::keys;
@@ -164,6 +165,10 @@ impl Meta for Queue {
 
     fn health(&self) -> Arc<MachineHealth> {
         Arc::clone(&self.health)
+    }
+
+    fn floating(&self) -> Arc<FloatingAddresses> {
+        Arc::clone(&self.floating)
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use convoy_base::id::GroupId;
 
+use crate::db::ballast;
 use crate::db::reserve::Usage;
 use crate::queue::Queue;
 
@@ -39,4 +40,12 @@ pub struct DiskSpace {
 pub fn space(directory: &Path) -> Option<DiskSpace> {
     let Usage { free, total, .. } = Usage::of_disk(directory).ok()?;
     Some(DiskSpace { free_bytes: free, size_bytes: total })
+}
+
+/// The bytes that must be freed so that the store in `directory` is sure to open; `None` if its
+/// disk has enough room.
+#[must_use]
+pub fn missing_space(directory: &Path) -> Option<u64> {
+    let disk = directory.ancestors().find_map(|path| Usage::of_disk(path).ok())?;
+    Some(ballast::missing_bytes(directory, &disk)).filter(|bytes| *bytes > 0)
 }

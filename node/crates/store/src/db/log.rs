@@ -615,4 +615,16 @@ mod tests {
             assert_eq!(tail.purgeable(limit * one), expected, "{limit} {lacking:?}");
         }
     }
+
+    #[test]
+    fn expired_entries_stay_only_for_a_member_that_waits_for_a_snapshot() {
+        let mut tail = Tail { applied: 20, expired: Some(15), ..Tail::default() };
+        for index in 10..=20 {
+            tail.push(&[entry(1, index, "", &[])]).unwrap();
+        }
+        for (lacking, expected) in [(None, Some(15)), (Some(10), Some(15)), (Some(9), None)] {
+            tail.lacking = lacking;
+            assert_eq!(tail.purgeable(1 << 30), expected, "{lacking:?}");
+        }
+    }
 }

@@ -1,19 +1,25 @@
 //! The stall detector of the disk: reports how long the committer's writes take, and declares the
-//! node unfit to lead while one of them hangs. It never touches the disk itself.
+//! node unfit to lead while one of them hangs. On an idle node, a probe takes their place.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::monotonic;
 use convoy_schema::machine::Cause;
+use convoy_state::health::MachineHealth;
 use tokio::task::JoinHandle;
 
+use crate::db::reader::Reader;
+use crate::db::write_timer::WriteTimer;
 use crate::queue::Queue;
 
 /// The interval between checks.
 const TICK: Duration = Duration::from_millis(250);
 /// How long a write may take.
 const STALL_AFTER: Duration = Duration::from_secs(3);
+/// The interval between probes, which are made once the committer has been idle for `IDLE_AFTER`.
+const PROBE_EVERY: Duration = Duration::from_secs(2);
+const IDLE_AFTER: Duration = Duration::from_secs(1);
 
 /// The write that was running at the last check, and for how long it has been seen. Ticks are
 /// counted instead of time, so that a pause of the whole process is not taken for a stall.
@@ -35,30 +41,51 @@ impl Detector {
 
 /// Spawns the task.
 pub(crate) fn spawn(queue: &Queue) -> JoinHandle<()> {
-    let timer = queue.database.upgrade().map(|database| Arc::clone(&database.write_timer));
+    let writes = queue.database.upgrade().map(|database| Arc::clone(&database.write_timer));
     let health = Arc::clone(&queue.health);
+    let (reader, cluster) = (queue.reader.clone(), queue.meta.cluster.clone());
     tokio::spawn(async move {
-        let Some(timer) = timer else { return };
-        let (mut detector, mut was_stalled) = (Detector::default(), false);
-        loop {
-            tokio::time::sleep(TICK).await;
-            let sync_us = u64::try_from(timer.median(monotonic()).as_micros()).unwrap_or(u64::MAX);
-            health.update(|report| report.latency.get_or_insert_default().sync_us = sync_us);
-            let stall = detector.tick(timer.running());
-            if let Some(stall) = stall {
-                let detail =
-                    format!("a write to its disk has not finished for {} s", stall.as_secs());
-                health.impair(Cause::StalledDisk, &[], detail);
-            } else if was_stalled {
-                health.recover(Cause::StalledDisk);
-                tracing::info!("the disk of the store responds again");
-            }
-            if stall.is_some() && !was_stalled {
-                tracing::warn!("the disk of the store does not respond: a write has not finished");
-            }
-            was_stalled = stall.is_some();
-        }
+        let Some(writes) = writes else { return };
+        let probes = Arc::<WriteTimer>::default();
+        // A single node has nobody to hand over to.
+        let is_wanted =
+            || cluster.borrow().members.len() > 1 && writes.is_idle_since(monotonic() - IDLE_AFTER);
+        tokio::join!(detect(&health, &writes, &probes), probe(&reader, &probes, is_wanted));
     })
+}
+
+/// Writes to the disk while nothing else does.
+async fn probe(reader: &Reader, probes: &Arc<WriteTimer>, is_wanted: impl Fn() -> bool) {
+    loop {
+        tokio::time::sleep(PROBE_EVERY).await;
+        if is_wanted() {
+            let probes = Arc::clone(probes);
+            // A failure is not a stall, and is left to the next write that matters.
+            let _failed = reader.read(move |database| probes.time(|| database.probe_disk())).await;
+        }
+    }
+}
+
+async fn detect(health: &MachineHealth, writes: &WriteTimer, probes: &WriteTimer) {
+    let (mut of_writes, mut of_probes) = (Detector::default(), Detector::default());
+    let mut was_stalled = false;
+    loop {
+        tokio::time::sleep(TICK).await;
+        let sync_us = u64::try_from(writes.median(monotonic()).as_micros()).unwrap_or(u64::MAX);
+        health.update(|report| report.latency.get_or_insert_default().sync_us = sync_us);
+        let stall = of_writes.tick(writes.running()).max(of_probes.tick(probes.running()));
+        if let Some(stall) = stall {
+            let detail = format!("a write to its disk has not finished for {} s", stall.as_secs());
+            health.impair(Cause::StalledDisk, &[], detail);
+        } else if was_stalled {
+            health.recover(Cause::StalledDisk);
+            tracing::info!("the disk of the store responds again");
+        }
+        if stall.is_some() && !was_stalled {
+            tracing::warn!("the disk of the store does not respond: a write has not finished");
+        }
+        was_stalled = stall.is_some();
+    }
 }
 
 #[cfg(test)]

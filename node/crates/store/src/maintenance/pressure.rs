@@ -106,7 +106,8 @@ impl Monitor {
         queue.room.measured(usable, share);
         headroom.measured(usage, is_writing.then_some(progress), !full.0.is_empty());
         self.report(queue, &usage, usable);
-        report_exhaustion(queue, headroom.is_exhausted());
+        let has_peers = queue.meta.cluster.borrow().members.len() > 1;
+        report_exhaustion(queue, has_peers && headroom.is_exhausted());
         self.publish(if usable == 0 {
             Pressure::DiskFull { free_bytes: usage.free }
         } else if is_stalled {

@@ -8,8 +8,11 @@
 use super::{Database, Family};
 use crate::db::StoreError;
 
-/// The most that one step copies. A stopping node waits for the step.
+/// The most that one step copies while the table files are small. A stopping node waits for it.
 const STEP_BYTES: u64 = 512 << 20;
+/// Each step rewrites all table files of the bodies twice. It copies this many times their size, so
+/// that the work of all steps is proportional to the backlog.
+const STEP_PER_TABLE_BYTE: u64 = 8;
 
 /// The contents of blob files, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -18,6 +21,12 @@ pub(crate) struct Blobs {
     pub live: u64,
     /// The bodies that a compaction has found deleted.
     pub garbage: u64,
+}
+
+/// The most that a step copies, given the free `room` and the size of the bodies' table files.
+fn step_bytes(room: u64, tables: u64) -> u64 {
+    // Leave a third of the room to whatever else is written meanwhile.
+    (room.saturating_sub(tables) / 3 * 2).min(STEP_BYTES.max(STEP_PER_TABLE_BYTE * tables))
 }
 
 /// How many of the oldest files a step covers: as many as fit into `room`, but none after the last
@@ -48,9 +57,8 @@ impl Database {
     /// Runs one step of garbage collection on the files up to number `last`. Returns false if it
     /// copied nothing, because they have no garbage or the disk has no room.
     pub(crate) fn collect_blobs(&self, last: u64) -> Result<bool, StoreError> {
-        let room = self.room_after_flush()?.saturating_sub(self.table_bytes(&[Family::Body])?);
-        // Leave a third of the room to whatever else is written meanwhile.
-        self.collect_blobs_within(last, (room / 3 * 2).min(STEP_BYTES))
+        let room = step_bytes(self.room_after_flush()?, self.table_bytes(&[Family::Body])?);
+        self.collect_blobs_within(last, room)
     }
 
     fn collect_blobs_within(&self, last: u64, room: u64) -> Result<bool, StoreError> {
@@ -136,6 +144,15 @@ mod tests {
         let files = files.map(|(live, garbage)| Blobs { live, garbage });
         assert_eq!([9, 10, 15, 16, 99].map(|room| files_in_step(&files, room)), [0, 1, 2, 3, 3]);
         assert_eq!(files_in_step(&files[..1], 99), 0);
+    }
+
+    #[test]
+    fn a_step_grows_with_the_tables_as_far_as_there_is_room() {
+        for (room, tables, expected) in
+            [(9000, 1, 512), (9000, 500, 4000), (99_000, 5000, 40_000), (800, 500, 200), (9, 10, 0)]
+        {
+            assert_eq!(step_bytes(room << 20, tables << 20) >> 20, expected, "{room} {tables}");
+        }
     }
 
     #[test]

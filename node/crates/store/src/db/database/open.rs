@@ -182,6 +182,11 @@ impl Database {
         self.watermark.checkpoint().map_err(StoreError::file(self.dir()))
     }
 
+    /// Makes a small synced write that changes nothing, to see whether the disk responds.
+    pub(crate) fn probe_disk(&self) -> Result<(), StoreError> {
+        self.watermark.rewrite().map_err(StoreError::file(self.dir()))
+    }
+
     /// Flushes all buffers to table files, so that nothing depends on the WAL. One row is then
     /// written to the new WAL. From that row's sequence number the next startup can see that no
     /// write up to the watermark is missing, without opening the database a second time.

@@ -132,13 +132,66 @@ impl Database {
         if !self.empty_wal()? {
             return Ok(());
         }
+        self.compact_group(group, || self.room_after_flush())
+    }
+
+    fn compact_group(
+        &self,
+        group: GroupId,
+        room: impl Fn() -> Result<u64, StoreError>,
+    ) -> Result<(), StoreError> {
         let (from, to) = (group.0.to_be_bytes(), keys::group_end(group));
         for family in Family::ALL.into_iter().filter(|family| *family != Family::Meta) {
             // The compaction also rewrites the rows of other groups that share a file.
-            if self.table_bytes(&[family])? < self.room_after_flush()? {
+            if self.table_bytes(&[family])? < room()? {
                 self.db.compact_range_cf(self.family(family), Some(from), Some(to));
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::db::testing::{GROUP, SIZES};
+
+    const OUTBOX: Family = Family::Table(Table::Outbox);
+
+    /// Flushes a mebibyte of incompressible rows into the outbox of a group.
+    fn fill(database: &Database, group: GroupId) {
+        let mut batch = database.batch();
+        for row in 0..=u8::MAX {
+            let value: Vec<u8> = (0..4096).map(|_| rand::random()).collect();
+            batch.put(OUTBOX, &[&keys::state(group, 0)[..], &[row]].concat(), &value);
+        }
+        database.write(batch, false).unwrap();
+        database.write_buffers().unwrap();
+    }
+
+    #[test]
+    fn the_event_stream_is_not_counted_as_an_outbox() {
+        let dir = tempfile::tempdir().unwrap();
+        let database = Database::open(dir.path(), &SIZES).unwrap();
+        fill(&database, GroupId::ACCOUNTING);
+        assert!(database.outbox_bytes() < 1 << 16);
+        fill(&database, GROUP);
+        assert!((900 << 10..1200 << 10).contains(&database.outbox_bytes()));
+    }
+
+    #[test]
+    fn a_deleted_group_is_compacted_only_if_its_family_fits_on_the_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        let database = Database::open(dir.path(), &SIZES).unwrap();
+        fill(&database, GroupId::ACCOUNTING);
+        fill(&database, GROUP);
+        let mut batch = database.batch();
+        batch.delete_state(GROUP, 0);
+        database.write(batch, false).unwrap();
+        database.write_buffers().unwrap();
+        for (room_mib, left_mib) in [(2, 2), (3, 1)] {
+            database.compact_group(GROUP, || Ok(room_mib << 20)).unwrap();
+            assert_eq!(database.table_bytes(&[OUTBOX]).unwrap() >> 20, left_mib, "{room_mib}");
+        }
     }
 }

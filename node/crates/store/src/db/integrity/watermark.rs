@@ -117,6 +117,12 @@ impl Watermark {
         Ok(())
     }
 
+    /// Writes the mark again and syncs it, which allocates no space.
+    pub(crate) fn rewrite(&self) -> io::Result<()> {
+        self.write(|_| ())?;
+        self.file.sync_data()
+    }
+
     fn write(&self, change: impl FnOnce(&mut Mark)) -> io::Result<Mark> {
         let mut mark = self.mark.lock();
         change(&mut mark);
