@@ -13,6 +13,7 @@ const PURE: &[&str] = &["message", "mailauth", "config", "smtp"];
 /// Dependencies that a crate must not have, directly or through other members. Cargo rejects cycles,
 /// but would accept these.
 const FORBIDDEN: &[(&str, &[&str])] = &[
+    ("interfaces", &["convoy-config", "convoy-schema"]),
     ("dns", &["rustls"]),
     ("tls", &["hyper"]),
     ("state", &["convoy-config"]),
