@@ -357,7 +357,9 @@ impl Queue {
             return Err(ProposalFailure::NotLeader);
         }
         if draft.term.is_some() {
-            return self.propose_here(group, draft, when).await;
+            // A session that waits for its result holds a connection, which counts against limits
+            // that the new leader needs.
+            return self.unless_stepped_down(group, self.propose_here(group, draft, when)).await;
         }
         let until = clock::monotonic() + LEADER_TIMEOUT;
         loop {
