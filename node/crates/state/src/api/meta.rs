@@ -9,7 +9,9 @@ use convoy_schema::objects::{Suppression, SuppressionPage};
 use futures_util::future::BoxFuture;
 
 use super::{ListsUnreadable, ReportError};
+use crate::floating::FloatingAddresses;
 use crate::health::MachineHealth;
+use crate::meta::floating::{AppliedAssignments, Batch};
 use crate::meta::model::tls::TlsDay;
 use crate::meta::model::warm_up::WarmUp;
 use crate::meta::model::{Change, ChangeOutcome, Cluster, Configuration, Placement};
@@ -88,6 +90,21 @@ pub trait Meta: Send + Sync + 'static {
 
     /// The condition of this node's machine and of the others. The default has no reports.
     fn health(&self) -> Arc<MachineHealth> {
+        Arc::default()
+    }
+
+    /// Watches the assignments of floating addresses as applied on this node. The default has none.
+    fn assignments(&self) -> tokio::sync::watch::Receiver<AppliedAssignments> {
+        tokio::sync::watch::channel(AppliedAssignments::default()).1
+    }
+
+    /// Like `change`, for the assignments of floating addresses. The default refuses the batch.
+    fn assign_addresses(&self, _batch: Batch) -> BoxFuture<'_, Result<ChangeOutcome, ReportError>> {
+        Box::pin(std::future::ready(Ok(ChangeOutcome::Refused)))
+    }
+
+    /// Where the floating addresses are. The default has none.
+    fn floating(&self) -> Arc<FloatingAddresses> {
         Arc::default()
     }
 }

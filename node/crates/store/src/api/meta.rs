@@ -1,7 +1,7 @@
 //! The queue's implementation of the meta group and Raft group interfaces: cluster metadata,
 //! leadership and placement.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use convoy_base::id::{GroupId, NodeId};
@@ -14,6 +14,7 @@ use convoy_state::floating::FloatingAddresses;
 use convoy_state::health::MachineHealth;
 use convoy_state::machine::{CommandResult, MachineError, Row, Table};
 use convoy_state::meta::apply::keys;
+use convoy_state::meta::floating::{AppliedAssignments, Batch};
 use convoy_state::meta::model::tls::TlsDay;
 use convoy_state::meta::model::warm_up::WarmUp;
 use convoy_state::meta::model::{Change, ChangeOutcome, Cluster, Configuration, Placement};
@@ -59,6 +60,17 @@ impl Queue {
     #[must_use]
     pub fn health(&self) -> Arc<MachineHealth> {
         Arc::clone(&self.health)
+    }
+
+    /// The voters of the meta group according to this node's log, whether or not that membership
+    /// is committed: one set, or two during joint consensus.
+    #[must_use]
+    pub fn meta_voters(&self) -> Vec<BTreeSet<NodeId>> {
+        match self.groups.get(&GroupId::META).map(|group| group.figures()) {
+            Some(status) if status.joint.is_empty() => vec![status.voters],
+            Some(status) => status.joint,
+            None => Vec::new(),
+        }
     }
 }
 
@@ -165,6 +177,23 @@ impl Meta for Queue {
 
     fn health(&self) -> Arc<MachineHealth> {
         Arc::clone(&self.health)
+    }
+
+    fn assignments(&self) -> watch::Receiver<AppliedAssignments> {
+        self.meta.assignments.clone()
+    }
+
+    fn assign_addresses(&self, batch: Batch) -> BoxFuture<'_, Result<ChangeOutcome, ReportError>> {
+        Box::pin(async move {
+            let level = self.meta.cluster.borrow().level;
+            let Some(draft) = Draft::assign_addresses(&batch, level) else {
+                return Ok(ChangeOutcome::Refused);
+            };
+            let receipt = self.propose(GroupId::META, draft, AckWhen::Applied).await;
+            let is_done =
+                matches!(receipt.map_err(report_error)?.answer, Some(CommandResult::Done));
+            Ok(if is_done { ChangeOutcome::Done } else { ChangeOutcome::Refused })
+        })
     }
 
     fn floating(&self) -> Arc<FloatingAddresses> {
