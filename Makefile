@@ -60,8 +60,8 @@ fuzz: setup-build ## feed parsers with damaged input for FUZZ_SECONDS (600)
 	CONVOY_FUZZ_SECONDS=$(or $(FUZZ_SECONDS),600) CONVOY_FUZZ_SEED=$${CONVOY_FUZZ_SEED:-$$RANDOM} \
 	  cargo test $(TEST_BUILD) --test fuzz -- --nocapture --test-threads $(FUZZ_TARGETS)
 
-model: setup-build ## simulate shared limits with 2,000 seeds, or with SEEDS=N
-	CONVOY_SEEDS=$(or $(SEEDS),2000) cargo test $(TEST_BUILD) --lib -- limits::tests::model
+model: setup-build ## simulate shared limits and floating addresses with 2,000 seeds, or with SEEDS=N
+	CONVOY_SEEDS=$(or $(SEEDS),2000) cargo test $(TEST_BUILD) --lib -- limits::tests::model floating::model
 
 shaping: build-tests ## measure adaptive shaping, in simulation and on three nodes
 	cargo test $(TEST_BUILD) --lib --quiet -- --nocapture shaping::controller::simulation | grep '^|'

@@ -2,6 +2,7 @@
 //!
 //! - Clock: the time on which a majority agrees, which the node uses if its own clock is wrong.
 //! - Egress: outbound connections from source addresses that exist on other nodes.
+//! - Floating addresses: leases that give each such address to one node at a time.
 //! - Limits: leases that enforce cluster-wide limits.
 //! - Transport: two connections to every other node, one for control messages and log entries and
 //!   one for bulk data (snapshots, tunnels).
@@ -23,6 +24,7 @@
 
 pub mod clock;
 pub mod egress;
+pub mod floating;
 pub mod in_doubt;
 pub mod limits;
 pub mod membership;

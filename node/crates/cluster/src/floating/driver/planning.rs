@@ -1,0 +1,177 @@
+//! Runs the planner on the leader of `meta`, and carries out an operator's moves on any node.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_base::clock::{Instant, monotonic};
+use convoy_base::id::{GroupId, NodeId};
+use convoy_config::ActiveConfigVersion;
+use convoy_state::floating::{MoveError, Mover};
+use convoy_state::meta::floating::Batch;
+use convoy_state::meta::model::{ChangeOutcome, Member, MemberLifecycle};
+use futures_util::future::BoxFuture;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tracing::{debug, info};
+
+use super::super::plan::{self, Condition, Inputs, Node, Planner};
+use super::super::protocol::SILENCE;
+use super::super::reports::Report;
+use super::{Driver, State, log};
+
+/// The interval between the planner's passes.
+const PLAN_INTERVAL: Duration = Duration::from_millis(250);
+/// How long `meta` may take to apply a batch.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// How often an operator's move is computed, if the assignments keep changing meanwhile.
+const ATTEMPTS: u32 = 4;
+
+/// What the planner knows about a member. `is_silent` applies if there is no report.
+fn node(member: &Member, report: Option<&Report>, is_silent: bool, digest: u32) -> Node {
+    let is_removing = member.standing == MemberLifecycle::Removing;
+    let condition = match report {
+        None if is_silent => Condition::Silent,
+        None => Condition::Healthy,
+        Some(_) if is_removing => Condition::Removing,
+        Some(report) if report.is_stopping => Condition::Stopping,
+        Some(report) if report.is_drained => Condition::Drained,
+        Some(_) => Condition::Healthy,
+    };
+    let static_addresses = match report {
+        Some(report) => Arc::clone(&report.statics),
+        None if is_silent && !is_removing => Arc::new(member.egress_addresses.clone()),
+        None => Arc::default(),
+    };
+    Node {
+        name: member.name.clone(),
+        condition,
+        is_current: report.is_some_and(|report| report.config_digest == digest),
+        candidate_for: report.map(|report| Arc::clone(&report.candidate)).unwrap_or_default(),
+        static_addresses,
+    }
+}
+
+impl Driver {
+    pub(super) async fn keep_planning(&self, in_force: watch::Receiver<ActiveConfigVersion>) {
+        let (mut view, mut assignments) = (self.live.watch(), self.assignments.clone());
+        loop {
+            let is_idle = view.borrow_and_update().addresses.is_empty();
+            if is_idle && assignments.borrow_and_update().assignments.is_empty() {
+                tokio::select! {
+                    Ok(()) = view.changed() => continue,
+                    Ok(()) = assignments.changed() => continue,
+                    else => return,
+                }
+            }
+            let tried = in_force.borrow().tried;
+            let is_planner = self.is_planner(tried);
+            let batch = self.with_inputs(|planner, now, inputs, is_informed| {
+                planner.observe(now, inputs);
+                if is_planner && is_informed { planner.plan(now, inputs) } else { None }
+            });
+            if let Some(batch) = batch
+                && let Err(error) = self.propose(batch).await
+            {
+                debug!("cannot assign floating addresses: {error}");
+            }
+            sleep(PLAN_INTERVAL).await;
+        }
+    }
+
+    /// Whether this node leads `meta`, and has not yet to load the shared configuration.
+    fn is_planner(&self, tried_version: u64) -> bool {
+        let version = self.cluster.borrow().configuration.as_ref().map_or(0, |it| it.version);
+        tried_version >= version
+            && !self.deps.config.load().is_part
+            && self.deps.meta.leader(GroupId::META) == Some(self.me.node)
+    }
+
+    /// Calls `decide` with the planner's inputs, and with whether they can be trusted. They cannot
+    /// just after this node has started, has been paused or has been cut off, because a member
+    /// then seems silent or isolated without being so.
+    fn with_inputs<T>(
+        &self,
+        decide: impl FnOnce(&mut Planner, Instant, Inputs<'_>, bool) -> T,
+    ) -> T {
+        let cluster = Arc::clone(&self.cluster.borrow());
+        let alone = cluster.members.is_empty().then(|| Member {
+            name: self.deps.config.load().server.host_name.clone(),
+            ..Member::default()
+        });
+        let members = || cluster.members.iter().chain(alone.iter().map(|it| (&self.me.node, it)));
+        let assignments = Arc::clone(&self.assignments.borrow().assignments);
+        let (mut state, now) = (self.state.lock(), monotonic());
+        let State { owner, reports, planner, config, digest, .. } = &mut *state;
+        let contact = owner.holder.in_contact_since(now);
+        let has_listened = contact.is_some_and(|since| now >= since + SILENCE);
+        let is_heard = |id: &NodeId| reports.get(*id).is_some_and(|report| !report.is_isolated);
+        let is_informed = config.is_empty()
+            || has_listened
+            || (contact.is_some() && members().all(|(id, _)| is_heard(id)));
+        let nodes = members()
+            .map(|(id, member)| (*id, node(member, reports.get(*id), has_listened, *digest)))
+            .collect();
+        decide(
+            planner,
+            now,
+            Inputs { config, nodes: &nodes, assignments: &assignments },
+            is_informed,
+        )
+    }
+
+    /// Returns whether `meta` has applied the batch.
+    async fn propose(&self, batch: Batch) -> Result<bool, MoveError> {
+        let mut moves: BTreeMap<NodeId, Vec<IpAddr>> = BTreeMap::new();
+        batch.moves().for_each(|(address, node)| moves.entry(node).or_default().push(address));
+        let unavailable = |why: &str| MoveError::Unavailable(format!("meta is unavailable: {why}"));
+        let outcome = timeout(TIMEOUT, self.deps.meta.assign_addresses(batch)).await;
+        let outcome = outcome.map_err(|_| unavailable("it has not answered in time"))?;
+        if outcome.map_err(|error| unavailable(&error.to_string()))? == ChangeOutcome::Refused {
+            return Ok(false);
+        }
+        for (node, addresses) in moves {
+            info!("assigned floating address {} to {node}", log::list(&addresses));
+        }
+        Ok(true)
+    }
+
+    /// Proposes the batch that `decide` computes, and returns its moves.
+    async fn change(
+        &self,
+        decide: impl Fn(Inputs<'_>) -> Result<Batch, String>,
+    ) -> Result<BTreeMap<IpAddr, NodeId>, MoveError> {
+        let mut obstacle = "";
+        for _ in 0..ATTEMPTS {
+            let decided =
+                self.with_inputs(|_, _, inputs, is_informed| is_informed.then(|| decide(inputs)));
+            obstacle = "this node has not heard from a majority of the cluster";
+            if let Some(batch) = decided.transpose().map_err(MoveError::Refused)? {
+                let moves = batch.moves().collect();
+                if batch.changes.is_empty() || self.propose(batch).await? {
+                    return Ok(moves);
+                }
+                obstacle = "the addresses are being reassigned";
+            }
+            sleep(SILENCE / 3).await;
+        }
+        Err(MoveError::Unavailable(format!("{obstacle}: try again")))
+    }
+}
+
+impl Mover for Driver {
+    fn move_group(&self, group: Arc<str>, node: NodeId) -> BoxFuture<'_, Result<(), MoveError>> {
+        Box::pin(async move {
+            let decide = |inputs: Inputs<'_>| match inputs.config.find(&group) {
+                Some(group) => plan::move_group(inputs, group, node),
+                None => Err(format!("{group} is no floating address or group")),
+            };
+            self.change(decide).await.map(drop)
+        })
+    }
+
+    fn rebalance(&self) -> BoxFuture<'_, Result<BTreeMap<IpAddr, NodeId>, MoveError>> {
+        Box::pin(self.change(|inputs| Ok(plan::rebalance(inputs))))
+    }
+}
