@@ -27,32 +27,34 @@ use arc_swap::ArcSwap;
 use convoy_base::id::NodeId;
 use convoy_config::Config;
 use convoy_delivery::route::egress::{
-    Egress, OpenTunnelError, SourceLocation, Tunnel, TunnelRoute,
+    Egress, OpenTunnelError, SourceLocation, Tunnel, TunnelRoute, is_in_service,
 };
 use convoy_schema::egress as proto;
 use convoy_schema::egress::egress_client::EgressClient;
 use convoy_schema::egress::egress_server::EgressServer;
 use convoy_state::api::{Meta, Peers};
+use convoy_state::floating::{Direction, FloatingAddresses, View};
+use convoy_state::local_address::LocalAddress;
 use convoy_state::meta::model::Cluster;
-use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, join_all};
+use futures_util::stream::BoxStream;
+use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use self::address_map::AddressMap;
 use self::admission::Admission;
-pub use self::local_addresses::{AddressCheck, BindCheck, present};
+pub use self::local_addresses::{AddressCheck, BindCheck, NetlinkCheck, present};
+use self::local_addresses::{LocalConnections, Scan};
 use self::relay::ByteCounters;
 pub use self::service::Service;
 use self::tunnel::{ClientCounters, Owner};
 
 /// Maximum number of tunnels that other nodes may have through this one.
 const TUNNELS_MAX: usize = 2048;
-/// How often to scan for local source addresses.
-const SCAN_INTERVAL: Duration = Duration::from_secs(30);
-/// Minimum interval between scans triggered by failed connections.
-const MIN_SCAN_INTERVAL: Duration = Duration::from_secs(1);
+/// Minimum interval between scans for local source addresses.
+const MIN_SCAN_INTERVAL: Duration = Duration::from_millis(50);
 /// How often nodes with source addresses are probed. When this node accepts mail, it picks a member
 /// of the virtual MTA pool, so it must know which addresses are usable even if it has no tunnel
 /// through their nodes.
@@ -112,6 +114,8 @@ struct Shared {
     address_check: Arc<dyn AddressCheck>,
     runtime: Handle,
     address_map: Arc<AddressMap>,
+    floating: Arc<FloatingAddresses>,
+    connections: LocalConnections,
     /// Notified to request a scan for local addresses.
     rescan: Notify,
     present: watch::Sender<BTreeSet<IpAddr>>,
@@ -144,6 +148,8 @@ impl Tunnels {
             address_check: look,
             runtime: runtime.clone(),
             address_map,
+            floating: meta.floating(),
+            connections: LocalConnections::default(),
             rescan: Notify::new(),
             present: watch::Sender::default(),
             admission: Admission::new(TUNNELS_MAX),
@@ -151,7 +157,17 @@ impl Tunnels {
         });
         let mut cluster = meta.cluster();
         shared.address_map.set_cluster(Arc::clone(&cluster.borrow_and_update()));
-        let task = runtime.spawn(track_addresses(Arc::clone(&shared), cluster));
+        let (mut views, changes) = (shared.floating.watch(), shared.address_check.changes());
+        shared.apply_view(&mut views);
+        shared.scan();
+        let tracked = Arc::clone(&shared);
+        let task = runtime.spawn(async move {
+            tokio::select! {
+                () = tracked.follow_cluster(cluster, views) => {}
+                () = tracked.keep_scanning(changes) => {}
+                () = tracked.keep_probing() => {}
+            }
+        });
         Self { shared, task }
     }
 
@@ -161,7 +177,7 @@ impl Tunnels {
         EgressServer::new(Service { shared: Arc::clone(&self.shared) })
     }
 
-    /// Watches the set of configured source addresses that exist on this node.
+    /// Watches the set of configured source addresses that this node has statically.
     #[must_use]
     pub fn present(&self) -> watch::Receiver<BTreeSet<IpAddr>> {
         self.shared.present.subscribe()
@@ -172,11 +188,17 @@ impl Tunnels {
         self.shared.rescan.notify_one();
     }
 
-    /// Whether mail can currently be sent from this address, either locally or through another
-    /// node.
+    /// Whether mail can be sent from this address, locally or through another node, now or as soon
+    /// as it has moved.
     #[must_use]
     pub fn lives(&self, address: IpAddr) -> bool {
-        self.shared.address_map.places(address).is_somewhere()
+        is_in_service(self, address)
+    }
+
+    /// Registers a client's connection to `address`.
+    #[must_use]
+    pub fn use_inbound(&self, address: IpAddr) -> LocalAddress {
+        self.shared.use_address(address, Direction::Inbound)
     }
 
     /// Returns the tunnel statistics.
@@ -238,16 +260,21 @@ impl Egress for Tunnels {
     }
 
     fn missing(&self, source: IpAddr) -> bool {
-        if self.shared.address_map.is_alone() {
-            return false;
-        }
-        tracing::warn!("cannot send from {source}: the address no longer exists on this node");
+        tracing::debug!("cannot send from {source} on this node");
         self.shared.rescan.notify_one();
         true
     }
 
     fn changes(&self) -> watch::Receiver<u64> {
         self.shared.address_map.changes()
+    }
+
+    fn fails_over(&self, source: IpAddr) -> bool {
+        self.shared.address_map.fails_over(source)
+    }
+
+    fn use_outbound(&self, source: IpAddr) -> Option<LocalAddress> {
+        Some(self.shared.use_address(source, Direction::Outbound))
     }
 }
 
@@ -257,7 +284,9 @@ impl Shared {
             Ok(channel) => {
                 let address_map = Arc::clone(&self.address_map);
                 let through = Arc::clone(&self.figures.through);
-                Owner { node, channel, address_map, through }.open(self.me, route).await
+                Owner { node, source: route.source, channel, address_map, through }
+                    .open(self.me, route)
+                    .await
             }
             Err(why) => Err(why),
         };
@@ -267,24 +296,82 @@ impl Shared {
         opened
     }
 
-    /// Scans for the source addresses that exist on this node.
-    async fn address_check(self: &Arc<Self>) {
-        let shared = Arc::clone(self);
-        let scanning = self.runtime.spawn_blocking(move || {
-            let before = shared.present.borrow().clone();
-            local_addresses::scan(shared.address_check.as_ref(), &shared.config.load(), &before)
-        });
-        let Ok(found) = scanning.await else { return };
-        self.address_map.set_present(found.clone());
-        let is_alone = self.address_map.is_alone();
-        self.present.send_if_modified(|present| {
-            if !is_alone {
-                log_changes(present, &found);
+    fn use_address(&self, address: IpAddr, direction: Direction) -> LocalAddress {
+        let address = address.to_canonical();
+        let usage = self.floating.enter(address, direction);
+        LocalAddress { usage, loss: self.connections.add(self.address_check.as_ref(), address) }
+    }
+
+    /// Scans for the source addresses that exist on this node, and closes the connections of any
+    /// address that is gone.
+    fn scan(&self) {
+        let (check, before) = (self.address_check.as_ref(), self.address_map.scan());
+        let found = local_addresses::scan(check, &self.config.load(), &before.present);
+        if found != before {
+            log_changes(&before, &found, self.address_map.is_alone());
+            self.address_map.set_scan(found.clone());
+        }
+        if found.present != before.present {
+            self.present.send_replace(found.present);
+        }
+        self.connections.close_lost(check);
+    }
+
+    /// Scans whenever the machine's addresses may have changed, and on request. Never returns.
+    async fn keep_scanning(self: &Arc<Self>, changes: BoxStream<'static, ()>) {
+        let mut changes = changes.fuse();
+        loop {
+            tokio::select! {
+                Some(()) = changes.next() => {}
+                () = self.rescan.notified() => {}
             }
-            let changed = *present != found;
-            *present = found;
-            changed
-        });
+            let shared = Arc::clone(self);
+            let _stopping = self.runtime.spawn_blocking(move || shared.scan()).await;
+            tokio::time::sleep(MIN_SCAN_INTERVAL).await;
+        }
+    }
+
+    /// Follows the addresses of the other nodes until the queue stops.
+    async fn follow_cluster(
+        &self,
+        mut cluster: watch::Receiver<Arc<Cluster>>,
+        mut views: watch::Receiver<Arc<View>>,
+    ) {
+        loop {
+            tokio::select! {
+                changed = cluster.changed() => {
+                    if changed.is_err() {
+                        return;
+                    }
+                    let now = Arc::clone(&cluster.borrow_and_update());
+                    self.address_map.set_cluster(now);
+                }
+                Ok(()) = views.changed() => self.apply_view(&mut views),
+            }
+        }
+    }
+
+    fn apply_view(&self, views: &mut watch::Receiver<Arc<View>>) {
+        let view = Arc::clone(&views.borrow_and_update());
+        let states = view.addresses.iter().map(|(address, status)| (*address, status.state));
+        self.address_map.set_floating(states.collect());
+    }
+
+    /// Probes the nodes that have source addresses. Never returns.
+    async fn keep_probing(&self) {
+        let first = tokio::time::Instant::now() + LIVENESS_INTERVAL;
+        let mut survey = tokio::time::interval_at(first, LIVENESS_INTERVAL);
+        survey.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            let any_node_down = !self.address_map.down().is_empty();
+            tokio::select! {
+                () = self.address_map.node_down.notified(), if !any_node_down => {}
+                () = tokio::time::sleep(DOWN_PROBE_INTERVAL), if any_node_down => {
+                    self.probe(self.address_map.down()).await;
+                }
+                _ = survey.tick() => self.probe(self.address_map.owners()).await,
+            }
+        }
     }
 
     /// Probes these nodes and records whether they are up.
@@ -311,44 +398,16 @@ impl Shared {
     }
 }
 
-fn log_changes(before: &BTreeSet<IpAddr>, now: &BTreeSet<IpAddr>) {
-    for address in now.difference(before) {
-        tracing::info!("source address {address} exists on this node");
-    }
-    for address in before.difference(now) {
-        tracing::warn!("source address {address} no longer exists on this node");
-    }
-}
-
-/// The background task that tracks the addresses of this node and the other nodes.
-async fn track_addresses(shared: Arc<Shared>, mut cluster: watch::Receiver<Arc<Cluster>>) {
-    let mut tick = tokio::time::interval(SCAN_INTERVAL);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let first = tokio::time::Instant::now() + LIVENESS_INTERVAL;
-    let mut survey = tokio::time::interval_at(first, LIVENESS_INTERVAL);
-    survey.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        let any_node_down = !shared.address_map.down().is_empty();
-        tokio::select! {
-            _ = tick.tick() => shared.address_check().await,
-            () = shared.rescan.notified() => {
-                shared.address_check().await;
-                tokio::time::sleep(MIN_SCAN_INTERVAL).await;
-            }
-            changed = cluster.changed() => match changed {
-                Ok(()) => {
-                    let now = Arc::clone(&cluster.borrow_and_update());
-                    shared.address_map.set_cluster(now);
-                }
-                // The queue has stopped.
-                Err(_) => return,
-            },
-            () = shared.address_map.node_down.notified() => {}
-            () = tokio::time::sleep(DOWN_PROBE_INTERVAL), if any_node_down => {
-                shared.probe(shared.address_map.down()).await;
-            }
-            _ = survey.tick() => shared.probe(shared.address_map.owners()).await,
+/// Logs the addresses that have come and gone. A single node is expected to have all of them, so it
+/// mentions only those that were missing.
+fn log_changes(before: &Scan, now: &Scan, is_alone: bool) {
+    for address in now.present.difference(&before.present) {
+        if !is_alone || before.absent.contains(address) {
+            tracing::info!("source address {address} exists on this node");
         }
+    }
+    for address in before.present.intersection(&now.absent) {
+        tracing::warn!("source address {address} no longer exists on this node");
     }
 }
 

@@ -132,6 +132,8 @@ pub(crate) struct Destination {
     is_screening: bool,
     paused: bool,
     last_wake: u64,
+    /// The count of source address changes when the latest session started.
+    address_changes: u64,
     limits: QueueLimits,
     /// No further connection is opened before this time.
     connect_hold: Option<Instant>,
@@ -202,6 +204,7 @@ impl Destination {
             is_screening: rest.has_paused,
             paused: false,
             last_wake: 0,
+            address_changes: 0,
             limits: QueueLimits::default(),
             connect_hold: None,
             ramp_up: RampUp::default(),
@@ -368,6 +371,7 @@ impl Destination {
         if self.sessions.len() == 0 && history.record(&self.queue, monotonic()) {
             self.min_idle = reconnects::INTERVAL;
         }
+        self.address_changes = self.shared.routing.address_changes();
         let (number, assignments, presence) = self.sessions.add();
         let session = crate::session::SessionContext {
             shared: Arc::clone(&self.shared),
@@ -559,7 +563,8 @@ impl Handler<Refresh> for Destination {
 impl Handler<TryNow> for Destination {
     type Result = ();
 
-    fn handle(&mut self, _: TryNow, ctx: &mut Self::Context) {
+    fn handle(&mut self, TryNow { number }: TryNow, ctx: &mut Self::Context) {
+        self.last_wake = number;
         if self.reachability.until().is_some() {
             self.reachability = Reachability::Probing;
         }

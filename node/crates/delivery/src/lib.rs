@@ -257,6 +257,12 @@ impl Delivery {
         self.shared.routing.egress.places(source)
     }
 
+    /// Whether `source` is a floating address that a node holds or is about to hold.
+    #[must_use]
+    pub fn fails_over(&self, source: IpAddr) -> bool {
+        self.shared.routing.egress.fails_over(source)
+    }
+
     /// Reports what happens to a message on this node, until the receiver is dropped. `domains`
     /// name the queues that may hold it. Returns `None` if too many messages are watched.
     #[must_use]

@@ -83,7 +83,10 @@ pub(crate) struct Refresh {
 /// To a destination: cancel the retry delay and try now.
 #[derive(Clone, Copy, Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct TryNow;
+pub(crate) struct TryNow {
+    /// Counted with `WorkAvailable`, so that a destination does not stop before it has seen it.
+    pub(crate) number: u64,
+}
 
 /// To a session: recipients of one message that are sent in one transaction.
 #[derive(Debug)]

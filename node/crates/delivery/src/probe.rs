@@ -209,6 +209,11 @@ impl Prober {
         fitting.retain(|source| self.source.is_none_or(|only| only == source.address));
         if sources.iter().all(|source| source.way.is_none()) {
             for source in fitting {
+                // With `ip_nonlocal_bind`, binding would not show that the address is missing.
+                if !self.shared.routing.egress.places(source.address).here {
+                    let Some(only) = self.source else { continue };
+                    return Err(format!("cannot send from {only}: it is not on this node"));
+                }
                 match connection::connect(to, Some(source.address), timeout).await {
                     Ok(stream) => return Ok((stream, Some(source.clone()))),
                     Err(ConnectError::Source(_)) if self.source.is_none() => {}

@@ -3,6 +3,7 @@
 pub mod connection;
 pub mod departures;
 pub mod egress;
+pub(crate) mod local_stream;
 pub(crate) mod origin;
 pub(crate) mod plan;
 pub(crate) mod proxies;
@@ -52,6 +53,11 @@ impl Routing {
             proxies: Proxies::default(),
             rotations: Mutex::default(),
         }
+    }
+
+    /// A number that grows whenever a source address appears on a node.
+    pub(crate) fn address_changes(&self) -> u64 {
+        *self.egress.changes().borrow()
     }
 
     /// Advances and returns the round-robin counter that selects a virtual MTA's next source

@@ -38,7 +38,7 @@ struct ActiveDestination {
     address: Addr<Destination>,
     /// Tells this destination from earlier ones of the same queue.
     number: u64,
-    /// The number of `WorkAvailable` and `Refresh` messages sent to it.
+    /// The number of `WorkAvailable`, `Refresh` and `TryNow` messages sent to it.
     wakes_sent: u64,
 }
 
@@ -52,6 +52,14 @@ impl ActiveDestination {
             self.wakes_sent = number;
         }
         is_sent
+    }
+
+    /// Ends the destination's retry delay. If its mailbox is full, it is busy and has none.
+    fn try_now(&mut self) {
+        let number = self.wakes_sent + 1;
+        if self.address.try_send(TryNow { number }).is_ok() {
+            self.wakes_sent = number;
+        }
     }
 
     /// Tells the destination that its settings have changed. Returns false if its mailbox is full.
@@ -357,10 +365,8 @@ impl Handler<RetryNow> for Scheduler {
     type Result = ();
 
     fn handle(&mut self, RetryNow(queue): RetryNow, ctx: &mut Self::Context) {
-        match self.live.get(&queue) {
-            // If the mailbox is full, `TryNow` can be dropped: the destination is then busy, not
-            // waiting for a retry.
-            Some(live) => drop(live.address.try_send(TryNow)),
+        match self.live.get_mut(&queue) {
+            Some(live) => live.try_now(),
             None => self.retry_now([queue]),
         }
         self.run(ctx);

@@ -57,13 +57,13 @@ pub(crate) struct SmtpConnection {
     pub(crate) messages: u32,
     /// The number of recipients rejected.
     pub(crate) errors: u32,
-    /// For a tunnelled connection, becomes true when the tunnel's node is about to stop.
+    /// Becomes true when the source address is about to move, or the tunnel's node to stop.
     pub(crate) leaving: Option<watch::Receiver<bool>>,
 }
 
 impl SmtpConnection {
-    /// Whether the node through which the connection is tunnelled is about to stop.
-    pub(crate) fn is_tunnel_stopping(&self) -> bool {
+    /// Whether the connection must close after its current message, because of `leaving`.
+    pub(crate) fn is_leaving(&self) -> bool {
         self.leaving.as_ref().is_some_and(|leaving| *leaving.borrow())
     }
 
@@ -79,8 +79,7 @@ impl SmtpConnection {
         let _unanswered = tokio::time::timeout(wait, self.quit()).await;
     }
 
-    /// The next event, or `None` if the connection must close because the tunnel's node is
-    /// stopping.
+    /// The next event, or `None` if the connection must close because of `leaving`.
     pub(crate) async fn event_or_leave(&mut self) -> Option<Event> {
         let Some(leaving) = &mut self.leaving else { return Some(self.driver.event().await) };
         tokio::select! {

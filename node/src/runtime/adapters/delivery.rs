@@ -118,6 +118,7 @@ impl DeliveryPort for DeliveryAdapter {
         match self.delivery.locate(source) {
             location if location.here => SourcePlace::Here,
             location if location.is_somewhere() => SourcePlace::OtherNode,
+            _ if self.delivery.fails_over(source) => SourcePlace::OtherNode,
             _ => SourcePlace::Nowhere,
         }
     }

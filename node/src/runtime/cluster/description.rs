@@ -36,12 +36,16 @@ pub(crate) struct Describer {
 }
 
 impl Describer {
-    /// Refreshes the node's description periodically.
+    /// Refreshes the node's description periodically, and when its source addresses change.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut tick = tokio::time::interval(DESCRIBE_INTERVAL);
         let mut has_warned = false;
+        let mut addresses = self.tunnels.present();
         loop {
-            tick.tick().await;
+            tokio::select! {
+                _ = tick.tick() => {}
+                Ok(()) = addresses.changed() => {}
+            }
             self.publish();
             let is_ignored = self.is_zone_ignored();
             if is_ignored && !has_warned {

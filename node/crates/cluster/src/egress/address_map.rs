@@ -1,4 +1,7 @@
 //! The address-to-node map: which nodes have which source addresses, as far as this node knows.
+//!
+//! Static addresses come from this node's scan and from the members' descriptions in `meta`.
+//! Floating addresses come from the live view, which takes precedence.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -7,30 +10,48 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use convoy_base::id::NodeId;
 use convoy_delivery::route::egress::SourceLocation;
+use convoy_state::floating::AddressState;
+use convoy_state::local_address::{Loss, Losses};
 use convoy_state::meta::model::{Cluster, MemberLifecycle};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
+use super::local_addresses::Scan;
+
 /// Maximum number of addresses whose last owner is remembered.
 const MAX_LAST_OWNERS: usize = 10_000;
 
-/// The lookup table. An address that is not in it exists on no node.
+/// The state of each floating address.
+pub(super) type FloatingStates = HashMap<IpAddr, AddressState>;
+
+/// The lookup table.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Table {
-    /// Whether every address is assumed to be local, because there are no other nodes or no scan
-    /// has run yet.
-    all_here: bool,
+    /// Whether this is the only node. It assumes that it has any address that it has not scanned
+    /// for, such as one that a reload has just added.
+    is_alone: bool,
     places: HashMap<IpAddr, SourceLocation>,
+    floating: Arc<FloatingStates>,
+}
+
+impl Table {
+    fn places(&self, address: IpAddr) -> SourceLocation {
+        let unlisted = || SourceLocation { here: self.is_alone, ..SourceLocation::default() };
+        self.places.get(&address).cloned().unwrap_or_else(unlisted)
+    }
 }
 
 /// The inputs from which the table is built.
 #[derive(Debug, Default)]
 struct Inputs {
     cluster: Arc<Cluster>,
-    /// The local addresses; `None` before the first scan.
-    present: Option<BTreeSet<IpAddr>>,
+    scan: Scan,
+    floating: Arc<FloatingStates>,
     /// Nodes that do not respond.
     down: BTreeSet<NodeId>,
+    /// Nodes with an address that has since appeared on another node. They have probably failed, so
+    /// the other node is used until they answer a probe.
+    suspects: BTreeSet<NodeId>,
     /// The last known owner of each address.
     last_owner: BTreeMap<IpAddr, NodeId>,
 }
@@ -38,11 +59,27 @@ struct Inputs {
 impl Inputs {
     fn table(&self, me: NodeId) -> Table {
         let is_alone = self.cluster.members.keys().all(|node| *node == me);
-        let Some(present) = self.present.as_ref().filter(|_| !is_alone) else {
-            return Table { all_here: true, places: HashMap::new() };
-        };
+        let mut places = self.static_places(me);
+        for (address, state) in &*self.floating {
+            self.overlay(places.entry(*address).or_default(), *state, me);
+        }
+        for (address, places) in &mut places {
+            if places.nodes.iter().any(|node| !self.suspects.contains(node)) {
+                places.nodes.retain(|node| !self.suspects.contains(node));
+            }
+            if !places.is_somewhere() {
+                places.had = self.last_owner.get(address).copied();
+            }
+        }
+        Table { is_alone, places, floating: Arc::clone(&self.floating) }
+    }
+
+    fn static_places(&self, me: NodeId) -> HashMap<IpAddr, SourceLocation> {
         let mut places: HashMap<IpAddr, SourceLocation> = HashMap::new();
-        for address in present {
+        for address in &self.scan.absent {
+            places.entry(*address).or_default();
+        }
+        for address in &self.scan.present {
             places.entry(*address).or_default().here = true;
         }
         for (node, member) in self.cluster.members.iter().filter(|(node, _)| **node != me) {
@@ -54,28 +91,61 @@ impl Inputs {
                 }
             }
         }
-        for (address, node) in &self.last_owner {
-            let places = places.entry(*address).or_default();
-            if !places.is_somewhere() {
-                places.had = Some(*node);
+        places
+    }
+
+    /// Applies the state of a floating address. Only heartbeats say whether its holder is up.
+    fn overlay(&self, places: &mut SourceLocation, state: AddressState, me: NodeId) {
+        let node = match state {
+            AddressState::Held(node) => {
+                *places = SourceLocation::default();
+                node
+            }
+            AddressState::Leaving(_) => {
+                *places = SourceLocation::default();
+                return;
+            }
+            // During a hand-over to Convoy, the address leaves the node's description first.
+            AddressState::Static(node) if !places.is_somewhere() && !self.down.contains(&node) => {
+                node
+            }
+            AddressState::Static(_) | AddressState::Moving | AddressState::Unowned => return,
+        };
+        if node == me {
+            places.here = true;
+        } else {
+            places.nodes.push(node);
+        }
+    }
+
+    /// Marks the nodes as suspect that keep an address which another member has gained in `new`.
+    fn suspect_earlier_owners(&mut self, new: &Cluster, me: NodeId) {
+        let had = |node: &NodeId, address: &IpAddr| {
+            self.cluster.members.get(node).is_some_and(|it| it.egress_addresses.contains(address))
+        };
+        for (node, member) in &new.members {
+            for address in member.egress_addresses.iter().filter(|address| !had(node, address)) {
+                let earlier = new.owners(*address).filter(|node| *node != me && had(node, address));
+                self.suspects.extend(earlier);
             }
         }
-        Table { all_here: false, places }
     }
 
     /// Records the current owner of each address, so that it is still known after the address
     /// disappears.
     fn remember(&mut self) {
         let members = &self.cluster.members;
-        for (node, member) in members {
-            for address in &member.egress_addresses {
-                if self.last_owner.len() < MAX_LAST_OWNERS || self.last_owner.contains_key(address)
-                {
-                    self.last_owner.insert(*address, *node);
-                }
+        let listed = members.iter().flat_map(|(node, member)| {
+            member.egress_addresses.iter().map(move |address| (*address, *node))
+        });
+        let held = self.floating.iter().filter_map(|(address, it)| Some((*address, it.node()?)));
+        for (address, node) in listed.chain(held) {
+            if self.last_owner.len() < MAX_LAST_OWNERS || self.last_owner.contains_key(&address) {
+                self.last_owner.insert(address, node);
             }
         }
         self.down.retain(|node| members.contains_key(node));
+        self.suspects.retain(|node| members.contains_key(node));
     }
 }
 
@@ -84,9 +154,11 @@ pub(super) struct AddressMap {
     me: NodeId,
     inputs: Mutex<Inputs>,
     table: ArcSwap<Table>,
-    /// Incremented whenever an address becomes usable.
+    /// Incremented whenever an address appears on a node.
     changes: watch::Sender<u64>,
-    /// Notified when a node stops responding.
+    /// This node's tunnels, by the node and the address that they use.
+    tunnels: Mutex<Losses<(NodeId, IpAddr)>>,
+    /// Notified when a node stops responding or becomes suspect.
     pub(super) node_down: Notify,
 }
 
@@ -95,15 +167,11 @@ impl AddressMap {
         let inputs = Inputs::default();
         let table = ArcSwap::from_pointee(inputs.table(me));
         let (inputs, changes) = (Mutex::new(inputs), watch::Sender::default());
-        Self { me, inputs, table, changes, node_down: Notify::new() }
+        Self { me, inputs, table, changes, tunnels: Mutex::default(), node_down: Notify::new() }
     }
 
     pub(super) fn places(&self, address: IpAddr) -> SourceLocation {
-        let table = self.table.load();
-        if table.all_here {
-            return SourceLocation { here: true, ..SourceLocation::default() };
-        }
-        table.places.get(&address).cloned().unwrap_or_default()
+        self.table.load().places(address)
     }
 
     /// Whether the address exists on this node, or is assumed to.
@@ -111,29 +179,75 @@ impl AddressMap {
         self.places(address).here
     }
 
-    /// Whether this is the only node, or no scan has run yet.
+    /// Whether the address is a floating one that a node holds or is about to hold.
+    pub(super) fn fails_over(&self, address: IpAddr) -> bool {
+        match self.table.load().floating.get(&address) {
+            Some(AddressState::Held(_) | AddressState::Leaving(_) | AddressState::Moving) => true,
+            Some(AddressState::Static(_) | AddressState::Unowned) | None => false,
+        }
+    }
+
+    /// Whether this is the only node.
     pub(super) fn is_alone(&self) -> bool {
-        self.table.load().all_here
+        self.table.load().is_alone
     }
 
     pub(super) fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
 
+    /// Registers a tunnel, which is told when `node` has lost the floating address `source`.
+    pub(super) fn add_tunnel(&self, node: NodeId, source: IpAddr) -> Loss {
+        self.tunnels.lock().add((node, source))
+    }
+
+    /// Resolves when a new connection from `source` would take another way than through `node`.
+    pub(super) async fn superseded(&self, node: NodeId, source: IpAddr) {
+        let is_superseded = |_: &u64| {
+            let places = self.places(source);
+            let is_elsewhere = places.is_somewhere() || self.fails_over(source);
+            places.here || (is_elsewhere && !places.nodes.contains(&node))
+        };
+        // This cannot fail, because `self` holds the sender.
+        drop(self.changes().wait_for(is_superseded).await);
+    }
+
     pub(super) fn set_cluster(&self, cluster: Arc<Cluster>) {
         self.update(|inputs| {
+            inputs.suspect_earlier_owners(&cluster, self.me);
             inputs.cluster = cluster;
             inputs.remember();
+            if !inputs.suspects.is_empty() {
+                self.node_down.notify_one();
+            }
         });
     }
 
-    pub(super) fn set_present(&self, present: BTreeSet<IpAddr>) {
-        self.update(|inputs| inputs.present = Some(present));
+    pub(super) fn scan(&self) -> Scan {
+        self.inputs.lock().scan.clone()
+    }
+
+    pub(super) fn set_scan(&self, scan: Scan) {
+        self.update(|inputs| inputs.scan = scan);
+    }
+
+    /// Applies the live view, and ends the tunnels through nodes that have lost their address.
+    pub(super) fn set_floating(&self, floating: FloatingStates) {
+        let (old, new) = (Arc::clone(&self.table.load().floating), Arc::new(floating));
+        self.update(|inputs| {
+            inputs.floating = Arc::clone(&new);
+            inputs.remember();
+        });
+        self.tunnels.lock().signal(|(node, source)| {
+            has_lost(*node, old.get(source).copied(), *new.get(source)?)
+                .then(|| format!("{node} no longer holds the address {source}"))
+        });
     }
 
     /// Marks a node as down.
     pub(super) fn mark_down(&self, node: NodeId) {
         self.update(|inputs| {
+            inputs.suspects.remove(&node);
             if inputs.cluster.members.contains_key(&node) && inputs.down.insert(node) {
                 tracing::warn!(
                     "{node} does not respond, its source addresses are temporarily not used"
@@ -146,6 +260,7 @@ impl AddressMap {
     /// Marks a node as up again.
     pub(super) fn mark_up(&self, node: NodeId) {
         self.update(|inputs| {
+            inputs.suspects.remove(&node);
             if inputs.down.remove(&node) {
                 tracing::info!("{node} responds again, its source addresses are back in use");
             }
@@ -160,9 +275,10 @@ impl AddressMap {
         owners.map(|(node, _)| *node).filter(|node| !inputs.down.contains(node)).collect()
     }
 
-    /// The nodes that are marked as down.
+    /// The nodes that are marked as down or are suspect.
     pub(super) fn down(&self) -> Vec<NodeId> {
-        self.inputs.lock().down.iter().copied().collect()
+        let inputs = self.inputs.lock();
+        inputs.down.union(&inputs.suspects).copied().collect()
     }
 
     fn update(&self, change: impl FnOnce(&mut Inputs)) {
@@ -177,18 +293,33 @@ impl AddressMap {
     }
 }
 
-/// Whether any address has become usable that was not before.
+/// Whether any address has appeared on a node. It may have seemed usable before, through a node
+/// that had failed or no longer had it.
 fn has_gained(old: &Table, new: &Table) -> bool {
-    if old.all_here || new.all_here {
-        return old.all_here != new.all_here;
+    let is_new = |(address, now): (&IpAddr, &SourceLocation)| {
+        let before = old.places(*address);
+        (now.here && !before.here) || now.nodes.iter().any(|node| !before.nodes.contains(node))
+    };
+    old.is_alone != new.is_alone || new.places.iter().any(is_new)
+}
+
+/// Whether a floating address has left `node`. An address that was static there and is being handed
+/// over to Convoy has not.
+fn has_lost(node: NodeId, old: Option<AddressState>, new: AddressState) -> bool {
+    match new {
+        AddressState::Held(holder) | AddressState::Leaving(holder) => holder != node,
+        AddressState::Moving | AddressState::Unowned => {
+            old == Some(AddressState::Held(node)) || old == Some(AddressState::Leaving(node))
+        }
+        AddressState::Static(_) => false,
     }
-    let was = |address: &IpAddr| old.places.get(address).is_some_and(SourceLocation::is_somewhere);
-    new.places.iter().any(|(address, places)| places.is_somewhere() && !was(address))
 }
 
 #[cfg(test)]
 mod tests {
+    use convoy_state::floating::AddressState::{Held, Leaving, Moving, Static, Unowned};
     use convoy_state::meta::model::Member;
+    use futures_util::FutureExt as _;
 
     use super::*;
 
@@ -220,16 +351,91 @@ mod tests {
         SourceLocation { had: Some(NodeId(node)), ..SourceLocation::default() }
     }
 
+    fn scan(present: &[u8], absent: &[u8]) -> Scan {
+        let set = |lasts: &[u8]| lasts.iter().copied().map(address).collect();
+        Scan { present: set(present), absent: set(absent) }
+    }
+
+    fn active(addresses: [&[u8]; 3]) -> Arc<Cluster> {
+        let member = |(node, addresses)| (node, addresses, MemberLifecycle::Active);
+        cluster(&(1..).zip(addresses).map(member).collect::<Vec<_>>())
+    }
+
     #[test]
-    fn single_node_assumes_every_address_is_local() {
+    fn single_node_notices_that_an_address_goes_and_returns() {
+        let known = AddressMap::new(ME);
+        let changes = known.changes();
+        known.set_scan(scan(&[2], &[1]));
+        assert_eq!(known.places(address(1)), SourceLocation::default());
+        assert_eq!((known.places(address(2)), *changes.borrow()), (here(), 0));
+        known.set_scan(scan(&[1, 2], &[]));
+        assert_eq!((known.places(address(1)), *changes.borrow()), (here(), 1));
+    }
+
+    #[test]
+    fn the_new_owner_is_used_while_the_old_one_is_still_listed() {
+        let known = AddressMap::new(ME);
+        known.set_cluster(active([&[], &[], &[7, 8]]));
+        let mut changes = known.changes();
+        let mut opening = Box::pin(known.superseded(NodeId(3), address(7)));
+        assert!(opening.as_mut().now_or_never().is_none());
+        known.set_cluster(active([&[], &[7], &[7, 8]]));
+        assert!(changes.borrow_and_update().has_changed(), "waiting queues are woken");
+        assert!(opening.now_or_never().is_some());
+        assert_eq!((known.places(address(7)), known.places(address(8))), (on(&[2]), on(&[3])));
+        assert_eq!(known.down(), [NodeId(3)], "the old owner is probed");
+        known.mark_up(NodeId(3));
+        assert_eq!(known.places(address(7)), on(&[2, 3]), "both nodes really have the address");
+    }
+
+    #[test]
+    fn the_live_view_decides_where_a_floating_address_is() {
+        let (two, nowhere) = (NodeId(2), SourceLocation::default());
+        for (listed, state, places, fails_over) in [
+            (&[][..], Held(ME), here(), true),
+            (&[7], Held(two), on(&[2]), true),
+            (&[], Leaving(two), had(2), true),
+            (&[], Moving, nowhere.clone(), true),
+            (&[7], Moving, on(&[3]), true),
+            (&[], Static(two), on(&[2]), false),
+            (&[], Unowned, nowhere, false),
+        ] {
+            let known = AddressMap::new(ME);
+            known.set_cluster(active([&[], &[8], listed]));
+            known.set_floating([(address(7), state)].into());
+            let found = (known.places(address(7)), known.fails_over(address(7)));
+            assert_eq!(found, (places, fails_over), "{state:?}");
+            assert_eq!((known.places(address(8)), known.fails_over(address(8))), (on(&[2]), false));
+        }
+    }
+
+    #[test]
+    fn a_tunnel_ends_only_when_its_node_has_lost_the_address() {
+        let (two, three) = (NodeId(2), NodeId(3));
+        for (old, new, is_lost) in [
+            (Held(two), Leaving(two), false),
+            (Held(two), Moving, true),
+            (Leaving(two), Unowned, true),
+            (Held(two), Held(three), true),
+            (Static(two), Moving, false),
+            (Static(two), Held(two), false),
+        ] {
+            let known = AddressMap::new(ME);
+            known.set_floating([(address(7), old)].into());
+            let mut tunnel = known.add_tunnel(two, address(7));
+            let mut bystander = known.add_tunnel(two, address(8));
+            known.set_floating([(address(7), new)].into());
+            assert_eq!(tunnel.happened().now_or_never().is_some(), is_lost, "{old:?} {new:?}");
+            assert_eq!(bystander.happened().now_or_never(), None);
+        }
+    }
+
+    #[test]
+    fn single_node_assumes_that_it_has_an_address_that_it_has_not_scanned_for() {
         let known = AddressMap::new(ME);
         assert_eq!(known.places(address(1)), here());
-        known.set_present(BTreeSet::new());
-        assert_eq!(
-            known.places(address(1)),
-            here(),
-            "a missing address is only detected when binding"
-        );
+        known.set_scan(scan(&[], &[2]));
+        assert_eq!(known.places(address(1)), here());
         known.set_cluster(cluster(&[(1, &[], MemberLifecycle::Active)]));
         assert!(known.is_alone());
         known.set_cluster(cluster(&[
@@ -242,7 +448,7 @@ mod tests {
     #[test]
     fn map_combines_the_local_scan_with_addresses_announced_by_peers() {
         let known = AddressMap::new(ME);
-        known.set_present([address(1)].into());
+        known.set_scan(scan(&[1], &[2, 3, 4, 5, 6]));
         known.set_cluster(cluster(&[
             (1, &[2], MemberLifecycle::Active),
             (2, &[3, 4], MemberLifecycle::Draining),
@@ -266,7 +472,7 @@ mod tests {
         let known = AddressMap::new(ME);
         let changes = known.changes();
         let count = || *changes.borrow();
-        known.set_present(BTreeSet::new());
+        known.set_scan(scan(&[], &[7]));
         let both = [(1, &[][..], MemberLifecycle::Active), (2, &[7][..], MemberLifecycle::Active)];
         known.set_cluster(cluster(&both));
         let first = count();
@@ -282,7 +488,7 @@ mod tests {
             (2, &[], MemberLifecycle::Active),
         ]));
         assert_eq!((known.places(address(7)), count()), (had(2), first + 1));
-        known.set_present([address(7)].into());
+        known.set_scan(scan(&[7], &[]));
         assert_eq!((known.places(address(7)), count()), (here(), first + 2));
         known.mark_down(NodeId(9));
         assert!(known.down().is_empty(), "an unknown node is not marked as down");

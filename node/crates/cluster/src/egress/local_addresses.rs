@@ -1,36 +1,104 @@
-//! Local address detection: finds out which of the configured source addresses exist on this node.
+//! Local address detection: finds out which of the configured source addresses exist on this node,
+//! and which connections have lost their local address.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::io;
-use std::net::{IpAddr, UdpSocket};
+use std::net::IpAddr;
+use std::time::Duration;
 
 use convoy_config::Config;
+use convoy_delivery::route::connection::is_local;
+use convoy_interfaces::Snapshots;
+use convoy_state::local_address::{Loss, Losses};
+use futures_util::stream::{self, BoxStream, StreamExt as _};
+use parking_lot::Mutex;
 use rustix::io::Errno;
+
+/// How often a check is repeated that cannot report changes.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Checks whether an address exists on this node.
 pub trait AddressCheck: Send + Sync + 'static {
-    /// Whether `address` exists on this node. May block briefly.
+    /// Whether `address` exists on this node. Must not wait for I/O.
     ///
     /// # Errors
     ///
     /// Fails if that cannot be determined.
     fn has(&self, address: IpAddr) -> io::Result<bool>;
+
+    /// Whether Convoy has added `address` as a floating address.
+    fn is_leased(&self, _address: IpAddr) -> bool {
+        false
+    }
+
+    /// Yields whenever the answers may have changed.
+    fn changes(&self) -> BoxStream<'static, ()> {
+        stream::repeat(POLL_INTERVAL).then(tokio::time::sleep).boxed()
+    }
 }
 
-/// Asks the operating system: an address exists if a socket can be bound to it.
+/// Reads the addresses that the kernel reports by netlink.
+#[derive(Clone, Debug)]
+pub struct NetlinkCheck(pub Snapshots);
+
+impl AddressCheck for NetlinkCheck {
+    fn has(&self, address: IpAddr) -> io::Result<bool> {
+        // The unspecified address lets the system choose.
+        Ok(address.is_unspecified() || self.0.borrow().has(address))
+    }
+
+    fn is_leased(&self, address: IpAddr) -> bool {
+        self.0.borrow().is_floating(address)
+    }
+
+    fn changes(&self) -> BoxStream<'static, ()> {
+        let next = |mut snapshots: Snapshots| async move {
+            snapshots.changed().await.ok().map(|()| ((), snapshots))
+        };
+        stream::unfold(self.0.clone(), next).boxed()
+    }
+}
+
+/// Tests each address with a socket. It serves where netlink is unavailable.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BindCheck;
 
 impl AddressCheck for BindCheck {
     fn has(&self, address: IpAddr) -> io::Result<bool> {
-        match UdpSocket::bind((address, 0)) {
-            Ok(_) => Ok(true),
-            Err(error) => match Errno::from_io_error(&error) {
-                // `EAFNOSUPPORT` means that the system lacks the whole address family.
-                Some(Errno::ADDRNOTAVAIL | Errno::AFNOSUPPORT) => Ok(false),
-                _ => Err(error),
-            },
-        }
+        is_local(address).or_else(|error| match Errno::from_io_error(&error) {
+            // The system lacks the whole address family.
+            Some(Errno::AFNOSUPPORT) => Ok(false),
+            _ => Err(error),
+        })
+    }
+}
+
+/// The configured source addresses. A floating address that this node holds is in neither set.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Scan {
+    pub(super) present: BTreeSet<IpAddr>,
+    pub(super) absent: BTreeSet<IpAddr>,
+}
+
+/// The open connections, each with its local address and whether that has been seen to exist.
+#[derive(Default)]
+pub(super) struct LocalConnections(Mutex<Losses<(IpAddr, bool)>>);
+
+impl LocalConnections {
+    pub(super) fn add(&self, check: &dyn AddressCheck, address: IpAddr) -> Loss {
+        let mut connections = self.0.lock();
+        connections.add((address, check.has(address).unwrap_or(false)))
+    }
+
+    /// Closes the connections whose address has disappeared. An address that was never seen, as
+    /// with a transparent proxy, cannot disappear.
+    pub(super) fn close_lost(&self, check: &dyn AddressCheck) {
+        let mut checked = HashMap::new();
+        self.0.lock().signal(|(address, was_seen)| {
+            let exists = (*checked.entry(*address).or_insert_with(|| check.has(*address).ok()))?;
+            *was_seen |= exists;
+            (*was_seen && !exists).then(|| format!("the address {address} has left its node"))
+        });
     }
 }
 
@@ -45,22 +113,20 @@ pub(super) fn configured(config: &Config) -> BTreeSet<IpAddr> {
 /// The configured source addresses that exist on this node. May block briefly.
 #[must_use]
 pub fn present(config: &Config) -> BTreeSet<IpAddr> {
-    scan(&BindCheck, config, &BTreeSet::new())
+    scan(&BindCheck, config, &BTreeSet::new()).present
 }
 
-/// Like [`present`]. If the check of an address fails, its state is taken from `before`.
-pub(super) fn scan(
-    check: &dyn AddressCheck,
-    config: &Config,
-    before: &BTreeSet<IpAddr>,
-) -> BTreeSet<IpAddr> {
+/// Checks the configured source addresses. If a check fails, the answer is taken from `before`.
+pub(super) fn scan(check: &dyn AddressCheck, config: &Config, before: &BTreeSet<IpAddr>) -> Scan {
     let has = |address: &IpAddr| {
         check.has(*address).unwrap_or_else(|error| {
             tracing::warn!("cannot find out whether {address} exists on this node: {error}");
             before.contains(address)
         })
     };
-    configured(config).into_iter().filter(has).collect()
+    let (mut present, absent): (BTreeSet<_>, _) = configured(config).into_iter().partition(has);
+    present.retain(|address| !check.is_leased(*address));
+    Scan { present, absent }
 }
 
 #[cfg(test)]
@@ -101,7 +167,24 @@ mod tests {
         let text = "host-name mta.example\nsmtp-source-host 127.0.0.9 a.example\n";
         let config = Config::from_text(text).unwrap();
         let before = present(&config);
-        assert_eq!(scan(&Broken, &config, &before), before);
-        assert!(scan(&Broken, &config, &BTreeSet::new()).is_empty());
+        assert_eq!(scan(&Broken, &config, &before).present, before);
+        assert!(scan(&Broken, &config, &BTreeSet::new()).present.is_empty());
+    }
+
+    #[test]
+    fn a_held_floating_address_is_not_reported_as_static() {
+        struct HoldsNine;
+        impl AddressCheck for HoldsNine {
+            fn has(&self, _: IpAddr) -> io::Result<bool> {
+                Ok(true)
+            }
+
+            fn is_leased(&self, address: IpAddr) -> bool {
+                address == IpAddr::from([192, 0, 2, 9])
+            }
+        }
+        let text = "smtp-source-host 192.0.2.8 a.example\nsmtp-source-host 192.0.2.9 b.example\n";
+        let found = scan(&HoldsNine, &Config::from_text(text).unwrap(), &BTreeSet::new());
+        assert_eq!(found, Scan { present: [[192, 0, 2, 8].into()].into(), ..Scan::default() });
     }
 }

@@ -10,7 +10,9 @@ use bytes::{Bytes, BytesMut};
 use convoy_base::clock::{Instant, monotonic};
 use convoy_delivery::route::connection::describe_io_error;
 use convoy_schema::egress as proto;
+use convoy_schema::egress::failed::Reason;
 use convoy_schema::egress::frame::Frame as Kind;
+use convoy_state::local_address::LocalAddress;
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
@@ -20,7 +22,7 @@ use tonic::{Status, Streaming};
 
 use super::admission::TunnelPermit;
 use super::flow_control::{ReceiveWindow, SendWindow};
-use super::wire::frame;
+use super::wire::{failed, frame};
 
 /// Maximum number of bytes read from the server at once.
 const READ_BYTES: usize = 16 << 10;
@@ -48,6 +50,8 @@ pub(super) enum TunnelEnd {
     Idle,
     /// This node is stopping.
     Stopping,
+    /// The source address has disappeared from this node.
+    AddressLost(String),
 }
 
 /// Counters of relayed bytes.
@@ -83,7 +87,7 @@ pub(super) async fn relay(
     mut incoming: Streaming<proto::Frame>,
     outgoing: &Outgoing,
     count: Arc<ByteCounters>,
-    permit: &TunnelPermit,
+    (permit, address): (&TunnelPermit, &mut LocalAddress),
 ) -> TunnelEnd {
     let shared = Shared {
         receive_window: Mutex::default(),
@@ -112,7 +116,8 @@ pub(super) async fn relay(
         passed = both => passed.map_or_else(TunnelEnd::Server, |()| TunnelEnd::Finished),
         () = idle_timeout(&shared) => TunnelEnd::Idle,
         () = permit.ended() => TunnelEnd::Stopping,
-        () = ask_to_leave(permit, outgoing) => TunnelEnd::LeaderGone,
+        () = ask_to_leave(permit, address.usage.leaving(), outgoing) => TunnelEnd::LeaderGone,
+        reason = address.loss.happened() => TunnelEnd::AddressLost(reason),
     };
     match &end {
         TunnelEnd::Finished => {}
@@ -121,7 +126,8 @@ pub(super) async fn relay(
         | TunnelEnd::Server(_)
         | TunnelEnd::Rules(_)
         | TunnelEnd::Idle
-        | TunnelEnd::Stopping => {
+        | TunnelEnd::Stopping
+        | TunnelEnd::AddressLost(_) => {
             // Reset the connection: data still in the kernel's buffer must not reach the server
             // after the leader is gone.
             let _gone = stream.set_zero_linger();
@@ -131,6 +137,10 @@ pub(super) async fn relay(
     if let TunnelEnd::Server(error) = &end {
         let reset = proto::Reset { phrase: describe_io_error(error) };
         let _gone = outgoing.send(Ok(frame(Kind::Reset(reset)))).await;
+    }
+    if let TunnelEnd::AddressLost(reason) = &end {
+        // A reset would blame the server, and the mere end of the call this whole node.
+        let _gone = outgoing.send(Ok(failed(Reason::Source, reason.as_str()))).await;
     }
     end
 }
@@ -235,9 +245,17 @@ async fn from_server(shared: &Shared, read: ReadHalf<'_>, outgoing: &Outgoing) -
     }
 }
 
-/// Notifies the leader once when this node is about to stop. Resolves when the leader is gone.
-async fn ask_to_leave(permit: &TunnelPermit, outgoing: &Outgoing) {
-    permit.draining().await;
+/// Notifies the leader once when this node is about to stop or the address is leaving. Resolves
+/// when the leader is gone.
+async fn ask_to_leave(
+    permit: &TunnelPermit,
+    leaving: impl Future<Output = ()>,
+    outgoing: &Outgoing,
+) {
+    tokio::select! {
+        () = permit.draining() => {}
+        () = leaving => {}
+    }
     let _gone = outgoing.send(Ok(frame(Kind::Leave(proto::Leave {})))).await;
     outgoing.closed().await;
 }

@@ -5,12 +5,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use convoy_base::id::NodeId;
-use convoy_delivery::route::connection::{ConnectError, connect};
+use convoy_delivery::route::connection::{ConnectError, connect_using};
 use convoy_delivery::route::egress::TunnelRoute;
 use convoy_schema::egress as proto;
 use convoy_schema::egress::egress_server;
 use convoy_schema::egress::failed::Reason;
 use convoy_schema::egress::frame::Frame as Kind;
+use convoy_state::floating::Direction;
+use convoy_state::local_address::LocalAddress;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -63,10 +65,11 @@ async fn serve(shared: Arc<Shared>, mut incoming: Streaming<proto::Frame>, outgo
     let Ok(Ok(Some(proto::Frame { frame: Some(Kind::Start(start)) }))) = first else { return };
     let refused = match admit(&shared, &start) {
         Ok((leader, route, permit)) => {
-            let opened = open(&shared, leader, route, &mut incoming, &outgoing).await;
+            let mut address = shared.use_address(route.source, Direction::Outbound);
+            let opened = open(&shared, leader, route, &mut address, &mut incoming, &outgoing).await;
             match opened {
                 Opened::Stream(stream) => {
-                    let tunnel = OpenTunnel { shared: &shared, leader, route, permit };
+                    let tunnel = OpenTunnel { shared: &shared, leader, route, permit, address };
                     tunnel.run(stream, incoming, &outgoing).await;
                     return;
                 }
@@ -78,7 +81,10 @@ async fn serve(shared: Arc<Shared>, mut incoming: Streaming<proto::Frame>, outgo
     };
     shared.figures.refused();
     let Rejection(reason, phrase) = refused;
-    if reason != Reason::Server {
+    // Leaders hear of a move a little later than the holder.
+    let moves = |(_, route): (_, TunnelRoute)| shared.address_map.fails_over(route.source);
+    let is_moving = reason == Reason::Source && wire::parse_start(&start).is_some_and(moves);
+    if reason != Reason::Server && !is_moving {
         tracing::warn!("rejected a tunnel for n{}: {phrase}", start.node_id);
     }
     let _gone = outgoing.send(Ok(failed(reason, phrase))).await;
@@ -125,12 +131,13 @@ async fn open(
     shared: &Shared,
     leader: NodeId,
     route: TunnelRoute,
+    address: &mut LocalAddress,
     incoming: &mut Streaming<proto::Frame>,
     outgoing: &Outgoing,
 ) -> Opened {
     let TunnelRoute { source, destination, timeout } = route;
     let connected = tokio::select! {
-        connected = connect(destination, Some(source), timeout) => connected,
+        connected = connect_using(destination, (source, address), timeout) => connected,
         // A leader sends nothing before it gets a response, so any event here means that it is
         // gone.
         _ = incoming.message() => return Opened::LeaderGone,
@@ -141,7 +148,7 @@ async fn open(
             return Opened::Refused(Rejection(Reason::Server, phrase));
         }
         Err(ConnectError::Source(phrase)) => {
-            tracing::warn!("cannot connect from {source} for {leader}: {phrase}");
+            tracing::info!("cannot connect from {source} for {leader}: {phrase}");
             shared.rescan.notify_one();
             return Opened::Refused(no_such_address(source));
         }
@@ -163,6 +170,7 @@ struct OpenTunnel<'a> {
     leader: NodeId,
     route: TunnelRoute,
     permit: TunnelPermit,
+    address: LocalAddress,
 }
 
 impl OpenTunnel<'_> {
@@ -172,16 +180,18 @@ impl OpenTunnel<'_> {
         incoming: Streaming<proto::Frame>,
         outgoing: &Outgoing,
     ) {
-        let Self { shared, leader, route: TunnelRoute { source, destination, .. }, permit } = self;
+        let Self { shared, leader, route, permit, mut address } = self;
+        let TunnelRoute { source, destination, .. } = route;
         shared.figures.opened();
         tracing::debug!("tunnel for {leader} from {source} to {destination}");
         let count = Arc::clone(&shared.figures.bytes);
-        let end = relay::relay(stream, incoming, outgoing, count, &permit).await;
+        let end = relay::relay(stream, incoming, outgoing, count, (&permit, &mut address)).await;
         match end {
             TunnelEnd::Finished
             | TunnelEnd::LeaderGone
             | TunnelEnd::Server(_)
-            | TunnelEnd::Stopping => {
+            | TunnelEnd::Stopping
+            | TunnelEnd::AddressLost(_) => {
                 tracing::debug!("tunnel for {leader} from {source} to {destination}: {end:?}");
             }
             TunnelEnd::Rules(what) => {

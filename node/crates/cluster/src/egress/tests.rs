@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use convoy_delivery::route::egress::TunnelBroken;
 use convoy_state::api::ReportError;
+use convoy_state::floating::{AddressState, AddressStatus};
 use convoy_state::meta::model::{Change, ChangeOutcome, Configuration, Member};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -35,7 +36,7 @@ impl AddressCheck for FakeAddresses {
 }
 
 /// A fake meta group that supplies the cluster state.
-struct FakeMeta(NodeId, watch::Receiver<Arc<Cluster>>);
+struct FakeMeta(NodeId, watch::Receiver<Arc<Cluster>>, Arc<FloatingAddresses>);
 
 impl Meta for FakeMeta {
     fn me(&self) -> NodeId {
@@ -56,6 +57,10 @@ impl Meta for FakeMeta {
 
     fn leader(&self, _: convoy_base::id::GroupId) -> Option<NodeId> {
         None
+    }
+
+    fn floating(&self) -> Arc<FloatingAddresses> {
+        Arc::clone(&self.2)
     }
 }
 
@@ -92,7 +97,7 @@ impl Node {
         let present = addresses.iter().copied().map(IpAddr::from).collect();
         let look = Arc::new(FakeAddresses(Mutex::new(present)));
         let config = Arc::new(ArcSwap::from_pointee(Config::from_text(CONFIG).unwrap()));
-        let meta = FakeMeta(id, cluster.subscribe());
+        let meta = FakeMeta(id, cluster.subscribe(), Arc::default());
         let (seen, handle) = (Arc::clone(&look), runtime.handle());
         let tunnels = Arc::new(Tunnels::start(config, &meta, peers, seen, handle));
         let inside = runtime.enter();
@@ -109,6 +114,17 @@ impl Node {
     /// Kills the node abruptly.
     fn die(&mut self) {
         self.runtime.take().unwrap().shutdown_background();
+    }
+
+    /// Makes the node see `SOURCE` as a floating address in this state.
+    async fn see(&self, state: AddressState) {
+        let since = convoy_base::clock::Timestamp(0);
+        let status = AddressStatus { group: "g".into(), state, assigned: None, since };
+        let view = View { addresses: [(SOURCE.into(), status)].into(), ..View::default() };
+        self.tunnels.shared.floating.publish(view);
+        while !self.tunnels.fails_over(SOURCE.into()) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
     }
 
     /// Waits until the node has scanned for its addresses.
@@ -413,6 +429,72 @@ async fn draining_owner_rejects_new_tunnels_and_asks_open_ones_to_close() {
     let ((), (was_asked, end)) = with_timeout(async { tokio::join!(draining, trying) }).await;
     assert!(was_asked, "the tunnel was asked to close");
     assert!(is_cut(&end), "{end}");
+}
+
+#[tokio::test]
+async fn connections_end_when_their_address_disappears_and_others_go_on() {
+    let site = Site::start().await;
+    let (other, never_seen) = ([127, 0, 0, 4].into(), [127, 0, 0, 9].into());
+    site.owner.addresses.0.lock().insert(other);
+    let tunnels = &site.owner.tunnels;
+    let own = tunnels.use_outbound(SOURCE.into()).unwrap();
+    let inbound = tunnels.use_inbound(SOURCE.into());
+    let bystanders = [other, never_seen].map(|address| tunnels.use_inbound(address));
+    let (mut tunnel, mut server) = site.pair().await;
+    site.owner.addresses.0.lock().remove(&SOURCE.into());
+    let error = with_timeout(tunnel.stream.read(&mut [0; 10])).await.unwrap_err();
+    assert!(is_cut(&error), "{error}");
+    let end = with_timeout(server.read(&mut [0; 10])).await.unwrap_err();
+    assert_eq!(end.kind(), io::ErrorKind::ConnectionReset);
+    for mut lost in [own, inbound] {
+        let reason = with_timeout(lost.loss.happened()).await;
+        assert_eq!(reason, "the address 127.0.0.3 has left its node");
+    }
+    for mut bystander in bystanders {
+        assert_eq!(bystander.loss.happened().now_or_never(), None);
+    }
+    assert!(site.leader.tunnels.shared.address_map.down().is_empty(), "the node is still up");
+}
+
+#[tokio::test]
+async fn a_leaving_address_waits_for_its_tunnels_and_asks_them_to_end() {
+    let site = Site::start().await;
+    with_timeout(site.leader.see(AddressState::Held(OWNER))).await;
+    let (mut tunnel, mut server) = site.pair().await;
+    let floating = &site.owner.tunnels.shared.floating;
+    assert_eq!(floating.connections(SOURCE.into(), Direction::Outbound), 1);
+    floating.set_leaving(SOURCE.into(), Direction::Outbound, true);
+    let mut heard = [0; 6];
+    let asked = async {
+        tokio::select! {
+            read = tunnel.stream.read(&mut heard) => panic!("{read:?}"),
+            asked = tunnel.leaving.wait_for(|leaving| *leaving) => asked.is_ok(),
+        }
+    };
+    assert!(with_timeout(asked).await);
+    tunnel.stream.write_all(b"QUIT\r\n").await.unwrap();
+    with_timeout(server.read_exact(&mut heard)).await.unwrap();
+    let refused = site.connect(server.local_addr().unwrap()).await.err().unwrap();
+    assert!(matches!(refused, OpenTunnelError::Node(_)), "{refused}");
+    assert!(site.leader.tunnels.shared.address_map.down().is_empty(), "the node is still up");
+    drop(tunnel);
+    with_timeout(async {
+        while floating.connections(SOURCE.into(), Direction::Outbound) > 0 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_leader_abandons_a_tunnel_when_the_holder_falls_silent() {
+    let site = Site::start().await;
+    with_timeout(site.leader.see(AddressState::Held(OWNER))).await;
+    let (mut tunnel, _server) = site.pair().await;
+    with_timeout(site.leader.see(AddressState::Moving)).await;
+    let error = with_timeout(tunnel.stream.read(&mut [0; 10])).await.unwrap_err();
+    assert!(is_cut(&error), "{error}");
+    assert_eq!(error.to_string(), "n3 no longer holds the address 127.0.0.3");
 }
 
 #[tokio::test]

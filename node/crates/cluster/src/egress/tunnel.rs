@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -15,6 +16,7 @@ use convoy_delivery::route::egress::{OpenTunnelError, Tunnel, TunnelBroken, Tunn
 use convoy_schema::egress as proto;
 use convoy_schema::egress::egress_client::EgressClient;
 use convoy_schema::egress::frame::Frame as Kind;
+use convoy_state::local_address::Loss;
 use futures_util::Stream as _;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{mpsc, watch};
@@ -38,6 +40,7 @@ const FRAME_BUFFER: usize = 4;
 /// The connection to the node that owns a source address.
 pub(super) struct Owner {
     pub(super) node: NodeId,
+    pub(super) source: IpAddr,
     pub(super) channel: Channel,
     pub(super) address_map: Arc<AddressMap>,
     pub(super) through: Arc<ClientCounters>,
@@ -52,12 +55,35 @@ pub(super) struct ClientCounters {
 }
 
 impl Owner {
-    /// Opens a tunnel for `leader`.
+    /// Opens a tunnel for `leader`, and gives up as soon as the address is known to have moved.
     pub(super) async fn open(
         self,
         leader: NodeId,
         route: TunnelRoute,
     ) -> Result<Tunnel, OpenTunnelError> {
+        let mut loss = self.address_map.add_tunnel(self.node, self.source);
+        let (local, incoming, outgoing) = tokio::select! {
+            reason = loss.happened() => return Err(OpenTunnelError::Node(reason)),
+            () = self.address_map.superseded(self.node, self.source) => {
+                return Err(OpenTunnelError::Node("the address has moved".to_owned()));
+            }
+            called = self.call(leader, route) => called?,
+        };
+        let end = End::new(incoming, PollSender::new(outgoing), self, loss);
+        end.owner.through.open.fetch_add(1, Ordering::Relaxed);
+        end.owner.through.opened.fetch_add(1, Ordering::Relaxed);
+        let leaving = end.leaving.subscribe();
+        Ok(Tunnel { local, stream: Box::new(end), leaving })
+    }
+
+    /// Asks the owner to connect. Returns the connection's local address and both directions of the
+    /// call.
+    async fn call(
+        &self,
+        leader: NodeId,
+        route: TunnelRoute,
+    ) -> Result<(SocketAddr, Streaming<proto::Frame>, mpsc::Sender<proto::Frame>), OpenTunnelError>
+    {
         let (outgoing, frames) = mpsc::channel(FRAME_BUFFER);
         let first = outgoing.try_send(frame(Kind::Start(wire::start(leader, route))));
         first.map_err(|_| OpenTunnelError::Node("no room for a frame".to_owned()))?;
@@ -78,12 +104,7 @@ impl Owner {
         if wire::is_stopping(&answer) {
             return Err(self.mark_down("it is about to stop"));
         }
-        let local = wire::parse_response(answer)?;
-        let end = End::new(incoming, PollSender::new(outgoing), self);
-        end.owner.through.open.fetch_add(1, Ordering::Relaxed);
-        end.owner.through.opened.fetch_add(1, Ordering::Relaxed);
-        let leaving = end.leaving.subscribe();
-        Ok(Tunnel { local, stream: Box::new(end), leaving })
+        Ok((wire::parse_response(answer)?, incoming, outgoing))
     }
 
     /// Marks the owner as down. Use it when the owner node itself has failed, not when it could not
@@ -130,6 +151,7 @@ struct End {
     incoming: Streaming<proto::Frame>,
     outgoing: PollSender<proto::Frame>,
     owner: Owner,
+    loss: Loss,
     remote: RemoteState,
     received: VecDeque<Bytes>,
     receive_window: ReceiveWindow,
@@ -149,11 +171,13 @@ impl End {
         incoming: Streaming<proto::Frame>,
         outgoing: PollSender<proto::Frame>,
         owner: Owner,
+        loss: Loss,
     ) -> Self {
         Self {
             incoming,
             outgoing,
             owner,
+            loss,
             remote: RemoteState::Open,
             received: VecDeque::new(),
             receive_window: ReceiveWindow::default(),
@@ -168,11 +192,14 @@ impl End {
 
     /// Receives the next frame. Must not be called after the owner has ended the call.
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let next = ready!(Pin::new(&mut self.incoming).poll_next(cx));
-        match next {
-            Some(Ok(proto::Frame { frame })) => self.handle_frame(frame),
-            Some(Err(status)) => self.on_call_ended(&status),
-            None => self.on_call_ended(&Status::unavailable("the node ended the tunnel")),
+        let ended = || Status::unavailable("the node ended the tunnel");
+        match Pin::new(&mut self.incoming).poll_next(cx) {
+            Poll::Ready(Some(Ok(proto::Frame { frame }))) => self.handle_frame(frame),
+            Poll::Ready(Some(Err(status))) => self.on_call_ended(&status),
+            Poll::Ready(None) => self.on_call_ended(&ended()),
+            Poll::Pending => {
+                self.remote = RemoteState::Broken(Broken::Tunnel(ready!(self.loss.poll(cx))));
+            }
         }
         for waker in [self.reader.take(), self.writer.take()].into_iter().flatten() {
             waker.wake();
@@ -199,12 +226,19 @@ impl End {
                 Ok(())
             }
             Some(Kind::Leave(_)) => {
-                self.owner.address_map.mark_down(self.owner.node);
+                // A floating address also leaves nodes that keep running.
+                if !self.owner.address_map.fails_over(self.owner.source) {
+                    self.owner.address_map.mark_down(self.owner.node);
+                }
                 self.leaving.send_replace(true);
                 Ok(())
             }
+            Some(Kind::Failed(proto::Failed { phrase, .. })) => {
+                self.remote = RemoteState::Broken(Broken::Tunnel(phrase));
+                Ok(())
+            }
             // Ignore unexpected frames, and unknown ones from a later version.
-            Some(Kind::Start(_) | Kind::Connected(_) | Kind::Failed(_)) | None => Ok(()),
+            Some(Kind::Start(_) | Kind::Connected(_)) | None => Ok(()),
         };
         if let Err(overrun) = kept {
             self.remote =

@@ -6,6 +6,7 @@ use convoy_config::settings::SourceHost;
 use convoy_state::meta::queue_pattern::PauseMatcher;
 
 use crate::context::SharedContext;
+use crate::route::egress::is_in_service;
 use crate::route::plan;
 
 /// Whether the queue is not paused, is not in back-off mode, and has a source address that is
@@ -25,7 +26,7 @@ fn has_source(shared: &SharedContext, config: &Config, queue: &QueueName, is_sha
     let can_send = |source: &SourceHost| {
         let is_up = match &source.way {
             Some(way) => !routing.proxies.is_down(way),
-            None => routing.egress.places(source.address).is_somewhere(),
+            None => is_in_service(routing.egress.as_ref(), source.address),
         };
         is_up
             && !backoff.is_disabled(queue, source.address)

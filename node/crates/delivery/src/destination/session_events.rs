@@ -97,6 +97,10 @@ impl Destination {
             // Not a failure: the server timed out an idle connection while there was nothing to
             // send.
             SessionEnd::Unused { .. } if has_waited && !had_batch => {}
+            // The address may have arrived since, and its wake-up may have preceded this event.
+            SessionEnd::Throttled { .. }
+            | SessionEnd::Failed { failure: QueueFailure::NoSource(_), .. }
+                if self.address_changes != self.shared.routing.address_changes() => {}
             SessionEnd::Throttled { until } => self.connect_hold = Some(until),
             // The session has counted each host that it could not connect to.
             SessionEnd::Failed { failure, path, .. } => self.failed(failure, path, ctx),

@@ -39,6 +39,8 @@ pub(crate) struct DeliveryPath {
     pub(crate) passes_dsn: bool,
     /// Whether this is final delivery, as opposed to relaying to another MTA.
     pub(crate) is_final: bool,
+    /// Whether our side broke the connection after the final dot.
+    pub(crate) is_interrupted: bool,
 }
 
 /// One attempt at one message.

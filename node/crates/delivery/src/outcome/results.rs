@@ -53,11 +53,12 @@ pub(crate) fn reports<'a>(
 }
 
 /// The result for one recipient, still without its accounting record. A deferral becomes a bounce
-/// if the message has expired.
+/// if the message has expired. After an interruption on our side, the recipient is due at once.
 fn result(attempt: &Attempt<'_>, tried: RecipientOutcome<'_>, jitter: f64) -> RecipientResult {
     let RecipientOutcome { waiting, mut outcome, counts } = tried;
     let mut next_due = attempt.now;
-    if outcome.class == Class::Deferred {
+    let is_interrupted = attempt.path.is_interrupted && !counts;
+    if outcome.class == Class::Deferred && !is_interrupted {
         let attempts = waiting.attempts.saturating_add(u32::from(counts));
         let envelope = &attempt.stored.envelope;
         let end = retry::expires_at(attempt.settings, envelope);

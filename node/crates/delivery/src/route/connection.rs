@@ -1,9 +1,10 @@
 //! Opens a TCP connection from a source address, and describes I/O errors.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
+use convoy_state::local_address::LocalAddress;
 use convoy_tls as tls;
 use tokio::net::{TcpSocket, TcpStream};
 
@@ -37,13 +38,66 @@ pub async fn connect(
             })?;
         }
         let connected = socket.connect(address).await;
-        let stream = connected.map_err(|error| ConnectError::Server(describe_io_error(&error)))?;
+        let stream = connected.map_err(|error| blame(&error, source))?;
         // Disable Nagle's algorithm, since commands are already coalesced here.
         stream.set_nodelay(true).map_err(failed)?;
         Ok(stream)
     };
     let connected = tokio::time::timeout(timeout, connecting).await;
     connected.unwrap_or_else(|_| Err(ConnectError::Server("connection timed out".to_owned())))
+}
+
+/// Like [`connect`], but gives up as soon as the source address is leaving this node or has left.
+pub async fn connect_using(
+    address: SocketAddr,
+    (source, local): (IpAddr, &mut LocalAddress),
+    timeout: Duration,
+) -> Result<TcpStream, ConnectError> {
+    tokio::select! {
+        biased;
+        () = local.usage.leaving() => {
+            Err(ConnectError::Source(format!("source address {source} is leaving its node")))
+        }
+        reason = local.loss.happened() => Err(ConnectError::Source(reason)),
+        connected = connect(address, Some(source), timeout) => connected,
+    }
+}
+
+/// Attributes a failed `connect`. With `ip_nonlocal_bind`, a missing source address fails only
+/// here, and like a missing route.
+fn blame(error: &io::Error, source: Option<IpAddr>) -> ConnectError {
+    let is_missing = |source: &IpAddr| {
+        error.kind() == io::ErrorKind::NetworkUnreachable && matches!(is_local(*source), Ok(false))
+    };
+    match source.filter(is_missing) {
+        Some(source) => {
+            ConnectError::Source(format!("cannot send from {source}: address not available"))
+        }
+        None => ConnectError::Server(describe_io_error(error)),
+    }
+}
+
+/// Whether this machine has `address`, judging by sockets alone. No packet is sent.
+///
+/// Binding proves nothing under `ip_nonlocal_bind`, so the kernel is also asked for a route to the
+/// address. IPv4 has none from a foreign source, and IPv6 selects a local address as its own source
+/// (RFC 6724 5, rule 1).
+///
+/// # Errors
+///
+/// Fails if no socket can be opened.
+pub fn is_local(address: IpAddr) -> io::Result<bool> {
+    let socket = match UdpSocket::bind((address, 0)) {
+        Ok(socket) => socket,
+        Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => return Ok(false),
+        Err(error) => return Err(error),
+    };
+    let itself = socket.local_addr()?;
+    if address.is_ipv4() || address.is_unspecified() {
+        return Ok(socket.connect(itself).is_ok());
+    }
+    let unbound = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0))?;
+    Ok(unbound.connect(itself).is_ok() && unbound.local_addr()?.ip() == address)
 }
 
 /// Describes an I/O error without the OS error number.
@@ -64,7 +118,7 @@ fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
 pub(crate) fn default_source(to: SocketAddr) -> Option<IpAddr> {
     let any: SocketAddr =
         if to.is_ipv4() { ([0, 0, 0, 0], 0).into() } else { ([0u16; 8], 0).into() };
-    let socket = std::net::UdpSocket::bind(any).ok()?;
+    let socket = UdpSocket::bind(any).ok()?;
     socket.connect(to).ok()?;
     Some(socket.local_addr().ok()?.ip())
 }

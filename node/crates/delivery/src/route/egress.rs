@@ -9,6 +9,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use convoy_base::id::NodeId;
+use convoy_state::local_address::LocalAddress;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -69,8 +70,8 @@ pub struct Tunnel {
     pub local: SocketAddr,
     /// The tunnelled stream. A single task must do both the reading and the writing.
     pub stream: Box<dyn Io>,
-    /// Becomes true when the other node is about to stop; the session then ends after its current
-    /// message. It is only updated while the stream is being read.
+    /// Becomes true when the other node is about to stop or to give up the address; the session
+    /// then ends after its current message. It is only updated while the stream is being read.
     pub leaving: watch::Receiver<bool>,
 }
 
@@ -86,7 +87,8 @@ pub enum OpenTunnelError {
     Node(String),
 }
 
-/// The error for a tunnel that broke through no fault of the server.
+/// The error for a connection that broke through no fault of the server: its tunnel has failed, or
+/// its source address is gone.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct TunnelBroken(pub String);
@@ -97,8 +99,8 @@ impl From<TunnelBroken> for io::Error {
     }
 }
 
-/// Whether `error` is a failure of the tunnel rather than of the server.
-pub(crate) fn is_tunnel_error(error: &io::Error) -> bool {
+/// Whether `error` is a failure on our side rather than of the server.
+pub(crate) fn is_interruption(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|inner| inner.is::<TunnelBroken>())
 }
 
@@ -118,8 +120,24 @@ pub trait Egress: Send + Sync + 'static {
     /// true if other addresses should be tried instead.
     fn missing(&self, source: IpAddr) -> bool;
 
-    /// A watch that changes whenever an unavailable source address becomes available again.
+    /// A watch that changes whenever a source address appears on a node.
     fn changes(&self) -> watch::Receiver<u64>;
+
+    /// Whether `source` is a floating address that a node holds or is about to hold. While it
+    /// cannot be used, its mail waits and is neither deferred nor rerouted. This call is cheap.
+    fn fails_over(&self, _source: IpAddr) -> bool {
+        false
+    }
+
+    /// Registers a connection from `source` on this node, unless addresses are not tracked.
+    fn use_outbound(&self, _source: IpAddr) -> Option<LocalAddress> {
+        None
+    }
+}
+
+/// Whether mail may be assigned to `source`: a live node has it, or is about to.
+pub fn is_in_service(egress: &dyn Egress, source: IpAddr) -> bool {
+    egress.places(source).is_somewhere() || egress.fails_over(source)
 }
 
 /// Egress for a standalone node: every source address is assumed to be local.

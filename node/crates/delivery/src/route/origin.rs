@@ -21,11 +21,13 @@ pub(crate) struct Origin<'a> {
     pub(crate) source: Option<&'a SourceHost>,
     /// The node that has the address, or `None` for this node.
     pub(crate) node: Option<NodeId>,
+    /// Whether the address is between two nodes, so that a connection from it must wait.
+    pub(crate) is_moving: bool,
 }
 
 impl<'a> Origin<'a> {
     /// The origin that lets the system choose the source address.
-    pub(crate) const SYSTEM: Self = Self { source: None, node: None };
+    pub(crate) const SYSTEM: Self = Self { source: None, node: None, is_moving: false };
 
     /// The proxy that has the address, if any.
     pub(crate) fn proxy(&self) -> Option<&'a ProxyRoute> {
@@ -54,7 +56,8 @@ impl<'a> Origin<'a> {
 
 /// The origins to try for a connection to `to`: the available source addresses of the same family,
 /// rotated round-robin. Local addresses are not preferred over remote ones, so that all carry the
-/// same share. If any source uses a proxy, the connection never bypasses the proxies.
+/// same share, and a moving address keeps its turn. If any source uses a proxy, the connection
+/// never bypasses the proxies.
 ///
 /// # Errors
 ///
@@ -69,15 +72,18 @@ pub(crate) fn candidates<'a>(
     let same_family = plan::of_family(sources, to);
     if sources.iter().any(|source| source.way.is_some()) {
         let usable = proxies.usable(same_family, rotation)?.into_iter();
-        return Ok(usable.map(|source| Origin { source: Some(source), node: None }).collect());
+        return Ok(usable
+            .map(|source| Origin { source: Some(source), ..Origin::SYSTEM })
+            .collect());
     }
     if same_family.is_empty() {
         return Ok(VecDeque::from([Origin::SYSTEM]));
     }
     let places: Vec<(&SourceHost, SourceLocation)> =
         same_family.into_iter().map(|source| (source, egress.places(source.address))).collect();
-    let (mut available, nowhere): (Vec<_>, Vec<_>) =
-        places.into_iter().partition(|(_, places)| places.is_somewhere());
+    let (mut available, nowhere): (Vec<_>, Vec<_>) = places
+        .into_iter()
+        .partition(|(source, places)| places.is_somewhere() || egress.fails_over(source.address));
     if available.is_empty() {
         return Err(reason(&nowhere));
     }
@@ -95,8 +101,9 @@ pub(crate) fn position(origins: &VecDeque<Origin<'_>>, address: IpAddr) -> Optio
 /// For an address that several nodes have, picks this node if possible, and otherwise the others
 /// round-robin.
 fn nearest<'a>(source: &'a SourceHost, places: &SourceLocation, rotation: usize) -> Origin<'a> {
-    let node = (!places.here).then(|| places.nodes[rotation % places.nodes.len()]);
-    Origin { source: Some(source), node }
+    let is_moving = !places.is_somewhere();
+    let node = (!places.here && !is_moving).then(|| places.nodes[rotation % places.nodes.len()]);
+    Origin { source: Some(source), node, is_moving }
 }
 
 fn reason(nowhere: &[(&SourceHost, SourceLocation)]) -> String {

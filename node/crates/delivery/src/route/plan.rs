@@ -9,7 +9,7 @@ use convoy_config::{Config, DomainSettings};
 use convoy_dns::Resolve;
 use convoy_dns::mx_route::{self, Hop, Route, RouteError, RouteOrigin, Target, Wait};
 
-use super::egress::Egress;
+use super::egress::{Egress, is_in_service};
 
 /// The maximum number of smart hosts that the reason for a deferral lists.
 const CAUSES_MAX: usize = 3;
@@ -35,8 +35,7 @@ pub(crate) fn sources<'a>(config: &'a Config, vmta: &str) -> Option<&'a [SourceH
 /// always can. So can one that uses proxies: if they are all down, its mail waits for them and does
 /// not fail over to other virtual MTAs.
 pub(crate) fn can_send(config: &Config, vmta: &str, egress: &dyn Egress) -> bool {
-    let lives =
-        |source: &SourceHost| source.way.is_some() || egress.places(source.address).is_somewhere();
+    let lives = |source: &SourceHost| source.way.is_some() || is_in_service(egress, source.address);
     sources(config, vmta).is_some_and(|sources| sources.is_empty() || sources.iter().any(lives))
 }
 

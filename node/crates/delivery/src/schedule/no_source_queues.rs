@@ -12,10 +12,12 @@ use parking_lot::Mutex;
 const QUEUES_MAX: usize = 10_000;
 
 /// Queues that are deferred because none of their source addresses is on a live node, or because
-/// all of their proxies are down.
+/// all of their proxies are down, and queues that wait for a floating address.
 #[derive(Debug, Default)]
 pub(crate) struct NoSourceQueues {
     queues: Mutex<HashMap<QueueName, NoSourceState>>,
+    /// The queues that wait for a floating address, with the reason. They are not scanned.
+    waiting: Mutex<HashMap<QueueName, String>>,
 }
 
 #[derive(Debug)]
@@ -43,14 +45,23 @@ impl NoSourceQueues {
         }
     }
 
+    /// Lists a queue that waits for a floating address. Returns true if the reason is new.
+    pub(crate) fn put_waiting(&self, queue: &QueueName, reason: &str) -> bool {
+        let mut waiting = self.waiting.lock();
+        (waiting.len() < QUEUES_MAX || waiting.contains_key(queue))
+            && waiting.insert(queue.clone(), reason.to_owned()).as_deref() != Some(reason)
+    }
+
     /// Removes a queue that can send again.
     pub(crate) fn remove(&self, queue: &QueueName) {
+        self.waiting.lock().remove(queue);
         self.queues.lock().remove(queue);
     }
 
     /// Removes and returns all queues, so that they can be retried.
     pub(crate) fn take(&self) -> Vec<QueueName> {
-        std::mem::take(&mut *self.queues.lock()).into_keys().collect()
+        let waiting = std::mem::take(&mut *self.waiting.lock()).into_keys();
+        waiting.chain(std::mem::take(&mut *self.queues.lock()).into_keys()).collect()
     }
 
     /// Marks a scan for new mail as scheduled and returns the deferral reason. Returns `None` if

@@ -21,6 +21,7 @@ use crate::observe::trace::{LineKind, Transcript};
 use crate::outcome::classify::QueueFailure;
 use crate::route::connection::{self, ConnectError};
 use crate::route::egress::{OpenTunnelError, Tunnel, TunnelRoute};
+use crate::route::local_stream::LocalStream;
 use crate::route::origin::Origin;
 use crate::route::{plan, proxy_dial};
 use crate::smtp_connection::driver::{Driver, RawStream};
@@ -64,7 +65,7 @@ pub(super) async fn open(host: &mut HostAttempt<'_>) -> Result<Driver, AttemptEr
             }
             Err(DialError::Origin(reason)) => {
                 host.transcript.write(LineKind::Connection, &reason);
-                host.sources.next(reason, false).await.map_err(AttemptError::NoSource)?;
+                host.sources.origin_failed(reason, false).await.map_err(AttemptError::NoSource)?;
             }
         }
     }
@@ -140,24 +141,12 @@ async fn dial(
         return Ok(Dialed { wire: RawStream::Direct(stream), local: None, leaving: None });
     }
     let (Some(source), Some(node)) = (source, origin.node) else {
-        return match connection::connect(address, source, timeout).await {
-            Ok(stream) => {
-                let local = stream.local_addr().ok();
-                Ok(Dialed { wire: RawStream::Direct(stream), local, leaving: None })
-            }
-            Err(ConnectError::Server(reason)) => Err(DialError::Server(reason)),
-            Err(ConnectError::Source(reason)) => {
-                let others =
-                    source.is_some_and(|source| session.shared.routing.egress.missing(source));
-                let why = if others { DialError::Origin } else { DialError::Server };
-                Err(why(reason))
-            }
-        };
+        return dial_directly(session, source, address).await;
     };
     let route = TunnelRoute { source, destination: address, timeout };
     match session.shared.routing.egress.connect(node, route).await {
         Ok(Tunnel { local, stream, leaving }) => Ok(Dialed {
-            wire: RawStream::tunnel(stream),
+            wire: RawStream::interruptible(stream),
             local: Some(local),
             leaving: Some(leaving),
         }),
@@ -165,6 +154,48 @@ async fn dial(
         Err(OpenTunnelError::Node(reason)) => {
             Err(DialError::Origin(format!("cannot send from {source} on {node}: {reason}")))
         }
+    }
+}
+
+/// Connects from this node. The system chooses the source address unless one is given.
+async fn dial_directly(
+    session: &SessionContext,
+    source: Option<IpAddr>,
+    address: SocketAddr,
+) -> Result<Dialed, DialError> {
+    let (egress, timeout) = (&session.shared.routing.egress, session.settings.connect_timeout);
+    let mut used = source.and_then(|source| egress.use_outbound(source));
+    let connected = match source.zip(used.as_mut()) {
+        Some(from) => connection::connect_using(address, from, timeout).await,
+        None => connection::connect(address, source, timeout).await,
+    };
+    let stream = connected.map_err(|error| match error {
+        ConnectError::Source(reason) if source.is_some_and(|source| egress.missing(source)) => {
+            DialError::Origin(reason)
+        }
+        ConnectError::Source(reason) | ConnectError::Server(reason) => DialError::Server(reason),
+    })?;
+    let local = stream.local_addr().ok();
+    let Some(address) = used.or_else(|| egress.use_outbound(local?.ip())) else {
+        return Ok(Dialed { wire: RawStream::Direct(stream), local, leaving: None });
+    };
+    let leaving = Some(address.usage.watch());
+    let wire = RawStream::interruptible(Box::new(LocalStream { stream, address }));
+    Ok(Dialed { wire, local, leaving })
+}
+
+/// Resolves when the floating address of a connection that is being opened starts to move. The move
+/// should not wait for a slow greeting.
+pub(super) fn leaving(host: &HostAttempt<'_>) -> impl Future<Output = AttemptError> + use<> {
+    let floats = |source: IpAddr| host.session.shared.routing.egress.fails_over(source);
+    let leaving = host.leaving.clone().filter(|_| host.sources.address().is_some_and(floats));
+    async move {
+        if let Some(mut leaving) = leaving
+            && leaving.wait_for(|leaving| *leaving).await.is_ok()
+        {
+            return AttemptError::Interrupted("the source address is leaving its node".to_owned());
+        }
+        std::future::pending().await
     }
 }
 
@@ -187,8 +218,8 @@ pub(super) async fn prepare_retry(
         }
         AttemptError::DomainPolicy(failure) => return Err(host.ended(failure, true)),
         AttemptError::NoSource(why) => return Err(HostError::NoSource(why)),
-        AttemptError::TunnelBroken(reason) => {
-            host.sources.next(reason, true).await.map_err(HostError::NoSource)?;
+        AttemptError::Interrupted(reason) => {
+            host.sources.origin_failed(reason, true).await.map_err(HostError::NoSource)?;
         }
         AttemptError::RetryInPlaintext(_) if host.in_clear.is_some() => {
             let reason = "TLS failed, and so did going on without";

@@ -204,7 +204,7 @@ fn closed(session: &SessionContext, link: &SmtpConnection, failure: &Failure) ->
         Some(NextStep::QueueFailed(failure)) => return ended(link, failure),
         Some(NextStep::Ready | NextStep::Quit | NextStep::Closed) | None => {}
     }
-    if link.transfers > 0 {
+    if link.transfers > 0 || link.driver.is_interrupted() {
         return SessionEnd::Finished;
     }
     let failure = classify::session(failure, &link.mta, &session.settings);

@@ -42,7 +42,7 @@ pub(super) fn next_step(
         || reached(session.settings.max_msg_per_connection, link.messages)
         || reached(session.settings.max_errors_per_connection, link.errors);
     let is_restrained = session.must_wind_down() || is_disabled(session, link);
-    let must_leave = full || is_restrained || link.is_tunnel_stopping() || result == BatchEnd::Lost;
+    let must_leave = full || is_restrained || link.is_leaving() || result == BatchEnd::Lost;
     if must_leave { NextStep::Quit } else { NextStep::Ready }
 }
 

@@ -135,8 +135,8 @@ pub(crate) enum AttemptError {
     RetryWithHelo,
     /// Authentication may succeed on a new connection, with another mechanism or token.
     LoginAgain,
-    /// The tunnel broke; another origin may work.
-    TunnelBroken(String),
+    /// The tunnel broke, or the source address is leaving or gone. Another origin may work.
+    Interrupted(String),
     /// No usable source address is left.
     NoSource(NoSource),
     Failed(QueueFailure),

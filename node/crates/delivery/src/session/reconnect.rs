@@ -163,7 +163,10 @@ pub(super) async fn if_preferred(
         let mut reconnected =
             Box::pin(reconnect(session, link, batch, loaded, preference, &[])).await;
         // If the server refuses the earlier source address, insisting on it would block the queue.
-        if reconnected == Reconnected::No {
+        // An address that is only moving is waited for.
+        let egress = &session.shared.routing.egress;
+        let is_moving = |source| egress.fails_over(source) && !egress.places(source).is_somewhere();
+        if reconnected == Reconnected::No && !preference.source.is_some_and(is_moving) {
             reconnected = Box::pin(reconnect(session, link, batch, loaded, working, &[])).await;
         }
         match reconnected {

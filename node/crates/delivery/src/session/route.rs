@@ -5,6 +5,7 @@ mod late_hosts;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 use std::vec::IntoIter;
 
 use convoy_base::clock::{Instant, Timestamp, monotonic};
@@ -32,6 +33,10 @@ use crate::route::connection::default_source;
 use crate::route::plan;
 use crate::schedule::next_connection::Preference;
 use crate::tls::policy_lookup::HostTlsPolicy;
+
+/// How often a queue tries a floating address that it waits for. It is also woken when the address
+/// arrives.
+const MOVE_POLL: Duration = Duration::from_secs(1);
 
 /// The hosts of one attempt to open a connection, and what has become of those already tried.
 pub(super) struct Route<'a> {
@@ -101,7 +106,7 @@ impl<'a> Route<'a> {
     /// The next host that the TLS policy allows, or `None` if no further host is to be tried.
     pub(super) async fn next_hop(&mut self) -> Option<NextHop<'a>> {
         let session = self.session;
-        while !self.is_stopped {
+        while !self.is_stopped && !self.tried.awaits_address {
             let may_wait = self.tried.held_until().is_none();
             let candidate = self.late.next(&mut self.candidates, may_wait).await?;
             if self.tried.is_full_before(&candidate) {
@@ -341,6 +346,8 @@ struct TriedHosts {
     last: Option<OpenError>,
     by_domain: bool,
     full: Option<HostAtLimit>,
+    /// Whether the source address is moving. Another host would be no better.
+    awaits_address: bool,
 }
 
 impl TriedHosts {
@@ -382,8 +389,12 @@ impl TriedHosts {
         }
     }
 
-    /// When to try again, if a host or the source addresses are at their limits.
+    /// When to try again, if the source address is moving, or if a host or the source addresses are
+    /// at their limits.
     fn held_until(&self) -> Option<Instant> {
+        if self.awaits_address {
+            return Some(monotonic() + MOVE_POLL);
+        }
         match (&self.full, &self.last) {
             (Some(HostAtLimit { until, .. }), _) | (None, Some(OpenError::Throttled { until })) => {
                 Some(*until)
@@ -414,6 +425,7 @@ impl TriedHosts {
             self.full = Some(HostAtLimit { preference, until });
             return;
         }
+        self.awaits_address |= matches!(why, NoSource::Moving(..));
         let is_open = self.hosts.is_empty() || self.all_refuse();
         if let Some(why) = no_source_error(session, transcript, why, is_open) {
             self.last = Some(why);
@@ -448,7 +460,7 @@ const fn last_host_error(failure: QueueFailure, path: Box<DeliveryPath>) -> Open
 ///
 /// `is_open` is true if no earlier host has failed temporarily. If it is false and the addresses
 /// are only at their limits, this returns `None`, because the earlier host's failure is more
-/// informative.
+/// informative. A moving address is no error either.
 fn no_source_error(
     session: &SessionContext,
     transcript: &Transcript,
@@ -458,6 +470,10 @@ fn no_source_error(
     let reason = match why {
         NoSource::Throttled(until) => {
             return is_open.then_some(OpenError::Throttled { until });
+        }
+        NoSource::Moving(source, reason) => {
+            await_address(session, transcript, source, &reason);
+            return None;
         }
         NoSource::Unavailable(reason) => reason,
     };
@@ -471,6 +487,17 @@ fn no_source_error(
     let outcome = classify::local_outcome(Class::Deferred, Status(4, 4, 0), reason);
     session.shared.schedule.no_source.put(&session.queue, &outcome);
     Some(last_host_error(QueueFailure::NoSource(outcome), Box::new(smtp_path())))
+}
+
+/// Makes the queue's next connection use a floating address as soon as it has arrived.
+fn await_address(session: &SessionContext, transcript: &Transcript, source: IpAddr, reason: &str) {
+    let (schedule, queue) = (&session.shared.schedule, &session.queue);
+    transcript.write(LineKind::Connection, reason);
+    let preference = Preference { source: Some(source), ..Preference::default() };
+    schedule.next_connections.put_if_absent(queue, preference);
+    if schedule.no_source.put_waiting(queue, reason) {
+        session.shared.observer.status.event(queue, EventKind::Queue, Timestamp::now(), reason);
+    }
 }
 
 /// Returns the queue's source addresses and candidate hosts.

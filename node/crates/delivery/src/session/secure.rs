@@ -94,8 +94,8 @@ impl HostAttempt<'_> {
                 }
                 Event::StartTls => self.handshake(driver).await?,
                 Event::Ready => return Ok(names),
-                Event::Failed(failure) if driver.is_tunnel_broken() => {
-                    return Err(AttemptError::TunnelBroken(failure.to_string()));
+                Event::Failed(failure) if driver.is_interrupted() => {
+                    return Err(AttemptError::Interrupted(failure.to_string()));
                 }
                 Event::Failed(failure) => {
                     if driver.client.may_quit() {
@@ -282,8 +282,8 @@ impl HostAttempt<'_> {
                 driver.tls_started(self.tls_policy.is_implicit);
                 Ok(())
             }
-            Ok(Err(error)) if driver.is_tunnel_broken() => {
-                Err(AttemptError::TunnelBroken(error.to_string()))
+            Ok(Err(error)) if driver.is_interrupted() => {
+                Err(AttemptError::Interrupted(error.to_string()))
             }
             Ok(Err(failure)) => self.handshake_ended(&failure),
             Err(_) => self.handshake_failed(failed, "timed out"),

@@ -106,7 +106,10 @@ pub(super) async fn run_transaction(
                 if stage == PreemptStage::Stop || !may_send || !in_flight.finish() {
                     return TransactionEnd::Lost;
                 }
-                doubt = Some(InDoubtTransaction::begin(session, batch.term, loaded));
+                doubt = InDoubtTransaction::begin(session, batch.term, loaded);
+                if doubt.is_none() {
+                    return TransactionEnd::Lost;
+                }
                 link.driver.client.finish(monotonic());
                 // Pipeline the next message only if the connection has not been preempted. `stage`
                 // was read after the prefetch, so it also reflects a preemption during the
@@ -276,9 +279,9 @@ fn not_tried(
         let failure = classify::session(failure, &link.mta, &session.settings);
         return Some(TransferResult { result, after: NextStep::HostUnavailable(failure) });
     }
-    // The tunnel broke before the final dot was sent.
+    // The connection was interrupted on our side before the final dot was sent.
     let decided = matches!(failure, Failure::Closed { phase: Phase::End, .. });
-    if link.driver.is_tunnel_broken() && !decided {
+    if link.driver.is_interrupted() && !decided {
         return Some(TransferResult { result, after: NextStep::Closed });
     }
     // If there are no recipient results, the session ended before its first message started. There

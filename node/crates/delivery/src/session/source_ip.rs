@@ -22,6 +22,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const SHAPED_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Maximum number of failed origins to try for one host.
 const ORIGINS_MAX: usize = 4;
+/// The pause before an origin that has failed is tried again because its node is still said to have
+/// the address.
+const RECHECK_DELAY: Duration = Duration::from_millis(250);
 
 /// Why no source address can be used.
 pub(crate) enum NoSource {
@@ -29,6 +32,8 @@ pub(crate) enum NoSource {
     Unavailable(String),
     /// The addresses are at their limits until this time.
     Throttled(Instant),
+    /// The connection must wait for this floating address, for the given reason.
+    Moving(IpAddr, String),
 }
 
 /// Whether the connection has been charged to the connection rate limits.
@@ -96,6 +101,36 @@ impl<'a> SourceSelector<'a> {
         &self.current.slot_limits
     }
 
+    /// Like [`Self::next`], after a failure on our side. A floating address is waited for. If no
+    /// other origin is left, the address is located again, since it may have changed nodes.
+    pub(crate) async fn origin_failed(
+        &mut self,
+        reason: String,
+        connected: bool,
+    ) -> Result<(), NoSource> {
+        let bad = self.current.origin;
+        if bad.proxy().is_some() {
+            return self.next(reason, connected).await;
+        }
+        self.release_slots();
+        let egress = &self.session.shared.routing.egress;
+        if let Some(source) = bad.address().filter(|source| egress.fails_over(*source)) {
+            return Err(NoSource::Moving(source, reason));
+        }
+        if self.remaining.len() > 1 || self.failed + 1 >= ORIGINS_MAX {
+            return self.next(reason, connected).await;
+        }
+        self.failed += 1;
+        let (session, sources, to) = (self.session, self.sources, self.to);
+        let locate = || origins(session, sources, to, (0, bad.address()));
+        self.remaining = locate()?;
+        if self.remaining.front() == Some(&bad) {
+            tokio::time::sleep(RECHECK_DELAY).await;
+            self.remaining = locate()?;
+        }
+        self.select(connected).await
+    }
+
     /// Abandons the current origin and selects the next one. `connected` says whether the current
     /// origin made a connection, in which case the next one is charged separately.
     pub(crate) async fn next(&mut self, reason: String, connected: bool) -> Result<(), NoSource> {
@@ -115,6 +150,10 @@ impl<'a> SourceSelector<'a> {
                 origin::candidates(self.sources, self.to.ip(), egress, &routing.proxies, 0).err();
             return Err(NoSource::Unavailable(gone.unwrap_or(reason)));
         }
+        self.select(connected).await
+    }
+
+    async fn select(&mut self, connected: bool) -> Result<(), NoSource> {
         let counted = if connected { Counted::No } else { Counted::Already };
         let next =
             admit_first(self.session, &self.remaining, (self.to, &self.of_host), counted).await;
@@ -137,7 +176,8 @@ impl<'a> SourceSelector<'a> {
 }
 
 /// The available origins for a connection to `to`, in round-robin order. The `preferred` address
-/// comes first.
+/// comes first. If the first address is moving, the connection waits for it, so that its share of
+/// the mail does not go to the others.
 pub(crate) fn origins<'a>(
     session: &SessionContext,
     sources: &'a [SourceHost],
@@ -151,6 +191,11 @@ pub(crate) fn origins<'a>(
     if let Some(position) = preferred.and_then(|address| origin::position(&left, address)) {
         left.make_contiguous()[..=position].rotate_right(1);
     }
+    if let Some(source) = left.front().filter(|first| first.is_moving).and_then(Origin::address) {
+        let reason = format!("source address {source} is moving to another node");
+        return Err(NoSource::Moving(source, reason));
+    }
+    left.retain(|origin| !origin.is_moving);
     Ok(left)
 }
 

@@ -74,7 +74,12 @@ async fn try_connection(host: &mut HostAttempt<'_>) -> Result<SmtpConnection, At
     // Stage 2: connect.
     let mut driver = connect::open(host).await?;
     // Stage 3: secure.
-    let extensions = secure::negotiate(host, &mut driver).await?;
+    let leaving = connect::leaving(host);
+    let extensions = tokio::select! {
+        biased;
+        negotiated = secure::negotiate(host, &mut driver) => negotiated?,
+        error = leaving => return Err(error),
+    };
     Ok(host.link(driver, extensions))
 }
 

@@ -28,31 +28,32 @@ const READ_BYTES: usize = 4096;
 /// The byte stream underneath a connection.
 pub(crate) enum RawStream {
     Direct(TcpStream),
-    /// A tunnel through the node that has the source address.
-    Tunnel {
+    /// A stream that can fail on our side: a tunnel through the node that has the source address,
+    /// or a connection whose local address is watched.
+    Interruptible {
         stream: Box<dyn Io>,
-        /// Set when the tunnel itself has failed, as opposed to the server.
+        /// Set when our side has failed, as opposed to the server.
         cut: Arc<AtomicBool>,
     },
 }
 
 impl RawStream {
-    pub(crate) fn tunnel(stream: Box<dyn Io>) -> Self {
-        Self::Tunnel { stream, cut: Arc::default() }
+    pub(crate) fn interruptible(stream: Box<dyn Io>) -> Self {
+        Self::Interruptible { stream, cut: Arc::default() }
     }
 
     fn cut(&self) -> Option<Arc<AtomicBool>> {
         match self {
             Self::Direct(_) => None,
-            Self::Tunnel { cut, .. } => Some(Arc::clone(cut)),
+            Self::Interruptible { cut, .. } => Some(Arc::clone(cut)),
         }
     }
 }
 
-/// Passes an I/O result through, setting the flag if it is a tunnel failure.
-fn note_tunnel_error<T>(result: Poll<io::Result<T>>, cut: &AtomicBool) -> Poll<io::Result<T>> {
+/// Passes an I/O result through, setting the flag if it is a failure on our side.
+fn note_interruption<T>(result: Poll<io::Result<T>>, cut: &AtomicBool) -> Poll<io::Result<T>> {
     if let Poll::Ready(Err(error)) = &result
-        && egress::is_tunnel_error(error)
+        && egress::is_interruption(error)
     {
         cut.store(true, Ordering::Relaxed);
     }
@@ -67,8 +68,8 @@ impl AsyncRead for RawStream {
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Direct(stream) => Pin::new(stream).poll_read(cx, buffer),
-            Self::Tunnel { stream, cut } => {
-                note_tunnel_error(Pin::new(stream).poll_read(cx, buffer), cut)
+            Self::Interruptible { stream, cut } => {
+                note_interruption(Pin::new(stream).poll_read(cx, buffer), cut)
             }
         }
     }
@@ -82,8 +83,8 @@ impl AsyncWrite for RawStream {
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Self::Direct(stream) => Pin::new(stream).poll_write(cx, bytes),
-            Self::Tunnel { stream, cut } => {
-                note_tunnel_error(Pin::new(stream).poll_write(cx, bytes), cut)
+            Self::Interruptible { stream, cut } => {
+                note_interruption(Pin::new(stream).poll_write(cx, bytes), cut)
             }
         }
     }
@@ -97,8 +98,8 @@ impl AsyncWrite for RawStream {
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Self::Direct(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
-            Self::Tunnel { stream, cut } => {
-                note_tunnel_error(Pin::new(stream).poll_write_vectored(cx, slices), cut)
+            Self::Interruptible { stream, cut } => {
+                note_interruption(Pin::new(stream).poll_write_vectored(cx, slices), cut)
             }
         }
     }
@@ -106,22 +107,24 @@ impl AsyncWrite for RawStream {
     fn is_write_vectored(&self) -> bool {
         match self {
             Self::Direct(stream) => stream.is_write_vectored(),
-            Self::Tunnel { stream, .. } => stream.is_write_vectored(),
+            Self::Interruptible { stream, .. } => stream.is_write_vectored(),
         }
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Direct(stream) => Pin::new(stream).poll_flush(cx),
-            Self::Tunnel { stream, cut } => note_tunnel_error(Pin::new(stream).poll_flush(cx), cut),
+            Self::Interruptible { stream, cut } => {
+                note_interruption(Pin::new(stream).poll_flush(cx), cut)
+            }
         }
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Direct(stream) => Pin::new(stream).poll_shutdown(cx),
-            Self::Tunnel { stream, cut } => {
-                note_tunnel_error(Pin::new(stream).poll_shutdown(cx), cut)
+            Self::Interruptible { stream, cut } => {
+                note_interruption(Pin::new(stream).poll_shutdown(cx), cut)
             }
         }
     }
@@ -213,7 +216,7 @@ pub(crate) struct Driver {
     /// The error of a failed write. Reading continues, since the server's reply may explain the
     /// failure.
     cannot_write: Option<String>,
-    /// For a tunnelled connection, whether the tunnel has failed.
+    /// For an interruptible stream, whether our side has failed.
     cut: Option<Arc<AtomicBool>>,
     /// Matches the server's replies against the queue's patterns.
     pub(crate) matcher: Option<ReplyMatcher>,
@@ -242,8 +245,8 @@ impl Driver {
         }
     }
 
-    /// Whether the tunnel has failed, as opposed to the server.
-    pub(crate) fn is_tunnel_broken(&self) -> bool {
+    /// Whether the tunnel has failed or the source address is gone. The server is not at fault.
+    pub(crate) fn is_interrupted(&self) -> bool {
         self.cut.as_ref().is_some_and(|cut| cut.load(Ordering::Relaxed))
     }
 

@@ -1,3 +1,5 @@
+mod moves;
+
 use std::collections::HashMap;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -7,6 +9,8 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::NodeId;
 use convoy_dns::mx_cache::MxCache;
 use convoy_message::{Class, Record, RecordType};
+use convoy_state::floating::{Direction, FloatingAddresses};
+use convoy_state::local_address::{LocalAddress, Losses};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -33,6 +37,11 @@ struct Cluster {
     /// Setting this signals to all tunnels that their node is about to stop.
     leaving: watch::Sender<bool>,
     opened: Mutex<Vec<(NodeId, IpAddr)>>,
+    /// The floating addresses that a node holds or is about to hold.
+    failing_over: Mutex<Vec<IpAddr>>,
+    floating: FloatingAddresses,
+    /// The connections from addresses of the local node.
+    local: Mutex<Losses<IpAddr>>,
 }
 
 impl Cluster {
@@ -89,6 +98,15 @@ impl Egress for Cluster {
 
     fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
+    }
+
+    fn fails_over(&self, source: IpAddr) -> bool {
+        self.failing_over.lock().contains(&source)
+    }
+
+    fn use_outbound(&self, source: IpAddr) -> Option<LocalAddress> {
+        let usage = self.floating.enter(source, Direction::Outbound);
+        Some(LocalAddress { usage, loss: self.local.lock().add(source) })
     }
 }
 

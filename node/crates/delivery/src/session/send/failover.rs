@@ -49,13 +49,13 @@ impl Failover {
         link: &SmtpConnection,
         ended: &EndedTransaction,
     ) -> Option<Alternative> {
-        if !ended.outcomes.iter().any(|outcome| may_try_again(ended, outcome)) {
+        if link.driver.is_interrupted()
+            || !ended.outcomes.iter().any(|outcome| may_try_again(ended, outcome))
+        {
             return None;
         }
-        let is_restrained = pattern_step(link).is_some()
-            || session.must_wind_down()
-            || is_disabled(session, link)
-            || link.driver.is_tunnel_broken();
+        let is_restrained =
+            pattern_step(link).is_some() || session.must_wind_down() || is_disabled(session, link);
         let accepted = link.driver.client.accepted_before_failure();
         let is_fewer = accepted > 0 && self.fewest.is_none_or(|fewest| accepted < fewest);
         if is_fewer && ended.was_closed_at_rcpt() {

@@ -22,6 +22,10 @@ pub(crate) fn has_failed(
     if !link.driver.withholds_replies() {
         return false;
     }
+    if link.driver.is_interrupted() {
+        // The server is not at fault, and a refusal so far is not conclusive.
+        return !has_sent_dot;
+    }
     let is_unsent = |verdict: &RcptResult| matches!(verdict, RcptResult::Lacks(_));
     if !verdicts.is_empty() && verdicts.iter().all(is_unsent) {
         // The server has not seen the message, so the next transaction is the first.

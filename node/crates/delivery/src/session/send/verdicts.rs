@@ -2,9 +2,11 @@
 //! account.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use convoy_config::DomainSettings;
-use convoy_smtp::client::{MissingCapability, Phase, RcptResult};
+use convoy_message::{Outcome, Status};
+use convoy_smtp::client::{Failure, MissingCapability, Phase, RcptResult};
 
 use crate::outcome::classify::route_fault::{self, Encryption, Route, RouteFault};
 use crate::outcome::classify::{self, PatternEffect};
@@ -17,7 +19,7 @@ use crate::smtp_connection::SmtpConnection;
 const TLS_RETRIES: u32 = 3;
 
 /// The outcomes of the recipients that got a result. Recipients rejected as "too many recipients"
-/// are left for another transaction.
+/// are left for another transaction, as are those that our side interrupted before the final dot.
 pub(super) fn outcomes(
     session: &SessionContext,
     link: &mut SmtpConnection,
@@ -36,6 +38,17 @@ pub(super) fn outcomes(
     let mut outcomes = Vec::with_capacity(verdicts.len());
     for (i, verdict) in verdicts.iter().enumerate() {
         if any_decided && is_too_many(verdict) {
+            continue;
+        }
+        if let RcptResult::Broken(Failure::Closed { phase, .. }) = verdict
+            && link.driver.is_interrupted()
+        {
+            if *phase == Phase::End {
+                Arc::make_mut(&mut link.path).is_interrupted = true;
+                // Status 4.4.2 would make the next attempt avoid the host.
+                let outcome = classify::recipient(verdict, &link.mta, &settings);
+                outcomes.push((i, Outcome { status: Status(4, 4, 0), ..outcome }, false));
+            }
             continue;
         }
         let ruling =
@@ -146,8 +159,8 @@ pub(super) fn refuses_plaintext(
 fn bounces_on_failure(settings: &DomainSettings, link: &SmtpConnection) -> bool {
     let behind_pix =
         settings.bounce_upon_pix_transfer_failure && link.driver.client.is_behind_pix();
-    // A broken tunnel does not count as a transfer failure.
-    !link.driver.is_tunnel_broken() && (settings.bounce_upon_transfer_failure || behind_pix)
+    // An interruption on our side does not count as a transfer failure.
+    !link.driver.is_interrupted() && (settings.bounce_upon_transfer_failure || behind_pix)
 }
 
 /// Whether a reply means "too many recipients": enhanced status x.5.3, even in a permanent reply
