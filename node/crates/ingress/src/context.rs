@@ -3,8 +3,8 @@
 
 use std::net::IpAddr;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -17,6 +17,7 @@ use convoy_smtp::reply::Reply;
 use convoy_smtp::server::{Conditions, Incoming};
 use convoy_state::api::Inbox;
 use convoy_state::format::Feature;
+use convoy_state::local_address::TrackAddress;
 use convoy_state::meta::directory::Directory;
 use convoy_state::meta::model::Cluster;
 use convoy_state::model::{Accepted, Pressure, Submission, SubmitError};
@@ -108,6 +109,7 @@ pub(crate) struct IngressContext {
     pub(crate) suppression: Option<SuppressionDeps>,
     pub(crate) mx_cache: Option<Arc<MxCache>>,
     pub(crate) phase: watch::Receiver<Phase>,
+    pub(crate) track_address: OnceLock<TrackAddress>,
     pub(crate) commit_timeouts: CommitTimeouts,
     connections: AtomicU64,
     /// Incremented each time a configuration is applied.
@@ -185,11 +187,17 @@ impl IngressContext {
             suppression,
             mx_cache: exchangers,
             phase,
+            track_address: OnceLock::new(),
             commit_timeouts: patience,
             connections: AtomicU64::new(0),
             generation: AtomicU64::new(0),
             picking_up: tokio::sync::Mutex::default(),
         }
+    }
+
+    /// Whether the node has a shared configuration.
+    pub(crate) fn has_shared_config(&self) -> bool {
+        self.members.borrow().configuration.is_some()
     }
 
     /// The host names of this server and of the other cluster members.

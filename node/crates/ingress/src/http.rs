@@ -56,6 +56,7 @@ use self::credential::{Credential, KeyError, authenticate, lapsed_key};
 use self::response::{ApiError, ApiResponse};
 use self::storing::{Job, KEY_CONFLICT, NotStored, Stored, keyed_request};
 use self::transmission::{RequestParser, Transmission};
+use crate::address_watch::AddressWatch;
 use crate::admission::ByteLease;
 use crate::context::{IngressContext, Phase, Unconfirmed, refusal};
 use crate::policy::auth::FAILURE_DELAY;
@@ -126,11 +127,12 @@ pub(crate) async fn serve(shared: Arc<IngressContext>, accepted: AcceptedConnect
     // If this fails the socket still works, only more slowly.
     let _ = stream.set_nodelay(true);
     let Ok(local) = stream.local_addr() else { return };
+    let mut address = AddressWatch::new(&shared, local.ip());
     let (number, client) = (shared.next_connection(), peer.ip().to_canonical());
     if let Some((stream, tls)) = accept_tls(&shared, &listener, (number, client), stream).await {
         let (local, last) = (local.ip().to_canonical(), Mutex::default());
         let caller = ApiConnection { shared, number, client, local, tls, last };
-        serve_requests(stream, Arc::new(caller)).await;
+        serve_requests(stream, Arc::new(caller), &mut address).await;
     }
     drop(permit);
 }
@@ -178,8 +180,13 @@ async fn accept_tls(
     Some((stream, tls))
 }
 
-/// Serves requests until the client disconnects or the node stops accepting mail.
-async fn serve_requests(stream: TlsStream<TcpStream>, caller: Arc<ApiConnection>) {
+/// Serves requests until the client disconnects, the local address moves, or the node stops
+/// accepting mail.
+async fn serve_requests(
+    stream: TlsStream<TcpStream>,
+    caller: Arc<ApiConnection>,
+    address: &mut AddressWatch,
+) {
     let mut phase = caller.shared.phase.clone();
     let service = service_fn(move |request: Request<Incoming>| {
         let caller = Arc::clone(&caller);
@@ -193,13 +200,17 @@ async fn serve_requests(stream: TlsStream<TcpStream>, caller: Arc<ApiConnection>
     let mut connection = pin!(connection);
     // Errors are ignored: a client that disconnects or does not speak HTTP needs no handling, and a
     // closed phase channel means that the node has stopped.
-    tokio::select! {
-        _ = connection.as_mut() => return,
-        _ = phase.wait_for(|phase| *phase != Phase::Running) => {}
+    if !address.is_leaving() {
+        tokio::select! {
+            _ = connection.as_mut() => return,
+            _ = phase.wait_for(|phase| *phase != Phase::Running) => {}
+            _ = address.next() => {}
+        }
     }
     connection.as_mut().graceful_shutdown();
     tokio::select! {
         _ = connection => {}
+        () = address.lost() => {}
         _ = phase.wait_for(|phase| *phase == Phase::Ending) => {}
     }
 }

@@ -4,6 +4,7 @@
 //! This module owns the inbound sockets and permits. It replies `250` only after the queue confirms
 //! that the message is stored. It is independent of delivery.
 
+mod address_watch;
 mod admission;
 mod context;
 pub mod filter;
@@ -36,6 +37,7 @@ use convoy_dns::mx_cache::MxCache;
 use convoy_message::address::Address;
 use convoy_schema::admin::{PreflightRequest, SendTestRequest, TestMessage};
 use convoy_state::api::Inbox;
+use convoy_state::local_address::TrackAddress;
 use convoy_state::meta::model::Cluster;
 use convoy_state::preview::Composed;
 use convoy_tls::TlsError;
@@ -45,7 +47,7 @@ use convoy_tls::acceptor::{self, ListenerTlsConfig};
 use convoy_tls::cert::inventory::CertInfo;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
-use tracing::info;
+use tracing::{info, warn};
 
 use self::admission::memory;
 pub use self::admission::memory::Usage as MemoryUsage;
@@ -247,7 +249,7 @@ impl Ingress {
             let same = kept.iter().position(|n| listeners[*n].configured == address);
             let socket = match same {
                 Some(at) => SocketSource::Open(kept.remove(at)),
-                None => SocketSource::New(bind(address)?),
+                None => SocketSource::New(bind(address, &config, &self.shared)?),
             };
             plan.push((state, socket));
         }
@@ -267,9 +269,23 @@ impl Ingress {
             info!("no longer listening on {}", gone.bound.address);
             gone.stop();
         }
+        for address in listeners.iter().map(|running| running.bound.address) {
+            if listener::is_foreign(address.ip(), &config) {
+                warn!(
+                    "no client can reach the listener on {address}: its address is neither on this \
+                     machine nor a floating-address"
+                );
+            }
+        }
         self.shared.certificate_users.store(Arc::new(users));
         self.shared.reconfigured();
         Ok(())
+    }
+
+    /// Makes new connections end when their local address moves away. Only the first call has an
+    /// effect.
+    pub fn track_addresses(&self, track: TrackAddress) {
+        self.shared.track_address.get_or_init(|| track);
     }
 
     /// Restarts listeners whose actor has panicked.
@@ -482,9 +498,14 @@ impl Ingress {
     }
 }
 
-fn bind(address: SocketAddr) -> Result<BoundSocket, IngressError> {
+fn bind(
+    address: SocketAddr,
+    config: &Config,
+    shared: &IngressContext,
+) -> Result<BoundSocket, IngressError> {
     let failed = |source| IngressError::Listen { address, source };
-    let socket = listener::bind(address).map_err(failed)?;
+    let socket =
+        listener::bind_floating(address, config, shared.has_shared_config()).map_err(failed)?;
     let address = socket.local_addr().map_err(failed)?;
     Ok(BoundSocket { socket: Arc::new(socket), address })
 }

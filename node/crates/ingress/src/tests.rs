@@ -1,5 +1,6 @@
 //! Tests of listeners and connections over real sockets, with a fake queue.
 
+mod addresses;
 mod api;
 mod filters;
 mod logins;

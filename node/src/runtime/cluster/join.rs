@@ -10,6 +10,7 @@ use convoy_cluster::membership::token::{BadToken, JoinToken};
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_config::settings::ClusterJoin;
 use convoy_config::{Config, text};
+use convoy_ingress::smtp::listener;
 use convoy_state::format::formats;
 use tokio::runtime::Handle;
 
@@ -163,14 +164,17 @@ async fn join(
 }
 
 /// Checks that all listeners can be bound before joining, so that the cluster does not gain a
-/// member that cannot start.
+/// member that cannot start. Only the cluster knows whether an absent address is a floating one.
 fn check_listeners(config: &Config) -> Result<()> {
     let smtp = config.listeners.iter().map(|listener| ("smtp-listener", listener.address));
-    let health = config.server.health_listener.map(|address| ("health-listener", address));
     let api = config.api.listeners.iter();
     let api = api.map(|listener| ("transmissions-api-listener", listener.address));
-    for (directive, address) in smtp.chain(health).chain(api) {
-        drop(TcpListener::bind(address).with_context(|| format!("{directive} {address}"))?);
+    for (directive, address) in smtp.chain(api) {
+        let bound = listener::bind_floating(address, config, false);
+        drop(bound.with_context(|| format!("{directive} {address}"))?);
+    }
+    if let Some(address) = config.server.health_listener {
+        drop(TcpListener::bind(address).with_context(|| format!("health-listener {address}"))?);
     }
     Ok(())
 }

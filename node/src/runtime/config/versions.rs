@@ -12,6 +12,7 @@ use anyhow::{Context, Result, bail};
 use convoy_admin::ports::Refusal;
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_config::{ActiveConfigVersion, Bundle, Config, Diagnostic};
+use convoy_ingress::smtp::listener::is_foreign;
 use convoy_state::api::Meta;
 use convoy_state::meta::model::{Change, Cluster, Configuration};
 use convoy_store::Queue;
@@ -34,6 +35,9 @@ pub(crate) struct LocalConfig {
 
 /// How long a new member waits for the shared configuration.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long a starting member waits for a version that makes a listener's address a floating one.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How often to check whether a rebuild has restored the cluster's state.
 const REBUILD_POLL: Duration = Duration::from_millis(50);
@@ -87,7 +91,50 @@ pub(crate) async fn load_full_config(
         let Some(config) = alone.config else { bail!("{} is refused", path.display()) };
         return Ok((config, ActiveConfigVersion::default()));
     };
-    newest_usable(&path, &cluster, active, &*queue).await
+    let known = newest_usable(&path, &cluster, active, &*queue).await?;
+    if cluster.members.len() < 2 || !has_foreign_listener(&known.0) {
+        return Ok(known);
+    }
+    Ok(catch_up(&path, &local, &credentials, &queue, active).await?.unwrap_or(known))
+}
+
+fn has_foreign_listener(config: &Config) -> bool {
+    let smtp = config.listeners.iter().map(|listener| listener.address);
+    let api = config.api.listeners.iter().map(|listener| listener.address);
+    smtp.chain(api).any(|address| is_foreign(address.ip(), config))
+}
+
+/// Waits for a version after `active` with which all listeners can be opened. A node that was down
+/// when `floating-address` was pushed could otherwise never start with a listener on that address.
+async fn catch_up(
+    path: &Path,
+    local: &Config,
+    credentials: &Arc<Credentials>,
+    queue: &Arc<Queue>,
+    mut active: u64,
+) -> Result<Option<(Config, ActiveConfigVersion)>> {
+    let Some(address) = local.server.cluster_listener else { return Ok(None) };
+    let early = RaftOnlyServer::start(address, credentials, queue)
+        .await
+        .with_context(|| format!("cluster-listener {address}"))?;
+    info!("a listener's address is not on this machine, waiting for a newer shared configuration");
+    let mut watched = queue.cluster();
+    let newer = async {
+        loop {
+            let cluster = Arc::clone(&watched.borrow_and_update());
+            if let Some(newer) = cluster.configuration.as_ref().filter(|it| it.version > active) {
+                active = newer.version;
+                let loaded = newest_usable(path, &cluster, active, &**queue).await.ok()?;
+                if !has_foreign_listener(&loaded.0) {
+                    return Some(loaded);
+                }
+            }
+            watched.changed().await.ok()?;
+        }
+    };
+    let found = timeout(CATCH_UP_TIMEOUT, newer).await.ok().flatten();
+    early.stop().await;
+    Ok(found)
 }
 
 /// Waits until a rebuilt store has the cluster's current members and configuration. There is no

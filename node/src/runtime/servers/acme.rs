@@ -27,33 +27,36 @@ pub(crate) fn start(
     mut reloads: watch::Receiver<ActiveConfigVersion>,
 ) -> JoinHandle<()> {
     let mut open = BTreeMap::new();
-    acme.report_listeners(listen(&config.load().acme.listeners, &mut open, meta.as_ref()));
+    acme.report_listeners(listen(&config.load(), &mut open, meta.as_ref()));
     tokio::spawn(async move {
         while reloads.changed().await.is_ok() {
-            let wanted = config.load().acme.listeners.clone();
+            let config = config.load_full();
             for (address, running) in std::mem::take(&mut open) {
-                if wanted.contains(&address) {
+                if config.acme.listeners.contains(&address) {
                     open.insert(address, running);
                 } else {
                     info!("acme-listener no longer listens on {address}");
                     running.close().await;
                 }
             }
-            acme.report_listeners(listen(&wanted, &mut open, meta.as_ref()));
+            acme.report_listeners(listen(&config, &mut open, meta.as_ref()));
         }
     })
 }
 
 /// Opens the addresses that are not open yet, and returns the failures.
 fn listen(
-    wanted: &[SocketAddr],
+    config: &Config,
     open: &mut BTreeMap<SocketAddr, AcmeListener>,
     meta: &dyn Meta,
 ) -> Vec<String> {
-    let missing: Vec<_> = wanted.iter().filter(|address| !open.contains_key(address)).collect();
+    let has_shared_config = meta.cluster().borrow().configuration.is_some();
+    let missing: Vec<_> =
+        config.acme.listeners.iter().filter(|address| !open.contains_key(address)).collect();
     let mut failures = Vec::new();
     for &address in missing {
-        match listener::bind(address).and_then(|it| AcmeListener::start(it, meta.cluster())) {
+        let bound = listener::bind_floating(address, config, has_shared_config);
+        match bound.and_then(|it| AcmeListener::start(it, meta.cluster())) {
             Ok(running) => {
                 info!("acme-listener listens on {address}");
                 open.insert(address, running);

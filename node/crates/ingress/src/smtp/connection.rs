@@ -34,6 +34,7 @@ use self::stream::ClientStream;
 use super::listener::{ListenerState, TOO_MANY_CONNECTIONS, refusal};
 use super::proxy_protocol::{Endpoints, HEADER_TIMEOUT, ProxyReadError};
 use super::tls_handshake;
+use crate::address_watch::{AddressEvent, AddressWatch};
 use crate::admission::{ByteLease, ConnectionPermit};
 use crate::context::{IngressContext, Phase, Unconfirmed};
 use crate::policy::auth::{self, StoredUser};
@@ -101,6 +102,8 @@ struct Connection {
     number: u64,
     client: IpAddr,
     local: SocketAddr,
+    /// Watches the socket's own address, which differs from `local` behind a proxy.
+    address: AddressWatch,
     server: Server,
     /// The replicated user that the client has logged in as.
     stored_user: Option<StoredUser>,
@@ -125,7 +128,9 @@ pub(crate) async fn serve(shared: Arc<IngressContext>, accepted: AcceptedConnect
     // Replies are short and the client waits for them, so disable Nagle's algorithm. If this fails
     // the socket still works, only more slowly.
     let _ = stream.set_nodelay(true);
-    let Some(ends) = endpoints(&mut stream, peer, &listener).await else { return };
+    let Ok(local) = stream.local_addr() else { return };
+    let address = AddressWatch::new(&shared, local.ip());
+    let Some(ends) = endpoints(&mut stream, (peer, local), &listener).await else { return };
     if ends.proxy.is_some() && !shared.admit_to_group(&listener.settings, ends.client, &mut permit)
     {
         // The refusal is sent on a best-effort basis. A client that expects TLS, or that reads too
@@ -134,7 +139,7 @@ pub(crate) async fn serve(shared: Arc<IngressContext>, accepted: AcceptedConnect
         return;
     }
     let has_spoken = has_early_input(&stream);
-    let mut connection = Connection::new(shared, place, ends);
+    let mut connection = Connection::new(shared, place, ends, address);
     let log = connection.server.settings().log_connections;
     let number = connection.number;
     let Endpoints { client, local, proxy } = ends;
@@ -157,10 +162,9 @@ pub(crate) async fn serve(shared: Arc<IngressContext>, accepted: AcceptedConnect
 /// `None` if a required PROXY header is missing or invalid.
 async fn endpoints(
     stream: &mut TcpStream,
-    peer: SocketAddr,
+    (peer, local): (SocketAddr, SocketAddr),
     listener: &ListenerState,
 ) -> Option<Endpoints> {
-    let local = stream.local_addr().ok()?;
     if listener.settings.proxies.is_none() {
         return Some(Endpoints::from_socket(peer, local));
     }
@@ -185,6 +189,7 @@ impl Connection {
         shared: Arc<IngressContext>,
         place: Arc<ArcSwap<ListenerState>>,
         ends: Endpoints,
+        address: AddressWatch,
     ) -> Self {
         let Endpoints { client, local, proxy: _ } = ends;
         // Read the generation before the configuration, so that a reload between the two reads is
@@ -198,6 +203,7 @@ impl Connection {
             number: shared.next_connection(),
             client,
             local,
+            address,
             server: server.with_gate(shared.clone()),
             stored_user: None,
             phase: shared.phase.clone(),
@@ -250,7 +256,7 @@ impl Connection {
             Some(Ok(n)) if n > 0 => self.received_bytes += n as u64,
             Some(_) => return SessionEnd::Lost,
         }
-        if *self.phase.borrow_and_update() != Phase::Running {
+        if *self.phase.borrow_and_update() != Phase::Running || self.address.is_leaving() {
             self.server.drain();
         }
         self.drive(stream).await
@@ -352,7 +358,7 @@ impl Connection {
         Step::Continue
     }
 
-    /// Waits for input, the timeout, or a shutdown of the node.
+    /// Waits for input, the timeout, a move of the local address, or a shutdown of the node.
     async fn wait<S: ClientStream>(&mut self, stream: &mut S) -> Step {
         let room = MAX_BUFFERED_BYTES - self.input.len();
         let deadline = self.server.deadline();
@@ -380,6 +386,10 @@ impl Connection {
                 Ok(_) | Err(_) => return Step::End(SessionEnd::Lost),
             },
             () = self.timer.until(deadline) => self.server.timed_out(),
+            event = self.address.next() => match event {
+                AddressEvent::Leaving => self.server.drain(),
+                AddressEvent::Lost => return Step::End(SessionEnd::Lost),
+            },
             changed = self.phase.changed() => {
                 let phase = *self.phase.borrow_and_update();
                 if changed.is_err() || phase == Phase::Ending {

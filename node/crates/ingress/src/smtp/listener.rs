@@ -3,7 +3,8 @@
 //! It owns the accept loop and the round-robin choice of arbiter. It handles [`Stop`] and sends no
 //! messages; each connection runs as its own task.
 
-use std::net::{SocketAddr, TcpListener as StdListener};
+use std::io;
+use std::net::{IpAddr, SocketAddr, TcpListener as StdListener, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use actix::{
 use actix_rt::ArbiterHandle;
 use arc_swap::ArcSwap;
 use convoy_base::descriptors::{self, Consumer};
-use convoy_config::settings::SmtpListener;
+use convoy_config::settings::{Config, SmtpListener};
 use convoy_smtp::reply::Reply;
 use convoy_tls::acceptor::ListenerTlsConfig;
 use socket2::{Domain, Protocol, Socket, Type};
@@ -63,8 +64,45 @@ pub(crate) struct ListenerState {
 
 /// Opens a listening socket. IPv6 sockets are IPv6-only, so that `0.0.0.0` and `[::]` can both be
 /// configured with the same port.
-pub fn bind(address: SocketAddr) -> std::io::Result<StdListener> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
+pub fn bind(address: SocketAddr) -> io::Result<StdListener> {
+    listen(new_socket(address)?, address)
+}
+
+/// Like [`bind`], but the address need not be on this machine yet if it is a floating address, or
+/// may turn out to be one because the node still lacks the shared configuration.
+pub fn bind_floating(
+    address: SocketAddr,
+    config: &Config,
+    has_shared_config: bool,
+) -> io::Result<StdListener> {
+    let may_float = config.floating.group_of(address.ip()).is_some()
+        || (!has_shared_config && config.server.cluster_listener.is_some());
+    match bind(address) {
+        Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable && may_float => {
+            let socket = new_socket(address)?;
+            match address {
+                SocketAddr::V4(_) => socket.set_freebind_v4(true)?,
+                SocketAddr::V6(_) => socket.set_freebind_v6(true)?,
+            }
+            listen(socket, address)
+        }
+        bound => bound,
+    }
+}
+
+/// Whether `address` is not a floating address and cannot be bound on this machine.
+#[must_use]
+pub fn is_foreign(address: IpAddr, config: &Config) -> bool {
+    config.floating.group_of(address).is_none()
+        && UdpSocket::bind((address, 0))
+            .is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
+}
+
+fn new_socket(address: SocketAddr) -> io::Result<Socket> {
+    Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))
+}
+
+fn listen(socket: Socket, address: SocketAddr) -> io::Result<StdListener> {
     if address.is_ipv6() {
         socket.set_only_v6(true)?;
     }
@@ -271,6 +309,6 @@ pub(crate) fn refusal(why: &'static str) -> bytes::BytesMut {
 /// of a new socket. If the write fails anyway, the client sees the connection close, which it
 /// treats like a `421`.
 pub(crate) fn refuse(mut stream: &std::net::TcpStream, why: &'static str) {
-    let _ = std::io::Write::write(&mut stream, &refusal(why));
+    let _ = io::Write::write(&mut stream, &refusal(why));
     let _ = stream.shutdown(std::net::Shutdown::Write);
 }
