@@ -176,6 +176,20 @@ pub fn load_local(path: &Path, files: &dyn Files) -> Loaded {
     Loaded { config, diagnostics: diagnostics.into_sorted() }
 }
 
+/// Reads only the directives of the address service from a node's own file. The service has neither
+/// the node's environment nor its secrets.
+#[must_use]
+pub fn load_for_address_service(path: &Path, files: &dyn Files) -> Loaded {
+    let mut diagnostics = Diagnostics::default();
+    let items = parser::parse(path, files, &mut diagnostics);
+    let mut root = combine::check_local_only(items, &mut diagnostics);
+    root.settings.retain(|setting| setting.row.name.starts_with("floating-address-"));
+    root.sections.clear();
+    let config = build::build(&root, files.host_name(), &mut diagnostics);
+    let config = (!diagnostics.has_errors()).then_some(config);
+    Loaded { config, diagnostics: diagnostics.into_sorted() }
+}
+
 impl Config {
     /// Parses a configuration from a string. `include` is not available.
     ///

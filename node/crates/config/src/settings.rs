@@ -6,6 +6,7 @@
 mod accounting;
 mod dkim;
 mod domain;
+pub mod floating;
 mod inbound;
 mod limits;
 mod server;
@@ -66,6 +67,8 @@ pub struct Config {
     pub acme: Acme,
     /// `cluster-election-timeout`.
     pub cluster_timing: crate::model::cluster_timing::ClusterTiming,
+    /// The addresses that the cluster moves between its nodes.
+    pub floating: Arc<floating::Floating>,
     /// How addresses are added to the replicated suppression lists.
     pub learning: Learning,
     /// `<smtp-user>` by name.

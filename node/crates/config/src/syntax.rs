@@ -2,6 +2,7 @@
 
 pub mod command_line;
 mod file_reader;
+pub(crate) mod floating;
 pub mod host_port;
 pub(crate) mod idn;
 pub(crate) mod lexer;

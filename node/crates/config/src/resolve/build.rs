@@ -14,6 +14,7 @@ mod domain_keys;
 mod dummy_smtp;
 mod egress;
 mod event_stream;
+mod floating;
 mod history;
 mod host_limits;
 mod included_headers;
@@ -112,6 +113,7 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
         api: api::api(root, &global, diagnostics),
         acme: acme::acme(&global, diagnostics),
         cluster_timing: cluster_timing::cluster_timing(&global, diagnostics),
+        floating: Arc::new(floating::floating(&global, &server, diagnostics)),
         learning: learning::learning(&global, diagnostics),
         circuit_breakers: circuit_breakers::rules(root, diagnostics),
         users,

@@ -21,6 +21,7 @@ mod domain_routing;
 mod domain_tls;
 mod domain_types;
 mod dummy_smtp;
+mod floating;
 mod history;
 mod http;
 mod learning;
@@ -75,6 +76,7 @@ pub const TABLES: &[&[Directive]] = &[
     logging::TABLE,
     convoy::TABLE,
     setup::TABLE,
+    floating::TABLE,
     history::TABLE,
     learning::TABLE,
     sealing::TABLE,

@@ -1,4 +1,4 @@
-//! Parsing of the command line for `type pipe` into a program and its arguments. `$` variables are
+//! Parsing of a command line into a program and its arguments. The `$` variables of `type pipe` are
 //! left in place, to be expanded for each message.
 
 /// The message variables that are expanded after a dollar sign in `command` and `file-destination`.
@@ -16,6 +16,20 @@ const ESCAPED: &str = " \t\"$\\";
 ///
 /// Fails if a quote is not closed, or if the program is missing or contains a variable.
 pub(crate) fn split(line: &str) -> Result<Vec<String>, &'static str> {
+    let words = words(line, "$$")?;
+    if words[0].replace("$$", "").contains('$') {
+        return Err("the program name cannot depend on the message");
+    }
+    Ok(words)
+}
+
+/// Like [`split`], for a command that has no variables.
+pub(crate) fn literal_words(line: &str) -> Result<Vec<String>, &'static str> {
+    words(line, "$")
+}
+
+/// Returns at least one word. An escaped dollar sign becomes `dollar`.
+fn words(line: &str, dollar: &str) -> Result<Vec<String>, &'static str> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
     let mut quoted = false;
@@ -29,20 +43,17 @@ pub(crate) fn split(line: &str) -> Result<Vec<String>, &'static str> {
         match c {
             '"' => quoted = !quoted,
             '\\' => match chars.next_if(|next| ESCAPED.contains(*next)) {
-                Some('$') => word.push_str("$$"),
+                Some('$') => word.push_str(dollar),
                 escaped => word.push(escaped.unwrap_or(c)),
             },
             c => word.push(c),
         }
     }
     words.extend(word);
-    let depends = |program: &String| program.replace("$$", "").contains('$');
     if quoted {
         Err("a quote is not closed in this command")
     } else if words.first().is_none_or(String::is_empty) {
         Err("a program is expected")
-    } else if words.first().is_some_and(depends) {
-        Err("the program name cannot depend on the message")
     } else {
         Ok(words)
     }
