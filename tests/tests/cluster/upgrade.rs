@@ -19,6 +19,10 @@ use tempfile::TempDir;
 
 /// The version of both builds; the newer one adds `+next`.
 const OLD: &str = env!("CARGO_PKG_VERSION");
+/// The newest format of `mtad`.
+const FORMAT: u32 = 3;
+/// The newest format of `mtad-next`.
+const NEXT: u32 = FORMAT + 1;
 /// Messages per second.
 const RATE: f64 = 15.0;
 /// The number of accepted messages that shows that mail is flowing.
@@ -30,6 +34,11 @@ fn next() -> Result<PathBuf> {
     let how = "`make build-tests` builds it";
     ensure!(path.exists(), "{} is missing: {how}", path.display());
     Ok(path)
+}
+
+/// What `mtad` says about the data of `mtad-next`.
+fn unknown_format() -> String {
+    format!("is in format {NEXT}, and mtad {OLD} reads formats 1 to {FORMAT}")
 }
 
 async fn json(cluster: &Cluster, arguments: &[&str]) -> Result<Value> {
@@ -120,10 +129,8 @@ async fn check_mixed_cluster(trial: &mut TestRun, source: &Source, next: &Path) 
     let status = trial.cluster.mtactl(old, &["cluster", "status"]).await?;
     let warned = format!("members run different versions: {OLD} on n1 n2, {OLD}+next on n3");
     ensure!(status.contains(&warned), "{status}");
-    ensure!(
-        status.contains("Level: 2; an upgrade to 3 is in progress, not yet on n1 n2"),
-        "{status}"
-    );
+    let level = format!("Level: {FORMAT}; an upgrade to {NEXT} is in progress, not yet on n1 n2");
+    ensure!(status.contains(&level), "{status}");
     for from in [old, 1] {
         transfer_groups(&trial.cluster, from, new).await?;
     }
@@ -133,8 +140,8 @@ async fn check_mixed_cluster(trial: &mut TestRun, source: &Source, next: &Path) 
 
     let refused = trial.cluster.mtactl(new, &["cluster", "upgrade", "--finish"]).await;
     let said = refused.err().context("an upgrade was finished with old members")?.to_string();
-    let too_old = format!("n1 is too old: {OLD} reads formats 1 to 2, and not 3");
-    for expected in [too_old.as_str(), "n2 is too old", "the level stays 2"] {
+    let too_old = format!("n1 is too old: {OLD} reads formats 1 to {FORMAT}, and not {NEXT}");
+    for expected in [too_old.as_str(), "n2 is too old", &format!("the level stays {FORMAT}")] {
         ensure!(said.contains(expected), "{said}");
     }
 
@@ -147,10 +154,7 @@ async fn check_no_rollback(cluster: &mut Cluster, next: &Path) -> Result<()> {
     cluster.terminate(1).await?;
     let refused = cluster.restart_as(1, None).await;
     let said = format!("{:#}", refused.err().context("the old binary started")?);
-    ensure!(
-        said.contains(&format!("is in format 3, and mtad {OLD} reads formats 1 to 2")),
-        "{said}"
-    );
+    ensure!(said.contains(&unknown_format()), "{said}");
     ensure!(said.contains("install that version here"), "{said}");
     cluster.restart_as(1, Some(next.to_owned())).await?;
     cluster.wait_healthy().await
@@ -170,14 +174,14 @@ async fn a_cluster_under_load_is_upgraded_node_by_node() -> Result<()> {
     let dry = json(&trial.cluster, &["cluster", "upgrade", "--finish", "--dry-run"]).await?;
     assert_eq!(
         (&dry["data"]["level"], &dry["data"]["raised"]),
-        (&2.into(), &false.into()),
+        (&FORMAT.into(), &false.into()),
         "{dry}"
     );
     let done = json(&trial.cluster, &["cluster", "upgrade", "--finish"]).await?;
-    assert_eq!((&done["data"]["level"], &done["data"]["raised"]), (&3.into(), &true.into()));
+    assert_eq!((&done["data"]["level"], &done["data"]["raised"]), (&NEXT.into(), &true.into()));
     mail_flows(&trial, &source, None).await?;
     let status = json(&trial.cluster, &["cluster", "status"]).await?;
-    assert_eq!(status["data"]["level"], 3, "{status}");
+    assert_eq!(status["data"]["level"], NEXT, "{status}");
     check_no_rollback(&mut trial.cluster, &next).await?;
     mail_flows(&trial, &source, None).await?;
 
@@ -202,7 +206,7 @@ async fn a_cluster_under_load_is_upgraded_node_by_node() -> Result<()> {
     // A node with the old binary cannot join either.
     let refused = trial.cluster.join().await;
     let said = format!("{:#}", refused.err().context("the old binary joined")?);
-    ensure!(said.contains("the cluster uses format 3"), "{said}");
+    ensure!(said.contains(&format!("the cluster uses format {NEXT}")), "{said}");
     Ok(())
 }
 
@@ -272,16 +276,13 @@ async fn a_store_works_with_both_versions_until_the_format_version_is_raised() -
 
     let node = standalone.start(Some(&next)).await?;
     let done = mtactl(&node.directory, &["cluster", "upgrade", "--finish"]).await?;
-    ensure!(done.contains("The level is 3 now."), "{done}");
+    ensure!(done.contains(&format!("The level is {NEXT} now.")), "{done}");
     standalone.empty(&node).await?;
     standalone.fill(&node).await?;
     node.stop().await?;
     let refused = standalone.start(None).await;
     let said = format!("{:#}", refused.err().context("the old binary started")?);
-    ensure!(
-        said.contains(&format!("is in format 3, and mtad {OLD} reads formats 1 to 2")),
-        "{said}"
-    );
+    ensure!(said.contains(&unknown_format()), "{said}");
     let node = standalone.start(Some(&next)).await?;
     standalone.empty(&node).await?;
     node.stop().await

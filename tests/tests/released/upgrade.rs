@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use convoy_tests::history::{SubmitResult, Transaction};
 use convoy_tests::invariants::{Tolerance, check_invariants};
 use convoy_tests::load::{Load, Pace, Source};
@@ -19,6 +19,8 @@ use convoy_tests::topology::Topology;
 use crate::released;
 
 const FINISH: [&str; 3] = ["cluster", "upgrade", "--finish"];
+/// The newest format of this tree.
+const FORMAT: u32 = 3;
 
 /// Starts a cluster of released binaries, with these additions to each node's own configuration and
 /// to the shared one. Mail to `paused.example` stays queued until the end.
@@ -82,6 +84,31 @@ async fn replace_binary(trial: &mut TestRun, node: u8, mtad: Option<PathBuf>) ->
     trial.cluster.terminate(node).await?;
     trial.cluster.restart_as(node, mtad).await?;
     trial.cluster.wait_healthy().await
+}
+
+/// Checks that the upgraded `node` refuses to finish while n1 runs the release.
+async fn check_cannot_finish(trial: &TestRun, node: u8) -> Result<()> {
+    let refused = trial.cluster.mtactl(node, &FINISH).await;
+    let said = refused.err().context("the upgrade was finished with old members")?.to_string();
+    ensure!(said.contains("n1 is too old"), "{said}");
+    Ok(())
+}
+
+async fn finish(trial: &TestRun) -> Result<()> {
+    let finished = trial.cluster.json(0, &FINISH).await?;
+    ensure!(finished["raised"] == true && finished["level"] == FORMAT, "{finished}");
+    Ok(())
+}
+
+/// Checks that the release refuses a node's store after `finish`, and leaves it intact.
+async fn check_no_rollback(trial: &mut TestRun) -> Result<()> {
+    trial.cluster.terminate(1).await?;
+    let refused = trial.cluster.restart_as(1, Some(released("mtad")?)).await;
+    let said = format!("{:#}", refused.err().context("the released mtad opened the store")?);
+    ensure!(said.contains(&format!("is in format {FORMAT}")), "{said}");
+    trial.cluster.restart_as(1, None).await?;
+    trial.cluster.wait_redundant().await?;
+    trial.cluster.wait_audited().await
 }
 
 /// Stops the load and delivers the paused mail. Then checks that no message was lost, damaged or

@@ -18,6 +18,7 @@ use crate::codec::entry_size::MAX_ENTRY_BYTES;
 use crate::format::Feature;
 use crate::history::header_message_id;
 use crate::idempotency::KeyedRequest;
+use crate::meta::floating::Batch;
 use crate::meta::model::Change;
 use crate::meta::pause::PauseChange;
 use crate::model::{AttemptReport, FinalDot, Operation, OutboxPosition, Submission};
@@ -202,6 +203,15 @@ impl Draft {
         Self::new(proto::command::Kind::Cluster(change.0.clone()), Vec::new(), 0)
     }
 
+    /// A command that changes the assignments of floating addresses. `None` below the cluster
+    /// `level` that has them, because an older version would stop at such an entry.
+    pub fn assign_addresses(batch: &Batch, level: u32) -> Option<Self> {
+        Feature::FloatingAddresses.is_enabled_at(level).then(|| {
+            let kind = proto::command::Kind::AssignAddresses(batch.into());
+            Self { format: Feature::FloatingAddresses.level(), ..Self::new(kind, Vec::new(), 0) }
+        })
+    }
+
     /// A command that marks attempts made by `node` in one term as having unknown results.
     pub fn mark_unknown(node: NodeId, term: u64, dots: &[FinalDot]) -> Self {
         let kind = proto::command::Kind::MarkUnknown(codec::mark_unknown(node, term, dots));
@@ -241,6 +251,7 @@ impl Draft {
                         | ClusterKind::SetReplicationFactor(_)
                 )
             ),
+            Some(Kind::AssignAddresses(_)) => false,
             // These commands are not idempotent. A repeated result would count the attempt twice, a
             // repeated record would duplicate the row, and a repeated chunk would be a second
             // chunk, because chunks are identified by the log index of their entry.
@@ -309,6 +320,7 @@ fn own_bodies(command: &mut proto::Command) -> impl Iterator<Item = &mut proto::
             | Kind::OutboxAck(_)
             | Kind::SwitchChange(_)
             | Kind::Cluster(_)
+            | Kind::AssignAddresses(_)
             | Kind::MarkUnknown(_)
             | Kind::ReserveKey(_)
             | Kind::Expire(_),

@@ -10,7 +10,7 @@ use std::fmt;
 /// The oldest format that this version can read.
 pub const OLDEST_FORMAT: u32 = 1;
 /// The newest format that this version can read.
-pub const FORMAT: u32 = 2;
+pub const FORMAT: u32 = 3;
 
 /// An inclusive range of format versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +54,8 @@ pub enum Feature {
     EventStream,
     /// Mail that a content filter puts on hold.
     FilterHolds,
+    /// The assignments of floating addresses to nodes.
+    FloatingAddresses,
     /// The escaping of spreadsheet formulas in accounting files.
     FormulaEscaping,
     /// The message history.
@@ -110,6 +112,7 @@ impl Feature {
             | Self::SharedBodies
             | Self::Suppression
             | Self::Topology => 2,
+            Self::FloatingAddresses => 3,
         }
     }
 

@@ -6,6 +6,7 @@ pub mod apply;
 pub mod breakers;
 pub mod directory;
 pub mod diversions;
+pub mod floating;
 pub mod force_new_cluster;
 pub mod learning;
 pub mod model;

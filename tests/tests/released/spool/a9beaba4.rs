@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use convoy_tests::dkim::DkimKeys;
 use convoy_tests::node::{Node, eventually, program};
 use convoy_tests::signature::{self, SELECTOR};
@@ -73,6 +73,21 @@ async fn verify_signatures(record: &str, messages: &[Received]) -> Result<()> {
     Ok(())
 }
 
+/// Checks that the store has kept level 2, at which floating addresses cannot be pushed.
+async fn finish_upgrade(node: &Node) -> Result<()> {
+    let path = node.directory.join("cluster.conf");
+    let text = std::fs::read_to_string(&path)? + "\nfloating-address 192.0.2.1 interface=absent0\n";
+    std::fs::write(&path, text)?;
+    let path = path.display().to_string();
+    let push = ["config", "push", "--dry-run", &path];
+    let said = node.mtactl(&push).await.err().context("level 2 allows floating addresses")?;
+    ensure!(said.to_string().contains("needs cluster level 3"), "{said}");
+    let before = node.json(&["cluster", "upgrade"]).await?;
+    ensure!(before["level"] == 2, "{before}");
+    node.mtactl(&["cluster", "upgrade", "--finish"]).await?;
+    node.mtactl(&push).await.map(drop)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_released_spool_opens_with_its_mail_objects_history_and_shared_bodies() -> Result<()> {
     let temporary = TempDir::new()?;
@@ -91,5 +106,6 @@ async fn a_released_spool_opens_with_its_mail_objects_history_and_shared_bodies(
         campaigns.extend(customer.check(&access, &sink).await?);
     }
     verify_signatures(&record, &campaigns).await?;
+    finish_upgrade(&node).await?;
     close(node).await
 }

@@ -1,4 +1,4 @@
-//! The rolling upgrade from release 0.2.0, which has the same format as this tree.
+//! The rolling upgrade from release 0.2.0, which has format 2.
 //!
 //! The load is a tenant's campaign mail, signed with a replicated DKIM key. In addition, each
 //! leader checks the customer that the previous leader has created, and creates the next one.
@@ -9,14 +9,15 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use convoy_tests::cluster::node_named;
 use convoy_tests::load::{Load, Source};
-use convoy_tests::node::program;
+use convoy_tests::node::{Launch, Node, base_config, eventually, program};
 use convoy_tests::signature;
 use convoy_tests::sink::{Behaviour, Sink, Tls};
 use convoy_tests::test_run::TestRun;
 use tempfile::TempDir;
 
 use super::{
-    FINISH, check_all_mail, check_mail_flows, load, replace_binary, start_released_cluster,
+    FINISH, FORMAT, check_all_mail, check_cannot_finish, check_mail_flows, check_no_rollback,
+    finish, load, replace_binary, start_released_cluster,
 };
 use crate::customer::{self, Access, Customer};
 use crate::released;
@@ -99,22 +100,19 @@ impl<'a> Upgrade<'a> {
         self.check_warning().await?;
         self.lead(&source, 0).await?;
         self.install(&source, 2, Version::New).await?;
+        check_cannot_finish(&self.trial, 2).await?;
         self.install(&source, 2, Version::Old).await.context("rolling back")?;
         for node in [2, 1, 0] {
             self.install(&source, node, Version::New)
                 .await
                 .with_context(|| format!("node {node}"))?;
         }
-        self.finish().await?;
+        finish(&self.trial).await?;
         check_mail_flows(&self.trial, &source, 2).await?;
         self.check_last_customer(2).await?;
         self.check_all_customers().await?;
         check_all_mail(&self.trial, source).await?;
-
-        // The format is unchanged, so a rollback is possible even now.
-        replace_binary(&mut self.trial, 1, Some(released("mtad")?)).await?;
-        self.trial.cluster.wait_redundant().await?;
-        self.trial.cluster.wait_audited().await
+        check_no_rollback(&mut self.trial).await
     }
 
     /// Replaces a node's binary. Then that node leads, and after it another node.
@@ -173,16 +171,6 @@ impl<'a> Upgrade<'a> {
         }
         Ok(())
     }
-
-    /// Checks that `--finish` changes nothing, and says so.
-    async fn finish(&self) -> Result<()> {
-        let node = self.access(0)?;
-        let said = node.mtactl(&FINISH).await?;
-        ensure!(said.contains("Nothing to do: the level is 2,"), "{said}");
-        let reply = node.json(&FINISH).await?;
-        ensure!(reply["raised"] == false && reply["level"] == 2, "{reply}");
-        Ok(())
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -192,4 +180,32 @@ async fn a_released_cluster_is_upgraded_under_load() -> Result<()> {
     let mut upgrade = Upgrade::start(directory.path()).await?;
     let upgraded = upgrade.run().await;
     upgraded.with_context(|| upgrade.trial.cluster.logs())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs released binaries: make upgrade-test"]
+async fn a_single_node_can_be_rolled_back_until_the_upgrade_is_finished() -> Result<()> {
+    let directory = TempDir::new()?;
+    let start = async |version: Version, more: &str| {
+        let (directory, program) = (directory.path().to_owned(), Some(version.program("mtad")?));
+        let config = format!("{}smtp-listener 127.0.0.1:0\n{more}", base_config(&directory));
+        std::fs::write(directory.join("config"), config)?;
+        Node::launch(&Launch { directory, program, ..Launch::default() }).await
+    };
+    start(Version::Old, "").await?.stop().await?;
+
+    let node = start(Version::New, "floating-address 192.0.2.1 interface=absent0\n").await?;
+    let has_warned = async || node.log().contains("floating-address has no effect").then_some(());
+    eventually("a warning about the level", has_warned).await?;
+    node.stop().await?;
+    start(Version::Old, "").await.context("rolling back")?.stop().await?;
+
+    let node = start(Version::New, "").await?;
+    let said = node.mtactl(&FINISH).await?;
+    ensure!(said.contains(&format!("The level is {FORMAT} now.")), "{said}");
+    node.stop().await?;
+    let refused = start(Version::Old, "").await;
+    let said = format!("{:#}", refused.err().context("the released mtad opened the store")?);
+    ensure!(said.contains(&format!("is in format {FORMAT}")), "{said}");
+    Ok(())
 }

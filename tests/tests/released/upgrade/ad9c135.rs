@@ -1,14 +1,15 @@
-//! The rolling upgrade from release 0.1.0, which raises the format from 1 to 2.
+//! The rolling upgrade from release 0.1.0, which has format 1.
 
 use std::path::PathBuf;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use convoy_tests::load::Source;
 use convoy_tests::test_run::TestRun;
 use tempfile::TempDir;
 
 use super::{
-    FINISH, check_all_mail, check_mail_flows, load, replace_binary, start_released_cluster,
+    check_all_mail, check_cannot_finish, check_mail_flows, check_no_rollback, finish, load,
+    replace_binary, start_released_cluster,
 };
 use crate::released;
 
@@ -28,24 +29,15 @@ async fn install(
 async fn upgrade(trial: &mut TestRun, source: Source) -> Result<()> {
     check_mail_flows(trial, &source, 0).await?;
     install(trial, &source, 2, None).await?;
-    let refused = trial.cluster.mtactl(2, &FINISH).await;
-    let said = refused.err().context("the upgrade was finished with old members")?.to_string();
-    ensure!(said.contains("n1 is too old"), "{said}");
+    check_cannot_finish(trial, 2).await?;
     install(trial, &source, 2, Some(released("mtad")?)).await.context("rolling back")?;
     for node in [2, 1, 0] {
         install(trial, &source, node, None).await.with_context(|| format!("node {node}"))?;
     }
-    let finished = trial.cluster.json(0, &FINISH).await?;
-    ensure!(finished["raised"] == true && finished["level"] == 2, "{finished}");
+    finish(trial).await?;
     check_mail_flows(trial, &source, 2).await?;
     check_all_mail(trial, source).await?;
-
-    trial.cluster.terminate(1).await?;
-    let refused = trial.cluster.restart_as(1, Some(released("mtad")?)).await;
-    let said = format!("{:#}", refused.err().context("the released mtad opened format 2")?);
-    ensure!(said.contains("is in format 2"), "{said}");
-    trial.cluster.restart_as(1, None).await?;
-    trial.cluster.wait_redundant().await
+    check_no_rollback(trial).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -8,6 +8,7 @@ use std::time::Duration;
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::NodeId;
 use convoy_config::diagnostic::has_masked_secret;
+use convoy_config::settings::floating::is_floating_address;
 use convoy_config::{Bundle, has_inline_key};
 use convoy_schema::admin as proto;
 use convoy_schema::admin::admin_client::AdminClient;
@@ -162,18 +163,25 @@ fn other_file_warning(ports: &Ports, bundle: &Bundle) -> Option<proto::Diagnosti
     })
 }
 
-/// Refuses a private key while the cluster may have nodes that would show it to monitors.
-fn check_level(cluster: &Cluster, bundle: &Bundle) -> Result<(), Status> {
-    let has_key = |(_, text): &&(String, String)| text.lines().any(has_inline_key);
-    match bundle.files().iter().find(has_key) {
-        Some((name, _)) if !Feature::InlineDomainKeys.is_enabled_at(cluster.level) => {
-            Err(Status::failed_precondition(format!(
-                "nothing was changed: {name} has a key in domain-key-inline, which needs cluster level \
-             2 even in a comment; `mtactl cluster upgrade --finish` raises the level"
-            )))
+/// Refuses what the cluster level does not allow: a private key, which older nodes would show to
+/// monitors, and floating addresses, which no node would get.
+pub(crate) fn check_level(cluster: &Cluster, bundle: &Bundle) -> Result<(), Status> {
+    let check = |feature: Feature, needs_it: fn(&str) -> bool, what: &str, scope: &str| {
+        let has_line = |(_, text): &&(String, String)| text.lines().any(needs_it);
+        match bundle.files().iter().find(has_line) {
+            Some((name, _)) if !feature.is_enabled_at(cluster.level) => {
+                Err(Status::failed_precondition(format!(
+                    "nothing was changed: {name} has {what}, which needs cluster level {}{scope}; \
+                     `mtactl cluster upgrade --finish` raises the level",
+                    feature.level()
+                )))
+            }
+            _ => Ok(()),
         }
-        _ => Ok(()),
-    }
+    };
+    let key = "a key in domain-key-inline";
+    check(Feature::InlineDomainKeys, has_inline_key, key, " even in a comment")?;
+    check(Feature::FloatingAddresses, is_floating_address, "floating-address", "")
 }
 
 /// Checks a bundle on this node, on behalf of the node that is pushing it.

@@ -1,7 +1,9 @@
-//! The state machine of the meta group, which holds the pause rules and the cluster metadata.
+//! The state machine of the meta group, which holds the pause rules, the cluster metadata and the
+//! assignments of floating addresses.
 //!
-//! Every change passes through one dispatcher, which checks the cluster level and calls the module
-//! of the change's subject. The metadata is held in memory, since a cluster has few members.
+//! Every change of the metadata passes through one dispatcher, which checks the cluster level and
+//! calls the module of the change's subject. The metadata is held in memory, since a cluster has
+//! few members.
 
 mod acme;
 mod breakers;
@@ -10,6 +12,7 @@ mod ca_rotation;
 pub mod configuration;
 mod diversions;
 pub mod export;
+mod floating;
 mod join_tokens;
 pub mod keys;
 mod level;
@@ -39,6 +42,7 @@ use tokio::sync::watch;
 use self::rows::{decode, number};
 use super::actions;
 use super::directory::Directory;
+use super::floating::AppliedAssignments;
 use super::model::Cluster;
 use crate::format::{self, Feature, Formats};
 use crate::machine::{
@@ -57,8 +61,10 @@ pub struct MetaMachine {
     is_changed: bool,
     /// The log index of the last command for objects, suppression lists or the action log.
     objects_applied: u64,
+    assignments: AppliedAssignments,
     switches_tx: watch::Sender<PauseRules>,
     cluster_tx: watch::Sender<Arc<Cluster>>,
+    assignments_tx: watch::Sender<AppliedAssignments>,
 }
 
 /// Watch channels for the state that the meta state machine publishes.
@@ -66,6 +72,7 @@ pub struct MetaMachine {
 pub struct MetaView {
     pub switches: watch::Receiver<PauseRules>,
     pub cluster: watch::Receiver<Arc<Cluster>>,
+    pub assignments: watch::Receiver<AppliedAssignments>,
 }
 
 /// The log index and proposal time of the entry that contains a change.
@@ -128,16 +135,19 @@ impl MetaMachine {
         let empty = Cluster::default();
         let (switches_tx, switches) = watch::channel(PauseRules::default());
         let (cluster_tx, cluster) = watch::channel(Arc::new(empty.clone()));
+        let (assignments_tx, assignments) = watch::channel(AppliedAssignments::default());
         let machine = Self {
             formats,
             switches: PauseRules::default(),
             cluster: empty,
             is_changed: false,
             objects_applied: 0,
+            assignments: AppliedAssignments::default(),
             switches_tx,
             cluster_tx,
+            assignments_tx,
         };
-        (machine, MetaView { switches, cluster })
+        (machine, MetaView { switches, cluster, assignments })
     }
 
     /// Applies a change, or refuses it if its kind is unknown, the cluster level is too low for it,
@@ -233,6 +243,9 @@ impl MetaMachine {
         if std::mem::take(&mut self.is_changed) {
             self.cluster_tx.send_replace(Arc::new(self.cluster.clone()));
         }
+        self.assignments_tx.send_if_modified(|shown| {
+            std::mem::replace(shown, self.assignments.clone()).index != self.assignments.index
+        });
         self.cluster.directory.publish(self.objects_applied);
     }
 }
@@ -242,6 +255,7 @@ impl StateMachine for MetaMachine {
         self.switches = pauses::open(view)?;
         self.cluster = open_cluster(view, self.formats, self.cluster.directory.clone())?;
         self.objects_applied = number(view, keys::OBJECTS_APPLIED)?.unwrap_or(0);
+        self.assignments = floating::open(view)?;
         self.is_changed = true;
         self.publish();
         Ok(())
@@ -258,6 +272,9 @@ impl StateMachine for MetaMachine {
         let apply = |command: proto::Command| match command.kind {
             Some(Kind::SwitchChange(change)) => self.switch(at, change, changes),
             Some(Kind::Cluster(change)) => self.dispatch(at, change, changes),
+            Some(Kind::AssignAddresses(batch)) => {
+                floating::apply(&mut self.assignments, &self.cluster, at, batch, changes)
+            }
             Some(_) | None => {
                 Err(MachineError::Inconsistent(format!("entry {} is not for this group", at.index)))
             }

@@ -22,7 +22,7 @@ use convoy_schema::storage as proto;
 use convoy_schema::storage::cluster_change::{Kind, SetReplicationFactor};
 
 pub use self::ca_rotation::{InactiveCa, trust_fingerprint};
-pub(crate) use self::codec::{BadRow, octets_of, standing};
+pub(crate) use self::codec::{BadRow, address as address_of, octets, octets_of, standing};
 pub use self::operator_certs::{InvalidSerial, OperatorCertRecord, Serial};
 pub use self::throttle::ThrottleProposal;
 pub(crate) use self::throttle::{read as read_word, restrain, row as word_row};

@@ -1,11 +1,11 @@
 //! The key layout of the meta group's state.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use convoy_base::id::{GroupId, NodeId};
 use convoy_schema::objects::{Diversion, ObjectKind};
 
-use crate::meta::model::Serial;
+use crate::meta::model::{Serial, octets};
 use crate::meta::throttle::ThrottleTarget;
 
 /// The key of the pause rules.
@@ -56,6 +56,15 @@ pub(super) const DIVERSIONS: &[u8] = b"cluster/diversion/";
 /// A provider contains no slash, so these keys are unique.
 pub(super) fn diversion(diversion: &Diversion) -> Vec<u8> {
     [DIVERSIONS, diversion.provider.as_bytes(), b"/", diversion.pool.as_bytes()].concat()
+}
+
+/// The key prefix of the assignments of floating addresses.
+pub(super) const ASSIGNMENTS: &[u8] = b"cluster/floating/";
+/// The key of the log index of the last change of those assignments.
+pub(super) const ASSIGNMENTS_APPLIED: &[u8] = b"cluster/floating-applied";
+
+pub(super) fn assignment(address: IpAddr) -> Vec<u8> {
+    [ASSIGNMENTS, &octets(address)].concat()
 }
 
 /// The key prefix of MTA-STS policies.

@@ -1,4 +1,5 @@
 mod breakers;
+mod floating;
 mod levels;
 mod objects;
 mod pauses;
@@ -33,7 +34,7 @@ struct Meta {
 
 impl Meta {
     fn new() -> Self {
-        let (machine, view) = MetaMachine::with_formats(TWO);
+        let (machine, view) = MetaMachine::new();
         Self { machine, view, state: Memory::default(), index: 0, now: 1000 }
     }
 
@@ -85,7 +86,7 @@ impl Meta {
 
     /// Checks that a restart reads the same cluster metadata that was published.
     fn check_reopened(&self) {
-        let (mut again, view) = MetaMachine::with_formats(TWO);
+        let (mut again, view) = MetaMachine::new();
         again.opened(&self.state).unwrap();
         let index = self.cluster().index;
         let reopened = Cluster { index, ..view.cluster.borrow().as_ref().clone() };

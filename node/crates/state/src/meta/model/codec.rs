@@ -22,7 +22,7 @@ fn addresses(octets: &[bytes::Bytes]) -> Result<BTreeSet<IpAddr>, BadRow> {
     octets.iter().map(|bytes| address(bytes).ok_or(BadRow("an address"))).collect()
 }
 
-pub(super) fn address(octets: &[u8]) -> Option<IpAddr> {
+pub(crate) fn address(octets: &[u8]) -> Option<IpAddr> {
     if let Ok(four) = <[u8; 4]>::try_from(octets) {
         return Some(four.into());
     }
