@@ -1,0 +1,172 @@
+//! Decides which node should have each floating address. It does no I/O and reads no clock.
+//!
+//! A group leaves a node at once when that node cannot keep it. Every other move waits until its
+//! target has been healthy for a while, so that a flapping node makes nothing move back and forth.
+
+mod batch;
+mod layout;
+mod stability;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use convoy_base::clock::Instant;
+use convoy_base::id::NodeId;
+use convoy_config::settings::floating::{AddressGroup, Floating};
+use convoy_state::meta::floating::{Assignment, Assignments, Batch};
+
+use self::layout::{Layout, Policy};
+use self::stability::Stability;
+
+/// Whether a node can have floating addresses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Condition {
+    /// The node can have groups.
+    Healthy,
+    /// The node has only those groups that no healthy node can have.
+    Drained,
+    /// The node is shutting down.
+    Stopping,
+    /// The node is being removed. It keeps only those groups that no healthy node can have.
+    Removing,
+    /// The node's heartbeats have stopped, whatever they said before.
+    Silent,
+}
+
+impl Condition {
+    /// The condition as a predicate for the operator.
+    const fn phrase(self) -> &'static str {
+        match self {
+            Self::Healthy => "is healthy",
+            Self::Drained => "is drained",
+            Self::Stopping => "is stopping",
+            Self::Removing => "is being removed",
+            Self::Silent => "does not answer",
+        }
+    }
+}
+
+/// What is known about a member.
+#[derive(Clone, Debug)]
+pub struct Node {
+    /// The member's name.
+    pub name: String,
+    /// Whether it can have floating addresses.
+    pub condition: Condition,
+    /// Whether its report is for the configuration in [`Inputs`].
+    pub is_current: bool,
+    /// The addresses that it is able to add.
+    pub candidate_for: Arc<BTreeSet<IpAddr>>,
+    /// The addresses that it has without Convoy having added them. For a silent member, those that
+    /// it had last.
+    pub static_addresses: Arc<BTreeSet<IpAddr>>,
+}
+
+impl Node {
+    fn is_candidate_for(&self, addresses: &[IpAddr]) -> bool {
+        addresses.iter().all(|address| self.candidate_for.contains(address))
+    }
+}
+
+/// The state from which assignments are planned.
+#[derive(Clone, Copy, Debug)]
+pub struct Inputs<'a> {
+    /// This node's configuration.
+    pub config: &'a Floating,
+    /// All members, including this node.
+    pub nodes: &'a BTreeMap<NodeId, Node>,
+    /// The stored assignments.
+    pub assignments: &'a Assignments,
+}
+
+impl Inputs<'_> {
+    /// The node that has `address` statically. Among several, one that answers comes first, and
+    /// then the assigned one.
+    fn static_owner(self, address: IpAddr) -> Option<NodeId> {
+        let owners = self.nodes.iter().filter(|(_, node)| node.static_addresses.contains(&address));
+        let rank = |(id, node): &(&NodeId, &Node)| {
+            let is_assigned = self.assignments.get(&address).is_some_and(|one| one.node == **id);
+            (node.condition == Condition::Silent, !is_assigned)
+        };
+        owners.min_by_key(rank).map(|(id, _)| *id)
+    }
+
+    fn is(self, node: NodeId, condition: Condition) -> bool {
+        self.nodes.get(&node).is_some_and(|node| node.condition == condition)
+    }
+}
+
+/// Plans the automatic assignments, and remembers how reliable each node has been.
+#[derive(Debug)]
+pub struct Planner {
+    me: NodeId,
+    stability: Stability,
+}
+
+impl Planner {
+    /// A planner on the node `me` that has not seen any node yet.
+    #[must_use]
+    pub fn new(me: NodeId) -> Self {
+        Self { me, stability: Stability::default() }
+    }
+
+    /// Notes the nodes' conditions. Every node calls this, so that a new leader knows their past.
+    pub fn observe(&mut self, now: Instant, inputs: Inputs<'_>) {
+        self.stability.observe(now, inputs);
+    }
+
+    /// The changes that are due, with their records for the action log. `None` if there are none,
+    /// or if a node's report for this configuration is still expected.
+    #[must_use]
+    pub fn plan(&self, now: Instant, inputs: Inputs<'_>) -> Option<Batch> {
+        if self.stability.expects_report(now) {
+            return None;
+        }
+        let layout = Layout::new(inputs, &self.stability.policy(now));
+        let decisions: Vec<_> = layout.decisions().chain(batch::unconfigured(inputs)).collect();
+        Some(batch::with_records(self.me, inputs, &decisions))
+            .filter(|batch| !batch.changes.is_empty())
+    }
+}
+
+/// The changes that end all manual assignments, return groups to their preferred nodes and spread
+/// the others evenly, however briefly the nodes have been healthy. They have no records.
+#[must_use]
+pub fn rebalance(inputs: Inputs<'_>) -> Batch {
+    let healthy = inputs.nodes.keys().copied().filter(|id| inputs.is(*id, Condition::Healthy));
+    let policy =
+        Policy { stable: healthy.collect(), flapping: BTreeSet::new(), keeps_manual: false };
+    let layout = Layout::new(inputs, &policy);
+    let changes = layout.decisions().filter_map(|one| batch::change(inputs, one.address, one.next));
+    Batch { changes: changes.collect(), actions: Vec::new() }
+}
+
+/// The changes that assign `group` to `node` by hand. They have no records.
+///
+/// # Errors
+///
+/// Fails with a sentence for the operator if the group cannot move there.
+pub fn move_group(inputs: Inputs<'_>, group: &AddressGroup, node: NodeId) -> Result<Batch, String> {
+    let target = inputs.nodes.get(&node).ok_or_else(|| format!("{node} is not a member"))?;
+    if target.condition != Condition::Healthy {
+        return Err(format!("{node} {}", target.condition.phrase()));
+    }
+    let with_owner = |address: &IpAddr| Some((*address, inputs.static_owner(*address)?));
+    if let Some((address, owner)) = group.addresses.iter().find_map(with_owner) {
+        let remedy = match inputs.is(owner, Condition::Silent) {
+            true => format!("start {owner} without it, or remove {owner} from the cluster"),
+            false => "remove it from that machine's network configuration first".to_owned(),
+        };
+        return Err(format!("{address} is a static address of {owner}; {remedy}"));
+    }
+    if !target.is_candidate_for(&group.addresses) {
+        return Err(format!("{node} is not a candidate for {}", group.name));
+    }
+    let next = Some(Assignment { manual: true, ..Assignment::to(node) });
+    let changes = group.addresses.iter().filter_map(|one| batch::change(inputs, *one, next));
+    Ok(Batch { changes: changes.collect(), actions: Vec::new() })
+}
+
+#[cfg(test)]
+mod tests;
