@@ -36,7 +36,7 @@ and backtraces. A node runs without them.
 cd "%{buildroot}"
 cp -R "%{convoy_stage}/prefix" usr
 gzip -9n usr/share/man/man?/*
-install -D -m 644 -t usr/lib/systemd/system "%{convoy_deploy}/systemd/mtad.service"
+install -D -m 644 -t usr/lib/systemd/system "%{convoy_deploy}"/systemd/*.service
 install -D -m 644 -t etc/convoy "%{convoy_deploy}/systemd/config" "%{convoy_deploy}/sample/providers"
 install -D -m 644 -t etc/fail2ban/filter.d "%{convoy_deploy}/fail2ban/convoy.conf"
 mkdir -p var/lib/convoy var/log/convoy
@@ -55,21 +55,23 @@ fi
 
 %preun
 if [ "$1" -eq 0 ] && command -v systemctl > /dev/null; then
-    [ ! -d /run/systemd/system ] || systemctl stop mtad.service || :
-    systemctl --no-reload disable mtad.service || :
+    [ ! -d /run/systemd/system ] || systemctl stop mtad.service mtad-addresses.service || :
+    systemctl --no-reload disable mtad.service mtad-addresses.service || :
 fi
 
-# An upgrade restarts a node that is running.
+# An upgrade restarts the services that are running.
 %postun
 if [ -d /run/systemd/system ]; then
     systemctl daemon-reload || :
-    [ "$1" -eq 0 ] || systemctl try-restart mtad.service || :
+    [ "$1" -eq 0 ] || systemctl try-restart mtad.service mtad-addresses.service || :
 fi
 
 %files
 /usr/bin/mtad
 /usr/bin/mtactl
 /usr/lib/systemd/system/mtad.service
+/usr/lib/systemd/system/mtad-addresses.service
+/usr/share/convoy
 /usr/share/bash-completion/completions/mtactl
 /usr/share/fish/vendor_completions.d/mtactl.fish
 /usr/share/zsh/site-functions/_mtactl

@@ -5,6 +5,8 @@
 //! configuration. All other paths of this crate are stable re-exports for programs that were
 //! written against release 0.1.0.
 
+#[doc(hidden)]
+pub mod address_service;
 mod compat;
 pub mod init;
 pub mod runtime;

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use convoy_base::version;
 use convoy_config as config;
-use convoy_node::{init, runtime};
+use convoy_node::{address_service, init, runtime};
 use convoy_state::format::formats;
 
 /// jemalloc is the global allocator, and RocksDB uses it too.
@@ -102,7 +102,20 @@ enum Command {
     /// providers and accounting. With --join, the node gets these settings from a cluster. The
     /// command prints the DNS records to publish. It asks nothing and overwrites nothing.
     #[command(after_help = INIT_EXAMPLES)]
-    Init(init::InitOptions),
+    Init(Box<init::InitOptions>),
+
+    /// Add and remove floating addresses for a node that lacks the rights. See `mtad
+    /// address-service --help`.
+    ///
+    /// The service needs CAP_NET_ADMIN and CAP_NET_RAW, and runs in the foreground until it is
+    /// killed. It listens on floating-address-socket, which its own user and group can use, and
+    /// accepts only addresses in a floating-address-network. The unit mtad-addresses runs it.
+    AddressService {
+        /// The node's own configuration file. Only root may be able to change it, the files that it
+        /// includes, and their directories.
+        #[arg(long, value_name = "FILE", default_value = "/etc/convoy/config")]
+        config: PathBuf,
+    },
 }
 
 const INIT_EXAMPLES: &str = "Examples:
@@ -146,6 +159,8 @@ pub(crate) fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let done = if let Some(Command::Init(options)) = &arguments.command {
         init::run(options).map(|()| true)
+    } else if let Some(Command::AddressService { config }) = &arguments.command {
+        address_service::run(config).map(|never| match never {})
     } else if let Some(file) = arguments.check_config {
         Ok(runtime::config::check::print(&file, arguments.shared.as_deref()))
     } else if let (Some(file), Some(out)) = (arguments.split_config, arguments.out) {
@@ -198,8 +213,10 @@ fn print_manual(page: Page) -> anyhow::Result<bool> {
         Page::Program => {
             let mut page = Vec::new();
             clap_mangen::Man::new(Arguments::command()).section("8").render(&mut page)?;
-            // The subcommand has no page of its own.
-            let page = String::from_utf8(page)?.replace(r"mtad\-init(8)", "mtad init");
+            // The subcommands have no pages of their own.
+            let page = String::from_utf8(page)?
+                .replace(r"mtad\-init(8)", "mtad init")
+                .replace(r"mtad\-address\-service(8)", r"mtad address\-service");
             runtime::print_line(page.trim_end());
         }
     }

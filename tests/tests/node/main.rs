@@ -1,6 +1,7 @@
 //! Integration tests whose subject is one node.
 
 mod accepting;
+mod address_service;
 mod administration;
 mod arbitrary_input;
 mod backoff;

@@ -69,7 +69,28 @@ async fn check_rpm(directory: &Path) -> Result<()> {
     let format = "--queryformat '[%{FILENAMES} %{FILEGROUPNAME} %{FILEFLAGS:fflags}\\n]'";
     let files = ["/etc/convoy/config convoy cn\n", "/usr/lib/systemd/system/mtad.service root"];
     ensure_has(&query(format).await?, &files)?;
+    ensure_has(&query("--list").await?, &["mtad-addresses.service", "aws-move-addresses"])?;
     check_symbols(&directory.join("rpm"), "usr/bin").await
+}
+
+/// Only the address service may change addresses, and an installation does not enable it.
+async fn check_address_service(directory: &Path) -> Result<()> {
+    for units in ["tar/share/convoy", "$(dirname $(find deb -name mtad.service))"] {
+        for (unit, expected) in
+            [("mtad", "CAP_NET_BIND_SERVICE"), ("mtad-addresses", "CAP_NET_ADMIN CAP_NET_RAW")]
+        {
+            let found =
+                shell(directory, &format!("grep '^[^#]*CAP_' {units}/{unit}.service")).await?;
+            let lines = format!("AmbientCapabilities={expected}\nCapabilityBoundingSet={expected}");
+            ensure!(found.trim() == lines, "{found}");
+        }
+    }
+    for prefix in ["tar", "deb/usr"] {
+        shell(directory, &format!("test -x {prefix}/share/convoy/aws-move-addresses")).await?;
+    }
+    let postinst = shell(directory, "dpkg-deb --info out/convoy_*.deb postinst").await?;
+    // debhelper writes this test only for a unit that a first installation leaves disabled.
+    ensure_has(&postinst, &["debian-installed 'mtad-addresses.service'"])
 }
 
 #[tokio::test]
@@ -90,6 +111,7 @@ async fn a_release_has_packages_symbols_and_checksums() -> Result<()> {
     shell(directory, unpack).await?;
     check_symbols(&directory.join("tar"), "bin").await?;
     ensure!(directory.join("tar/share/convoy/mtad.service").exists());
+    check_address_service(directory).await?;
     check_rpm(directory).await
 }
 
