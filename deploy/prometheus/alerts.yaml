@@ -63,6 +63,21 @@ groups:
           description: Clients get a temporary error, or are routed to other nodes.
           next: mtactl status
 
+      - alert: ConvoyAddressWithoutOwner
+        # A node that sees the owners reports 0, which overrules a node that is cut off. Both states
+        # count, because a failing floating-address-command makes an address alternate between them.
+        expr: >-
+          min by (job, namespace)
+          (sum without (state) (convoy_floating_addresses{state=~"unowned|moving"})) > 0
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "No node of {{ or $labels.namespace $labels.job }} has {{ $value }} of its floating addresses"
+          description: >-
+            Mail that needs these source addresses waits, and clients cannot connect to them. The
+            list of addresses gives the reason.
+          next: mtactl address list
+
       - alert: ConvoyDiskNearlyFull
         expr: convoy_store_free_bytes < 0.1 * convoy_store_size_bytes
         for: 10m

@@ -23,6 +23,7 @@ const PAGES = {
   tenants: ["tenants", "acme", "Active", "100 messages per second"],
   suppression: ["suppression", "left@good.test", hostile],
   pauses: ["pauses", `old${hostileWord}`, hostile],
+  addresses: ["addresses", "no floating-address", "No move is recorded"],
   tls: ["tls", "100.0%", "good.test", "TLSv1.3"],
   certificates: ["certificates", "mta.example", "n1", "n2", "n3"],
   configuration: ["configuration", "Version 2", "+http-access 127.0.0.2 monitor", `+# ${hostile}`],

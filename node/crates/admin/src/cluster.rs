@@ -1,6 +1,7 @@
-//! Admin commands for the cluster: bootstrap, members and their machines, quorum, CA rotation,
-//! upgrade and audit.
+//! Admin commands for the cluster: bootstrap, members and their machines, floating addresses,
+//! quorum, CA rotation, upgrade and audit.
 
+pub(crate) mod addresses;
 pub(crate) mod audit;
 pub(crate) mod bootstrap;
 pub(crate) mod ca;

@@ -25,6 +25,7 @@ pub mod tls;
 pub mod web;
 
 pub use self::accounting::lag::AccountingLag;
+pub use self::cluster::addresses::Service as AddressService;
 pub use self::cluster::machines::{
     Service as MachineService, Unwritable, disks_stall_all_partitions,
 };

@@ -16,7 +16,7 @@ use std::time::Duration;
 use convoy_message::attempt_stats::RECENT_WINDOW;
 use convoy_schema::admin as proto;
 
-use crate::cluster::{machines, members};
+use crate::cluster::{addresses, machines, members};
 use crate::queues::pause;
 use crate::rpc::fan_out::{self, Scope};
 use crate::service::Ports;
@@ -40,13 +40,14 @@ pub(crate) async fn overview(ports: &Arc<Ports>, scope: Scope) -> proto::Overvie
     let (pauses, window_ms) = (own.pauses, own.window_ms);
     let mut reports: health::Reports = others.into_iter().map(|(id, one)| (id.0, one)).collect();
     reports.insert(status.me, own);
+    let of_addresses = addresses::findings(ports).into_iter().map(Into::into).collect();
     proto::OverviewReply {
         queued_recipients: reports.values().map(|one| one.queued_recipients).sum(),
         connections: reports.values().map(|one| one.connections).sum(),
         pauses,
         window_ms,
         providers: providers::merge(reports.values().flat_map(|one| &one.providers)),
-        ..health::assess(&status, &reports)
+        ..health::assess(&status, &reports, of_addresses)
     }
 }
 

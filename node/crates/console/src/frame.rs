@@ -22,7 +22,7 @@ const fn item(path: &'static str, title: &'static str, key: char, icon: &'static
     MenuItem { path, title, key, icon }
 }
 
-pub(crate) const MENU: [MenuItem; 11] = [
+pub(crate) const MENU: [MenuItem; 12] = [
     item("", "Overview", 'o', "M3 12h4l3-8 4 16 3-8h4"),
     item("providers", "Providers", 'p', "M4 4h6v6H4zM14 4h6v6h-6zM4 14h6v6H4zM14 14h6v6h-6z"),
     item("queues", "Queues", 'q', "M4 6h16M4 12h16M4 18h10"),
@@ -30,6 +30,7 @@ pub(crate) const MENU: [MenuItem; 11] = [
     item("tenants", "Tenants", 't', "M4 21V4h10v17M14 10h6v11M2 21h20M8 8h2M8 12h2M8 16h2"),
     item("suppression", "Suppression", 's', "M3 12a9 9 0 1018 0 9 9 0 10-18 0M6 6l12 12"),
     item("pauses", "Pauses", 'u', "M6 5h4v14H6zM14 5h4v14h-4z"),
+    item("addresses", "Addresses", 'd', "M4 8h16M16 4l4 4-4 4M20 16H4M8 12l-4 4 4 4"),
     item("tls", "TLS", 'l', "M5 11h14v10H5zM8 11V7a4 4 0 018 0v4"),
     item("certificates", "Certificates", 'e', "M6 9a6 6 0 1012 0A6 6 0 106 9M9 14v7l3-2 3 2v-7"),
     item("configuration", "Configuration", 'c', "M4 7h16M4 17h16M9 4v6M15 14v6"),

@@ -1,6 +1,7 @@
 //! The pages. Each module loads the data of the template that has its name.
 
 pub(crate) mod action_log;
+pub(crate) mod addresses;
 pub(crate) mod certificates;
 pub(crate) mod configuration;
 pub(crate) mod confirm;

@@ -5,8 +5,8 @@ use hyper::StatusCode;
 
 use crate::context::Context;
 use crate::pages::{
-    action_log, certificates, configuration, confirm, health, message, messages, overview, pauses,
-    providers, queue, queues, suppression, tenants, tls,
+    action_log, addresses, certificates, configuration, confirm, health, message, messages,
+    overview, pauses, providers, queue, queues, suppression, tenants, tls,
 };
 use crate::response::{self, Response};
 use crate::{actions, login};
@@ -23,6 +23,7 @@ pub(crate) async fn get(path: &str, context: &Context) -> Response {
         "tenants" => tenants::page(context).boxed(),
         "suppression" => suppression::page(context).boxed(),
         "pauses" => pauses::page(context).boxed(),
+        "addresses" => addresses::page(context).boxed(),
         "tls" => tls::page(context).boxed(),
         "certificates" => certificates::page(context).boxed(),
         "configuration" => configuration::page(context).boxed(),

@@ -3,6 +3,7 @@
 #![allow(unused_qualifications, reason = "utoipa generates them for `params`")]
 
 mod actions;
+mod addresses;
 mod api_keys;
 mod controls;
 mod diversions;
@@ -78,6 +79,7 @@ pub(crate) fn all() -> Routes {
         suppressions::routes(),
         status::routes(),
         machines::routes(),
+        addresses::routes(),
         queues::routes(),
         controls::routes(),
         diversions::routes(),

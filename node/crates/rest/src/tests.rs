@@ -102,6 +102,7 @@ impl Site {
             suppressions: fake.clone(),
             admin: fake.clone(),
             machines: fake.clone(),
+            addresses: fake.clone(),
         };
         Self { api: Api::with_timeouts(Arc::new(services), directory, timeouts), fake }
     }

@@ -15,6 +15,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::descriptors;
 use convoy_base::id::{GroupId, MessageId};
 use convoy_cluster::egress::{self, Tunnels};
+use convoy_cluster::floating::Driver;
 use convoy_cluster::membership::reconciler::Reconciler;
 use convoy_config as config;
 use convoy_config::model::domain_keys::DomainKey;
@@ -210,6 +211,7 @@ pub(crate) struct RuntimeAdapter {
     pub(crate) admission: Arc<Admission>,
     pub(crate) describer: Arc<Describer>,
     pub(crate) reconciler: Arc<Reconciler>,
+    pub(crate) floating: Arc<Driver>,
 }
 
 impl RuntimePort for RuntimeAdapter {
@@ -339,7 +341,9 @@ impl RuntimePort for RuntimeAdapter {
             self.run_state.set(RunState::Draining);
             self.ingress.decline(true);
             self.describer.publish();
-            let left = reconciler::transfer_all_leadership(&self.reconciler).await;
+            let leadership = reconciler::transfer_all_leadership(&self.reconciler);
+            let (left, moved) = tokio::join!(leadership, self.floating.hand_over());
+            moved.map_err(|error| Refusal::Unavailable(error.to_string()))?;
             let (handed_over, kept) = (left.handed.len() as u64, left.kept.len() as u64);
             Ok(proto::DrainReply { handed_over, kept })
         }

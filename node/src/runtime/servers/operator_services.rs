@@ -9,6 +9,7 @@ use convoy_admin::rpc::calls::Services;
 use convoy_console::Console;
 use convoy_ingress::Ingress;
 use convoy_rest::Api;
+use convoy_schema::addresses::addresses_server::AddressesServer;
 use convoy_schema::machine::machines_server::MachinesServer;
 use convoy_schema::objects::credentials_server::CredentialsServer;
 use convoy_schema::objects::signing_keys_server::SigningKeysServer;
@@ -26,7 +27,8 @@ use super::submission;
 pub(super) const SUBMISSION: &str = "convoy.submission.v1.Submission";
 
 /// Convoy's services that are meant for clients. The others are protocols between nodes.
-pub(super) const PUBLIC: [&str; 8] = [
+pub(super) const PUBLIC: [&str; 9] = [
+    "convoy.addresses.v1.Addresses",
     "convoy.admin.v1.Admin",
     "convoy.backup.v1.Backups",
     "convoy.machine.v1.Machines",
@@ -63,6 +65,7 @@ impl OperatorServices {
         let ports = || Arc::clone(ports);
         let commands = admin::Service::new(ports());
         let machines = Arc::new(admin::MachineService::new(ports()));
+        let addresses = Arc::new(admin::AddressService::new(ports()));
         let tenants = Arc::new(tenants::Service::new(ports()));
         let credentials = Arc::new(credentials::Service::new(ports()));
         let signing_keys = Arc::new(signing_keys::Service::new(ports()));
@@ -71,6 +74,7 @@ impl OperatorServices {
         grpc.add_service(admin::server(commands.clone()))
             .add_service(admin::backup::service::server(ports(), queue.clone()))
             .add_service(MachinesServer::from_arc(Arc::clone(&machines)))
+            .add_service(AddressesServer::from_arc(Arc::clone(&addresses)))
             .add_service(TenantsServer::from_arc(Arc::clone(&tenants)))
             .add_service(CredentialsServer::from_arc(Arc::clone(&credentials)))
             .add_service(SigningKeysServer::from_arc(Arc::clone(&signing_keys)))
@@ -81,9 +85,15 @@ impl OperatorServices {
             error!("gRPC reflection is not available: {reason}");
         }
         let admin = Arc::new(commands);
-        let services =
-            Services { admin, machines, tenants, credentials, signing_keys, suppressions };
-        let services = Arc::new(services);
+        let services = Arc::new(Services {
+            admin,
+            machines,
+            addresses,
+            tenants,
+            credentials,
+            signing_keys,
+            suppressions,
+        });
         let console = Arc::new(Console::new(Arc::clone(&services), directory.clone()));
         Self { grpc, rest: Arc::new(Api::new(services, directory)), console }
     }

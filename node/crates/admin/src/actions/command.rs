@@ -7,9 +7,9 @@ use std::fmt::Display;
 
 use convoy_schema::admin::cluster_authority_request::Step;
 use convoy_schema::admin::{self, ListAction, MemberStanding, QueueMode};
-use convoy_schema::backup;
 use convoy_schema::format::pause_target;
 use convoy_schema::objects::{self, ActionLog, Rate};
+use convoy_schema::{addresses, backup};
 
 /// How many addresses a change of a suppression list names.
 const NAMED_ADDRESSES: usize = 3;
@@ -188,6 +188,8 @@ arguments! {
     admin::ClusterAuthorityRequest: |r, w| w.word(r.step().as_str_name().to_lowercase()),
         if r.step() != Step::Show;
     admin::ClusterUpgradeRequest: |r, w| w.flag("finish", r.finish), if r.finish && !r.dry_run;
+    addresses::AssignRequest: |r, w| w.word(&r.target).word(&r.node);
+    addresses::RebalanceRequest: |_, w| w;
     backup::SaveRequest: |_, w| w;
     backup::RestoreRequest: |r, w| w.flag("before-lists", r.before_lists);
     objects::NameRequest: |r, w| w.word(&r.name);

@@ -4,7 +4,7 @@
 use convoy_schema::admin::list_item::Item;
 use convoy_schema::admin::{self, ConfigOutcome, Missing};
 use convoy_schema::format::{caveats, deletion, time};
-use convoy_schema::{backup, objects};
+use convoy_schema::{addresses, backup, objects};
 
 use crate::objects::signing_keys::describe;
 use crate::rpc::reply::Stream;
@@ -101,6 +101,10 @@ summaries! {
     admin::SetReplicationFactorReply: |r| format!("done; the factor was {}", r.previous);
     admin::ClusterAuthorityReply: |_| DONE.to_owned();
     admin::ClusterUpgradeReply: |r| unless_refused(&r.objections, changed(r.raised));
+    addresses::AssignReply: |r| {
+        let moving = r.groups.iter().filter(|group| group.node != group.previous_node);
+        format!("{} group(s) reassigned", moving.count())
+    };
     backup::SaveReply: |r| format!("{} bytes, without suppression lists", r.file.len());
     backup::RestoreReply: |r| {
         let items: u64 = r.restored.iter().map(|count| count.items).sum();

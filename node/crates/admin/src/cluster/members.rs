@@ -20,6 +20,7 @@ pub(crate) use self::takeover::Leaders;
 pub(crate) use self::warnings::Outage;
 use self::warnings::warnings;
 use self::wire::{read_view, view};
+use super::addresses;
 use super::machines::{self, Unwritable};
 use super::quorum::{GroupVoters, fault_tolerance, keeps_quorum};
 use super::upgrade::{self, Programs};
@@ -75,11 +76,15 @@ pub(crate) async fn status(ports: &Ports, scope: Scope) -> proto::ClusterStatusR
     let reachable = reply.members.iter().filter(|member| member.reachable);
     let warnings = machines::warnings(ports, reachable.map(|member| NodeId(member.node)));
     reply.warnings.extend(warnings);
+    if scope == Scope::Everywhere {
+        let findings = addresses::findings(ports).into_iter().map(proto::HealthFinding::from);
+        reply.warnings.extend(findings.map(|finding| finding.text));
+    }
     reply
 }
 
-/// The cluster status without the warnings about machines, for the calls in which each node reports
-/// on its own.
+/// The cluster status without the warnings about machines and floating addresses, for the calls
+/// that grade those themselves.
 pub(crate) async fn replication_status(ports: &Ports, scope: Scope) -> proto::ClusterStatusReply {
     let me = ports.cluster.me();
     if scope == Scope::Here {

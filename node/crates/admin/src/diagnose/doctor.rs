@@ -4,6 +4,7 @@
 //! nodes. The node that receives the call compares the clocks, judges redundancy and merges the
 //! findings. Whatever cannot be determined in time is reported as not checked.
 
+mod addresses;
 mod certificates;
 mod clock;
 mod domains;
@@ -131,14 +132,15 @@ async fn check_node(call: &Call<'_>) -> Vec<DoctorFinding> {
         let (seen, of_names) = host_names::check(&*call.dns, sources).await;
         [of_ports, of_names, domains::check_spf(call, &domains, &seen).await].concat()
     };
-    let (of_sources, of_domains, fsync, clock) = tokio::join!(
+    let (of_sources, of_domains, fsync, clock, of_addresses) = tokio::join!(
         of_sources,
         Box::pin(domains::check_dkim_and_dmarc(call, &domains)),
         machine::fsync(ports.runtime.spool()),
-        clock::synchronisation()
+        clock::synchronisation(),
+        addresses::check_node(ports)
     );
     found.extend(of_sources.into_iter().chain(of_domains).chain([fsync, clock]));
-    found.extend(machine::check(ports));
+    found.extend(machine::check(ports).into_iter().chain(of_addresses));
     machine::add_findings(&mut found, machines::own_findings(ports));
     let in_use = ports.certificates.certificates();
     found.extend(certificates::judge(config, &in_use, Timestamp::now()));
@@ -154,7 +156,7 @@ async fn check_cluster(ports: &Ports, scope: Scope) -> Vec<DoctorFinding> {
     }
     let (status, skew) =
         tokio::join!(members::replication_status(ports, scope), clock::skew(ports));
-    [redundancy::judge(&status), skew].concat()
+    [redundancy::judge(&status), skew, addresses::check_cluster(ports)].concat()
 }
 
 fn not_run(proto::Missing { node, reason }: &proto::Missing) -> DoctorFinding {

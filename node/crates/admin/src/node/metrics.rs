@@ -3,10 +3,12 @@
 //! All labels are bounded: only the largest providers, virtual MTAs and tenants are named, and no
 //! address or job, so the number of series does not grow with the mail.
 
+mod addresses;
 mod labelled;
 mod machine;
 
 use std::fmt::{Display, Write as _};
+use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
@@ -15,6 +17,7 @@ use convoy_message::attempt_stats::{Attempts, DELIVERY_TIME_BOUNDS_S, SUBJECTS};
 use convoy_message::{TlsIncompatibility, TlsStats};
 use convoy_schema::admin as proto;
 use convoy_schema::machine::MachineReport;
+use convoy_state::floating::View;
 
 use super::breakdown::Breakdown;
 use super::health::Unready;
@@ -30,6 +33,7 @@ pub(crate) struct MetricsSnapshot {
     pub(crate) version: &'static str,
     pub(crate) node: NodeSnapshot,
     pub(crate) machine: MachineReport,
+    pub(crate) floating: Arc<View>,
     pub(crate) readiness: Result<(), Unready>,
     pub(crate) groups: Vec<Leadership>,
     /// Whether each group's log is stalled, for the groups where this node can tell.
@@ -111,6 +115,7 @@ pub(crate) fn text(figures: &MetricsSnapshot) -> String {
     content_filters(&mut page, figures);
     failed_logins(&mut page, figures);
     tunnels(&mut page, figures.node.tunnels);
+    addresses::write(&mut page, figures.node.node, &figures.floating);
     groups(&mut page, &figures.groups);
     stalls(&mut page, &figures.stalls);
     let days = |at: Timestamp| {
@@ -583,6 +588,7 @@ mod tests {
                 ..node_figures()
             },
             machine: machine::tests::report(),
+            floating: Arc::default(),
             readiness: Err(Unready::NoLeader),
             groups: vec![
                 Leadership {

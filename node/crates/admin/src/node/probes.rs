@@ -149,6 +149,7 @@ impl HealthSite {
             version: convoy_base::version(),
             node: ports.runtime.figures(),
             machine: ports.meta.health().own(),
+            floating: ports.meta.floating().view(),
             readiness: self.readiness(),
             groups: self.health.groups(),
             stalls: stalls(ports),

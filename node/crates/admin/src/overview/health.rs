@@ -19,7 +19,12 @@ use crate::cluster::members::Outage;
 pub(super) type Reports = BTreeMap<u64, OverviewReply>;
 
 /// The parts of the overview that concern health: level, headline, findings, nodes and missing.
-pub(super) fn assess(status: &ClusterStatusReply, reports: &Reports) -> OverviewReply {
+pub(super) fn assess(
+    status: &ClusterStatusReply,
+    reports: &Reports,
+    of_addresses: Vec<HealthFinding>,
+) -> OverviewReply {
+    let has_unowned = highest(&of_addresses) == Critical;
     let mut findings = outages(status);
     let (mut nodes, mut missing) = (Vec::new(), Vec::new());
     for member in &status.members {
@@ -35,13 +40,14 @@ pub(super) fn assess(status: &ClusterStatusReply, reports: &Reports) -> Overview
     if nodes.len() > 1 && nodes.iter().all(|node| node.state != UP) {
         findings.push(finding(Critical, "no node that answers accepts mail".to_owned()));
     }
+    findings.extend(of_addresses);
     findings.extend(redundancy(status));
     let others = status.warnings.iter().filter(|warning| Outage::of(warning).is_none());
     findings.extend(others.map(|warning| finding(Warning, warning.clone())));
     findings.sort_by_key(|one| Reverse(one.level));
     OverviewReply {
         level: highest(&findings).into(),
-        headline: headline(status, &findings),
+        headline: headline(status, &findings, has_unowned),
         findings,
         nodes,
         missing,
@@ -136,13 +142,14 @@ fn names(nodes: impl Iterator<Item = u64>) -> String {
 }
 
 /// `findings` must have the most severe first.
-fn headline(status: &ClusterStatusReply, findings: &[HealthFinding]) -> String {
+fn headline(status: &ClusterStatusReply, findings: &[HealthFinding], has_unowned: bool) -> String {
     let all = status.members.len();
     let down = || status.members.iter().filter(|one| !one.reachable).map(|one| one.node);
     let verb = if down().count() == 1 { "is" } else { "are" };
     let which = format!("{} of {all} nodes {verb} down ({})", down().count(), names(down()));
     match (down().count(), findings.first()) {
         (1.., _) if has_lost_quorum(status) => format!("Quorum is lost: {which}."),
+        (1.., _) if has_unowned => format!("{which}, and a floating address has no owner."),
         (1.., _) => format!("{which}."),
         (0, Some(first)) => format!("Needs attention: {}.", first.text),
         (0, None) if all < 2 => "The only node is up; its mail has no other replica.".to_owned(),

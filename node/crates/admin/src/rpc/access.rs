@@ -53,6 +53,7 @@ mod tests {
         "convoy.accounting.v1.AccountingCollector",
         "convoy.accounting.v1.AccountingFiles",
         "convoy.egress.v1.Egress",
+        "convoy.floating.v1.Floating",
         "convoy.indoubt.v1.InDoubt",
         "convoy.join.v1.Join",
         "convoy.limits.v1.Limits",

@@ -117,6 +117,14 @@ services! {
         Monitor: list(ListMachinesRequest) -> ListMachinesReply;
     }
 
+    Addresses("convoy.addresses.v1.Addresses") in addresses:
+        addresses::addresses_server::Addresses for crate::AddressService
+    {
+        Monitor: list(ListAddressesRequest) -> ListAddressesReply;
+        Admin: assign(AssignRequest) -> AssignReply;
+        Admin: rebalance(RebalanceRequest) -> AssignReply;
+    }
+
     Tenants("convoy.objects.v1.Tenants") in tenants:
         objects::tenants_server::Tenants for crate::objects::tenants::Service
     {

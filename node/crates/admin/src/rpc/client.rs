@@ -62,6 +62,7 @@ mod tests {
     #[derive(Default)]
     struct Callers(Mutex<Vec<Peer>>);
 
+    impl calls::addresses::Methods for Callers {}
     impl calls::admin::Methods for Callers {}
     impl calls::credentials::Methods for Callers {}
     impl calls::machines::Methods for Callers {}
@@ -80,6 +81,7 @@ mod tests {
         let services = Arc::new(Services {
             admin: callers.clone(),
             machines: callers.clone(),
+            addresses: callers.clone(),
             tenants: callers.clone(),
             credentials: callers.clone(),
             signing_keys: callers.clone(),

@@ -5,6 +5,10 @@ use std::sync::Mutex;
 
 use convoy_admin::rpc::calls::{self, Pending, Stream};
 use convoy_base::id::Peer;
+use convoy_schema::addresses::{
+    AddressRange, AssignReply, AssignRequest, ListAddressesReply, ListAddressesRequest,
+    RebalanceRequest,
+};
 use convoy_schema::admin::{self, job_item, list_item, queue_item};
 use convoy_schema::machine::{ListMachinesReply, ListMachinesRequest, Machine};
 use convoy_schema::objects::*;
@@ -128,6 +132,18 @@ fake! { Suppressions in suppressions:
 fake! { Machines in machines:
     list(ListMachinesRequest) -> ListMachinesReply =
         ListMachinesReply { machines: vec![Machine::default()] };
+}
+
+fn addresses() -> ListAddressesReply {
+    let addresses = vec!["192.0.2.1".into(), "192.0.2.2".into()];
+    let range = AddressRange { addresses, assigned_node: 2, ..AddressRange::default() };
+    ListAddressesReply { ranges: vec![range], findings: Vec::new() }
+}
+
+fake! { Addresses in addresses:
+    list(ListAddressesRequest) -> ListAddressesReply = addresses();
+    assign(AssignRequest) -> AssignReply = AssignReply::default();
+    rebalance(RebalanceRequest) -> AssignReply = AssignReply::default();
 }
 
 fn stream<T>(items: impl Iterator<Item = T>) -> Stream<T> {

@@ -40,6 +40,9 @@ suppress | Suppressions.check | address: "a+x@b" | GET /suppressions/a+x@b
 suppress | Suppressions.remove | ["a@b"] | DELETE /suppressions/a@b
 monitor | Admin.status | StatusRequest | GET /status
 monitor | Machines.list | ListMachinesRequest | GET /machines
+monitor | Addresses.list | ListAddressesRequest | GET /addresses
+admin | Addresses.assign | target: "out", node: "n2" | POST /addresses/move {"target":"out","node":2}
+admin | Addresses.rebalance | RebalanceRequest | POST /addresses/rebalance
 monitor | Admin.queues | running: true | GET /queues?paused=false
 monitor | Admin.jobs | sort: Size | GET /jobs?sort=bytes
 monitor | Admin.message | id: "m" | GET /messages/m
@@ -178,4 +181,14 @@ async fn long_deletions_continue_after_the_response_and_their_number_is_limited(
     assert_eq!(deletions.iter().filter(|sender| !sender.is_closed()).count(), 4);
     drop(deletions);
     assert_eq!(site.ask("admin", quick).await.body["deleted"], 5);
+}
+
+#[tokio::test]
+async fn each_floating_address_of_a_range_is_an_item() {
+    let list = Site::new().ask("monitor", "GET /addresses").await.body;
+    let expected = json!({
+        "address": "192.0.2.2", "group": "192.0.2.2", "state": "unowned", "node": null,
+        "assigned_node": 2, "since": "1970-01-01T00:00:00.000Z", "manual": false, "problem": null,
+    });
+    assert_eq!(list["items"][1], expected);
 }

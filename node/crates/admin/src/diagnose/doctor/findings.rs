@@ -18,6 +18,7 @@ pub(super) enum Check {
     Dmarc,
     Certificate,
     Port25,
+    Addresses,
     Descriptors,
     Disk,
     Fsync,
@@ -26,7 +27,7 @@ pub(super) enum Check {
 }
 
 /// The names of the checks, in the order of [`Check`] and of the reply.
-const NAMES: [&str; 13] = [
+const NAMES: [&str; 14] = [
     "node",
     "host-name",
     "reverse-dns",
@@ -35,6 +36,7 @@ const NAMES: [&str; 13] = [
     "dmarc",
     "certificate",
     "port-25",
+    "addresses",
     "descriptors",
     "disk",
     "fsync",

@@ -7,8 +7,9 @@ use convoy_state::damage::{Damage, FileKind, Repair};
 use crate::node::process_metrics;
 
 /// The source files that export metrics.
-const SOURCES: [&str; 4] = [
+const SOURCES: [&str; 5] = [
     include_str!("../metrics.rs"),
+    include_str!("addresses.rs"),
     include_str!("labelled.rs"),
     include_str!("machine.rs"),
     include_str!("../process_metrics.rs"),

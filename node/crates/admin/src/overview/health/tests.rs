@@ -18,6 +18,15 @@ fn report(id: u64, refusing: Option<Unready>) -> OverviewReply {
 /// A cluster with a node per character: `u` is up, `x` down, `d` draining, `f` has a full disk, and
 /// `o` is too old to report. The first node leads all groups.
 fn judge(nodes: &str, can_lose_any: u32, warnings: &[&str]) -> OverviewReply {
+    judge_with_addresses(nodes, can_lose_any, warnings, Vec::new())
+}
+
+fn judge_with_addresses(
+    nodes: &str,
+    can_lose_any: u32,
+    warnings: &[&str],
+    of_addresses: Vec<HealthFinding>,
+) -> OverviewReply {
     let nodes = || (1..).zip(nodes.chars());
     let member = |(node, kind)| ClusterMember {
         node,
@@ -40,7 +49,7 @@ fn judge(nodes: &str, can_lose_any: u32, warnings: &[&str]) -> OverviewReply {
         'f' => Some((id, report(id, Some(Unready::DiskFull)))),
         _ => None,
     });
-    assess(&status, &reports.collect())
+    assess(&status, &reports.collect(), of_addresses)
 }
 
 #[test]
@@ -86,5 +95,18 @@ fn the_nodes_that_the_cluster_can_lose_are_named() {
         let members = vec![ClusterMember::default(); 4];
         let status = ClusterStatusReply { members, can_lose, ..ClusterStatusReply::default() };
         assert_eq!(redundancy(&status).unwrap().text, format!("the cluster can lose {expected}"));
+    }
+}
+
+#[test]
+fn an_address_without_an_owner_is_in_the_headline() {
+    for (nodes, level, headline) in [
+        ("uuu", Critical, "Needs attention: the problem."),
+        ("uux", Critical, "1 of 3 nodes is down (n3), and a floating address has no owner."),
+        ("uux", Warning, "1 of 3 nodes is down (n3)."),
+    ] {
+        let of_addresses = vec![finding(level, "the problem".to_owned())];
+        let found = judge_with_addresses(nodes, 1, &[], of_addresses);
+        assert_eq!((found.level(), found.headline.as_str()), (Critical, headline));
     }
 }
