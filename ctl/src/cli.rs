@@ -27,6 +27,7 @@ pub(crate) use self::show::{
 pub(crate) use self::source::{Disable, DiversionName, Enable};
 pub(crate) use self::tenant::{Tenant, TenantSettings};
 pub(crate) use self::tls::{ShowTls, Tls};
+use crate::commands::address::{self, Address};
 use crate::commands::backup::{Backup, Restore};
 use crate::commands::cluster::Cluster;
 use crate::commands::cluster::audit::Audit;
@@ -292,7 +293,7 @@ pub(crate) enum Command {
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl cert show\n  mtactl cert reload")]
     Cert(Cert),
-    /// Transfer leadership of all partitions to other nodes and stop accepting mail
+    /// Transfer leadership and floating addresses to other nodes and stop accepting mail
     #[command(
         after_help = "Examples:\n  mtactl drain && systemctl stop mtad\n\nThe node stays drained until \
              mtad exits or you run `mtactl cluster undrain NODE`."
@@ -302,6 +303,9 @@ pub(crate) enum Command {
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl cluster status\n  mtactl cluster drain n2")]
     Cluster(Cluster),
+    /// Show the owners of floating addresses, or move them
+    #[command(subcommand, infer_subcommands = true, after_help = address::EXAMPLES)]
+    Address(Address),
     /// List hosts whose TLS is recorded as broken, or clear those records
     #[command(subcommand, infer_subcommands = true, after_help = tls::EXAMPLES)]
     Tls(Tls),
@@ -549,6 +553,10 @@ mod tests {
             ("cluster upgrade", true),
             ("cluster upgrade --finish --dry-run", true),
             ("cluster upgrade --dry-run", false),
+            ("address list", true),
+            ("address move 2001:db8::1 mx2.example.com --timeout 30s", true),
+            ("address move out", false),
+            ("address rebalance", true),
             ("audit --no-bodies --timeout 5m", true),
             ("show tls yahoo.com --maxitems 5", true),
             ("show tls", true),

@@ -3,6 +3,7 @@
 
 mod acct;
 pub(crate) mod actions;
+pub(crate) mod address;
 pub(crate) mod backup;
 pub(crate) mod cluster;
 mod config;
@@ -58,6 +59,13 @@ pub(crate) async fn run(cli: Cli, output: &mut Output) -> CommandStatus {
         }
         Command::Cluster(Cluster::Members(Members::Status)) => {
             return members::status(open(&target()?, cli.local).await?, output).await;
+        }
+        Command::Cluster(Cluster::Members(Members::Drain { node, timeout })) => {
+            let connection = open(&target()?, cli.local).await?;
+            return members::drain(connection, output, *node, *timeout).await;
+        }
+        Command::Address(what) => {
+            return address::run(open(&target()?, cli.local).await?, output, what).await;
         }
         Command::Tenant(what) => {
             return tenant::run(open(&target()?, cli.local).await?, output, what).await;
@@ -129,6 +137,7 @@ async fn run_connected(client: Client, output: &mut Output, command: Command) ->
         // `run` handles these commands itself.
         Command::Backup(_)
         | Command::Restore(_)
+        | Command::Address(_)
         | Command::Tenant(_)
         | Command::User(_)
         | Command::Apikey(_)

@@ -42,7 +42,7 @@ pub(crate) struct Actions {
     /// Show the changes of suppression lists instead of the other actions
     #[arg(long)]
     suppressions: bool,
-    /// Show what the cluster did by itself to protect the sender's reputation, with the evidence
+    /// Show what the cluster did by itself, such as pausing a job or moving an address, and why
     #[arg(long, conflicts_with = "suppressions")]
     automatic: bool,
     /// Maximum number of actions to show; 0 shows all

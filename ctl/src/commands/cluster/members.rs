@@ -8,6 +8,7 @@ use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 use clap::Subcommand;
+use convoy_schema::addresses::AddressRange;
 use convoy_schema::admin as proto;
 use convoy_schema::admin::{ClusterGroup, ClusterMember, ClusterStatusReply, MemberStanding};
 use convoy_schema::machine::Machine;
@@ -18,7 +19,7 @@ use super as cluster;
 use super::safe_to_stop::{self, Deadline};
 use super::{parse_node, upgrade};
 use crate::client::{Client, Connection, admin_client};
-use crate::commands::CommandStatus;
+use crate::commands::{CommandStatus, address};
 use crate::error::Error;
 use crate::format::{parse_duration, plain};
 use crate::missing;
@@ -32,14 +33,16 @@ const STATUS_EXAMPLES: &str = "Examples:
 `Can lose` lists the nodes and zones that could fail right now, disks included, without any mail
 being lost or delayed: without them, every Raft group still has a majority of in-sync voters.
 `Round trip` has the times that each node measures to the others. A warning names a node whose clock
-is wrong, whose disk is stalled or filling up, or that gives up its leaderships for another cause.";
+is wrong, whose disk is stalled or filling up, or that gives up its leaderships for another cause.
+It also names a floating address that has no owner, or that would not survive such a failure.";
 
 const DRAIN_EXAMPLES: &str = "Examples:
   mtactl cluster drain n2 && ssh mx2 systemctl stop mtad
 
-A drained node leads no Raft group and accepts no mail, but keeps its replicas. The command waits
-until the node is drained and the cluster can run without it. It fails if the cluster cannot, or if
-the node does not respond, in which case the node may carry on as before. `undrain` reverses it.";
+A drained node leads no Raft group, accepts no mail and gives up its floating addresses, but keeps
+its replicas. The command waits until the node is drained and the cluster can run without it. It
+fails if the cluster cannot, or if the node does not respond, in which case the node may carry on as
+before. `undrain` reverses it.";
 
 const REMOVE_EXAMPLES: &str = "Examples:
   mtactl cluster remove n4
@@ -135,9 +138,8 @@ pub(crate) enum Members {
 /// Runs a membership or leadership command.
 pub(crate) async fn run(mut client: Client, output: &Output, what: Members) -> CommandStatus {
     match what {
-        // This command needs a second service, so `commands::run` calls `status` itself.
-        Members::Status => Ok(()),
-        Members::Drain { node, timeout } => drain(client, output, node, timeout).await,
+        // These commands need further services, so `commands::run` calls them itself.
+        Members::Status | Members::Drain { .. } => Ok(()),
         Members::Undrain { node } => {
             set_member_state(&mut client, node, MemberStanding::MemberActive, false).await?;
             let reply = fetch_status(&mut client).await?;
@@ -171,8 +173,9 @@ pub(crate) async fn run(mut client: Client, output: &Output, what: Members) -> C
 /// Runs `cluster status`.
 pub(crate) async fn status(connection: Connection, output: &Output) -> CommandStatus {
     let reply = fetch_status(&mut admin_client(connection.clone())).await?;
-    let machines = machines::fetch(connection).await?;
-    Ok(output.answer(&CommandOutput::data(text(&reply, &machines), data(&reply, &machines)))?)
+    let machines = machines::fetch(connection.clone()).await?;
+    let text = text(&reply, &machines, &address::fetch(connection).await?);
+    Ok(output.answer(&CommandOutput::data(text, data(&reply, &machines)))?)
 }
 
 /// Fetches the cluster status from the node.
@@ -250,8 +253,14 @@ fn undrain_message(now: &DrainState<'_>, node: u64) -> String {
     }
 }
 
-async fn drain(mut client: Client, output: &Output, node: u64, timeout: Duration) -> CommandStatus {
-    let deadline = Deadline::new(timeout);
+/// Runs `cluster drain`.
+pub(crate) async fn drain(
+    connection: Connection,
+    output: &Output,
+    node: u64,
+    timeout: Duration,
+) -> CommandStatus {
+    let (mut client, deadline) = (admin_client(connection.clone()), Deadline::new(timeout));
     if fetch_status(&mut client).await?.members.is_empty() {
         let said =
             "checking that a node is drained needs the status of all nodes: leave out --local";
@@ -276,8 +285,9 @@ async fn drain(mut client: Client, output: &Output, node: u64, timeout: Duration
         }
         let data = draining.data(node);
         if is_drained {
+            let text = address::wait_until_drained(connection, node, deadline).await?;
             let message = format!("n{node} is drained: it leads no group and accepts no mail.");
-            let answer = CommandOutput { text: String::new(), data, message };
+            let answer = CommandOutput { text, data, message };
             return safe_to_stop::wait_until_safe(
                 &mut client,
                 output,
@@ -309,7 +319,7 @@ async fn remove(mut client: Client, output: &Output, node: u64, yes: bool) -> Co
     Err(output.fail_with(&answer, "Nothing was done. To remove the node anyway, add --yes."))
 }
 
-fn text(reply: &ClusterStatusReply, machines: &[Machine]) -> String {
+fn text(reply: &ClusterStatusReply, machines: &[Machine], addresses: &[AddressRange]) -> String {
     // With `--local`, the reply has no members. It holds only the node's own Raft groups, and is
     // meant to be merged with the replies of the other nodes.
     if reply.members.is_empty() {
@@ -322,11 +332,12 @@ fn text(reply: &ClusterStatusReply, machines: &[Machine]) -> String {
     let warnings: String =
         reply.warnings.iter().map(|w| format!("warning: {}\n", plain(w))).collect();
     format!(
-        "{name}, asked n{}\n\n{}\n{}\n{}{}\n{}\n{}\n{}{warnings}{}{}{}",
+        "{name}, asked n{}\n\n{}\n{}\n{}{}{}\n{}\n{}\n{}{warnings}{}{}{}",
         reply.me,
         members(reply),
         groups(&reply.groups),
         machines::round_trips(machines),
+        address::summary(addresses),
         upgrade::line(reply),
         replicas::line(reply),
         fault_tolerance(reply),

@@ -63,7 +63,7 @@ Can lose: no node
 warning: p0 is slow
 missing: n3: timed out
 ";
-    assert_eq!(text(&reply(), &[]), expected);
+    assert_eq!(text(&reply(), &[], &[]), expected);
     let json = data(&reply(), &[]);
     assert_eq!(json["group"][0]["replica"][1]["lag"], 4);
     assert_eq!(json["member"][2]["reachable"], false);
@@ -147,7 +147,7 @@ fn zones_get_a_column_and_a_line() {
     ] {
         reply.can_lose_any_zone = any;
         reply.can_lose_zones = single.iter().map(ToString::to_string).collect();
-        let text = text(&reply, &[]);
+        let text = text(&reply, &[], &[]);
         assert!(text.contains(&format!("Can lose: no node\nCan lose: {expected}\n")), "{text}");
         assert!(text.contains("reachable  zone\n") && text.contains("yes        b\n"), "{text}");
         assert_eq!(data(&reply, &[])["canLoseAnyZone"], any);
