@@ -6,6 +6,7 @@
 //! Only this module sees all components. It gives each task, server and adapter the handles that
 //! it uses.
 
+mod addresses;
 mod components;
 mod roles;
 
@@ -147,6 +148,8 @@ impl Node {
         let ports = Arc::new(admin_ports(&components, &controls));
         tasks.until_shutdown.extend(spawn_background_tasks(&components, &controls, &ports));
         tasks.until_shutdown.extend(roles::spawn(&components, &ports, threads.arbiters()));
+        let in_force = controls.reloader.in_force.subscribe();
+        tasks.until_drained.push(addresses::spawn(&components, &controls.run_state, in_force));
 
         let operator = OperatorServices::new(&ports, &components.queue, &components.ingress);
         let services = Services::start(
@@ -241,9 +244,13 @@ impl Node {
         }
         let (components, controls) = (self.components, self.controls);
         controls.run_state.set(RunState::Stopping);
-        self.tasks.until_shutdown.iter().for_each(JoinHandle::abort);
         self.services.reconciler_tasks.abort();
+        if !failed {
+            addresses::hand_over(&components).await;
+        }
+        self.tasks.until_shutdown.iter().for_each(JoinHandle::abort);
         let is_stuck = finish_sessions(&components, &controls.reconciler, failed).await;
+        addresses::release(&components).await;
         self.tasks.limiting.abort();
         if !failed {
             if !is_stuck {
@@ -321,6 +328,7 @@ impl Controls {
             queue: Arc::clone(queue),
             ingress: Arc::clone(ingress),
             delivery: Arc::clone(delivery),
+            floating: Arc::clone(&components.floating),
             tunnels: Arc::clone(tunnels),
             log: Arc::clone(&log),
             certificates: Arc::clone(&certificates),
@@ -361,6 +369,7 @@ impl Services {
             accounting: Arc::clone(&components.accounting),
             limits: Arc::clone(&components.limits),
             peer_transactions: Arc::clone(&components.peer_transactions),
+            floating: Arc::clone(&components.floating),
             tunnels: Arc::clone(&components.tunnels),
             delivery: Arc::clone(&components.delivery),
             ingress: Arc::clone(&components.ingress),
@@ -434,6 +443,7 @@ fn admin_ports(components: &Components, controls: &Controls) -> Ports {
             config: Arc::clone(&components.config),
             queue: Arc::clone(&components.queue),
             ingress: Arc::clone(&components.ingress),
+            floating: Arc::clone(&components.floating),
             tunnels: Arc::clone(&components.tunnels),
             log: Arc::clone(&controls.log),
             run_state: Arc::clone(&controls.run_state),

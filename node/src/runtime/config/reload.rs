@@ -8,6 +8,7 @@ use convoy_admin::config::shared_files;
 use convoy_admin::objects::tenants::missing_filters;
 use convoy_admin::ports::Refusal;
 use convoy_cluster::egress::Tunnels;
+use convoy_cluster::floating;
 use convoy_config::{ActiveConfigVersion, Config, Diagnostic, SystemFiles};
 use convoy_delivery::Delivery;
 use convoy_ingress::Ingress;
@@ -36,6 +37,7 @@ pub(crate) struct Reloader {
     pub(crate) queue: Arc<Queue>,
     pub(crate) ingress: Arc<Ingress>,
     pub(crate) delivery: Arc<Delivery>,
+    pub(crate) floating: Arc<floating::Driver>,
     pub(crate) tunnels: Arc<Tunnels>,
     pub(crate) log: Arc<Log>,
     pub(crate) certificates: Arc<CertificateState>,
@@ -135,6 +137,7 @@ impl Reloader {
             findings.push(general(proto::Severity::Error, failed.to_string()));
             return Ok(findings);
         }
+        self.floating.config_changed();
         if let Err(failed) = self.log.configure(log).await {
             let text =
                 format!("cannot switch to the new log file, the old one stays in use: {failed}");

@@ -1,6 +1,7 @@
 //! The components of a node, started in order: accounting, limits, delivery, and ingress last, so
 //! that no mail is accepted before it can be stored and sent.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -11,20 +12,23 @@ use convoy_base::id::QueueName;
 use convoy_cluster::egress::{self, Tunnels};
 use convoy_cluster::in_doubt::{Journal, PeerTransactions};
 use convoy_cluster::pki::credentials::Credentials;
-use convoy_cluster::{clock, limits, probe};
+use convoy_cluster::{clock, floating, limits, probe};
 use convoy_config::Config;
 use convoy_delivery::route::departures::ConfiguredDepartures;
 use convoy_delivery::{Delivery, DeliveryDeps};
 use convoy_dns::Resolve;
 use convoy_http::post::with_connection_reuse;
 use convoy_ingress::{Ingress, IngressDeps, SuppressionDeps, WarmUpDeps};
+use convoy_interfaces::Snapshots;
 use convoy_state::api::{DeliverySource, Meta as _, Peers};
 use convoy_state::learning::LearningOutbox;
 use convoy_state::watchdog::Affects;
 use convoy_store::Queue;
 use convoy_tls::acceptor::tickets::TicketSecrets;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tracing::warn;
 
 use crate::runtime::adapters::dns::Resolvers;
 use crate::runtime::adapters::hooks::HookAdapter;
@@ -54,6 +58,7 @@ pub(super) struct Components {
     pub(super) peer_transactions: Arc<PeerTransactions>,
     /// MTA-STS policies and TLS reports.
     pub(super) tls: Arc<TlsServices>,
+    pub(super) floating: Arc<floating::Driver>,
     pub(super) tunnels: Arc<Tunnels>,
     pub(super) delivery: Arc<Delivery>,
     pub(super) ingress: Arc<Ingress>,
@@ -97,7 +102,9 @@ impl Components {
             start_in_doubt_tracking(&started_with.server.spool, &queue, &runtime).await?;
         until_drained.extend([probing, timekeeping]);
         let tls = TlsServices::new(&queue, &resolvers.default, &config, &runtime);
-        let tunnels = start_tunnels(&config, &queue, &peers, &runtime);
+        let machine = watch_interfaces();
+        let floating = new_floating(&config, &queue, machine.clone());
+        let tunnels = start_tunnels(&config, &queue, machine, &runtime);
         let deps = delivery_deps(&queue, journal, &resolvers, &tls, &limits, &tunnels);
         let delivery = Arc::new(Delivery::start(Arc::clone(&config), deps, threads.arbiters()));
 
@@ -109,6 +116,8 @@ impl Components {
         let ingress =
             Ingress::start_on_hold(swap, queue.clone(), secrets, threads.arbiters(), deps);
         let ingress = Arc::new(ingress.context("cannot accept mail")?);
+        let used = Arc::clone(&tunnels);
+        ingress.track_addresses(Arc::new(move |address| used.use_inbound(address)));
         let weak = Arc::downgrade(&ingress);
         queue.watch_memory(move || weak.upgrade().is_some_and(|it| it.is_low_on_memory()));
 
@@ -125,6 +134,7 @@ impl Components {
             limits,
             peer_transactions,
             tls,
+            floating,
             tunnels,
             delivery,
             ingress,
@@ -204,15 +214,45 @@ fn start_limits(
     (limits, task)
 }
 
+/// Subscribes to the machine's interfaces and addresses; `None` if the kernel does not allow it.
+fn watch_interfaces() -> Option<Snapshots> {
+    let warn = |error: &io::Error| {
+        warn!(
+            "cannot read the machine's addresses from netlink: {error}; source addresses are \
+             tested by binding to them, and this node takes no floating address"
+        );
+    };
+    convoy_interfaces::watch().inspect_err(warn).ok()
+}
+
+/// Creates the driver of floating addresses, whose view delivery needs from its start.
+fn new_floating(
+    config: &Arc<ArcSwap<Config>>,
+    queue: &Arc<Queue>,
+    machine: Option<Snapshots>,
+) -> Arc<floating::Driver> {
+    let raft = Arc::clone(queue);
+    floating::Driver::new(floating::FloatingDeps {
+        meta: queue.clone(),
+        voters: Box::new(move || raft.meta_voters()),
+        peers: queue.peers(),
+        config: Arc::clone(config),
+        machine: machine.unwrap_or_else(|| watch::channel(Arc::default()).1),
+    })
+}
+
 /// Starts the tunnels to the source addresses of other nodes.
 fn start_tunnels(
     config: &Arc<ArcSwap<Config>>,
     queue: &Queue,
-    peers: &Arc<dyn Peers>,
+    machine: Option<Snapshots>,
     runtime: &Handle,
 ) -> Arc<Tunnels> {
-    let bind_check = Arc::new(egress::BindCheck);
-    Arc::new(Tunnels::start(Arc::clone(config), queue, Arc::clone(peers), bind_check, runtime))
+    let start = |check| Tunnels::start(Arc::clone(config), queue, queue.peers(), check, runtime);
+    Arc::new(match machine {
+        Some(machine) => start(Arc::new(egress::NetlinkCheck(machine))),
+        None => start(Arc::new(egress::BindCheck)),
+    })
 }
 
 /// The dependencies of delivery on the other components.

@@ -15,12 +15,12 @@ use convoy_admin::rpc::access;
 use convoy_base::id::Role;
 use convoy_cluster::egress::Tunnels;
 use convoy_cluster::in_doubt::{InDoubtService, PeerTransactions};
-use convoy_cluster::limits;
 use convoy_cluster::membership::join_service;
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_cluster::probe::ProbeService;
 use convoy_cluster::rpc::accept::accept;
 use convoy_cluster::rpc::authorize::{AuthorizeLayer, RequiredAccess};
+use convoy_cluster::{floating, limits};
 use convoy_config::Config;
 use convoy_delivery::Delivery;
 use convoy_ingress::Ingress;
@@ -77,6 +77,7 @@ pub(crate) struct ClusterRpcDeps {
     pub(crate) limits: Arc<limits::Driver>,
     /// The in-doubt deliveries that other nodes have reported.
     pub(crate) peer_transactions: Arc<PeerTransactions>,
+    pub(crate) floating: Arc<floating::Driver>,
     pub(crate) tunnels: Arc<Tunnels>,
     pub(crate) delivery: Arc<Delivery>,
     pub(crate) ingress: Arc<Ingress>,
@@ -121,6 +122,7 @@ fn services(deps: &ClusterRpcDeps) -> Routes {
         .add_service(deps.limits.service())
         .add_service(deps.delivery.shaping_service())
         .add_service(InDoubtService::server(Arc::clone(&deps.peer_transactions)))
+        .add_service(deps.floating.service())
         .add_service(deps.tunnels.server())
         .add_service(RepeatsService::server(Arc::clone(&deps.ingress)))
         .add_service(join_service::server(deps.queue.clone(), partitions));
@@ -290,6 +292,7 @@ mod tests {
             ("/convoy.peer.v1.Peer/Append", RequiredAccess::Node),
             ("/convoy.accounting.v1.AccountingCollector/Collect", RequiredAccess::Node),
             ("/convoy.egress.v1.Egress/Open", RequiredAccess::Node),
+            ("/convoy.floating.v1.Floating/Beat", RequiredAccess::Node),
             ("/convoy.join.v1.Join/Join", RequiredAccess::Nothing),
             ("/convoy.join.v1.Joint/Join", RequiredAccess::Node),
             ("", RequiredAccess::Node),

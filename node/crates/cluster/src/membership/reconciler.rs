@@ -6,7 +6,8 @@
 //! the preferred node, or to any other node if its own is draining. No decision depends on state
 //! from earlier passes, so a new leader simply continues any unfinished work.
 //!
-//! A pass may wait for commits, so a separate task hands over the groups of an impaired node.
+//! A pass may wait for commits, so separate tasks publish the node's description and hand over the
+//! groups of an impaired node.
 
 mod step_down;
 
@@ -137,8 +138,6 @@ struct PassState {
     last_transfer: Option<Instant>,
     last_logged: BTreeMap<GroupId, String>,
     quorum_log: QuorumLog,
-    /// Whether this node has published its description since it started.
-    described: bool,
 }
 
 impl Reconciler {
@@ -146,10 +145,11 @@ impl Reconciler {
     pub async fn run(self: Arc<Self>, mut stopped: watch::Receiver<bool>) {
         let mut tasks = JoinSet::new();
         tasks.spawn(step_down::run(Arc::clone(&self)));
+        tasks.spawn(Arc::clone(&self).keep_described());
         let health = self.meta.health();
         tasks.spawn(health.watchdog().watch("reconciler", Affects::All, self.run_passes()));
         tokio::select! {
-            // After a panic in a pass, the other task must still hand over the groups.
+            // After a panic in a pass, another task must still hand over the groups.
             () = async { while let Some(Err(_panic)) = tasks.join_next().await {} } => {}
             _ = stopped.wait_for(|stopped| *stopped) => {}
         }
@@ -157,7 +157,6 @@ impl Reconciler {
 
     async fn run_passes(self: Arc<Self>) {
         let mut cluster = self.meta.cluster();
-        let mut description = self.description.clone();
         let mut tick = interval(RECONCILE_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut state = PassState::default();
@@ -165,7 +164,6 @@ impl Reconciler {
             tokio::select! {
                 _ = tick.tick() => {}
                 changed = cluster.changed() => if changed.is_err() { return },
-                changed = description.changed() => if changed.is_err() { return },
             }
             let seen = cluster.borrow_and_update().clone();
             if seen.identity.is_some() {
@@ -182,7 +180,6 @@ impl Reconciler {
         for line in state.quorum_log.observe(me, &current, monotonic()) {
             warn!("{line}");
         }
-        self.describe(cluster, state).await;
         let groups = self.groups.figures();
         let leads = |stats: &&RaftGroupStatus| stats.leader == Some(me) && !self.is_outdated(stats);
         let led: Vec<_> = groups.iter().filter(leads).collect();
@@ -214,15 +211,27 @@ impl Reconciler {
         }
     }
 
-    /// Publishes this node's description if the cluster has a different one. It is also published
-    /// once after every start even if it seems unchanged, because the local copy of the cluster's
-    /// state is stale if other nodes cannot reach this one.
-    async fn describe(&self, cluster: &Cluster, state: &mut PassState) {
-        let Some(description) = self.storable_description() else { return };
-        let Some(known) = cluster.members.get(&self.meta.me()) else { return };
-        if !state.described || known.description() != description {
-            let change = Change::describe(self.meta.me(), &description);
-            state.described |= self.change(change).await == Some(ChangeOutcome::Done);
+    /// Publishes this node's description whenever the cluster has a different one. It is also
+    /// published once after every start even if it seems unchanged, because the local copy of the
+    /// cluster's state is stale if other nodes cannot reach this one.
+    async fn keep_described(self: Arc<Self>) {
+        let (mut cluster, mut description) = (self.meta.cluster(), self.description.clone());
+        let mut is_described = false;
+        loop {
+            let seen = cluster.borrow_and_update().clone();
+            if seen.identity.is_some()
+                && let Some(own) = self.storable_description()
+                && let Some(known) = seen.members.get(&self.meta.me())
+                && (!is_described || known.description() != own)
+            {
+                let change = Change::describe(self.meta.me(), &own);
+                is_described |= self.change(change).await == Some(ChangeOutcome::Done);
+            }
+            tokio::select! {
+                () = tokio::time::sleep(RECONCILE_INTERVAL) => {}
+                changed = cluster.changed() => if changed.is_err() { return },
+                changed = description.changed() => if changed.is_err() { return },
+            }
         }
     }
 
@@ -258,7 +267,9 @@ impl Reconciler {
         let leaving =
             cluster.members.iter().filter(|(_, m)| m.standing == MemberLifecycle::Removing);
         for (node, _) in leaving {
+            // A former member could not renew the leases of the addresses that it is handing over.
             if cluster.may_forget(*node)
+                && !self.meta.floating().view().has_leases(*node)
                 && self.change(Change::forget(*node)).await == Some(ChangeOutcome::Done)
             {
                 info!("{node} has left the cluster");
