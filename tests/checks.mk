@@ -18,7 +18,8 @@ FUZZ_TARGETS = $$(grep -c '^fn fuzz_' tests/tests/fuzz.rs)
 # The tests that start no mtad, except the two simulations that compute for minutes.
 SIMULATIONS := test(/^limits::tests::model::/) | test(every_row_is_written_once_through_crashes)
 QUICK_TESTS := (not package(convoy-tests) | kind(lib) | binary(fuzz) \
-  | test(/^(arbitrary_input|documents|layers|protoc|tidy|transcripts)::/)) - ($(SIMULATIONS))
+  | test(/^(arbitrary_input|documents|layers|protoc|tidy|transcripts)::/)) - ($(SIMULATIONS)) \
+  - (package(convoy-interfaces) & test(/^namespace_tests::/))
 # These tests start no nodes that compete for the cores, so more of them run at a time. Their files
 # are in memory if /dev/shm has 4 GiB free and allows programs; `make test` uses the disk.
 check: NEXTEST_TEST_THREADS = $(shell echo $$((4 * $$(nproc) + 1)))
@@ -28,6 +29,8 @@ IN_MEMORY = $(shell findmnt --bytes --noheadings --output AVAIL,OPTIONS /dev/shm
 # A test fails when the machine lacks what it needs. `make test` leaves these out instead, and
 # nextest lists them as skipped.
 NEED_NAMESPACES := test(/^(egress|dane_postfix|kubernetes::listeners)::/) | test(a_leader_without_a_majority_accepts) \
+  | (binary(cluster) & test(/^floating::/)) | test(/^address_service::the_service_/) \
+  | (package(convoy-interfaces) & test(/^namespace_tests::/)) \
   | test(/^interoperation::(exim|opensmtpd)_/)
 NEED_NODE := binary(cluster) & test(/^console::/) | test(/^interoperation::nodemailer_/)
 NEED_HELM := test(/^kubernetes::helm_/)

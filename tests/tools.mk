@@ -42,8 +42,8 @@ CHECK_PACKAGES := valgrind openssl python3 python3-venv python3-yaml bsdextrauti
   iproute2 util-linux protobuf-compiler
 TEST_PACKAGES := $(CHECK_PACKAGES) swaks libnet-ssleay-perl libdigest-hmac-perl libmail-dmarc-perl \
   postfix opendkim rspamd haproxy bind9 bind9-utils bind9-dnsutils nftables pebble chromium
-# For network partitions and per-node disks.
-CHAOS_PACKAGES := iproute2 nftables mount
+# For network partitions, per-node disks and moving addresses.
+CHAOS_PACKAGES := iproute2 nftables mount util-linux keepalived
 export DEBIAN_FRONTEND := noninteractive
 
 # Installs the Debian packages among $(1) that are missing; prints the list if it lacks permission.

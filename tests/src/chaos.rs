@@ -3,6 +3,7 @@
 mod draw;
 mod engine;
 mod fault;
+pub mod floating;
 mod objects;
 mod report;
 mod scenarios;

@@ -21,12 +21,14 @@ mod results;
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 pub use self::limits::Peak;
 pub use self::results::check_results;
 use crate::history::{At, Fault, History, Recipient, Transaction};
 
 /// The invariant that was violated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Invariant {
     /// An accepted message was lost.
     NothingLost,
@@ -60,10 +62,18 @@ pub enum Invariant {
     HandOver,
     /// Mail caused a failed write, or its space was not freed in time.
     DiskSpace,
+    /// Two nodes had one address at the same time.
+    OneOwner,
+    /// An address left a node without a cause.
+    AddressStays,
+    /// Mail left from another address than that of its virtual MTA, or its pool rerouted it.
+    SameAddress,
+    /// A planned move of an address caused a duplicate or a deferral.
+    PlannedMove,
 }
 
 /// A violation of an invariant.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Violation {
     /// The violated invariant.
     pub invariant: Invariant,
@@ -120,7 +130,7 @@ impl Default for Tolerance {
 }
 
 /// The counts of a run. They count recipients unless stated otherwise.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunCounts {
     /// Recipients accepted with `250`.
     pub accepted: usize,
@@ -155,7 +165,7 @@ pub struct RunCounts {
 }
 
 /// The result of checking the invariants.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CheckResult {
     /// The counts of the run.
     pub counts: RunCounts,

@@ -28,6 +28,7 @@ pub struct Network {
     namespaces: u8,
     cuts: Vec<(u8, u8)>,
     has_proxies: bool,
+    wrapper: Vec<String>,
 }
 
 impl Network {
@@ -47,7 +48,8 @@ impl Network {
             }
         }
         // A sandbox may forbid namespaces even for root.
-        let probe = format!("{PREFIX}{}p", std::process::id());
+        let number = NEXT.fetch_add(1, Ordering::SeqCst);
+        let probe = format!("{PREFIX}{}p{number}", std::process::id());
         ip(&["netns", "add", &probe])
             .map_err(|error| format!("cannot create a network namespace: {error:#}"))?;
         let rules = in_namespace(&probe, &["nft", "list", "ruleset"]);
@@ -62,10 +64,19 @@ impl Network {
     /// Fails if the bridge cannot be created.
     pub fn new() -> Result<Self> {
         sweep();
+        Self::with_base(free_base()?)
+    }
+
+    /// Creates a bridge on the /24 subnet that begins with these octets.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the bridge cannot be created.
+    pub fn with_base(base: [u8; 3]) -> Result<Self> {
         let number = NEXT.fetch_add(1, Ordering::SeqCst);
         let name = format!("{PREFIX}{}x{number}", std::process::id());
-        let base = free_base()?;
-        let network = Self { name, base, namespaces: 0, cuts: Vec::new(), has_proxies: false };
+        let (cuts, wrapper) = (Vec::new(), Vec::new());
+        let network = Self { name, base, namespaces: 0, cuts, has_proxies: false, wrapper };
         let bridge = network.bridge();
         ip(&["link", "add", &bridge, "type", "bridge"])?;
         let address = format!("{}/24", network.host());
@@ -74,11 +85,15 @@ impl Network {
         Ok(network)
     }
 
-    fn bridge(&self) -> String {
+    /// The name of the bridge.
+    #[must_use]
+    pub fn bridge(&self) -> String {
         format!("{}b", self.name)
     }
 
-    fn namespace(&self, node: u8) -> String {
+    /// The name of a node's namespace. Its interface on the bridge is `eth0`.
+    #[must_use]
+    pub fn namespace(&self, node: u8) -> String {
         format!("{}n{node}", self.name)
     }
 
@@ -127,7 +142,13 @@ impl Network {
     /// The command prefix that runs a program in a node's namespace.
     #[must_use]
     pub fn command_prefix(&self, node: u8) -> Vec<String> {
-        ["ip", "netns", "exec", &self.namespace(node)].map(str::to_owned).to_vec()
+        let enter = ["ip", "netns", "exec", &self.namespace(node)].map(str::to_owned);
+        [&enter[..], &self.wrapper[..]].concat()
+    }
+
+    /// Adds these words to every [`Network::command_prefix`].
+    pub fn wrap_commands(&mut self, words: &[&str]) {
+        self.wrapper = words.iter().map(|&word| word.to_owned()).collect();
     }
 
     /// Creates the namespaces up to and including this node's.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use convoy_tests::chaos::storage::Cell;
-use convoy_tests::chaos::{Options, Outcome, Report, SCENARIOS, Scenario, run};
+use convoy_tests::chaos::{Options, Outcome, Report, SCENARIOS, Scenario, floating, run};
 use convoy_tests::network;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
@@ -58,6 +58,10 @@ struct Arguments {
     /// List the scenarios and exit.
     #[arg(long)]
     list: bool,
+
+    /// Run this floating-address job and print its outcome. The program calls itself this way.
+    #[arg(long, value_name = "JSON", hide = true)]
+    isolated: Option<String>,
 }
 
 const EXAMPLES: &str = "Examples:
@@ -69,21 +73,26 @@ const EXAMPLES: &str = "Examples:
 
 Exit status: 0 if all invariants held, 1 if one was violated or a run failed.";
 
-/// A scenario of fault steps under load, or a cell of the storage fault matrix.
+/// A scenario of fault steps under load, one with moving addresses, or a cell of the storage fault
+/// matrix.
 #[derive(Clone, Copy)]
 enum Run {
     Steps(Scenario),
+    Floating(floating::Scenario),
     Storage(Cell),
 }
 
 impl Run {
     fn run_all() -> impl Iterator<Item = Self> {
-        SCENARIOS.iter().copied().map(Self::Steps).chain(Cell::all().into_iter().map(Self::Storage))
+        let steps = SCENARIOS.iter().copied().map(Self::Steps);
+        let floating = floating::SCENARIOS.iter().copied().map(Self::Floating);
+        steps.chain(floating).chain(Cell::all().into_iter().map(Self::Storage))
     }
 
     fn name(&self) -> String {
         match self {
             Self::Steps(scenario) => scenario.name.to_owned(),
+            Self::Floating(scenario) => scenario.name.to_owned(),
             Self::Storage(cell) => cell.name(),
         }
     }
@@ -91,6 +100,7 @@ impl Run {
     fn about(&self) -> String {
         match self {
             Self::Steps(scenario) => scenario.about.to_owned(),
+            Self::Floating(scenario) => scenario.about.to_owned(),
             Self::Storage(cell) => cell.about(),
         }
     }
@@ -100,6 +110,9 @@ impl Run {
         match self {
             Self::Steps(scenario) => {
                 run(&scenario, options).await.map_err(|why| (scenario.name, why))
+            }
+            Self::Floating(scenario) => {
+                scenario.run(floating::Machine::Idle).await.map_err(|why| (scenario.name, why))
             }
             Self::Storage(cell) => Ok(cell.run(options.seed).await),
         }
@@ -122,9 +135,14 @@ async fn main() -> ExitCode {
         }
         return ExitCode::SUCCESS;
     }
-    let done = run_all(&arguments).await;
-    // Remove any network namespaces that a run left behind.
-    network::sweep();
+    let done = if let Some(job) = &arguments.isolated {
+        Box::pin(floating::run_isolated(job)).await.map(|()| true)
+    } else {
+        let done = run_all(&arguments).await;
+        // Remove any network namespaces that a run left behind.
+        network::sweep();
+        done
+    };
     match done {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,

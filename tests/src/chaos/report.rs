@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::floating::Goal;
 use super::stats::{TargetCheck, figures as all_figures};
 use crate::history::Rule;
 use crate::invariants::CheckResult;
 
 /// The resource usage of an idle cluster: the maximum over its nodes.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct IdleUsage {
     /// CPU use as a percentage of one core.
     pub cpu_percent: f64,
@@ -18,7 +20,7 @@ pub struct IdleUsage {
 }
 
 /// The outcome of one scenario.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Outcome {
     /// The name of the scenario.
     pub name: String,
@@ -28,6 +30,8 @@ pub struct Outcome {
     pub takeovers: Vec<Duration>,
     /// How long each drain took.
     pub drains: Vec<Duration>,
+    /// For each fault or outside move, the time until mail left from the moved addresses again.
+    pub address_moves: Vec<(Goal, Duration)>,
     /// The time from restarting a damaged or interrupted node until the cluster was fully
     /// redundant.
     pub recovery: Option<Duration>,
@@ -45,6 +49,7 @@ impl Outcome {
             check: Err(String::new()),
             takeovers: Vec::new(),
             drains: Vec::new(),
+            address_moves: Vec::new(),
             recovery: None,
             idle: IdleUsage::default(),
             took: Duration::ZERO,
@@ -165,11 +170,9 @@ fn row(outcome: &Outcome) -> String {
         Err(why) => return format!("{name:40} FAILED {why}\n"),
     };
     let (figures, good) = (&judgement.counts, judgement.violations.is_empty());
-    let takeover = outcome
-        .takeovers
-        .iter()
-        .max()
-        .map_or(String::new(), |longest| format!("{} ms", longest.as_millis()));
+    let moves = outcome.address_moves.iter().map(|(_, took)| took);
+    let longest = outcome.takeovers.iter().chain(moves).max();
+    let takeover = longest.map_or(String::new(), |longest| format!("{} ms", longest.as_millis()));
     let recovery = outcome.recovery.map_or(String::new(), |took| format!("{took:.1?}"));
     let mut text = format!(
         "{name:40} {:6} {:8} {:9} {:7} {:6} {:4} {:9} {:9} {:>12} {takeover:>8} {recovery:>8}\n",
@@ -194,12 +197,14 @@ fn row(outcome: &Outcome) -> String {
 
 fn outcome(outcome: &Outcome) -> Value {
     let ms = |all: &[Duration]| all.iter().map(|d| millis(*d)).collect::<Vec<_>>();
+    let moves = outcome.address_moves.iter().map(|(_, took)| millis(*took));
     let mut value = json!({
         "name": outcome.name,
         "good": outcome.passed(),
         "took_ms": millis(outcome.took),
         "takeover_ms": ms(&outcome.takeovers),
         "drain_ms": ms(&outcome.drains),
+        "address_move_ms": moves.collect::<Vec<_>>(),
         "recovery_ms": outcome.recovery.map(millis),
         "idle": {"cpu_percent": outcome.idle.cpu_percent, "rss_mib": outcome.idle.rss_mib},
     });

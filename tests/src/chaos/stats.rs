@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use super::floating::Goal;
 use super::report::{IdleUsage, Outcome, quantile};
 use super::storage::Cell;
 use crate::invariants::{CheckResult, Invariant, RunCounts};
@@ -104,10 +105,19 @@ pub(super) fn figures(
         times.sort();
         times
     };
+    let moves = |name, goal: Goal| {
+        let all = outcomes.iter().flat_map(|outcome| &outcome.address_moves);
+        let mut times: Vec<_> = all.filter(|(of, _)| *of == goal).map(|(_, took)| *took).collect();
+        times.sort();
+        time(name, &times, 1.0, goal.time())
+    };
     vec![
         time("takeover after a kill, p50", takeovers, 0.5, TAKEOVER_P50),
         time("takeover after a kill, p99", takeovers, 0.99, TAKEOVER_P99),
         time("drain under load", drains, 1.0, DRAIN),
+        moves("failover of a floating address", Goal::Failover),
+        moves("failover of 1,000 floating addresses", Goal::ManyFailover),
+        moves("address moved by another program", Goal::OutsideMove),
         time("full redundancy after a storage fault", &recoveries(false), 1.0, RECOVERY),
         time("full redundancy, 100,000 queued messages", &recoveries(true), 1.0, RECOVERY),
         count("drains that refused mail beyond 421", drained, broken(Invariant::Drain), 0),

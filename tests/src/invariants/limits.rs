@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::{Invariant, RunCounts, Tolerance, Violation};
 use crate::history::{At, Connection, History, Limit, RcptAttempt, Rule};
 
 /// The peak value observed for a limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peak {
     /// The receiver's number, starting at 0.
     pub receiver: u8,

@@ -14,6 +14,7 @@ mod distance;
 mod duplicate_submissions;
 mod egress;
 mod events;
+mod floating;
 mod full_disks;
 mod history;
 mod load_balancer;

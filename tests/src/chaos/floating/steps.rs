@@ -1,0 +1,215 @@
+//! The steps in which Convoy moves addresses: faults and planned moves.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use tokio::time::sleep;
+
+use super::mail::home_addresses;
+use super::site::{FIRST, LISTENER_PORT, NODES, Site};
+use super::{Fault, Goal, Role, Step};
+use crate::node::eventually;
+
+/// The node to which addresses are moved on purpose.
+pub(super) const SECOND: u8 = 1;
+/// Long enough for the cluster to consider a node failed, or to move an address to it.
+const FLAP_TIME: Duration = Duration::from_secs(3);
+
+impl Site {
+    pub(super) async fn execute(&mut self, step: Step) -> Result<()> {
+        match step {
+            Step::Fail(fault, role) => self.fail(fault, role).await,
+            Step::Flap(times) => self.flap(times).await,
+            Step::Move => self.move_first_addresses().await,
+            Step::Drain => self.drain().await,
+            Step::Stop => self.stop().await,
+            Step::Undisturbed => self.check_undisturbed().await,
+            Step::CloudTrouble => self.cloud_trouble().await,
+            Step::ForbiddenAddress => self.forbidden_address().await,
+            Step::Conflict => self.conflict().await,
+            Step::Migrate => self.migrate().await,
+            Step::NonlocalBind => self.nonlocal_bind().await,
+            Step::OutsideMove => self.outside_move().await,
+            Step::Keepalived => self.keepalived().await,
+        }?;
+        let mut seen = self.watcher.seen();
+        seen.may_leave.clear();
+        seen.faulty = None;
+        Ok(())
+    }
+
+    /// Expects a node to lose its floating addresses, and returns them.
+    pub(super) fn expect_loss(&self, node: u8) -> Vec<IpAddr> {
+        let mut seen = self.watcher.seen();
+        let addresses = seen.floating_on(node);
+        seen.may_leave = addresses.iter().map(|address| (node, *address)).collect();
+        addresses
+    }
+
+    /// Runs `mtactl address move`, which moves the address's whole group.
+    pub(super) async fn move_address(&self, address: IpAddr, to: u8) -> Result<()> {
+        self.expect_move(address);
+        let arguments = ["address", "move", &address.to_string(), self.id(to)];
+        self.run.cluster.mtactl(to, &arguments).await?;
+        self.wait_for_owner(address, to).await
+    }
+
+    /// Expects the owner of an address to lose it, and any address of the same group.
+    pub(super) fn expect_move(&self, address: IpAddr) {
+        let mut seen = self.watcher.seen();
+        let Some(owner) = seen.owner(address) else { return };
+        let homes = NODES.map(home_addresses);
+        let is_in_group = |other: &IpAddr| match homes.iter().find(|home| home.contains(other)) {
+            Some(home) => home.contains(&address),
+            None => homes[0].contains(&address),
+        };
+        let group = seen.floating_on(owner).into_iter().filter(is_in_group);
+        seen.may_leave.extend(group.map(|address| (owner, address)));
+    }
+
+    pub(super) async fn wait_for_owner(&self, address: IpAddr, node: u8) -> Result<()> {
+        let what = format!("node {node} to have {address}");
+        self.watcher.until(&what, |seen| seen.owner(address) == Some(node)).await
+    }
+
+    /// Returns each address to the node on which it began, so that every node has some.
+    pub(super) async fn arrange(&self) -> Result<()> {
+        for node in NODES {
+            for address in home_addresses(node) {
+                let mut refusal = String::new();
+                // A node that has just returned is refused until it has reported its interfaces.
+                let moved = eventually("the move", async || {
+                    if self.watcher.seen().owner(address) == Some(node) {
+                        return Some(());
+                    }
+                    let moved = self.move_address(address, node).await;
+                    moved.map_err(|error| refusal = format!("{error:#}")).ok()
+                });
+                moved.await.with_context(|| format!("{address} to node {node}: {refusal}"))?;
+            }
+        }
+        self.check_addresses().await
+    }
+
+    async fn fail(&mut self, fault: Fault, role: Role) -> Result<()> {
+        self.arrange().await?;
+        let leader = if role == Role::Leader { FIRST } else { SECOND };
+        self.run.cluster.transfer("meta", leader).await?;
+        self.mail_flows().await?;
+        let addresses = self.expect_loss(FIRST);
+        let from = self.run.now();
+        self.begin(fault).await?;
+        let took = self.wait_for_takeover(&addresses).await?.saturating_sub(from);
+        let goal = self.setup.many.map_or(Goal::Failover, |_| Goal::ManyFailover);
+        self.watcher.note(&format!("mail leaves from all addresses again after {took:.2?}"));
+        self.times.push((goal, took));
+        self.submit_to_floating_listeners().await?;
+        self.check_addresses().await?;
+        self.end(fault).await?;
+        self.run.cluster.wait_healthy().await?;
+        self.mail_flows().await
+    }
+
+    pub(super) async fn begin(&mut self, fault: Fault) -> Result<()> {
+        self.watcher.note(&format!("{fault:?} begins"));
+        self.watcher.seen().faulty = Some(FIRST);
+        // Other nodes send through the faulty one, so its fault can affect any session.
+        self.run.begin_fault(&format!("{fault:?}"), None, fault == Fault::Freeze);
+        let cluster = &mut self.run.cluster;
+        match fault {
+            Fault::Kill => cluster.kill(FIRST).await.map(drop),
+            Fault::Freeze => cluster.pause(FIRST).map(drop),
+            Fault::Partition => cluster.topology.network()?.partition(&[FIRST], &NODES[1..]),
+        }
+    }
+
+    pub(super) async fn end(&mut self, fault: Fault) -> Result<()> {
+        self.watcher.note(&format!("{fault:?} ends"));
+        let cluster = &mut self.run.cluster;
+        match fault {
+            Fault::Kill => cluster.restart(FIRST).await,
+            Fault::Freeze => cluster.resume(FIRST),
+            Fault::Partition => cluster.topology.network()?.heal(),
+        }?;
+        self.run.end_faults();
+        Ok(())
+    }
+
+    /// Waits until other nodes have these addresses and mail has left from those that send any.
+    /// Returns when that was.
+    pub(super) async fn wait_for_takeover(&self, addresses: &[IpAddr]) -> Result<Duration> {
+        self.watcher
+            .until("other nodes to have the first node's addresses", |seen| {
+                addresses.iter().all(|address| seen.owner(*address).is_some_and(|n| n != FIRST))
+            })
+            .await?;
+        let mut done = self.run.now();
+        for source in self.routes.sources.iter().filter(|source| addresses.contains(source)) {
+            let left = self.watcher.seen().left.get(source).copied();
+            let left = left.with_context(|| format!("{source} never left its node"))?;
+            done = done.max(self.mail_from(*source, left).await?);
+        }
+        Ok(done)
+    }
+
+    async fn submit_to_floating_listeners(&mut self) -> Result<()> {
+        if !self.setup.floats {
+            return Ok(());
+        }
+        for address in home_addresses(FIRST) {
+            self.submit(self.single(address, SocketAddr::new(address, LISTENER_PORT))).await?;
+        }
+        Ok(())
+    }
+
+    /// The node has no address, but is the preferred one for some. The watcher reports any move.
+    async fn flap(&mut self, times: u8) -> Result<()> {
+        for _ in 0..times {
+            self.begin(Fault::Freeze).await?;
+            sleep(FLAP_TIME).await;
+            self.end(Fault::Freeze).await?;
+            self.run.cluster.wait_healthy().await?;
+            sleep(FLAP_TIME).await;
+        }
+        self.mail_flows().await
+    }
+
+    async fn move_first_addresses(&mut self) -> Result<()> {
+        self.arrange().await?;
+        for address in home_addresses(FIRST) {
+            self.move_address(address, SECOND).await?;
+        }
+        self.submit_to_floating_listeners().await?;
+        self.mail_flows().await
+    }
+
+    async fn drain(&mut self) -> Result<()> {
+        self.arrange().await?;
+        let addresses = self.expect_loss(FIRST);
+        self.run.cluster.mtactl(SECOND, &["cluster", "drain", self.id(FIRST)]).await?;
+        self.check_first_node_is_empty().await?;
+        self.wait_for_takeover(&addresses).await?;
+        self.submit_to_floating_listeners().await?;
+        self.run.cluster.mtactl(SECOND, &["cluster", "undrain", self.id(FIRST)]).await?;
+        self.run.cluster.wait_healthy().await
+    }
+
+    /// Asks the kernel, because the watcher may be behind.
+    async fn check_first_node_is_empty(&self) -> Result<()> {
+        let remaining = self.shell(FIRST, "ip -oneline address show deprecated").await?;
+        ensure!(remaining.is_empty(), "the node still has floating addresses:\n{remaining}");
+        Ok(())
+    }
+
+    async fn stop(&mut self) -> Result<()> {
+        self.arrange().await?;
+        let addresses = self.expect_loss(FIRST);
+        self.run.cluster.terminate(FIRST).await?;
+        self.check_first_node_is_empty().await?;
+        self.wait_for_takeover(&addresses).await?;
+        self.submit_to_floating_listeners().await?;
+        self.run.cluster.restart(FIRST).await?;
+        self.run.cluster.wait_healthy().await
+    }
+}
