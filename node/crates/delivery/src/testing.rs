@@ -74,6 +74,8 @@ pub(crate) struct FakeQueue {
     changed: Bell,
     woken: Bell,
     pub(crate) may_send: Mutex<bool>,
+    /// Makes `may_send` false while the next transaction is marked as in doubt.
+    pub(crate) loses_lease_in_journal: Mutex<bool>,
     /// The suppression lists and the cluster metadata.
     pub(crate) lists: Arc<FakeLists>,
     /// The number of commits that will fail with `LostLeadership` although this node stays leader.
@@ -109,6 +111,7 @@ impl FakeQueue {
             changed: Bell::new(),
             woken: Bell::new(),
             may_send: Mutex::new(true),
+            loses_lease_in_journal: Mutex::new(false),
             lists: FakeLists::new(),
             refusals: Mutex::new(0),
             panics: Mutex::new(false),
@@ -310,6 +313,9 @@ pub(crate) fn lane_page<'a>(
 
 impl TrackInDoubt for FakeQueue {
     fn begin(&self, dot: FinalDot) -> InDoubtHandle {
+        if std::mem::take(&mut *self.loses_lease_in_journal.lock()) {
+            *self.may_send.lock() = false;
+        }
         let mut state = self.state.lock();
         state.dots.push((dot, None));
         let in_doubt = state.dots.iter().filter(|(_, known)| known.is_none()).count();

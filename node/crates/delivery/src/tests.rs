@@ -507,6 +507,20 @@ async fn nothing_is_sent_while_the_node_may_not_send() {
 }
 
 #[actix_rt::test]
+async fn no_final_dot_follows_a_journal_write_that_outlasts_the_lease() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let site = Harness::start(&domain("x.example", &sink, ""));
+    *site.queue.loses_lease_in_journal.lock() = true;
+    site.queue.submit(Message::default());
+    while *site.queue.may_send.lock() {
+        tokio::task::yield_now().await;
+    }
+    *site.queue.may_send.lock() = true;
+    site.queue.until_empty().await;
+    assert_eq!((sink.connections(), sink.messages().len()), (2, 1));
+}
+
+#[actix_rt::test]
 async fn a_421_closes_the_connection_without_deferring_the_message() {
     let sink = Sink::start(Behaviour { closes_after: 2, ..Behaviour::default() }).await;
     let site = Harness::start(&domain("x.example", &sink, "max-smtp-out 1"));

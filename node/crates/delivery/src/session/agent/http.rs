@@ -166,7 +166,9 @@ async fn send(
     }
     // From here on the server may have the message, so the delivery is in doubt until its result is
     // committed.
-    let doubt = InDoubtTransaction::begin(session, batch.term, loaded);
+    let Some(doubt) = InDoubtTransaction::begin(session, batch.term, loaded) else {
+        return (BatchEnd::Lost, None);
+    };
     let path = path(&line);
     let mta = format!("{} ({})", to.url.host, line.remote.ip());
     transcript.write(LineKind::Command, &format!("<<< POST {}", to.url));

@@ -85,7 +85,10 @@ async fn deliver(session: &SessionContext, batch: &Batch) -> BatchEnd {
             ("file", file::deliver(&loaded, *format, destination, preserve_case).await)
         }
         DeliveryType::Pipe { command } => {
-            doubt = Some(InDoubtTransaction::begin(session, batch.term, &loaded));
+            doubt = InDoubtTransaction::begin(session, batch.term, &loaded);
+            if doubt.is_none() {
+                return BatchEnd::Lost;
+            }
             match pipe::deliver(session, batch, &loaded, command).await {
                 Some(outcomes) => ("pipe", outcomes),
                 None => return BatchEnd::Lost,

@@ -118,14 +118,20 @@ pub(crate) struct InDoubtTransaction {
 }
 
 impl InDoubtTransaction {
-    /// Marks the transaction as in doubt. Call this just before the final dot is sent.
-    pub(crate) fn begin(session: &SessionContext, term: u64, loaded: &LoadedBatch) -> Self {
+    /// Marks the transaction as in doubt. Call this just before the final dot is sent. Returns
+    /// `None` if the dot must not be sent: the mark is written to the disk, which can take so long
+    /// that another node has taken over.
+    pub(crate) fn begin(session: &SessionContext, term: u64, loaded: &LoadedBatch) -> Option<Self> {
         let recipients = loaded.waiting.iter().map(|w| (w.recipient, w.attempts)).collect();
         let locator = loaded.stored.locator;
         let dot = FinalDot { locator, term, at: Timestamp::now(), recipients };
         let doubts = Arc::clone(&session.shared.store.in_doubt);
         let ticket = doubts.begin(dot);
-        Self { doubts, ticket, known: false }
+        if !session.shared.store.source.may_send(locator.group, term) {
+            doubts.end(ticket, true);
+            return None;
+        }
+        Some(Self { doubts, ticket, known: false })
     }
 
     /// Ends the in-doubt state after the result has been committed.
