@@ -276,11 +276,14 @@ impl Driver {
             state.assigned = assigned_to(self.me.node, &applied);
         }
         state.reports.forget_silent(now);
+        let standing = self.cluster.borrow().members.get(&self.me.node).map(|me| me.standing);
+        // The removal of a member waits for its leases, even those that no other node can take.
+        let gives_up_all = state.is_ending || standing == Some(MemberLifecycle::Removing);
         let none = Addresses::new();
         let situation = Situation {
             config: &state.config,
             survey: &state.survey,
-            assigned: if state.is_ending { &none } else { &state.assigned.addresses },
+            assigned: if gives_up_all { &none } else { &state.assigned.addresses },
             reports: &state.reports,
             connections: &self.live,
         };
@@ -295,7 +298,6 @@ impl Driver {
             };
             state.counts[counter] += addresses.len() as u64;
         }
-        let standing = self.cluster.borrow().members.get(&self.me.node).map(|me| me.standing);
         let report = Report {
             is_drained: duty == Duty::Drained
                 || standing.is_some_and(|standing| standing != MemberLifecycle::Active),

@@ -15,11 +15,21 @@ use super::reports::{Report, Reports};
 /// How long an address that a node could take counts as moving. It allows for an election at the
 /// longest `cluster-election-timeout`.
 const MAX_MOVE: Duration = Duration::from_secs(15);
+/// The same while commands run for it. They may hang on one node after another.
+const MAX_MOVE_BY_COMMAND: Duration = Duration::from_secs(5 * 60);
+
+/// The time during which an address cannot be used on any node.
+#[derive(Clone, Copy, Debug)]
+struct Vacancy {
+    since: Instant,
+    /// Since when no node has run a command for it.
+    idle_since: Instant,
+}
 
 /// Remembers for how long no node has had an address.
 #[derive(Debug, Default)]
 pub(super) struct Locator {
-    vacant_since: BTreeMap<IpAddr, Instant>,
+    vacancies: BTreeMap<IpAddr, Vacancy>,
 }
 
 impl Locator {
@@ -32,13 +42,17 @@ impl Locator {
         reports: &Reports,
         assignments: &Assignments,
     ) -> View {
-        let was_vacant = std::mem::take(&mut self.vacant_since);
+        let was_vacant = std::mem::take(&mut self.vacancies);
         let status = |(address, group): (IpAddr, &Arc<str>)| {
             let assignment = assignments.get(&address);
             let state = reported(address, assignment, reports).unwrap_or_else(|| {
-                let since = was_vacant.get(&address).copied().unwrap_or(now);
-                self.vacant_since.insert(address, since);
-                vacant(address, assignment, reports, now.saturating_duration_since(since))
+                let new = Vacancy { since: now, idle_since: now };
+                let mut vacancy = was_vacant.get(&address).copied().unwrap_or(new);
+                if reports.iter().any(|(_, report)| report.in_command.contains(&address)) {
+                    vacancy.idle_since = now;
+                }
+                self.vacancies.insert(address, vacancy);
+                vacant(now, address, assignment, reports, vacancy)
             });
             let unchanged = previous.addresses.get(&address).filter(|old| old.state == state);
             let since = unchanged.map_or(time, |old| old.since);
@@ -69,23 +83,24 @@ fn reported(
             (&report.held, AddressState::Held(node)),
             (&*report.statics, AddressState::Static(node)),
             (&report.leaving, AddressState::Leaving(node)),
-            (&report.in_command, AddressState::Moving),
         ];
         states.into_iter().find_map(|(set, state)| set.contains(&address).then_some(state))
     })
 }
 
-/// The state of an address that no node has had for `time`. At first, reports may be missing.
+/// The state of an address that no node can use. At first, reports may be missing.
 fn vacant(
+    now: Instant,
     address: IpAddr,
     assignment: Option<&Assignment>,
     reports: &Reports,
-    time: Duration,
+    vacancy: Vacancy,
 ) -> AddressState {
     let can_return = assignment.is_none_or(|assignment| !assignment.is_static)
         && reports.iter().any(|(_, report)| report.candidate.contains(&address));
     let limit = if can_return { MAX_MOVE } else { SILENCE };
-    if time < limit { AddressState::Moving } else { AddressState::Unowned }
+    let is_expected = now < vacancy.idle_since + limit && now < vacancy.since + MAX_MOVE_BY_COMMAND;
+    if is_expected { AddressState::Moving } else { AddressState::Unowned }
 }
 
 #[cfg(test)]
@@ -105,7 +120,8 @@ mod tests {
             (["leaving", "held"], false, 60, Held(NodeId(2))),
             (["leaving", "candidate"], false, 60, Leaving(NodeId(1))),
             (["static", "static"], true, 60, Static(NodeId(2))),
-            (["", "command"], false, 600, Moving),
+            (["", "command"], false, 299, Moving),
+            (["candidate", "command"], false, 300, Unowned),
             (["", "candidate"], false, 14, Moving),
             (["", "candidate"], false, 15, Unowned),
             (["", ""], false, 1, Moving),

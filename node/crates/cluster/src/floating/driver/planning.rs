@@ -9,7 +9,7 @@ use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
 use convoy_config::ActiveConfigVersion;
 use convoy_state::floating::{MoveError, Mover};
-use convoy_state::meta::floating::Batch;
+use convoy_state::meta::floating::{Assignments, Batch};
 use convoy_state::meta::model::{ChangeOutcome, Member, MemberLifecycle};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
@@ -29,7 +29,13 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const ATTEMPTS: u32 = 4;
 
 /// What the planner knows about a member. `is_silent` applies if there is no report.
-fn node(member: &Member, report: Option<&Report>, is_silent: bool, digest: u32) -> Node {
+fn node(
+    (id, member): (&NodeId, &Member),
+    report: Option<&Report>,
+    is_silent: bool,
+    digest: u32,
+    assignments: &Assignments,
+) -> Node {
     let is_removing = member.standing == MemberLifecycle::Removing;
     let condition = match report {
         None if is_silent => Condition::Silent,
@@ -41,7 +47,13 @@ fn node(member: &Member, report: Option<&Report>, is_silent: bool, digest: u32) 
     };
     let static_addresses = match report {
         Some(report) => Arc::clone(&report.statics),
-        None if is_silent && !is_removing => Arc::new(member.egress_addresses.clone()),
+        None if is_silent && !is_removing => {
+            // The machine keeps its static addresses while `mtad` is down. Those that only
+            // listeners use are not among its source addresses.
+            let stored = assignments.iter().filter(|(_, one)| one.is_static && one.node == *id);
+            let stored = stored.map(|(address, _)| address);
+            Arc::new(stored.chain(&member.egress_addresses).copied().collect())
+        }
         None => Arc::default(),
     };
     Node {
@@ -51,6 +63,13 @@ fn node(member: &Member, report: Option<&Report>, is_silent: bool, digest: u32) 
         candidate_for: report.map(|report| Arc::clone(&report.candidate)).unwrap_or_default(),
         static_addresses,
     }
+}
+
+/// Whether a node that has `loaded` may plan while the shared configuration is at `version`. After
+/// refusing that version, it still plans for the addresses that it knows. If it knows none, it has
+/// no reports either, and would take every assignment for obsolete.
+const fn may_plan(loaded: &ActiveConfigVersion, version: u64, has_addresses: bool) -> bool {
+    loaded.version >= version || (loaded.tried >= version && has_addresses)
 }
 
 impl Driver {
@@ -65,8 +84,8 @@ impl Driver {
                     else => return,
                 }
             }
-            let tried = in_force.borrow().tried;
-            let is_planner = self.is_planner(tried);
+            let loaded = in_force.borrow().clone();
+            let is_planner = self.is_planner(&loaded);
             let batch = self.with_inputs(|planner, now, inputs, is_informed| {
                 planner.observe(now, inputs);
                 if is_planner && is_informed { planner.plan(now, inputs) } else { None }
@@ -80,11 +99,12 @@ impl Driver {
         }
     }
 
-    /// Whether this node leads `meta`, and has not yet to load the shared configuration.
-    fn is_planner(&self, tried_version: u64) -> bool {
+    /// Whether this node leads `meta` and has a configuration with which it may plan.
+    fn is_planner(&self, loaded: &ActiveConfigVersion) -> bool {
         let version = self.cluster.borrow().configuration.as_ref().map_or(0, |it| it.version);
-        tried_version >= version
-            && !self.deps.config.load().is_part
+        let config = self.deps.config.load();
+        may_plan(loaded, version, !config.floating.is_empty())
+            && !config.is_part
             && self.deps.meta.leader(GroupId::META) == Some(self.me.node)
     }
 
@@ -111,14 +131,10 @@ impl Driver {
             || has_listened
             || (contact.is_some() && members().all(|(id, _)| is_heard(id)));
         let nodes = members()
-            .map(|(id, member)| (*id, node(member, reports.get(*id), has_listened, *digest)))
+            .map(|it| (*it.0, node(it, reports.get(*it.0), has_listened, *digest, &assignments)))
             .collect();
-        decide(
-            planner,
-            now,
-            Inputs { config, nodes: &nodes, assignments: &assignments },
-            is_informed,
-        )
+        let inputs = Inputs { config, nodes: &nodes, assignments: &assignments };
+        decide(planner, now, inputs, is_informed)
     }
 
     /// Returns whether `meta` has applied the batch.
@@ -173,5 +189,40 @@ impl Mover for Driver {
 
     fn rebalance(&self) -> BoxFuture<'_, Result<BTreeMap<IpAddr, NodeId>, MoveError>> {
         Box::pin(self.change(|inputs| Ok(plan::rebalance(inputs))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_state::meta::floating::Assignment;
+
+    use super::super::super::protocol::Addresses;
+    use super::*;
+
+    #[test]
+    fn a_silent_member_keeps_its_static_addresses_until_it_is_being_removed() {
+        let [source, listener, leased, foreign] = [1, 2, 3, 4].map(|n| IpAddr::from([10, 0, 0, n]));
+        let on = |node, is_static| Assignment { is_static, ..Assignment::to(NodeId(node)) };
+        let assignments = [(listener, on(1, true)), (leased, on(1, false)), (foreign, on(2, true))];
+        let assignments = Assignments::from(assignments);
+        for (standing, expected) in [
+            (MemberLifecycle::Active, Addresses::from([source, listener])),
+            (MemberLifecycle::Removing, Addresses::new()),
+        ] {
+            let member =
+                Member { standing, egress_addresses: [source].into(), ..Member::default() };
+            let node = node((&NodeId(1), &member), None, true, 0, &assignments);
+            assert_eq!((node.condition, &*node.static_addresses), (Condition::Silent, &expected));
+        }
+    }
+
+    #[test]
+    fn a_leader_with_an_older_configuration_plans_only_for_addresses_that_it_keeps() {
+        let table =
+            [(5, 5, false, true), (4, 4, true, false), (4, 5, true, true), (4, 5, false, false)];
+        for (version, tried, has_addresses, expected) in table {
+            let loaded = ActiveConfigVersion { version, tried, refused: String::new() };
+            assert_eq!(may_plan(&loaded, 5, has_addresses), expected, "{version} {tried}");
+        }
     }
 }
