@@ -1,5 +1,6 @@
 //! Routing: which hosts to try, from which source address or proxy, and the TCP connection.
 
+mod address_waits;
 pub mod connection;
 pub mod departures;
 pub mod egress;
@@ -19,6 +20,7 @@ use convoy_http::oauth::AccessTokens;
 use convoy_http::post::HttpPoster;
 use parking_lot::Mutex;
 
+use self::address_waits::AddressWaits;
 use self::egress::Egress;
 use self::proxies::Proxies;
 
@@ -29,6 +31,7 @@ pub(crate) struct Routing {
     pub(crate) mx_cache: Arc<MxCache>,
     /// Locates source addresses and opens tunnels through other nodes.
     pub(crate) egress: Arc<dyn Egress>,
+    pub(crate) address_waits: AddressWaits,
     pub(crate) proxies: Proxies,
     /// The HTTP client for `type http-delivery`.
     pub(crate) http: HttpPoster,
@@ -50,6 +53,7 @@ impl Routing {
             resolver,
             mx_cache,
             egress,
+            address_waits: AddressWaits::default(),
             proxies: Proxies::default(),
             rotations: Mutex::default(),
         }
@@ -69,8 +73,9 @@ impl Routing {
         *rotation
     }
 
-    /// Drops the round-robin counters of virtual MTAs that are no longer configured.
+    /// Drops the round-robin counters and waits of virtual MTAs that are no longer configured.
     pub(crate) fn prune_rotations(&self, config: &Config) {
         self.rotations.lock().retain(|vmta, _| config.vmtas.contains_key(vmta));
+        self.address_waits.prune(config);
     }
 }

@@ -114,10 +114,13 @@ impl<'a> SourceSelector<'a> {
         }
         self.release_slots();
         let egress = &self.session.shared.routing.egress;
-        if let Some(source) = bad.address().filter(|source| egress.fails_over(*source)) {
+        let (has_others, is_last) = (self.remaining.len() > 1, self.failed + 1 >= ORIGINS_MAX);
+        if let Some(source) = bad.address().filter(|source| egress.fails_over(*source))
+            && (!has_others || is_last || should_wait(self.session))
+        {
             return Err(NoSource::Moving(source, reason));
         }
-        if self.remaining.len() > 1 || self.failed + 1 >= ORIGINS_MAX {
+        if has_others || is_last {
             return self.next(reason, connected).await;
         }
         self.failed += 1;
@@ -177,7 +180,7 @@ impl<'a> SourceSelector<'a> {
 
 /// The available origins for a connection to `to`, in round-robin order. The `preferred` address
 /// comes first. If the first address is moving, the connection waits for it, so that its share of
-/// the mail does not go to the others.
+/// the mail goes to the others only during a long move.
 pub(crate) fn origins<'a>(
     session: &SessionContext,
     sources: &'a [SourceHost],
@@ -191,12 +194,19 @@ pub(crate) fn origins<'a>(
     if let Some(position) = preferred.and_then(|address| origin::position(&left, address)) {
         left.make_contiguous()[..=position].rotate_right(1);
     }
-    if let Some(source) = left.front().filter(|first| first.is_moving).and_then(Origin::address) {
+    if let Some(source) = left.front().filter(|first| first.is_moving).and_then(Origin::address)
+        && (left.iter().all(|origin| origin.is_moving) || should_wait(session))
+    {
         let reason = format!("source address {source} is moving to another node");
         return Err(NoSource::Moving(source, reason));
     }
     left.retain(|origin| !origin.is_moving);
     Ok(left)
+}
+
+/// Whether a connection waits for a floating address although another address could be used.
+fn should_wait(session: &SessionContext) -> bool {
+    session.shared.routing.address_waits.should_wait(&session.queue.vmta, monotonic())
 }
 
 /// Whether the queue has a source address for connections to `to` that is not disabled.

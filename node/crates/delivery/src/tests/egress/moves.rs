@@ -97,6 +97,21 @@ async fn a_moving_address_keeps_its_turn_among_the_source_hosts() {
 }
 
 #[actix_rt::test]
+async fn the_other_source_hosts_are_used_during_a_long_move() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let site = Harness::with_floating(&sink, "max-msg-per-connection 1\n max-smtp-out 1", &[]);
+    site.cluster.put(3, &[1]);
+    let (waits, now) =
+        (&site.delivery.shared.routing.address_waits, convoy_base::clock::monotonic());
+    for ago_s in [15, 8, 0] {
+        waits.should_wait("v", now - Duration::from_secs(ago_s));
+    }
+    site.send().await;
+    site.send().await;
+    assert_eq!(site.history(), [0, 1].map(|_| (RecordType::Delivery, "127.0.0.3".to_owned())));
+}
+
+#[actix_rt::test]
 async fn a_dead_holder_that_is_still_listed_causes_no_deferral() {
     let sink = Sink::start(Behaviour::default()).await;
     let site = Harness::with_floating(&sink, "", &[3]);
