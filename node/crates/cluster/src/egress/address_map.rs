@@ -135,7 +135,9 @@ impl Inputs {
     /// disappears.
     fn remember(&mut self) {
         let members = &self.cluster.members;
-        let listed = members.iter().flat_map(|(node, member)| {
+        // A node that is down keeps its list, although its addresses may have moved on.
+        let up = members.iter().filter(|(node, _)| !self.down.contains(node));
+        let listed = up.flat_map(|(node, member)| {
             member.egress_addresses.iter().map(move |address| (*address, *node))
         });
         let held = self.floating.iter().filter_map(|(address, it)| Some((*address, it.node()?)));
