@@ -162,10 +162,12 @@ impl Reloader {
         Ok(findings)
     }
 
-    /// The diagnostics of a configuration that is only checked, with its effects on the tenants.
+    /// The diagnostics of a configuration that is only checked, with its effects on the tenants and
+    /// on the next start.
     pub(crate) fn findings(&self, checked: &Checked) -> Vec<proto::Diagnostic> {
         let of_tenants = checked.config.iter().flat_map(|config| self.tenant_warnings(config));
-        checked.diagnostics.iter().map(to_proto).chain(of_tenants).collect()
+        let of_listeners = checked.config.iter().flat_map(listener_warnings);
+        checked.diagnostics.iter().map(to_proto).chain(of_tenants).chain(of_listeners).collect()
     }
 
     /// Warns of the content filters that tenants use and the configuration lacks.
@@ -220,6 +222,19 @@ fn restart_needed(old: &Config, new: &Config) -> Vec<proto::Diagnostic> {
     .collect()
 }
 
+/// Warns of the listeners that would keep the node from starting, as one does whose address no
+/// longer floats.
+fn listener_warnings(config: &Config) -> Vec<proto::Diagnostic> {
+    let warning = |address| {
+        let text = format!(
+            "the node cannot start with the listener on {address}: its address is neither on this \
+             machine nor a floating-address"
+        );
+        general(proto::Severity::Warning, text)
+    };
+    versions::foreign_listeners(config).map(warning).collect()
+}
+
 /// A diagnostic that has no position in a file.
 fn general(severity: proto::Severity, text: String) -> proto::Diagnostic {
     proto::Diagnostic { severity: severity.into(), text, ..Default::default() }
@@ -245,6 +260,15 @@ fn to_proto(diagnostic: &Diagnostic) -> proto::Diagnostic {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_listener_whose_address_no_longer_floats_is_reported() {
+        let listeners = "smtp-listener 127.0.0.1:2525\nsmtp-listener 192.0.2.100:587\n";
+        let warnings = |text: &str| listener_warnings(&Config::from_text(text).unwrap());
+        assert!(warnings(&format!("{listeners}floating-address 192.0.2.100\n")).is_empty());
+        let found = warnings(listeners);
+        assert!(matches!(&found[..], [one] if one.text.contains("192.0.2.100:587")), "{found:?}");
+    }
 
     #[test]
     fn settings_that_need_a_restart_are_reported() {

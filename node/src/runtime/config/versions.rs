@@ -4,6 +4,7 @@
 //! file. Startup therefore first reads that file on its own. If the file is valid, or at least its
 //! node-local settings are, startup opens the store and then loads the complete configuration.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,16 +93,17 @@ pub(crate) async fn load_full_config(
         return Ok((config, ActiveConfigVersion::default()));
     };
     let known = newest_usable(&path, &cluster, active, &*queue).await?;
-    if cluster.members.len() < 2 || !has_foreign_listener(&known.0) {
+    if cluster.members.len() < 2 || foreign_listeners(&known.0).next().is_none() {
         return Ok(known);
     }
     Ok(catch_up(&path, &local, &credentials, &queue, active).await?.unwrap_or(known))
 }
 
-fn has_foreign_listener(config: &Config) -> bool {
+/// The listeners whose address is neither on this machine nor a floating address.
+pub(super) fn foreign_listeners(config: &Config) -> impl Iterator<Item = SocketAddr> {
     let smtp = config.listeners.iter().map(|listener| listener.address);
     let api = config.api.listeners.iter().map(|listener| listener.address);
-    smtp.chain(api).any(|address| is_foreign(address.ip(), config))
+    smtp.chain(api).filter(|address| is_foreign(address.ip(), config))
 }
 
 /// Waits for a version after `active` with which all listeners can be opened. A node that was down
@@ -125,7 +127,7 @@ async fn catch_up(
             if let Some(newer) = cluster.configuration.as_ref().filter(|it| it.version > active) {
                 active = newer.version;
                 let loaded = newest_usable(path, &cluster, active, &**queue).await.ok()?;
-                if !has_foreign_listener(&loaded.0) {
+                if foreign_listeners(&loaded.0).next().is_none() {
                     return Some(loaded);
                 }
             }
