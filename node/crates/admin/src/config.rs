@@ -1,6 +1,7 @@
 //! Admin commands for the shared configuration: push, history and diff.
 
 mod diff;
+pub mod floating;
 pub(crate) mod push;
 pub mod shared_files;
 pub(crate) mod versions;

@@ -106,12 +106,32 @@ fn check_referenced_files(loaded: Loaded, unwritable: Severity) -> Checked {
     diagnostics.extend(sealing_key::load(&mut config));
     diagnostics.extend(dsn_template::load(&mut config));
     diagnostics.extend(sink::check(&config));
+    diagnostics.extend(check_fixed_listeners(&config));
     diagnostics.extend(writable::check_own(&config.server, unwritable));
     diagnostics.extend(writable::check(&config, unwritable));
     let pickup = config.server.pickup.iter();
     diagnostics.extend(pickup.flat_map(|pickup| writable::check_pickup(pickup, unwritable)));
     let refused = diagnostics.iter().any(Diagnostic::is_error);
     Checked { config: (!refused).then_some(config), diagnostics }
+}
+
+/// An error for each listener that names a floating address but can only bind one of this machine.
+fn check_fixed_listeners(config: &Config) -> Vec<Diagnostic> {
+    let listeners = [
+        ("health-listener", config.server.health_listener),
+        ("dummy-smtp-ip", config.server.dummy_smtp.as_ref().map(|sink| sink.address)),
+    ];
+    let errors = listeners.into_iter().filter_map(|(directive, socket)| {
+        let address = socket?.ip();
+        config.floating.group_of(address).map(|_| Diagnostic {
+            severity: Severity::Error,
+            message: format!("{directive} cannot use {address}, which is a floating address"),
+            position: None,
+            width: 0,
+            help: Some("use an address of this node, or a wildcard address".to_owned()),
+        })
+    });
+    errors.collect()
 }
 
 /// Implements `mtad --check-config FILE [--shared FILE]`: prints every error and warning. Returns
@@ -183,4 +203,24 @@ pub(crate) async fn on_blocking_thread<T: Send + 'static>(
     tokio::task::spawn_blocking(read)
         .await
         .map_err(|error| Refusal::Failed(format!("cannot read the configuration: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_listeners_that_cannot_follow_a_floating_address_are_refused() {
+        for (lines, errors) in [
+            ("health-listener 192.0.2.100:8081", 1),
+            ("dummy-smtp-port 2526\ndummy-smtp-ip 192.0.2.100", 1),
+            ("health-listener 0.0.0.0:8081", 0),
+            ("health-listener 192.0.2.11:8081", 0),
+            ("smtp-listener 192.0.2.100:587", 0),
+        ] {
+            let text = format!("floating-address 192.0.2.100\n{lines}\n");
+            let found = check_fixed_listeners(&Config::from_text(&text).unwrap());
+            assert_eq!(found.len(), errors, "{lines}");
+        }
+    }
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use convoy_admin::config::floating::{USE_MEMBERS, member_conflicts, unknown_preferences};
 use convoy_admin::config::shared_files;
 use convoy_admin::objects::tenants::missing_filters;
 use convoy_admin::ports::Refusal;
@@ -167,7 +168,18 @@ impl Reloader {
     pub(crate) fn findings(&self, checked: &Checked) -> Vec<proto::Diagnostic> {
         let of_tenants = checked.config.iter().flat_map(|config| self.tenant_warnings(config));
         let of_listeners = checked.config.iter().flat_map(listener_warnings);
-        checked.diagnostics.iter().map(to_proto).chain(of_tenants).chain(of_listeners).collect()
+        let of_members = checked.config.iter().flat_map(|config| self.member_findings(config));
+        let of_files = checked.diagnostics.iter().map(to_proto);
+        of_files.chain(of_tenants).chain(of_listeners).chain(of_members).collect()
+    }
+
+    /// Compares the floating addresses with the members' addresses and names.
+    fn member_findings(&self, config: &Config) -> Vec<proto::Diagnostic> {
+        let cluster = self.queue.cluster().borrow().clone();
+        let conflicts = member_conflicts(&config.floating, &cluster).into_iter();
+        let unknown = unknown_preferences(&config.floating, &cluster)
+            .map(|text| general(proto::Severity::Warning, format!("{text}; {USE_MEMBERS}")));
+        conflicts.map(|text| general(proto::Severity::Error, text)).chain(unknown).collect()
     }
 
     /// Warns of the content filters that tenants use and the configuration lacks.

@@ -14,7 +14,7 @@ use convoy_schema::addresses::{
     AssignReply, AssignRequest, GroupAssignment, ListAddressesReply, ListAddressesRequest,
     RebalanceRequest,
 };
-use convoy_schema::admin::HealthFinding;
+use convoy_schema::admin::{HealthFinding, HealthLevel};
 use convoy_state::floating::{MoveError, Mover, View};
 use convoy_state::meta::model::Cluster;
 use tonic::{Request, Response, Status};
@@ -23,6 +23,7 @@ use self::survey::Survey;
 pub(crate) use self::survey::{Finding, listed};
 use super::members::known_cluster;
 use crate::actions::Action;
+use crate::config::floating::{USE_MEMBERS, unknown_preferences};
 use crate::ports::Ports;
 use crate::rpc::reply::Reply;
 
@@ -48,7 +49,8 @@ impl Service {
 impl Addresses for Service {
     async fn list(&self, _: Request<ListAddressesRequest>) -> Reply<ListAddressesReply> {
         let survey = survey(&self.ports);
-        let findings = survey.findings().into_iter().map(HealthFinding::from).collect();
+        let findings = survey.findings().into_iter().chain(preference_finding(&self.ports));
+        let findings = findings.map(HealthFinding::from).collect();
         Ok(Response::new(ListAddressesReply { ranges: survey.ranges(), findings }))
     }
 
@@ -66,6 +68,12 @@ impl Addresses for Service {
 /// The addresses that have no owner or would not fail over, the most severe first.
 pub(crate) fn findings(ports: &Ports) -> Vec<Finding> {
     survey(ports).findings()
+}
+
+/// The preferred nodes that are not members. They do not affect the health of the cluster.
+pub(crate) fn preference_finding(ports: &Ports) -> Option<Finding> {
+    let detail = unknown_preferences(&ports.runtime.config().floating, &ports.cluster.cluster())?;
+    Some(Finding { level: HealthLevel::Warning, detail, fix: USE_MEMBERS.to_owned() })
 }
 
 fn survey(ports: &Ports) -> Survey {
@@ -143,7 +151,13 @@ fn by_group(before: &View, assigned: &BTreeMap<IpAddr, NodeId>) -> Vec<GroupAssi
 /// The group that is called `target`, or that has the address `target`.
 fn find_group(floating: &Floating, target: &str) -> Result<Arc<AddressGroup>, Status> {
     floating.find(target).cloned().ok_or_else(|| {
+        let first = target.split_once(['-', '/']).map(|(first, _)| first.parse::<IpAddr>());
         let target = quoted(target);
+        if matches!(first, Some(Ok(_))) {
+            return Status::invalid_argument(format!(
+                "{target} is a range: name one address, which moves with its group, or a group"
+            ));
+        }
         Status::not_found(format!(
             "there is no floating address or group {target}: see `mtactl address list`"
         ))
@@ -181,6 +195,18 @@ mod tests {
         let refusal = find_group(&Floating::default(), &"é\n".repeat(9000)).unwrap_err();
         assert_eq!(refusal.code(), Code::NotFound);
         assert!(refusal.message().len() < 500 && !refusal.message().contains('\n'));
+    }
+
+    #[test]
+    fn a_range_is_refused_with_what_to_name_instead() {
+        for (target, expected) in [
+            ("192.0.2.1-192.0.2.4", Code::InvalidArgument),
+            ("2001:db8::/126", Code::InvalidArgument),
+            ("news-letters", Code::NotFound),
+        ] {
+            let refusal = find_group(&Floating::default(), target).unwrap_err();
+            assert_eq!(refusal.code(), expected, "{target}");
+        }
     }
 
     #[test]

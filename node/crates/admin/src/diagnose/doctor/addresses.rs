@@ -45,13 +45,14 @@ pub(super) async fn check_node(ports: &Ports) -> Vec<DoctorFinding> {
     })
 }
 
-/// The addresses that have no owner or would not fail over.
+/// The addresses that have no owner or would not fail over, and unknown preferred nodes.
 pub(super) fn check_cluster(ports: &Ports) -> Vec<DoctorFinding> {
     let graded = |Finding { level, detail, fix }| match level {
         HealthLevel::Ok | HealthLevel::Warning => Check::Addresses.warning(detail, fix),
         HealthLevel::Critical => Check::Addresses.error(detail, fix),
     };
-    addresses::findings(ports).into_iter().map(graded).collect()
+    let of_addresses = addresses::findings(ports).into_iter();
+    of_addresses.chain(addresses::preference_finding(ports)).map(graded).collect()
 }
 
 fn examine(
