@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use convoy_schema::admin::ActionsRequest;
+use convoy_schema::objects::Action as Logged;
 
 use super::*;
 use crate::meta::floating::{Assignment, Assignments, Batch, Reassignment};
@@ -37,7 +38,7 @@ impl Meta {
             previous: self.assignments().get(&address(text)).copied(),
             next: *next,
         };
-        Batch { changes: changes.iter().map(change).collect(), actions: vec![Action::default()] }
+        Batch { changes: changes.iter().map(change).collect(), actions: vec![Logged::default()] }
     }
 
     fn assign(&mut self, batch: &Batch) -> CommandResult {
