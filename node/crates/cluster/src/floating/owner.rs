@@ -274,14 +274,15 @@ impl Owner {
         }
         let possible = config.groups.iter().filter(|group| !obstacles.contains_key(&group.name));
         let candidate = possible.flat_map(|group| group.addresses.iter().copied()).collect();
-        let is_unleased = |address: &&IpAddr| {
+        // An address that is handed over keeps its connections, so it must never seem to be absent.
+        let is_unusable = |address: &&IpAddr| {
             self.tenures.get(*address).is_none_or(|tenure| {
-                tenure.stage == Stage::Removing
-                    || (tenure.stage == Stage::Acquiring && tenure.was_present)
+                let is_arriving = matches!(tenure.stage, Stage::Acquiring | Stage::Attaching);
+                tenure.stage == Stage::Removing || (is_arriving && tenure.was_present)
             })
         };
         let mut leaving = self.in_stage(Stage::is_closing);
-        leaving.extend(survey.present.iter().filter(is_unleased));
+        leaving.extend(survey.present.iter().filter(is_unusable));
         Report {
             held: self.in_stage(|stage| stage == Stage::Ready),
             leaving,

@@ -184,3 +184,15 @@ fn a_command_is_cancelled_when_the_lease_lapses_and_its_outcome_is_ignored() {
     bench.owner.job_ended(bench.now, &cancelled, Ok(()));
     assert_eq!(bench.run(1).in_command, bench.assigned);
 }
+
+#[test]
+fn an_address_that_is_handed_over_stays_on_its_node_while_the_command_runs() {
+    let mut bench = Bench::with_command();
+    bench.survey.present = [FIRST, SECOND].into();
+    let report = bench.run(3);
+    assert_eq!(report.in_command, [FIRST, SECOND, BYSTANDER].into());
+    assert_eq!(report.leaving, [FIRST, SECOND].into());
+    bench.end_job("pair", Ok(()));
+    let report = bench.run(1);
+    assert_eq!((report.held, report.leaving), ([FIRST, SECOND].into(), Addresses::new()));
+}
