@@ -55,7 +55,7 @@ pub struct Scenario {
 pub struct Setup {
     /// Whether these addresses float from the start. Otherwise they are static.
     pub floats: bool,
-    /// Additional floating addresses of the first node.
+    /// Additional floating addresses.
     pub many: Option<Many>,
     /// Whether `mtad` has no capabilities, and uses `mtad address-service`.
     pub is_unprivileged: bool,
@@ -74,11 +74,11 @@ impl Setup {
 /// A range of 1,000 floating addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Many {
-    /// IPv4 addresses in one group.
+    /// IPv4 addresses in one group, on the first node.
     Ipv4,
-    /// IPv6 addresses in one group.
+    /// IPv6 addresses without a group, spread over the nodes.
     Ipv6,
-    /// IPv4 addresses that are each a group of their own.
+    /// IPv4 addresses without a group, on the first node.
     Ungrouped,
 }
 
@@ -138,7 +138,7 @@ pub enum Step {
 pub enum Goal {
     /// From a fault of its owner.
     Failover,
-    /// From a fault of an owner of 1,000 addresses.
+    /// From a fault in a cluster with 1,000 addresses.
     ManyFailover,
     /// From a move by another program.
     OutsideMove,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::mail::{HOST, HOURLY_RECEIVER, ipv4, ipv6};
+use super::mail::{HOST, ipv4, ipv6};
 use super::site::{FIRST, NODES, STATIC, Site};
 use super::steps::SECOND;
 use super::{Goal, Machine};
@@ -89,8 +89,7 @@ impl Site {
             sent.extend(source.stop().await);
         }
         self.run.wait_for_rows(&sent, DELIVERY_TIMEOUT).await;
-        // The only mail that may still be queued is that under the hourly limit, which is not sent
-        // by the load.
+        // The only mail that may still be queued is the backlog, which is no part of the load.
         let history = History { queued: 0, ..self.run.history(sent).await? };
         let mut result = check_invariants(&history, Tolerance::default());
         result.violations.extend(check_results(&history));
@@ -120,18 +119,14 @@ impl Site {
         self.watcher.seen().late_renewal.clone().or(slow)
     }
 
-    /// Checks that mail left from its own addresses, and that moves did not reset a rate limit.
-    fn check_sources(&self, history: &History) -> Vec<Violation> {
+    /// Checks that mail left from its own addresses.
+    fn check_sources(&self, history: &History) -> Option<Violation> {
         let mut wrong = Vec::new();
         for transaction in &history.transactions {
             let recipients = transaction.recipients.iter().copied();
             wrong.extend(recipients.filter(|to| !self.routes.allows(*to, transaction.source)));
         }
-        let wrong = Violation::about(Invariant::SameAddress, "from another address", &wrong);
-        let hourly = history.tried.iter().filter(|tried| tried.receiver == HOURLY_RECEIVER).count();
-        let what = format!("{hourly} recipients were attempted, at a rate of two per hour");
-        let exceeded = (hourly > 2).then(|| Violation::new(Invariant::Limits, what));
-        wrong.into_iter().chain(exceeded).collect()
+        Violation::about(Invariant::SameAddress, "from another address", &wrong)
     }
 
     fn check_pool(&mut self) -> Result<()> {

@@ -23,9 +23,10 @@ pub(super) const COMMON: &str = "<source 0/0>\n process-x-virtual-mta yes\n</sou
     <acct-file deferrals.csv>\n records t, tq\n</acct-file>\n";
 /// The receivers' domains for IPv4 and IPv6: those of the load, and those that a step can stall.
 const DOMAINS: [&str; 4] = ["v4.example", "v6.example", "stalled4.example", "stalled6.example"];
-/// The domain to which the first address may send only one message during a run.
-pub(super) const HOURLY_DOMAIN: &str = "hourly.example";
-pub(super) const HOURLY_RECEIVER: u8 = 4;
+/// The domain to which the first address has a backlog, behind a limit of [`PER_MINUTE`].
+pub(super) const LIMITED_DOMAIN: &str = "limited.example";
+pub(super) const LIMITED_RECEIVER: u8 = 4;
+pub(super) const PER_MINUTE: u32 = 60;
 /// Messages per second on each route.
 const RATE: f64 = 1.5;
 const IDS_PER_ROUTE: u32 = 100_000;
@@ -53,12 +54,12 @@ pub(super) fn stalled_receiver(source: IpAddr) -> u8 {
 }
 
 impl Many {
-    /// The line of the configuration. `first_node` is the id of the node that gets the addresses.
+    /// The line of the configuration. `first_node` is the id of the first node.
     pub(super) fn directive(self, first_node: &str) -> String {
         const IPV4: &str = "198.18.4.1-198.18.7.232";
         match self {
             Self::Ipv4 => format!("floating-address {IPV4} group=g0\n"),
-            Self::Ipv6 => "floating-address 2001:db8::1:1-2001:db8::1:3e8 group=g0\n".to_owned(),
+            Self::Ipv6 => "floating-address 2001:db8::1:1-2001:db8::1:3e8\n".to_owned(),
             Self::Ungrouped => format!("floating-address {IPV4} prefer={first_node}\n"),
         }
     }
@@ -108,10 +109,10 @@ impl Routes {
         text += &format!("<virtual-mta-pool route{pool}>\n{members}</virtual-mta-pool>\n");
         for Receiver { domain, address, .. } in receivers {
             // The higher limit is never reached, but its shares must follow a move in time.
-            let rate = if domain == HOURLY_DOMAIN { "2/h" } else { "3000/m" };
+            let rate = if domain == LIMITED_DOMAIN { PER_MINUTE } else { 3000 };
             text += &format!(
                 "<domain {domain}>\n smtp-hosts [{}]:{}\n retry-after 10m\n \
-                 source-ip-max-msg-rate {}/32 {rate}\n</domain>\n",
+                 source-ip-max-msg-rate {}/32 {rate}/m\n</domain>\n",
                 address.ip(),
                 address.port(),
                 self.sources[0]
@@ -163,7 +164,8 @@ pub(super) fn delayed(least: u64, most: u64) -> ReceiverPolicy {
 /// Starts the receivers. They are slow enough for a move to meet transactions in flight.
 pub(super) async fn start_receivers(run: &mut TestRun) -> Result<()> {
     let hosts = [ipv4(HOST), ipv6(HOST)].into_iter().cycle();
-    for ((domain, host), number) in DOMAINS.into_iter().chain([HOURLY_DOMAIN]).zip(hosts).zip(0..) {
+    for ((domain, host), number) in DOMAINS.into_iter().chain([LIMITED_DOMAIN]).zip(hosts).zip(0..)
+    {
         let (log, policy) = (&run.receiver_log, delayed(200, 500));
         let receiver = Receiver::start(log, number, domain, host, Tls::NotOffered, policy).await?;
         run.receivers.push(receiver);

@@ -6,10 +6,7 @@ use super::Step::{
     CloudTrouble, Conflict, Drain, Fail, Flap, ForbiddenAddress, Keepalived, Migrate, Move,
     NonlocalBind, OutsideMove, Stop, Undisturbed,
 };
-use super::{Many, Scenario, Setup, Step};
-
-const EACH_FAULT: &[Step] =
-    &[Fail(Kill, Leader), Fail(Freeze, Follower), Fail(Partition, Follower)];
+use super::{Many, Scenario, Setup};
 
 /// All scenarios, in the order in which they start.
 pub const SCENARIOS: &[Scenario] = &[
@@ -41,13 +38,13 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "floating-many-ipv4",
         about: "each fault of the owner of a group of 1,000 IPv4 addresses",
         setup: Setup { many: Some(Many::Ipv4), ..Setup::FLOATING },
-        steps: EACH_FAULT,
+        steps: &[Fail(Kill, Leader), Fail(Freeze, Follower), Fail(Partition, Follower)],
     },
     Scenario {
         name: "floating-many-ipv6",
-        about: "each fault of the owner of a group of 1,000 IPv6 addresses",
+        about: "kill -9 of a node while 1,000 IPv6 addresses are spread over the cluster",
         setup: Setup { many: Some(Many::Ipv6), ..Setup::FLOATING },
-        steps: EACH_FAULT,
+        steps: &[Fail(Kill, Leader)],
     },
     Scenario {
         name: "floating-many-ungrouped",

@@ -8,12 +8,12 @@ use anyhow::{Context, Result, ensure};
 use tokio::process::{Child, Command};
 
 use super::command::{self, Cloud};
-use super::mail::{self, HOST, HOURLY_DOMAIN, HOURLY_RECEIVER, MANY, Routes};
+use super::mail::{self, HOST, LIMITED_DOMAIN, LIMITED_RECEIVER, MANY, PER_MINUTE, Routes};
 use super::mail::{home_addresses, ipv4, ipv6};
 use super::watcher::Watcher;
-use super::{Goal, Setup, shell};
+use super::{Goal, Setup, TIME_LIMIT, shell};
 use crate::client::submit;
-use crate::history::{At, Sent};
+use crate::history::{At, Limit, Rule, Sent};
 use crate::invariants::Violation;
 use crate::load::{Load, Source};
 use crate::network::Network;
@@ -135,19 +135,28 @@ impl Site {
 
     async fn start_mail(&mut self) -> Result<()> {
         let listeners = self.run.cluster.listeners();
-        for (n, listener) in listeners.iter().cycle().take(6).enumerate() {
-            let to = format!("user{n}@{HOURLY_DOMAIN}");
+        // One recipient for each second that a scenario may take.
+        let backlog: Vec<_> =
+            (0..TIME_LIMIT.as_secs()).map(|n| format!("{n}@{LIMITED_DOMAIN}")).collect();
+        let backlog: Vec<_> = backlog.iter().map(String::as_str).collect();
+        for (to, listener) in backlog.chunks(100).zip(listeners.iter().cycle()) {
             let text = "x-virtual-mta: route0\nSubject: x\n\nhello";
-            let accepted = async || submit(*listener, &[&to], text).await.ok();
+            let accepted = async || submit(*listener, to, text).await.ok();
             eventually("the node to accept mail", accepted).await?;
         }
+        let rule = Rule::Recipients(PER_MINUTE, Duration::from_secs(60));
+        self.run.limits.push(Limit { receiver: LIMITED_RECEIVER, source: None, rule });
         let loads = self.routes.loads(&listeners);
         self.sources = loads.into_iter().map(|load| self.run.send(load)).collect();
-        eventually("the first message under the hourly limit", async || {
-            self.run.receiver_log.first_accepted(At::ZERO, |t| t.receiver == HOURLY_RECEIVER)
-        })
-        .await?;
+        self.limited_mail_flows().await?;
         self.mail_flows().await
+    }
+
+    /// Waits for a new message of the backlog behind the rate limit.
+    pub(super) async fn limited_mail_flows(&self) -> Result<()> {
+        let (log, now) = (&self.run.receiver_log, self.run.now());
+        let next = async || log.first_accepted(now, |t| t.receiver == LIMITED_RECEIVER);
+        eventually("mail under the rate limit", next).await.map(drop)
     }
 
     /// The whole shared configuration.

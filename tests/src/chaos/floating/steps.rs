@@ -105,6 +105,7 @@ impl Site {
         self.watcher.note(&format!("mail leaves from all addresses again after {took:.2?}"));
         self.times.push((goal, took));
         self.submit_to_floating_listeners().await?;
+        self.limited_mail_flows().await?;
         self.check_addresses().await?;
         self.end(fault).await?;
         self.run.cluster.wait_healthy().await?;
@@ -148,7 +149,9 @@ impl Site {
         for source in self.routes.sources.iter().filter(|source| addresses.contains(source)) {
             let left = self.watcher.seen().left.get(source).copied();
             let left = left.with_context(|| format!("{source} never left its node"))?;
-            done = done.max(self.mail_from(*source, left).await?);
+            let arrived = self.mail_from(*source, left).await?;
+            self.watcher.note(&format!("mail from {source} arrived at {arrived:.2?}"));
+            done = done.max(arrived);
         }
         Ok(done)
     }
