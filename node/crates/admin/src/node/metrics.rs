@@ -739,7 +739,7 @@ mod tests {
             assert!(text.lines().any(|l| l == line), "{line} is missing in\n{text}");
         }
         let samples = text.lines().filter(|line| !line.starts_with('#')).count();
-        assert_eq!(samples, 131, "{text}");
+        assert_eq!(samples, 140, "{text}");
     }
 
     #[test]

@@ -48,7 +48,7 @@ impl Server {
         }
         let listener = socket2::Socket::new(socket2::Domain::UNIX, socket2::Type::STREAM, None)?;
         listener.bind(&socket2::SockAddr::unix(socket)?)?;
-        // Nobody can connect before `listen`, whatever the umask is.
+        // No client can connect before `listen`, whatever the umask is.
         fs::set_permissions(socket, Permissions::from_mode(0o660))?;
         listener.listen(64)?;
         Ok(Self { listener: listener.into(), networks, control })

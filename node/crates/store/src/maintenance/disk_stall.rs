@@ -47,7 +47,7 @@ pub(crate) fn spawn(queue: &Queue) -> JoinHandle<()> {
     tokio::spawn(async move {
         let Some(writes) = writes else { return };
         let probes = Arc::<WriteTimer>::default();
-        // A single node has nobody to hand over to.
+        // A single node has no other node to hand over to.
         let is_wanted =
             || cluster.borrow().members.len() > 1 && writes.is_idle_since(monotonic() - IDLE_AFTER);
         tokio::join!(detect(&health, &writes, &probes), probe(&reader, &probes, is_wanted));
