@@ -107,7 +107,8 @@ mod tests {
 
     #[test]
     fn joint_consensus_needs_a_majority_of_both_sets() {
-        let table: [(&[&[u64]], &[u64], bool); 6] = [
+        type Nodes = &'static [u64];
+        let table: [(&[Nodes], Nodes, bool); 6] = [
             (&[], &[1], false),
             (&[&[1]], &[1], true),
             (&[&[1, 2]], &[1, 3], false),
