@@ -28,8 +28,7 @@ async fn addresses_survive_a_kill_a_freeze_and_a_partition_with_one_owner() -> R
 }
 
 #[tokio::test]
-async fn an_unprivileged_cluster_migrates_and_moves_addresses_without_disturbing_mail() -> Result<()>
-{
+async fn an_unprivileged_cluster_migrates_and_moves_addresses_without_harm() -> Result<()> {
     let setup = Setup { is_unprivileged: true, has_command: true, ..Setup::STATIC };
     let steps = &[
         Step::Migrate,

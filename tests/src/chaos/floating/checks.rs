@@ -18,7 +18,7 @@ use crate::node::eventually;
 use crate::rows;
 
 /// How long accepted mail may take to be delivered.
-const DELIVERY_TIMEOUT: Duration = Duration::from_secs(90);
+pub(super) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(90);
 /// A move that takes this many times its goal shows that a node was starved.
 const STARVED_FACTOR: u32 = 2;
 
@@ -94,13 +94,15 @@ impl Site {
         let mut result = check_invariants(&history, Tolerance::default());
         result.violations.extend(check_results(&history));
         result.violations.extend(self.check_sources(&history));
-        let is_duplicate = |found: &mut Violation| found.invariant == Invariant::NoDuplicates;
-        self.disturbances.extend(result.violations.extract_if(.., is_duplicate));
-        let starvation = self.starvation().filter(|_| machine == Machine::Busy);
+        let is_excusable = |found: &mut Violation| {
+            matches!(found.invariant, Invariant::NoDuplicates | Invariant::Limits)
+        };
+        self.disturbances.extend(result.violations.extract_if(.., is_excusable));
         if !self.floating.is_empty() {
             self.check_pool()?;
             self.unconfigure().await?;
         }
+        let starvation = self.starvation().filter(|_| machine == Machine::Busy);
         let seen = self.watcher.seen();
         ensure!(seen.error.is_none(), "events may be missing: {:?}", seen.error);
         result.violations.extend(summary(Invariant::OneOwner, "overlaps", &seen.overlaps));

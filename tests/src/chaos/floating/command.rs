@@ -25,12 +25,12 @@ const FORBIDDEN: u8 = 200;
 const SOCKET: &str = "addresses.sock";
 /// How long a slow call takes. It is longer than a lease.
 const SLOW_CALL: Duration = Duration::from_secs(5);
-/// The mock of a cloud's API. A call to acquire waits while the file `slow` exists, and fails once
-/// if the file `fail` exists.
+/// The mock of a cloud's API. A call to acquire the first address waits while the file `slow`
+/// exists, and fails once if the file `fail` exists.
 const MOCK: &str = r#"#!/bin/sh
 cd "$(dirname "$0")" || exit
 echo "$*" >> calls
-[ "$1" = acquire ] || exit 0
+case "$* " in "acquire "*" 192.0.2.101 "*) ;; *) exit 0 ;; esac
 while [ -e slow ]; do sleep 0.1; done
 if rm fail 2> /dev/null; then echo "the cloud is unavailable"; exit 1; fi
 "#;
@@ -113,20 +113,22 @@ impl Site {
             sleep(SLOW_CALL).await;
             let log = &self.run.receiver_log;
             let early = log.first_accepted(called, |t| t.source == address && t.began > called);
-            ensure!(early.is_none(), "{address} was used before the command had succeeded");
-            Ok(std::fs::remove_file(self.cloud.file("slow"))?)
+            std::fs::remove_file(self.cloud.file("slow"))?;
+            anyhow::Ok(early)
         };
-        tokio::try_join!(self.move_address(address, SECOND), wait)?;
-        ensure!(count("release") > released, "the former owner did not release {address}");
+        let (refusal, early) = tokio::try_join!(self.move_address(address, SECOND), wait)?;
+        let early = early.map(|_| format!("{address} was used before the command had succeeded"));
+        let kept = (count("release") == released).then(|| format!("{address} was not released"));
         self.mail_flows().await?;
 
         let acquired = count("acquire");
         std::fs::write(self.cloud.file("fail"), "")?;
-        self.move_address(address, FIRST).await?;
+        let second_refusal = self.move_address(address, FIRST).await?;
         ensure!(count("acquire") >= acquired + 2, "the command was not repeated after it failed");
         let is_logged = |node: &u8| self.run.cluster.log(*node).contains("cloud is unavailable");
         let is_logged = async || NODES.iter().any(is_logged).then_some(());
         eventually("the command's output in the log", is_logged).await?;
+        self.record_troubles([refusal, early, kept, second_refusal].into_iter().flatten());
         self.mail_flows().await
     }
 

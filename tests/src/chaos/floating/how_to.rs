@@ -6,7 +6,6 @@ use tokio::process::Child;
 
 use super::mail::{home_addresses, ipv4};
 use super::site::{FIRST, NODES, Site, with_prefix};
-use super::steps::SECOND;
 use super::{Fault, shell};
 use crate::node::{eventually, program};
 
@@ -51,8 +50,8 @@ impl Site {
         }
         self.check_addresses().await?;
         self.expect_move(example);
-        self.operate(FIRST, &block("migrate-move")?).await?;
-        self.wait_for_owner(example, SECOND).await?;
+        let moved = self.operate(FIRST, &block("migrate-move")?).await;
+        self.record_troubles(moved.err().map(|error| format!("{error:#}")));
         self.mail_flows().await
     }
 

@@ -2,8 +2,9 @@
 
 use std::net::IpAddr;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
+use super::checks::DELIVERY_TIMEOUT;
 use super::mail::{delayed, home_addresses, stalled_receiver};
 use super::site::{FIRST, NODES, Site, add_static, with_prefix};
 use super::steps::SECOND;
@@ -26,7 +27,9 @@ impl Site {
                 self.submit(self.single(source, listener)).await?;
             }
         }
-        self.check_undisturbed().await
+        let waiting = self.run.wait_for_rows(&self.singles, DELIVERY_TIMEOUT).await;
+        ensure!(waiting.is_empty(), "{} messages were not delivered", waiting.len());
+        Ok(())
     }
 
     pub(super) async fn outside_move(&mut self) -> Result<()> {

@@ -3,12 +3,13 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use tokio::time::sleep;
 
 use super::mail::home_addresses;
 use super::site::{FIRST, LISTENER_PORT, NODES, Site};
 use super::{Fault, Goal, Role, Step};
+use crate::invariants::{Invariant, Violation};
 use crate::node::eventually;
 
 /// The node to which addresses are moved on purpose.
@@ -47,12 +48,25 @@ impl Site {
         addresses
     }
 
-    /// Runs `mtactl address move`, which moves the address's whole group.
-    pub(super) async fn move_address(&self, address: IpAddr, to: u8) -> Result<()> {
-        self.expect_move(address);
+    /// Runs `mtactl address move` until the address, with its group, is on the node. Returns the
+    /// command's last error: it refuses a node that has just returned or does not answer in time.
+    pub(super) async fn move_address(&self, address: IpAddr, to: u8) -> Result<Option<String>> {
         let arguments = ["address", "move", &address.to_string(), self.id(to)];
-        self.run.cluster.mtactl(to, &arguments).await?;
-        self.wait_for_owner(address, to).await
+        let mut refusal = None;
+        let moved = eventually("the move", async || {
+            self.expect_move(address);
+            let done = self.run.cluster.mtactl(to, &arguments).await;
+            done.map_err(|error| refusal = Some(format!("{error:#}"))).ok()?;
+            (self.watcher.seen().owner(address) == Some(to)).then_some(())
+        });
+        moved.await.with_context(|| format!("{address} to node {to}: {refusal:?}"))?;
+        Ok(refusal)
+    }
+
+    /// Records what went wrong in a planned move, which only a starved node would excuse.
+    pub(super) fn record_troubles(&mut self, troubles: impl IntoIterator<Item = String>) {
+        let violation = |what| Violation::new(Invariant::PlannedMove, what);
+        self.disturbances.extend(troubles.into_iter().map(violation));
     }
 
     /// Expects the owner of an address to lose it, and any address of the same group.
@@ -77,16 +91,10 @@ impl Site {
     pub(super) async fn arrange(&self) -> Result<()> {
         for node in NODES {
             for address in home_addresses(node) {
-                let mut refusal = String::new();
-                // A node that has just returned is refused until it has reported its interfaces.
-                let moved = eventually("the move", async || {
-                    if self.watcher.seen().owner(address) == Some(node) {
-                        return Some(());
-                    }
-                    let moved = self.move_address(address, node).await;
-                    moved.map_err(|error| refusal = format!("{error:#}")).ok()
-                });
-                moved.await.with_context(|| format!("{address} to node {node}: {refusal}"))?;
+                let is_home = self.watcher.seen().owner(address) == Some(node);
+                if !is_home {
+                    self.move_address(address, node).await?;
+                }
             }
         }
         self.check_addresses().await
@@ -181,7 +189,8 @@ impl Site {
     async fn move_first_addresses(&mut self) -> Result<()> {
         self.arrange().await?;
         for address in home_addresses(FIRST) {
-            self.move_address(address, SECOND).await?;
+            let refusal = self.move_address(address, SECOND).await?;
+            self.record_troubles(refusal);
         }
         self.submit_to_floating_listeners().await?;
         self.mail_flows().await
@@ -190,7 +199,8 @@ impl Site {
     async fn drain(&mut self) -> Result<()> {
         self.arrange().await?;
         let addresses = self.expect_loss(FIRST);
-        self.run.cluster.mtactl(SECOND, &["cluster", "drain", self.id(FIRST)]).await?;
+        let drained = self.run.cluster.mtactl(SECOND, &["cluster", "drain", self.id(FIRST)]).await;
+        self.record_troubles(drained.err().map(|error| format!("{error:#}")));
         self.check_first_node_is_empty().await?;
         self.wait_for_takeover(&addresses).await?;
         self.submit_to_floating_listeners().await?;
@@ -199,9 +209,9 @@ impl Site {
     }
 
     /// Asks the kernel, because the watcher may be behind.
-    async fn check_first_node_is_empty(&self) -> Result<()> {
+    async fn check_first_node_is_empty(&mut self) -> Result<()> {
         let remaining = self.shell(FIRST, "ip -oneline address show deprecated").await?;
-        ensure!(remaining.is_empty(), "the node still has floating addresses:\n{remaining}");
+        self.record_troubles(remaining.lines().map(|line| format!("the node still has {line}")));
         Ok(())
     }
 

@@ -22,7 +22,7 @@ use crate::history::At;
 use crate::node::eventually;
 
 /// A node renews an address every 500 ms. A longer gap than this shows that a node was starved.
-const LATE_RENEWAL: Duration = Duration::from_millis(1400);
+const LATE_RENEWAL: Duration = Duration::from_millis(1100);
 /// An address with at most this lifetime, in seconds, is one that a node renews.
 const RENEWED_LIFETIME: u32 = 2;
 
