@@ -75,8 +75,8 @@ fn a_batch_is_applied_once_and_as_a_whole() {
 
     let mut partly_stale = meta.batch(&[("192.0.2.2", to(1))]);
     partly_stale.changes.push(first.changes[0]);
-    let stranger = meta.batch(&[("192.0.2.2", to(1)), ("192.0.2.1", to(3))]);
-    for refused in [first, partly_stale, stranger] {
+    let non_member = meta.batch(&[("192.0.2.2", to(1)), ("192.0.2.1", to(3))]);
+    for refused in [first, partly_stale, non_member] {
         assert_eq!(meta.assign(&refused), CommandResult::Refused, "{refused:?}");
         assert_eq!((&meta.assignments(), &meta.state), (&assigned, &state));
     }
