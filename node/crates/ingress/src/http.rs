@@ -129,8 +129,10 @@ pub(crate) async fn serve(shared: Arc<IngressContext>, accepted: AcceptedConnect
     let mut address = AddressWatch::new(&shared, local.ip());
     let (number, peer, watched) = (shared.next_connection(), ends.client, Arc::clone(&slot));
     let session = Box::pin(async move {
+        slot.expect_input();
         let accepted = accept_tls(&shared, &listener, (number, peer), stream).await;
         let Some((stream, tls)) = accepted else { return };
+        slot.expect_input();
         let (local, listener) = (ends.local.ip().to_canonical(), current_listener);
         let last = Mutex::default();
         let caller = ApiConnection { shared, number, peer, local, listener, slot, tls, last };

@@ -12,6 +12,8 @@ use crate::clock::{Instant, monotonic};
 pub const GRACE: Duration = Duration::from_secs(2);
 /// The age from which an idle connection that has not logged in can be replaced by a newcomer.
 const LOGIN_TIME: Duration = Duration::from_secs(2);
+/// How long such a connection may keep the server waiting for its next command or request.
+const SILENCE: Duration = Duration::from_millis(250);
 /// How long a newcomer waits for a slot.
 const MAX_WAIT: Duration = Duration::from_secs(5);
 /// Maximum number of newcomers that wait without a promise.
@@ -77,7 +79,7 @@ impl Newcomer<'_> {
         self.request.is_promised()
     }
 
-    /// Revokes connections that have had the time to log in and have not, in favour of the
+    /// Revokes connections that have not logged in and are silent or out of time, in favour of the
     /// newcomers from this address.
     pub fn replace_idle(&self) {
         if let Some(cutoff) = monotonic().checked_sub(LOGIN_TIME) {
@@ -101,6 +103,9 @@ impl Newcomer<'_> {
     /// Waits for the slot for a few seconds. If too many newcomers wait, the earliest one of the
     /// address with most gives up.
     pub async fn slot_in_time(self) -> Option<Slot> {
+        if !self.is_promised() {
+            self.replace_idle();
+        }
         let seat = if self.is_promised() { None } else { Some(self.seat().await?) };
         let deadline = monotonic() + MAX_WAIT;
         while !self.is_ready_soon().await {
@@ -193,6 +198,27 @@ impl Slot {
             }
         };
         self.permit.set_use(state.usage);
+    }
+
+    /// Records that it is the client's turn to send. If the connection has not logged in, a
+    /// newcomer can replace it after a short silence.
+    pub fn expect_input(&self) {
+        let backdated = monotonic().checked_sub(LOGIN_TIME.saturating_sub(SILENCE));
+        self.set_anonymous_idle(backdated.map_or(self.opened, |since| since.min(self.opened)));
+    }
+
+    /// Ends the silence that [`Slot::expect_input`] began. The server's own delays, such as a
+    /// password check, count only against the time to log in.
+    pub fn received_input(&self) {
+        self.set_anonymous_idle(self.opened);
+    }
+
+    fn set_anonymous_idle(&self, since: Instant) {
+        let mut state = self.state();
+        if state.party.is_address() && matches!(state.usage, Use::Idle(old) if old != since) {
+            state.usage = Use::Idle(since);
+            self.permit.set_use(state.usage);
+        }
     }
 
     /// Begins a request that may be cut off.
@@ -301,6 +327,23 @@ mod tests {
         let served: Vec<_> = newcomers.iter().map(Option::is_some).collect();
         assert_eq!(served[..4], [false, false, false, true]);
         assert!(held >= LOGIN_TIME && !user.is_revoked());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_newcomer_replaces_a_silent_connection_at_once_and_spares_one_that_is_logging_in() {
+        let slots = Slots::new(3);
+        let [checked, talking, silent] = fill(&slots, &address(1)).await;
+        for slot in [&checked, &talking, &silent] {
+            slot.expect_input();
+        }
+        checked.received_input();
+        sleep(SILENCE).await;
+        talking.expect_input();
+        let (start, arrival) = (monotonic(), || slots.arrive(address(1)).slot_in_time());
+        let (_, first) = tokio::join!(hold(silent), arrival());
+        assert!(first.is_some() && monotonic() == start && !talking.is_revoked());
+        let (held, second) = tokio::join!(hold(talking), arrival());
+        assert!(second.is_some() && held >= SILENCE && !checked.is_revoked());
     }
 
     #[tokio::test(start_paused = true)]

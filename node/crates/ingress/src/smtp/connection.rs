@@ -356,6 +356,7 @@ impl Connection {
     /// shutdown of the node.
     async fn wait<S: ClientStream>(&mut self, stream: &mut S) -> Step {
         let is_busy = self.update_slot();
+        self.slot.expect_input();
         let room = MAX_BUFFERED_BYTES - self.input.len();
         let deadline = self.server.deadline();
         let is_amid_text = self.server.is_amid_text();
@@ -396,6 +397,7 @@ impl Connection {
                 }
             }
         }
+        self.slot.received_input();
         Step::Continue
     }
 
