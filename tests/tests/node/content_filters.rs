@@ -24,10 +24,10 @@ const GTUBE: &str = "JS*C4JDBQADN1.NSBN3*2IDNEN*GTUBE-STANDARD-ANTI-UBE-TEST-EMA
 const SECRET: &str = "whsec_UmVwbGFjZSB0aGlzIGV4YW1wbGUga2V5";
 
 /// A server and its workers; they are killed when it is dropped.
-struct Server(Child);
+pub(crate) struct Server(Child);
 
 impl Server {
-    fn start(command: &mut Command) -> Result<Self> {
+    pub(crate) fn start(command: &mut Command) -> Result<Self> {
         let child = command.stdin(Stdio::null()).process_group(0).spawn();
         Ok(Self(child.with_context(|| format!("cannot run {command:?}: `make test` installs it"))?))
     }
@@ -106,7 +106,7 @@ async fn send(node: &Node, to: &str, text: &str, expected: &str) -> Result<()> {
     Ok(())
 }
 
-async fn delivered(node: &Node, sink: &Sink, to: &str) -> Result<String> {
+pub(crate) async fn delivered(node: &Node, sink: &Sink, to: &str) -> Result<String> {
     node.row("d", to).await?;
     let message = sink.messages().into_iter().find(|one| one.recipients[0].contains(to));
     Ok(String::from_utf8(message.context("not received")?.data)?)

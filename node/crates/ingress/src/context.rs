@@ -303,6 +303,7 @@ impl IngressContext {
                 Err(reply) => Err(reply),
             },
             Ok(Some(chain)) => {
+                let chain = chain.with_session(passage.request.session.clone());
                 let fingerprint = (is_named && keyed.is_none()).then_some(fingerprint);
                 Box::pin(self.await_filters(chain, &reception, incoming, &lease, fingerprint)).await
             }

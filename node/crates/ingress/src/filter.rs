@@ -16,11 +16,12 @@ use convoy_message::Envelope;
 pub(crate) use self::admit::NotAdmitted;
 pub(crate) use self::chain::{Amendments, Chain, Scanned};
 use self::header::HeaderEdit;
+pub(crate) use self::milter::client::{SmtpDetails, TlsNames};
 pub(crate) use self::servers::FilterServers;
 
-/// The maximum size of a filter's answer: all its changes and its verdict.
+/// The maximum size of a hook's answer: all its changes and its verdict.
 pub const MAX_ANSWER_BYTES: usize = 64 * 1024;
-/// The maximum number of header changes in an answer.
+/// The maximum number of header changes in a hook's answer.
 const MAX_EDITS: usize = 256;
 /// A filter's explanation is truncated to this many characters.
 const MAX_REASON_CHARS: usize = 200;
@@ -66,8 +67,12 @@ pub struct Changes {
 
 impl Changes {
     fn edit(&mut self, edit: HeaderEdit) -> Result<(), Failure> {
-        if self.headers.len() == MAX_EDITS {
-            return Err(Failure::Invalid(format!("more than {MAX_EDITS} header changes")));
+        self.edit_within(MAX_EDITS, edit)
+    }
+
+    fn edit_within(&mut self, max_edits: usize, edit: HeaderEdit) -> Result<(), Failure> {
+        if self.headers.len() == max_edits {
+            return Err(Failure::Invalid(format!("more than {max_edits} header changes")));
         }
         self.headers.push(edit);
         Ok(())
@@ -92,8 +97,8 @@ pub enum Failure {
 }
 
 impl Failure {
-    fn oversized() -> Self {
-        Self::Invalid(format!("more than {MAX_ANSWER_BYTES} bytes"))
+    fn oversized(max_bytes: usize) -> Self {
+        Self::Invalid(format!("more than {max_bytes} bytes"))
     }
 }
 

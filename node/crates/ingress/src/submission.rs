@@ -48,7 +48,7 @@ use self::header_options::{dkim_options, require_tls};
 use self::msys_api::MsysApi;
 use self::report_processor::{Disposition, ProcessedReport};
 use self::vmta::{PoolRoundRobin, Selection, VmtaChoice};
-use crate::filter::Amendments;
+use crate::filter::{Amendments, SmtpDetails};
 use crate::http::personaliser::Personaliser;
 use crate::policy::sender_checks::CheckResults;
 use crate::tenants::{Tenants, rules};
@@ -85,7 +85,7 @@ pub(crate) struct ConnectionInfo {
     pub(crate) request: RequestOptions,
 }
 
-/// What a client's credential, and an HTTP or gRPC request, say about its messages.
+/// What a client's credential, and its session or request, say about its messages.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RequestOptions {
     pub(crate) tenant: Option<Arc<str>>,
@@ -96,6 +96,8 @@ pub(crate) struct RequestOptions {
     pub(crate) personaliser: Option<Arc<Personaliser>>,
     /// What the request attaches to the events of its messages.
     pub(crate) annotations: Option<Arc<annotation::RequestAnnotations>>,
+    /// What milters learn about an SMTP session.
+    pub(crate) session: Option<Arc<SmtpDetails>>,
 }
 
 /// The context in which one message is received.

@@ -35,6 +35,7 @@ use bytes::BytesMut;
 use convoy_base::clock::Instant;
 use convoy_config::model::logins::PasswordForms;
 use convoy_config::settings::SourceSettings;
+use convoy_message::address::split_path;
 
 pub use self::action::{
     Action, AuthResult, Conditions, Greeting, Identity, Incoming, LogLine, MessageOverrides,
@@ -45,7 +46,7 @@ use self::data_reader::Line;
 pub use self::gate::{Gate, ProposedMail};
 pub use self::limits::MAX_HEADER_BYTES;
 use self::state::{Login, MailState, Session, State};
-use crate::command::{self, CommandError, MailFrom};
+use crate::command::{self, Command, CommandError, MailFrom};
 use crate::merge::MergeCommand;
 use crate::reply::Reply;
 
@@ -321,6 +322,22 @@ impl Server {
         self.session.user()
     }
 
+    /// The parameters of the current transaction's `MAIL` or `XMRG`, as the client wrote them.
+    #[must_use]
+    pub fn mail_parameters(&self) -> Vec<String> {
+        const NAMES: [&str; 8] =
+            ["SIZE", "BODY", "SMTPUTF8", "RET", "ENVID", "AUTH", "REQUIRETLS", "VERP"];
+        // With lenient syntax, other words can follow the first word of the path.
+        let is_parameter = |word: &&str| {
+            let name = word.split_once('=').map_or(*word, |(name, _)| name);
+            NAMES.iter().any(|known| known.eq_ignore_ascii_case(name))
+        };
+        let line = String::from_utf8_lossy(&self.session.mail_line);
+        let parts = line.split_once(':').and_then(|(_, rest)| split_path(rest.trim_start()));
+        let words = parts.map_or("", |(_, parameters)| parameters).split_ascii_whitespace();
+        words.filter(is_parameter).map(str::to_owned).collect()
+    }
+
     /// The source settings for the client's current authentication state.
     #[must_use]
     pub fn settings(&self) -> &Arc<SourceSettings> {
@@ -374,15 +391,32 @@ impl Server {
                 self.log_received(line);
                 let more_follows = octets < input.len();
                 match merges.then(|| self.parse_merge_command(line)).flatten() {
-                    Some(Ok(command)) => self.execute_merge(now, mail_state, command, more_follows),
+                    Some(Ok(command)) => {
+                        if matches!(command, MergeCommand::Begin(_)) {
+                            self.keep_mail_line(&mail_state, line);
+                        }
+                        self.execute_merge(now, mail_state, command, more_follows);
+                    }
                     Some(Err(error)) => self.reject(now, mail_state, line, &error),
                     None => match self.parse_command(line) {
-                        Ok(command) => self.execute(now, mail_state, command, more_follows),
+                        Ok(command) => {
+                            if matches!(command, Command::Mail(_)) {
+                                self.keep_mail_line(&mail_state, line);
+                            }
+                            self.execute(now, mail_state, command, more_follows);
+                        }
                         Err(error) => self.reject(now, mail_state, line, &error),
                     },
                 }
                 octets
             }
+        }
+    }
+
+    /// Keeps a `MAIL` or `XMRG` command for [`Self::mail_parameters`], unless it is a nested one.
+    fn keep_mail_line(&mut self, mail_state: &MailState, line: &[u8]) {
+        if matches!(mail_state, MailState::Ungreeted | MailState::Idle(_)) {
+            line.clone_into(&mut self.session.mail_line);
         }
     }
 

@@ -55,7 +55,8 @@ pub(crate) fn decode_lenient(text: &str) -> Result<String, InvalidXtext> {
 
 /// Encodes the address of an `ORCPT` parameter. The type `utf-8` has its own escapes, `\x{HEX}`,
 /// which are valid with and without SMTPUTF8 (RFC 6533 3).
-pub(crate) fn encode_orcpt(kind: &str, address: &str) -> String {
+#[must_use]
+pub fn encode_orcpt(kind: &str, address: &str) -> String {
     if !kind.eq_ignore_ascii_case("utf-8") {
         return encode(address);
     }

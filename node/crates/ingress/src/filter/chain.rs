@@ -1,5 +1,6 @@
 //! Runs the filters of a submission in order, and turns their verdicts and failures into one result.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -7,17 +8,21 @@ use convoy_base::fair_share::Party;
 use convoy_base::id::MessageId;
 use convoy_config::model::content_filter::{ContentFilter, FilterServer, OnFailure};
 use convoy_config::settings::{Config, SourceSettings};
+use convoy_message::Origin;
 use convoy_message::headers::Headers;
 use convoy_schema::objects::Tenant;
 use convoy_smtp::reply::Reply;
 use convoy_state::format::Feature;
 use convoy_state::meta::directory::Entry;
 use convoy_state::model::Submission;
+use tokio::sync::OnceCell;
 use tracing::{info, warn};
 
 use super::header::{self, HeaderEdit};
-use super::{Changes, Failure, Message, Verdict, printable};
+use super::milter::client::Peer;
+use super::{Changes, Failure, Message, SmtpDetails, Verdict, printable};
 use crate::context::IngressContext;
+use crate::policy::sender_checks::ClientName;
 use crate::submission::vmta::{self, Selection, VmtaChoice};
 use crate::tenants::refusal::{Reason, Refusal};
 use crate::tenants::{Tenants, rules};
@@ -72,6 +77,9 @@ pub(crate) struct Chain {
     links: Vec<Link>,
     source: String,
     tenant: Option<Arc<Entry<Tenant>>>,
+    session: Option<Arc<SmtpDetails>>,
+    /// Looked up once for all messages, and only for milters.
+    client_name: OnceCell<ClientName>,
 }
 
 impl Chain {
@@ -101,7 +109,18 @@ impl Chain {
                 links.push(Link { filter: Arc::clone(filter), timeouts: AtomicU32::new(0) });
             }
         }
-        Ok((!links.is_empty()).then(|| Self { links, source: settings.name.clone(), tenant }))
+        Ok((!links.is_empty()).then(|| Self {
+            links,
+            source: settings.name.clone(),
+            tenant,
+            session: None,
+            client_name: OnceCell::new(),
+        }))
+    }
+
+    /// Adds the details of the SMTP session, if the submission has come by SMTP.
+    pub(crate) fn with_session(self, session: Option<Arc<SmtpDetails>>) -> Self {
+        Self { session, ..self }
     }
 
     /// The number of messages that every filter can scan at a time.
@@ -133,6 +152,7 @@ impl Chain {
         let body = &text[Headers::parse(text).body_offset()..];
         let first_vmta = envelope.recipients.first().map(|first| &first.queue.vmta);
         let selected = envelope.vmta_pool.as_ref().or(first_vmta).map_or("", String::as_str);
+        let peer = self.peer(shared, party, &envelope.origin).await;
         let mut amendments = Amendments::default();
         for link in &self.links {
             let header = &header::edited(text, &amendments.headers);
@@ -142,7 +162,7 @@ impl Chain {
             };
             let (source, host_name) = (&self.source, &config.server.host_name);
             let message = Message { envelope, header, body, source, vmta, host_name };
-            let answer = link.ask(shared, party, message).await;
+            let answer = link.ask(shared, party, message, peer).await;
             let answer = answer.and_then(|verdict| Ok((self.route(config, &verdict)?, verdict)));
             shared.filters.count(&link.filter, answer.as_ref().map(|(_, verdict)| verdict));
             match answer {
@@ -164,6 +184,20 @@ impl Chain {
             return Err(Reply::new(451, 3, 5, "message cannot be held, try again later"));
         }
         Ok(Scanned::Passed(amendments))
+    }
+
+    async fn peer(&self, shared: &IngressContext, party: &Party, origin: &Origin) -> Peer<'_> {
+        let is_milter = |link: &Link| matches!(link.filter.server, FilterServer::Milter(_));
+        if !self.links.iter().any(is_milter) {
+            return Peer::default();
+        }
+        let client = match origin {
+            Origin::Smtp { client, .. } | Origin::Api { client, .. } => *client,
+            Origin::Pickup { .. } | Origin::Internal => Ipv4Addr::LOCALHOST.into(),
+        };
+        let look_up = || Box::pin(shared.checks.client_name(client, party));
+        let name = self.client_name.get_or_init(look_up).await;
+        Peer { name: Some(name), session: self.session.as_deref() }
     }
 
     /// Looks up the virtual MTA or pool that a verdict names, among those of the tenant.
@@ -194,12 +228,13 @@ impl Link {
         shared: &IngressContext,
         party: &Party,
         message: Message<'_>,
+        peer: Peer<'_>,
     ) -> Result<Verdict, Failure> {
         if self.timeouts.load(Ordering::Relaxed) >= MAX_TIMEOUTS {
             return Err(Failure::TimedOut);
         }
         let has_tenants = shared.directory.count::<Tenant>() > 0;
-        let answer = shared.filters.ask(&self.filter, party, has_tenants, message).await;
+        let answer = shared.filters.ask(&self.filter, party, has_tenants, message, peer).await;
         if answer == Err(Failure::TimedOut) {
             self.timeouts.fetch_add(1, Ordering::Relaxed);
         } else {

@@ -117,7 +117,7 @@ pub fn verdict(HookResponse { status, body }: &HookResponse) -> Result<Verdict, 
         _ => return Err(Failure::Invalid(format!("HTTP status {status}"))),
     }
     if body.len() > MAX_ANSWER_BYTES {
-        return Err(Failure::oversized());
+        return Err(Failure::oversized(MAX_ANSWER_BYTES));
     }
     let json = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
     let Answer { action, reason, vmta, headers } = serde_json::from_slice(json)

@@ -3,19 +3,32 @@
 //! A session replays one complete SMTP transaction. Sendmail's `libmilter/mfdef.h` and `mfapi.h`
 //! define the protocol: a packet is a 32-bit length, a command byte and data.
 
+pub(super) mod client;
 mod commands;
 pub(super) mod connection;
+mod fields;
+mod macros;
 
 use bytes::{Buf as _, BytesMut};
+use convoy_smtp::server::MAX_HEADER_BYTES;
 
+use self::client::Peer;
 use self::commands::{CHUNK_BYTES, Commands, HEADER_LEADING_SPACE, Sent};
+use self::fields::LongFields;
 use super::header::{Field, HeaderEdit, checked_name};
-use super::{Changes, Failure, MAX_ANSWER_BYTES, Message, Verdict, printable};
+use super::{Changes, Failure, MAX_EDITS, Message, Verdict, printable};
 
+/// The maximum size of all replies. A milter can rewrite the largest header that is accepted.
+const MAX_REPLY_BYTES: usize = MAX_HEADER_BYTES;
+/// The maximum number of header changes. A milter needs one for each field that it removes.
+const MAX_MILTER_EDITS: usize = 4096;
+/// Applying a change takes a pass over the fields, so this limits the changes times the fields.
+const MAX_EDIT_STEPS: usize = MAX_MILTER_EDITS * 16_384;
 /// A milter selects the virtual MTA by adding this field, which is not stored.
 const VMTA_FIELD: &[u8] = b"x-virtual-mta";
 const REPLACE_BODY: u8 = b'b';
 const PROGRESS: u8 = b'p';
+const QUARANTINE: u8 = b'q';
 
 /// What the caller must do after it has sent the output.
 #[derive(Debug, PartialEq, Eq)]
@@ -49,11 +62,15 @@ pub struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    /// Starts a session on a new connection.
+    /// Starts a session on a new connection, for a submitter that only the envelope describes.
     #[must_use]
     pub fn new(message: Message<'a>) -> Self {
+        Self::for_peer(message, Peer::default(), LongFields::Whole)
+    }
+
+    fn for_peer(message: Message<'a>, peer: Peer<'a>, long_fields: LongFields) -> Self {
         Self {
-            commands: Commands::new(message),
+            commands: Commands::new(message, peer, long_fields),
             state: State::Sending,
             input: BytesMut::new(),
             skipping: 0,
@@ -61,6 +78,10 @@ impl<'a> Session<'a> {
             changes: Changes::default(),
             hold_reason: None,
         }
+    }
+
+    const fn has_sent_long_field(&self) -> bool {
+        self.commands.has_sent_long_field
     }
 
     /// Takes bytes from the milter.
@@ -102,8 +123,8 @@ impl<'a> Session<'a> {
             self.skipping = data_bytes;
             return Ok(Some((command, BytesMut::new())));
         }
-        if length > MAX_ANSWER_BYTES - self.answer_bytes {
-            return Err(Failure::oversized());
+        if length > MAX_REPLY_BYTES - self.answer_bytes {
+            return Err(Failure::oversized(MAX_REPLY_BYTES));
         }
         if self.input.len() < 5 + data_bytes {
             return Ok(None);
@@ -129,18 +150,34 @@ impl<'a> Session<'a> {
                 return Ok(Some(self.accept()));
             }
             (_, b'r') => return Ok(Some(Verdict::Reject(String::new()))),
-            (_, b't') => return Ok(Some(Verdict::Defer(String::new()))),
+            (_, b't') => return Ok(Some(self.temporary_failure())),
             (_, b'y') => return smtp_reply(data).map(Some),
-            (_, b'4' | b'f') => {
+            // The milter wants the client to get `421`.
+            (_, b'4') => return Ok(Some(Verdict::Defer(String::new()))),
+            (_, b'f') => {
                 return Err(Failure::Unavailable("the milter refused the connection".to_owned()));
             }
-            (Sent::EndOfMessage, _) => return self.on_modification(command, data).map(|()| None),
+            (_, QUARANTINE) => {
+                self.hold_reason = Some(printable(&text_of(data)));
+                return Ok(None);
+            }
+            (Sent::EndOfMessage, b'h' | b'i' | b'm') => return self.on_header(command, data),
+            (Sent::EndOfMessage, _) => return self.on_unsupported(command).map(|()| None),
             (Sent::Step, b'c') => {}
             (Sent::Step, b's') => self.commands.skip(),
             (Sent::Step, _) => return Err(unexpected(command)),
         }
         self.state = State::Sending;
         Ok(None)
+    }
+
+    /// A milter that fails without a reply of its own in the middle of a very long header has
+    /// reached its limit, as OpenDKIM does at 64 KiB. It would defer every retry too.
+    fn temporary_failure(&self) -> Verdict {
+        if self.commands.is_in_long_header() {
+            return Verdict::Reject("the header is too long for the filter".to_owned());
+        }
+        Verdict::Defer(String::new())
     }
 
     fn accept(&mut self) -> Verdict {
@@ -153,13 +190,8 @@ impl<'a> Session<'a> {
 
     /// A change that Convoy does not make holds the message, which thus is neither lost nor sent
     /// against the milter's decision.
-    fn on_modification(&mut self, command: u8, data: &[u8]) -> Result<(), Failure> {
+    fn on_unsupported(&mut self, command: u8) -> Result<(), Failure> {
         let unsupported = match command {
-            b'h' | b'i' | b'm' => return self.on_header(command, data),
-            b'q' => {
-                self.hold_reason = Some(printable(&text_of(data)));
-                return Ok(());
-            }
             REPLACE_BODY => "replace the body",
             b'+' | b'2' => "add a recipient",
             b'-' => "remove a recipient",
@@ -171,7 +203,9 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    fn on_header(&mut self, command: u8, mut data: &[u8]) -> Result<(), Failure> {
+    /// Records a change of the header. A field that the milter has seen in pieces can be neither
+    /// changed nor signed correctly, so such a change rejects the message.
+    fn on_header(&mut self, command: u8, mut data: &[u8]) -> Result<Option<Verdict>, Failure> {
         let index = match command {
             b'h' => usize::MAX,
             _ => data.try_get_u32().map_err(|_| malformed(command))? as usize,
@@ -184,17 +218,25 @@ impl<'a> Session<'a> {
         };
         if name.eq_ignore_ascii_case(VMTA_FIELD) && !value.is_empty() {
             self.changes.vmta = Some(text_of(value).trim().to_owned());
-            return Ok(());
+            return Ok(None);
         }
+        let fields = &self.commands.fields;
+        let changed = (command == b'm' && fields.is_split(name)).then_some(name);
+        if let Some(long) = changed.or_else(|| fields.split_and_signed(name, value)) {
+            let reason = format!("the field {} is too long for the filter", text_of(long));
+            return Ok(Some(Verdict::Reject(printable(&reason))));
+        }
+        let max_edits = MAX_EDIT_STEPS / fields.all.len().max(1);
         let space: &[u8] = if self.commands.has(HEADER_LEADING_SPACE) { b"" } else { b" " };
         let field = || Field::new(name, &[space, value].concat());
         // Only the position of a changed field counts from 1.
         let nth = index.saturating_sub(1);
-        self.changes.edit(match command {
+        let edit = match command {
             b'm' if value.is_empty() => HeaderEdit::Remove(nth, checked_name(name)?),
             b'm' => HeaderEdit::Replace(nth, field()?),
             _ => HeaderEdit::Insert(index, field()?),
-        })
+        };
+        self.changes.edit_within(max_edits.clamp(MAX_EDITS, MAX_MILTER_EDITS), edit).map(|()| None)
     }
 }
 

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::hook::{self, HookClient};
+use super::milter::client::Peer;
 use super::{Failure, Message, Verdict, milter};
 
 /// The metric label of each result of a scan.
@@ -41,6 +42,7 @@ impl FilterServers {
         party: &Party,
         has_tenants: bool,
         message: Message<'_>,
+        peer: Peer<'_>,
     ) -> Result<Verdict, Failure> {
         let pool = self.pool(filter, has_tenants);
         let waiting =
@@ -49,7 +51,7 @@ impl FilterServers {
         let asking = async {
             match &filter.server {
                 FilterServer::Milter(address) => {
-                    milter::connection::scan(address, &*self.resolver, message).await
+                    milter::connection::scan(address, &*self.resolver, message, peer).await
                 }
                 FilterServer::Hook(to) => {
                     let missing = || Failure::Unavailable("there is no HTTP client".to_owned());

@@ -4,6 +4,7 @@
 //! This module limits how many checks run concurrently and how long each may take. An unresponsive
 //! DNS server yields a temporary error, so mail is never lost.
 
+mod client_name;
 mod dns;
 
 use std::net::IpAddr;
@@ -11,10 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use convoy_base::clock::Timestamp;
+use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::fair_share::{Party, Policy, Pool};
 use convoy_config::settings::DnsCheck;
-use convoy_dns::{DnsError, Family, Resolve};
+use convoy_dns::{DnsError, Resolve};
 use convoy_mailauth::auth_results::{self, AuthCheckResult, MethodResult, Verdict};
 use convoy_mailauth::dkim::{self, Keys, Signature};
 use convoy_mailauth::spf::{self, SpfInput};
@@ -22,7 +23,10 @@ use convoy_message::address::Address;
 use convoy_message::headers::Headers;
 use convoy_smtp::reply::Reply;
 use convoy_smtp::server::{HEADROOM_BYTES, MAX_HEADER_BYTES, SenderClaim};
+use parking_lot::Mutex;
 
+pub(crate) use self::client_name::ClientName;
+use self::client_name::SilentAddresses;
 use self::dns::TracingResolver;
 use crate::admission::workers::Workers;
 
@@ -33,17 +37,19 @@ const MAX_CHECKS: u64 = 128;
 /// Timeout of a check, including the wait for a permit. A check that exceeds it yields a temporary
 /// error (RFC 7208 4.6.4).
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
-/// Maximum number of a client's PTR names that are resolved.
-const MAX_PTR_NAMES: usize = 10;
+/// Timeout of looking up a client's name for milters, including the wait for a permit.
+const NAME_TIMEOUT: Duration = Duration::from_secs(3);
 /// Messages up to this size are hashed on the connection's thread, which is quick enough not to
 /// delay other connections.
 const MAX_INLINE_HASH_BYTES: usize = 256 * 1024;
+const TOO_LONG: &str = "the DNS took too long";
 
 /// Runs the sender checks of a node.
 pub(crate) struct SenderChecks {
     resolver: Arc<dyn Resolve>,
     permits: Pool,
     timeout: Duration,
+    silent: Mutex<SilentAddresses>,
 }
 
 /// The results of the checks for one message.
@@ -99,7 +105,27 @@ impl SenderChecks {
     pub(crate) fn new(resolver: Arc<dyn Resolve>) -> Self {
         // A party whose lookups hang takes at most half of what the others leave.
         let permits = Pool::new(MAX_CHECKS, Policy::Headroom(1));
-        Self { resolver, permits, timeout: CHECK_TIMEOUT }
+        Self { resolver, permits, timeout: CHECK_TIMEOUT, silent: Mutex::default() }
+    }
+
+    /// Looks up the name that milters get for a client.
+    pub(crate) async fn client_name(&self, client: IpAddr, party: &Party) -> ClientName {
+        if let Some(name) = ClientName::of_localhost(client) {
+            return name;
+        }
+        let is_silent = self.silent.lock().contains(monotonic(), client);
+        if !is_silent {
+            let looking = async {
+                let _permit = self.permits.acquire(party, 1).await;
+                let mut look = TracingResolver::new(&*self.resolver, false);
+                ClientName::look_up(&mut look, client).await
+            };
+            if let Ok(name) = tokio::time::timeout(NAME_TIMEOUT, looking).await {
+                return name.sanitized();
+            }
+            self.silent.lock().insert(monotonic(), client);
+        }
+        ClientName::Undecided { pointer: None, why: TOO_LONG.to_owned() }
     }
 
     /// Runs the SPF and reverse DNS checks. Also returns the rejection reply if the message must be
@@ -217,7 +243,7 @@ impl SenderChecks {
             let _permit = self.permits.acquire(party, 1).await;
             check.await
         };
-        let late = || AuthCheckResult::new(Verdict::TempError, "the DNS took too long");
+        let late = || AuthCheckResult::new(Verdict::TempError, TOO_LONG);
         tokio::time::timeout(self.timeout, work).await.map_err(|_| late())
     }
 }
@@ -231,26 +257,14 @@ async fn spf(
     spf::evaluate(SpfInput::new(client, &claim.greeting, &claim.sender), max_voids, look).await
 }
 
-/// Forward-confirmed reverse DNS (RFC 8601 2.7.3).
 async fn iprev(look: &mut TracingResolver<'_>, client: IpAddr) -> AuthCheckResult {
-    let names = match look.names(client).await {
-        Ok(names) => names,
-        Err(DnsError::Temporary(why)) => return AuthCheckResult::new(Verdict::TempError, why),
-        Err(DnsError::NoSuchDomain | DnsError::NoRecords) => {
-            return AuthCheckResult::new(Verdict::PermError, "the address has no name");
+    match ClientName::look_up(look, client).await {
+        ClientName::Confirmed(_) => Verdict::Pass.into(),
+        ClientName::Unconfirmed(_) => {
+            AuthCheckResult::new(Verdict::Fail, "no name of the address leads back to it")
         }
-    };
-    let mut failure = None;
-    for name in names.into_iter().take(MAX_PTR_NAMES) {
-        match look.addresses(name, Family::of(&client)).await {
-            Ok(found) if found.contains(&client) => return Verdict::Pass.into(),
-            Err(DnsError::Temporary(why)) => failure = Some(why),
-            Ok(_) | Err(DnsError::NoSuchDomain | DnsError::NoRecords) => {}
-        }
-    }
-    match failure {
-        Some(why) => AuthCheckResult::new(Verdict::TempError, why),
-        None => AuthCheckResult::new(Verdict::Fail, "no name of the address leads back to it"),
+        ClientName::Missing => AuthCheckResult::new(Verdict::PermError, "the address has no name"),
+        ClientName::Undecided { why, .. } => AuthCheckResult::new(Verdict::TempError, why),
     }
 }
 

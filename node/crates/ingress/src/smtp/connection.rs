@@ -43,6 +43,7 @@ use crate::admission::ByteLease;
 use crate::admission::bytes::Class;
 use crate::admission::connections::ConnectionSlot;
 use crate::context::{IngressContext, Phase, Unconfirmed};
+use crate::filter::TlsNames;
 use crate::policy::auth::{self, StoredUser};
 use crate::policy::relay::RelayRules;
 use crate::policy::sender_checks::CheckResults;
@@ -107,7 +108,9 @@ struct Connection {
     current_listener: Arc<ArcSwap<ListenerState>>,
     number: u64,
     client: IpAddr,
+    client_port: u16,
     local: SocketAddr,
+    tls_names: TlsNames,
     /// Watches the socket's own address, which differs from `local` behind a proxy.
     address: AddressWatch,
     slot: Arc<ConnectionSlot>,
@@ -140,7 +143,7 @@ pub(crate) async fn serve(shared: Arc<IngressContext>, accepted: AcceptedConnect
     let mut connection = Connection::new(shared, place, ends, address, Arc::clone(&slot));
     let log = connection.server.settings().log_connections;
     let number = connection.number;
-    let Endpoints { client, local, proxy } = ends;
+    let Endpoints { client, local, proxy, .. } = ends;
     if log {
         let by = proxy.map(|proxy| format!(" by proxy {proxy}")).unwrap_or_default();
         info!("({number}) connection from {client}{by} on {local}");
@@ -174,7 +177,7 @@ impl Connection {
         address: AddressWatch,
         slot: Arc<ConnectionSlot>,
     ) -> Self {
-        let Endpoints { client, local, proxy: _ } = ends;
+        let Endpoints { client, client_port, local, proxy: _ } = ends;
         // Read the generation before the configuration, so that a reload between the two reads is
         // detected later.
         let generation = shared.generation();
@@ -185,7 +188,9 @@ impl Connection {
         Self {
             number: shared.next_connection(),
             client,
+            client_port,
             local,
+            tls_names: TlsNames::default(),
             address,
             slot,
             server: server.with_gate(shared.clone()),
@@ -452,12 +457,14 @@ impl Connection {
 
     /// Performs the TLS handshake. Returns `None` on failure, after which nothing may be sent on
     /// the connection.
-    async fn handshake(&self, stream: TcpStream) -> Option<(TlsStream<Socket>, Tls)> {
+    async fn handshake(&mut self, stream: TcpStream) -> Option<(TlsStream<Socket>, Tls)> {
         let setup = self.listener.tls.as_ref()?;
         let socket = BufReader::with_capacity(RECORD_BYTES, stream);
-        match tls_handshake::accept(&self.shared, &setup.config, self.client, socket).await {
+        let result = tls_handshake::accept(&self.shared, &setup.config, self.client, socket).await;
+        match result {
             Ok(stream) => {
-                let tls = self.tls_details(&stream)?;
+                let (tls, names) = self.tls_details(&stream)?;
+                self.tls_names = names;
                 let resumed = stream.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed);
                 self.shared.counters.record_handshake(&tls.protocol, &tls.cipher, resumed);
                 Some((stream, tls))
@@ -471,7 +478,7 @@ impl Connection {
         }
     }
 
-    fn tls_details(&self, stream: &TlsStream<Socket>) -> Option<Tls> {
+    fn tls_details(&self, stream: &TlsStream<Socket>) -> Option<(Tls, TlsNames)> {
         let setup = self.listener.tls.as_ref()?;
         let (_, connection) = stream.get_ref();
         let negotiated = Negotiated::of(connection)?;
@@ -499,13 +506,17 @@ impl Connection {
             info!("({}) tls:client certificate belongs to user {}", self.number, user.name);
         }
         let source = self.listener.settings.source.as_deref();
-        Some(Tls {
+        let (subject, issuer) =
+            first.filter(|_| verified).map(summary::common_names).unwrap_or_default();
+        let server = connection.server_name().map(str::to_owned);
+        let tls = Tls {
             protocol: negotiated.info.protocol,
             cipher: negotiated.info.cipher,
             client_certificate: judged.words.map(str::to_owned),
             certificate_user: user
                 .map(|user| auth::identity(&self.config, self.client, source, user)),
-        })
+        };
+        Some((tls, TlsNames { server, subject, issuer }))
     }
 }
 

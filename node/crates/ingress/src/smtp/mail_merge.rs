@@ -240,7 +240,8 @@ impl Merge<'_> {
         let copied: Vec<u64> = plan.copies.iter().map(|copy| plan.sizes[*copy]).collect();
         plan.sizes.extend(copied);
         let tenant = self.passage.request.tenant.as_deref();
-        plan.chain = Chain::of(self.config, &self.shared.tenants, tenant, &self.batch.settings)?;
+        let chain = Chain::of(self.config, &self.shared.tenants, tenant, &self.batch.settings)?;
+        plan.chain = chain.map(|chain| chain.with_session(self.passage.request.session.clone()));
         Ok(plan)
     }
 

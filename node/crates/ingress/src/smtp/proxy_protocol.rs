@@ -21,6 +21,7 @@ const PEEK_BYTES: usize = 512;
 pub(crate) struct Endpoints {
     /// The client's address.
     pub(crate) client: IpAddr,
+    pub(crate) client_port: u16,
     /// The address that the client connected to.
     pub(crate) local: SocketAddr,
     /// The proxy that reported these addresses, or `None` for a direct connection.
@@ -50,7 +51,7 @@ pub(crate) enum ProxyReadError {
 impl Endpoints {
     /// The endpoints of a direct connection, taken from the socket.
     pub(crate) fn from_socket(peer: SocketAddr, local: SocketAddr) -> Self {
-        Self { client: peer.ip().to_canonical(), local, proxy: None }
+        Self { client: peer.ip().to_canonical(), client_port: peer.port(), local, proxy: None }
     }
 
     /// Reads the PROXY header and returns its endpoints, or those of the socket if the header has

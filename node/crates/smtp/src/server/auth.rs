@@ -54,6 +54,17 @@ impl Server {
         self.password_forms = forms;
     }
 
+    /// The SASL mechanism with which the client has authenticated. A client that has only presented
+    /// its certificate counts as having used `EXTERNAL`.
+    #[must_use]
+    pub const fn auth_mechanism(&self) -> Option<&'static str> {
+        match self.session.login {
+            Login::Anonymous => None,
+            Login::Certificate(_) => Some(Mechanism::External.name()),
+            Login::Auth(_) => Some(self.session.mechanism),
+        }
+    }
+
     /// The mechanisms to list after `AUTH` in the `EHLO` reply. If there are none, the extension is
     /// not advertised.
     pub(super) fn offered_mechanisms(&self) -> Vec<&'static str> {
@@ -95,7 +106,9 @@ impl Server {
             self.send_error(reply);
             return self.await_command(now, MailState::Idle(greeting));
         }
-        let exchange = match Mechanism::ALL.into_iter().find(|m| m.name() == mechanism) {
+        let mechanism = Mechanism::ALL.into_iter().find(|m| m.name() == mechanism);
+        self.session.mechanism = mechanism.map_or("", Mechanism::name);
+        let exchange = match mechanism {
             Some(Mechanism::CramMd5) if initial.is_some() => {
                 self.send_error(Reply::new(501, 7, 0, "CRAM-MD5 takes no initial response"));
                 return self.await_command(now, MailState::Idle(greeting));

@@ -17,6 +17,10 @@ use crate::reply::Reply;
 pub(super) struct Session {
     pub(super) tls: Option<Tls>,
     pub(super) login: Login,
+    /// The mechanism of the latest AUTH exchange.
+    pub(super) mechanism: &'static str,
+    /// The `MAIL` or `XMRG` command that has opened the current transaction.
+    pub(super) mail_line: Vec<u8>,
     pub(super) abuse_counters: AbuseCounters,
     pub(super) suppression: ReplySuppression,
     /// The number of AUTH exchanges so far, which makes each challenge unique.
@@ -164,6 +168,8 @@ impl Session {
         Self {
             tls,
             login: Login::Anonymous,
+            mechanism: "",
+            mail_line: Vec::new(),
             abuse_counters: AbuseCounters::default(),
             suppression: ReplySuppression::default(),
             exchanges: 0,

@@ -111,6 +111,17 @@ fn name_text(name: &GeneralName<'_>) -> Option<String> {
     }
 }
 
+/// The last common name of a certificate's subject, and that of its issuer. A name with a control
+/// character is omitted.
+#[must_use]
+pub fn common_names(der: &CertificateDer<'_>) -> (Option<String>, Option<String>) {
+    let last = |name: &X509Name<'_>| {
+        let text = name.iter_common_name().last()?.as_str().ok()?;
+        (!text.contains(char::is_control)).then(|| text.to_owned())
+    };
+    parse(der).map(|found| (last(found.subject()), last(found.issuer()))).unwrap_or_default()
+}
+
 /// The last common name of the subject.
 pub(crate) fn common_name(certificate: &X509Certificate<'_>) -> Option<String> {
     let last = certificate.subject().iter_common_name().last()?;

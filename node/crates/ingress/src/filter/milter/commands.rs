@@ -1,29 +1,30 @@
 //! The commands that present a message to a milter, in order, without those that it has declined.
 
-use std::net::{IpAddr, Ipv4Addr};
 use std::ops::RangeInclusive;
 
 use bytes::Buf as _;
-use convoy_message::headers::Headers;
-use convoy_message::{Origin, TlsInfo};
+use convoy_message::{Notify, Recipient};
+use convoy_smtp::xtext;
 
+use super::client::{Client, Peer};
+use super::fields::{Fields, LongFields, MAX_DATA_BYTES, SentField};
+use super::macros::{Macros, Stage};
 use super::malformed;
 use crate::filter::{Failure, Message};
 
 /// The maximum size of a piece of the body.
-pub(super) const CHUNK_BYTES: usize = 65_535;
+pub(super) const CHUNK_BYTES: usize = MAX_DATA_BYTES;
 
 const VERSIONS: RangeInclusive<u32> = 2..=6;
 /// The first version with the `DATA` command.
 const DATA_VERSION: u32 = 4;
 /// Every modification is offered, because libmilter gives up if one that its filter might use is
-/// missing. The choice of macros is not offered.
-const OFFERED_ACTIONS: u32 = 0xff;
+/// missing. So is the choice of macros.
+const OFFERED_ACTIONS: u32 = 0x1ff;
 /// All protocol flags of version 6 (`SMFIP_…`).
 const OFFERED_FLAGS: u32 = 0x1f_ffff;
 /// Header values include the space after the colon.
 pub(super) const HEADER_LEADING_SPACE: u32 = 0x10_0000;
-const NO_DATA: u32 = 0x200;
 
 /// A command that the milter answers.
 #[derive(Clone, Copy)]
@@ -58,47 +59,39 @@ impl Step {
             Self::Helo => (b'H', 0x2, 0x2000),
             Self::Mail => (b'M', 0x4, 0x4000),
             Self::Rcpt(_) => (b'R', 0x8, 0x8000),
-            Self::Data => (b'T', NO_DATA, 0x1_0000),
+            Self::Data => (b'T', 0x200, 0x1_0000),
             Self::Header(_) => (b'L', 0x20, 0x80),
             Self::EndOfHeader => (b'N', 0x40, 0x4_0000),
             Self::Body(_) => (b'B', 0x10, 0x8_0000),
             Self::EndOfMessage => (b'E', 0, 0),
         }
     }
-}
 
-/// The submitter, described as an SMTP client.
-struct Client<'a> {
-    address: IpAddr,
-    helo: &'a str,
-    user: Option<&'a str>,
-    tls: Option<&'a TlsInfo>,
-}
-
-impl<'a> Client<'a> {
-    fn of(message: &Message<'a>) -> Self {
-        let (envelope, helo) = (message.envelope, message.host_name);
-        match &envelope.origin {
-            Origin::Smtp { helo, client, user, tls, .. } => {
-                Self { address: *client, helo, user: user.as_deref(), tls: tls.as_ref() }
-            }
-            // Milters take mail without a user for inbound mail, but this client has shown a key.
-            Origin::Api { client, tls, .. } => {
-                let user = envelope.tenant.as_deref().or(Some(message.source));
-                Self { address: *client, helo, user, tls: tls.as_ref() }
-            }
-            Origin::Pickup { .. } | Origin::Internal => {
-                Self { address: Ipv4Addr::LOCALHOST.into(), helo, user: None, tls: None }
-            }
-        }
+    /// The stage whose macros precede the command.
+    const fn stage(self) -> Option<Stage> {
+        Some(match self {
+            Self::Options => return None,
+            Self::Connect => Stage::Connect,
+            Self::Helo => Stage::Helo,
+            Self::Mail => Stage::Mail,
+            Self::Rcpt(_) => Stage::Rcpt,
+            Self::Data => Stage::Data,
+            Self::Header(_) | Self::EndOfHeader => Stage::EndOfHeader,
+            Self::Body(_) | Self::EndOfMessage => Stage::EndOfMessage,
+        })
     }
 }
 
 pub(super) struct Commands<'a> {
     message: Message<'a>,
     client: Client<'a>,
-    /// Each header field, and the offset of its colon.
-    fields: Vec<(&'a [u8], usize)>,
+    macros: Macros<'a>,
+    pub(super) fields: Fields<'a>,
+    /// Whether a packet has exceeded [`MAX_DATA_BYTES`].
+    pub(super) has_sent_long_field: bool,
+    /// The size of the fields that have been sent.
+    header_bytes: usize,
+    version: u32,
     /// The protocol flags that the milter has chosen.
     flags: u32,
     next: Step,
@@ -106,10 +99,25 @@ pub(super) struct Commands<'a> {
 }
 
 impl<'a> Commands<'a> {
-    pub(super) fn new(message: Message<'a>) -> Self {
-        let (client, fields) =
-            (Client::of(&message), Headers::parse(message.header).fields().collect());
-        Self { message, client, fields, flags: 0, next: Step::Options, previous: Step::Options }
+    pub(super) fn new(message: Message<'a>, peer: Peer<'a>, long_fields: LongFields) -> Self {
+        let client = Client::of(&message, peer);
+        Self {
+            message,
+            client,
+            macros: Macros::new(message, client),
+            fields: Fields::new(message.header, long_fields),
+            has_sent_long_field: false,
+            header_bytes: 0,
+            version: *VERSIONS.end(),
+            flags: 0,
+            next: Step::Options,
+            previous: Step::Options,
+        }
+    }
+
+    /// Whether the last command was a field, and the fields so far exceed 64 KiB.
+    pub(super) const fn is_in_long_header(&self) -> bool {
+        matches!(self.previous, Step::Header(_)) && self.header_bytes > MAX_DATA_BYTES
     }
 
     pub(super) const fn has(&self, flag: u32) -> bool {
@@ -124,8 +132,8 @@ impl<'a> Commands<'a> {
         if !VERSIONS.contains(&version) {
             return Err(Failure::Invalid(format!("protocol version {version} is not supported")));
         }
-        self.flags = if version < DATA_VERSION { flags | NO_DATA } else { flags };
-        Ok(())
+        (self.version, self.flags) = (version, flags);
+        self.macros.request(data)
     }
 
     /// Omits the remaining commands of the kind that was just sent.
@@ -143,8 +151,23 @@ impl<'a> Commands<'a> {
         let step = self.next;
         (self.previous, self.next) = (step, self.after(step));
         let (command, declined, no_reply) = step.codes();
+        let is_declined = self.has(declined);
+        match step {
+            Step::Data if self.version < DATA_VERSION => return None,
+            Step::Header(_) | Step::EndOfHeader | Step::Body(_) if is_declined => return None,
+            Step::Rcpt(at) => {
+                self.macros.recipient = Some(&self.message.envelope.recipients[at].address);
+            }
+            Step::Header(at) => {
+                let bytes = self.fields.all[at].data_bytes();
+                self.header_bytes += bytes;
+                self.has_sent_long_field |= bytes > MAX_DATA_BYTES;
+            }
+            _ => {}
+        }
+        // A milter gets the macros of an SMTP command even if it has declined the command.
         self.write_macros(step, output);
-        if self.has(declined) {
+        if is_declined {
             return None;
         }
         packet(output, command, |data| self.write_data(step, data));
@@ -158,7 +181,8 @@ impl<'a> Commands<'a> {
     fn after(&self, step: Step) -> Step {
         let recipients = self.message.envelope.recipients.len();
         let rcpt = |at| if at < recipients { Step::Rcpt(at) } else { Step::Data };
-        let header = |at| if at < self.fields.len() { Step::Header(at) } else { Step::EndOfHeader };
+        let fields = self.fields.all.len();
+        let header = |at| if at < fields { Step::Header(at) } else { Step::EndOfHeader };
         let body =
             |at| if at < self.message.body.len() { Step::Body(at) } else { Step::EndOfMessage };
         match step {
@@ -184,71 +208,65 @@ impl<'a> Commands<'a> {
             }
             Step::Connect => {
                 let address = self.client.address;
-                put_string(data, format!("[{address}]"));
-                // The client's port is not known.
-                data.extend([if address.is_ipv4() { b'4' } else { b'6' }, 0, 0]);
+                let name = self.client.name.confirmed();
+                put_string(data, name.map_or_else(|| format!("[{address}]"), str::to_owned));
+                data.push(if address.is_ipv4() { b'4' } else { b'6' });
+                data.extend(self.client.port().to_be_bytes());
                 put_string(data, address.to_string());
             }
             Step::Helo => put_string(data, self.client.helo),
-            Step::Mail => put_string(data, format!("<{}>", self.sender())),
-            Step::Rcpt(at) => put_string(data, format!("<{}>", envelope.recipients[at].address)),
-            Step::Header(at) => self.write_field(self.fields[at], data),
+            Step::Mail => {
+                let sender = envelope.sender.address().map(ToString::to_string);
+                put_string(data, format!("<{}>", sender.unwrap_or_default()));
+                for parameter in self.client.mail_parameters() {
+                    put_string(data, parameter);
+                }
+            }
+            Step::Rcpt(at) => write_recipient(&envelope.recipients[at], data),
+            Step::Header(at) => self.write_field(self.fields.all[at], data),
             Step::Body(at) => data.extend_from_slice(&body[at..body.len().min(at + CHUNK_BYTES)]),
             Step::Data | Step::EndOfHeader | Step::EndOfMessage => {}
         }
     }
 
-    fn sender(&self) -> String {
-        self.message.envelope.sender.address().map(ToString::to_string).unwrap_or_default()
-    }
-
     /// Milters expect folds to be a bare LF.
-    fn write_field(&self, (field, colon): (&[u8], usize), data: &mut Vec<u8>) {
-        let mut value = &field[colon + 1..];
-        value = value.strip_suffix(b"\r\n").unwrap_or(value);
+    fn write_field(&self, SentField { name, mut value }: SentField<'_>, data: &mut Vec<u8>) {
         if !self.has(HEADER_LEADING_SPACE) {
             value = value.strip_prefix(b" ").unwrap_or(value);
         }
         let is_fold = |at: &usize| value[*at..].starts_with(b"\r\n");
         let value: Vec<u8> =
             (0..value.len()).filter(|at| !is_fold(at)).map(|at| value[at]).collect();
-        put_string(data, field[..colon].trim_ascii_end());
+        put_string(data, name);
         put_string(data, value);
     }
 
-    /// A milter gets the macros of a command even if it has declined the command.
     fn write_macros(&self, step: Step, output: &mut Vec<u8>) {
-        let Message { envelope, source, vmta, host_name, .. } = self.message;
-        let Client { address, user, tls, .. } = self.client;
-        let mut write = |macros: &[(&str, Option<&str>)]| {
-            packet(output, b'D', |data| {
-                data.push(step.codes().0);
-                for (name, value) in macros.iter().filter_map(|(name, it)| Some((name, (*it)?))) {
-                    put_string(data, name);
-                    put_string(data, value);
-                }
-            });
-        };
-        match step {
-            Step::Connect => write(&[
-                ("j", Some(host_name)),
-                ("{daemon_name}", Some(source)),
-                ("{client_addr}", Some(&address.to_string())),
-            ]),
-            Step::Helo if tls.is_some() => write(&[
-                ("{tls_version}", tls.map(|tls| tls.protocol.as_str())),
-                ("{cipher}", tls.map(|tls| tls.cipher.as_str())),
-            ]),
-            Step::Mail => write(&[
-                ("i", Some(&envelope.id.to_string())),
-                ("{mail_addr}", Some(&self.sender())),
-                ("{auth_authen}", user),
-                ("{tenant}", envelope.tenant.as_deref()),
-                ("{job_id}", envelope.job.as_deref()),
-                ("{vmta}", Some(vmta)),
-            ]),
-            _ => {}
+        let Some(stage) = step.stage() else { return };
+        packet(output, b'D', |data| {
+            data.push(step.codes().0);
+            for (name, value) in self.macros.of(stage) {
+                put_string(data, name);
+                put_string(data, value);
+            }
+        });
+    }
+}
+
+/// Appends the address and the DSN parameters of `RCPT TO`.
+fn write_recipient(recipient: &Recipient, data: &mut Vec<u8>) {
+    put_string(data, format!("<{}>", recipient.address));
+    match recipient.notify {
+        Notify::Unspecified => {}
+        Notify::Never => put_string(data, "NOTIFY=NEVER"),
+        Notify::On { success, failure, delay } => {
+            let all = [(success, "SUCCESS"), (failure, "FAILURE"), (delay, "DELAY")];
+            let words: Vec<_> = all.iter().filter(|(on, _)| *on).map(|(_, word)| *word).collect();
+            put_string(data, format!("NOTIFY={}", words.join(",")));
         }
+    }
+    if let Some((kind, address)) = recipient.orcpt.as_deref().and_then(|it| it.split_once(';')) {
+        put_string(data, format!("ORCPT={kind};{}", xtext::encode_orcpt(kind, address)));
     }
 }
 
@@ -260,7 +278,8 @@ fn packet(output: &mut Vec<u8>, command: u8, write_data: impl FnOnce(&mut Vec<u8
     let start = output.len();
     output.extend([0, 0, 0, 0, command]);
     write_data(output);
-    let length = u32::try_from(output.len() - start - 4).expect("a header field is at most 1 MiB");
+    let length =
+        u32::try_from(output.len() - start - 4).expect("a header is far smaller than 4 GiB");
     output[start..start + 4].copy_from_slice(&length.to_be_bytes());
 }
 

@@ -1,52 +1,66 @@
 //! Drives a milter session over a TCP or Unix socket. The caller limits the time.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 use convoy_config::model::content_filter::MilterAddress;
-use convoy_dns::Resolve;
+use convoy_dns::{Resolve, happy_eyeballs, search};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 
+use super::client::Peer;
+use super::fields::LongFields;
 use super::{Next, Session};
 use crate::filter::{Failure, Message, Verdict};
 
 const READ_BYTES: usize = 4096;
 
-/// Has a milter scan a message, on a connection of its own.
+/// Has a milter scan a message, on a connection of its own. If the milter hangs up after a long
+/// field, it gets the message again with such fields split.
 pub(in crate::filter) async fn scan(
     address: &MilterAddress,
     resolver: &dyn Resolve,
     message: Message<'_>,
+    peer: Peer<'_>,
+) -> Result<Verdict, Failure> {
+    let mut session = Session::for_peer(message, peer, LongFields::Whole);
+    let result = run(address, resolver, &mut session).await;
+    if !matches!(result, Err(Failure::Unavailable(_))) || !session.has_sent_long_field() {
+        return result;
+    }
+    session = Session::for_peer(message, peer, LongFields::Split);
+    run(address, resolver, &mut session).await
+}
+
+async fn run(
+    address: &MilterAddress,
+    resolver: &dyn Resolve,
+    session: &mut Session<'_>,
 ) -> Result<Verdict, Failure> {
     match address {
         MilterAddress::Unix(path) => {
-            drive(UnixStream::connect(path).await.map_err(not_connected)?, message).await
+            drive(UnixStream::connect(path).await.map_err(not_connected)?, session).await
         }
         MilterAddress::Tcp { host, port } => {
-            drive(connect(resolver, host, *port).await?, message).await
+            drive(connect(resolver, host, *port).await?, session).await
         }
     }
 }
 
 async fn connect(resolver: &dyn Resolve, host: &str, port: u16) -> Result<TcpStream, Failure> {
-    let addresses = match host.parse::<IpAddr>() {
-        Ok(address) => vec![address],
-        Err(_) => resolver.addresses(host.to_owned()).await.map_err(not_connected)?,
-    };
+    let addresses = search::service_addresses(resolver, host).await.map_err(not_connected)?;
     let servers: Vec<_> = addresses.into_iter().map(|ip| SocketAddr::new(ip, port)).collect();
-    let stream = TcpStream::connect(&servers[..]).await.map_err(not_connected)?;
+    let stream = happy_eyeballs::connect(servers).await.map_err(not_connected)?;
     stream.set_nodelay(true).map_err(not_connected)?;
     Ok(stream)
 }
 
 async fn drive(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    message: Message<'_>,
+    session: &mut Session<'_>,
 ) -> Result<Verdict, Failure> {
     let lost = |error: io::Error| Failure::Unavailable(format!("the connection was lost: {error}"));
-    let (mut session, mut output, mut input) =
-        (Session::new(message), Vec::new(), vec![0; READ_BYTES]);
+    let (mut output, mut input) = (Vec::new(), vec![0; READ_BYTES]);
     loop {
         let next = session.poll(&mut output)?;
         let written = stream.write_all(&output).await;

@@ -68,6 +68,7 @@ fn checks() -> SenderChecks {
             ("192.0.2.2", "host.good.example"),
             ("192.0.2.4", "down"),
             ("192.0.2.5", "down.example"),
+            ("192.0.2.66", "slow.example"),
         ]),
         addresses: HashMap::from([("host.good.example", "192.0.2.1")]),
     };
@@ -214,4 +215,19 @@ async fn hanging_checks_of_one_party_do_not_delay_those_of_another() {
     }
     assert_eq!(checks.permits.held_by(&a), MAX_CHECKS / 2);
     assert!(checks.bounded(&b, async {}).await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_name_that_does_not_resolve_in_time_delays_one_message() {
+    let (checks, started) = (checks(), tokio::time::Instant::now());
+    let name =
+        async |client: &str| checks.client_name(client.parse().unwrap(), &Party::Operator).await;
+    for _ in 0..3 {
+        assert!(matches!(name("192.0.2.66").await, ClientName::Undecided { pointer: None, .. }));
+    }
+    assert_eq!(name("192.0.2.1").await.confirmed(), Some("host.good.example"));
+    assert_eq!(name("192.0.2.2").await, ClientName::Unconfirmed("host.good.example".to_owned()));
+    assert_eq!(name("192.0.2.5").await.pointer(), Some("down.example"));
+    assert_eq!(name("::1").await.confirmed(), Some("localhost"));
+    assert!((NAME_TIMEOUT..2 * NAME_TIMEOUT).contains(&started.elapsed()));
 }

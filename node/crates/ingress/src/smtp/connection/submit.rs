@@ -1,5 +1,6 @@
 //! Submits received messages to the queue and passes the result back to the state machine.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BufMut as _;
@@ -15,6 +16,7 @@ use tracing::info;
 use super::stream::ClientStream;
 use super::{Connection, MAX_BUFFERED_BYTES, READ_BYTES};
 use crate::context::Submitted;
+use crate::filter::SmtpDetails;
 use crate::policy::sender_checks::CheckResults;
 use crate::submission::sharing::Submitter;
 use crate::submission::{ConnectionInfo, RequestOptions, SubmitChannel, qualify_address};
@@ -132,6 +134,7 @@ impl Connection {
         let request = RequestOptions {
             tenant: tenant.map(Into::into),
             transactional: self.is_transactional(user, settings),
+            session: (!self.config.content_filters.is_empty()).then(|| Arc::new(self.details())),
             ..RequestOptions::default()
         };
         Ok(ConnectionInfo {
@@ -141,6 +144,16 @@ impl Connection {
             owner,
             request,
         })
+    }
+
+    fn details(&self) -> SmtpDetails {
+        SmtpDetails {
+            client_port: self.client_port,
+            local_port: self.local.port(),
+            mechanism: self.server.auth_mechanism(),
+            mail_parameters: self.server.mail_parameters(),
+            tls: self.tls_names.clone(),
+        }
     }
 
     /// The `transactional` setting of the replicated user, or else of the source.
