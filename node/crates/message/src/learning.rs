@@ -1,5 +1,7 @@
 //! The values with which suppression lists learn from bounces, complaints and unsubscribes.
 
+use std::time::Duration;
+
 use crate::address::unquoted;
 
 /// The header field whose token proves that a report concerns mail that this cluster sent.
@@ -7,6 +9,11 @@ pub const REFERENCE_FIELD: &str = "X-Convoy-Ref";
 
 /// Maximum bytes of the reason of a learned entry.
 const MAX_REASON_BYTES: usize = 200;
+/// The source of a bounce about the recipient's domain. The list shows it as `bounce`.
+pub const DOMAIN_BOUNCE: &str = "domain-bounce";
+/// How long the entry for such a bounce lasts. It repeats the answer of a name server, this node's
+/// or a relay's, which may be wrong or may change.
+pub const DOMAIN_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The ways in which addresses are added to a suppression list without an operator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -26,7 +33,7 @@ pub struct Learned {
     pub tenant: String,
     /// The recipient.
     pub address: String,
-    /// `bounce` or `complaint`.
+    /// `bounce`, [`DOMAIN_BOUNCE`] or `complaint`.
     pub source: String,
     /// One line that describes the event.
     pub reason: String,
@@ -37,6 +44,12 @@ impl Learned {
     #[must_use]
     pub fn bounce(tenant: &str, address: &str, diagnostic: &str) -> Box<Self> {
         Self::new(tenant, address, "bounce", diagnostic)
+    }
+
+    /// An entry for a hard bounce that is about the domain.
+    #[must_use]
+    pub fn domain_bounce(tenant: &str, address: &str, diagnostic: &str) -> Box<Self> {
+        Self::new(tenant, address, DOMAIN_BOUNCE, diagnostic)
     }
 
     /// An entry for an FBL complaint.

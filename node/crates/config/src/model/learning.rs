@@ -30,6 +30,12 @@ pub fn is_hard_bounce(text: &str, stage: Stage, echoes: &Echoes) -> bool {
     HARD_CATEGORIES.contains(&BounceCategories::builtin().category(text, stage, echoes))
 }
 
+/// Whether `status;type;reply` is a hard bounce that is about the recipient's domain.
+#[must_use]
+pub fn is_domain_bounce(text: &str, stage: Stage, echoes: &Echoes) -> bool {
+    BounceCategories::builtin().category(text, stage, echoes) == "bad-domain"
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -47,6 +53,19 @@ mod tests {
             ("5.1.1;smtp;550 5.1.1 recipient is in suppression list", Stage::Recipient, false),
         ] {
             assert_eq!(is_hard_bounce(text, stage, &Echoes::default()), is_hard, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_bounce_about_the_domain_differs_from_one_about_the_mailbox() {
+        for (text, expected) in [
+            ("5.4.4;smtp;550 5.4.4 host unknown", true),
+            ("5.1.10;smtp;556 5.1.10 Recipient address has Null MX", true),
+            ("5.1.10;smtp;550 5.1.10 recipient not found", false),
+            ("5.1.1;smtp;550 5.1.1 no such user", false),
+        ] {
+            let found = is_domain_bounce(text, Stage::Recipient, &Echoes::default());
+            assert_eq!(found, expected, "{text}");
         }
     }
 

@@ -1,6 +1,6 @@
 //! Decides whether a bounce adds its recipient to a suppression list (`suppress-hard-bounces`).
 
-use convoy_config::model::learning::is_hard_bounce;
+use convoy_config::model::learning::{is_domain_bounce, is_hard_bounce};
 use convoy_message::learning::Learned;
 use convoy_message::{Class, Origin, Outcome, Status};
 use convoy_state::model::OpenRecipient;
@@ -24,21 +24,21 @@ pub(super) fn learned(
     }
     let recipient = stored.recipient(waiting.recipient);
     let Outcome { status, reply, reason, .. } = outcome;
-    let is_evidence = if reply.is_empty() {
-        is_bad_domain(attempt, waiting, outcome)
-    } else {
-        let stage = stage(stored, waiting, outcome);
-        attempt.path.dlv_type == "smtp"
-            && reply.starts_with('5')
-            && is_hard_bounce(
-                &format!("{status};smtp;{reply}"),
-                stage,
-                &attempt.echoes(waiting, outcome),
-            )
-    };
     let tenant = stored.envelope.tenant.as_deref().unwrap_or_default();
-    let said = if reply.is_empty() { reason } else { reply };
-    is_evidence.then(|| Learned::bounce(tenant, &recipient.address.to_string(), said))
+    let address = || recipient.address.to_string();
+    if reply.is_empty() {
+        let is_evidence = is_bad_domain(attempt, waiting, outcome);
+        return is_evidence.then(|| Learned::domain_bounce(tenant, &address(), reason));
+    }
+    if attempt.path.dlv_type != "smtp" || !reply.starts_with('5') {
+        return None;
+    }
+    let (text, stage) = (format!("{status};smtp;{reply}"), stage(stored, waiting, outcome));
+    let echoes = attempt.echoes(waiting, outcome);
+    if is_domain_bounce(&text, stage, &echoes) {
+        return Some(Learned::domain_bounce(tenant, &address(), reply));
+    }
+    is_hard_bounce(&text, stage, &echoes).then(|| Learned::bounce(tenant, &address(), reply))
 }
 
 /// Whether a bounce without a reply is due to a DNS answer for the recipient's own domain.

@@ -1,5 +1,7 @@
-//! Failover between name servers: a query goes to the next server when one fails, refuses or is
-//! slow (RFC 1034 5.3.3).
+//! Failover between name servers: a query goes to the next server when one fails, refuses, is slow
+//! (RFC 1034 5.3.3) or denies names that exist.
+
+mod denials;
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,6 +14,7 @@ use hickory_resolver::proto::op::{Message, ResponseCode};
 use hickory_resolver::proto::rr::RecordType;
 use tokio::time::timeout;
 
+use self::denials::{Credibility, KnownDomains};
 use super::wire;
 
 /// How long a server has to respond before the next one is queried as well.
@@ -23,6 +26,9 @@ const IN_FLIGHT_MAX: usize = 4;
 /// The configured name servers.
 pub(super) struct NameServers {
     addresses: Vec<SocketAddr>,
+    /// For each server, whether its denials can be believed.
+    credibility: Vec<Credibility>,
+    known: KnownDomains,
     /// The time that each server has to respond.
     timeout: Duration,
     /// The index of the server that gave the last usable response. It is queried first.
@@ -30,8 +36,10 @@ pub(super) struct NameServers {
 }
 
 impl NameServers {
-    pub(super) const fn new(addresses: Vec<SocketAddr>, timeout: Duration) -> Self {
-        Self { addresses, timeout, preferred: AtomicUsize::new(0) }
+    pub(super) fn new(addresses: Vec<SocketAddr>, timeout: Duration) -> Self {
+        let credibility = addresses.iter().map(|_| Credibility::default()).collect();
+        let (known, preferred) = Default::default();
+        Self { addresses, credibility, known, timeout, preferred }
     }
 
     /// Returns the first response that has records or denies their existence. If there is none, a
@@ -54,7 +62,29 @@ impl NameServers {
     }
 
     async fn ask_one(&self, server: usize, query: &Message) -> Result<Message, NetError> {
-        let address = self.addresses[server];
+        let (address, credibility) = (self.addresses[server], &self.credibility[server]);
+        let was_distrusted = credibility.is_lost();
+        let mut response = self.exchange(address, query).await?;
+        if let Some(question) = query.queries.first() {
+            if response.answers.is_empty()
+                && credibility.needs_check(question.query_type(), &self.known)
+            {
+                if !credibility.check(address, &self.known).await {
+                    let text = format!("name server {address} denies names that exist");
+                    return Err(NetError::from(text));
+                }
+                // The server may have recovered only after its denial.
+                if was_distrusted {
+                    response = self.exchange(address, query).await?;
+                }
+            }
+            self.known.note(question, &response);
+        }
+        self.preferred.store(server, Ordering::Relaxed);
+        Ok(response)
+    }
+
+    async fn exchange(&self, address: SocketAddr, query: &Message) -> Result<Message, NetError> {
         let exchanged = timeout(self.timeout, wire::exchange(address, query)).await;
         let response = exchanged.unwrap_or(Err(NetError::Timeout))?;
         if wire::is_failure(&response) {
@@ -63,7 +93,6 @@ impl NameServers {
         if is_lame(&response) {
             return Err(NetError::from(format!("{address} does not offer recursion")));
         }
-        self.preferred.store(server, Ordering::Relaxed);
         Ok(response)
     }
 }

@@ -1,3 +1,4 @@
+mod denials;
 mod failover;
 mod unsigned_zones;
 
@@ -281,10 +282,11 @@ async fn responses_are_cached_until_the_cache_is_cleared() {
         assert_eq!(resolver.mx("gone.test").await, Err(DnsError::NoSuchDomain));
         assert_eq!(server.queries.load(Ordering::SeqCst), expected);
     };
-    ask(2).await;
-    ask(2).await;
-    Resolve::clear_cache(&resolver);
+    // Checking the denial takes two queries.
     ask(4).await;
+    ask(4).await;
+    Resolve::clear_cache(&resolver);
+    ask(8).await;
 }
 
 #[tokio::test]
@@ -297,11 +299,11 @@ async fn evicting_one_name_keeps_the_others_cached() {
         assert_eq!(resolver.addresses("mx1.d.test").await.map(|found| found.len()), Ok(2));
         assert_eq!(server.queries.load(Ordering::SeqCst), expected);
     };
-    ask(4).await;
+    ask(6).await;
     Resolve::forget(&resolver, "d.test");
-    ask(5).await;
-    Resolve::forget(&resolver, "mx1.d.test");
     ask(7).await;
+    Resolve::forget(&resolver, "mx1.d.test");
+    ask(9).await;
 }
 
 #[test]

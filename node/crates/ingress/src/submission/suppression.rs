@@ -5,10 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
+use convoy_config::model::learning::is_domain_bounce;
 use convoy_config::model::pseudo_queues::{PseudoQueue, sends_nothing};
+use convoy_config::model::reply_table::Echoes;
 use convoy_config::settings::Config;
 use convoy_message::annotation::SentCopy;
 use convoy_message::learning::{Learned, is_same_address};
+use convoy_message::outcome::Stage;
 use convoy_message::signal::{Harm, ReportedCopy, Signal, name_hash};
 use convoy_message::{Envelope, Record, RecordType};
 use convoy_secret::recipient_token::{self, Purpose, SentTo};
@@ -102,11 +105,20 @@ fn verify_report(cluster: &Cluster, config: &Config, records: &mut [Record]) {
         if is_on && harm != Harm::Block && !std::mem::replace(&mut has_learned, true) {
             row.learned = Some(if is_complaint {
                 Learned::complaint(&sent.tenant, &sent.address, &report.feedback_type)
+            } else if is_about_domain(row) {
+                Learned::domain_bounce(&sent.tenant, &sent.address, &row.dsn_diag)
             } else {
                 Learned::bounce(&sent.tenant, &sent.address, &row.dsn_diag)
             });
         }
     }
+}
+
+/// Whether the hard bounce in a report's row is about the recipient's domain.
+fn is_about_domain(row: &Record) -> bool {
+    let status = row.dsn_status.split(' ').next().unwrap_or_default();
+    let echoes = Echoes::default().with_addresses([&row.orig, &row.rcpt]);
+    is_domain_bounce(&format!("{status};{}", row.dsn_diag), Stage::Recipient, &echoes)
 }
 
 /// What the events of the token's message need of it.

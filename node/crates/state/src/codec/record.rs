@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
-use convoy_message::learning::Learned;
+use convoy_message::learning::{DOMAIN_BOUNCE, DOMAIN_LIFETIME, Learned};
 use convoy_message::signal::{Harm, ReportedCopy, Signal};
 use convoy_message::{Record, RecordType, ReportFields};
 use convoy_schema::objects::breaker_signal::FirstAttempt;
@@ -112,10 +112,15 @@ pub(crate) fn flag_possible_duplicate(record: &[u8]) -> Vec<u8> {
 }
 
 fn entry(Learned { tenant, address, source, reason }: Learned, at: Timestamp) -> Suppression {
-    Suppression { tenant, address, source, reason, created_at: at.0, ..Suppression::default() }
+    let expires_at = (source == DOMAIN_BOUNCE).then(|| (at + DOMAIN_LIFETIME).0);
+    let source = if expires_at.is_some() { "bounce".to_owned() } else { source };
+    let created_at = at.0;
+    Suppression { tenant, address, source, reason, created_at, expires_at, ..Default::default() }
 }
 
-fn read_entry(Suppression { tenant, address, source, reason, .. }: Suppression) -> Box<Learned> {
+fn read_entry(entry: Suppression) -> Box<Learned> {
+    let Suppression { tenant, address, source, reason, expires_at, .. } = entry;
+    let source = if expires_at.is_some() { DOMAIN_BOUNCE.to_owned() } else { source };
     Box::new(Learned { tenant, address, source, reason })
 }
 
