@@ -5,6 +5,7 @@ mod export;
 mod import;
 mod progress;
 mod reader;
+mod selection;
 mod sorter;
 pub(super) mod transfer;
 
@@ -14,10 +15,13 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use convoy_schema::objects::suppressions_client::SuppressionsClient;
 use convoy_schema::objects::{
-    AddSuppressionsRequest, CheckSuppressionRequest, RemoveSuppressionsRequest, Suppression,
+    AddSuppressionsRequest, CheckSuppressionRequest, RemoveEntriesRequest,
+    RemoveSuppressionsRequest, Suppression,
 };
 use serde_json::json;
 
+use self::reader::rows::{self, Wanted};
+use self::selection::Selection;
 use super::CommandStatus;
 use crate::client::Connection;
 use crate::format::plain;
@@ -33,13 +37,23 @@ pub(crate) const EXAMPLES: &str = "Examples:
 The global list applies to all mail, and a tenant's list to that tenant's mail.";
 
 const IMPORT_EXAMPLES: &str = "Examples:
+  mtactl suppress import contacts.csv --dry-run
+  mtactl suppress import contacts.csv --where state=cancelled --where state=bounced
   mtactl suppress import bounces.csv --reason 'hard bounce' --expires 90d
   zcat unsubscribed.txt.gz | mtactl suppress import - --tenant acme
 
 The file has one address on each line, or is a table with commas, semicolons, tabs or pipes. The
 columns reason, source, created, expires and allowsTransactional of a header line are used too; the
-options fill in for missing values. Lines without a valid address are skipped and reported. An
-import can be repeated.";
+options fill in for missing values. Lines without a valid address are skipped and reported. If a
+column such as status or unsubscribed says who has left, only those contacts are suppressed. An
+import can be repeated, and `suppress remove --import ID` undoes it.";
+
+const REMOVE_EXAMPLES: &str = "Examples:
+  mtactl suppress remove ann@example.com --tenant acme
+  mtactl suppress remove --import 5f0c81d2a9e4
+  mtactl suppress remove --source bounce --since '2026-01-31 14:30' --until 1h --dry-run
+
+With --import, --source, --since or --until, an address keeps its other entries.";
 
 /// The `suppress` commands.
 #[derive(Debug, Subcommand)]
@@ -54,14 +68,23 @@ pub(crate) enum Suppress {
         #[command(flatten)]
         details: Details,
     },
-    /// Remove addresses from a list
-    #[command(after_help = "Examples:\n  mtactl suppress remove ann@example.com --tenant acme")]
+    /// Remove addresses from a list, or the entries of an import, source or period
+    #[command(after_help = REMOVE_EXAMPLES)]
     Remove {
         /// The addresses, in any letter case
-        #[arg(required = true, value_name = "ADDRESS")]
+        #[arg(
+            value_name = "ADDRESS",
+            required_unless_present = "selection",
+            conflicts_with_all = ["selection", "dry_run"]
+        )]
         addresses: Vec<String>,
         #[command(flatten)]
         list: ListName,
+        #[command(flatten)]
+        selection: Selection,
+        /// Count the selected entries, but remove nothing
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Show whether an address is suppressed, on the tenant's list or on the global one
     #[command(after_help = "Examples:\n  mtactl suppress check ann@example.com --tenant acme")]
@@ -73,10 +96,13 @@ pub(crate) enum Suppress {
     },
     /// Show the entries of a list, in order of address
     #[command(after_help = "Examples:\n  mtactl suppress list --tenant acme\n  \
+                            mtactl suppress list --source bounce --since 1d\n  \
                             mtactl suppress list --after m --maxitems 20")]
     List {
         #[command(flatten)]
         list: ListName,
+        #[command(flatten)]
+        selection: Selection,
         /// Start after this address
         #[arg(long, value_name = "ADDRESS")]
         after: Option<String>,
@@ -94,6 +120,15 @@ pub(crate) enum Suppress {
         /// Replace existing entries; by default an entry changes only to suppress more or longer
         #[arg(long)]
         replace: bool,
+        /// Report what the import would do, but store nothing
+        #[arg(long)]
+        dry_run: bool,
+        /// Import only the lines with this value in a column, given by title or number; repeatable
+        #[arg(long = "where", value_name = "COLUMN=VALUE", value_parser = rows::condition)]
+        conditions: Vec<(String, String)>,
+        /// Import every line, whatever its status columns say
+        #[arg(long, conflicts_with = "conditions")]
+        ignore_status: bool,
     },
     /// Write a list as CSV, which `import` reads
     #[command(after_help = "Examples:\n  mtactl suppress export global.csv\n  \
@@ -160,25 +195,28 @@ pub(super) async fn run(connection: Connection, output: &Output, what: Suppress)
         Suppress::Add { addresses, details } => {
             add(client, output, addresses, details.template("manual")).await
         }
-        Suppress::Remove { addresses, list } => {
+        Suppress::Remove { addresses, list, selection, dry_run } if addresses.is_empty() => {
+            let (tenant, filter) = (list.tenant(), Some(selection.filter()));
+            let request = RemoveEntriesRequest { tenant, filter, dry_run, ..Default::default() };
+            selection::remove(connection, output, request).await
+        }
+        Suppress::Remove { addresses, list, .. } => {
             remove(client, output, addresses, list.tenant()).await
         }
         Suppress::Check { address, list } => check(client, output, address, list.tenant()).await,
-        Suppress::List { list, after, maxitems } => {
+        Suppress::List { list, selection, after, maxitems } => {
             let after = after.unwrap_or_default().to_lowercase();
-            export::list(
-                transfer::Download::new(connection, list.tenant(), after),
-                output,
-                maxitems,
-            )
-            .await
+            let mut download = transfer::Download::new(connection, list.tenant(), after);
+            download.filter = selection.filter();
+            export::list(download, output, maxitems).await
         }
-        Suppress::Import { file, details, replace } => {
+        Suppress::Import { file, details, replace, dry_run, conditions, ignore_status } => {
             // Find out about an unknown tenant before reading a long file.
             let tenant = details.list.tenant();
             transfer::Download::new(connection.clone(), tenant, String::new()).next(1).await?;
-            let upload = transfer::Upload::new(connection, replace);
-            import::import(upload, output, file, details.template("import")).await
+            let upload = transfer::Upload::of_import(connection, replace, dry_run).await?;
+            let wanted = Wanted::new(conditions, ignore_status);
+            import::import(upload, output, file, details.template("import"), wanted).await
         }
         Suppress::Export { file, list } => {
             let download = transfer::Download::new(connection, list.tenant(), String::new());
@@ -242,6 +280,7 @@ async fn check(
     };
     let found: Vec<_> = entries.iter().map(entry::data).collect();
     let data = json!({"address": address, "suppressed": !found.is_empty(), "entry": found});
+    let entries = Vec::from_iter(entries.into_iter().map(entry::unattributed));
     let (text, message) = (entry::table(&entries), plain(&format!("{address} {verdict}.")));
     Ok(output.answer(&CommandOutput { text, data, message })?)
 }
@@ -282,6 +321,19 @@ mod tests {
             ("suppress add a@b --tenant=", false),
             ("suppress add", false),
             ("suppress import - --replace", true),
+            ("suppress import - --dry-run --where a=b --where 2=", true),
+            ("suppress import - --where a", false),
+            ("suppress import - --where a=b --ignore-status", false),
+            ("suppress list --import i --source s --since 1h --until 2026-01-31T14:30:00Z", true),
+            ("suppress remove a@b", true),
+            ("suppress remove --import i --dry-run", true),
+            ("suppress remove --source s --since 2026-01-31", true),
+            ("suppress remove", false),
+            ("suppress remove --dry-run", false),
+            ("suppress remove --import=", false),
+            ("suppress remove --since 30", false),
+            ("suppress remove a@b --source s", false),
+            ("suppress remove a@b --dry-run", false),
             ("suppress export", true),
             ("sh ver", true),
         ] {

@@ -1,8 +1,17 @@
 //! Tests of `mtactl suppress`, and of suppression lists in a backup.
 
-use anyhow::{Result, ensure};
-use convoy_tests::node::Node;
+use std::collections::HashMap;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use anyhow::{Context as _, Result, ensure};
+use convoy_tests::dns::{self, Entry};
+use convoy_tests::node::{Node, eventually};
+use convoy_tests::sink::{Behaviour, Sink, Tls};
+use serde_json::Value;
 use tempfile::TempDir;
+use tokio::net::UdpSocket;
 
 const CONFIG: &str = "smtp-listener 127.0.0.1:0\n";
 
@@ -30,6 +39,122 @@ async fn an_imported_list_is_exported_and_restored_into_another_node() -> Result
     for (address, expected) in [("ann@xn--bcher-kva.example", true), ("user7@example.com", false)] {
         assert_eq!(new.json(&["suppress", "check", address]).await?["suppressed"], expected);
     }
+    Ok(())
+}
+
+/// The local part and source of each entry that `suppress list` shows with these options.
+async fn listed(node: &Node, options: &[&str]) -> Result<String> {
+    let list = node.json(&[&["suppress", "list"][..], options].concat()).await?;
+    let entries = list["entry"].as_array().map_or(&[][..], Vec::as_slice);
+    let text = |entry: &Value| format!("{}:{}", entry["address"], entry["source"]);
+    let all = Vec::from_iter(entries.iter().map(text)).join(" ");
+    Ok(all.replace('"', "").replace("@x.example", ""))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_follows_the_status_column_and_can_be_previewed_and_undone() -> Result<()> {
+    let directory = TempDir::new()?;
+    let node = Node::start(directory.path(), CONFIG).await?;
+    let path = directory.path().join("contacts.csv").display().to_string();
+    let rows = "email,status,created\nann@x.example,subscribed\nbob@x.example,subscribed\n\
+                eve@x.example,subscribed\njoe@x.example,unsubscribed,2020-01-31\n";
+    let import = async |options: &[&str]| {
+        node.json(&[&["suppress", "import", path.as_str()][..], options].concat()).await
+    };
+    let add = async |address: &str, source: &str| {
+        let options = ["--source", source, "--allow-transactional"];
+        node.mtactl(&[&["suppress", "add", address][..], &options[..]].concat()).await
+    };
+    add("ann@x.example", "unsubscribe").await?;
+
+    std::fs::write(&path, format!("{rows}zoe@x.example,7\n"))?;
+    let refusal = node.mtactl(&["suppress", "import", &path]).await.err().context("imported")?;
+    ensure!(format!("{refusal:#}").contains("status=VALUE"), "{refusal:#}");
+    std::fs::write(&path, rows)?;
+    let preview = import(&["--dry-run"]).await?;
+    ensure!(preview["changed"] == 1 && preview["leftOut"] == 3, "{preview}");
+    assert_eq!(listed(&node, &[]).await?, "ann:unsubscribe");
+
+    let accident = import(&["--ignore-status"]).await?;
+    let id = accident["import"].as_str().context("no id")?;
+    ensure!(import(&[]).await?["unchanged"] == 1);
+    add("bob@x.example", "manual").await?;
+    assert_eq!(listed(&node, &[]).await?, "ann:import bob:manual eve:import joe:import");
+    assert_eq!(listed(&node, &["--import", id]).await?, "ann:import eve:import joe:import");
+    assert_eq!(listed(&node, &["--source", "unsubscribe"]).await?, "ann:unsubscribe");
+    assert_eq!(listed(&node, &["--until", "2021-01-31", "--import", id]).await?, "joe:import");
+
+    for options in [&["--dry-run"][..], &[]] {
+        let command = [&["suppress", "remove", "--import", id][..], options].concat();
+        assert_eq!(node.json(&command).await?["removed"], 3);
+    }
+    assert_eq!(listed(&node, &[]).await?, "ann:unsubscribe bob:manual joe:import");
+    node.mtactl(&["suppress", "remove", "--since", "1d"]).await?;
+    assert_eq!(listed(&node, &[]).await?, "joe:import");
+    Ok(())
+}
+
+/// A name server that denies every name while `is_broken` is set, and otherwise serves `zone`.
+async fn unreliable_name_server(
+    zone: HashMap<&'static str, Entry>,
+    is_broken: Arc<AtomicBool>,
+) -> Result<String> {
+    let servers = [dns::serve(zone).await?, dns::serve(HashMap::new()).await?];
+    let (front, back) =
+        (UdpSocket::bind("127.0.0.1:0").await?, UdpSocket::bind("127.0.0.1:0").await?);
+    let address = front.local_addr()?;
+    tokio::spawn(async move {
+        let mut packet = [0; 512];
+        while let Ok((size, client)) = front.recv_from(&mut packet).await {
+            let server = servers[usize::from(is_broken.load(Ordering::SeqCst))];
+            back.send_to(&packet[..size], server).await?;
+            let size = back.recv(&mut packet).await?;
+            front.send_to(&packet[..size], client).await?;
+        }
+        anyhow::Ok(())
+    });
+    Ok(format!("name-server {address}\n"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resolver_that_denies_every_name_defers_mail_and_suppresses_no_one() -> Result<()> {
+    let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
+    let domains = ["a.example", "b.example", "x.example"];
+    let mut zone = HashMap::from(domains.map(|name| (name, Entry::Mx(vec![(1, "mx.example")]))));
+    zone.insert("mx.example", Entry::Address(Ipv4Addr::LOCALHOST));
+    let (is_broken, directory) = (Arc::new(AtomicBool::new(false)), TempDir::new()?);
+    let config = format!(
+        "{CONFIG}{}suppress-hard-bounces yes\n\
+         <source 127.0.0.1>\n always-allow-relaying yes\n</source>\n\
+         <acct-file acct.csv>\n records d, b, t, tq\n</acct-file>\n\
+         <domain *>\n default-smtp-port {}\n retry-after-dns-error 1s\n</domain>\n",
+        unreliable_name_server(zone, Arc::clone(&is_broken)).await?,
+        sink.address.port()
+    );
+    let node = Node::start(directory.path(), &config).await?;
+    for to in ["ann@a.example", "ann@b.example"] {
+        node.submit(to, "").await?;
+        node.row("d", to).await?;
+    }
+
+    is_broken.store(true, Ordering::SeqCst);
+    node.submit("bob@x.example", "").await?;
+    node.wait_for_log("mail that depends on its denials is deferred").await?;
+    eventually("the reason of the deferral", async || {
+        node.mtactl(&["show", "queues"]).await.ok()?.contains("denies names").then_some(())
+    })
+    .await?;
+    is_broken.store(false, Ordering::SeqCst);
+    node.row("d", "bob@x.example").await?;
+
+    node.submit("eve@gone.example", "").await?;
+    node.row("b", "eve@gone.example").await?;
+    let entry = eventually("the learned entry", async || {
+        node.json(&["suppress", "list"]).await.ok()?["entry"].get(0).cloned()
+    })
+    .await?;
+    ensure!(entry["expires"].as_str().is_some_and(|time| !time.is_empty()), "{entry}");
+    assert_eq!(listed(&node, &[]).await?, "eve@gone.example:bounce");
     Ok(())
 }
 

@@ -3,19 +3,21 @@
 use std::fmt::Write as _;
 
 use convoy_schema::csv_cell;
-use convoy_schema::objects::Suppression;
+use convoy_schema::objects::{SelectedEntry, Suppression};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::commands::acct::csv_reader::dates::{self, Reading};
 use crate::format::{parse_duration, time, time_zoned};
-use crate::moment::second;
+use crate::moment::{millis_ago, second};
 use crate::table::{Align, Table};
 
 pub(super) const CSV_HEADER: &str = "address,reason,source,created,expires,allowsTransactional\n";
 
 /// A Unix timestamp above this is in milliseconds. In seconds, it would be after the year 5000.
 const MAX_SECONDS: u64 = 100_000_000_000;
+/// An earlier creation time, in 1973, comes from a number that was not meant as a timestamp.
+const FIRST_CREATION_MS: u64 = 100_000_000_000;
 
 pub(super) fn data(entry: &Suppression) -> Value {
     json!({
@@ -29,19 +31,37 @@ pub(super) fn data(entry: &Suppression) -> Value {
     })
 }
 
+pub(super) fn selected_data(selected: &SelectedEntry) -> Value {
+    let mut data = selected.entry.as_ref().map_or_else(|| json!({}), data);
+    data["import"] = selected.import_id.as_str().into();
+    data["covered"] = selected.covered.into();
+    data
+}
+
+/// An entry whose import is unknown.
+pub(super) fn unattributed(entry: Suppression) -> SelectedEntry {
+    SelectedEntry { entry: Some(entry), ..SelectedEntry::default() }
+}
+
 /// Renders entries as a table; empty if there are none.
-pub(super) fn table(entries: &[Suppression]) -> String {
+pub(super) fn table(entries: &[SelectedEntry]) -> String {
     if entries.is_empty() {
         return String::new();
     }
     let titles = ["address", "list", "stops", "source", "created", "expires", "reason"];
     let mut table = Table::new(&titles.map(|title| (title, Align::Left)));
-    for entry in entries {
+    for SelectedEntry { entry, import_id, covered } in entries {
+        let Some(entry) = entry else { continue };
+        let stops = if entry.allows_transactional { "non-transactional" } else { "all" };
         table.row([
             entry.address.clone(),
             if entry.tenant.is_empty() { "(global)" } else { &entry.tenant }.to_owned(),
-            if entry.allows_transactional { "non-transactional" } else { "all" }.to_owned(),
-            entry.source.clone(),
+            if *covered { "(covered)" } else { stops }.to_owned(),
+            match (entry.source.as_str(), import_id.as_str()) {
+                (source, "") => source.to_owned(),
+                ("import", id) => format!("import {id}"),
+                (source, id) => format!("{source}, import {id}"),
+            },
             time(entry.created_at),
             entry.expires_at.map_or_else(|| "never".to_owned(), time),
             entry.reason.clone(),
@@ -94,4 +114,13 @@ pub(super) fn expiry(text: &str) -> Result<u64, String> {
         Some(_) => Err("this time is in the past".to_owned()),
         None => Err("write a duration such as 30d, or a date such as 2031-01-31".to_owned()),
     }
+}
+
+/// Parses the value of `--since` or `--until` into milliseconds since 1970.
+pub(super) fn creation(text: &str) -> Result<u64, String> {
+    let age = parse_duration(text).ok().filter(|_| text.ends_with(char::is_alphabetic));
+    let at = age.map(millis_ago).or_else(|| parse_time(text).filter(|at| *at >= FIRST_CREATION_MS));
+    at.ok_or_else(|| {
+        "write 1h for an hour ago, or a date: 2026-01-31, '2026-01-31 14:30'".to_owned()
+    })
 }

@@ -21,7 +21,7 @@ pub(super) async fn list(mut download: Download, output: &Output, maxitems: u64)
     let (limit, mut shown) = (if maxitems == 0 { u64::MAX } else { maxitems }, 0);
     while shown < limit {
         let size = u32::try_from(limit - shown).unwrap_or(u32::MAX).min(MAX_ENTRIES);
-        let entries = match download.next(size).await {
+        let entries = match download.next_selected(size).await {
             Ok(Some(entries)) => entries,
             Ok(None) => break,
             Err(status) if shown > 0 && output.is_machine_readable() => {
@@ -33,7 +33,7 @@ pub(super) async fn list(mut download: Download, output: &Output, maxitems: u64)
         };
         shown += entries.len() as u64;
         output.raw(&if output.is_machine_readable() {
-            entries.iter().map(|entry| items.next(&entry::data(entry))).collect()
+            entries.iter().map(|entry| items.next(&entry::selected_data(entry))).collect()
         } else {
             entry::table(&entries)
         })?;

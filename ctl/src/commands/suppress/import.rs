@@ -6,15 +6,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use convoy_schema::format::shell_word;
 use convoy_schema::objects::Suppression;
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
 
 use super::progress::{Progress, TERMINAL_INTERVAL};
-use super::reader::ListReader;
+use super::reader::rows::Wanted;
+use super::reader::{ListReader, Notes};
 use super::sorter::{RUN_BYTES, Sorter};
 use super::transfer::{Batch, Skipped, Upload};
-use super::{counted, stored};
+use super::{counted, list_name, stored};
 use crate::commands::CommandStatus;
 use crate::error::Error;
 use crate::format::plain;
@@ -25,35 +27,30 @@ pub(super) async fn import(
     output: &Output,
     file: PathBuf,
     template: Suppression,
+    wanted: Wanted,
 ) -> CommandStatus {
     let tenant = template.tenant.clone();
-    let (respelled, result) = match transfer(&mut upload, &file, template).await {
-        Ok(respelled) => (respelled, Ok(())),
-        Err(error) => (Skipped::default(), Err(error)),
+    let (mut notes, result) = match transfer(&mut upload, &file, template, wanted).await {
+        Ok(notes) => (notes, Ok(())),
+        Err(error) => (Notes::default(), Err(error)),
     };
-    let Upload { changed, unchanged, skipped, .. } = upload;
-    let mut answer = report(&skipped, &respelled);
-    answer.data["changed"] = changed.into();
-    answer.data["unchanged"] = unchanged.into();
-    answer.message = stored(changed, unchanged, &tenant);
-    if skipped.count > 0 {
-        answer.message += &format!(" Skipped {} line(s).", skipped.count);
-    } else if changed + unchanged == 0 {
-        answer.message = format!("Nothing was changed: {} has no addresses.", file.display());
-    }
-    if respelled.count > 0 {
-        let count = counted(respelled.count);
-        answer.message +=
-            &format!(" Read {count} with a typographic apostrophe in both spellings.");
-    }
+    notes.skipped.merge(std::mem::take(&mut upload.skipped));
+    let accepted = upload.changed + upload.unchanged;
+    let mut answer = report(&upload, &notes);
+    answer.message = if accepted + notes.skipped.count + notes.left_out == 0 {
+        format!("Nothing was changed: {} has no addresses.", file.display())
+    } else {
+        summary(&upload, &notes, &tenant)
+    };
     let fault = match result {
-        Err(error) if changed + unchanged == 0 => return Err(error),
+        Err(error) if accepted == 0 || upload.options.dry_run => return Err(error),
         Err(error) => format!(
             "the import is incomplete: {error}. At least {} are stored; the command can be \
-             repeated",
-            counted(changed + unchanged)
+             repeated. {}",
+            counted(accepted),
+            how_to_undo(&upload.options.import_id, &tenant)
         ),
-        Ok(()) if changed + unchanged == 0 && skipped.count > 0 => {
+        Ok(()) if accepted + notes.left_out == 0 && notes.skipped.count > 0 => {
             format!("Nothing was changed: no line of {} can be imported.", file.display())
         }
         Ok(()) => return Ok(output.answer(&answer)?),
@@ -61,16 +58,58 @@ pub(super) async fn import(
     Err(output.fail_with(&answer, &fault))
 }
 
+/// Says what an import has done, or would do.
+fn summary(upload: &Upload, notes: &Notes, tenant: &str) -> String {
+    let Upload { changed, unchanged, ref options, .. } = *upload;
+    let mut text = if options.dry_run {
+        let (added, list) = (counted(changed), list_name(tenant));
+        format!("Dry run: would add {added} to {list}; it already has {unchanged}.")
+    } else {
+        stored(changed, unchanged, tenant)
+    };
+    if notes.left_out > 0 {
+        let columns = Vec::from_iter(notes.status_columns.iter().map(|name| format!("{name:?}")));
+        let (count, columns) = (notes.left_out, columns.join(" or "));
+        text += &format!(" Left out {count} line(s) that column {columns} does not mark.");
+    }
+    if notes.skipped.count > 0 {
+        text += &format!(" Skipped {} line(s).", notes.skipped.count);
+    }
+    if notes.respelled.count > 0 {
+        let count = counted(notes.respelled.count);
+        text += &format!(" Read {count} with a typographic apostrophe in both spellings.");
+    }
+    if !options.dry_run && changed + unchanged > 0 {
+        text += &format!("\n{}", how_to_undo(&options.import_id, tenant));
+    }
+    text
+}
+
+fn how_to_undo(import_id: &str, tenant: &str) -> String {
+    let undo = format!("To undo the import: mtactl suppress remove --import {import_id}");
+    match (import_id, tenant) {
+        ("", _) => "The import has no id to undo it by: that needs cluster level 3.".to_owned(),
+        (_, "") => undo,
+        _ => format!("{undo} --tenant {}", shell_word(tenant)),
+    }
+}
+
 /// Lists the skipped lines, and those whose address was also read in another spelling.
-fn report(skipped: &Skipped, respelled: &Skipped) -> CommandOutput {
-    let (mut text, skipped_lines) = listed(skipped);
-    let (notes, respelled_lines) = listed(respelled);
-    text += &notes;
+fn report(upload: &Upload, notes: &Notes) -> CommandOutput {
+    let (mut text, skipped_lines) = listed(&notes.skipped);
+    let (respellings, respelled_lines) = listed(&notes.respelled);
+    text += &respellings;
     let data = json!({
-        "skipped": skipped.count,
+        "skipped": notes.skipped.count,
         "skippedLine": skipped_lines,
-        "respelled": respelled.count,
+        "respelled": notes.respelled.count,
         "respelledLine": respelled_lines,
+        "changed": upload.changed,
+        "unchanged": upload.unchanged,
+        "leftOut": notes.left_out,
+        "statusColumn": notes.status_columns,
+        "import": upload.options.import_id,
+        "dryRun": upload.options.dry_run,
     });
     CommandOutput::data(text, data)
 }
@@ -89,18 +128,19 @@ fn listed(noted: &Skipped) -> (String, Vec<Value>) {
 }
 
 /// Stores the entries of a file. A separate thread reads it, so that a slow pipe does not stall the
-/// connection. Returns the lines whose address was also read in another spelling.
+/// connection. Nothing is sent before the whole file has been read.
 async fn transfer(
     upload: &mut Upload,
     path: &Path,
     template: Suppression,
-) -> Result<Skipped, Error> {
+    wanted: Wanted,
+) -> Result<Notes, Error> {
     let failed = |error: io::Error| Error::Local(format!("{}: {error}", path.display()));
     let (input, size) = open(path).map_err(failed)?;
     let counters = Arc::new(Counters::default());
     let input = Counted { input, counters: Arc::clone(&counters) };
     let ((batches, mut received), (end, ended)) = (mpsc::channel(1), oneshot::channel());
-    std::thread::spawn(move || end.send(read(input, template, &batches)));
+    std::thread::spawn(move || end.send(read(input, template, wanted, &batches)));
     let mut progress = Progress::new();
     loop {
         match tokio::time::timeout(TERMINAL_INTERVAL, received.recv()).await {
@@ -111,9 +151,7 @@ async fn transfer(
         progress.update(|| counters.status(size, upload.changed + upload.unchanged));
     }
     upload.finish().await?;
-    let (skipped, respelled) = ended.await.map_err(io::Error::other).flatten().map_err(failed)?;
-    upload.skipped.merge(skipped);
-    Ok(respelled)
+    ended.await.map_err(io::Error::other).flatten().map_err(failed)
 }
 
 /// Opens the input, and returns its size, which is 0 if it is unknown.
@@ -126,15 +164,16 @@ fn open(path: &Path) -> io::Result<(Box<dyn Read + Send>, u64)> {
     Ok((Box::new(file), size))
 }
 
-/// Reads the whole input, sends its entries in sorted batches, and returns the skipped and the
-/// respelled lines.
+/// Reads the whole input, and then sends its entries in sorted batches.
 fn read(
     input: Counted,
     template: Suppression,
+    wanted: Wanted,
     batches: &mpsc::Sender<Batch>,
-) -> io::Result<(Skipped, Skipped)> {
+) -> io::Result<Notes> {
     let counters = Arc::clone(&input.counters);
-    let (mut reader, mut sorter) = (ListReader::new(input, template)?, Sorter::new(RUN_BYTES));
+    let (mut reader, mut sorter) =
+        (ListReader::new(input, template, wanted)?, Sorter::new(RUN_BYTES));
     while let Some((line, entry)) = reader.next()? {
         sorter.push(line, entry)?;
         counters.entries.fetch_add(1, Ordering::Relaxed);
@@ -143,7 +182,7 @@ fn read(
     let mut batch = Batch::default();
     sorter.finish(|line, entry| batch.push(line, entry).map_or(Ok(()), send))?;
     send(batch)?;
-    Ok((reader.skipped, reader.respelled))
+    Ok(reader.into_notes())
 }
 
 /// How much of the input has been read.

@@ -1,10 +1,13 @@
 //! A streaming reader for lists of addresses, as other programs export them and people edit them.
 //!
-//! A line that is neither blank, a comment, a title nor the header yields an entry or is reported.
+//! A line that is neither blank, a comment, a title nor the header yields an entry, is left out
+//! because of its status, or is reported.
 
 mod cells;
 mod layout;
 mod lines;
+pub(super) mod rows;
+mod status;
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -15,6 +18,7 @@ use convoy_schema::objects::Suppression;
 
 use self::layout::{Header, Layout};
 use self::lines::Lines;
+use self::rows::{RowFilter, Wanted};
 use super::entry::parse_time;
 use super::transfer::Skipped;
 
@@ -29,31 +33,58 @@ const YES: [&str; 3] = ["yes", "true", "1"];
 pub(super) struct ListReader<'a> {
     lines: Lines<'a>,
     layout: Layout,
+    rows: RowFilter,
     /// The values for which a line has no cell.
     template: Suppression,
     /// The entries of the current line that have not been returned yet.
     found: VecDeque<(u64, Suppression)>,
+    skipped: Skipped,
+    respelled: Skipped,
+}
+
+/// What became of the lines that did not simply yield their addresses.
+#[derive(Default)]
+pub(super) struct Notes {
     pub(super) skipped: Skipped,
     /// The addresses that were also returned with a plain apostrophe.
     pub(super) respelled: Skipped,
+    /// The number of lines that were left out because of the status columns.
+    pub(super) left_out: u64,
+    pub(super) status_columns: Vec<String>,
 }
 
 impl<'a> ListReader<'a> {
     /// Reads the start of the input, to detect its encoding and layout.
-    pub(super) fn new(input: impl Read + 'a, template: Suppression) -> io::Result<Self> {
+    pub(super) fn new(
+        input: impl Read + 'a,
+        template: Suppression,
+        wanted: Wanted,
+    ) -> io::Result<Self> {
         let mut lines = Lines::new(input)?;
         let layout =
             Layout::detect(&lines.peek(layout::SAMPLE_LINES)?).map_err(io::Error::other)?;
+        let rows = RowFilter::new(layout.header.as_ref(), wanted).map_err(io::Error::other)?;
         let (found, skipped, respelled) = Default::default();
-        Ok(Self { lines, layout, template, found, skipped, respelled })
+        Ok(Self { lines, layout, rows, template, found, skipped, respelled })
+    }
+
+    pub(super) fn into_notes(self) -> Notes {
+        let Self { skipped, respelled, rows, .. } = self;
+        Notes { skipped, respelled, left_out: rows.left_out, status_columns: rows.columns() }
     }
 
     /// The next entry, with its line number.
     pub(super) fn next(&mut self) -> io::Result<Option<(u64, Suppression)>> {
         while self.found.is_empty() {
             let Some((number, record)) = self.lines.record(self.layout.separator)? else { break };
-            match self.entries(number, &record) {
-                Ok(entries) => entries.into_iter().for_each(|entry| self.push(number, entry)),
+            let cells = cells::split(&record, self.layout.separator);
+            match self.entries(number, &record, &cells) {
+                Ok(entries) if entries.is_empty() => {}
+                Ok(entries) => {
+                    if self.rows.admits(number, &cells).map_err(io::Error::other)? {
+                        entries.into_iter().for_each(|entry| self.push(number, entry));
+                    }
+                }
                 Err(reason) => self.skipped.note(number, reason),
             }
         }
@@ -73,14 +104,18 @@ impl<'a> ListReader<'a> {
         self.found.push_back((number, entry));
     }
 
-    fn entries(&self, number: u64, record: &str) -> Result<Vec<Suppression>, String> {
-        let cells = cells::split(record, self.layout.separator);
+    fn entries(
+        &self,
+        number: u64,
+        record: &str,
+        cells: &[Cow<'_, str>],
+    ) -> Result<Vec<Suppression>, String> {
         if record.trim_start().starts_with('#') || cells.iter().all(|cell| cell.is_empty()) {
             return Ok(Vec::new());
         }
         let invalid = || format!("no mail address in {}", quoted(record));
         let Some(header) = &self.layout.header else {
-            let addresses = self.layout.addresses(record, &cells);
+            let addresses = self.layout.addresses(record, cells);
             let entry = |address| Suppression { address, ..self.template.clone() };
             let entries = Vec::from_iter(addresses.into_iter().map(entry));
             return if entries.is_empty() { Err(invalid()) } else { Ok(entries) };
@@ -89,8 +124,8 @@ impl<'a> ListReader<'a> {
             return Err(format!("{} is above the header line", quoted(record)));
         }
         match cells.get(header.address).and_then(|cell| cells::address(cell)) {
-            Some(address) => Ok(vec![self.entry(address, header, &cells)?]),
-            None if number < header.line || header.is_repeated_by(&cells) => Ok(Vec::new()),
+            Some(address) => Ok(vec![self.entry(address, header, cells)?]),
+            None if number < header.line || header.is_repeated_by(cells) => Ok(Vec::new()),
             None if record.contains('@') && cells.len() > 1 => Err(format!(
                 "no mail address in column {} of {}",
                 header.address + 1,

@@ -3,14 +3,16 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use convoy_schema::objects::suppression_entries_client::SuppressionEntriesClient;
 use convoy_schema::objects::{
-    AddSuppressionsReply, AddSuppressionsRequest, ListSuppressionsRequest, Suppression,
+    AddSuppressionsReply, AddSuppressionsRequest, EntryFilter, ImportEntriesRequest,
+    ListSuppressionsRequest, SelectEntriesRequest, SelectedEntry, Suppression,
 };
 use prost::Message as _;
 use tokio::task::JoinHandle;
 use tonic::{Code, Status};
 
-use super::Client;
+use super::{Client, entry};
 use crate::client::Connection;
 
 /// The maximum number of entries in a request or a page.
@@ -26,6 +28,21 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const MAX_REPLY_BYTES: usize = 16 << 20;
 /// The number of skipped lines whose reasons are kept.
 const MAX_REPORTED: usize = 100;
+
+type EntriesClient = SuppressionEntriesClient<Connection>;
+
+fn clients(connection: Connection) -> (Client, EntriesClient) {
+    (
+        Client::new(connection.clone()).max_decoding_message_size(MAX_REPLY_BYTES),
+        EntriesClient::new(connection).max_decoding_message_size(MAX_REPLY_BYTES),
+    )
+}
+
+/// Whether a failure may mean that the node lacks a service. A cluster listener refuses a call that
+/// it does not know.
+fn is_older_node(status: &Status) -> bool {
+    matches!(status.code(), Code::Unimplemented | Code::PermissionDenied)
+}
 
 /// Entries for one request.
 #[derive(Default)]
@@ -75,8 +92,9 @@ type Sent = (Vec<u64>, JoinHandle<Result<AddSuppressionsReply, Status>>);
 
 /// A series of batches, and the results that the node has confirmed so far.
 pub(crate) struct Upload {
-    client: Client,
-    replaces: bool,
+    clients: (Client, EntriesClient),
+    /// What each request has besides its entries.
+    pub(super) options: ImportEntriesRequest,
     sent: VecDeque<Sent>,
     pub(crate) changed: u64,
     pub(crate) unchanged: u64,
@@ -86,9 +104,25 @@ pub(crate) struct Upload {
 impl Upload {
     /// Starts an upload. Unless it `replaces` entries, it never weakens one.
     pub(crate) fn new(connection: Connection, replaces: bool) -> Self {
-        let client = Client::new(connection).max_decoding_message_size(MAX_REPLY_BYTES);
+        let options = ImportEntriesRequest { replace: replaces, ..Default::default() };
         let (sent, skipped) = Default::default();
-        Self { client, replaces, sent, changed: 0, unchanged: 0, skipped }
+        Self { clients: clients(connection), options, sent, changed: 0, unchanged: 0, skipped }
+    }
+
+    /// Like [`Self::new`], for an import, which gets an id if the cluster can record one.
+    pub(super) async fn of_import(
+        connection: Connection,
+        replaces: bool,
+        dry_run: bool,
+    ) -> Result<Self, Status> {
+        let mut upload = Self::new(connection, replaces);
+        upload.options.dry_run = dry_run;
+        match upload.clients.1.import(upload.options.clone()).await {
+            Ok(reply) => upload.options.import_id = reply.into_inner().import_id,
+            Err(status) if is_older_node(&status) && !dry_run => {}
+            Err(status) => return Err(status),
+        }
+        Ok(upload)
     }
 
     /// Sends a batch, after waiting until fewer than [`IN_FLIGHT`] are unconfirmed.
@@ -97,8 +131,8 @@ impl Upload {
             return Ok(());
         }
         self.confirm(IN_FLIGHT - 1).await?;
-        let request = AddSuppressionsRequest { entries: batch.entries };
-        let call = tokio::spawn(store(self.client.clone(), request, self.replaces));
+        let request = ImportEntriesRequest { entries: batch.entries, ..self.options.clone() };
+        let call = tokio::spawn(store(self.clients.clone(), request));
         self.sent.push_back((batch.lines, call));
         Ok(())
     }
@@ -126,28 +160,41 @@ impl Upload {
 
 /// Stores one batch. Storing it twice does no harm, so it is sent again after a leader change.
 async fn store(
-    mut client: Client,
-    request: AddSuppressionsRequest,
-    replaces: bool,
+    mut clients: (Client, EntriesClient),
+    request: ImportEntriesRequest,
 ) -> Result<AddSuppressionsReply, Status> {
     let mut attempts = 1;
     loop {
-        let request = request.clone();
-        let reply = if replaces { client.add(request).await } else { client.import(request).await };
-        match reply {
+        match call(&mut clients, request.clone()).await {
             Err(status) if status.code() == Code::Unavailable && attempts < ATTEMPTS => {
                 attempts += 1;
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
-            reply => return reply.map(tonic::Response::into_inner),
+            reply => return reply,
         }
     }
 }
 
+/// Sends entries. Without an id or a dry run, it uses the calls that older nodes have too.
+async fn call(
+    (client, entries_client): &mut (Client, EntriesClient),
+    request: ImportEntriesRequest,
+) -> Result<AddSuppressionsReply, Status> {
+    if request.dry_run || !request.import_id.is_empty() {
+        return Ok(entries_client.import(request).await?.into_inner().result.unwrap_or_default());
+    }
+    let (replaces, request) =
+        (request.replace, AddSuppressionsRequest { entries: request.entries });
+    let reply = if replaces { client.add(request).await } else { client.import(request).await };
+    reply.map(tonic::Response::into_inner)
+}
+
 /// A reader of one list, page by page.
 pub(crate) struct Download {
-    client: Client,
+    clients: (Client, EntriesClient),
     pub(super) tenant: String,
+    /// The entries that [`Self::next_selected`] returns.
+    pub(super) filter: EntryFilter,
     /// The token of the next page; `None` after the last.
     token: Option<String>,
     /// The address after which the next page begins.
@@ -157,8 +204,8 @@ pub(crate) struct Download {
 impl Download {
     /// Starts reading a list after the given address.
     pub(crate) fn new(connection: Connection, tenant: String, after: String) -> Self {
-        let client = Client::new(connection).max_decoding_message_size(MAX_REPLY_BYTES);
-        Self { client, tenant, token: Some(String::new()), after }
+        let (clients, filter) = (clients(connection), EntryFilter::default());
+        Self { clients, tenant, filter, token: Some(String::new()), after }
     }
 
     /// The address after which the list continues; `None` if all of it has been read.
@@ -171,14 +218,41 @@ impl Download {
         &mut self,
         page_size: u32,
     ) -> Result<Option<Vec<Suppression>>, Status> {
-        let Some(page_token) = self.token.take() else { return Ok(None) };
+        let Some(request) = self.request(page_size) else { return Ok(None) };
+        let page = self.clients.0.list(request).await?.into_inner();
+        self.advance(page.next_page_token, page.entries.last());
+        Ok(Some(page.entries))
+    }
+
+    /// Like [`Self::next`], for the entries that match the filter, with their imports.
+    pub(super) async fn next_selected(
+        &mut self,
+        page_size: u32,
+    ) -> Result<Option<Vec<SelectedEntry>>, Status> {
+        let Some(list) = self.request(page_size) else { return Ok(None) };
+        let request = SelectEntriesRequest { list: Some(list), filter: Some(self.filter.clone()) };
+        let page = match self.clients.1.select(request).await {
+            Err(status) if is_older_node(&status) && self.filter == EntryFilter::default() => {
+                let entries = self.next(page_size).await?;
+                return Ok(entries.map(|all| all.into_iter().map(entry::unattributed).collect()));
+            }
+            page => page?.into_inner(),
+        };
+        self.advance(page.next_page_token, page.entries.last().and_then(|it| it.entry.as_ref()));
+        Ok(Some(page.entries))
+    }
+
+    /// The request for the next page, if there is one.
+    fn request(&self, page_size: u32) -> Option<ListSuppressionsRequest> {
         let (tenant, start_after) = (self.tenant.clone(), self.after.clone());
-        let request = ListSuppressionsRequest { tenant, page_token, start_after, page_size };
-        let page = self.client.list(request).await?.into_inner();
-        self.token = Some(page.next_page_token).filter(|token| !token.is_empty());
-        if let Some(last) = page.entries.last() {
+        let page_token = self.token.clone()?;
+        Some(ListSuppressionsRequest { tenant, page_token, start_after, page_size })
+    }
+
+    fn advance(&mut self, token: String, last: Option<&Suppression>) {
+        self.token = Some(token).filter(|token| !token.is_empty());
+        if let Some(last) = last {
             self.after.clone_from(&last.address);
         }
-        Ok(Some(page.entries))
     }
 }

@@ -9,7 +9,7 @@ use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
 use convoy_admin::rpc;
 use convoy_admin::rpc::access::role_of_key;
-use convoy_admin::rpc::calls::{Call, Services, Suppressions};
+use convoy_admin::rpc::calls::{Call, Services, SuppressionEntries, Suppressions};
 use convoy_admin::web::Client;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::Role;
@@ -57,7 +57,8 @@ pub(crate) struct Requirement {
 impl Requirement {
     /// The requirement of a gRPC call.
     pub(crate) fn of<Q, R>(call: &Call<Q, R>) -> Self {
-        let scope = (call.service == Suppressions::NAME).then_some(TenantScope::Suppress);
+        let is_for_lists = [Suppressions::NAME, SuppressionEntries::NAME].contains(&call.service);
+        let scope = is_for_lists.then_some(TenantScope::Suppress);
         Self { role: call.role, scope }
     }
 

@@ -115,6 +115,7 @@ impl Site {
             tenants: fake.clone(),
             credentials: fake.clone(),
             signing_keys: fake.clone(),
+            suppression_entries: fake.clone(),
             suppressions: fake.clone(),
             webhooks: fake.clone(),
             admin: fake.clone(),

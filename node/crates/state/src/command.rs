@@ -10,7 +10,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{MessageId, NodeId};
 use convoy_message::Record;
 use convoy_message::headers::Headers;
-use convoy_schema::objects::{OptionsChange, SuppressionChange};
+use convoy_schema::objects::{OptionsChange, SuppressionChange, SuppressionEdit};
 use convoy_schema::shaping::{ScopedUpdate, ScopedUpdates};
 use convoy_schema::storage as proto;
 use convoy_schema::warmup::Hold;
@@ -264,6 +264,15 @@ impl Draft {
         Self::with_options(proto::command::Kind::SuppressAsTenant(change), level)
     }
 
+    /// A command that stores an import or removes entries by a filter. `None` below the cluster
+    /// `level` that has it.
+    pub fn edit_suppressions(edit: SuppressionEdit, level: u32) -> Option<Self> {
+        let kind = proto::command::Kind::EditSuppressions(edit);
+        let format = Feature::SuppressionUndo.level();
+        let draft = || Self { format, ..Self::new(kind, Vec::new(), 0) };
+        Feature::SuppressionUndo.is_enabled_at(level).then(draft)
+    }
+
     fn with_options(kind: proto::command::Kind, level: u32) -> Option<Self> {
         let format = Feature::ObjectOptions.level();
         let draft = || Self { format, ..Self::new(kind, Vec::new(), 0) };
@@ -310,7 +319,7 @@ impl Draft {
                 )
             ),
             Some(Kind::AssignAddresses(_) | Kind::ShapeScoped(_) | Kind::HoldWarmUp(_)) => false,
-            Some(Kind::ChangeWebhooks(_)) => false,
+            Some(Kind::ChangeWebhooks(_) | Kind::EditSuppressions(_)) => false,
             Some(Kind::ChangeOptions(_) | Kind::SuppressAsTenant(_)) => false,
             // These commands are not idempotent. A repeated result would count the attempt twice, a
             // repeated record would duplicate the row, and a repeated chunk would be a second
@@ -386,6 +395,7 @@ fn own_bodies(command: &mut proto::Command) -> impl Iterator<Item = &mut proto::
             | Kind::ChangeWebhooks(_)
             | Kind::ChangeOptions(_)
             | Kind::SuppressAsTenant(_)
+            | Kind::EditSuppressions(_)
             | Kind::MarkUnknown(_)
             | Kind::ReserveKey(_)
             | Kind::Expire(_),

@@ -90,6 +90,8 @@ pub enum Feature {
     SharedBodies,
     /// Suppression lists, and learning their entries from bounces and complaints.
     Suppression,
+    /// The imports of suppression entries, covered entries, and removal by a filter.
+    SuppressionUndo,
     /// Operators' pauses of one tenant's jobs.
     TenantJobPauses,
     /// Priorities that order only the mail of their own tenant.
@@ -135,6 +137,7 @@ impl Feature {
             | Self::MessageEvents
             | Self::ObjectOptions
             | Self::ScopedShaping
+            | Self::SuppressionUndo
             | Self::TenantJobPauses
             | Self::TenantPriorities
             | Self::WarmUpHolds

@@ -34,7 +34,7 @@ use super::submission;
 pub(super) const SUBMISSION: &str = "convoy.submission.v1.Submission";
 
 /// Convoy's services that are meant for clients. The others are protocols between nodes.
-pub(super) const PUBLIC: [&str; 16] = [
+pub(super) const PUBLIC: [&str; 17] = [
     "convoy.addresses.v1.Addresses",
     "convoy.admin.v1.Admin",
     "convoy.backup.v1.Backups",
@@ -46,6 +46,7 @@ pub(super) const PUBLIC: [&str; 16] = [
     "convoy.machine.v1.Machines",
     "convoy.objects.v1.Credentials",
     "convoy.objects.v1.SigningKeys",
+    "convoy.objects.v1.SuppressionEntries",
     "convoy.objects.v1.Suppressions",
     "convoy.objects.v1.Tenants",
     SUBMISSION,
@@ -103,6 +104,7 @@ impl OperatorServices {
             .add_service(TenantsServer::from_arc(Arc::clone(&tenants)))
             .add_service(CredentialsServer::from_arc(Arc::clone(&credentials)))
             .add_service(SigningKeysServer::from_arc(Arc::clone(&signing_keys)))
+            .add_service(suppressions::entries::server(Arc::clone(&suppressions)))
             .add_service(suppressions::server(Arc::clone(&suppressions)))
             .add_service(WarmUpsServer::new(admin::WarmUpService::new(ports())))
             .add_service(WebhooksServer::from_arc(Arc::clone(&webhooks)))
@@ -124,6 +126,7 @@ impl OperatorServices {
             tenants,
             credentials,
             signing_keys,
+            suppression_entries: suppressions.clone(),
             suppressions,
             webhooks,
         });

@@ -47,6 +47,8 @@ pub(super) struct Layout {
 /// A header line, and the positions of the columns that it names.
 pub(super) struct Header {
     pub(super) line: u64,
+    /// The titles as they are written.
+    pub(super) names: Vec<String>,
     titles: Vec<String>,
     pub(super) address: usize,
     pub(super) reason: Option<usize>,
@@ -135,7 +137,8 @@ fn score(sample: &[&str], separator: char) -> usize {
     sample.iter().flat_map(|line| cells::split(line, separator)).filter(is_clean).count()
 }
 
-fn title(cell: &str) -> String {
+/// A title or word as it is compared.
+pub(super) fn title(cell: &str) -> String {
     cell.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }
 
@@ -150,7 +153,7 @@ fn find_header(rows: &[Row<'_>], columns: &[usize]) -> Result<Option<Header>, St
         let titles = titles(row);
         if let Some((rank, address)) = address_column(&titles, columns) {
             let width = titles.iter().filter(|title| !title.is_empty()).count();
-            candidates.push(((Reverse(width), rank), Header::new(line, titles, address)));
+            candidates.push(((Reverse(width), rank), Header::new(line, row, titles, address)));
         }
     }
     match candidates.into_iter().min_by_key(|(rank, _)| *rank) {
@@ -182,10 +185,11 @@ fn address_column(titles: &[String], columns: &[usize]) -> Option<(usize, usize)
 }
 
 impl Header {
-    fn new(line: u64, titles: Vec<String>, address: usize) -> Self {
+    fn new(line: u64, row: &[Cow<'_, str>], titles: Vec<String>, address: usize) -> Self {
         let column = |names: &[&str]| names.iter().find_map(|n| titles.iter().position(|t| t == n));
         Self {
             line,
+            names: row.iter().map(ToString::to_string).collect(),
             address,
             reason: column(&REASON),
             source: column(&["source"]),

@@ -5,7 +5,7 @@ use crate::commands::suppress::entry::{CSV_HEADER, push_csv};
 
 /// The entries of a file, and the numbers of its skipped lines.
 fn read(bytes: &[u8]) -> (Vec<Suppression>, Vec<u64>) {
-    let mut reader = ListReader::new(bytes, Suppression::default()).unwrap();
+    let mut reader = ListReader::new(bytes, Suppression::default(), Wanted::Marked).unwrap();
     let entries = std::iter::from_fn(|| reader.next().unwrap()).map(|(_, entry)| entry).collect();
     (entries, reader.skipped.first.into_keys().collect())
 }
@@ -85,7 +85,10 @@ fn a_file_that_cannot_be_read_is_refused_with_the_cause() {
         (b"{\"email\":\"a@x.example\"}\n", "the file is JSON"),
         (b"[\"a@x.example\"]", "the file is JSON"),
     ] {
-        let error = ListReader::new(bytes, Suppression::default()).err().unwrap().to_string();
+        let error = ListReader::new(bytes, Suppression::default(), Wanted::Marked)
+            .err()
+            .unwrap()
+            .to_string();
         assert!(error.contains(cause), "{error}");
     }
 }
@@ -122,7 +125,8 @@ fn an_export_is_safe_for_spreadsheets_and_is_read_back() {
 fn a_typographic_apostrophe_gives_both_spellings_and_a_note() {
     let text = "{a}@x.example\nO\u{2019}Neil@x.example\n\u{2018}bob@x.example\u{2019}\n";
     assert_eq!(names(text.as_bytes()), ("{a} o'neil o\u{2019}neil bob".to_owned(), vec![]));
-    let mut reader = ListReader::new(text.as_bytes(), Suppression::default()).unwrap();
+    let mut reader =
+        ListReader::new(text.as_bytes(), Suppression::default(), Wanted::Marked).unwrap();
     while reader.next().unwrap().is_some() {}
     assert_eq!(Vec::from_iter(reader.respelled.first.into_keys()), [2]);
 }
@@ -151,4 +155,87 @@ fn mailchimp_columns_give_the_reason_and_the_time() {
     let (entries, _) = read(text.as_bytes());
     assert_eq!(entries[0].reason, "SPAM");
     assert_eq!(Some(entries[0].created_at), parse_time("2024-01-31 14:30:00"));
+}
+
+/// The local parts that are imported from lines such as `ann,subscribed`, or the refusal.
+fn chosen(titles: &str, lines: &str, wanted: Wanted) -> Result<String, String> {
+    let line = |line: &str| line.replacen(',', "@x.example,", 1) + "\n";
+    let text = format!("{titles}\n") + &lines.split('/').map(line).collect::<String>();
+    let reader = ListReader::new(text.as_bytes(), Suppression::default(), wanted);
+    let (mut reader, mut found) = (reader.map_err(|error| error.to_string())?, Vec::new());
+    while let Some((_, entry)) = reader.next().map_err(|error| error.to_string())? {
+        found.push(entry.address.replace("@x.example", ""));
+    }
+    assert_eq!(reader.into_notes().left_out as usize + found.len(), lines.split('/').count());
+    Ok(found.join(" "))
+}
+
+#[test]
+fn only_the_contacts_that_a_status_column_marks_are_imported() {
+    for (titles, lines) in [
+        ("status", "ann,unsubscribed/eve,subscribed/bob,bounced"),
+        ("Member Status", "ann,Cleaned/eve,Non-subscribed/joe,pending/bob,Hard bounce"),
+        ("Subscription_Status", "eve,ACTIVE/ann,Opted out/bob,complained"),
+        (
+            "Email Marketing Consent,Email Suppressions",
+            "ann,UNSUBSCRIBED,[]/eve,SUBSCRIBED,[]/\
+          joe,NEVER_SUBSCRIBED,/bob,SUBSCRIBED,HARD_BOUNCE",
+        ),
+        (
+            "Email status,Email permission status",
+            "ann,Unsubscribed,Implied/eve,Active,Express/\
+          bob,Removed,",
+        ),
+        ("EMAIL_BLACKLISTED,SMS_BLACKLISTED,DOUBLE_OPT-IN", "ann,Yes,No,Yes/eve,No,Yes,No/bob,yes"),
+        ("Unsubscribed from all email", "ann,true/eve,/joe,false/bob,TRUE"),
+        ("HasOptedOutOfEmail", "ann,1/eve,0/joe,0.0/bob,1.0"),
+        ("unsubscribeAll", "ann,WAHR/eve,FALSCH/bob,x"),
+        ("Accepts Email Marketing", "ann,no/eve,yes/bob,0.0"),
+        ("is_subscribed,bounced", "ann,f,f/eve,t,f/bob,t,t"),
+        (
+            "subscribed_at,unsubscribed_at",
+            "ann,2020-01-31,2024-01-31/eve,2020-01-31,NULL/\
+          joe,,0000-00-00 00:00:00/zoe,,\\N/bob,,1706659200",
+        ),
+        ("bounced_at", "ann,31.01.24/eve,0001-01-01T00:00:00Z/joe,1970-01-01/bob,31 Jan 2024"),
+        ("status,reason", "ann,5.1.1,unknown/bob,,active"),
+        ("dsnStatus", "ann,550 no such user/eve,2.0.0 (success)/bob,4.4.7"),
+        ("State,Lead status,vip,OPTIN_TIME", "ann,CA,new,yes,/bob,NY,open,no,2020-01-31"),
+    ] {
+        let found = chosen(&format!("email,{titles}"), lines, Wanted::Marked);
+        assert_eq!(found.as_deref(), Ok("ann bob"), "{titles}");
+    }
+}
+
+#[test]
+fn a_status_in_doubt_stops_the_import_and_names_its_column() {
+    for (titles, lines, doubt) in [
+        ("email,Status", "ann,bounced/bob,2", r#"unknown status "2" in column "Status""#),
+        ("email,Subscribed", "ann,2020-01-31", r#"in column "Subscribed""#),
+        ("email,Unsubscribe", "ann,u=12345", r#"unknown status "u=12345""#),
+        ("email,Suppression status", "ann,active", r#"unknown status "active""#),
+        ("email,status", "ann,true", r#"unknown status "true""#),
+        ("email,unsubscribed", "ann,✓", r#"unknown status "✓""#),
+        ("email,status", "ann,/bob,unsubscribed", r#"line 2 has no status in column "status""#),
+        ("email,subscribed", "ann,yes/bob,", "line 3 has no status"),
+        ("email,status,opt_out", "ann,active,yes", r#""opt_out", but "active" in column "status""#),
+        ("email,state", "ann,cancelled/bob,active", r#""active" in column "state""#),
+        ("email,Unsubscribed from Weekly", "ann,no", "'Unsubscribed from Weekly=VALUE'"),
+        ("", "ann,unsubscribed/bob,subscribed", r#""subscribed" in column "2""#),
+    ] {
+        let refusal = chosen(titles, lines, Wanted::Marked).unwrap_err();
+        assert!(refusal.contains(doubt) && refusal.contains("--where"), "{refusal}");
+        let all = chosen(titles, lines, Wanted::All).unwrap();
+        assert_eq!(all.split(' ').count(), lines.split('/').count());
+    }
+}
+
+#[test]
+fn the_operator_can_choose_the_lines_by_their_values() {
+    let having = |conditions: &[&str]| {
+        let conditions = conditions.iter().map(|text| rows::condition(text).unwrap()).collect();
+        chosen("email,My State", "ann,Gone/eve,here/bob,", Wanted::Having(conditions))
+    };
+    assert_eq!(having(&["my_state=gone", "2="]).as_deref(), Ok("ann bob"));
+    assert!(having(&["state=gone"]).unwrap_err().contains("there is no column \"state\""));
 }

@@ -300,6 +300,37 @@ impl Arguments for objects::AddSuppressionsRequest {
     }
 }
 
+impl Arguments for objects::ImportEntriesRequest {
+    const LOG: ActionLog = ActionLog::Suppressions;
+
+    fn add_to(&self, words: Words) -> Words {
+        let words = words.optional("tenant", self.entries.first().map(|first| &first.tenant));
+        words.flag("replace", self.replace).addresses(self.entries.iter().map(|it| &it.address))
+    }
+
+    fn is_action(&self) -> bool {
+        !self.dry_run && !self.entries.is_empty()
+    }
+}
+
+impl Arguments for objects::RemoveEntriesRequest {
+    const LOG: ActionLog = ActionLog::Suppressions;
+
+    fn add_to(&self, words: Words) -> Words {
+        let filter = self.filter.clone().unwrap_or_default();
+        words
+            .option("tenant", &self.tenant)
+            .option("import", &filter.import_id)
+            .option("source", &filter.source)
+            .optional("since", filter.since_ms.map(convoy_schema::format::time))
+            .optional("until", filter.until_ms.map(convoy_schema::format::time))
+    }
+
+    fn is_action(&self) -> bool {
+        !self.dry_run
+    }
+}
+
 impl Arguments for objects::RemoveSuppressionsRequest {
     const LOG: ActionLog = ActionLog::Suppressions;
 

@@ -127,6 +127,11 @@ summaries! {
     objects::AddSuppressionsReply: |r| {
         format!("{} changed, {} unchanged, {} skipped", r.changed, r.unchanged, r.skipped.len())
     };
+    objects::ImportEntriesReply: |r| {
+        let counts = r.result.as_ref().map(Summary::summary).unwrap_or_default();
+        if r.import_id.is_empty() { counts } else { format!("{counts}; import {}", r.import_id) }
+    };
+    objects::RemoveEntriesReply: |r| format!("{} removed", r.removed);
     objects::RemoveSuppressionsReply: |r| format!("{} removed", r.removed);
 }
 

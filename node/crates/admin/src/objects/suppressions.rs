@@ -1,5 +1,7 @@
 //! The `Suppressions` service, behind `mtactl suppress` and the REST API.
 
+pub mod entries;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -9,7 +11,7 @@ use convoy_schema::objects::suppressions_server::{Suppressions, SuppressionsServ
 use convoy_schema::objects::{
     AddSuppressionsReply, AddSuppressionsRequest, CheckSuppressionReply, CheckSuppressionRequest,
     ListSuppressionsRequest, RemoveSuppressionsReply, RemoveSuppressionsRequest, SkippedEntry,
-    Suppression, SuppressionChange, SuppressionKey, SuppressionPage,
+    Suppression, SuppressionChange, SuppressionEdit, SuppressionKey, SuppressionPage,
 };
 use convoy_state::api::{ListsUnreadable, Meta};
 use convoy_state::meta::model::{Change, ChangeOutcome};
@@ -60,6 +62,19 @@ enum Call {
     Import,
 }
 
+/// What becomes of the valid entries of a request.
+#[derive(Clone, Copy)]
+enum Effect<'a> {
+    /// They are stored, with the id of their import unless that is empty.
+    Store { import_id: &'a str },
+    /// They are only compared with the list.
+    Count,
+}
+
+impl Effect<'_> {
+    const STORE: Self = Self::Store { import_id: "" };
+}
+
 /// Who changes a list.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Author {
@@ -72,6 +87,11 @@ impl Author {
     fn of<Q>(request: &Request<Q>) -> Self {
         request.extensions().get::<FromTenant>().map_or(Self::Operator, |_| Self::Tenant)
     }
+
+    fn edit(self, change: SuppressionChange) -> SuppressionEdit {
+        let by_tenant = self == Self::Tenant;
+        SuppressionEdit { change: Some(change), by_tenant, ..SuppressionEdit::default() }
+    }
 }
 
 #[tonic::async_trait]
@@ -79,7 +99,7 @@ impl Suppressions for Service {
     async fn add(&self, request: Request<AddSuppressionsRequest>) -> Reply<AddSuppressionsReply> {
         let action = Action::begin(&self.ports, "suppress add", &request).await;
         let author = Author::of(&request);
-        action.run(self.store(request.into_inner().entries, Call::Add, author)).await
+        action.run(self.store(request.into_inner().entries, Call::Add, author, Effect::STORE)).await
     }
 
     async fn import(
@@ -88,7 +108,9 @@ impl Suppressions for Service {
     ) -> Reply<AddSuppressionsReply> {
         let action = Action::begin(&self.ports, "suppress import", &request).await;
         let author = Author::of(&request);
-        action.run(self.store(request.into_inner().entries, Call::Import, author)).await
+        action
+            .run(self.store(request.into_inner().entries, Call::Import, author, Effect::STORE))
+            .await
     }
 
     async fn remove(
@@ -112,16 +134,8 @@ impl Suppressions for Service {
     }
 
     async fn list(&self, request: Request<ListSuppressionsRequest>) -> Reply<SuppressionPage> {
-        let ListSuppressionsRequest { tenant, page_token, start_after, page_size } =
-            request.into_inner();
-        let size = match usize::try_from(page_size) {
-            Ok(0) => DEFAULT_PAGE_SIZE,
-            Ok(size @ ..=MAX_ENTRIES) => size,
-            _ => return Err(refused(format_args!("a page has at most {MAX_ENTRIES} entries"))),
-        };
-        check_tenant(&self.ports, &tenant)?;
-        let tokens = PageTokens::of("suppression", Some(tenant.as_str()));
-        let after = tokens.decode(&page_token)?.max(start_after);
+        let (tenant, after, size) = self.page_of(request.into_inner())?;
+        let tokens = page_tokens(&tenant);
         let page = self.ports.meta.suppression_page(tenant, after, size);
         let mut page = page.await.map_err(unreadable)?;
         page.next_page_token = tokens.encode(&page.next_page_token);
@@ -136,11 +150,25 @@ impl Service {
         Self { ports, bulk: Semaphore::const_new(BULK_IN_FLIGHT) }
     }
 
+    /// Checks a request for a page, and returns its tenant, preceding address and size.
+    fn page_of(&self, request: ListSuppressionsRequest) -> Result<(String, String, usize), Status> {
+        let ListSuppressionsRequest { tenant, page_token, start_after, page_size } = request;
+        let size = match usize::try_from(page_size) {
+            Ok(0) => DEFAULT_PAGE_SIZE,
+            Ok(size @ ..=MAX_ENTRIES) => size,
+            _ => return Err(refused(format_args!("a page has at most {MAX_ENTRIES} entries"))),
+        };
+        check_tenant(&self.ports, &tenant)?;
+        let after = page_tokens(&tenant).decode(&page_token)?.max(start_after);
+        Ok((tenant, after, size))
+    }
+
     async fn store(
         &self,
         entries: Vec<Suppression>,
         call: Call,
         author: Author,
+        effect: Effect<'_>,
     ) -> Result<AddSuppressionsReply, Status> {
         check_count(entries.len())?;
         let tenants = tenants_of(&entries);
@@ -154,7 +182,16 @@ impl Service {
         for add in commands {
             let keep_stronger = call == Call::Import;
             let change = SuppressionChange { add, keep_stronger, ..SuppressionChange::default() };
-            changed += self.propose(change, author).await.map_err(|it| in_part(it, changed))?;
+            let edit = author.edit(change);
+            changed += match effect {
+                Effect::Store { import_id } => {
+                    let edit = SuppressionEdit { import_id: import_id.to_owned(), ..edit };
+                    self.propose(edit).await.map_err(|it| in_part(it, changed))?
+                }
+                Effect::Count => {
+                    self.ports.meta.preview_suppressions(edit).await.map_err(unreadable)?
+                }
+            };
         }
         // The state machine skips the entries of a tenant that was deleted in the meantime.
         check_tenants()?;
@@ -175,22 +212,42 @@ impl Service {
         };
         let remove = addresses.iter().map(key).collect::<Result<_, _>>().map_err(refused)?;
         let change = SuppressionChange { remove, ..SuppressionChange::default() };
-        Ok(RemoveSuppressionsReply { removed: self.propose(change, author).await? })
+        Ok(RemoveSuppressionsReply { removed: self.propose(author.edit(change)).await? })
     }
 
-    /// Commits a change, and returns the number of entries that it changed.
-    async fn propose(&self, change: SuppressionChange, author: Author) -> Result<u64, Status> {
+    /// Commits an edit, and returns the number of entries that it changed. An edit that needs
+    /// nothing of format 3 becomes the command that older formats have too.
+    async fn propose(&self, mut edit: SuppressionEdit) -> Result<u64, Status> {
+        let change = edit.change.take().unwrap_or_default();
         let is_bulk = change.add.len() + change.remove.len() > BULK_ENTRIES;
         let _permit = if is_bulk { self.bulk.acquire().await.ok() } else { None };
         if change.add.len() > BULK_ENTRIES {
             check_room(&*self.ports.meta)?;
         }
-        if author == Author::Tenant {
-            let options = directory(&self.ports).tenant_options(tenant_of(&change));
-            if options.protect_learned_entries || options.max_suppressions.is_some() {
-                return self.propose_as_tenant(change, options.max_suppressions).await;
+        let options = directory(&self.ports).tenant_options(tenant_of(&change));
+        let is_limited = edit.by_tenant
+            && (options.protect_learned_entries || options.max_suppressions.is_some());
+        let is_plain = edit.import_id.is_empty() && edit.remove_only.is_none();
+        if is_plain && !is_limited {
+            return self.propose_plain(change).await;
+        }
+        loop {
+            let proposed = if is_plain {
+                self.ports.meta.suppress_as_tenant(change.clone())
+            } else {
+                let edit = SuppressionEdit { change: Some(change.clone()), ..edit.clone() };
+                self.ports.meta.edit_suppressions(edit)
+            };
+            match confirm(&self.ports, proposed.await).await? {
+                TenantOutcome::Changed(changed) => return Ok(changed),
+                TenantOutcome::Counting => {}
+                TenantOutcome::OverQuota => return Err(over_quota(options.max_suppressions)),
+                TenantOutcome::Protected(position) => return Err(protected(&change, position)),
             }
         }
+    }
+
+    async fn propose_plain(&self, change: SuppressionChange) -> Result<u64, Status> {
         match commit(&self.ports, Change::suppress(change)).await? {
             ChangeOutcome::Number(changed) => Ok(changed),
             ChangeOutcome::Done | ChangeOutcome::Refused => {
@@ -198,22 +255,10 @@ impl Service {
             }
         }
     }
+}
 
-    async fn propose_as_tenant(
-        &self,
-        change: SuppressionChange,
-        quota: Option<u64>,
-    ) -> Result<u64, Status> {
-        loop {
-            let proposed = self.ports.meta.suppress_as_tenant(change.clone()).await;
-            match confirm(&self.ports, proposed).await? {
-                TenantOutcome::Changed(changed) => return Ok(changed),
-                TenantOutcome::Counting => {}
-                TenantOutcome::OverQuota => return Err(over_quota(quota)),
-                TenantOutcome::Protected(position) => return Err(protected(&change, position)),
-            }
-        }
-    }
+fn page_tokens(tenant: &str) -> PageTokens {
+    PageTokens::of("suppression", Some(tenant))
 }
 
 /// The tenant of a change that concerns one list.

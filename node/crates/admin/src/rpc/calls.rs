@@ -223,6 +223,15 @@ services! {
         Operator: check(CheckSuppressionRequest) -> CheckSuppressionReply;
         Operator: list(ListSuppressionsRequest) -> SuppressionPage;
     }
+
+    SuppressionEntries("convoy.objects.v1.SuppressionEntries") in suppression_entries:
+        objects::suppression_entries_server::SuppressionEntries
+        for crate::objects::suppressions::Service
+    {
+        Operator: import(ImportEntriesRequest) -> ImportEntriesReply;
+        Operator: select(SelectEntriesRequest) -> SelectedEntries;
+        Operator: remove(RemoveEntriesRequest) -> RemoveEntriesReply;
+    }
 }
 
 /// The calls that are made only over gRPC. Those without a role are reserved for nodes.

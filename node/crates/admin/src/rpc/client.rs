@@ -86,6 +86,7 @@ mod tests {
     impl calls::lookups::Methods for Callers {}
     impl calls::machines::Methods for Callers {}
     impl calls::signing_keys::Methods for Callers {}
+    impl calls::suppression_entries::Methods for Callers {}
     impl calls::suppressions::Methods for Callers {}
     impl calls::webhooks::Methods for Callers {}
     impl calls::tenants::Methods for Callers {
@@ -110,6 +111,7 @@ mod tests {
             tenants: callers.clone(),
             credentials: callers.clone(),
             signing_keys: callers.clone(),
+            suppression_entries: callers.clone(),
             suppressions: callers.clone(),
             webhooks: callers.clone(),
         });

@@ -1,9 +1,10 @@
-//! `/suppressions`: the service `Suppressions`. A tenant's key is confined to that tenant's list.
+//! `/suppressions`: the services `Suppressions` and `SuppressionEntries`. A tenant's key is
+//! confined to that tenant's list.
 
 use std::num::NonZeroU32;
 
 use axum::Json;
-use convoy_admin::rpc::calls::Suppressions;
+use convoy_admin::rpc::calls::{SuppressionEntries, Suppressions};
 use convoy_schema::objects as proto;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -19,9 +20,10 @@ use crate::values::{Text, Time, each, non_empty, objects};
 pub(super) fn routes() -> Routes {
     Routes::default()
         .routes(calling(Suppressions::add, routes!(add_suppressions)))
-        .routes(calling(Suppressions::import, routes!(import_suppressions)))
-        .routes(calling(Suppressions::list, routes!(list_suppressions)))
+        .routes(calling(SuppressionEntries::import, routes!(import_suppressions)))
+        .routes(calling(SuppressionEntries::select, routes!(list_suppressions)))
         .routes(calling(Suppressions::remove, routes!(remove_suppressions)))
+        .routes(calling(SuppressionEntries::remove, routes!(remove_matching_suppressions)))
         .routes(calling(Suppressions::check, routes!(check_suppression)))
         .routes(calling(Suppressions::remove, routes!(remove_suppression)))
 }
@@ -39,6 +41,12 @@ struct Suppression {
     expires_at: Option<Time>,
     /// Transactional mail is still sent.
     allows_transactional: bool,
+    /// The import that stored the entry. Only in a list.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    import_id: Option<String>,
+    /// Whether another entry of the address is in effect instead. Only in a list.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    covered: Option<bool>,
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -71,6 +79,9 @@ struct SuppressionsAdded {
     unchanged: u64,
     /// The invalid entries. The others are stored nevertheless.
     skipped: Vec<SkippedEntry>,
+    /// The id of an import. Absent in a dry run and below cluster level 3.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    import_id: Option<String>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -91,6 +102,33 @@ struct Addresses {
 struct SuppressionsRemoved {
     /// The number of addresses that were on the list.
     removed: u64,
+}
+
+/// At least one of `import_id`, `source`, `since` and `until` is required.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct SuppressionSelection {
+    import_id: Option<Text>,
+    source: Option<Text>,
+    /// Only the entries created at or after this time.
+    since: Option<Time>,
+    /// Only the entries created before this time.
+    until: Option<Time>,
+    /// Counts the entries, but removes nothing.
+    #[serde(default)]
+    dry_run: bool,
+    /// The `next_page_token` of the previous response.
+    page_token: Option<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct SelectionRemoved {
+    /// The number of entries.
+    removed: u64,
+    /// The number of matching entries that stay, because only the operator can remove them.
+    protected: u64,
+    /// Null when the whole list has been read. Otherwise, repeat the request with this token.
+    next_page_token: Option<String>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -129,6 +167,34 @@ struct EntryPaging {
 }
 
 #[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct EntryFilter {
+    /// Only the entries of this import.
+    #[param(value_type = Option<String>, min_length = 1)]
+    import_id: Option<Text>,
+    /// Only the entries with this source.
+    #[param(value_type = Option<String>, min_length = 1)]
+    source: Option<Text>,
+    /// Only the entries created at or after this time.
+    #[param(value_type = Option<String>, format = DateTime)]
+    since: Option<Time>,
+    /// Only the entries created before this time.
+    #[param(value_type = Option<String>, format = DateTime)]
+    until: Option<Time>,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct ImportOptions {
+    /// The import to which the entries belong: up to 64 letters, digits, dots, hyphens and
+    /// underscores. By default, the request is an import of its own.
+    #[param(value_type = Option<String>, min_length = 1)]
+    import_id: Option<Text>,
+    /// Checks and counts the entries, but stores nothing.
+    dry_run: Option<bool>,
+}
+
+#[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
 struct AddressPath {
     /// An email address.
@@ -162,17 +228,25 @@ async fn add_suppressions(
     post,
     path = "/suppressions/import",
     tag = "suppressions",
-    params(ListChoice),
+    params(ListChoice, ImportOptions),
     request_body = NewSuppressions,
     responses((status = 200, description = "What was stored.", body = SuppressionsAdded))
 )]
 async fn import_suppressions(
     caller: Caller,
     Params(list): Params<ListChoice>,
+    Params(options): Params<ImportOptions>,
     Input(new): Input<NewSuppressions>,
 ) -> Result<Json<SuppressionsAdded>> {
-    let request = new.on_list(&list.tenant_for(&caller)?, "import");
-    Ok(Json(caller.call(Suppressions::import, request).await?.into()))
+    let request = proto::ImportEntriesRequest {
+        entries: new.on_list(&list.tenant_for(&caller)?, "import").entries,
+        import_id: Text::or_empty(options.import_id),
+        replace: false,
+        dry_run: options.dry_run.unwrap_or_default(),
+    };
+    let reply = caller.call(SuppressionEntries::import, request).await?;
+    let added = SuppressionsAdded::from(reply.result.unwrap_or_default());
+    Ok(Json(SuppressionsAdded { import_id: non_empty(reply.import_id), ..added }))
 }
 
 /// List a suppression list by address
@@ -180,21 +254,23 @@ async fn import_suppressions(
     get,
     path = "/suppressions",
     tag = "suppressions",
-    params(ListChoice, EntryPaging),
+    params(ListChoice, EntryFilter, EntryPaging),
     responses((status = 200, description = "One page.", body = SuppressionPage))
 )]
 async fn list_suppressions(
     caller: Caller,
     Params(list): Params<ListChoice>,
+    Params(filter): Params<EntryFilter>,
     Params(paging): Params<EntryPaging>,
 ) -> Result<Json<SuppressionPage>> {
-    let request = proto::ListSuppressionsRequest {
+    let list = proto::ListSuppressionsRequest {
         tenant: list.tenant_for(&caller)?,
         page_token: paging.page_token.unwrap_or_default(),
         start_after: String::new(),
         page_size: paging.page_size.map_or(0, NonZeroU32::get),
     };
-    let page = caller.call(Suppressions::list, request).await?;
+    let request = proto::SelectEntriesRequest { list: Some(list), filter: Some(filter.into()) };
+    let page = caller.call(SuppressionEntries::select, request).await?;
     let next_page_token = non_empty(page.next_page_token);
     Ok(Json(SuppressionPage { items: each(page.entries), next_page_token }))
 }
@@ -217,6 +293,34 @@ async fn remove_suppressions(
     Input(body): Input<Addresses>,
 ) -> Result<Json<SuppressionsRemoved>> {
     remove(&caller, list, body.addresses).await
+}
+
+/// Remove entries by import, source and time
+///
+/// The other entries of each address stay, so this undoes an import. Needs cluster level 3.
+#[utoipa::path(
+    post,
+    path = "/suppressions/remove-matching",
+    tag = "suppressions",
+    params(ListChoice),
+    request_body = SuppressionSelection,
+    responses((status = 200, description = "What was removed.", body = SelectionRemoved))
+)]
+async fn remove_matching_suppressions(
+    caller: Caller,
+    Params(list): Params<ListChoice>,
+    Input(body): Input<SuppressionSelection>,
+) -> Result<Json<SelectionRemoved>> {
+    let SuppressionSelection { import_id, source, since, until, dry_run, page_token } = body;
+    let request = proto::RemoveEntriesRequest {
+        tenant: list.tenant_for(&caller)?,
+        filter: Some(EntryFilter { import_id, source, since, until }.into()),
+        page_token: page_token.unwrap_or_default(),
+        dry_run,
+    };
+    let proto::RemoveEntriesReply { removed, protected, next_page_token } =
+        caller.call(SuppressionEntries::remove, request).await?;
+    Ok(Json(SelectionRemoved { removed, protected, next_page_token: non_empty(next_page_token) }))
 }
 
 /// Check whether an address is suppressed
@@ -311,13 +415,41 @@ impl From<proto::Suppression> for Suppression {
             created_at: Time(entry.created_at),
             expires_at: entry.expires_at.map(Time),
             allows_transactional: entry.allows_transactional,
+            import_id: None,
+            covered: None,
+        }
+    }
+}
+
+impl From<proto::SelectedEntry> for Suppression {
+    fn from(selected: proto::SelectedEntry) -> Self {
+        Self {
+            import_id: non_empty(selected.import_id),
+            covered: Some(selected.covered),
+            ..Self::from(selected.entry.unwrap_or_default())
+        }
+    }
+}
+
+impl From<EntryFilter> for proto::EntryFilter {
+    fn from(filter: EntryFilter) -> Self {
+        Self {
+            import_id: Text::or_empty(filter.import_id),
+            source: Text::or_empty(filter.source),
+            since_ms: filter.since.map(|time| time.0),
+            until_ms: filter.until.map(|time| time.0),
         }
     }
 }
 
 impl From<proto::AddSuppressionsReply> for SuppressionsAdded {
     fn from(reply: proto::AddSuppressionsReply) -> Self {
-        Self { changed: reply.changed, unchanged: reply.unchanged, skipped: each(reply.skipped) }
+        Self {
+            changed: reply.changed,
+            unchanged: reply.unchanged,
+            skipped: each(reply.skipped),
+            import_id: None,
+        }
     }
 }
 

@@ -66,6 +66,7 @@ async fn a_tenants_key_reaches_only_its_own_list() {
         r#"POST /suppressions? {"entries":[{"address":"a@b"}]}"#,
         r#"POST /suppressions/import? {"entries":[{"address":"a@b"}]}"#,
         r#"POST /suppressions/remove? {"addresses":["a@b"]}"#,
+        r#"POST /suppressions/remove-matching? {"source":"api"}"#,
         "GET /suppressions?",
         "GET /suppressions/a@b?",
         "DELETE /suppressions/a@b?",

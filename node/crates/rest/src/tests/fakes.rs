@@ -136,12 +136,16 @@ fn entries() -> Vec<Suppression> {
 
 fake! { Suppressions in suppressions:
     add(AddSuppressionsRequest) -> AddSuppressionsReply = AddSuppressionsReply::default();
-    import(AddSuppressionsRequest) -> AddSuppressionsReply = AddSuppressionsReply::default();
     remove(RemoveSuppressionsRequest) -> RemoveSuppressionsReply =
         RemoveSuppressionsReply { removed: 1 };
     check(CheckSuppressionRequest) -> CheckSuppressionReply =
         CheckSuppressionReply { entries: entries() };
-    list(ListSuppressionsRequest) -> SuppressionPage = SuppressionPage::default();
+}
+
+fake! { SuppressionEntries in suppression_entries:
+    import(ImportEntriesRequest) -> ImportEntriesReply = ImportEntriesReply::default();
+    select(SelectEntriesRequest) -> SelectedEntries = SelectedEntries::default();
+    remove(RemoveEntriesRequest) -> RemoveEntriesReply = RemoveEntriesReply::default();
 }
 
 fake! { Webhooks in webhooks:

@@ -34,8 +34,9 @@ monitor | SigningKeys.get | name: "d/s" | GET /dkim-keys/d/s
 admin | SigningKeys.delete | name: "d/s" | DELETE /dkim-keys/d/s
 operator | SigningKeys.verify | name: "d/s" | POST /dkim-keys/d/s/verify
 suppress | Suppressions.add | source: "api" | POST /suppressions {"entries":[{"address":"a@b"}]}
-suppress | Suppressions.import | source: "import" | POST /suppressions/import {"entries":[{"address":"a@b"}]}
-suppress | Suppressions.list | page_size: 5000 | GET /suppressions?page_size=5000
+suppress | SuppressionEntries.import | import_id: "i", replace: false, dry_run: true | POST /suppressions/import?import_id=i&dry_run=true {"entries":[{"address":"a@b"}]}
+suppress | SuppressionEntries.select | page_size: 5000 }), filter: Some(EntryFilter { import_id: "i", source: "s", since_ms: Some(1000) | GET /suppressions?page_size=5000&import_id=i&source=s&since=1970-01-01T00:00:01Z
+suppress | SuppressionEntries.remove | import_id: "i", source: "", since_ms: None, until_ms: Some(1000) | POST /suppressions/remove-matching {"import_id":"i","until":"1970-01-01T00:00:01Z"}
 suppress | Suppressions.remove | ["a@b", "c@d"] | POST /suppressions/remove {"addresses":["a@b","c@d"]}
 suppress | Suppressions.check | address: "a+x@b" | GET /suppressions/a+x@b
 suppress | Suppressions.remove | ["a@b"] | DELETE /suppressions/a@b
@@ -137,11 +138,20 @@ fn every_operation_is_tested_and_every_call_for_objects_has_a_route() {
         ("Credentials", include_str!("../../../../../proto/convoy/credentials.proto")),
         ("SigningKeys", include_str!("../../../../../proto/convoy/signing_keys.proto")),
         ("Suppressions", include_str!("../../../../../proto/convoy/suppression.proto")),
+        (
+            "SuppressionEntries",
+            include_str!("../../../../../proto/convoy/suppression_entries.proto"),
+        ),
     ] {
         for call in protocol.lines().filter_map(|line| line.trim().strip_prefix("rpc ")) {
             let call = format!("{service}.{}", call.split('(').next().unwrap());
+            let successor = match &*call {
+                "Suppressions.Import" => "SuppressionEntries.Import",
+                "Suppressions.List" => "SuppressionEntries.Select",
+                call => call,
+            };
             let has_route =
-                operations().any(|row| row[1].replace('_', "").eq_ignore_ascii_case(&call));
+                operations().any(|row| row[1].replace('_', "").eq_ignore_ascii_case(successor));
             assert!(has_route, "{call}");
         }
     }

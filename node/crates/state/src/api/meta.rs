@@ -5,7 +5,10 @@ use std::sync::Arc;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
 use convoy_schema::admin::{ActionsReply, ActionsRequest};
-use convoy_schema::objects::{OptionsChange, Suppression, SuppressionChange, SuppressionPage};
+use convoy_schema::objects::{
+    EntryFilter, OptionsChange, SelectedEntries, Suppression, SuppressionChange, SuppressionEdit,
+    SuppressionPage,
+};
 use convoy_schema::shaping::ScopedUpdate;
 use convoy_schema::webhooks::WebhookChange;
 use futures_util::future::BoxFuture;
@@ -87,6 +90,26 @@ pub trait Meta: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(ListsUnreadable)))
     }
 
+    /// Like `suppression_page`, for the entries that match a filter.
+    fn select_suppressions(
+        &self,
+        _tenant: String,
+        _filter: EntryFilter,
+        _after: String,
+        _limit: usize,
+    ) -> BoxFuture<'_, Result<SelectedEntries, ListsUnreadable>> {
+        Box::pin(std::future::ready(Err(ListsUnreadable)))
+    }
+
+    /// Returns the number of entries that an edit would add or change. The default implementation
+    /// fails.
+    fn preview_suppressions(
+        &self,
+        _edit: SuppressionEdit,
+    ) -> BoxFuture<'_, Result<u64, ListsUnreadable>> {
+        Box::pin(std::future::ready(Err(ListsUnreadable)))
+    }
+
     /// Reads the action log as this node has applied it; `None` if it cannot be read, as in the
     /// default implementation.
     fn actions(&self, _request: ActionsRequest) -> BoxFuture<'_, Option<ActionsReply>> {
@@ -148,6 +171,15 @@ pub trait Meta: Send + Sync + 'static {
     fn suppress_as_tenant(
         &self,
         _change: SuppressionChange,
+    ) -> BoxFuture<'_, Result<(TenantOutcome, u64), ReportError>> {
+        Box::pin(std::future::ready(Err(ReportError::LostLeadership)))
+    }
+
+    /// Like `change_at`, for an import or a removal by filter. Fails below format 3, and in the
+    /// default.
+    fn edit_suppressions(
+        &self,
+        _edit: SuppressionEdit,
     ) -> BoxFuture<'_, Result<(TenantOutcome, u64), ReportError>> {
         Box::pin(std::future::ready(Err(ReportError::LostLeadership)))
     }

@@ -210,7 +210,7 @@ impl MetaMachine {
             Kind::Objects(change) => return self.edit_objects(at, change, Vec::new(), changes),
             Kind::Suppress(change) => {
                 self.note_object_command(at, changes);
-                return suppression::apply(&self.cluster.directory, at, change, changes);
+                return suppression::apply(&self.cluster, at, change, changes);
             }
             Kind::AddAction(action) => {
                 self.note_object_command(at, changes);
@@ -298,6 +298,7 @@ impl StateMachine for MetaMachine {
             Some(Kind::ShapeScoped(updates)) => self.shape_scoped(at, updates, changes),
             Some(Kind::ChangeOptions(change)) => self.change_options(at, change, changes),
             Some(Kind::SuppressAsTenant(change)) => self.suppress_as_tenant(at, change, changes),
+            Some(Kind::EditSuppressions(edit)) => self.edit_suppressions(at, edit, changes),
             Some(Kind::ChangeWebhooks(change)) => Ok(self.change_webhooks(at, change, changes)),
             Some(_) | None => {
                 Err(MachineError::Inconsistent(format!("entry {} is not for this group", at.index)))

@@ -1,14 +1,23 @@
 //! The rows of the suppression lists, and the queries on them.
 //!
 //! An address is one row, whose key is [`ENTRY`], the tenant, a zero byte and the normalised
-//! address. Its value is a `SuppressionRow`, which has one or two entries, or up to four if the
-//! list protects learned entries.
+//! address. Its value is a `SuppressionRow`, which has one or two active entries, or up to four if
+//! the list protects learned entries.
+
+pub(crate) mod row;
+
+use std::collections::BTreeMap;
 
 use convoy_base::clock::Timestamp;
 use convoy_message::address::{Address, AddressError};
-use convoy_schema::objects::{Suppression, SuppressionKey, SuppressionPage, SuppressionRow};
+use convoy_schema::objects::{
+    EntryFilter, SelectedEntries, SelectedEntry, Suppression, SuppressionChange, SuppressionEdit,
+    SuppressionKey, SuppressionPage, SuppressionRow,
+};
 use prost::Message as _;
 
+use self::row::{Entries, Item, Rules};
+use super::directory::Directory;
 use super::model::BadRow;
 use crate::api::SuppressionQuery;
 use crate::machine::{CommandResult, MachineError, Row, Table, View};
@@ -28,8 +37,10 @@ const MAX_ADDRESS_BYTES: usize = 254;
 const PAGE_BYTES: usize = 2 << 20;
 /// The number of scans after which a page ends, even if expired entries have left it short.
 const PAGE_SCANS: usize = 16;
+/// The minimum number of rows in a scan with a filter, which may match few of them.
+const FILTERED_SCAN_ROWS: usize = 5000;
 
-/// What became of a tenant's change of its own list.
+/// What became of a change of a list. Only a tenant's own change can be refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TenantOutcome {
     /// This many entries changed.
@@ -69,7 +80,8 @@ impl From<CommandResult> for TenantOutcome {
 }
 
 /// Whether an entry has one of the sources that the cluster gives to the entries that it learns.
-pub(crate) fn is_learned(entry: &Suppression) -> bool {
+#[must_use]
+pub fn is_learned(entry: &Suppression) -> bool {
     matches!(entry.source.as_str(), "bounce" | "complaint" | "unsubscribe")
 }
 
@@ -107,13 +119,22 @@ pub(crate) fn list_end(tenant: &str) -> Vec<u8> {
     [&[ENTRY], tenant.as_bytes(), &[1]].concat()
 }
 
-/// Reads the unexpired entries of a row, without tenant and address; `None` if there is no row.
+/// Reads the active entries of a row, without tenant and address; `None` if there is no row.
 pub(crate) fn stored(
     view: &dyn View,
     key: &[u8],
     now: Timestamp,
 ) -> Result<Option<Vec<Suppression>>, MachineError> {
     Ok(view.get(TABLE, key)?.map(|value| unexpired(&value, now)).transpose()?)
+}
+
+/// Like [`stored`], with the covered entries and the imports.
+pub(crate) fn stored_entries(
+    view: &dyn View,
+    key: &[u8],
+    now: Timestamp,
+) -> Result<Option<Entries>, MachineError> {
+    Ok(view.get(TABLE, key)?.map(|value| Entries::decode(&value, now)).transpose()?)
 }
 
 fn unexpired(value: &[u8], now: Timestamp) -> Result<Vec<Suppression>, BadRow> {
@@ -167,8 +188,7 @@ pub fn find(
     query.addresses.iter().map(first).collect()
 }
 
-/// Up to `limit` unexpired entries of a list whose addresses follow `after`. The page token is the
-/// last address that was read, so the entries of an address are never on different pages.
+/// Up to `limit` active entries of a list whose addresses follow `after`.
 pub fn page(
     view: &dyn View,
     tenant: &str,
@@ -176,32 +196,93 @@ pub fn page(
     limit: usize,
     now: Timestamp,
 ) -> Result<SuppressionPage, MachineError> {
+    let page = select(view, tenant, &EntryFilter::default(), after, limit, now)?;
+    let entries = page.entries.into_iter().filter_map(|selected| selected.entry).collect();
+    Ok(SuppressionPage { entries, next_page_token: page.next_page_token })
+}
+
+/// Up to `limit` entries of a list that match a filter and whose addresses follow `after`. The page
+/// token is the last address that was read, so the entries of an address are never on different
+/// pages.
+pub fn select(
+    view: &dyn View,
+    tenant: &str,
+    filter: &EntryFilter,
+    after: &str,
+    limit: usize,
+    now: Timestamp,
+) -> Result<SelectedEntries, MachineError> {
     let (end, mut bytes) = (list_end(tenant), 0);
-    let mut page = SuppressionPage { entries: Vec::new(), next_page_token: after.to_owned() };
+    let least = if has_condition(filter) { FILTERED_SCAN_ROWS } else { 0 };
+    // The additional row shows whether another page follows.
+    let scan_rows = limit.saturating_add(1).max(least);
+    let mut page = SelectedEntries { entries: Vec::new(), next_page_token: after.to_owned() };
     for _ in 0..PAGE_SCANS {
         let mut from = key(tenant, &page.next_page_token);
         from.push(0);
-        // The additional row shows whether another page follows.
-        let rows = view.page(TABLE, &from, &end, limit.saturating_add(1), PAGE_BYTES)?;
+        let rows = view.page(TABLE, &from, &end, scan_rows, PAGE_BYTES)?;
         if rows.is_empty() {
             page.next_page_token.clear();
             break;
         }
         for row in &rows {
             let (_, address) = names_of(row)?;
-            let entries = unexpired(&row.value, now)?;
+            let entries = matching(Entries::decode(&row.value, now)?, filter, tenant, address);
             if !entries.is_empty() {
                 let is_full = page.entries.len() + entries.len() > limit || bytes >= PAGE_BYTES;
                 if is_full && !page.entries.is_empty() {
                     return Ok(page);
                 }
                 bytes += row.key.len() * entries.len() + row.value.len();
-                page.entries.extend(entries.into_iter().map(|entry| named(entry, tenant, address)));
+                page.entries.extend(entries);
             }
             address.clone_into(&mut page.next_page_token);
         }
     }
     Ok(page)
+}
+
+/// Whether a filter can exclude an entry.
+#[must_use]
+pub fn has_condition(filter: &EntryFilter) -> bool {
+    *filter != EntryFilter::default()
+}
+
+/// The entries of an address that a filter selects. Without a condition, these are the active ones.
+fn matching(row: Entries, filter: &EntryFilter, tenant: &str, address: &str) -> Vec<SelectedEntry> {
+    let covered = if has_condition(filter) { row.covered } else { Vec::new() };
+    let active = row.active.into_iter().map(|item| (item, false));
+    let all = active.chain(covered.into_iter().map(|item| (item, true)));
+    let selected = |(Item { entry, import_id }, covered): (Item, bool)| SelectedEntry {
+        entry: Some(named(entry, tenant, address)),
+        import_id,
+        covered,
+    };
+    all.filter(|(item, _)| item.matches(filter)).map(selected).collect()
+}
+
+/// The number of entries that an edit would add or change. Its addresses must be normalised.
+pub fn preview(
+    view: &dyn View,
+    directory: &Directory,
+    edit: SuppressionEdit,
+    now: Timestamp,
+) -> Result<u64, MachineError> {
+    let SuppressionChange { add, keep_stronger, .. } = edit.change.unwrap_or_default();
+    let (mut rows, mut changed) = (BTreeMap::new(), 0);
+    for entry in add {
+        let protects = directory.tenant_options(&entry.tenant).protect_learned_entries;
+        let rules =
+            Rules { keep_stronger, is_tenant: edit.by_tenant, protects, ..Rules::default() };
+        let key = key(&entry.tenant, &entry.address);
+        let mut row: Entries = match rows.remove(&key) {
+            Some(row) => row,
+            None => stored_entries(view, &key, now)?.unwrap_or_default(),
+        };
+        changed += u64::from(row.add(Item { entry, import_id: String::new() }, rules, now));
+        rows.insert(key, row);
+    }
+    Ok(changed)
 }
 
 /// One step of the search for expired entries.

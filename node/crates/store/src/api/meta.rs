@@ -6,7 +6,10 @@ use std::sync::Arc;
 
 use convoy_base::id::{GroupId, NodeId};
 use convoy_schema::admin::{ActionsReply, ActionsRequest};
-use convoy_schema::objects::{OptionsChange, Suppression, SuppressionChange, SuppressionPage};
+use convoy_schema::objects::{
+    EntryFilter, OptionsChange, SelectedEntries, Suppression, SuppressionChange, SuppressionEdit,
+    SuppressionPage,
+};
 use convoy_schema::shaping::ScopedUpdate;
 use convoy_schema::storage as proto;
 use convoy_state::api::{ListsUnreadable, Meta, Peers, RaftGroups, ReportError};
@@ -188,6 +191,27 @@ impl Meta for Queue {
         Box::pin(self.read_lists(move |view| suppression::page(view, &tenant, &after, limit, now)))
     }
 
+    fn select_suppressions(
+        &self,
+        tenant: String,
+        filter: EntryFilter,
+        after: String,
+        limit: usize,
+    ) -> BoxFuture<'_, Result<SelectedEntries, ListsUnreadable>> {
+        let now = self.now();
+        Box::pin(self.read_lists(move |view| {
+            suppression::select(view, &tenant, &filter, &after, limit, now)
+        }))
+    }
+
+    fn preview_suppressions(
+        &self,
+        edit: SuppressionEdit,
+    ) -> BoxFuture<'_, Result<u64, ListsUnreadable>> {
+        let (directory, now) = (self.meta.cluster.borrow().directory.clone(), self.now());
+        Box::pin(self.read_lists(move |view| suppression::preview(view, &directory, edit, now)))
+    }
+
     fn actions(&self, request: ActionsRequest) -> BoxFuture<'_, Option<ActionsReply>> {
         Box::pin(
             async move { self.read_lists(move |view| actions::find(view, &request)).await.ok() },
@@ -280,19 +304,31 @@ impl Meta for Queue {
         &self,
         change: SuppressionChange,
     ) -> BoxFuture<'_, Result<(TenantOutcome, u64), ReportError>> {
-        Box::pin(async move {
-            let level = self.meta.cluster.borrow().level;
-            let draft = Draft::suppress_as_tenant(change, level);
-            let draft = draft.ok_or(ReportError::LostLeadership)?;
-            let receipt = self.propose(GroupId::META, draft, AckWhen::Applied).await;
-            let receipt = receipt.map_err(report_error)?;
-            let answer = receipt.answer.ok_or(ReportError::LostLeadership)?;
-            Ok((answer.into(), receipt.at.index))
-        })
+        let level = self.meta.cluster.borrow().level;
+        Box::pin(self.change_list(Draft::suppress_as_tenant(change, level)))
+    }
+
+    fn edit_suppressions(
+        &self,
+        edit: SuppressionEdit,
+    ) -> BoxFuture<'_, Result<(TenantOutcome, u64), ReportError>> {
+        let level = self.meta.cluster.borrow().level;
+        Box::pin(self.change_list(Draft::edit_suppressions(edit, level)))
     }
 
     fn floating(&self) -> Arc<FloatingAddresses> {
         Arc::clone(&self.floating)
+    }
+}
+
+impl Queue {
+    /// Proposes a command for a suppression list, if the cluster level has it.
+    async fn change_list(&self, draft: Option<Draft>) -> Result<(TenantOutcome, u64), ReportError> {
+        let draft = draft.ok_or(ReportError::LostLeadership)?;
+        let receipt = self.propose(GroupId::META, draft, AckWhen::Applied).await;
+        let receipt = receipt.map_err(report_error)?;
+        let answer = receipt.answer.ok_or(ReportError::LostLeadership)?;
+        Ok((answer.into(), receipt.at.index))
     }
 }
 

@@ -199,3 +199,25 @@ async fn a_full_disk_stops_only_bulk_additions() {
         assert_eq!(removed, BULK_ENTRIES as u64 + u64::from(full.is_none()));
     }
 }
+
+#[tokio::test]
+async fn below_level_3_an_import_has_no_id_and_a_removal_by_filter_is_refused() {
+    use convoy_schema::objects::suppression_entries_server::SuppressionEntries as Entries;
+    use convoy_schema::objects::{EntryFilter, ImportEntriesRequest, RemoveEntriesRequest};
+
+    let (service, _) = start().await;
+    let import = |id: &str| {
+        let (entries, import_id) = (vec![of("ann@example.com")], id.to_owned());
+        let request = ImportEntriesRequest { entries, import_id, ..Default::default() };
+        Entries::import(&service, Request::new(request))
+    };
+    assert_eq!(import("mine").await.unwrap_err().code(), Code::FailedPrecondition);
+    assert_eq!(import("a b").await.unwrap_err().code(), Code::InvalidArgument);
+    let reply = import("").await.unwrap().into_inner();
+    assert_eq!((reply.result.unwrap().changed, &*reply.import_id), (1, ""));
+    for (source, code) in [("", Code::InvalidArgument), ("import", Code::FailedPrecondition)] {
+        let filter = Some(EntryFilter { source: source.into(), ..EntryFilter::default() });
+        let request = Request::new(RemoveEntriesRequest { filter, ..Default::default() });
+        assert_eq!(Entries::remove(&service, request).await.unwrap_err().code(), code);
+    }
+}

@@ -1,7 +1,9 @@
 //! Stores the options of tenants and users, and applies the commands that need them.
 
 use convoy_schema::objects::stored_options::Options;
-use convoy_schema::objects::{ObjectKind, OptionsChange, StoredOptions, SuppressionChange};
+use convoy_schema::objects::{
+    ObjectKind, OptionsChange, StoredOptions, SuppressionChange, SuppressionEdit,
+};
 use prost::Message as _;
 
 use super::rows::{decode, for_each_row};
@@ -41,7 +43,21 @@ impl MetaMachine {
             return Ok(CommandResult::Refused);
         }
         self.note_object_command(at, changes);
-        suppression::apply_as_tenant(&self.cluster.directory, at, change, changes).map(Into::into)
+        let edit = SuppressionEdit { change: Some(change), by_tenant: true, ..Default::default() };
+        suppression::apply_edit(&self.cluster, at, edit, changes).map(Into::into)
+    }
+
+    pub(super) fn edit_suppressions(
+        &mut self,
+        at: EntryInfo,
+        edit: SuppressionEdit,
+        changes: &mut dyn Changes,
+    ) -> Result<CommandResult, MachineError> {
+        if !Feature::SuppressionUndo.is_enabled_at(self.cluster.level) {
+            return Ok(CommandResult::Refused);
+        }
+        self.note_object_command(at, changes);
+        suppression::apply_edit(&self.cluster, at, edit, changes).map(Into::into)
     }
 }
 

@@ -8,18 +8,21 @@ use std::ops::Range;
 
 use convoy_base::clock::Timestamp;
 use convoy_schema::objects::{
-    LearnedFrom, RowPosition, Suppression, SuppressionChange, SuppressionKey, SuppressionRow,
-    Tenant,
+    EntryFilter, LearnedFrom, RowPosition, Suppression, SuppressionChange, SuppressionEdit,
+    SuppressionKey, Tenant,
 };
 use prost::Message as _;
 
 use super::rows::{decode, for_each_row};
 use super::{EntryInfo, suppression_count};
+use crate::format::Feature;
 use crate::machine::{Changes, CommandResult, MachineError, Table, View};
 use crate::meta::directory::Directory;
-use crate::meta::model::BadRow;
+use crate::meta::model::{BadRow, Cluster};
+use crate::meta::suppression::row::{Entries, Item, Rules};
 use crate::meta::suppression::{
     TABLE, TenantOutcome, has_expired, is_learned, key, list_end, normalise, shorten, stored,
+    stored_entries,
 };
 
 /// The key prefix of the lists that have had an entry. The value is the tenant's name.
@@ -51,7 +54,7 @@ pub(super) fn open(view: &dyn View) -> Result<BTreeSet<String>, MachineError> {
 /// Adds and then removes entries, and returns how many changed. Invalid addresses, expired entries
 /// and entries of unknown tenants are skipped.
 pub(super) fn apply(
-    directory: &Directory,
+    cluster: &Cluster,
     at: EntryInfo,
     change: SuppressionChange,
     changes: &mut dyn Changes,
@@ -64,43 +67,59 @@ pub(super) fn apply(
         }
         Some(_) => return Ok(CommandResult::Refused),
     };
-    let now = Timestamp(at.proposed_at);
-    let vacant = vacant_keys(changes, &add)?;
-    let editor = Editor { directory, changes, now, keep_stronger, is_tenant: false, vacant };
+    let editor = Editor::new(cluster, at, keep_stronger, &add, changes)?;
     editor.run(add.into_iter().skip(seen), &remove).map(CommandResult::Changed)
 }
 
-/// Like [`apply`], for a tenant's change of its own list. Changes no entry if the change would
-/// exceed the tenant's quota or remove a protected entry.
-pub(super) fn apply_as_tenant(
-    directory: &Directory,
+/// Like [`apply`], for an import, a removal by filter, or a tenant's change of its own list.
+pub(super) fn apply_edit(
+    cluster: &Cluster,
     at: EntryInfo,
-    change: SuppressionChange,
+    edit: SuppressionEdit,
     changes: &mut dyn Changes,
 ) -> Result<TenantOutcome, MachineError> {
-    let SuppressionChange { add, remove, keep_stronger, .. } = change;
+    let SuppressionEdit { change, import_id, remove_only, by_tenant } = edit;
+    let SuppressionChange { add, remove, keep_stronger, .. } = change.unwrap_or_default();
+    // A removal by filter skips protected entries.
+    let whole_rows = if remove_only.is_none() { &remove[..] } else { &[] };
+    if by_tenant && let Some(refusal) = refusal(&cluster.directory, at, &add, whole_rows, changes)?
+    {
+        return Ok(refusal);
+    }
+    let mut editor = Editor::new(cluster, at, keep_stronger, &add, changes)?;
+    (editor.import_id, editor.remove_only) = (import_id, remove_only);
+    editor.rules.is_tenant = by_tenant;
+    editor.run(add.into_iter(), &remove).map(TenantOutcome::Changed)
+}
+
+/// Refuses a tenant's change if it would exceed the tenant's quota or remove a protected entry.
+fn refusal(
+    directory: &Directory,
+    at: EntryInfo,
+    add: &[Suppression],
+    remove: &[SuppressionKey],
+    changes: &mut dyn Changes,
+) -> Result<Option<TenantOutcome>, MachineError> {
     let now = Timestamp(at.proposed_at);
-    for (position, SuppressionKey { tenant, address }) in (0..).zip(&remove) {
+    for (position, SuppressionKey { tenant, address }) in (0..).zip(remove) {
         if directory.tenant_options(tenant).protect_learned_entries
             && let Ok(address) = normalise(address)
             && stored(changes, &key(tenant, &address), now)?.iter().flatten().any(is_learned)
         {
-            return Ok(TenantOutcome::Protected(position));
+            return Ok(Some(TenantOutcome::Protected(position)));
         }
     }
     if let Some(Suppression { tenant, .. }) = add.first()
         && let Some(quota) = directory.tenant_options(tenant).max_suppressions
     {
         let Some(room) = suppression_count::room(tenant, quota, changes)? else {
-            return Ok(TenantOutcome::Counting);
+            return Ok(Some(TenantOutcome::Counting));
         };
-        if add.len() as u64 > room && count_unlisted(changes, &add)? > room {
-            return Ok(TenantOutcome::OverQuota);
+        if add.len() as u64 > room && count_unlisted(changes, add)? > room {
+            return Ok(Some(TenantOutcome::OverQuota));
         }
     }
-    let vacant = vacant_keys(changes, &add)?;
-    let editor = Editor { directory, changes, now, keep_stronger, is_tenant: true, vacant };
-    editor.run(add.into_iter(), &remove).map(TenantOutcome::Changed)
+    Ok(None)
 }
 
 /// The number of different addresses in `entries` that have no row.
@@ -156,14 +175,37 @@ struct Editor<'a> {
     directory: &'a Directory,
     changes: &'a mut dyn Changes,
     now: Timestamp,
-    keep_stronger: bool,
-    /// Whether the tenant itself makes the change.
-    is_tenant: bool,
+    /// The rules, without those that depend on the list.
+    rules: Rules,
+    /// The import of the added entries; empty if they have none.
+    import_id: String,
+    /// The entries to remove, if not all of an address.
+    remove_only: Option<EntryFilter>,
     /// Keys that are known to have no row.
     vacant: Range<Vec<u8>>,
 }
 
-impl Editor<'_> {
+impl<'a> Editor<'a> {
+    fn new(
+        cluster: &'a Cluster,
+        at: EntryInfo,
+        keep_stronger: bool,
+        add: &[Suppression],
+        changes: &'a mut dyn Changes,
+    ) -> Result<Self, MachineError> {
+        let keeps_covered = Feature::SuppressionUndo.is_enabled_at(cluster.level);
+        let vacant = vacant_keys(changes, add)?;
+        Ok(Self {
+            directory: &cluster.directory,
+            changes,
+            now: Timestamp(at.proposed_at),
+            rules: Rules { keep_stronger, keeps_covered, ..Rules::default() },
+            import_id: String::new(),
+            remove_only: None,
+            vacant,
+        })
+    }
+
     /// Adds and then removes entries, and returns how many changed.
     fn run(
         mut self,
@@ -175,12 +217,12 @@ impl Editor<'_> {
             changed += u64::from(self.add(entry)?);
         }
         for entry in remove {
-            changed += u64::from(self.remove(entry)?);
+            changed += self.remove(entry)?;
         }
         Ok(changed)
     }
 
-    /// Stores an entry, and returns whether that changed the list.
+    /// Stores an entry, and returns whether that changed the active entries.
     fn add(&mut self, mut new: Suppression) -> Result<bool, MachineError> {
         let tenant = std::mem::take(&mut new.tenant);
         let Ok(address) = normalise(&std::mem::take(&mut new.address)) else { return Ok(false) };
@@ -189,47 +231,22 @@ impl Editor<'_> {
         }
         shorten(&mut new);
         let key = key(&tenant, &address);
-        let row = self.read_for_update(&key)?;
-        let is_new_row = row.is_none();
-        let protects = self.directory.tenant_options(&tenant).protect_learned_entries;
-        let Some(entries) = self.merge(row.unwrap_or_default(), new, protects) else {
-            return Ok(false);
-        };
-        self.changes.put(TABLE, &key, &SuppressionRow { entries }.encode_to_vec());
-        if is_new_row {
+        let old = self.read_for_update(&key)?;
+        let mut row = old.clone().unwrap_or_default();
+        let new = Item { entry: new, import_id: self.import_id.clone() };
+        let is_changed = row.add(new, self.rules_of(&tenant), self.now);
+        if old.as_ref() != Some(&row) {
+            self.changes.put(TABLE, &key, &row.encode());
+        }
+        if old.is_none() {
             self.count(&tenant, &key, 1)?;
         }
-        Ok(true)
+        Ok(is_changed)
     }
 
-    /// The entries of a row after `new` is added; `None` if they stay as they are. `protects` tells
-    /// whether the list protects learned entries.
-    fn merge(
-        &self,
-        entries: Vec<Suppression>,
-        mut new: Suppression,
-        protects: bool,
-    ) -> Option<Vec<Suppression>> {
-        let is_protected = |entry: &Suppression| protects && is_learned(entry);
-        // An entry that the tenant can remove must not take the place of a protected one.
-        let supersedes = |one: &Suppression, other: &Suppression| {
-            covers(one, other) && (is_protected(one) || !is_protected(other))
-        };
-        let stays = |old: &Suppression| self.keep_stronger || self.is_tenant && is_protected(old);
-        let (mut entries, replaced): (Vec<_>, Vec<_>) = entries.into_iter().partition(stays);
-        if matches!(&replaced[..], [old] if is_same(old, &new)) {
-            return None;
-        }
-        if entries.iter().any(|old| supersedes(old, &new)) {
-            return (!replaced.is_empty()).then_some(entries);
-        }
-        if new.created_at == 0 {
-            new.created_at = self.now.0;
-        }
-        entries.retain(|old| !supersedes(&new, old));
-        entries.push(new);
-        entries.sort_by_key(|entry| entry.allows_transactional);
-        Some(entries)
+    fn rules_of(&self, tenant: &str) -> Rules {
+        let protects = self.directory.tenant_options(tenant).protect_learned_entries;
+        Rules { protects, ..self.rules }
     }
 
     /// Records that a row was created or deleted, if its list has a quota.
@@ -241,9 +258,9 @@ impl Editor<'_> {
     }
 
     /// The unexpired entries of a row that the caller may write; `None` if there is no row.
-    fn read_for_update(&mut self, key: &[u8]) -> Result<Option<Vec<Suppression>>, MachineError> {
+    fn read_for_update(&mut self, key: &[u8]) -> Result<Option<Entries>, MachineError> {
         if key < self.vacant.start.as_slice() || key >= self.vacant.end.as_slice() {
-            return stored(self.changes, key, self.now);
+            return stored_entries(self.changes, key, self.now);
         }
         // The row may exist from now on, and a list can name an address twice.
         key.clone_into(&mut self.vacant.start);
@@ -251,18 +268,24 @@ impl Editor<'_> {
         Ok(None)
     }
 
-    /// Deletes the entries of an address, and returns whether one was in effect.
-    fn remove(&mut self, entry: &SuppressionKey) -> Result<bool, MachineError> {
-        let Ok(address) = normalise(&entry.address) else { return Ok(false) };
+    /// Deletes entries of an address. With a filter, returns their number, and otherwise 1 if any
+    /// was in effect.
+    fn remove(&mut self, entry: &SuppressionKey) -> Result<u64, MachineError> {
+        let Ok(address) = normalise(&entry.address) else { return Ok(0) };
         let key = key(&entry.tenant, &address);
-        let Some(old) = stored(self.changes, &key, self.now)? else { return Ok(false) };
-        let is_in_effect = !old.is_empty();
-        if is_in_effect && self.keep_stronger {
-            return Ok(false);
+        let Some(mut row) = stored_entries(self.changes, &key, self.now)? else { return Ok(0) };
+        let removed = match &self.remove_only {
+            Some(filter) => row.remove(filter, self.rules_of(&entry.tenant), self.now),
+            None if self.rules.keep_stronger => 0,
+            None => u64::from(!std::mem::take(&mut row.active).is_empty()),
+        };
+        if row.active.is_empty() {
+            self.changes.delete(TABLE, &key);
+            self.count(&entry.tenant, &key, -1)?;
+        } else if removed > 0 {
+            self.changes.put(TABLE, &key, &row.encode());
         }
-        self.changes.delete(TABLE, &key);
-        self.count(&entry.tenant, &key, -1)?;
-        Ok(is_in_effect)
+        Ok(removed)
     }
 
     /// Records that a list has entries. Returns false if its tenant does not exist.
@@ -277,18 +300,6 @@ impl Editor<'_> {
         self.directory.contents().write().suppression_lists.insert(tenant.to_owned());
         true
     }
-}
-
-/// Whether `one` stops at least as much mail as `other`, for at least as long.
-fn covers(one: &Suppression, other: &Suppression) -> bool {
-    let end = |entry: &Suppression| entry.expires_at.unwrap_or(u64::MAX);
-    (!one.allows_transactional || other.allows_transactional) && end(one) >= end(other)
-}
-
-fn is_same(old: &Suppression, new: &Suppression) -> bool {
-    (old.expires_at, old.allows_transactional) == (new.expires_at, new.allows_transactional)
-        && (&old.reason, &old.source) == (&new.reason, &new.source)
-        && (new.created_at == 0 || new.created_at == old.created_at)
 }
 
 #[cfg(test)]
@@ -314,7 +325,7 @@ mod tests {
         let mut state = Memory::default();
         let change = SuppressionChange { add, keep_stronger: true, ..Default::default() };
         let at = EntryInfo { index: 1, proposed_at: 1 };
-        apply(&Directory::default(), at, change, &mut state).unwrap();
+        apply(&Cluster::default(), at, change, &mut state).unwrap();
         state
     }
 
@@ -340,7 +351,7 @@ mod tests {
             let add = (0..=SCAN_ENTRIES).flat_map(twice).collect();
             let change = SuppressionChange { add, keep_stronger: true, ..Default::default() };
             let at = EntryInfo { index: 2, proposed_at: 1 };
-            let result = apply(&Directory::default(), at, change, &mut state).unwrap();
+            let result = apply(&Cluster::default(), at, change, &mut state).unwrap();
             assert_eq!(result, CommandResult::Changed(SCAN_ENTRIES as u64), "{known}");
             for n in 0..=SCAN_ENTRIES {
                 let row = stored(&state, &key("", &of(n, "").address), Timestamp(1)).unwrap();

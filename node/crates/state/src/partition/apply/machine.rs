@@ -262,6 +262,7 @@ impl ApplyContext<'_> {
             | Kind::ShapeScoped(_)
             | Kind::ChangeOptions(_)
             | Kind::SuppressAsTenant(_)
+            | Kind::EditSuppressions(_)
             | Kind::HoldWarmUp(_) => {
                 let what = "a partition received a command for the meta group";
                 Err(MachineError::Inconsistent(what.to_owned()))

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use convoy_schema::objects::object_change::Edit;
 use convoy_schema::objects::{
-    ObjectChange, OptionsChange, StoredOptions, Suppression, SuppressionChange, SuppressionKey,
-    Tenant, TenantOptions, User, UserOptions,
+    EntryFilter, ObjectChange, OptionsChange, StoredOptions, Suppression, SuppressionChange,
+    SuppressionEdit, SuppressionKey, Tenant, TenantOptions, User, UserOptions,
 };
 
 use super::*;
@@ -225,4 +225,32 @@ fn a_long_list_is_counted_in_steps_while_it_changes() {
     meta.by_cluster(merging([of("a", "bounce"), of("z", "bounce")]));
     assert_eq!(meta.by_tenant(adding([of("b", "api")])), TenantOutcome::Changed(1));
     assert_eq!(meta.by_tenant(adding([of("c", "api")])), TenantOutcome::OverQuota);
+}
+
+impl Meta {
+    fn edit_list(&mut self, edit: SuppressionEdit) -> TenantOutcome {
+        self.propose(Draft::edit_suppressions(edit, LEVEL).unwrap()).into()
+    }
+}
+
+#[test]
+fn a_tenant_undoes_its_import_but_cannot_remove_protected_entries_by_filter() {
+    let mut meta = Meta::with_acme(TenantOptions { max_suppressions: Some(2), ..protected() });
+    let own =
+        |change| SuppressionEdit { change: Some(change), by_tenant: true, ..Default::default() };
+    let import = |local_part: &str| SuppressionEdit {
+        import_id: "i".to_owned(),
+        ..own(merging([of(local_part, "import")]))
+    };
+    meta.by_cluster(merging([of("ann", "unsubscribe")]));
+    assert_eq!(meta.edit_list(import("ann")), TenantOutcome::Changed(1));
+    assert_eq!(meta.edit_list(import("bob")), TenantOutcome::Changed(1));
+    assert_eq!(meta.edit_list(import("eve")), TenantOutcome::OverQuota);
+
+    let remove_only = Some(EntryFilter { since_ms: Some(0), ..EntryFilter::default() });
+    let removal = SuppressionEdit { remove_only, ..own(removing(&["ann", "bob"])) };
+    assert!(Draft::edit_suppressions(removal.clone(), 2).is_none());
+    assert_eq!(meta.edit_list(removal), TenantOutcome::Changed(2));
+    assert_eq!(meta.sources("ann"), ["unsubscribe"]);
+    assert_eq!(meta.edit_list(import("eve")), TenantOutcome::Changed(1));
 }

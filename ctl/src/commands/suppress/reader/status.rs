@@ -1,0 +1,174 @@
+//! What the titles and cells of an export say about a contact's subscription.
+//!
+//! Titles and words are compared in lower case, without spaces and punctuation.
+
+use super::layout::title;
+
+/// Titles of a column whose words give the status.
+const STATUS: &str = "status statut estado";
+/// Titles of a column in which `yes` or a date means that the contact gets no mail.
+const OPT_OUT: &str = "unsubscribed unsubscribe unsub unsubscription optout optedout blacklisted \
+    blacklist blocklisted blocklist blocked suppressed suppression suppressions bounced bounce \
+    cleaned clean complained complaint donotemail donotmail donotcontact donotsend dnc inactive \
+    abgemeldet désabonné désinscrit";
+/// Titles of a column in which `no` means that the contact gets no mail.
+const CONSENT: &str = "subscribed subscribe subscription optin optedin consent consented \
+    permission accepts allow allows okto can newsletter marketing active enabled mailable \
+    emailable angemeldet abonniert abonné";
+/// Words that may stand before or after those titles, as in `Has opted out of email`.
+const FILLERS: &str = "email mail marketing newsletter subscriber contact member list status is \
+    has of from all global hard dsn";
+/// Words that may follow an opt-out title, as in `UNSUB_TIME`.
+const TIME_SUFFIXES: &str = "timestamp time date at on";
+/// Parts of other titles whose flags may be about the subscription.
+const HINTS: &str = "subscri unsub optin optedin optout optedout consent blacklist suppress";
+
+/// Statuses of a contact who is to get no mail, besides those that begin with `unsub`.
+const LEFT: &str = "optout optedout bounced bounce hard hardbounce hardbounced cleaned complained \
+    complaint spam spamcomplaint spamreport junk abuse blocked blacklisted blocklisted suppressed \
+    usersuppressed invalid invalidemail undeliverable dropped removed cancelled canceled revoked \
+    donotmail donotemail donotcontact abgemeldet désabonné désinscrit";
+/// Statuses that show, in any column, that a file has contacts who get mail.
+const RECEIVING: &str = "subscribed subscriber active optin optedin confirmed enabled delivered \
+    angemeldet abonniert aktiv abonné inscrit actif suscrito activo";
+/// Other statuses of a contact who has not asked for mail to stop.
+const NOT_LEFT: &str = "pending unconfirmed neversubscribed nonsubscribed notsubscribed \
+    transactional implied implicit explicit express permitted valid deliverable soft softbounce \
+    softbounced deferred sent opened clicked";
+/// Words that may describe either a contact or its suppression.
+const IN_FORCE: &str = "active enabled confirmed valid pending aktiv actif activo";
+const YES: &str = "yes y true t 1 x ja wahr oui vrai si sí verdadero";
+const NO: &str = "no n false f 0 nein falsch non faux falso";
+/// What programs write for a missing value.
+const MISSING: &str = "null none nil na nan";
+
+/// The earliest dates of programming languages and databases, which stand for a missing one.
+const ZERO_DATES: [&str; 10] = [
+    "0000-00-00",
+    "0001-01-01",
+    "1/0001",
+    "1753-01-01",
+    "1899-12-3",
+    "1900-01-0",
+    "1969-12-31",
+    "1970-01-01",
+    "1/1970",
+    "01.01.1970",
+];
+
+/// The kind of a column that says who gets mail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Status,
+    OptOut,
+    Consent,
+}
+
+/// What one cell says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// The contact is to get no mail.
+    Left,
+    /// The contact has a status in which it may get mail.
+    Stays,
+    /// The cell gives no reason to stop mail, but another one may.
+    Unmarked,
+    /// The cell has the SMTP status of a failure, as in a list of bounces.
+    Failure,
+    /// The cell has the date of a consent, which may have been withdrawn since.
+    Dated,
+    Blank,
+    Unclear,
+}
+
+fn is_in(words: &str, word: &str) -> bool {
+    words.split(' ').any(|known| known == word)
+}
+
+impl Kind {
+    /// The kind of the column with this title, if it is known.
+    pub(super) fn of(title: &str) -> Option<Self> {
+        let kinds = [(STATUS, Self::Status), (OPT_OUT, Self::OptOut), (CONSENT, Self::Consent)];
+        if let Some((_, kind)) = kinds.into_iter().find(|(titles, _)| is_in(titles, title)) {
+            return Some(kind);
+        }
+        let before = FILLERS.split(' ').filter_map(|word| title.strip_prefix(word));
+        let after = FILLERS.split(' ').filter_map(|word| title.strip_suffix(word));
+        let dated = TIME_SUFFIXES.split(' ').filter_map(|word| title.strip_suffix(word));
+        let mut opt_outs = dated.filter_map(Self::of).filter(|kind| *kind == Self::OptOut);
+        before.chain(after).find_map(Self::of).or_else(|| opt_outs.next())
+    }
+
+    pub(super) fn read(self, cell: &str) -> Verdict {
+        let word = title(cell);
+        if word.starts_with("unsub") || is_in(LEFT, &word) {
+            return Verdict::Left;
+        }
+        if is_in(RECEIVING, &word) || is_in(NOT_LEFT, &word) {
+            return match self {
+                Self::Status => Verdict::Stays,
+                Self::OptOut if is_in(IN_FORCE, &word) => Verdict::Unclear,
+                Self::OptOut | Self::Consent => Verdict::Unmarked,
+            };
+        }
+        let is_blank = (!(1..8).contains(&word.len()) && word.bytes().all(|byte| byte == b'0'))
+            || ZERO_DATES.iter().any(|zero| cell.contains(zero))
+            || is_in(MISSING, &word)
+            || cell == "\\N";
+        // A symbol, such as a tick, is a mark whose meaning is unknown.
+        let is_symbol = word.is_empty() && !cell.trim_matches(['-', '[', ']']).is_empty();
+        let is_date = is_date(cell);
+        match (self, flag(cell)) {
+            _ if is_symbol => Verdict::Unclear,
+            (Self::OptOut, _) if is_blank => Verdict::Unmarked,
+            _ if is_blank => Verdict::Blank,
+            (Self::Status, _) => smtp_status(cell),
+            (Self::OptOut, Some(true)) | (Self::Consent, Some(false)) => Verdict::Left,
+            (_, Some(_)) => Verdict::Unmarked,
+            // Klaviyo lists the suppressions of a contact as JSON.
+            (Self::OptOut, None) if is_date || cell.starts_with("[{") => Verdict::Left,
+            (Self::Consent, None) if is_date => Verdict::Dated,
+            (_, None) => Verdict::Unclear,
+        }
+    }
+}
+
+/// Whether a cell is a date in any order of its fields, or a Unix timestamp.
+fn is_date(cell: &str) -> bool {
+    let numbers =
+        Vec::from_iter(cell.split(|c: char| !c.is_ascii_digit()).filter(|n| !n.is_empty()));
+    let is_year =
+        |number: &&str| matches!(number.as_bytes(), [b'1', b'9', _, _] | [b'2', b'0', _, _]);
+    let words = || cell.split(|c: char| !c.is_alphabetic());
+    match numbers[..] {
+        [number] => number == cell && matches!(number.len(), 8 | 10 | 13),
+        _ if cell.contains("://") || words().any(|word| word.len() > "September".len()) => false,
+        _ => numbers.len() >= 3 || numbers.iter().any(is_year),
+    }
+}
+
+/// Reads a Boolean, which a spreadsheet may have translated or turned into a decimal number.
+fn flag(cell: &str) -> Option<bool> {
+    let word = title(cell.strip_suffix(".0").unwrap_or(cell));
+    (is_in(YES, &word) || is_in(NO, &word)).then(|| is_in(YES, &word))
+}
+
+/// Reads a cell that begins with a reply code or an enhanced status code.
+fn smtp_status(cell: &str) -> Verdict {
+    let code = cell.split(|c: char| !c.is_ascii_digit() && c != '.').next().unwrap_or_default();
+    match code.as_bytes() {
+        [b'2', b'.', _, _, ..] | [b'2', _, _] => Verdict::Stays,
+        [b'4' | b'5', b'.', _, _, ..] | [b'4' | b'5', _, _] => Verdict::Failure,
+        _ => Verdict::Unclear,
+    }
+}
+
+/// Whether a cell of an unknown column suggests that the file has contacts who get mail.
+pub(super) fn is_doubtful(column_title: &str, cell: &str) -> bool {
+    if cell.is_empty() || cell.contains('@') {
+        return false;
+    }
+    let has_hint = || HINTS.split(' ').any(|hint| column_title.contains(hint));
+    is_in(RECEIVING, &title(cell))
+        || (has_hint() && !column_title.contains("sms") && flag(cell).is_some())
+}

@@ -1,0 +1,155 @@
+//! The `SuppressionEntries` service: imports with an id, and selection by import, source and time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_base::clock::monotonic;
+use convoy_schema::objects::suppression_entries_server::{
+    SuppressionEntries, SuppressionEntriesServer,
+};
+use convoy_schema::objects::{
+    ImportEntriesReply, ImportEntriesRequest, RemoveEntriesReply, RemoveEntriesRequest,
+    SelectEntriesRequest, SelectedEntries, SuppressionChange, SuppressionEdit, SuppressionKey,
+};
+use convoy_state::format::Feature;
+use convoy_state::meta::suppression::{has_condition, is_learned};
+use tonic::{Request, Status};
+
+use super::{
+    Author, Call, Effect, MAX_ENTRIES, MAX_REQUEST_BYTES, Service, page_tokens, unreadable,
+};
+use crate::actions::Action;
+use crate::objects::commit::{check_tenant, directory};
+use crate::rpc::reply::{Reply, refused};
+
+/// The maximum length of an import's id.
+const MAX_ID_BYTES: usize = 64;
+/// The time after which a removal returns a page token instead of reading on.
+const REMOVAL_TIME: Duration = Duration::from_secs(5);
+
+/// Creates the tonic server for the service, with a size limit that admits its largest request.
+#[must_use]
+pub fn server(service: Arc<Service>) -> SuppressionEntriesServer<Service> {
+    SuppressionEntriesServer::from_arc(service).max_decoding_message_size(MAX_REQUEST_BYTES)
+}
+
+#[tonic::async_trait]
+impl SuppressionEntries for Service {
+    async fn import(&self, request: Request<ImportEntriesRequest>) -> Reply<ImportEntriesReply> {
+        let action = Action::begin(&self.ports, "suppress import", &request).await;
+        let author = Author::of(&request);
+        action.run(self.store_import(request.into_inner(), author)).await
+    }
+
+    async fn select(&self, request: Request<SelectEntriesRequest>) -> Reply<SelectedEntries> {
+        let SelectEntriesRequest { list, filter } = request.into_inner();
+        let (tenant, after, size) = self.page_of(list.unwrap_or_default())?;
+        let tokens = page_tokens(&tenant);
+        let page =
+            self.ports.meta.select_suppressions(tenant, filter.unwrap_or_default(), after, size);
+        let mut page = page.await.map_err(unreadable)?;
+        page.next_page_token = tokens.encode(&page.next_page_token);
+        Ok(page.into())
+    }
+
+    async fn remove(&self, request: Request<RemoveEntriesRequest>) -> Reply<RemoveEntriesReply> {
+        let action = Action::begin(&self.ports, "suppress remove", &request).await;
+        let author = Author::of(&request);
+        action.run(self.remove_matching(request.into_inner(), author)).await
+    }
+}
+
+impl Service {
+    /// Checks that the cluster format version has imports and covered entries.
+    fn check_undo_format(&self) -> Result<(), Status> {
+        if Feature::SuppressionUndo.is_enabled_at(self.ports.meta.cluster().borrow().level) {
+            return Ok(());
+        }
+        Err(Status::failed_precondition(format!(
+            "import ids and removal by import, source or time need format {}: upgrade all nodes, \
+             then run `mtactl cluster upgrade --finish`",
+            Feature::SuppressionUndo.level()
+        )))
+    }
+
+    async fn store_import(
+        &self,
+        request: ImportEntriesRequest,
+        author: Author,
+    ) -> Result<ImportEntriesReply, Status> {
+        let ImportEntriesRequest { entries, mut import_id, replace, dry_run } = request;
+        if !import_id.is_empty() {
+            check_id(&import_id)?;
+            self.check_undo_format()?;
+        }
+        if dry_run {
+            import_id.clear();
+        } else if import_id.is_empty() && self.check_undo_format().is_ok() {
+            import_id = format!("{:012x}", rand::random::<u64>() >> 16);
+        }
+        let call = if replace { Call::Add } else { Call::Import };
+        let effect = if dry_run { Effect::Count } else { Effect::Store { import_id: &import_id } };
+        let result = self.store(entries, call, author, effect).await?;
+        Ok(ImportEntriesReply { result: Some(result), import_id })
+    }
+
+    async fn remove_matching(
+        &self,
+        request: RemoveEntriesRequest,
+        author: Author,
+    ) -> Result<RemoveEntriesReply, Status> {
+        let RemoveEntriesRequest { tenant, filter, page_token, dry_run } = request;
+        let unlimited = || refused(format_args!("name an import, a source or a time"));
+        let filter = filter.filter(has_condition).ok_or_else(unlimited)?;
+        check_tenant(&self.ports, &tenant)?;
+        self.check_undo_format()?;
+        let by_tenant = author == Author::Tenant;
+        let protects =
+            by_tenant && directory(&self.ports).tenant_options(&tenant).protect_learned_entries;
+        let (tokens, deadline) = (page_tokens(&tenant), monotonic() + REMOVAL_TIME);
+        let (mut after, mut reply) = (tokens.decode(&page_token)?, RemoveEntriesReply::default());
+        loop {
+            let meta = &self.ports.meta;
+            let page = meta.select_suppressions(tenant.clone(), filter.clone(), after, MAX_ENTRIES);
+            let page = page.await.map_err(unreadable)?;
+            let (remove, protected) = removable(&page, protects);
+            reply.protected += protected;
+            reply.removed += if dry_run || remove.is_empty() {
+                remove.len() as u64
+            } else {
+                let change = Some(SuppressionChange { remove, ..SuppressionChange::default() });
+                let remove_only = Some(filter.clone());
+                let edit = SuppressionEdit { change, remove_only, by_tenant, ..Default::default() };
+                self.propose(edit).await?
+            };
+            after = page.next_page_token;
+            if after.is_empty() || monotonic() >= deadline {
+                return Ok(RemoveEntriesReply { next_page_token: tokens.encode(&after), ..reply });
+            }
+        }
+    }
+}
+
+/// The address of each entry that the caller may remove, and the number of the other entries.
+fn removable(page: &SelectedEntries, protects: bool) -> (Vec<SuppressionKey>, u64) {
+    let entries = page.entries.iter().filter_map(|selected| selected.entry.as_ref());
+    let keys: Vec<_> = entries
+        .filter(|entry| !(protects && is_learned(entry)))
+        .map(|entry| SuppressionKey {
+            tenant: entry.tenant.clone(),
+            address: entry.address.clone(),
+        })
+        .collect();
+    let protected = (page.entries.len() - keys.len()) as u64;
+    (keys, protected)
+}
+
+fn check_id(id: &str) -> Result<(), Status> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
+    if id.len() <= MAX_ID_BYTES && id.bytes().all(is_allowed) {
+        return Ok(());
+    }
+    Err(refused(format_args!(
+        "an import's id has up to {MAX_ID_BYTES} letters, digits, dots, hyphens and underscores"
+    )))
+}
