@@ -6,14 +6,14 @@
 //! additions. A byte order mark or white space before the first field is removed, and a stray line
 //! does not push [`ESSENTIAL_FIELDS`] into the body.
 
-use crate::headers::{field_name_end, is_well_formed, line_end};
+use crate::headers::{Headers, field_name_end, is_well_formed, line_end, lines};
 use crate::transport::MAX_LINE_BYTES;
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Fields without which a message would go out unsigned or by the wrong route, or which the
 /// recipient must not see. If one of them first occurs between a stray line and the blank line, the
-/// header continues up to the blank line, and only the stray lines move to the body.
+/// header continues up to the blank line, and only the stray lines are moved.
 const ESSENTIAL_FIELDS: [&str; 8] = [
     "from",
     "bcc",
@@ -59,12 +59,33 @@ pub fn repair(message: &[u8]) -> Option<Repair> {
     if message[rest..].starts_with(b"\r\n") {
         rest += 2;
     }
-    if !text.ends_with(b"\n") {
-        text.extend_from_slice(b"\r\n");
+    end_line(&mut text);
+    if !moved.is_empty() && !body_can_take_text(&Headers::parse(&text)) {
+        for line in lines(&std::mem::take(&mut moved)) {
+            text.extend_from_slice(b"X-Stray-Line: ");
+            text.extend_from_slice(line);
+        }
+        end_line(&mut text);
     }
     text.extend_from_slice(b"\r\n");
     text.extend_from_slice(&moved);
     Some(Repair { text, rest })
+}
+
+fn end_line(text: &mut Vec<u8>) {
+    if !text.ends_with(b"\n") {
+        text.extend_from_slice(b"\r\n");
+    }
+}
+
+/// Whether lines can be put at the start of the body without damage to the rest. They would corrupt
+/// base64, and formats such as a calendar.
+fn body_can_take_text(headers: &Headers<'_>) -> bool {
+    let value = |name| headers.get(name).unwrap_or_default().to_ascii_lowercase();
+    let media_type = value("content-type");
+    let is_plain = media_type.is_empty() || media_type.starts_with("text/plain");
+    (is_plain || media_type.starts_with("multipart/"))
+        && !value("content-transfer-encoding").contains("base64")
 }
 
 /// Copies the fields of a header in their repaired form.

@@ -65,6 +65,21 @@ fn essential_fields_after_a_stray_line_stay_in_the_header() {
     check(&format!("To: a|{text}From: b||"), Some(&format!("To: a||{text}From: b||")));
 }
 
+#[test]
+fn stray_lines_become_fields_where_they_would_corrupt_the_body() {
+    for (field, is_moved) in [
+        ("Content-Transfer-Encoding: BASE64", false),
+        ("Content-Type: text/calendar", false),
+        ("Content-Type: application/pkcs7-mime", false),
+        ("Content-Type: Text/Plain; charset=utf-8", true),
+        ("Content-Type: multipart/mixed; boundary=b", true),
+    ] {
+        let end = if is_moved { "|b|c|" } else { "X-Stray-Line: b|X-Stray-Line: c||" };
+        let expected = format!("Subject: a|From: d|{field}|{end}ZQ==|");
+        check(&format!("Subject: a|b|c|From: d|{field}||ZQ==|"), Some(&expected));
+    }
+}
+
 proptest! {
     #[test]
     fn a_repaired_header_needs_no_further_repair(
