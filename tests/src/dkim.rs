@@ -15,11 +15,18 @@ import dkim, json, sys
 records = json.load(open(sys.argv[1]))
 def find(name, timeout=5):
     return records[name.decode().rstrip(".")].encode()
+def is_valid(message, n):
+    try:
+        return bool(message.verify(n, dnsfunc=find))
+    except dkim.ValidationError as error:
+        if "body hash mismatch" not in str(error):
+            raise
+        return False
 said = []
 for path in sys.argv[3:]:
     message = dkim.DKIM(open(path, "rb").read(), tlsrpt=json.loads(sys.argv[2]))
     count = sum(name.lower() == b"dkim-signature" for name, _ in message.headers)
-    said.append([bool(message.verify(n, dnsfunc=find)) for n in range(count)])
+    said.append([is_valid(message, n) for n in range(count)])
 print(json.dumps(said))
 "#;
 

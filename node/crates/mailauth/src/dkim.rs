@@ -22,7 +22,7 @@ pub(crate) use self::from_address::list_domains;
 pub use self::from_address::{first_from_address, responsible_address};
 pub use self::key::{Algorithm, Key, UnsupportedKey};
 pub use self::record::{published_problems, record, record_problems};
-pub use self::verify::{Keys, Signature, signatures, signing_domains, verify};
+pub use self::verify::{Keys, Signature, broken_signatures, signatures, signing_domains, verify};
 
 /// Why a message cannot be signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

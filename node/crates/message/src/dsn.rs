@@ -350,7 +350,8 @@ const fn action(reported: &DsnRecipient<'_>) -> &'static str {
 
 /// The last MIME part: the whole message if the sender requested it and it is small,
 /// otherwise its header section. Only a failure DSN returns the whole message (RFC 3461 4.3), and
-/// never one that was sent with REQUIRETLS (RFC 8689 5).
+/// never one that was sent with REQUIRETLS (RFC 8689 5). Nor does it return one whose lines cannot
+/// be shortened, because the sender's server could refuse the DSN for them.
 fn original(dsn: &Dsn<'_>) -> Option<Part> {
     if dsn.original.is_empty() {
         return None;
@@ -359,7 +360,8 @@ fn original(dsn: &Dsn<'_>) -> Option<Part> {
     let whole = requested == Ret::Full
         && dsn.envelope.require_tls != RequireTls::Required
         && dsn.kind == Kind::Failure
-        && dsn.original.len() <= RETURNED_BYTES_MAX;
+        && dsn.original.len() <= RETURNED_BYTES_MAX
+        && transport::fits(&transport::adapt(dsn.original, Width::EightBit), Width::EightBit);
     if whole {
         return Some(Part::message(dsn.original));
     }
@@ -669,15 +671,22 @@ mod tests {
     #[test]
     fn a_dsn_has_no_long_lines() {
         let long = "x".repeat(3000);
-        let original = format!("Message-ID: <{long}@a.example>\r\n\r\n{long}\r\n");
+        let plain = format!("Message-ID: <{long}@a.example>\r\n\r\n{long}\r\n");
+        let signed = format!("Content-Type: multipart/signed; boundary=b\r\n{plain}");
         let reply = format!("550 {long} {}", "\u{1f600}".repeat(600));
         let outcome = Outcome { reply, ..outcome() };
-        for (ret, is_plain) in [(Ret::Full, false), (Ret::Headers, false), (Ret::Headers, true)] {
+        for (original, ret, is_plain) in [
+            (&plain, Ret::Full, false),
+            (&signed, Ret::Full, false),
+            (&plain, Ret::Headers, false),
+            (&plain, Ret::Headers, true),
+        ] {
             let envelope = Envelope { ret: Some(ret), ..envelope() };
             let dsn = Dsn { is_plain, ..notice(&envelope, &outcome, original.as_bytes()) };
             let text = String::from_utf8(compose(&dsn)).unwrap();
             assert!(text.lines().all(|line| line.len() <= MAX_LINE_BYTES), "{text}");
-            assert!(text.replace("\r\n ", "").contains(&format!("<{long}@a.example>")));
+            let joined = text.replace("=\r\n", "").replace("\r\n ", "");
+            assert!(joined.contains(&format!("<{long}@a.example>")));
         }
     }
 

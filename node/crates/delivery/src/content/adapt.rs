@@ -4,7 +4,9 @@
 //! cover added header fields, and local delivery agents get the lines that the sender wrote.
 
 use bytes::Bytes;
+use convoy_mailauth::{dkim, dmarc};
 use convoy_message::header_repair::{Repair, repair};
+use convoy_message::headers::Headers;
 use convoy_message::transport::{self, Width};
 
 /// Repairs a malformed header. Ingress does the same, but release 0.1.0 queues such mail unchanged.
@@ -21,9 +23,40 @@ pub(crate) fn fits((start, rest): &(Bytes, Bytes), width: Width) -> bool {
     transport::fits(start, width) && transport::fits(rest, width)
 }
 
-/// Returns the message that consists of `start` and `rest` with its long lines folded and its body
-/// within `width`.
-pub(crate) fn for_smtp((start, rest): (Bytes, Bytes), width: Width) -> Bytes {
-    let message = if start.is_empty() { rest } else { [start, rest].concat().into() };
-    transport::adapt(&message, width).into()
+/// Adapts the message that consists of `start` and `rest` to SMTP's line limit and to `width`.
+/// Returns `None` if it is to be sent as it is.
+///
+/// Long lines stay if shortening them would cost the message its DKIM signature for DMARC.
+/// `own_signatures` returns the fields with which this node would sign a message. A conversion is
+/// made regardless: the operator has declared that the server needs it.
+pub(crate) fn for_smtp(
+    (start, rest): (Bytes, Bytes),
+    width: Width,
+    own_signatures: impl FnOnce(&Bytes) -> String,
+) -> Option<Bytes> {
+    let message: Bytes = if start.is_empty() { rest } else { [start, rest].concat().into() };
+    let converts =
+        width == Width::SevenBit && !message[Headers::parse(&message).body_offset()..].is_ascii();
+    let adapted = Bytes::from(transport::adapt(&message, width));
+    let is_used = adapted != message
+        && (converts || !loses_aligned_signature(&message, &adapted, own_signatures));
+    is_used.then_some(adapted)
+}
+
+/// Whether the change breaks a signature that may be aligned with the `From` domain, and this node
+/// adds none for that domain or a parent of it.
+fn loses_aligned_signature(
+    message: &[u8],
+    adapted: &Bytes,
+    own_signatures: impl FnOnce(&Bytes) -> String,
+) -> bool {
+    let Ok(author) = dmarc::author_domain(&Headers::parse(message)) else { return false };
+    // Aligned domains have at least their last two labels in common.
+    let may_be_aligned =
+        |domain: &String| domain.rsplit('.').take(2).eq(author.rsplit('.').take(2));
+    if !dkim::broken_signatures(message, adapted).iter().any(may_be_aligned) {
+        return false;
+    }
+    let own = dkim::signing_domains(&Headers::parse(own_signatures(adapted).as_bytes()));
+    !own.iter().any(|domain| author == *domain || author.ends_with(&format!(".{domain}")))
 }

@@ -90,7 +90,27 @@ pub fn signing_domains(headers: &Headers<'_>) -> Vec<String> {
     headers.all(NAME).take(SIGNATURES_MAX).filter_map(domain).collect()
 }
 
+/// The domains of the signatures that break if the message `before` is changed into `after`. No key
+/// is looked up, so a signature counts as intact if its body hash is correct.
+#[must_use]
+pub fn broken_signatures(before: &[u8], after: &[u8]) -> Vec<String> {
+    let (old, new) = (Headers::parse(before), Headers::parse(after));
+    let (old_body, new_body) = (&before[old.body_offset()..], &after[new.body_offset()..]);
+    let broken = signatures(&old).into_iter().zip(signatures(&new)).filter(|(was, is)| {
+        let signed = was.signed_data(&old, old_body);
+        signed.is_some() && signed != is.signed_data(&new, new_body)
+    });
+    broken.map(|(was, _)| was.domain).collect()
+}
+
 impl Signature {
+    /// The data that the key signs. Returns `None` if the tags or the body hash are wrong.
+    fn signed_data(&self, headers: &Headers<'_>, body: &[u8]) -> Option<Vec<u8>> {
+        let tags = self.validated.as_ref().ok()?;
+        let hash = body_hash(tags.body_canon, body, tags.limit_bytes)?;
+        (hash == tags.body_hash).then(|| tags.signed_header(headers, self.field_index))
+    }
+
     fn unreadable(at: usize) -> Self {
         let [domain, selector, shown] = Default::default();
         let claim = Err(AuthCheckResult::new(Verdict::Neutral, "it is too long"));

@@ -1,4 +1,4 @@
-//! Tests of line folding and of the conversion to 7 bits. `mail-parser` decodes the results.
+//! Tests of long lines and of the conversion to 7 bits. `mail-parser` decodes the results.
 
 use encodify::{base64, qp};
 use mail_parser::{MessageParser, MimeHeaders as _};
@@ -51,23 +51,174 @@ fn the_limit_is_998_bytes_without_the_line_end() {
 }
 
 #[test]
-fn lines_with_spaces_only_gain_line_breaks() {
+fn fields_with_spaces_only_gain_line_breaks() {
     let ids = " <1234567890@example.net>".repeat(100);
-    let message = format!("References:{ids}\r\n\r\n{}\r\n", "<p>some words</p> ".repeat(170));
+    let message = format!("References:{ids}\r\nSubject:{}\r\n\r\na\r\n", " word".repeat(400));
     let text = folded(&message);
     assert_eq!(text.replace("\r\n ", " "), message);
 }
 
 #[test]
-fn lines_without_spaces_break_at_separators_or_between_characters() {
-    let to = "someone@example.org,".repeat(100);
-    let text = folded(&format!("To: {to}\r\n\r\n{}\r\n", "<td>cell</td>".repeat(200)));
-    assert_eq!(text.matches("someone@example.org").count(), 100);
-    assert_eq!(text.matches("<td>cell</td>").count(), 200);
+fn structured_fields_without_spaces_break_at_separators_or_between_characters() {
+    let link = format!("<https://a.example/{}>,", "u,".repeat(200));
+    for (name, item) in [
+        ("To", "someone@example.org,"),
+        ("References", "<1234567890@example.net>"),
+        ("List-Unsubscribe", &link),
+        ("X-SMTPAPI", "\"someone@example.org\","),
+    ] {
+        let text = folded(&format!("{name}: {}\r\n\r\n", item.repeat(100)));
+        assert_eq!(text.matches(item).count(), 100, "{text}");
+    }
     for word in ["x", "\u{fc}", "\u{20ac}", "\u{1f600}", "."] {
-        let message = format!("Subject: {0}\r\n\r\n{0}\r\n", word.repeat(3000));
+        let message = format!("Message-ID: {}\r\n\r\n", word.repeat(3000));
         assert_eq!(folded(&message).replace("\r\n ", ""), message);
     }
+}
+
+#[test]
+fn a_subject_without_spaces_reads_the_same() {
+    let subject =
+        |text: &str| MessageParser::new().parse(text).unwrap().subject().unwrap().to_owned();
+    for word in ["x", "\u{fc}", "\u{6ce8}", "\u{1f600}", "a,"].map(|word| word.repeat(1000)) {
+        for (value, expected) in [
+            (word.clone(), word.clone()),
+            (format!("a {word} b"), format!("a {word} b")),
+            (format!("{word}\r\n {word}"), format!("{word} {word}")),
+            (format!("=?utf-8?q?a?= {word} =?utf-8?q?b?="), format!("a {word} b")),
+        ] {
+            assert_eq!(subject(&folded(&format!("Subject: {value}\r\n\r\n"))), expected);
+        }
+    }
+}
+
+#[test]
+fn each_piece_of_an_encoded_word_has_whole_characters() {
+    let pieces = |charset: &str, text: &[u8]| -> Vec<Vec<u8>> {
+        let start = format!("=?{charset}?B?");
+        let field = folded(&format!("Subject:{start}{}?=\r\n", base64::STANDARD.encode(text)));
+        let decode = |word: &str| base64::STANDARD.decode(word.split('?').next().unwrap()).unwrap();
+        field.split(&start).skip(1).map(decode).collect()
+    };
+    let text = format!("a{}", "\u{6ce8}".repeat(400));
+    let utf8 = pieces("utf-8", text.as_bytes());
+    assert!(utf8.iter().all(|piece| str::from_utf8(piece).is_ok()));
+    assert_eq!(utf8.concat(), text.as_bytes());
+    let double = pieces("shift_jis", &[b"a".to_vec(), b"\x83\x41".repeat(500)].concat());
+    assert!(double.len() > 1 && double.iter().all(|piece| piece.ends_with(b"\x83\x41")));
+    let shifted = pieces("iso-2022-jp", format!("\x1b$B{}\x1b(B", "$\"".repeat(500)).as_bytes());
+    assert!(shifted.len() > 1);
+    for piece in shifted {
+        assert!(piece.starts_with(b"\x1b$B$\"") && piece.ends_with(b"$\"\x1b(B"), "{piece:?}");
+    }
+}
+
+#[test]
+fn a_long_file_name_reads_the_same() {
+    let name = "\u{6ce8}a".repeat(300);
+    for parameter in [
+        format!("filename=\"{name}\""),
+        format!("filename*=utf-8''{}", "%E6%B3%A8a".repeat(300)),
+        format!("filename=\"=?utf-8?B?{}?=\"", base64::STANDARD.encode(&name)),
+    ] {
+        let text = folded(&format!("Content-Disposition: attachment;{parameter}; a=b\r\n\r\nc"));
+        let message = MessageParser::new().parse(&text).unwrap();
+        assert_eq!(message.attachment_name(), Some(name.as_str()), "{text}");
+        assert_eq!(message.content_disposition().unwrap().attribute("a"), Some("b"));
+    }
+}
+
+#[test]
+fn a_long_line_changes_the_content_of_no_media_type() {
+    let link = format!("<a href=\"https://a.example/?t={}\">", "Ab3_".repeat(300));
+    let lines = [link, "a, b c,".repeat(200) + " \r\n-- \r\n", "\u{6ce8}".repeat(400)];
+    let bystander = "Content-Transfer-Encoding: 8bit\r\n\r\nK\u{f6}ln";
+    for media_type in ["text/plain", "text/html", "text/csv", "text/calendar", "image/svg+xml"] {
+        for line in &lines {
+            let part = format!("Content-Type: {media_type}; charset=utf-8\r\n\r\n{line}");
+            assert_eq!(contents(folded(&part).as_bytes()), [line.as_bytes()]);
+            let text = folded(&multipart("mixed", "b", &[&part, bystander]));
+            assert_eq!(contents(text.as_bytes())[0], line.as_bytes());
+            assert!(text.contains(bystander));
+        }
+    }
+}
+
+#[test]
+fn the_encoding_depends_on_the_content() {
+    for (media_type, content, expected) in [
+        ("text/plain", "K\u{f6}ln".repeat(300), "quoted-printable"),
+        ("text/plain", "\u{6ce8}".repeat(400), "base64"),
+        ("text/plain", "x".repeat(1000) + "\ny", "base64"),
+        ("application/json", "x".repeat(1000), "base64"),
+        ("multipart/mixed", "x".repeat(1000), "quoted-printable"),
+    ] {
+        let text = folded(&format!("Content-Type: {media_type}\r\n\r\n{content}"));
+        let encoding = Headers::parse(text.as_bytes()).get("content-transfer-encoding");
+        assert_eq!(encoding.as_deref(), Some(expected), "{text}");
+    }
+}
+
+#[test]
+fn encoding_makes_no_boundary_line() {
+    for start in ["\r\n", "Content-Transfer-Encoding: quoted-printable\r\n\r\n"] {
+        for length in 1000..1080 {
+            let content = format!("{}--b\r\n{}b", "x".repeat(length), "-".repeat(length));
+            let text = folded(&multipart("mixed", "b", &[&format!("{start}{content}")]));
+            assert_eq!(text.matches("\r\n--").count(), 2, "{text}");
+            let body = text.strip_suffix("\r\n--b--\r\n").unwrap().rsplit("\r\n\r\n").next();
+            assert_eq!(*qp::BODY.decode(body.unwrap()).unwrap(), *content.as_bytes());
+        }
+    }
+}
+
+#[test]
+fn signed_and_unparsable_parts_stay_as_they_are() {
+    let part = format!("X-Long: {0}\r\n\r\n\u{fc}{0}", "x".repeat(1000));
+    let signed = multipart("Signed", "s", &[&part, "\r\nsignature"]);
+    for opaque in [
+        format!("Content-Type: message/rfc822\r\n\r\nFrom a@b.example Mon\r\n{signed}"),
+        signed,
+        multipart("encrypted", "e", &["\r\nVersion: 1", &part]),
+        format!("Content-Type: message/partial; id=a; number=1\r\n\r\n{part}"),
+        format!("Content-Transfer-Encoding: uuencode\r\n\r\n{part}"),
+        format!("Content-Transfer-Encoding: x-yenc\r\n\r\n{part}"),
+        format!("Content-Type: multipart/mixed; boundary=other\r\n\r\n--c\r\n{part}"),
+    ] {
+        let label = "Content-Transfer-Encoding: 8bit\r\n";
+        let message = label.to_owned() + &multipart("mixed", "b", &[&opaque, &part]);
+        for width in [Width::EightBit, Width::SevenBit] {
+            assert_eq!(adapt(opaque.as_bytes(), width), opaque.as_bytes());
+            let text = String::from_utf8(adapt(message.as_bytes(), width)).unwrap();
+            assert!(text.starts_with(label) && text.contains(&opaque), "{text}");
+            assert!(fits(text.replace(&opaque, "").as_bytes(), width), "{text}");
+        }
+    }
+}
+
+#[test]
+fn the_fields_of_a_report_are_folded() {
+    let fields = format!("A: 1\r\n\r\nDiagnostic-Code: smtp;{}\r\n", " word".repeat(400));
+    let message = format!("Content-Type: message/delivery-status\r\n\r\n{fields}");
+    assert_eq!(folded(&message).replace("\r\n ", " "), message);
+}
+
+#[test]
+fn an_internationalised_message_is_converted_as_a_whole() {
+    let enclosed = "Subject: K\u{f6}ln\r\n\r\nK\u{f6}ln\r\n";
+    let text = adapted(&format!("Content-Type: message/global\r\n\r\n{enclosed}"), Width::SevenBit);
+    let body = &text[Headers::parse(text.as_bytes()).body_offset()..];
+    assert!(text.is_ascii());
+    assert_eq!(*qp::BODY.decode(body).unwrap(), *enclosed.as_bytes());
+}
+
+#[test]
+fn a_long_preamble_or_padded_boundary_leaves_the_parts_alone() {
+    let (words, blanks) = ("--b words ".repeat(200), " ".repeat(2000));
+    let header = "Content-Type: multipart/mixed; boundary=--=_b\r\n\r\n";
+    let part = "A: 1\r\n\r\ntext\r\n----=_b--\r\n";
+    let text = folded(&format!("{header}{words}\r\n----=_b{blanks}\r\n{part}{words}\r\n"));
+    assert!(text.contains(&format!("\r\n----=_b\r\n{part}")), "{text}");
 }
 
 #[test]
@@ -112,7 +263,7 @@ fn text_in_a_multibyte_charset_is_encoded_instead_of_folded() {
     let header = b"Content-Type: text/plain; charset=Shift_JIS\r\n\r\n".as_slice();
     let body = b"\x82\xa0".repeat(900);
     let text = adapt(&[header, &body].concat(), Width::EightBit);
-    assert_eq!(*qp::BODY.decode(&text[Headers::parse(&text).body_offset()..]).unwrap(), *body);
+    assert_eq!(base64::MIME.decode(&text[Headers::parse(&text).body_offset()..]).unwrap(), body);
 }
 
 #[test]
@@ -145,13 +296,15 @@ fn a_converted_message_without_mime_fields_gets_them() {
 }
 
 #[test]
-fn parts_below_the_depth_limit_are_folded_but_not_converted() {
+fn parts_below_the_depth_limit_stay_as_they_are() {
     let nested = |depth: usize| {
         let levels = "Content-Type: message/rfc822\r\n\r\n".repeat(depth);
-        adapted(&format!("{levels}\r\n{}\r\n", "\u{fc}".repeat(600)), Width::SevenBit)
+        format!("{levels}\r\n{}\r\n", "\u{fc}".repeat(600))
     };
-    assert!(nested(mime::DEPTH_MAX).is_ascii());
-    assert!(!nested(mime::DEPTH_MAX + 1).is_ascii() && !nested(100_000).is_ascii());
+    assert!(adapted(&nested(mime::DEPTH_MAX), Width::SevenBit).is_ascii());
+    for message in [nested(mime::DEPTH_MAX + 1), nested(100_000)] {
+        assert!(adapt(message.as_bytes(), Width::SevenBit) == message.as_bytes());
+    }
 }
 
 #[test]
@@ -167,7 +320,8 @@ proptest! {
     fn no_long_line_remains(
         pieces in prop::collection::vec((prop::sample::select(vec![
             "\r\n", "A:", " ", "x", "=", "=C3", "\u{20ac}", "><", ",", "--b", "\r\n--b\r\n",
-            " =?a?b?", " =?a?q?", "?=", "Content-Type: multipart/mixed; boundary=b\r\n",
+            " =?a?b?", " =?a?q?", "?=", "Subject: ", "Content-Disposition: a;b=", "\"", "%E6",
+            "Content-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\n",
             "Content-Transfer-Encoding: base64\r\n", "Content-Type: message/rfc822\r\n",
             "Content-Transfer-Encoding: quoted-printable\r\n",
         ]), prop::sample::select(vec![1, 1, 1, 2, 499, 997, 1200])), 0..12),

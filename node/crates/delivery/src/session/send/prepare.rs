@@ -253,7 +253,12 @@ pub(super) fn signing_job(
     let has_large_key = input.as_ref().is_some_and(|input| signer.has_large_key(input));
     let cost = Cost::of(loaded.body.len(), unfit.is_some(), has_large_key);
     Some((cost, move || {
-        let adapted = unfit.map(|pieces| adapt::for_smtp(pieces, width));
+        // A detached signer does not count the signatures of this trial.
+        let own_signatures = |message: &Bytes| {
+            let sign = |input| signer.detached().sign(input, Some(message), Timestamp::now());
+            input.as_ref().map(sign).unwrap_or_default().fields
+        };
+        let adapted = unfit.and_then(|pieces| adapt::for_smtp(pieces, width, own_signatures));
         let signatures = input.map(|input| signer.sign(&input, adapted.as_ref(), Timestamp::now()));
         (adapted, signatures.unwrap_or_default())
     }))
