@@ -3,6 +3,7 @@
 use convoy_config::settings::SourceSettings;
 use convoy_message::headers::Headers;
 use convoy_message::{KeyText, MessageDkimOptions, RequireTls};
+use convoy_tls::cert::key::raw_ed25519_to_pem;
 
 /// Maximum characters of `x-dkim-options:` that are parsed.
 const MAX_OPTIONS_CHARS: usize = 2_000;
@@ -35,7 +36,9 @@ pub(super) fn dkim_options(
     }
     let options: String = options.unwrap_or_default().chars().take(MAX_OPTIONS_CHARS).collect();
     let key = key.filter(|key| key.len() <= MAX_KEY_BYTES);
-    let key = key.and_then(|key| KeyText::from_header(&key));
+    // The key is stored as PEM, which nodes of every release can read.
+    let pem = |key: &str| raw_ed25519_to_pem(key).map(KeyText);
+    let key = key.and_then(|key| KeyText::from_header(&key).or_else(|| pem(&key)));
     Some(MessageDkimOptions { key, ..MessageDkimOptions::parse(&options) })
 }
 

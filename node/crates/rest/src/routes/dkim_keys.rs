@@ -92,7 +92,7 @@ struct DkimKeyImport {
     tenant: Option<Text>,
     domain: Text,
     selector: Text,
-    /// The private key in PEM format.
+    /// The private key: PEM, or the Base64 text of DER or of a raw Ed25519 key.
     private_key: Text,
     /// The password of an encrypted private key.
     password: Option<Text>,

@@ -25,7 +25,7 @@ use rustls_pki_types::{
 };
 use zeroize::Zeroizing;
 
-pub use self::dkim::{load_dkim_key, parse_dkim_key, parse_inline_dkim_key};
+pub use self::dkim::{load_dkim_key, parse_dkim_key, parse_inline_dkim_key, raw_ed25519_to_pem};
 use self::encoding::parse;
 use super::summary;
 use crate::{TlsError, read};

@@ -5,11 +5,8 @@ use std::sync::LazyLock;
 use std::thread::available_parallelism;
 
 use bytes::Bytes;
-use convoy_config::text::repaired_pem;
 use convoy_mailauth::dkim::{Algorithm, Key};
-use convoy_tls::cert::key::{KeyError, parse_dkim_key};
-use data_encoding::BASE64_NOPAD;
-use rustls::pki_types::PrivateKeyDer;
+use convoy_tls::cert::key::parse_dkim_key;
 use tokio::sync::Semaphore;
 use tonic::Status;
 use zeroize::Zeroizing;
@@ -69,27 +66,13 @@ pub(super) async fn read(file: Bytes, password: String) -> Result<Key, Status> {
         return Err(refused(format!("a key file has at most {} KiB", FILE_BYTES_MAX >> 10)));
     }
     let password = Zeroizing::new(password);
-    let key = blocking(move || parse(&file, Some(password.as_str()).filter(|p| !p.is_empty())));
+    let key =
+        blocking(move || parse_dkim_key(&file, Some(password.as_str()).filter(|p| !p.is_empty())));
     let key = key.await?.map_err(|fault| refused(format!("cannot import the key: {fault}")))?;
     if key.bits() > IMPORTED_BITS_MAX {
         return Err(refused(format!("an RSA key has at most {IMPORTED_BITS_MAX} bits")));
     }
     Ok(key)
-}
-
-/// Parses PEM, DER, or the Base64 text of PEM without its `BEGIN` and `END` lines.
-fn parse(file: &[u8], password: Option<&str>) -> Result<Key, KeyError> {
-    if let Some(pem) = repaired_pem(file) {
-        return parse_dkim_key(&pem, password);
-    }
-    let from_der = |der: &[u8]| Key::new(&PrivateKeyDer::try_from(der).ok()?).ok();
-    let from_base64 = || {
-        let mut digits = Zeroizing::new(file.to_vec());
-        digits.retain(|byte| !byte.is_ascii_whitespace() && *byte != b'=');
-        from_der(&Zeroizing::new(BASE64_NOPAD.decode(&digits).ok()?))
-    };
-    // The PEM parser explains what else the file is.
-    from_der(file).or_else(from_base64).map_or_else(|| parse_dkim_key(file, password), Ok)
 }
 
 async fn blocking<T: Send + 'static>(

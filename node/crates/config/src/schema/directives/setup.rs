@@ -40,9 +40,10 @@ pub(super) const TABLE: &[Directive] = &[
         .example("domain-key-inline s2026 example.com MIIEvQIBADANBgkqhkiG9w0BAQEFAASC...")
         .doc(
             "Like domain-key, but the third argument is the private key itself: the Base64 text \
-             of an unencrypted PEM file on one line, without its BEGIN and END lines. The key is \
-             part of the shared configuration, so every node of a cluster receives it. Like a \
-             password, it is hidden in all output unless secrets are requested, and is stored \
-             unencrypted in the store and in backups. Keys of domain-key take precedence.",
+             of an unencrypted PEM file on one line, without its BEGIN and END lines, or an \
+             Ed25519 key as Rspamd and dkimpy write it. The key is part of the shared \
+             configuration, so every node of a cluster receives it. Like a password, it is hidden \
+             in all output unless secrets are requested, and is stored unencrypted in the store \
+             and in backups. Keys of domain-key take precedence.",
         ),
 ];
