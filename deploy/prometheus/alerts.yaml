@@ -445,13 +445,16 @@ groups:
           next: mtactl webhook list
 
       - alert: ConvoyCertificateExpires
-        expr: convoy_certificate_days_left < 14
+        # The second line is for nodes of releases before 0.3.0.
+        expr: >-
+          (convoy_certificate_days_left and convoy_certificate_expiring == 1)
+          or (convoy_certificate_days_left < 14 unless convoy_certificate_expiring)
         labels: {severity: ticket}
         annotations:
           summary: Certificate {{ $labels.certificate }} of {{ $labels.instance }} expires soon
           description: >-
-            The certificate expires in {{ $value | printf "%.0f" }} days. Renew the file, then run
-            mtactl cert reload to load it on all nodes.
+            The certificate expires in {{ $value | printf "%.1f" }} days. Renew the file, or find
+            out why the ACME order fails. Then run mtactl cert reload.
           next: mtactl cert show
 
   # A node reports a stall after at most 5 s. With a scrape_interval of 2s this alert fires within 10 s.

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use convoy_base::clock::Timestamp;
 use convoy_tests::certificates::TestCa;
 use convoy_tests::cluster::{Cluster, ClusterSpec};
 use convoy_tests::dkim::DkimKeys;
@@ -105,18 +106,23 @@ fn zone(key_record: String) -> HashMap<&'static str, Entry> {
     zone
 }
 
+/// A self-signed certificate with its key. It is valid for 90 days, of which 3 are left.
+fn expiring_certificate(name: &str) -> Result<String> {
+    let (key, day) = (rcgen::KeyPair::generate()?, Duration::from_secs(86_400));
+    let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(Timestamp::now().as_secs());
+    let mut parameters = rcgen::CertificateParams::new([name.to_owned()])?;
+    (parameters.not_before, parameters.not_after) = (now - day * 87, now + day * 3);
+    Ok(parameters.self_signed(&key)?.pem() + &key.serialize_pem())
+}
+
 #[tokio::test]
 async fn doctor_names_the_fix_for_each_finding() -> Result<()> {
     let site = Site::new().await?;
     let at = site.directory.path();
     let (code, output) = mtactl(at, "doctor").await?;
     assert!(code == 3 && output.contains("systemctl enable --now mtad"));
-    let (key, certificate) = (at.join("key.pem"), at.join("certificate.pem"));
-    let files = format!("-keyout {} -out {}", key.display(), certificate.display());
-    let request = format!("req -x509 -newkey rsa:2048 -nodes -days 3 -subj /CN=other {files}");
-    let request = format!("{request} -addext subjectAltName=DNS:other.example");
-    convoy_tests::programs::run("openssl", &request.split(' ').collect::<Vec<_>>()).await?;
-    std::fs::write(&key, [std::fs::read(&certificate)?, std::fs::read(&key)?].concat())?;
+    let key = at.join("key.pem");
+    std::fs::write(&key, expiring_certificate("other.example")?)?;
     let tls = format!("smtp-server-tls-certificate {}\n", key.display());
     let _node = site.start(&format!("{tls}<source 0/0>\n allow-starttls yes\n</source>\n")).await?;
 

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
+use convoy_base::expiry;
 use convoy_base::id::{GroupId, Locator, MessageId, NodeId, QueueName};
 use convoy_config::{ActiveConfigVersion, Bundle, Config};
 use convoy_dns::Resolve;
@@ -586,6 +587,13 @@ pub trait HealthPort: Send + Sync + 'static {
 
     /// The certificates that this node presents to its peers.
     fn certificates(&self) -> Vec<CertificateExpiry>;
+
+    /// The names of the certificates that have expired or expire soon. The default does not know
+    /// their lifetimes, and takes them to be long.
+    fn expiring_certificates(&self, now: Timestamp) -> Vec<String> {
+        let is_expiring = |one: &CertificateExpiry| now > one.expires_at - expiry::WARNING_MAX;
+        self.certificates().into_iter().filter(is_expiring).map(|one| one.name).collect()
+    }
 
     /// The number of recipients whose last delivery attempt this node has marked as having an
     /// unknown result, counted since startup.

@@ -2,6 +2,7 @@
 
 pub mod clock;
 pub mod descriptors;
+pub mod expiry;
 pub mod fair_share;
 pub mod id;
 pub mod next_release;

@@ -8,6 +8,8 @@ use convoy_admin::node::health::{self, Unready};
 use convoy_admin::node::probes::Probes;
 use convoy_admin::ports::{CertificateExpiry, HealthPort, Leadership, NodeSnapshot};
 use convoy_admin::{Ports, Unwritable, disks_stall_all_partitions};
+use convoy_base::clock::Timestamp;
+use convoy_base::expiry::warning_start;
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_ingress::Ingress;
 use convoy_state::api::{DeliverySource as _, Meta as _, RaftGroups};
@@ -96,6 +98,28 @@ fn is_leaving(queue: &Queue) -> bool {
         .is_some_and(|member| member.standing != MemberLifecycle::Active)
 }
 
+impl HealthAdapter {
+    /// The expiry of each certificate in use, and the time after which it causes warnings.
+    fn expiries(&self) -> Vec<(CertificateExpiry, Timestamp)> {
+        let inbound = self.ingress.certificates().into_iter().flat_map(|(place, presented)| {
+            let name = move |n: usize| match n {
+                0 => place.clone(),
+                n => format!("{place} {}", n + 1),
+            };
+            presented.into_iter().enumerate().map(move |(n, info)| (name(n), info))
+        });
+        let files = inbound.chain(self.certificates.of_clients_and_users());
+        let files = files.map(|(name, info)| (name, info.until(), info.warning_start()));
+        let cluster = self.credentials.loaded().map(|own| {
+            let (from, until) = (own.validity.from, own.validity.until);
+            ("cluster".to_owned(), until, warning_start(from, until))
+        });
+        let all = files.chain(cluster);
+        all.map(|(name, expires_at, start)| (CertificateExpiry { name, expires_at }, start))
+            .collect()
+    }
+}
+
 impl HealthPort for HealthAdapter {
     fn groups(&self) -> Vec<Leadership> {
         leaderships(&self.queue)
@@ -106,20 +130,12 @@ impl HealthPort for HealthAdapter {
     }
 
     fn certificates(&self) -> Vec<CertificateExpiry> {
-        let inbound = self.ingress.certificates();
-        let inbound = inbound.into_iter().flat_map(|(place, presented)| {
-            let name = move |n: usize| match n {
-                0 => place.clone(),
-                n => format!("{place} {}", n + 1),
-            };
-            presented.into_iter().enumerate().map(move |(n, info)| (name(n), info.until()))
-        });
-        let cluster = self.credentials.loaded().map(|own| own.validity.until);
-        inbound
-            .chain(self.certificates.expiry_times())
-            .chain(cluster.map(|until| ("cluster".to_owned(), until)))
-            .map(|(name, expires_at)| CertificateExpiry { name, expires_at })
-            .collect()
+        self.expiries().into_iter().map(|(expiry, _)| expiry).collect()
+    }
+
+    fn expiring_certificates(&self, now: Timestamp) -> Vec<String> {
+        let expiring = self.expiries().into_iter().filter(|(_, start)| now > *start);
+        expiring.map(|(expiry, _)| expiry.name).collect()
     }
 
     fn marked_unknown(&self) -> u64 {

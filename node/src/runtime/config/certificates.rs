@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use convoy_admin::tls::certificates::{CertificatePort, CertificateStatus};
-use convoy_base::clock::{Timestamp, monotonic};
+use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_cluster::tls::acme::Acme;
 use convoy_config::settings::{CertificateFile, UserMethod};
@@ -33,7 +33,9 @@ use super::versions;
 
 /// How often the files are polled. A change is loaded at the second poll that sees it.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// How often to warn about certificates that have expired or will expire soon.
+/// How often the dates of the certificates are checked. Some are valid for only hours.
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// How often a warning about the dates of a certificate is repeated.
 const EXPIRY_WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// Maximum number of queues to list by name for one client certificate.
 const NAMED_MAX: usize = 5;
@@ -114,14 +116,27 @@ impl CertificateState {
         load_state.browsers.as_ref().is_some_and(|(_, files)| self.acme.has_certificate(files))
     }
 
-    /// The expiry times of the outbound client certificates and the user certificates.
-    pub(crate) fn expiry_times(&self) -> Vec<(String, Timestamp)> {
-        let load_state = self.last.lock();
-        load_state.others.iter().map(|(place, info)| (place.clone(), info.until())).collect()
+    /// The outbound client certificates and the user certificates, with the places of their use.
+    pub(crate) fn of_clients_and_users(&self) -> Vec<(String, CertInfo)> {
+        self.last.lock().others.clone()
     }
 
     fn refused(&self, reason: &str) {
         self.last.lock().refused = Some((Timestamp::now(), reason.to_owned()));
+    }
+}
+
+/// The current warnings, each with the time at which it was last logged.
+#[derive(Default)]
+struct Reminders(BTreeMap<String, Instant>);
+
+impl Reminders {
+    /// Returns those of the `current` warnings that are new or due to be repeated.
+    fn due(&mut self, mut current: Vec<String>, now: Instant) -> Vec<String> {
+        self.0.retain(|text, at| current.contains(text) && now < *at + EXPIRY_WARNING_INTERVAL);
+        current.retain(|text| !self.0.contains_key(text));
+        self.0.extend(current.iter().map(|text| (text.clone(), now)));
+        current
     }
 }
 
@@ -143,12 +158,15 @@ impl CertificateWatcher {
         let mut tick = tokio::time::interval(POLL_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Skip);
         // Startup has already logged these warnings.
-        let mut reminded = monotonic();
+        let (mut reminders, mut checked) = (Reminders::default(), monotonic());
+        reminders.due(self.expiry_warnings(), checked);
         loop {
             tick.tick().await;
-            if monotonic().saturating_duration_since(reminded) >= EXPIRY_WARNING_INTERVAL {
-                reminded = monotonic();
-                self.warn_about_expiry();
+            if monotonic() >= checked + EXPIRY_CHECK_INTERVAL {
+                checked = monotonic();
+                for warning in reminders.due(self.expiry_warnings(), checked) {
+                    warn!("{warning}");
+                }
             }
             // Hold the reload lock while polling. Otherwise changed files that a concurrent reload
             // is about to read would be read, and their problems reported, twice.
@@ -163,16 +181,16 @@ impl CertificateWatcher {
         }
     }
 
-    /// Logs a warning for each certificate in use that needs to be replaced.
-    fn warn_about_expiry(&self) {
-        let now = Timestamp::now();
+    /// A warning for each certificate in use that needs to be replaced.
+    fn expiry_warnings(&self) -> Vec<String> {
+        let (now, mut warnings) = (Timestamp::now(), Vec::new());
         // Skip the cluster certificate, which is renewed automatically.
         let kept = |(_, info): &(String, CertInfo)| !info.path.as_os_str().is_empty();
         for (place, info) in self.in_use().into_iter().filter(kept) {
-            for problem in info.dates(now) {
-                warn!("{}: {problem} ({place})", info.path.display());
-            }
+            let path = info.path.display();
+            warnings.extend(info.dates(now).map(|problem| format!("{path}: {problem} ({place})")));
         }
+        warnings
     }
 
     /// Lists every certificate in use, once for each place where it is used.
@@ -348,6 +366,24 @@ fn link_to_proto(link: ChainEntry) -> proto::CertificateLink {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_expiry_warning_is_logged_when_it_appears_and_then_daily() {
+        let (mut reminders, start) = (Reminders::default(), monotonic());
+        for (hour, current, expected) in [
+            (0, "", ""),
+            (1, "a", "a"),
+            (2, "ab", "b"),
+            (24, "ab", ""),
+            (25, "ab", "a"),
+            (26, "b", "b"),
+            (27, "ab", "a"),
+        ] {
+            let current = current.chars().map(String::from).collect();
+            let due = reminders.due(current, start + Duration::from_secs(hour * 3600));
+            assert_eq!(due.concat(), expected, "{hour}");
+        }
+    }
 
     #[test]
     fn files_read_by_a_reload_are_not_read_again() {

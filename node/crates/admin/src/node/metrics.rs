@@ -46,6 +46,8 @@ pub(crate) struct MetricsSnapshot {
     /// Whether each group's log is stalled, for the groups where this node can tell.
     pub(crate) stalls: Vec<(GroupId, bool)>,
     pub(crate) certificates: Vec<CertificateExpiry>,
+    /// The names of the certificates that have expired or expire soon.
+    pub(crate) expiring: Vec<String>,
     /// Recipients whose last delivery attempt was marked as having an unknown result, counted since
     /// startup.
     pub(crate) unknown: u64,
@@ -132,18 +134,29 @@ pub(crate) fn text(figures: &MetricsSnapshot) -> String {
     addresses::write(&mut page, figures.node.node, &figures.floating);
     groups(&mut page, &figures.groups);
     stalls(&mut page, &figures.stalls);
+    certificates(&mut page, figures);
+    page.text
+}
+
+fn certificates(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
     let days = |at: Timestamp| {
         let (then, now) = (at.as_millis() as f64, figures.now.as_millis() as f64);
         format!("{:.3}", (then - now) / 1000.0 / SECONDS_A_DAY)
     };
-    let certificates = figures.certificates.iter();
+    let all = || figures.certificates.iter().map(|one| (label("certificate", &one.name), one));
     page.family(
         "convoy_certificate_days_left",
         "gauge",
         "Days until the certificate expires; negative once it has expired.",
-        certificates.map(|known| (label("certificate", &known.name), days(known.expires_at))),
+        all().map(|(label, one)| (label, days(one.expires_at))),
     );
-    page.text
+    page.family(
+        "convoy_certificate_expiring",
+        "gauge",
+        "1 if the certificate has expired, or is in the last quarter of its lifetime and has less \
+         than 14 days left.",
+        all().map(|(label, one)| (label, u8::from(figures.expiring.contains(&one.name)))),
+    );
 }
 
 fn node(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
@@ -619,6 +632,7 @@ mod tests {
                 name: "smtp".to_owned(),
                 expires_at: Timestamp(43_200_000),
             }],
+            expiring: vec!["smtp".to_owned()],
             unknown: 36,
             failed_logins: vec![("smtp", "invalid", 44)],
             is_counted: true,
@@ -752,6 +766,7 @@ mod tests {
             r#"convoy_group_has_leader{group="p0"} 0"#,
             r#"convoy_group_spare_nodes{group="meta"} 1"#,
             r#"convoy_certificate_days_left{certificate="smtp"} -0.500"#,
+            r#"convoy_certificate_expiring{certificate="smtp"} 1"#,
         ] {
             assert!(text.lines().any(|l| l == line), "{line} is missing in\n{text}");
         }

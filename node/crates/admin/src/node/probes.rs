@@ -155,6 +155,7 @@ impl HealthSite {
             groups: self.health.groups(),
             stalls: stalls(ports),
             certificates: self.health.certificates(),
+            expiring: self.health.expiring_certificates(Timestamp::now()),
             unknown: self.health.marked_unknown(),
             is_counted: counted.is_ok(),
             queues: queues.len() as u64,

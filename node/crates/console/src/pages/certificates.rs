@@ -2,6 +2,8 @@
 
 use askama::Template;
 use convoy_admin::rpc::calls::Admin;
+use convoy_base::clock::Timestamp;
+use convoy_base::expiry::warning_start;
 use convoy_schema::admin::{CertNode, CertShowReply, CertShowRequest, CertificateLink};
 
 use crate::context::Context;
@@ -12,8 +14,6 @@ use crate::response::{self, Response};
 use crate::{assets, links};
 
 const DAY_MS: u64 = 86_400_000;
-/// A certificate that expires in fewer days is marked.
-const WARNING_DAYS: u64 = 14;
 
 #[derive(Template)]
 #[template(path = "certificates.html")]
@@ -34,7 +34,9 @@ fn validity(node: &CertNode, leaf: &CertificateLink) -> (&'static str, String) {
         None => ("critical", "Expired".to_owned()),
         Some(_) if node.now_ms < leaf.from_ms => ("critical", "Not valid yet".to_owned()),
         Some(days) => {
-            (if days < WARNING_DAYS { "warning" } else { "ok" }, format!("{} left", days.of("day")))
+            let start = warning_start(Timestamp(leaf.from_ms), Timestamp(leaf.until_ms));
+            let tone = if Timestamp(node.now_ms) > start { "warning" } else { "ok" };
+            (tone, format!("{} left", days.of("day")))
         }
     }
 }
@@ -49,6 +51,8 @@ mod tests {
         for (day, tone, text) in [
             (0, "critical", "Not valid yet"),
             (16, "ok", "14 days left"),
+            (22, "ok", "8 days left"),
+            (23, "warning", "7 days left"),
             (29, "warning", "1 day left"),
             (31, "critical", "Expired"),
         ] {

@@ -6,6 +6,7 @@
 //! able to start with an expired certificate.
 
 use convoy_base::clock::Timestamp;
+use convoy_base::expiry::warning_start;
 use rustls::crypto::aws_lc_rs;
 use rustls::server::ParsedCertificate;
 use rustls_pki_types::CertificateDer;
@@ -17,8 +18,6 @@ use crate::suite::error_text;
 
 /// OID of the TLS Feature (must-staple) extension, which requires OCSP stapling (RFC 7633).
 const TLS_FEATURE: &str = "1.3.6.1.5.5.7.1.24";
-/// A certificate that expires within this many seconds causes a warning.
-const EXPIRY_WARNING_S: i64 = 14 * 24 * 3600;
 
 /// A problem in a chain that may make peers reject it. The messages name no file, and call the leaf
 /// "the certificate".
@@ -301,6 +300,7 @@ pub(crate) fn validity_problem(
     now: Timestamp,
 ) -> Option<ChainProblem> {
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+    let at = |seconds: i64| Timestamp(u64::try_from(seconds).unwrap_or(0).saturating_mul(1000));
     let whose = || match n {
         0 => "the certificate".to_owned(),
         _ => format!("the certificate of {}", subject()),
@@ -309,9 +309,8 @@ pub(crate) fn validity_problem(
         Some(ChainProblem::Expired { whose: whose() })
     } else if now < from {
         Some(ChainProblem::NotYetValid { whose: whose() })
-    } else if until - now < EXPIRY_WARNING_S {
-        let end = Timestamp(u64::try_from(until).unwrap_or_default().saturating_mul(1000));
-        let day = end.local().strftime("%Y-%m-%d").to_string();
+    } else if at(now) > warning_start(at(from), at(until)) {
+        let day = at(until).local().strftime("%Y-%m-%d").to_string();
         Some(ChainProblem::ExpiresSoon { whose: whose(), day })
     } else {
         None

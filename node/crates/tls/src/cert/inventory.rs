@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use convoy_base::clock::Timestamp;
+use convoy_base::expiry;
 use rustls_pki_types::CertificateDer;
 use sha2::{Digest as _, Sha256};
 use x509_parser::certificate::X509Certificate;
@@ -111,6 +112,13 @@ impl CertInfo {
     pub fn until(&self) -> Timestamp {
         let ends = self.issuers.iter().map(|link| link.until);
         ends.fold(self.leaf.until, Timestamp::min)
+    }
+
+    /// The time after which a certificate in the chain causes expiry warnings.
+    #[must_use]
+    pub fn warning_start(&self) -> Timestamp {
+        let start = |link: &ChainEntry| expiry::warning_start(link.from, link.until);
+        self.issuers.iter().map(start).fold(start(&self.leaf), Timestamp::min)
     }
 }
 

@@ -64,3 +64,21 @@ fn key_types_have_their_usual_names() {
     check("-algorithm EC -pkeyopt ec_paramgen_curve:P-521", "ECDSA P-521");
     check("-algorithm ED25519", "Ed25519");
 }
+
+#[test]
+fn a_short_lived_certificate_causes_no_warning_until_its_renewal_is_overdue() {
+    let (files, root) = (Files::new(), Authority::new("root"));
+    let hours = |n: u64| std::time::Duration::from_secs(n * 3600);
+    for (days, last_quiet_hour) in [(6, 108), (45, 810), (90, 76 * 24)] {
+        let mut parameters = named("mx", &["mx.example"]);
+        parameters.not_before = rcgen::date_time_ymd(2030, 1, 1);
+        parameters.not_after = parameters.not_before + hours(days * 24);
+        let path = files.write("chain.pem", &format!("{}{}", root.issue(&parameters), root.pem));
+        let chain = roots::certificates(&path).unwrap();
+        let info = CertInfo::of(&path, &chain, CertPurpose::Server, &[], Timestamp(0)).unwrap();
+        let warnings = |hour| info.dates(info.leaf.from + hours(hour)).collect::<String>();
+        assert_eq!(info.warning_start(), info.leaf.from + hours(last_quiet_hour));
+        assert_eq!(warnings(0) + &warnings(last_quiet_hour), "", "{days}");
+        assert!(warnings(last_quiet_hour + 1).starts_with("the certificate expires on"), "{days}");
+    }
+}
