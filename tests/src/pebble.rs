@@ -1,5 +1,7 @@
 //! Pebble, the ACME test CA of Let's Encrypt. It validates challenges by really connecting.
 
+pub mod renewal_info;
+
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -21,7 +23,10 @@ pub struct Pebble {
     pub directives: String,
     /// The file with the root of the certificates that it issues.
     pub root: PathBuf,
-    log: PathBuf,
+    /// The directory with its configuration, its log and the files of its web server.
+    directory: PathBuf,
+    /// The address of its ACME server.
+    address: String,
     child: Child,
 }
 
@@ -70,7 +75,13 @@ impl Pebble {
         let directives = format!(
             "acme-directory https://{acme}/dir\nacme-ca-file {web_ca}\nacme-agree-to-terms yes\n"
         );
-        let pebble = Self { directives, root: path("root.pem"), log: path("log"), child };
+        let pebble = Self {
+            directives,
+            root: path("root.pem"),
+            directory: directory.to_owned(),
+            address: acme.clone(),
+            child,
+        };
         for address in [&acme, &management] {
             let connect = async || TcpStream::connect(address).await.ok();
             eventually("pebble", connect).await.with_context(|| pebble.log())?;
@@ -84,7 +95,7 @@ impl Pebble {
     /// The CA's output so far.
     #[must_use]
     pub fn log(&self) -> String {
-        std::fs::read_to_string(&self.log).unwrap_or_default()
+        std::fs::read_to_string(self.directory.join("log")).unwrap_or_default()
     }
 
     /// How many orders the CA has accepted, and how many certificates it has issued.

@@ -7,14 +7,16 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use convoy_base::clock::Timestamp;
 use convoy_tests::certificates::TestCa;
 use convoy_tests::cluster::{Cluster, ClusterSpec};
 use convoy_tests::dns::{self, Entry};
 use convoy_tests::node::{Node, eventually};
 use convoy_tests::pebble::Pebble;
+use convoy_tests::pebble::renewal_info::RenewalInfoProxy;
 use convoy_tests::programs::{free_port, run, try_run};
 use convoy_tests::topology::Topology;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -231,5 +233,77 @@ async fn a_single_node_recovers_from_a_failed_validation_and_keeps_its_certifica
     let replaced = eventually("a replacement", async || starttls(&node).await.filter(is_new)).await;
     replaced.with_context(|| node.log())?;
     assert_eq!(ca.orders_and_certificates(), (3, 2));
+    node.stop().await
+}
+
+/// Renewal information whose window is the second in which `at` lies.
+fn window(at: Timestamp) -> Value {
+    let text = |at: Timestamp| at.local().strftime("%Y-%m-%dT%H:%M:%S%:z").to_string();
+    let window = json!({"start": text(at), "end": text(at + Duration::from_secs(1))});
+    json!({"suggestedWindow": window, "explanationURL": "https://ca.example/incident"})
+}
+
+/// Waits until the node has logged this many times of renewal that follow from a window.
+async fn wait_for_windows(node: &Node, count: usize) -> Result<()> {
+    let logged = || node.log().matches("; see https://ca.example/incident").count();
+    let waiting = eventually("a time of renewal", async || (logged() >= count).then_some(()));
+    waiting.await.with_context(|| node.log())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_ca_moves_the_renewal_but_cannot_cause_a_loop() -> Result<()> {
+    let directory = TempDir::new()?;
+    let (place, port) = (directory.path(), free_port()?);
+    let zone = [NAME, "more.example"].map(|name| (name, entry([127, 0, 0, 1].into())));
+    let dns = dns::serve(HashMap::from(zone)).await?;
+    let ca = Pebble::start(&place.join("ca"), dns, port, Duration::from_secs(6 * 86_400)).await?;
+    let proxy = RenewalInfoProxy::start(&ca).await?;
+    let day = Duration::from_secs(86_400);
+    let suggested = Timestamp::now() + day * 3;
+    proxy.script().info = window(suggested);
+    let config = format!(
+        "name-server {dns}\nsmtp-listener 127.0.0.1:0\nhealth-listener 127.0.0.1:0\n{SOURCE}\
+         {}acme-host-name {NAME}\nacme-listener 127.0.0.1:{port}\n",
+        proxy.directives
+    );
+    let node = Node::start(place, &config).await?;
+    let starttls = async || presented(node.listeners[0], STARTTLS, NAME, &ca.root).await;
+    let next_order = async || status(&node).await.map(|mut acme| acme["nextOrder"].take());
+    wait_for_windows(&node, 1).await?;
+    assert_eq!(next_order().await, Some(json!(suggested.to_string())));
+    let first = eventually("the certificate", async || starttls().await).await?;
+
+    // A new certificate for six days causes no warning.
+    let shown = node.mtactl(&["cert", "show"]).await?;
+    ensure!(!shown.contains("expires on"), "{shown}");
+    let metrics = node.get_health("/metrics").await?;
+    let place_of_use = format!("certificate=\"smtp {}\"", node.listeners[0]);
+    let quiet = format!("convoy_certificate_expiring{{{place_of_use}}} 0\n");
+    ensure!(metrics.contains(&quiet), "{metrics}");
+
+    // A response without a window changes nothing.
+    proxy.script().info = json!({"suggestedWindow": {}});
+    node.mtactl(&["cert", "reload"]).await?;
+    node.wait_for_log("the response has no valid window").await?;
+    assert_eq!(next_order().await, Some(json!(suggested.to_string())));
+
+    // The CA calls every certificate overdue. The first is replaced at once, and the second stays.
+    proxy.script().info = window(Timestamp::now() - day);
+    node.mtactl(&["cert", "reload"]).await?;
+    wait_for_windows(&node, 3).await?;
+    let_the_leader_decide().await;
+    assert_eq!(ca.orders_and_certificates(), (2, 2));
+    eventually("the second one", async || starttls().await.filter(|it| *it != first)).await?;
+    let asked = proxy.script().asked.clone();
+    let (first_id, second_id) = (asked.first().cloned(), asked.last().cloned());
+    assert_eq!(asked.iter().filter(|id| Some(*id) == second_id.as_ref()).count(), 1, "{asked:?}");
+
+    // An order succeeds even if the CA does not accept it as a replacement.
+    proxy.script().is_already_replaced = true;
+    append(place, "acme-host-name more.example\n")?;
+    node.mtactl(&["reload"]).await?;
+    wait_for_windows(&node, 4).await?;
+    assert_eq!(ca.orders_and_certificates(), (3, 3));
+    assert_eq!(proxy.script().replaces, [None, first_id, second_id, None]);
     node.stop().await
 }

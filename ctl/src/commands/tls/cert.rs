@@ -41,7 +41,7 @@ const RELOAD_EXAMPLES: &str = "Examples:
 
 Changed files are reloaded within seconds even without this command. Open sessions are not
 affected. The exit code is 1 if a node keeps its old certificates. If the last ACME order failed,
-the cluster tries it again at once.";
+the cluster tries it again at once. Otherwise it asks the CA whether to renew early.";
 
 const DAY_MS: i64 = 86_400_000;
 

@@ -1,8 +1,9 @@
 //! Certificates by ACME (RFC 8555), ordered once for the cluster.
 //!
-//! The leader of the meta group orders and renews (`driver`, `order`), when `plan` says so. All
-//! that another node needs in order to answer a challenge, continue an order or present the
-//! certificate is in the meta group. This file is the part that runs on every node.
+//! The leader of the meta group orders and renews (`driver`, `order`), when `plan` says so. The
+//! CA can move the time of renewal (`renewal_info`, `schedule`). All that another node needs in
+//! order to answer a challenge, continue an order or present the certificate is in the meta group.
+//! This file is the part that runs on every node.
 
 mod driver;
 mod failure;
@@ -10,9 +11,12 @@ mod keys;
 mod order;
 mod plan;
 mod record;
+mod renewal_info;
+mod schedule;
 mod transport;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
 use convoy_base::id::{GroupId, NodeId};
@@ -54,6 +58,8 @@ pub struct AcmeDeps {
 pub struct Acme {
     deps: AcmeDeps,
     problems: Mutex<Problems>,
+    /// Set when an operator wants the CA to be asked about the renewal now.
+    wants_renewal_info: AtomicBool,
 }
 
 #[derive(Default)]
@@ -68,7 +74,8 @@ impl Acme {
     /// Hands the stored certificate to the listeners. Starts no task.
     #[must_use]
     pub fn new(deps: AcmeDeps) -> Arc<Self> {
-        let acme = Self { deps, problems: Mutex::default() };
+        let acme =
+            Self { deps, problems: Mutex::default(), wants_renewal_info: AtomicBool::default() };
         acme.install();
         Arc::new(acme)
     }
@@ -141,8 +148,10 @@ impl Acme {
     }
 
     /// On the leader of the meta group, ends the back-off after a failure, as far as the CA allows.
-    /// Returns a notice for the operator if there is a back-off.
+    /// Returns a notice for the operator if there is a back-off. Otherwise the leader asks the CA
+    /// for renewal information.
     pub async fn retry_now(&self) -> Option<String> {
+        self.wants_renewal_info.store(true, Ordering::Relaxed);
         let (state, now) = (self.state(), self.deps.meta.now());
         let request = plan::request(&self.deps.config.load().acme);
         let earliest = plan::earliest_retry(&state, &request, now).filter(|_| self.leads())?;

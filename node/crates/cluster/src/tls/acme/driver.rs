@@ -2,11 +2,12 @@
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_config::Config;
-use convoy_schema::storage::{AcmeRequest, AcmeState};
+use convoy_schema::storage::{AcmeCertificate, AcmeRequest, AcmeState};
 use convoy_state::format::Feature;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -18,6 +19,8 @@ use super::keys::{self, Purpose};
 use super::order::Attempt;
 use super::plan::{self, Circumstances};
 use super::record::Record;
+use super::renewal_info::{self, Leaf};
+use super::schedule::Schedule;
 use super::transport::Transport;
 use super::{Acme, PeerKeys};
 
@@ -26,11 +29,13 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a running attempt checks that its node still leads.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+/// Limits a request for renewal information, during which no order starts.
+const RENEWAL_INFO_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Acme {
     /// Runs until it is dropped. `peers` asks the other members for the ids of their sealing keys.
     pub async fn renew(self: Arc<Self>, peers: impl Fn() -> BoxFuture<'static, Vec<PeerKeys>>) {
-        let mut in_force = self.deps.in_force.clone();
+        let (mut in_force, mut schedule) = (self.deps.in_force.clone(), Schedule::default());
         loop {
             // The version is read first, because a reload publishes it last.
             let version = in_force.borrow_and_update().version;
@@ -42,6 +47,12 @@ impl Acme {
                 continue;
             }
             let cluster = Arc::clone(&self.deps.meta.cluster().borrow());
+            if let Some(certificate) = &cluster.acme.0.certificate {
+                schedule.follow(Timestamp(certificate.issued_at));
+            }
+            if self.wants_renewal_info.swap(false, Ordering::Relaxed) {
+                schedule.ask_now();
+            }
             if self.leads() && Feature::Acme.is_enabled_at(cluster.level) {
                 let active = cluster.configuration.as_ref().map_or(0, |active| active.version);
                 let (state, sealing) = (&cluster.acme.0, &config.sealing.keys);
@@ -56,6 +67,10 @@ impl Acme {
                     && keys::all_seal_alike(sealing, &peers().await)
                 {
                     Box::pin(self.reseal(state, new)).await;
+                } else if plan::attempt_for(state, &request).is_none()
+                    && schedule.is_due(self.deps.meta.now())
+                {
+                    Box::pin(self.check_renewal_info(state, &config, &mut schedule)).await;
                 }
             }
             sleep(CHECK_INTERVAL).await;
@@ -94,6 +109,51 @@ impl Acme {
             Ok(()) => info!("the ACME CA has issued the certificate"),
             Err(failure) => record_failure(attempt, &failure).await,
         }
+    }
+
+    /// Moves the renewal to the time that the CA suggests, and schedules the next check.
+    async fn check_renewal_info(
+        &self,
+        state: &AcmeState,
+        config: &Config,
+        schedule: &mut Schedule,
+    ) {
+        let transport = Transport::new(Arc::clone(&self.deps.dns), config.acme.ca_file.clone());
+        let moving = Box::pin(self.move_renewal(state, &transport, schedule));
+        let result = timeout(RENEWAL_INFO_TIMEOUT, moving).await;
+        let (wait, now) = (transport.retry_after(), self.deps.meta.now());
+        match result.unwrap_or_else(|_| Err("the request took too long".to_owned())) {
+            Ok(()) => schedule.succeeded(wait, now),
+            Err(reason) => {
+                let next = schedule.failed(wait, now);
+                warn!("no renewal information from the ACME CA, asking again at {next}: {reason}");
+            }
+        }
+    }
+
+    async fn move_renewal(
+        &self,
+        state: &AcmeState,
+        transport: &Transport,
+        schedule: &Schedule,
+    ) -> Result<(), String> {
+        let Some(stored) = &state.certificate else { return Ok(()) };
+        // A client must not ask about an expired certificate (RFC 9773 4.3).
+        let is_valid = |leaf: &Leaf| leaf.validity.until > self.deps.meta.now();
+        let Some(leaf) = Leaf::of(&stored.chain_pem).filter(is_valid) else { return Ok(()) };
+        let window = renewal_info::fetch(transport, &stored.directory, &leaf).await?;
+        let Some(window) = window else { return Ok(()) };
+        let at = schedule.renewal(&leaf, &window);
+        if at.0 == stored.renew_at {
+            return Ok(());
+        }
+        let mut record = Record::new(self.deps.meta.as_ref(), state);
+        let moved = AcmeCertificate { renew_at: at.0, ..stored.clone() };
+        record.save(|state| state.certificate = Some(moved)).await.map_err(|it| it.reason)?;
+        let see = window.explanation.map(|url| format!("; see {url}")).unwrap_or_default();
+        let (start, end) = (window.start, window.end);
+        info!("the ACME CA suggests renewal from {start} to {end}, so it is due at {at}{see}");
+        Ok(())
     }
 
     /// Resolves when this node no longer leads.

@@ -52,6 +52,11 @@ pub(super) fn rejects_contact(error: &Error) -> bool {
     matches!(error, Error::Api(problem) if kinds.contains(&kind(problem)))
 }
 
+/// Whether the CA refuses a request because of a rate limit.
+pub(super) fn is_rate_limited(error: &Error) -> bool {
+    matches!(error, Error::Api(problem) if kind(problem) == "rateLimited")
+}
+
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let reason = match error {

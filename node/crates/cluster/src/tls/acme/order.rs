@@ -16,12 +16,13 @@ use instant_acme::{
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use rustls_pki_types::PrivatePkcs8KeyDer;
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::failure::{self, Failure, Void};
 use super::keys::{self, Purpose};
 use super::plan;
 use super::record::Record;
+use super::renewal_info::Leaf;
 use super::transport::Transport;
 
 /// How the CA is polled while it validates, and while it issues.
@@ -142,11 +143,29 @@ impl Attempt<'_> {
         let key = KeyPair::generate().map_err(Failure::local)?;
         let sealed = keys::seal(self.sealing, Purpose::Certificate, key.serialized_der());
         let sealed = sealed.map_err(Failure::local)?;
-        let names: Vec<_> = self.request.names.iter().cloned().map(Identifier::Dns).collect();
-        let order = account.new_order(&NewOrder::new(&names)).await.map_err(Failure::of_account)?;
+        let order = Box::pin(self.request_order(account)).await.map_err(Failure::of_account)?;
         let stored = AcmeOrder { url: order.url().to_owned(), key: Some(sealed) };
         self.record.save_attempt(|attempt| attempt.order = Some(stored)).await?;
         Ok((order, key))
+    }
+
+    /// Asks for an order that names the certificate which it replaces, so that the CA can exempt it
+    /// from rate limits. If that fails, it asks for a plain order: the certificate may belong to an
+    /// earlier account, or the CA may count an abandoned order as its replacement.
+    async fn request_order(&self, account: &Account) -> Result<Order, Error> {
+        let names: Vec<_> = self.request.names.iter().cloned().map(Identifier::Dns).collect();
+        let replaced = plan::replaced(&self.record.state, self.request);
+        if let Some(leaf) = replaced.and_then(|certificate| Leaf::of(&certificate.chain_pem)) {
+            match account.new_order(&NewOrder::new(&names).replaces(leaf.id)).await {
+                Err(Error::Unsupported(_)) => {}
+                Err(error) if !failure::is_rate_limited(&error) => {
+                    let reason = Failure::from(error).reason;
+                    info!("ordering without naming the certificate to replace: {reason}");
+                }
+                result => return result,
+            }
+        }
+        account.new_order(&NewOrder::new(&names)).await
     }
 
     /// Replicates the key authorisations, so that every node can answer.

@@ -7,7 +7,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::NodeId;
 use convoy_config::model::acme::Acme;
 use convoy_schema::admin::AcmeStatus;
-use convoy_schema::storage::{AcmeAttempt, AcmeFailure, AcmeRequest, AcmeState};
+use convoy_schema::storage::{AcmeAttempt, AcmeCertificate, AcmeFailure, AcmeRequest, AcmeState};
 
 use super::failure::{Failure, Void};
 
@@ -49,7 +49,10 @@ pub(super) fn to_order(state: &AcmeState, own: AcmeRequest, known: Circumstances
 }
 
 /// The latest attempt, if it was made for this request.
-fn attempt_for<'a>(state: &'a AcmeState, request: &AcmeRequest) -> Option<&'a AcmeAttempt> {
+pub(super) fn attempt_for<'a>(
+    state: &'a AcmeState,
+    request: &AcmeRequest,
+) -> Option<&'a AcmeAttempt> {
     state.attempt.as_ref().filter(|attempt| attempt.request.as_ref() == Some(request))
 }
 
@@ -66,7 +69,7 @@ pub(super) fn due_at(state: &AcmeState, request: &AcmeRequest, known: Circumstan
     Timestamp(kept.map_or(0, |it| it.renew_at).max(waiting.map_or(0, |it| it.retry_at)))
 }
 
-fn backoff(number: u32) -> Duration {
+pub(super) fn backoff(number: u32) -> Duration {
     let step = (number.saturating_sub(1) as usize).min(BACKOFF_MINUTES.len() - 1);
     Duration::from_secs(BACKOFF_MINUTES[step] * 60)
 }
@@ -117,8 +120,20 @@ pub(super) fn earliest_retry(
     Some(Timestamp(attempt.failure.as_ref()?.not_before).max(now))
 }
 
-/// When to renew a certificate that arrives at `now`: after two thirds of its lifetime. If the
-/// clocks disagree, it is still kept for a third of its lifetime, so that orders never loop.
+/// The certificate that an order replaces: one of the same CA that shares a name (RFC 9773 5).
+pub(super) fn replaced<'a>(
+    state: &'a AcmeState,
+    request: &AcmeRequest,
+) -> Option<&'a AcmeCertificate> {
+    state.certificate.as_ref().filter(|certificate| {
+        certificate.directory == request.directory
+            && certificate.names.iter().any(|name| request.names.contains(name))
+    })
+}
+
+/// When to renew a certificate that arrives at `now`, until the CA suggests a time: after two
+/// thirds of its lifetime. If the clocks disagree, it is still kept for a third of its lifetime, so
+/// that orders never loop.
 pub(super) fn renewal(from: Timestamp, until: Timestamp, now: Timestamp) -> Timestamp {
     let third = until.since(from) / 3;
     (from + third * 2).max(now + third)

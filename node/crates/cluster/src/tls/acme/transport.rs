@@ -1,4 +1,4 @@
-//! Carries the requests of `instant-acme` over the node's HTTPS client.
+//! Carries the requests to the CA, most of them from `instant-acme`, over the node's HTTPS client.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,10 +11,11 @@ use convoy_dns::Resolve;
 use convoy_http::client::{HttpsClient, HttpsError};
 use futures_util::future::BoxFuture;
 use http_body_util::BodyExt as _;
-use hyper::Request;
 use hyper::header::RETRY_AFTER;
+use hyper::{Request, Response};
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
 use parking_lot::Mutex;
+use serde_json::Value;
 
 /// Maximum size of a response. The largest is a certificate chain.
 const MAX_RESPONSE_BYTES: usize = 128 << 10;
@@ -32,7 +33,11 @@ pub(super) struct Transport {
 
 impl Transport {
     pub(super) fn new(dns: Arc<dyn Resolve>, ca_file: Option<PathBuf>) -> Self {
-        Self { client: Arc::new(HttpsClient::new(dns)), ca_file, retry_after: Arc::default() }
+        Self {
+            client: Arc::new(HttpsClient::for_services(dns)),
+            ca_file,
+            retry_after: Arc::default(),
+        }
     }
 
     /// The wait that the latest response asked for.
@@ -40,12 +45,29 @@ impl Transport {
         *self.retry_after.lock()
     }
 
+    /// Gets a JSON document that needs no account.
+    pub(super) async fn get_json(&self, url: &str) -> Result<Value, String> {
+        let request = Request::get(url).body(Bytes::new());
+        let request = request.map_err(|_| "the CA names an invalid URL".to_owned())?;
+        let response = Box::pin(self.exchange(request)).await?;
+        if !response.status().is_success() {
+            return Err(format!("{url} responds with HTTP status {}", response.status()));
+        }
+        serde_json::from_slice(response.body()).map_err(|_| format!("{url} responds without JSON"))
+    }
+
     async fn send(self, request: Request<BodyWrapper<Bytes>>) -> Result<BytesResponse, String> {
         let (head, body) = request.into_parts();
-        let url = head.uri.to_string().parse::<WebUrl>().ok().filter(|url| url.encrypted);
-        let url = url.ok_or_else(|| format!("the CA names {}, which is no HTTPS URL", head.uri))?;
         let Ok(body) = body.collect().await;
-        let request = Request::from_parts(head, body.to_bytes());
+        let response = self.exchange(Request::from_parts(head, body.to_bytes())).await?;
+        let (parts, body) = response.into_parts();
+        Ok(BytesResponse { parts, body: Box::new(body) })
+    }
+
+    async fn exchange(&self, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
+        let uri = request.uri().to_string();
+        let url = uri.parse::<WebUrl>().ok().filter(|url| url.encrypted);
+        let url = url.ok_or_else(|| format!("the CA names {uri}, which is no HTTPS URL"))?;
         let sent = self.client.send(&url, request, MAX_RESPONSE_BYTES, self.ca_file.clone()).await;
         let (mut parts, body) = sent.map_err(|error| unanswered(&url, &error))?.into_parts();
         let asked = parts.headers.remove(RETRY_AFTER);
@@ -58,7 +80,7 @@ impl Transport {
         if !parts.status.is_success() && !body.trim_ascii_start().starts_with(b"{") {
             return Err(format!("{url} responds with HTTP status {}", parts.status));
         }
-        Ok(BytesResponse { parts, body: Box::new(body) })
+        Ok(Response::from_parts(parts, body))
     }
 }
 

@@ -1,4 +1,4 @@
-use convoy_schema::storage::{AcmeAccount, AcmeCertificate, AcmeOrder};
+use convoy_schema::storage::{AcmeAccount, AcmeOrder};
 
 use super::*;
 
@@ -117,4 +117,22 @@ fn the_next_attempt_continues_what_a_failure_has_not_made_void() {
 fn renewal_is_at_two_thirds_and_never_right_after_issuance() {
     assert_eq!(renewal(minute(0), minute(90), minute(1)), minute(60));
     assert_eq!(renewal(minute(0), minute(90), minute(80)), minute(110));
+}
+
+#[test]
+fn an_order_replaces_only_a_certificate_of_the_same_ca_with_a_common_name() {
+    let same = wanted("a.example");
+    assert_eq!(replaced(&AcmeState::default(), &same), None);
+    let AcmeRequest { directory, names, .. } = same.clone();
+    let certificate = Some(AcmeCertificate { directory, names, ..AcmeCertificate::default() });
+    let state = AcmeState { certificate, ..AcmeState::default() };
+    let names = ["a.example", "b.example"].map(str::to_owned).to_vec();
+    for (request, expected) in [
+        (AcmeRequest { names, ..same.clone() }, true),
+        (AcmeRequest { directory: "https://other.example/".to_owned(), ..same.clone() }, false),
+        (wanted("b.example"), false),
+        (same, true),
+    ] {
+        assert_eq!(replaced(&state, &request).is_some(), expected, "{request:?}");
+    }
 }
