@@ -350,7 +350,10 @@ impl ProbeSession<'_> {
 
     async fn handshake(&mut self) -> Result<bool, ReceiverGone> {
         let failed = policy::Event::HandshakeFailed;
-        let connector = match self.prober.shared.tls.connectors.get(&self.prober.settings.tls) {
+        let (tls, settings) = (&self.prober.shared.tls, &self.prober.settings.tls);
+        let host = &self.prober.probe.candidate.host;
+        let post_quantum = tls.post_quantum.settings(settings, host, monotonic());
+        let connector = match tls.connectors.get(post_quantum.as_ref().unwrap_or(settings)) {
             Ok(connector) => connector,
             Err(error) => return self.decide(failed, &error.to_string()).await,
         };
@@ -362,14 +365,21 @@ impl ProbeSession<'_> {
         let connecting =
             async { connector.handshake(&name, None, &check)?.run_watched(stream).await };
         let limit = self.assessment.handshake_timeout(&self.prober.settings);
-        match tokio::time::timeout(limit, connecting).await {
+        let (event, why) = match tokio::time::timeout(limit, connecting).await {
             Ok(Ok((stream, established))) => {
                 self.driver.stream = Stream::Tls(Box::new(stream));
-                self.secured(established).await
+                return self.secured(established).await;
             }
-            Ok(Err(failure)) => self.decide(failure.error.event(), &failure.to_string()).await,
-            Err(_) => self.decide(failed, "the TLS handshake timed out").await,
+            Ok(Err(failure)) => (failure.error.event(), failure.to_string()),
+            Err(_) => (failed, "the TLS handshake timed out".to_owned()),
+        };
+        if post_quantum.is_some() && event == failed {
+            let host = &self.prober.probe.candidate.host;
+            self.prober.shared.tls.post_quantum.failed(host, monotonic());
+            let text = "the post-quantum key share may be the cause; the next attempt omits it";
+            self.prober.fact(text.to_owned()).await?;
         }
+        self.decide(event, &why).await
     }
 
     async fn secured(&mut self, established: Established) -> Result<bool, ReceiverGone> {

@@ -3,6 +3,7 @@
 pub(crate) mod broken_hosts;
 mod implicit;
 pub(crate) mod policy_lookup;
+mod post_quantum;
 pub(crate) mod stats;
 
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use convoy_tls::mta_sts::StsPolicies;
 use convoy_tls::tlsrpt_event::TlsReports;
 
 use self::broken_hosts::BrokenHosts;
+use self::post_quantum::PostQuantum;
 use self::stats::OutboundTlsStats;
 
 /// The policy sources, connectors and records of outbound TLS.
@@ -23,6 +25,7 @@ pub(crate) struct OutboundTls {
     /// Collects the TLS result of each connection for TLS-RPT.
     pub(crate) reports: Arc<dyn TlsReports>,
     pub(crate) connectors: Connectors,
+    pub(crate) post_quantum: PostQuantum,
     pub(crate) broken_hosts: Arc<BrokenHosts>,
     pub(crate) stats: OutboundTlsStats,
 }
@@ -38,6 +41,7 @@ impl OutboundTls {
             sts_policies,
             reports,
             connectors: Connectors::default(),
+            post_quantum: PostQuantum::default(),
             broken_hosts: Arc::default(),
             stats: OutboundTlsStats::default(),
         }

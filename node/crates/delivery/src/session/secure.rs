@@ -279,7 +279,9 @@ impl HostAttempt<'_> {
 
     async fn handshake(&mut self, driver: &mut Driver) -> Result<(), AttemptError> {
         let failed = policy::Event::HandshakeFailed;
-        let connector = match self.session.shared.tls.connectors.get(&self.session.settings.tls) {
+        let (tls, settings) = (&self.session.shared.tls, &self.session.settings.tls);
+        let post_quantum = tls.post_quantum.settings(settings, &self.candidate.host, monotonic());
+        let connector = match tls.connectors.get(post_quantum.as_ref().unwrap_or(settings)) {
             Ok(connector) => connector,
             Err(error) => {
                 tracing::error!("cannot use the TLS settings of {}: {error}", self.session.queue);
@@ -297,6 +299,8 @@ impl HostAttempt<'_> {
             Err(error) => return self.decision(error.event(), &error.to_string()).map(drop),
         };
         self.offered = handshake.offered();
+        // A session to resume shows that the share has worked, so the session is suspected first.
+        let suspects_share = post_quantum.is_some() && self.offered.is_none();
         let limit = self.tls_policy.handshake_timeout(&self.session.settings);
         match tokio::time::timeout(limit, handshake.run_watched(stream)).await {
             Ok(Ok((stream, established))) => {
@@ -309,9 +313,23 @@ impl HostAttempt<'_> {
             Ok(Err(error)) if driver.is_interrupted() => {
                 Err(AttemptError::Interrupted(error.to_string()))
             }
+            Ok(Err(failure)) if suspects_share && failure.error.event() == failed => {
+                Err(self.post_quantum_failed(&failure.to_string()))
+            }
+            Err(_) if suspects_share => Err(self.post_quantum_failed("timed out")),
             Ok(Err(failure)) => self.handshake_ended(&failure),
             Err(_) => self.handshake_failed(failed, "timed out"),
         }
+    }
+
+    /// Handles a failed handshake that had the post-quantum key share. The size of the share may be
+    /// the cause, so a handshake without it is tried before the host's TLS is judged.
+    fn post_quantum_failed(&mut self, why: &str) -> AttemptError {
+        self.session.shared.tls.post_quantum.failed(&self.candidate.host, monotonic());
+        self.observed.failed("post-quantum share failed", why);
+        let text = format!("tls:reconnecting without the post-quantum key share: {why}");
+        self.transcript.write(LineKind::Tls, &text);
+        AttemptError::HandshakeAgain
     }
 
     /// Handles a handshake that the server, a proxy or rustls has ended.
@@ -342,13 +360,17 @@ impl HostAttempt<'_> {
         self.observed.failed("session not resumed", why);
         let text = format!("session resumption failed, reconnecting for a full handshake: {why}");
         self.transcript.write(LineKind::Tls, &format!("tls:{text}"));
-        Err(AttemptError::ResumptionFailed)
+        Err(AttemptError::HandshakeAgain)
     }
 
     /// Checks a completed handshake against the TLS policy.
     fn secured(&mut self, established: Established) -> Result<(), AttemptError> {
         let Established { summary, certificate, verdict, fault, record, seen, .. } = &established;
         self.transcript.write(LineKind::Tls, &format!("tls:{summary}"));
+        if !established.group.is_empty() {
+            let text = format!("tls:key exchange {}", established.group);
+            self.transcript.write(LineKind::Tls, &text);
+        }
         self.transcript.write(LineKind::Tls, &format!("tls:{certificate}"));
         let by = record.as_ref().map(|record| format!(" by TLSA {record}")).unwrap_or_default();
         let why = fault.as_ref().map(|fault| format!(": {fault}")).unwrap_or_default();

@@ -14,6 +14,8 @@ use convoy_dns::{DnsError, Mx};
 use convoy_message::{Class, Record, RecordType, RequireTls, Status};
 use convoy_tls::mta_sts::{self, StsAnswer};
 use convoy_tls::tlsrpt_event::{Outcome, PolicyUsed, ResultType};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
 use crate::limits;
@@ -576,5 +578,69 @@ async fn only_domains_with_the_same_tls_policy_share_a_connection() {
         let rows = site.queue.inspect(testing::State::rows);
         assert_eq!(policy_and_result(&rows[2]), policy_and_result(&rows[0]));
         assert_eq!(rows[2].dlv_tls_protocol, "TLSv1.3");
+    }
+}
+
+/// DNS records that route `x.example` to `host`, on loopback.
+fn hosted_at(host: &str) -> FakeResolver {
+    let mx = Mx { preference: 10, host: host.to_owned() };
+    FakeResolver {
+        mx: HashMap::from([("x.example".to_owned(), Ok(vec![mx]))]),
+        hosts: HashMap::from([(host.to_owned(), vec![LOOPBACK])]),
+        ..FakeResolver::default()
+    }
+}
+
+#[actix_rt::test]
+async fn the_post_quantum_group_is_used_with_the_providers_that_support_it() {
+    let sink = Identity::new().sink("").await;
+    for (host, line, group) in [
+        ("aspmx.l.google.com", "", "X25519MLKEM768"),
+        ("mta6.am0.yahoodns.net", "", "X25519MLKEM768"),
+        ("aspmx.l.google.com", "smtp-tls-groups P-256:X25519MLKEM768", "P-256"),
+        (HOST, "", "X25519"),
+    ] {
+        let rest = format!("use-starttls yes\n{line}");
+        let site = Harness::start(&sink, hosted_at(host), StsAnswer::None, &rest);
+        assert_eq!(site.delivered(RequireTls::Unasked).await.dlv_tls_group, group, "{host}");
+    }
+}
+
+/// Forwards a connection, but closes it at a TLS handshake record that exceeds one packet.
+async fn pass_small_hellos(client: TcpStream, server: TcpStream) -> std::io::Result<()> {
+    let ((mut from_client, mut to_client), (mut from_server, mut to_server)) =
+        (client.into_split(), server.into_split());
+    let inspect = async {
+        let mut buffer = vec![0; 4096];
+        loop {
+            let count = from_client.read(&mut buffer).await?;
+            match &buffer[..count] {
+                [] | [22, 3, 1, 5..=255, ..] => return Ok::<(), std::io::Error>(()),
+                bytes => to_server.write_all(bytes).await?,
+            }
+        }
+    };
+    tokio::select! {
+        ended = inspect => ended,
+        ended = tokio::io::copy(&mut from_server, &mut to_client) => ended.map(drop),
+    }
+}
+
+#[actix_rt::test]
+async fn a_path_that_breaks_on_the_post_quantum_share_still_carries_tls() {
+    for line in ["use-starttls yes", "require-starttls yes"] {
+        let mut sink = Identity::new().sink("").await;
+        let firewall = TcpListener::bind((LOOPBACK, 0)).await.unwrap();
+        let server = std::mem::replace(&mut sink.address, firewall.local_addr().unwrap());
+        actix_rt::spawn(async move {
+            while let Ok((client, _)) = firewall.accept().await {
+                let server = TcpStream::connect(server).await.unwrap();
+                actix_rt::spawn(pass_small_hellos(client, server));
+            }
+        });
+        let site = Harness::start(&sink, hosted_at("aspmx.l.google.com"), StsAnswer::None, line);
+        assert_eq!(site.delivered(RequireTls::Unasked).await.dlv_tls_group, "X25519", "{line}");
+        assert!(sink.messages()[0].encrypted && site.delivery.broken_tls().is_empty());
+        assert_eq!(sink.connections(), 2);
     }
 }

@@ -159,7 +159,8 @@ pub(super) const TABLE: &[Directive] = &[
              preference. The names are the same as for smtp-server-tls-groups. A key share is sent \
              for the first group only. If an MLKEM group comes first, the ClientHello exceeds one \
              packet, which makes some servers hang; if the MLKEM group comes later in the list, a \
-             server that prefers it can request a key share for it.",
+             server that prefers it can request a key share for it. With the default list, the \
+             hosts of Google and Yahoo get X25519MLKEM768 first.",
         ),
     Directive::new(
         "tls-fallback",
