@@ -263,7 +263,7 @@ async fn the_description_of_transmissions_has_the_fields_that_the_listener_accep
     let site = Site::start().await?;
     let description = site.get("acme", "/openapi.json").await?.1;
     ensure!(description["paths"]["/api/v1/transmissions"]["post"].is_object());
-    let unknown = json!({"x": 1});
+    let unknown = json!({"bcc": 1});
     for (schema, request) in [
         ("Transmission", json!(unknown)),
         ("TransmissionOptions", json!({"options": unknown})),

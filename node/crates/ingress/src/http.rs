@@ -5,12 +5,18 @@
 //! submissions are detected in the same way.
 
 mod address_fields;
+mod address_list;
 mod annotations;
+mod attachments;
 mod authorize;
 mod credential;
 mod data;
+mod field_tokens;
+mod field_writer;
 mod footprint;
 pub(crate) mod grpc;
+mod json_values;
+mod link_attributes;
 mod mime_builder;
 mod options;
 pub(crate) mod personaliser;
@@ -18,9 +24,11 @@ mod request;
 mod response;
 mod stable_lines;
 mod storing;
+mod structured_fields;
 mod submit;
 mod template;
 mod transmission;
+mod unknown_fields;
 mod upload;
 mod whole_template;
 

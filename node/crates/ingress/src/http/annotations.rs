@@ -2,8 +2,10 @@
 //! a warning, because metadata of any size can serve as values for templates.
 
 use super::data::Data;
+use super::json_values::Shallow;
 use super::request::{Request, RequestRecipient};
 use super::response::ApiError;
+use super::unknown_fields::Object;
 use crate::submission::annotation::{
     MAX_METADATA_BYTES, MAX_TAG_BYTES, MAX_TAGS, RecipientAnnotation, RequestAnnotations,
     metadata_text,
@@ -21,8 +23,8 @@ pub(super) fn of(request: &Request, warnings: &mut Vec<ApiError>) -> Option<Requ
         json.flatten().unwrap_or_default()
     };
     let metadata = text(request.metadata.as_ref());
-    let own = |one: &RequestRecipient| {
-        let valid = one.tags.iter().filter_map(|tag| tag.0.as_ref());
+    let own = |one: &Object<RequestRecipient>| {
+        let valid = one.tags.iter().filter_map(Shallow::as_text);
         let valid = valid.filter(|tag| tag.len() <= MAX_TAG_BYTES);
         let tags: Vec<String> = valid.take(MAX_TAGS).cloned().collect();
         lacks_tags |= tags.len() < one.tags.len();

@@ -1,19 +1,22 @@
 //! MIME message builder: assembles a message from sender, subject, plain text, HTML and
 //! attachments.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use std::borrow::Cow;
+
 use convoy_mailauth::dkim::is_field_name;
+use mail_builder::headers::Header;
 use mail_builder::headers::content_type::ContentType;
 use mail_builder::headers::raw::Raw;
 use mail_builder::headers::text::Text;
-use mail_builder::headers::{Header, HeaderType};
 use mail_builder::mime::MimePart;
 
-use super::address_fields;
+use super::address_fields::{self, checked};
+use super::address_list::AddressList;
+use super::attachments::{FilePart, file_part};
 use super::request::{Content, File};
 use super::response::ApiError;
-use super::stable_lines::personal_part;
+use super::stable_lines::{personal_part, text_part};
+use super::structured_fields::{self, MimeValue};
 use super::template::TextKind;
 
 /// Header fields that a request may not set directly, because they are generated from other request
@@ -29,9 +32,9 @@ const RESERVED_FIELDS: [&str; 9] = [
     "content-type",
     "content-transfer-encoding",
 ];
-/// Header fields that hold addresses. If such a field needs encoding or folding, it is parsed, so
-/// that only its display names are encoded.
-const ADDRESS_FIELDS: [&str; 13] = [
+/// Header fields that hold addresses. Unless such a field can be sent as it is, it is parsed and
+/// written again.
+const ADDRESS_FIELDS: [&str; 17] = [
     "from",
     "to",
     "reply-to",
@@ -45,6 +48,10 @@ const ADDRESS_FIELDS: [&str; 13] = [
     "disposition-notification-to",
     "mail-followup-to",
     "mail-reply-to",
+    "errors-to",
+    "return-receipt-to",
+    "x-confirm-reading-to",
+    "author",
 ];
 /// Maximum octets of a line, excluding CRLF (RFC 5322 2.1.1).
 const MAX_LINE_BYTES: usize = 998;
@@ -62,10 +69,11 @@ pub(super) fn build_message(
     let from = content.from.as_ref().ok_or_else(|| ApiError::missing("content.from"))?;
     let subject = content.subject.as_deref().ok_or_else(|| ApiError::missing("content.subject"))?;
     let mut text = Vec::new();
-    write_field(&mut text, "From", &address_fields::mailbox("content.from", from)?);
-    write_field(&mut text, "Subject", &value(one_line("content.subject", subject)?));
+    write_folded(&mut text, "From", &address_fields::mailbox("content.from", "From", from)?);
+    write_line(&mut text, "content.subject", "Subject", subject)?;
     if let Some(to) = content.reply_to.as_deref().filter(|to| !to.trim().is_empty()) {
-        write_field(&mut text, "Reply-To", &address_fields::list("content.reply_to", to)?);
+        let list = address_fields::list("content.reply_to", "Reply-To", &unfolded(to))?;
+        write_folded(&mut text, "Reply-To", &list);
     }
     for (name, line) in &content.headers {
         write_custom_field(&mut text, name, line)?;
@@ -109,25 +117,54 @@ pub(super) fn write_checked_field(
 /// Writes a field from `content.headers`.
 fn write_custom_field(text: &mut Vec<u8>, name: &str, line: &str) -> Result<(), ApiError> {
     let what = format!("content.headers.{name}");
-    if !is_field_name(name) || RESERVED_FIELDS.iter().any(|own| own.eq_ignore_ascii_case(name)) {
-        return Err(ApiError::invalid(format!("{what} cannot be set")));
+    if is_field_name(name) && !RESERVED_FIELDS.iter().any(|own| own.eq_ignore_ascii_case(name)) {
+        write_line(text, &what, name, &unfolded(line))
+    } else if line.is_empty() {
+        Ok(())
+    } else {
+        Err(ApiError::invalid(format!("{what} cannot be set")))
     }
-    write_line(text, &what, name, line)
 }
 
+/// Writes a field. An ASCII value is only folded, so a client may do the encoding itself.
 fn write_line(text: &mut Vec<u8>, what: &str, name: &str, line: &str) -> Result<(), ApiError> {
     let line = one_line(what, line)?;
-    let can_stay = line.is_ascii() && name.len() + ": ".len() + line.len() <= MAX_LINE_BYTES;
-    if kind_of_field(name) != TextKind::Addresses || (can_stay && !line.trim().is_empty()) {
-        write_field(text, name, &value(line));
-    } else if !line.trim().is_empty() {
-        match address_fields::list(what, line) {
-            Ok(list) => write_field(text, name, &list),
-            Err(_) if line.is_ascii() => write_field(text, name, &value(line)),
-            Err(error) => return Err(error),
-        }
+    let is = |other: &str| name.eq_ignore_ascii_case(other);
+    let has_long_word = || line.split(' ').any(|word| !fits_line(name, word));
+    if kind_of_field(name) == TextKind::Addresses {
+        return write_addresses(text, what, name, line);
+    }
+    if is("subject") && (!line.is_ascii() || has_long_word()) {
+        write_field(text, name, &Text::new(line));
+    } else if line.is_ascii() {
+        write_field(text, name, &Raw::new(line));
+    } else if is("content-disposition") {
+        write_field(text, name, &MimeValue::parse(checked(what, line)?).to_header());
+    } else {
+        write_folded(text, name, &structured_fields::ascii_value(name, checked(what, line)?));
     }
     Ok(())
+}
+
+/// Writes an address field, unless it is empty. ASCII text that is not a list stays as it is.
+fn write_addresses(text: &mut Vec<u8>, what: &str, name: &str, line: &str) -> Result<(), ApiError> {
+    if line.trim().is_empty() {
+        return Ok(());
+    }
+    if line.is_ascii() && fits_line(name, line) && AddressList::parse(line).is_well_formed {
+        write_field(text, name, &Raw::new(line));
+        return Ok(());
+    }
+    match address_fields::list(what, name, line) {
+        Ok(list) => write_folded(text, name, &list),
+        Err(_) if line.is_ascii() => write_field(text, name, &Raw::new(line)),
+        Err(error) => return Err(error),
+    }
+    Ok(())
+}
+
+const fn fits_line(name: &str, value: &str) -> bool {
+    name.len() + ": ".len() + value.len() <= MAX_LINE_BYTES
 }
 
 fn write_field(text: &mut Vec<u8>, name: &str, value: &impl Header) {
@@ -136,10 +173,16 @@ fn write_field(text: &mut Vec<u8>, name: &str, value: &impl Header) {
     value.write_header(text, name.len() + ": ".len());
 }
 
-/// Encodes a header value only if it is not ASCII, because RFC 2047 encoded words would break the
-/// syntax of a structured field.
-fn value(line: &str) -> HeaderType<'_> {
-    if line.is_ascii() { Raw::new(line).into() } else { Text::new(line).into() }
+fn write_folded(text: &mut Vec<u8>, name: &str, value: &str) {
+    [name, ": ", value, "\r\n"].iter().for_each(|part| text.extend_from_slice(part.as_bytes()));
+}
+
+/// Removes the line breaks of a value that a client has taken from a folded header field.
+pub(super) fn unfolded(value: &str) -> Cow<'_, str> {
+    if !value.contains('\n') {
+        return value.into();
+    }
+    value.replace("\r\n ", " ").replace("\r\n\t", "\t").into()
 }
 
 /// Rejects control characters, to prevent header injection.
@@ -152,59 +195,88 @@ pub(super) fn one_line<'a>(what: &str, text: &'a str) -> Result<&'a str, ApiErro
     Ok(text)
 }
 
+/// The parts for files, and whether any of them is `8bit`.
+#[derive(Default)]
+struct Files<'a> {
+    parts: Vec<MimePart<'a>>,
+    is_eight_bit: bool,
+}
+
+impl<'a> Files<'a> {
+    fn add_image(&mut self, image: &'a File) -> Result<(), ApiError> {
+        let what = "content.inline_images[].name";
+        let name = one_line(what, &image.name)?;
+        if !name.is_ascii() || name.contains(['<', '>']) {
+            return Err(ApiError::invalid(format!("{what} must be ASCII without < and >")));
+        }
+        let part = self.part("content.inline_images[]", image)?.inline();
+        self.parts.push(if name.is_empty() { part } else { part.cid(name) });
+        Ok(())
+    }
+
+    fn add_attachment(&mut self, file: &'a File) -> Result<(), ApiError> {
+        let part = self.part("content.attachments[]", file)?;
+        self.parts.push(match file.name.as_str() {
+            "" => part.header("Content-Disposition", ContentType::new("attachment")),
+            name => part.attachment(name),
+        });
+        Ok(())
+    }
+
+    fn part(&mut self, what: &str, file: &File) -> Result<MimePart<'a>, ApiError> {
+        let FilePart { part, is_eight_bit } = file_part(what, file)?;
+        self.is_eight_bit |= is_eight_bit;
+        Ok(part)
+    }
+
+    /// Moves the parts into a multipart that begins with `first`. Without any, returns `first`.
+    fn after(&mut self, first: MimePart<'a>, kind: ContentType<'a>, seed: &str) -> MimePart<'a> {
+        if self.parts.is_empty() {
+            return first;
+        }
+        let parts = std::iter::once(first).chain(self.parts.drain(..)).collect();
+        self.multipart(kind, seed, parts)
+    }
+
+    /// Builds a multipart. The boundary includes the subtype, so that nested multiparts have
+    /// different boundaries.
+    fn multipart(
+        &self,
+        kind: ContentType<'a>,
+        seed: &str,
+        parts: Vec<MimePart<'a>>,
+    ) -> MimePart<'a> {
+        let boundary = format!("{seed}_{}", kind.c_type.trim_start_matches("multipart/"));
+        let part = MimePart::new(kind.attribute("boundary", boundary), parts);
+        if self.is_eight_bit { part.transfer_encoding("8bit") } else { part }
+    }
+}
+
+/// The plain text and the HTML. An empty alternative is left out, because a reader might show it.
+fn alternatives(content: &Content) -> (Option<&str>, Option<&str>) {
+    match (content.text.as_deref(), content.html.as_deref()) {
+        (Some(plain), Some("")) => (Some(plain), None),
+        (Some(""), Some(html)) => (None, Some(html)),
+        given => given,
+    }
+}
+
 fn body<'a>(content: &'a Content, seed: &str, is_personal: bool) -> Result<MimePart<'a>, ApiError> {
     let part = |kind: &'a str, text: &'a str| {
-        if is_personal { personal_part(kind, text) } else { MimePart::new(kind, text) }
+        if is_personal { personal_part(kind, text) } else { text_part(kind, text) }
     };
-    let plain = content.text.as_deref().map(|text| part("text/plain", text));
-    let mut html = content.html.as_deref().map(|html| part("text/html", html));
-    if !content.inline_images.is_empty() {
-        let text =
-            html.take().ok_or_else(|| ApiError::missing("content.html with inline_images"))?;
-        let mut parts = vec![text];
-        for image in &content.inline_images {
-            let what = "content.inline_images[].name";
-            let name = one_line(what, &image.name)?;
-            if !name.is_ascii() || name.contains(['<', '>']) {
-                return Err(ApiError::invalid(format!("{what} must be ASCII without < and >")));
-            }
-            parts.push(file("content.inline_images[]", image)?.inline().cid(name));
+    let (mut files, (plain, html)) = (Files::default(), alternatives(content));
+    content.inline_images.iter().try_for_each(|image| files.add_image(image))?;
+    // Without HTML, the images stay in `files` and go with the attachments.
+    let related = ContentType::new("multipart/related").attribute("type", "text/html");
+    let html = html.map(|html| files.after(part("text/html", html), related, seed));
+    let readable = match (plain.map(|plain| part("text/plain", plain)), html) {
+        (Some(plain), Some(html)) => {
+            files.multipart("multipart/alternative".into(), seed, vec![plain, html])
         }
-        html = Some(multipart("multipart/related", seed, parts));
-    }
-    let readable = match (plain, html) {
-        (Some(plain), Some(html)) => multipart("multipart/alternative", seed, vec![plain, html]),
         (Some(only), None) | (None, Some(only)) => only,
         (None, None) => return Err(ApiError::missing("content.text or content.html")),
     };
-    if content.attachments.is_empty() {
-        return Ok(readable);
-    }
-    let mut parts = vec![readable];
-    for attached in &content.attachments {
-        parts.push(file("content.attachments[]", attached)?.attachment(attached.name.as_str()));
-    }
-    Ok(multipart("multipart/mixed", seed, parts))
-}
-
-/// Builds the MIME part for a file. It stays in base64 even if it is text, so that its line endings
-/// are preserved.
-fn file<'a>(what: &str, file: &'a File) -> Result<MimePart<'a>, ApiError> {
-    if let Err(error) = STANDARD.decode(&file.data) {
-        return Err(ApiError::invalid(format!("{what}.data: {error}")));
-    }
-    let kind = one_line(&format!("{what}.type"), &file.kind)?;
-    if !kind.is_ascii() || !kind.contains('/') {
-        return Err(ApiError::invalid(format!("{what}.type is not a media type")));
-    }
-    let lines: Vec<&[u8]> = file.data.as_bytes().chunks(ENCODED_LINE_BYTES).collect();
-    Ok(MimePart::new(kind, lines.join(b"\r\n".as_slice())).transfer_encoding("base64"))
-}
-
-/// Builds a multipart. The boundary includes the subtype, so that nested multiparts have different
-/// boundaries.
-fn multipart<'a>(kind: &'static str, seed: &str, parts: Vec<MimePart<'a>>) -> MimePart<'a> {
-    let (_, word) = kind.split_once('/').unwrap_or_default();
-    let kind = ContentType::new(kind).attribute("boundary", format!("{seed}_{word}"));
-    MimePart::new(kind, parts)
+    content.attachments.iter().try_for_each(|file| files.add_attachment(file))?;
+    Ok(files.after(readable, "multipart/mixed".into(), seed))
 }

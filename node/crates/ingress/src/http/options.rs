@@ -1,14 +1,21 @@
 //! The parts of a SparkPost request that Convoy does not implement. A part that decides whether or
 //! when a recipient gets the mail is refused. Any other part gives a warning.
 
+use convoy_base::clock::Timestamp;
+use mail_parser::DateTime;
+
 use super::request::Request;
-use super::response::ApiError;
+use super::response::{ApiError, MAX_ERRORS};
+use super::unknown_fields::Object;
 
 /// Returns the warnings for a request, or the reason to refuse it.
-pub(super) fn check_unsupported(request: &Request) -> Result<Vec<ApiError>, ApiError> {
+pub(super) fn check_unsupported(
+    request: &Request,
+    now: Timestamp,
+) -> Result<Vec<ApiError>, ApiError> {
     let Request { options, content, .. } = request;
     let is_set = |text: &Option<String>| text.as_ref().is_some_and(|text| !text.is_empty());
-    let is_later = is_set(&options.start_time) && options.start_time.as_deref() != Some("now");
+    let is_later = options.start_time.as_deref().is_some_and(|time| !has_come(time, now));
     let refused = [
         ("options.start_time", is_later),
         ("options.skip_suppression", options.skip_suppression),
@@ -30,4 +37,35 @@ pub(super) fn check_unsupported(request: &Request) -> Result<Vec<ApiError>, ApiE
     ];
     let warning = |name| ApiError::ignored(format!("{name} is not supported and has no effect"));
     Ok(ignored.into_iter().filter(|(_, is_used)| *is_used).map(|(name, _)| warning(name)).collect())
+}
+
+fn has_come(start_time: &str, now: Timestamp) -> bool {
+    let time = DateTime::parse_rfc3339(start_time).filter(DateTime::is_valid);
+    let seconds = time.and_then(|time| u64::try_from(time.to_timestamp()).ok());
+    matches!(start_time, "" | "now") || seconds.is_some_and(|seconds| seconds <= now.as_secs())
+}
+
+/// One warning that names the first unknown fields of a request, if it has any.
+pub(super) fn unknown_fields_warning(request: &Object<Request>) -> Option<ApiError> {
+    let mut names = Vec::new();
+    let mut add = |path: &str, ignored: &[String]| {
+        for name in ignored.iter().map(|name| format!("{path}{name}")) {
+            if names.len() < MAX_ERRORS && !names.contains(&name) {
+                names.push(name);
+            }
+        }
+    };
+    let Request { options, content, recipients, .. } = &request.known;
+    add("", &request.ignored);
+    add("options.", &options.ignored);
+    add("content.", &content.ignored);
+    content.from.iter().for_each(|from| add("content.from.", &from.ignored));
+    content.attachments.iter().for_each(|file| add("content.attachments[].", &file.ignored));
+    content.inline_images.iter().for_each(|file| add("content.inline_images[].", &file.ignored));
+    for recipient in recipients {
+        add("recipients[].", &recipient.ignored);
+        add("recipients[].address.", &recipient.address.ignored);
+    }
+    let warning = || format!("unknown fields have no effect: {}", names.join(", "));
+    (!names.is_empty()).then(|| ApiError::ignored(warning()))
 }

@@ -14,7 +14,7 @@ use crate::tenants::refusal::Remedy;
 /// Maximum number of errors in a response, and maximum characters of each. With these limits a
 /// response fits in the socket's send buffer, so the server never waits for a client that does not
 /// read.
-const MAX_ERRORS: usize = 20;
+pub(super) const MAX_ERRORS: usize = 20;
 const MAX_CHARS: usize = 300;
 /// How long a client is asked to wait after a temporary refusal whose cause suggests no time.
 const RETRY_SECONDS: u64 = 5;

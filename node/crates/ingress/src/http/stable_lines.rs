@@ -1,10 +1,12 @@
-//! Quoted-printable (RFC 2045 6.7) whose soft line breaks depend on the nearby text.
+//! The text parts of a built message. A personalised text gets quoted-printable (RFC 2045 6.7)
+//! whose soft line breaks depend on the nearby text.
 //!
 //! An ordinary encoder fills each line. In HTML that is one long line, a value of another length
 //! then moves every later break, and the store finds no common text in two recipients' messages.
 //! Here the breaks coincide again a few lines after the value.
 
 use mail_builder::mime::MimePart;
+use memchr::memchr2_iter;
 
 /// A shorter text gives a message that the store does not share.
 const MIN_TEXT_BYTES: usize = 4096;
@@ -17,8 +19,36 @@ const HEX: &[u8; 16] = b"0123456789ABCDEF";
 pub(super) fn personal_part<'a>(media_type: &'a str, text: &'a str) -> MimePart<'a> {
     let is_plain = || text.is_ascii() && text.lines().all(|line| line.len() <= MAX_LINE_BYTES);
     if text.len() < MIN_TEXT_BYTES || is_plain() {
+        return text_part(media_type, text);
+    }
+    quoted_printable(media_type, text)
+}
+
+/// Builds the MIME part for a text. `mail-builder` would label any short ASCII lines `7bit`, and
+/// would put line endings into base64 as they are, although RFC 2046 4.1.1 requires CRLF.
+pub(super) fn text_part<'a>(media_type: &'a str, text: &'a str) -> MimePart<'a> {
+    if has_binary_bytes(text.as_bytes()) {
+        return quoted_printable(media_type, text);
+    }
+    if text.is_ascii() {
         return MimePart::new(media_type, text);
     }
+    let mut canonical = String::with_capacity(text.len());
+    for line in text.split_inclusive('\n') {
+        match line.strip_suffix('\n').filter(|start| !start.ends_with('\r')) {
+            Some(start) => canonical.extend([start, "\r\n"]),
+            None => canonical.push_str(line),
+        }
+    }
+    MimePart::new(media_type, canonical)
+}
+
+/// Whether `text` has a NUL or a CR without LF, which only an encoded part may have (RFC 2045 2.8).
+pub(super) fn has_binary_bytes(text: &[u8]) -> bool {
+    memchr2_iter(0, b'\r', text).any(|at| !text[at..].starts_with(b"\r\n"))
+}
+
+fn quoted_printable<'a>(media_type: &'a str, text: &str) -> MimePart<'a> {
     MimePart::new(media_type, encode(text)).transfer_encoding("quoted-printable")
 }
 

@@ -7,15 +7,18 @@ use convoy_base::id::MessageId;
 use convoy_config::settings::Config;
 use convoy_smtp::merge::MessageOrBatch;
 use convoy_smtp::reply::Reply;
+use convoy_state::format::Feature;
 use convoy_state::idempotency::{KeyedRequest, Reservation};
 use convoy_state::sharing::BodyOwner;
 use sha2::{Digest as _, Sha256};
 use tracing::warn;
 
 use super::response::ApiError;
+use super::transmission;
 use crate::admission::ByteLease;
-use crate::context::{IngressContext, Submitted, Unconfirmed, refusal};
+use crate::context::{IngressContext, Submitted, Unconfirmed, busy, refusal};
 use crate::submission::ConnectionInfo;
+use crate::submission::annotation::RequestAnnotations;
 use crate::tenants::refusal::is_throttled;
 
 /// Maximum bytes of an idempotency key.
@@ -72,16 +75,50 @@ fn hash(fields: &[&[u8]]) -> [u8; 16] {
     std::array::from_fn(|at| digest[at])
 }
 
+/// How a message is stored whose recipients have different annotations. All attempts of a request
+/// must agree on this, because it decides which recipients each message id stands for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Layout {
+    /// As one message, which is what release 0.2.0 does.
+    Whole,
+    /// As one message per recipient, from the level on that keeps annotations.
+    Split,
+}
+
+impl Layout {
+    /// The request as it is reserved. The digest records the layout of the first attempt.
+    fn mark(self, request: KeyedRequest) -> KeyedRequest {
+        match self {
+            Self::Whole => request,
+            Self::Split => KeyedRequest { digest: hash(&[&request.digest, b"split"]), ..request },
+        }
+    }
+
+    const fn other(self) -> Self {
+        match self {
+            Self::Whole => Self::Split,
+            Self::Split => Self::Whole,
+        }
+    }
+}
+
 impl Job {
     /// Stores the messages that are missing. Must run on an arbiter.
     pub(super) async fn run(mut self, shared: &Arc<IngressContext>) -> Result<Stored, NotStored> {
-        let Some(key) = self.key else { return self.submit(shared).await };
+        let splits = self.can_split() && shared.supports(Feature::MessageEvents);
+        let mut layout = if splits { Layout::Split } else { Layout::Whole };
+        let Some(key) = self.key else { return self.submit(shared, layout).await };
         let party = self.lease.party().clone();
         if !shared.refused_keys.allows(monotonic(), &party) {
             let text = "too many requests with idempotency keys were refused, try again later";
             return Err(NotStored::Refused(Reply::new(450, 7, 1, text)));
         }
-        let reserved = shared.inbox.reserve_key(key, false).await;
+        let mut reserved = shared.inbox.reserve_key(layout.mark(key), false).await;
+        if self.can_split() && matches!(reserved, Ok(Reservation::Conflict)) {
+            // The first attempt may have seen another cluster level.
+            layout = layout.other();
+            reserved = shared.inbox.reserve_key(layout.mark(key), false).await;
+        }
         match reserved.map_err(|error| NotStored::Refused(refusal(&error)))? {
             Reservation::Open(id) => self.passage.request.keyed_id = Some(id),
             // The answer does not depend on limits that the first attempt may have used up.
@@ -92,10 +129,10 @@ impl Job {
             Reservation::Unavailable => {
                 let text = "the idempotency key has no effect before `mtactl cluster upgrade`";
                 let warning = Some(ApiError::ignored(text.to_owned()));
-                return Ok(Stored { warning, ..self.submit(shared).await? });
+                return Ok(Stored { warning, ..self.submit(shared, layout).await? });
             }
         }
-        let stored = self.submit(shared).await;
+        let stored = self.submit(shared, layout).await;
         // Other temporary refusals are not the tenant's doing.
         if let Err(NotStored::Refused(reply)) = &stored
             && (is_throttled(reply) || !reply.is_transient())
@@ -104,14 +141,40 @@ impl Job {
         }
         let stored = stored?;
         // If this fails, a repetition submits the messages again, and the queue drops them.
-        if let Err(error) = shared.inbox.reserve_key(key, true).await {
+        if let Err(error) = shared.inbox.reserve_key(layout.mark(key), true).await {
             warn!("cannot mark the request of message {} as complete: {error}", stored.id);
         }
         Ok(Stored { unconfirmed: None, ..stored })
     }
 
-    async fn submit(self, shared: &Arc<IngressContext>) -> Result<Stored, NotStored> {
+    /// Whether the request is one message whose recipients have different annotations.
+    fn can_split(&self) -> bool {
+        let annotations = self.passage.request.annotations.as_deref();
+        matches!(self.posting, MessageOrBatch::Whole(_))
+            && annotations.is_some_and(RequestAnnotations::differ)
+    }
+
+    async fn submit(
+        mut self,
+        shared: &Arc<IngressContext>,
+        layout: Layout,
+    ) -> Result<Stored, NotStored> {
+        if layout == Layout::Whole && self.can_split() {
+            // No recipient's events may show the annotation of another.
+            let annotations = &mut self.passage.request.annotations;
+            let metadata = annotations.take().map(|it| it.metadata.clone()).unwrap_or_default();
+            *annotations = Some(Arc::new(RequestAnnotations { metadata, recipients: Vec::new() }));
+        }
         let Self { config, passage, posting, lease, .. } = self;
+        let posting = match (posting, layout) {
+            (MessageOrBatch::Whole(one), Layout::Split) => {
+                let (workers, party) = (&shared.admission.workers, lease.party());
+                let batch = workers.run(party, move || transmission::split(*one)).await;
+                let batch = batch.map_err(|_| NotStored::Refused(busy()))?;
+                MessageOrBatch::Each(batch.map_err(|fault| NotStored::Refused(fault.into_reply()))?)
+            }
+            (posting, _) => posting,
+        };
         let submitted = match posting {
             MessageOrBatch::Whole(one) => {
                 Box::pin(shared.submit(&config, passage, *one, lease, None)).await

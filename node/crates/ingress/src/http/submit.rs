@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use convoy_config::settings::{Config, SourceSettings};
 use convoy_smtp::merge::MessageOrBatch;
-use convoy_state::format::Feature;
 use convoy_state::idempotency::KeyedRequest;
 use convoy_state::model::SubmitError;
 use convoy_state::sharing::BodyOwner;
@@ -118,7 +117,6 @@ impl ApiConnection {
         let key = head.headers.get(IDEMPOTENCY_KEY).cloned();
         let mut parser = RequestParser::new(config, settings, client, Some(self.tls.clone()));
         parser.memory = Some(RenderMemory::of(&lease));
-        parser.splits_by_annotation = self.shared.supports(Feature::MessageEvents);
         let parse = move || -> Result<_, Vec<ApiError>> {
             let key = key.map(|key| key_of(owner, &key, &json));
             let key = key.transpose().map_err(|fault| vec![fault])?;
@@ -140,8 +138,14 @@ impl ApiConnection {
         if personaliser.is_none() && !lease.grow(built_bytes).await {
             return Err(unavailable());
         }
-        let request =
-            RequestOptions { tenant, transactional, keyed_id: None, personaliser, annotations };
+        let request = RequestOptions {
+            tenant,
+            transactional,
+            keyed_id: None,
+            personaliser,
+            annotations,
+            session: None,
+        };
         let (channel, local) = (SubmitChannel::Api, self.local);
         let passage = ConnectionInfo { channel, client, local, owner, request };
         let job = Job { config: Arc::clone(config), passage, posting, key, lease };

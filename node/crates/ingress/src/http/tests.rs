@@ -1,5 +1,8 @@
 //! Tests that parse typical API requests and check the resulting messages.
 
+mod clients;
+mod notations;
+mod read_back;
 mod requests;
 
 use convoy_base::id::MessageId;
@@ -23,7 +26,7 @@ fn parser(lines: &str) -> RequestParser {
     let config = Config::from_text(&text).unwrap();
     let client = IpAddr::from([192, 0, 2, 1]);
     let terms = RequestParser::new(&config, api_source_settings(&config, client), client, None);
-    RequestParser { max_bytes: 10_000, splits_by_annotation: true, ..terms }
+    RequestParser { max_bytes: 10_000, ..terms }
 }
 
 /// The sender, recipients and content of each message.
@@ -145,8 +148,8 @@ fn unsupported_and_invalid_fields_are_rejected_by_name() {
     let whole = r#""email_rfc822": "A: b\n\n""#;
     let made = r#""from": "a@z.example", "subject": "x", "text": "y""#;
     for (outside, content, named) in [
-        (r#""override": {},"#, whole, "`override`"),
-        (r#""options": {"start_time": "2030-01-01T00:00:00Z"},"#, whole, "start_time"),
+        (r#""override": {"a": 1},"#, whole, "`override`"),
+        (r#""options": {"start_time": "2930-01-01T00:00:00Z"},"#, whole, "start_time"),
         (r#""options": {"skip_suppression": true},"#, whole, "skip_suppression"),
         (r#""options": {"ip_pool": "p"},"#, whole, "process-x-virtual-mta"),
         ("", whole, "return_path"),

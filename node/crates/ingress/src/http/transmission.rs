@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use convoy_base::clock::Timestamp;
 use convoy_config::settings::{Config, SourceSettings};
 use convoy_message::address::{AddressError, ReversePath};
 use convoy_message::esmtp_params::{BodyType, Notify};
@@ -18,14 +19,16 @@ use convoy_smtp::server::{Greeting, HEADROOM_BYTES, Incoming, MessageOverrides, 
 use data_encoding::HEXLOWER;
 use sha2::{Digest as _, Sha256};
 
-use super::options::check_unsupported;
+use super::address_list::{Item, MAX_LIST_BYTES};
+use super::options::{check_unsupported, unknown_fields_warning};
 use super::personaliser::{
     CompiledContent, METADATA_FIELD, MessageRules, Personaliser, RecipientData,
 };
-use super::request::{Content, MAX_ITEMS, Mailbox, Request, RequestRecipient, read_json};
+use super::request::{Content, MAX_ITEMS, Mailbox, Request, RequestRecipient};
 use super::response::ApiError;
 use super::template::RenderMemory;
-use super::{address_fields, annotations, mime_builder};
+use super::unknown_fields::Object;
+use super::{address_fields, annotations, link_attributes, mime_builder};
 use crate::pickup::parser::{allowed_spelling, push_lines};
 use crate::submission::annotation::RequestAnnotations;
 
@@ -47,9 +50,8 @@ pub(super) struct RequestParser {
     pub(super) max_bytes: u64,
     /// Whether accounting records `METADATA_FIELD`.
     pub(super) records_metadata: bool,
-    /// Whether recipients with different annotations get separate messages. Release 0.2.0 stores
-    /// one message for them, so a retry there would be dropped as a repetition of the first.
-    pub(super) splits_by_annotation: bool,
+    /// The time of the request.
+    pub(super) now: Timestamp,
     /// Where the text that templates produce is charged.
     pub(super) memory: Option<RenderMemory>,
 }
@@ -109,15 +111,15 @@ impl RequestParser {
             greeting: Greeting { name: format!("[{}]", received::literal(client)), esmtp: true },
             tls,
             records_metadata: recorded.any(|name| name.eq_ignore_ascii_case(METADATA_FIELD)),
-            splits_by_annotation: false,
+            now: Timestamp::now(),
             memory: None,
         }
     }
 
     /// Parses a complete request body.
     pub(super) fn parse(&self, json: impl AsRef<[u8]>) -> Result<Transmission, Vec<ApiError>> {
-        let mut request: Request =
-            read_json(json.as_ref()).map_err(|why| vec![ApiError::invalid(why)])?;
+        let request = Request::read(json.as_ref()).map_err(|why| vec![ApiError::invalid(why)])?;
+        let (unknown, mut request) = (unknown_fields_warning(&request), request.known);
         // A complete message needs no boundaries, and hashing costs more than parsing.
         let is_built = request.content.email_rfc822.is_none();
         let seed =
@@ -125,7 +127,10 @@ impl RequestParser {
         // Free the JSON early: the parsed request is a second copy of the content, and the message
         // will be a third.
         drop(json);
-        let mut warnings = check_unsupported(&request).map_err(|fault| vec![fault])?;
+        let mut warnings = check_unsupported(&request, self.now).map_err(|fault| vec![fault])?;
+        warnings.extend(unknown);
+        let removed = link_attributes::remove(&mut request.content, self.memory.clone());
+        warnings.extend(removed.map_err(|fault| vec![fault])?);
         self.check_count(request.recipients.len()).map_err(|fault| vec![fault])?;
         let (readers, rejected) =
             validate_recipients(&self.settings, &mut request.recipients, is_built);
@@ -135,11 +140,8 @@ impl RequestParser {
         }
         let (accepted, transactional) = (readers.len(), request.options.transactional);
         let annotations = annotations::of(&request, &mut warnings).map(Arc::new);
-        let is_annotated_apart = self.splits_by_annotation
-            && annotations.as_deref().is_some_and(RequestAnnotations::differ);
-        let (posting, personaliser) = self
-            .messages(request, readers, seed, is_annotated_apart)
-            .map_err(|fault| vec![fault])?;
+        let (posting, personaliser) =
+            self.messages(request, readers, seed).map_err(|fault| vec![fault])?;
         Ok(Transmission {
             posting,
             accepted,
@@ -184,7 +186,7 @@ impl RequestParser {
             .map_err(|error| ApiError::invalid(format!("sender: {error}")))?;
         let (accepted, mail) = (readers.len(), self.mail(Some(&request.sender), &readers, false)?);
         let letter = MessageData { body: normalize_lines(&request.message), is_built: false };
-        Ok((self.posting(mail, readers, choices, letter, false)?, accepted, rejected))
+        Ok((self.posting(mail, readers, choices, letter)?, accepted, rejected))
     }
 
     pub(super) fn check_size(&self, message_bytes: usize) -> Result<(), ApiError> {
@@ -216,7 +218,6 @@ impl RequestParser {
         mut request: Request,
         mut readers: Vec<ValidRecipient>,
         seed: String,
-        is_annotated_apart: bool,
     ) -> Result<(MessageOrBatch, Option<Arc<Personaliser>>), ApiError> {
         let choices = self.choices(&request)?;
         let mut path = request.return_path.take();
@@ -240,7 +241,7 @@ impl RequestParser {
         let utf8 = request.options.smtputf8 || letter.has_utf8_addresses();
         let mail = self.mail(path.as_deref(), &readers, utf8)?;
         let Some(personaliser) = personaliser.filter(|_| readers.len() > 1) else {
-            return Ok((self.posting(mail, readers, choices, letter, is_annotated_apart)?, None));
+            return Ok((self.posting(mail, readers, choices, letter)?, None));
         };
         // The batch supplies the envelopes. Its parts only serve to recognise a retry: they are the
         // first header, which may have a `Message-ID`, and the hash of the request.
@@ -279,7 +280,8 @@ impl RequestParser {
             substitution_data: given.substitution_data,
             metadata: given.metadata,
         };
-        let recipients = request.recipients.drain(..).zip(readers).map(data).collect();
+        let recipients = request.recipients.drain(..).map(|given| given.known);
+        let recipients = recipients.zip(readers).map(data).collect();
         let (max_bytes, allows_smtputf8) = (self.max_bytes, self.settings.allow_smtputf8);
         let rules =
             MessageRules { seed: seed.to_owned(), max_bytes, allows_smtputf8, adds_metadata };
@@ -324,15 +326,14 @@ impl RequestParser {
         })
     }
 
-    /// Builds a single message if all recipients get identical mail and have the same annotation,
-    /// otherwise one message per recipient.
+    /// Builds a single message if all recipients get identical mail, otherwise one message per
+    /// recipient.
     fn posting(
         &self,
         mut mail: MailFrom,
         readers: Vec<ValidRecipient>,
         choices: MessageOverrides,
         letter: MessageData,
-        is_annotated_apart: bool,
     ) -> Result<MessageOrBatch, ApiError> {
         letter.check_size(self.max_bytes)?;
         let text = &letter.body[HEADROOM_BYTES..];
@@ -344,7 +345,7 @@ impl RequestParser {
         let has_paths = readers.iter().any(|reader| reader.sender.is_some());
         // VERP and a `bcc` copy make several messages, and only a batch built here has `choices`.
         let has_others = readers.len() > 1 || self.settings.bcc.is_some();
-        let is_apart = has_paths || is_annotated_apart || self.settings.verp_default && has_others;
+        let is_apart = has_paths || self.settings.verp_default && has_others;
         // A message with one recipient and no Message-ID also becomes a batch, because
         // deduplication recognises a retried batch even if it has no Message-ID.
         if !is_same || is_apart || readers.len() == 1 && !is_named {
@@ -380,23 +381,8 @@ impl RequestParser {
             (true, false) => letter.with_to_field(&format!("[{TO}]"), true),
         };
         let personal = |reader: ValidRecipient| {
-            let wrong = |error: &dyn ToString| ApiError::invalid(error.to_string());
-            let sender = reader.sender.map(|path| path.to_string());
-            let given = [
-                ("*from", sender),
-                ("*vmta", choices.vmta.clone()),
-                ("*jobid", choices.job.clone()),
-                ("*envid", choices.envid.clone()),
-                (TO, has_names.then_some(reader.to)),
-            ];
-            let given = given.into_iter().filter_map(|(name, value)| Some((name, value?)));
-            let variables = Variables::of(given).map_err(|error| wrong(&error))?;
-            let verp = self.settings.verp_default;
-            let named = MergeRecipient::new(&mail, verp, reader.rcpt.clone(), variables.clone());
-            // As over SMTP, VERP is skipped if the return path would get too long.
-            let personal =
-                named.or_else(|_| MergeRecipient::new(&mail, false, reader.rcpt, variables));
-            personal.map_err(|error| wrong(&error))
+            let to = has_names.then_some(reader.to);
+            merge_recipient(&self.settings, &mail, choices, (reader.rcpt, reader.sender, to))
         };
         let recipients: Vec<MergeRecipient> =
             readers.into_iter().map(personal).collect::<Result<_, _>>()?;
@@ -412,6 +398,38 @@ impl RequestParser {
             has_names,
         }))
     }
+}
+
+/// Turns a message into a batch that has the same text for each of its recipients.
+pub(super) fn split(incoming: Incoming) -> Result<Box<Batch>, ApiError> {
+    let Incoming { greeting, settings, tls, user, mail, recipients, choices, mut body } = incoming;
+    let personal = |rcpt| merge_recipient(&settings, &mail, &choices, (rcpt, None, None));
+    let recipients = recipients.into_iter().map(personal).collect::<Result<_, _>>()?;
+    let parts = BTreeMap::from([(1, body.split_off(HEADROOM_BYTES).freeze())]);
+    Ok(Box::new(Batch { greeting, settings, tls, user, mail, recipients, parts, has_names: false }))
+}
+
+/// A recipient of a batch, with its own envelope sender and `To` value if it has them.
+fn merge_recipient(
+    settings: &SourceSettings,
+    mail: &MailFrom,
+    choices: &MessageOverrides,
+    (rcpt, sender, to): (RcptTo, Option<ReversePath>, Option<String>),
+) -> Result<MergeRecipient, ApiError> {
+    let wrong = |error: &dyn ToString| ApiError::invalid(error.to_string());
+    let given = [
+        ("*from", sender.map(|path| path.to_string())),
+        ("*vmta", choices.vmta.clone()),
+        ("*jobid", choices.job.clone()),
+        ("*envid", choices.envid.clone()),
+        (TO, to),
+    ];
+    let given = given.into_iter().filter_map(|(name, value)| Some((name, value?)));
+    let variables = Variables::of(given).map_err(|error| wrong(&error))?;
+    let named = MergeRecipient::new(mail, settings.verp_default, rcpt.clone(), variables.clone());
+    // As over SMTP, VERP is skipped if the return path would get too long.
+    let personal = named.or_else(|_| MergeRecipient::new(mail, false, rcpt, variables));
+    personal.map_err(|error| wrong(&error))
 }
 
 impl MessageData {
@@ -472,7 +490,8 @@ fn default_sender(content: &Content, readers: &[ValidRecipient]) -> Option<Strin
         return None;
     }
     let from = Headers::first(&normalize_lines(whole.as_bytes())[HEADROOM_BYTES..], "from")?;
-    Some(Mailbox::parse(&from).email).filter(|email| !email.is_empty() && !email.contains("{{"))
+    let email = (from.len() <= MAX_LIST_BYTES).then(|| Item::parse(from.trim()).address)?;
+    (!email.is_empty() && !email.contains("{{")).then(|| email.to_owned())
 }
 
 fn read_recipient(settings: &SourceSettings, text: &str) -> Result<RcptTo, AddressError> {
@@ -490,7 +509,7 @@ fn read_sender(settings: &SourceSettings, text: &str) -> Result<ReversePath, Add
 /// Returns the valid recipients and the errors of the others, which are removed from `recipients`.
 fn validate_recipients(
     settings: &SourceSettings,
-    recipients: &mut Vec<RequestRecipient>,
+    recipients: &mut Vec<Object<RequestRecipient>>,
     is_made: bool,
 ) -> (Vec<ValidRecipient>, Vec<ApiError>) {
     let (mut readers, mut rejected) = (Vec::with_capacity(recipients.len()), Vec::new());
@@ -530,7 +549,7 @@ fn message_data(seed: &str, content: &Content) -> Result<MessageData, ApiError> 
 pub(super) fn whole_message(content: &Content) -> Result<Option<&str>, ApiError> {
     let Some(whole) = &content.email_rfc822 else { return Ok(None) };
     let others = [&content.text, &content.html, &content.subject, &content.reply_to];
-    let has_pieces = others.iter().any(|piece| piece.is_some())
+    let has_pieces = others.into_iter().flatten().any(|piece| !piece.is_empty())
         || content.from.is_some()
         || !content.headers.is_empty()
         || !content.attachments.is_empty()

@@ -3,6 +3,7 @@
 mod memory;
 
 use convoy_base::clock::Timestamp;
+use convoy_message::annotation::Annotation;
 use convoy_schema::objects::{ApiKey, Scope, Tenant};
 use convoy_schema::submission::SubmitRequest;
 use convoy_state::idempotency::{KeyedRequest, Reservation};
@@ -59,6 +60,10 @@ impl Inbox for KeyedQueue {
 
 /// Starts a node whose key objects have their names as tokens.
 fn start(queue: &Arc<KeyedQueue>, lines: &str) -> Ingress {
+    start_in(Cluster::default(), queue, lines)
+}
+
+fn start_in(cluster: Cluster, queue: &Arc<KeyedQueue>, lines: &str) -> Ingress {
     let files = tempfile::tempdir().unwrap();
     write_certificate(&files.path().join("api.pem"), "mx.example");
     let config = parse(&format!(
@@ -67,7 +72,10 @@ fn start(queue: &Arc<KeyedQueue>, lines: &str) -> Ingress {
         files.path().display()
     ));
     let (config, inbox) = (Arc::new(ArcSwap::from_pointee(config)), Arc::clone(queue));
-    let deps = IngressDeps::standalone(Arc::<LocalhostResolver>::default());
+    let deps = IngressDeps {
+        members: watch::channel(Arc::new(cluster)).1,
+        ..IngressDeps::standalone(Arc::<LocalhostResolver>::default())
+    };
     let directory = deps.members.borrow().directory.clone();
     for name in ["acme", "other"] {
         directory.insert(Tenant { name: name.to_owned(), weight: 1, ..Tenant::default() }, "");
@@ -188,6 +196,46 @@ fn a_repeated_request_stores_only_the_missing_messages() {
             assert_eq!(post(&one, token, Some(key), personalised(1)).await.0, 200);
         }
         assert_eq!(queue.stored.lock().len(), 203);
+    });
+}
+
+#[test]
+fn a_request_that_is_repeated_at_another_level_reaches_each_recipient_once() {
+    system(async {
+        let queue = Arc::<KeyedQueue>::default();
+        let [below, above] =
+            [2, 3].map(|level| start_in(Cluster { level, ..Cluster::default() }, &queue, ""));
+        let recipient = |n| json!({"address": format!("r{n}@x.example"), "tags": [format!("{n}")]});
+        let mut request = json!({
+            "recipients": (0..3).map(recipient).collect::<Vec<_>>(),
+            "content": {"email_rfc822": "From: s@z.example\n\nx"},
+        });
+        for (key, first, second, room, expected) in [
+            ("a", &below, &above, 0, &["r0 r1 r2:"][..]),
+            ("b", &below, &above, 1, &["r0 r1 r2:"]),
+            ("c", &above, &below, 1, &["r0:0", "r1:1", "r2:2"]),
+            ("d", &above, &above, 2, &["r0:0", "r1:1", "r2:2"]),
+        ] {
+            *queue.room.lock() = Some(room);
+            post(first, "one", Some(key), &request).await;
+            assert_eq!(queue.stored.lock().len(), room);
+            // The node may fail before it marks the request as complete.
+            queue.keys.lock().values_mut().for_each(|(.., is_complete)| *is_complete = false);
+            *queue.room.lock() = None;
+            assert_eq!(post(second, "one", Some(key), &request).await.0, 200);
+            let outline = |one: Submission| {
+                let names: Vec<_> =
+                    one.envelope.recipients.iter().map(|it| it.address.local()).collect();
+                format!("{}:{}", names.join(" "), Annotation::of(&one.records).tags.concat())
+            };
+            let mut stored: Vec<_> = queue.stored.lock().drain(..).map(outline).collect();
+            stored.sort();
+            assert_eq!(stored, expected, "{key}");
+        }
+        request["campaign_id"] = "other".into();
+        for (node, key) in [(&above, "a"), (&below, "c")] {
+            assert_eq!(post(node, "one", Some(key), &request).await.0, 422);
+        }
     });
 }
 

@@ -47,6 +47,8 @@ struct Transmission {
 #[serde(deny_unknown_fields)]
 struct TransmissionRecipient {
     address: TransmissionAddress,
+    /// Takes the place of `address.header_to` if that is absent.
+    header_to: Option<String>,
     /// The envelope sender for this recipient.
     return_path: Option<String>,
     /// These values take precedence over those of the request.
@@ -106,7 +108,7 @@ struct TransmissionFile {
     /// The media type.
     #[serde(rename = "type")]
     kind: String,
-    /// The content in base64, without line breaks.
+    /// The content in base64.
     data: String,
 }
 
@@ -121,7 +123,7 @@ struct TransmissionOptions {
     perform_substitutions: Option<bool>,
     /// The message requires SMTPUTF8 if its header contains UTF-8.
     smtputf8: Option<bool>,
-    /// Only `now` is supported.
+    /// Only `now` and times in the past are supported.
     start_time: Option<String>,
     /// Not supported: if true, the request is rejected.
     skip_suppression: Option<bool>,

@@ -4,6 +4,7 @@ use mail_parser::MessageParser;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::http::transmission::split;
 
 fn only_message(request: &Value) -> String {
     sent("", &request.to_string()).remove(0).2
@@ -112,23 +113,22 @@ fn what_has_no_effect_or_is_refused_is_named() {
 }
 
 #[test]
-fn recipients_with_different_annotations_get_separate_messages_from_level_3_on() {
+fn a_message_whose_recipients_have_different_annotations_can_be_split() {
     let content = json!({"email_rfc822": "From: s@z.example\nMessage-ID: <1@z.example>\n\n[x]"});
     let mut request = request(content, json!(null));
     request["metadata"] = json!({"a": 1});
-    for (tags, count) in [(json!(["t"]), 1), (json!(["u"]), 2)] {
+    for (tags, differ) in [(json!(["t"]), false), (json!(["u"]), true)] {
         request["recipients"] = json!([
             {"address": "invalid", "tags": ["v"]},
             {"address": "a@x.example", "metadata": {"b": 2}, "tags": ["t"]},
             {"address": "b@x.example", "metadata": {"b": 2}, "tags": tags},
         ]);
         let transmission = read("", &request.to_string()).unwrap();
-        let sent = messages(&transmission.posting);
-        assert!(sent.len() == count && sent.iter().all(|it| it.2.ends_with("\r\n\r\n[x]\r\n")));
-        let below = RequestParser { splits_by_annotation: false, ..parser("") };
-        let posting = below.parse(request.to_string().as_bytes()).unwrap().posting;
-        assert!(matches!(posting, MessageOrBatch::Whole(_)));
+        let MessageOrBatch::Whole(one) = transmission.posting else { panic!("{request}") };
+        let sent = messages(&MessageOrBatch::Each(split(*one).unwrap()));
+        assert!(sent.len() == 2 && sent.iter().all(|it| it.2.ends_with("\r\n\r\n[x]\r\n")));
         let given = transmission.annotations.unwrap();
+        assert_eq!(given.differ(), differ);
         assert_eq!([&given.metadata, &given.recipients[0].metadata], [r#"{"a":1}"#, r#"{"b":2}"#]);
         assert_eq!((json!(given.recipients[1].tags), transmission.warnings), (tags, vec![]));
     }
