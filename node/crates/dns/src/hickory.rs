@@ -1,8 +1,8 @@
 //! The production DNS resolver, built on hickory.
 //!
-//! Names are always treated as fully qualified: no search domain is appended. `/etc/hosts` and
-//! `localhost` are honoured. Negative responses (NXDOMAIN, NODATA) are carefully distinguished from
-//! lookup failures, because the former may bounce mail and the latter must not.
+//! A lookup treats its name as fully qualified; only [`crate::search`] appends search domains.
+//! `/etc/hosts` and `localhost` are honoured. Negative responses (NXDOMAIN, NODATA) are carefully
+//! distinguished from lookup failures, because the former may bounce mail and the latter must not.
 
 mod dname;
 mod name_servers;
@@ -41,6 +41,7 @@ use self::unsigned_zones::UnsignedZones;
 use self::upstream::Upstream;
 use self::validating::Anchors;
 pub use self::validating::{AnchorsError, anchors};
+use crate::search::SearchList;
 use crate::{DnsError, Family, Mx, Resolve, merge_families, non_empty, party};
 
 /// Why a resolver cannot be created.
@@ -86,6 +87,7 @@ const QUERIED_TYPES: [RecordType; 9] = [
 /// The timeout of one try and the number of retries. Both are the defaults of resolv.conf(5).
 const TRY_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRIES: usize = 2;
+const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// The port of the name servers in resolv.conf.
 const DNS_PORT: u16 = 53;
 /// How long a lookup of both address families waits for AAAA records once it has A records. Some
@@ -103,6 +105,7 @@ pub struct SystemResolver {
     unsigned: Option<Arc<UnsignedZones>>,
     in_flight: Arc<Mutex<HashMap<(Name, RecordType), SharedLookup>>>,
     hosts: Arc<Hosts>,
+    search: SearchList,
     runtime: Handle,
     permits: Pool,
 }
@@ -139,7 +142,7 @@ impl SystemResolver {
     ) -> Result<Self, ResolverError> {
         let hosts = Hosts::from_system().unwrap_or_default();
         let (servers, mut options) = if name_servers.is_empty() {
-            let (config, options) = system(std::fs::read("/etc/resolv.conf"))?;
+            let (config, options) = system(std::fs::read(RESOLV_CONF))?;
             let servers = config.name_servers.iter();
             (servers.map(|server| SocketAddr::new(server.ip, DNS_PORT)).collect(), options)
         } else {
@@ -155,7 +158,9 @@ impl SystemResolver {
             options.edns0 = true;
             options.edns_payload_len = bytes;
         }
-        Self::with(servers, options, hosts, anchors)
+        let file = std::fs::read(RESOLV_CONF).unwrap_or_default();
+        let search = SearchList::parse(&String::from_utf8_lossy(&file));
+        Ok(Self { search, ..Self::with(servers, options, hosts, anchors)? })
     }
 
     fn with(
@@ -181,6 +186,7 @@ impl SystemResolver {
             unsigned,
             in_flight: Arc::default(),
             hosts,
+            search: SearchList::default(),
             runtime: Handle::current(),
             permits: Pool::new(LOOKUPS_MAX, LOOKUP_POLICY),
         })
@@ -373,6 +379,11 @@ impl Resolve for SystemResolver {
         async move { Self::texts(self, &name).await }.boxed()
     }
 
+    fn search_names(&self, host: &str) -> Vec<String> {
+        let is_static = fully_qualified(host).is_ok_and(|it| self.static_addresses(&it).is_some());
+        if is_static { vec![host.to_owned()] } else { self.search.names(host) }
+    }
+
     fn clear_cache(&self) {
         self.resolver.clear_cache();
         if let Some(unsigned) = &self.unsigned {
@@ -391,7 +402,7 @@ impl Resolve for SystemResolver {
     }
 }
 
-/// Parses the system's name servers and timeouts from resolv.conf, dropping its search list.
+/// Parses the system's name servers and timeouts from resolv.conf. Hickory gets no search list.
 fn system(file: io::Result<Vec<u8>>) -> Result<(ResolverConfig, ResolverOpts), ResolverError> {
     let (config, options) = file
         .map_err(NetError::from)

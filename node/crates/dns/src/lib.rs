@@ -1,14 +1,16 @@
-//! DNS resolution: the resolver trait that delivery uses, its hickory implementation, and the
-//! ordering of MX hosts (RFC 5321 5.1, RFC 7505).
+//! DNS resolution: the resolver trait that delivery uses, its hickory implementation, the ordering
+//! of MX hosts (RFC 5321 5.1, RFC 7505), and the way from a service's name to a connection.
 
 pub mod dmarc;
 pub mod dnssec;
 pub mod evict;
+pub mod happy_eyeballs;
 pub mod hickory;
 pub mod mx_cache;
 pub mod mx_route;
 pub mod party;
 pub mod precache;
+pub mod search;
 pub mod tlsa;
 
 use std::net::IpAddr;
@@ -148,6 +150,12 @@ pub trait Resolve: Send + Sync + 'static {
     /// records.
     fn texts(&self, _name: String) -> BoxFuture<'_, Result<Vec<String>, DnsError>> {
         Box::pin(std::future::ready(Err(DnsError::NoRecords)))
+    }
+
+    /// The names to try for the service `host`, in order, for the lookups in [`search`]. The
+    /// default implementation has no search domains.
+    fn search_names(&self, host: &str) -> Vec<String> {
+        vec![host.to_owned()]
     }
 
     /// Clears the cache.

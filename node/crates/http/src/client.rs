@@ -20,7 +20,7 @@ use rustls::crypto::aws_lc_rs;
 use rustls_pki_types::ServerName;
 use tokio_rustls::TlsConnector;
 
-use crate::connect::{ConnectError, connect};
+use crate::connect::{ConnectError, NamedBy, connect};
 use crate::connection::{BodyEnd, BodyLimits, Connection, Received};
 use crate::stream::Stream;
 use crate::tls_cache::TlsCache;
@@ -88,6 +88,7 @@ pub enum HttpsError {
 /// An HTTPS client with a cached TLS configuration.
 pub struct HttpsClient {
     dns: Arc<dyn Resolve>,
+    named_by: NamedBy,
     configs: TlsCache<Option<PathBuf>, ClientConfig>,
 }
 
@@ -98,10 +99,16 @@ impl std::fmt::Debug for HttpsClient {
 }
 
 impl HttpsClient {
-    /// Creates a client that resolves host names with `dns`.
+    /// Creates a client that resolves host names with `dns`, as fully qualified names.
     #[must_use]
     pub fn new(dns: Arc<dyn Resolve>) -> Self {
-        Self { dns, configs: TlsCache::new(CA_CACHE_TTL) }
+        Self { dns, named_by: NamedBy::ThirdParty, configs: TlsCache::new(CA_CACHE_TTL) }
+    }
+
+    /// Creates a client for services that the operator has configured. It uses the search domains.
+    #[must_use]
+    pub fn for_services(dns: Arc<dyn Resolve>) -> Self {
+        Self { named_by: NamedBy::Operator, ..Self::new(dns) }
     }
 
     /// Sends one request, without retries. The server is verified against the CA file
@@ -172,7 +179,7 @@ impl HttpsClient {
         let connector = TlsConnector::from(config.map_err(HttpsError::Authorities)?);
         let name = ServerName::try_from(host.to_owned())
             .map_err(|_| HttpsError::Failed(format!("{host} is not a host name")))?;
-        let stream = connect(&*self.dns, (host, port), CONNECT_TIMEOUT).await;
+        let stream = connect(&*self.dns, (host, port), self.named_by, CONNECT_TIMEOUT).await;
         let stream = stream.map_err(|error| connect_error(host, error))?;
         let stream = connector.connect(name, stream).await.map_err(|error| tls_error(&error))?;
         Ok(Stream::Tls(Box::new(stream)))

@@ -4,14 +4,11 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use convoy_dns::{DnsError, Resolve};
+use convoy_dns::{DnsError, Resolve, happy_eyeballs, search};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Maximum number of addresses to try.
-const MAX_ADDRESSES: usize = 4;
-
-/// The reason why there is no connection. Of several addresses, the last one is reported.
+/// The reason why there is no connection. Of several addresses, the last to fail is reported.
 pub(crate) enum ConnectError {
     Lookup(DnsError),
     NoAddress,
@@ -19,22 +16,37 @@ pub(crate) enum ConnectError {
     TimedOut(SocketAddr),
 }
 
-/// Tries the addresses of `host` in order, each for `time_limit`, so that an unresponsive one does
-/// not block the others.
+/// Who has chosen a server's name.
+#[derive(Clone, Copy)]
+pub(crate) enum NamedBy {
+    /// The name is configured, and is resolved with the search domains.
+    Operator,
+    /// The name comes from a tenant or from a recipient domain, and is fully qualified.
+    ThirdParty,
+}
+
+/// Races the addresses of `host`, each for `time_limit`.
 pub(crate) async fn connect(
     dns: &dyn Resolve,
     (host, port): (&str, u16),
+    named_by: NamedBy,
     time_limit: Duration,
 ) -> Result<TcpStream, ConnectError> {
-    connect_to(resolve(dns, host).await?, port, time_limit).await
+    connect_to(resolve(dns, host, named_by).await?, port, time_limit).await
 }
 
 /// The addresses of a host, which may be an address itself.
-pub(crate) async fn resolve(dns: &dyn Resolve, host: &str) -> Result<Vec<IpAddr>, ConnectError> {
-    match host.parse::<IpAddr>() {
-        Ok(address) => Ok(vec![address]),
-        Err(_) => dns.addresses(host.to_owned()).await.map_err(ConnectError::Lookup),
-    }
+pub(crate) async fn resolve(
+    dns: &dyn Resolve,
+    host: &str,
+    named_by: NamedBy,
+) -> Result<Vec<IpAddr>, ConnectError> {
+    let found = match (host.parse::<IpAddr>(), named_by) {
+        (Ok(address), _) => Ok(vec![address]),
+        (Err(_), NamedBy::Operator) => search::service_addresses(dns, host).await,
+        (Err(_), NamedBy::ThirdParty) => dns.addresses(host.to_owned()).await,
+    };
+    found.map_err(ConnectError::Lookup)
 }
 
 /// Like [`connect`], with the addresses given.
@@ -43,18 +55,19 @@ pub(crate) async fn connect_to(
     port: u16,
     time_limit: Duration,
 ) -> Result<TcpStream, ConnectError> {
-    let mut last = ConnectError::NoAddress;
-    for address in addresses.into_iter().take(MAX_ADDRESSES) {
-        let server = SocketAddr::new(address, port);
-        last = match timeout(time_limit, TcpStream::connect(server)).await {
-            Ok(Ok(stream)) => {
-                // The end of a request must not wait for a delayed ACK. Failure only costs time.
-                let _ = stream.set_nodelay(true);
-                return Ok(stream);
-            }
-            Ok(Err(error)) => ConnectError::Failed(server, error),
-            Err(_late) => ConnectError::TimedOut(server),
-        };
+    let servers = addresses.into_iter().map(|address| SocketAddr::new(address, port)).collect();
+    let raced = happy_eyeballs::race(servers, |server| dial(server, time_limit)).await;
+    raced.unwrap_or(Err(ConnectError::NoAddress))
+}
+
+async fn dial(server: SocketAddr, time_limit: Duration) -> Result<TcpStream, ConnectError> {
+    match timeout(time_limit, TcpStream::connect(server)).await {
+        Ok(Ok(stream)) => {
+            // The end of a request must not wait for a delayed ACK. Failure only costs time.
+            let _ = stream.set_nodelay(true);
+            Ok(stream)
+        }
+        Ok(Err(error)) => Err(ConnectError::Failed(server, error)),
+        Err(_late) => Err(ConnectError::TimedOut(server)),
     }
-    Err(last)
 }

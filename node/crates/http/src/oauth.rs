@@ -167,7 +167,7 @@ impl AccessTokens {
     /// Creates an empty cache that resolves the names of token endpoints with `dns`.
     #[must_use]
     pub fn new(dns: Arc<dyn Resolve>) -> Self {
-        Self { web: Arc::new(HttpsClient::new(dns)), authorizations: Mutex::default() }
+        Self { web: Arc::new(HttpsClient::for_services(dns)), authorizations: Mutex::default() }
     }
 
     /// Returns a token for `oauth`. If a server has rejected a token, pass it as `rejected` to get

@@ -32,7 +32,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 pub use self::headers::{HeaderFileError, load as load_headers};
-use crate::connect::{ConnectError, connect, connect_to, resolve};
+use crate::connect::{ConnectError, NamedBy, connect, connect_to, resolve};
 use crate::connection::{BodyEnd, BodyLimits, Connection, ExchangeError, Received};
 use crate::pool::{self, Key, Pool};
 use crate::stream::Stream;
@@ -166,9 +166,11 @@ impl HttpPoster {
         }
     }
 
-    /// Like [`Self::post_signed`], with an optional value for `Authorization`, for an untrusted
-    /// URL. It resolves the host once, and connects only to addresses for which `permits` is
-    /// true. It never reuses a connection, which another caller may have opened to any address.
+    /// Like [`Self::post_signed`], with an optional value for `Authorization`. It never reuses a
+    /// connection, which another caller may have opened to any address.
+    ///
+    /// An untrusted URL comes with `permits`. Its host is resolved once, without search domains,
+    /// and only the addresses for which `permits` is true are used.
     ///
     /// # Errors
     ///
@@ -178,7 +180,7 @@ impl HttpPoster {
         to: &Endpoint,
         post: Post,
         (secret, authorization): (WebhookSecret, Option<String>),
-        permits: &(dyn Fn(IpAddr) -> bool + Sync),
+        permits: Option<&(dyn Fn(IpAddr) -> bool + Sync)>,
     ) -> Result<Reply, String> {
         let PreparedPost(mut request) = prepare_signed(to, post, &[secret]).await?;
         if let Some(value) = authorization {
@@ -186,8 +188,10 @@ impl HttpPoster {
             request.headers_mut().insert(AUTHORIZATION, value);
         }
         let unconnected = |error| connect_error(to, error);
-        let mut addresses = resolve(&*self.dns, &to.url.host).await.map_err(unconnected)?;
-        addresses.retain(|address| permits(*address));
+        let named_by = if permits.is_some() { NamedBy::ThirdParty } else { NamedBy::Operator };
+        let found = resolve(&*self.dns, &to.url.host, named_by).await;
+        let mut addresses = found.map_err(unconnected)?;
+        addresses.retain(|address| permits.is_none_or(|permits| permits(*address)));
         if addresses.is_empty() {
             return Err(format!("{} has only internal addresses, which are refused", to.url.host));
         }
@@ -211,7 +215,8 @@ impl HttpPoster {
     }
 
     async fn connect(&self, to: &Endpoint) -> Result<HttpConnection, String> {
-        let stream = connect(&*self.dns, (&to.url.host, to.url.port), to.connect_timeout).await;
+        let server = (to.url.host.as_str(), to.url.port);
+        let stream = connect(&*self.dns, server, NamedBy::Operator, to.connect_timeout).await;
         self.secure(to, stream.map_err(|error| connect_error(to, error))?).await
     }
 

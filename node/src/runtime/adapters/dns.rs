@@ -59,6 +59,10 @@ impl Resolve for Resolvers {
         self.default.texts(name)
     }
 
+    fn search_names(&self, host: &str) -> Vec<String> {
+        self.default.search_names(host)
+    }
+
     fn clear_cache(&self) {
         self.default.clear_cache();
         self.validating.clear_cache();

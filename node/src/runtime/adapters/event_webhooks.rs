@@ -51,8 +51,10 @@ impl Transport for EventWebhookAdapter {
                 io_timeout: POST_TIMEOUT,
             };
             let post = Post { media_type: "application/json", key, body };
-            let permits = |address: IpAddr| !is_guarded || self.permits(address);
-            let reply = self.posting.post_guarded(&to, post, (secret, authorization), &permits);
+            let permits = |address: IpAddr| self.permits(address);
+            let permits: Option<&(dyn Fn(IpAddr) -> bool + Sync)> =
+                if is_guarded { Some(&permits) } else { None };
+            let reply = self.posting.post_guarded(&to, post, (secret, authorization), permits);
             let reply = Box::pin(reply).await?;
             let (status, phrase, retry_after) = (reply.status, reply.phrase, reply.retry_after);
             Ok(PostResponse { status, phrase, retry_after })

@@ -11,12 +11,12 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{DEFAULT_VMTA, QueueName};
 use convoy_config::model::rollups::is_rollup;
 use convoy_config::settings::{DeliveryType, RouteHost, RouteTarget};
-use convoy_dns::{DnsError, Mx, Resolve};
+use convoy_dns::{DnsError, Mx, Resolve, search};
 use convoy_schema::admin as proto;
 use convoy_state::meta::queue_pattern::QueuePattern;
-use futures_util::StreamExt as _;
-use futures_util::future::select_all;
+use futures_util::future::{BoxFuture, select_all};
 use futures_util::stream::BoxStream;
+use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -223,7 +223,8 @@ async fn resolve_route(
     if let Some(text) = not_by_smtp(&route.delivery_type) {
         reporter.fact(text).await?;
         if let DeliveryType::Http(to) = &route.delivery_type {
-            addresses(reporter, dns, &to.url.host).await?;
+            let host = &to.url.host;
+            addresses(reporter, host, search::service_addresses(dns, host).boxed()).await?;
             let queue = &route.visit.queue;
             reporter.fact(format!("the next post is shown by mtactl trace {queue}")).await?;
         }
@@ -245,7 +246,11 @@ async fn resolve_route(
     }
     let HostProbe { connect, use_dane, use_mta_sts, .. } = route.visit;
     for stop in targets {
-        for address in addresses(reporter, dns, &stop.host).await? {
+        let lookup = match stop.domain {
+            Some(_) => dns.addresses(stop.host.clone()),
+            None => search::smart_host_addresses(dns, &stop.host).boxed(),
+        };
+        for address in addresses(reporter, &stop.host, lookup).await? {
             if left == 0 {
                 return reporter
                     .fact(format!("only the first {MAX_HOSTS} addresses are checked"))
@@ -351,15 +356,16 @@ async fn add_mx_hosts(
     }
 }
 
+/// Reports the addresses that `lookup` finds, unless `host` is an address itself.
 async fn addresses(
     reporter: &StepSender,
-    dns: &dyn Resolve,
     host: &str,
+    lookup: BoxFuture<'_, Result<Vec<IpAddr>, DnsError>>,
 ) -> Result<Vec<IpAddr>, ClientGone> {
     if let Ok(literal) = host.parse() {
         return Ok(vec![literal]);
     }
-    match dns.addresses(host.to_owned()).await {
+    match lookup.await {
         Ok(found) => {
             for address in found.iter().take(MAX_HOSTS) {
                 let kind = if address.is_ipv4() { "A" } else { "AAAA" };
@@ -383,7 +389,7 @@ async fn visit(
     address: IpAddr,
 ) -> Result<(), ClientGone> {
     let visit = HostProbe {
-        host: stop.host.clone(),
+        host: stop.host.trim_end_matches('.').to_owned(),
         address: SocketAddr::new(address, stop.port),
         domain: stop.domain.clone(),
         ..route.visit.clone()

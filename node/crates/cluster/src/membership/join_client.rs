@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::NodeId;
+use convoy_dns::happy_eyeballs::connect_to_peer;
 use convoy_schema::join as proto;
 use convoy_schema::join::join_client::JoinClient;
 use data_encoding::HEXLOWER;
@@ -278,7 +279,7 @@ async fn send_request(
 }
 
 async fn connect(address: &str, fingerprint: [u8; 32]) -> io::Result<TlsStream<TcpStream>> {
-    let tcp = TcpStream::connect(address).await?;
+    let tcp = connect_to_peer(address).await?;
     tcp.set_nodelay(true)?;
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let verifier = FingerprintVerifier { fingerprint, provider: Arc::clone(&provider) };

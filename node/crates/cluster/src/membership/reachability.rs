@@ -9,8 +9,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use convoy_dns::happy_eyeballs::connect_to_peer;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
 /// A random nonce that identifies the joining node.
@@ -54,7 +55,7 @@ impl Greeter {
 pub(crate) async fn reach(address: &str, expected: &[u8]) -> Result<(), String> {
     let heard = async {
         let mut greeting = vec![0; expected.len()];
-        let mut there = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
+        let mut there = connect_to_peer(address).await.map_err(|error| error.to_string())?;
         match there.read_exact(&mut greeting).await {
             Ok(_) if greeting == expected => Ok(()),
             Ok(_) | Err(_) => Err(SOMEBODY_ELSE.to_owned()),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::id::NodeId;
+use convoy_dns::happy_eyeballs::connect_to_peer;
 use convoy_state::api::Peers as _;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -63,7 +64,7 @@ impl Dial for TlsDial {
                 return Err(io::Error::other("this node belongs to no cluster"));
             };
             let connecting = async {
-                let tcp = TcpStream::connect(&address).await?;
+                let tcp = connect_to_peer(&address).await?;
                 tcp.set_nodelay(true)?;
                 let name =
                     ServerName::try_from(subject::name_of(node)).map_err(io::Error::other)?;

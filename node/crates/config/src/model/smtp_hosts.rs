@@ -1,7 +1,7 @@
 //! `smtp-hosts`: a static route that replaces the MX lookup.
 
 use crate::settings::{RouteHost, RouteTarget};
-use crate::syntax::network::{literal_address, parse_host};
+use crate::syntax::network::{literal_address, parse_host, parse_service_host};
 
 /// Parses `a,b;c`. Semicolons separate preference levels, and commas separate hosts of equal
 /// preference.
@@ -34,7 +34,7 @@ fn parse_host_entry(text: &str) -> Result<RouteHost, String> {
     let address = address.or_else(|| name.strip_prefix('[')?.strip_suffix(']')?.parse().ok());
     let target = match address {
         Some(address) => RouteTarget::Address(address),
-        None => RouteTarget::Host(parse_host(name).map_err(|_| wrong())?),
+        None => RouteTarget::Host(parse_service_host(name).map_err(|_| wrong())?),
     };
     Ok(RouteHost { target, port })
 }
@@ -65,6 +65,7 @@ mod tests {
         for (text, expected) in [
             ("", vec![]),
             ("A.example", vec![vec![host("a.example", None)]]),
+            ("a.example.:26", vec![vec![host("a.example.", Some(26))]]),
             (
                 "a.example:26,b.example ; c",
                 vec![

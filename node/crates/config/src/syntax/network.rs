@@ -86,7 +86,7 @@ pub(crate) fn parse_proxy_server(text: &str) -> Result<ProxyServer, String> {
     }
     let name = text.rsplit_once(':').and_then(|(host, port)| {
         let port = port.parse().ok().filter(|port| *port > 0)?;
-        Some(ProxyServer::Name(parse_host(host).ok()?, port))
+        Some(ProxyServer::Name(parse_service_host(host).ok()?, port))
     });
     name.ok_or_else(|| format!("`{text}` is not HOST:PORT"))
 }
@@ -120,6 +120,11 @@ pub(crate) fn parse_host(text: &str) -> Result<String, String> {
         !l.is_empty() && l.len() <= 63 && l.bytes().all(letter)
     };
     if name.len() <= 253 && inner.split('.').all(label) { Ok(name) } else { Err(wrong()) }
+}
+
+/// Like [`parse_host`], but keeps a final dot, which rules out the search domains.
+pub(crate) fn parse_service_host(text: &str) -> Result<String, String> {
+    Ok(parse_host(text)? + if text.ends_with('.') { "." } else { "" })
 }
 
 /// A pattern that selects domains, as used by `<domain>` and `relay-domain`.
@@ -216,6 +221,7 @@ mod tests {
             ("192.0.2.1:5000", "192.0.2.1:5000"),
             ("[2001:db8::1]:5000", "[2001:db8::1]:5000"),
             ("Proxy.example.com:5000", "proxy.example.com:5000"),
+            ("proxy.example.com.:5000", "proxy.example.com.:5000"),
         ] {
             assert_eq!(parse_proxy_server(text).unwrap().to_string(), expected, "{text}");
         }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use convoy_config::Config;
 use convoy_config::settings::{ProxyRoute, ProxyServer};
-use convoy_dns::Resolve;
+use convoy_dns::{Resolve, happy_eyeballs, search};
 use convoy_smtp::proxy::header;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
@@ -77,20 +77,14 @@ async fn dial(
     let addresses = match &way.server {
         ProxyServer::Address(address) => vec![*address],
         ProxyServer::Name(host, port) => {
-            let found = resolver.addresses(host.clone()).await.map_err(|error| {
+            let found = search::service_addresses(resolver, host).await.map_err(|error| {
                 error.temporary().unwrap_or_else(|| "its name has no address".to_owned())
             })?;
             found.into_iter().map(|address| SocketAddr::new(address, *port)).collect()
         }
     };
-    let mut reason = "its name has no address".to_owned();
-    for address in addresses {
-        match dial_from(&way.local, address, timeout).await {
-            Ok(stream) => return Ok(stream),
-            Err(error) => reason = error.to_string(),
-        }
-    }
-    Err(reason)
+    let raced = happy_eyeballs::race(addresses, |to| dial_from(&way.local, to, timeout)).await;
+    raced.ok_or("its name has no address")?.map_err(|error| error.to_string())
 }
 
 /// Connects from the first address in `local` that this node has, or else from the system's default

@@ -8,6 +8,7 @@ use rand::seq::SliceRandom as _;
 
 use super::gather::gather;
 use super::{Candidate, Hop, Route, RouteError, RouteOrigin, Target, Wait, error_to_report};
+use crate::search::search_smart_host;
 use crate::{DnsError, Family, Mx, Resolve, merge_families};
 
 /// The maximum number of MX hosts per domain that are considered.
@@ -32,10 +33,14 @@ impl Planner<'_> {
                 Ok(by_address(address))
             }
             Target::Host(host) => {
-                let hosts = [Mx { preference: 0, host: host.clone() }];
+                let name = host.trim_end_matches('.');
+                let hosts = [Mx { preference: 0, host: name.to_owned() }];
                 let (mut answers, is_partial) = self.addresses(&hosts, hop.port).await;
-                let addresses = answers.pop().unwrap_or(Err(DnsError::NoRecords))?;
-                Ok(Route { candidates: self.candidates(host, 0, addresses, hop.port)?, is_partial })
+                let addresses = match answers.pop().unwrap_or(Err(DnsError::NoRecords)) {
+                    Ok(addresses) => addresses,
+                    Err(error) => search_smart_host(self.resolver, host, error).await?,
+                };
+                Ok(Route { candidates: self.candidates(name, 0, addresses, hop.port)?, is_partial })
             }
             Target::Mx(domain) => self.mx(domain, hop.port).await,
         }

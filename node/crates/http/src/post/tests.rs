@@ -100,12 +100,13 @@ async fn a_guarded_post_checks_the_resolved_address_whatever_others_have_opened(
     posting.post(&to, post()).await.unwrap();
 
     let public = |address: IpAddr| crate::guard::permits(address, |_| false, |_| false);
-    let refusal = posting.post_guarded(&to, post(), credentials(), &public).await.unwrap_err();
+    let refusal =
+        posting.post_guarded(&to, post(), credentials(), Some(&public)).await.unwrap_err();
     assert_eq!(refusal, "hook.test has only internal addresses, which are refused");
     assert_eq!(server.requests.lock().len(), 1);
 
     let loopback = |address: IpAddr| address.is_loopback();
-    let reply = posting.post_guarded(&to, post(), credentials(), &loopback).await.unwrap();
+    let reply = posting.post_guarded(&to, post(), credentials(), Some(&loopback)).await.unwrap();
     assert_eq!(reply.status, 200);
     let head = parts(&server.requests.lock()[1]).0;
     assert!(head.contains("authorization: basic ytpi") && head.contains("webhook-signature: v1,"));

@@ -64,7 +64,8 @@ pub(super) const IDENTITY: &[Directive] = &[
         .example("name-server 127.0.0.1")
         .doc(
             "DNS server to query; the default port is 53. Multiple servers are used round-robin. \
-             Without this directive, the system's resolver configuration is used.",
+             Without this directive, the system's resolver configuration is used. The search \
+             domains for the names of services always come from /etc/resolv.conf.",
         ),
     Directive::new(
         "edns-udp-length",
