@@ -13,7 +13,7 @@ use std::path::Path;
 /// The modules of `session`, from the top down. Each may import only those after it.
 const SESSION_LAYERS: [&[&str]; 4] = [
     &["agent", "tls_optional", "rollup", "message_loop", "transfer", "reconnect"],
-    &["stages"],
+    &["stages", "race"],
     &STAGES,
     &["next_step", "outgoing", "replies", "watched", "opening", "sharing", "source_ip", "context"],
 ];

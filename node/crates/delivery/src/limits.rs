@@ -53,6 +53,8 @@ pub(crate) struct Permit {
     total: Arc<Mutex<Vec<Slot>>>,
     /// The limits that had no slot for [`Limits::extend`] in the current connection attempt.
     refused: Mutex<Vec<LimitKey>>,
+    /// The limit of each slot that a racing connection attempt shares with an earlier one.
+    shared: Mutex<Vec<LimitKey>>,
     socket: Mutex<Option<Lease>>,
 }
 
@@ -110,6 +112,13 @@ impl Permit {
         let mut moved = self.remove_slots(bounds);
         moved.iter_mut().for_each(|slot| slot.move_to(&to.preemption));
         to.slots.lock().extend(moved);
+    }
+
+    /// Ends one shared use of the slot under a limit. Returns false if the slot is not shared.
+    fn unshare(&self, key: &LimitKey) -> bool {
+        let mut shared = self.shared.lock();
+        let position = shared.iter().position(|other| other == key);
+        position.map(|position| shared.swap_remove(position)).is_some()
     }
 
     fn remove_slots(&self, bounds: &[LimitSpec]) -> Vec<Slot> {
@@ -266,6 +275,7 @@ impl Limits {
                     slots: Mutex::new(places),
                     total: Arc::new(Mutex::new(total)),
                     refused: Mutex::default(),
+                    shared: Mutex::default(),
                     socket: Mutex::new(Some(socket)),
                 };
             }
@@ -330,13 +340,15 @@ impl Limits {
     }
 
     /// Adds slots under `bounds`, the limits of the chosen source address, to an existing permit.
-    /// Returns false if one of those limits has no free slot.
+    /// A slot that the permit has already is shared, and must be released once more. Returns false
+    /// if one of those limits has no free slot.
     pub(crate) fn extend(&self, permit: &Permit, bounds: &[LimitSpec]) -> bool {
-        let mut missing = bounds.to_vec();
-        missing.retain(|bound| !permit.slots.lock().iter().any(|slot| slot.is_of(&bound.key)));
+        let has = |bound: &LimitSpec| permit.slots.lock().iter().any(|slot| slot.is_of(&bound.key));
+        let (held, missing): (Vec<_>, Vec<_>) = bounds.iter().cloned().partition(has);
         match self.shared_usage.try_take(&missing, &permit.preemption, monotonic()) {
             Ok(places) => {
                 permit.slots.lock().extend(places);
+                permit.shared.lock().extend(held.into_iter().map(|bound| bound.key));
                 true
             }
             Err(full) => {
@@ -374,10 +386,12 @@ impl Limits {
         true
     }
 
-    /// Releases a permit's slots under `bounds`, after a connection attempt has failed.
+    /// Releases a permit's slots under `bounds`, after a connection attempt has ended.
     pub(crate) fn release_slots(&self, permit: &Permit, bounds: &[LimitSpec]) {
+        let mut unused = bounds.to_vec();
+        unused.retain(|bound| !permit.unshare(&bound.key));
         // Drop the slots outside the lock, because releasing a slot re-evaluates its limit.
-        drop(permit.remove_slots(bounds));
+        drop(permit.remove_slots(&unused));
     }
 
     /// Charges `events` to each of `bounds`, or returns the time to try again.

@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use convoy_config::Config;
 use convoy_dns::Resolve;
+use convoy_dns::happy_eyeballs::SilentAddresses;
 use convoy_dns::mx_cache::MxCache;
 use convoy_http::oauth::AccessTokens;
 use convoy_http::post::HttpPoster;
@@ -33,6 +34,8 @@ pub(crate) struct Routing {
     pub(crate) egress: Arc<dyn Egress>,
     pub(crate) address_waits: AddressWaits,
     pub(crate) proxies: Proxies,
+    /// The addresses of mail servers that have recently not answered, for all queues.
+    pub(crate) silent_addresses: SilentAddresses,
     /// The HTTP client for `type http-delivery`.
     pub(crate) http: HttpPoster,
     /// The OAuth tokens for smart hosts.
@@ -55,6 +58,7 @@ impl Routing {
             egress,
             address_waits: AddressWaits::default(),
             proxies: Proxies::default(),
+            silent_addresses: SilentAddresses::default(),
             rotations: Mutex::default(),
         }
     }

@@ -12,7 +12,8 @@
 //! - `transfer`: takes one batch through its transactions.
 //! - `reconnect`: goes back to stage 1 for a message that needs another connection.
 //!
-//! The stages never go back themselves:
+//! The driver uses `race` to run stages 1 and 2 for several addresses at once. The stages never go
+//! back themselves:
 //!
 //! 1. `route`: resolves the hosts, and selects each with its TLS policy and a source address.
 //! 2. `connect`: opens a TCP connection, or takes over another queue's idle one.
@@ -30,6 +31,7 @@ mod message_loop;
 mod next_step;
 mod opening;
 mod outgoing;
+mod race;
 mod reconnect;
 mod record;
 mod replies;

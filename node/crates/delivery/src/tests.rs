@@ -18,6 +18,7 @@ mod route_faults;
 mod schedule;
 mod server_limits;
 mod sharing;
+mod silent_addresses;
 mod smart_host;
 mod source_limits;
 mod starttls;

@@ -155,6 +155,22 @@ async fn refusals_by_several_hosts_evict_one_connection_and_only_on_request() {
 }
 
 #[test]
+fn racing_attempts_share_a_slot_until_the_last_one_ends() {
+    let config = config(9, 9);
+    let limits = limits(&config);
+    let key = LimitKey::of_host("mx-connection-limit", "a", [10, 0, 0, 1].into());
+    let host = [LimitSpec::connections(key, 1)];
+    let [racing, other] = [(); 2].map(|()| now(&limits, &config, "v").unwrap());
+    for _attempt in 0..2 {
+        assert!(limits.extend(&racing, &host));
+    }
+    limits.release_slots(&racing, &host);
+    assert!(!limits.extend(&other, &host));
+    limits.release_slots(&racing, &host);
+    assert!(limits.extend(&other, &host));
+}
+
+#[test]
 fn waiters_are_served_in_fifo_order() {
     let config = config(10, 1);
     let limits = limits(&config);

@@ -51,21 +51,26 @@ pub(super) async fn reuse(
     Some(link)
 }
 
+/// Waits for what each call of [`open`] needs: the OAuth token, and room under the rate limits.
+pub(super) async fn prepare(host: &mut HostAttempt<'_>) -> Result<(), HostError> {
+    login::get_token(host).await.map_err(|failure| host.ended(failure, false))?;
+    host.sources.ready().await;
+    Ok(())
+}
+
 /// Connects from the first usable origin. Origins that fail are not tried again.
-pub(super) async fn open(host: &mut HostAttempt<'_>) -> Result<Driver, AttemptError> {
-    login::get_token(host).await?;
+pub(super) async fn open(host: &mut HostAttempt<'_>) -> Result<Driver, HostError> {
     loop {
-        host.sources.ready().await;
         match connect_from(host).await {
             Ok(driver) => return Ok(driver),
             Err(DialError::Server(reason)) => {
                 let reason = format!("{reason} ({})", host.candidate.address);
-                let failure = deferred(Status(4, 4, 1), reason);
-                return Err(AttemptError::Failed(failure));
+                return Err(host.ended(deferred(Status(4, 4, 1), reason), false));
             }
             Err(DialError::Origin(reason)) => {
                 host.transcript.write(LineKind::Connection, &reason);
-                host.sources.origin_failed(reason, false).await.map_err(AttemptError::NoSource)?;
+                host.sources.origin_failed(reason, false).await.map_err(HostError::NoSource)?;
+                host.sources.ready().await;
             }
         }
     }
@@ -85,6 +90,7 @@ async fn connect_from(host: &mut HostAttempt<'_>) -> Result<Driver, DialError> {
     host.local = None;
     host.proof = ServerAuthentication::Clear;
     host.success = None;
+    host.silent_since = Some(monotonic());
     host.observed.connecting();
     host.path.destination_ip = address.ip().to_string();
     host.path.source_ip = from;
@@ -217,7 +223,6 @@ pub(super) async fn prepare_retry(
             host.record_failure(&host.with_host_name(failure));
         }
         AttemptError::DomainPolicy(failure) => return Err(host.ended(failure, true)),
-        AttemptError::NoSource(why) => return Err(HostError::NoSource(why)),
         AttemptError::Interrupted(reason) => {
             host.sources.origin_failed(reason, true).await.map_err(HostError::NoSource)?;
         }
@@ -227,8 +232,8 @@ pub(super) async fn prepare_retry(
         }
         AttemptError::RetryInPlaintext(why) => host.in_clear = Some(why),
         AttemptError::RetryWithHelo => host.skips_ehlo = true,
-        // Retry; resumption is no longer attempted with this host.
-        AttemptError::ResumptionFailed => {}
+        // Retry; the next handshake with this host omits what may have failed.
+        AttemptError::HandshakeAgain => {}
         // Retry with the next mechanism or a new token.
         AttemptError::LoginAgain => {}
     }
@@ -244,9 +249,10 @@ fn is_refused_address(host: &HostAttempt<'_>) -> bool {
 /// Records what a new connection was opened for, and what it may be used for.
 pub(super) fn with_scope(
     mut link: SmtpConnection,
-    host: HostAttempt<'_>,
+    mut host: HostAttempt<'_>,
     purpose: Requirements<'_>,
 ) -> SmtpConnection {
+    host.sources.keep_slots();
     link.scope.preference = purpose.preference;
     link.scope.has_other_hosts = host.has_other_hosts;
     link.scope.is_failover = !purpose.tried.is_empty();

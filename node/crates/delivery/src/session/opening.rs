@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use convoy_base::clock::{Instant, Timestamp};
+use convoy_base::clock::{Instant, Timestamp, monotonic};
+use convoy_dns::happy_eyeballs::ATTEMPT_DELAY;
 use convoy_dns::mx_route::Candidate;
 use convoy_http::oauth::AccessToken;
 use convoy_message::{Class, Outcome, RequireTls, Status};
@@ -129,16 +130,15 @@ pub(crate) struct HostFailed {
 pub(crate) enum AttemptError {
     /// TLS failed, and the policy allows another attempt in plaintext.
     RetryInPlaintext(policy::PlaintextReason),
-    /// TLS session resumption may have caused the failure, so retry with a full handshake.
-    ResumptionFailed,
+    /// A resumed session or the post-quantum key share may have caused the failure, so retry
+    /// without.
+    HandshakeAgain,
     /// EHLO failed, and the mail may be sent without extensions.
     RetryWithHelo,
     /// Authentication may succeed on a new connection, with another mechanism or token.
     LoginAgain,
     /// The tunnel broke, or the source address is leaving or gone. Another origin may work.
     Interrupted(String),
-    /// No usable source address is left.
-    NoSource(NoSource),
     Failed(QueueFailure),
     /// The recipient domain's TLS policy cannot be satisfied.
     DomainPolicy(QueueFailure),
@@ -184,6 +184,8 @@ pub(crate) struct HostAttempt<'a> {
     /// Whether the route has another host that is not known to fail.
     pub(super) has_other_hosts: bool,
     pub(super) login: LoginState,
+    /// When the current connection attempt began, as long as the host has sent nothing.
+    pub(super) silent_since: Option<Instant>,
 }
 
 impl<'a> HostAttempt<'a> {
@@ -214,6 +216,7 @@ impl<'a> HostAttempt<'a> {
             in_clear: None,
             has_other_hosts,
             login: LoginState::default(),
+            silent_since: None,
         }
     }
 
@@ -257,6 +260,14 @@ impl<'a> HostAttempt<'a> {
         }
     }
 
+    /// Records that the host is not silent, if it has sent anything.
+    pub(super) fn note_answer(&mut self, driver: &Driver) {
+        if driver.bytes_in > 0 {
+            self.silent_since = None;
+            self.session.shared.routing.silent_addresses.remove(self.candidate.address);
+        }
+    }
+
     /// Adds the attempt to the TLS statistics.
     pub(super) fn count_tls(&self, is_open: bool) {
         self.session.shared.tls.stats.opened(&self.session.queue.domain, &self.observed, is_open);
@@ -280,6 +291,11 @@ impl<'a> HostAttempt<'a> {
     pub(crate) fn give_up(&mut self, failed: &HostFailed) -> SocketAddr {
         self.record_failure(&failed.failure);
         self.sources.release_slots();
+        // This includes a host that accepts and never greets, and one that a proxy cannot reach.
+        let now = monotonic();
+        if self.silent_since.is_some_and(|since| since + ATTEMPT_DELAY <= now) {
+            self.session.shared.routing.silent_addresses.insert(self.candidate.address, now);
+        }
         self.candidate.address
     }
 

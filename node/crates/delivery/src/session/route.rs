@@ -2,11 +2,12 @@
 //! a source address that is within its limits. If none works, it decides how the attempt failed.
 
 mod late_hosts;
+mod rivals;
 
+use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
-use std::vec::IntoIter;
 
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_config::model::reply_table::Echoes;
@@ -47,13 +48,13 @@ pub(super) struct Route<'a> {
     sources: &'a [SourceHost],
     /// The round-robin counter that selects the source address, and the preferred address.
     rotation: (usize, Option<IpAddr>),
-    candidates: IntoIter<Candidate>,
+    candidates: VecDeque<Candidate>,
+    /// The candidates that a limit has refused. They may still join a race.
+    throttled: Vec<Candidate>,
     late: LateHosts<'a>,
     /// The number of hosts that are not skipped, before `mx-connection-attempts` applies.
     usable: usize,
     tried: TriedHosts,
-    /// The MX preference of the current host, if that host has its own limits.
-    limited: Option<u16>,
     /// Whether the destination's charge for a connection is still unused.
     is_counted: bool,
     /// Whether a reply pattern has ended the attempt.
@@ -93,11 +94,11 @@ pub(super) async fn plan<'a>(
         require: purpose.require,
         sources,
         rotation: (session.shared.routing.next_rotation(&session.queue.vmta), preferred),
-        candidates: candidates.into_iter(),
+        candidates: candidates.into(),
+        throttled: Vec::new(),
         late,
         usable,
         tried,
-        limited: None,
         is_counted: purpose.is_counted,
         is_stopped: false,
     })
@@ -107,7 +108,7 @@ impl<'a> Route<'a> {
     /// The next host that the TLS policy allows, or `None` if no further host is to be tried.
     pub(super) async fn next_hop(&mut self) -> Option<NextHop<'a>> {
         let session = self.session;
-        while !self.is_stopped && !self.tried.awaits_address {
+        while !self.is_over() {
             let may_wait = self.tried.held_until().is_none();
             let candidate = self.late.next(&mut self.candidates, may_wait).await?;
             if self.tried.is_full_before(&candidate) {
@@ -123,10 +124,20 @@ impl<'a> Route<'a> {
         None
     }
 
-    fn hop(&self, candidate: Candidate, tls_policy: HostTlsPolicy) -> NextHop<'a> {
-        let has_other_hosts = self.usable > self.tried.hosts.len() + 1
+    /// Whether the attempt must end, even if there are untried hosts.
+    pub(super) const fn is_over(&self) -> bool {
+        self.is_stopped || self.tried.awaits_address
+    }
+
+    /// Whether there is a host besides the current one that is not known to fail.
+    pub(super) fn has_other_hosts(&self) -> bool {
+        self.usable > self.tried.hosts.len() + 1
             || self.late.is_partial
-            || self.candidates.len() > 0;
+            || !self.candidates.is_empty()
+    }
+
+    fn hop(&self, candidate: Candidate, tls_policy: HostTlsPolicy) -> NextHop<'a> {
+        let has_other_hosts = self.has_other_hosts();
         let origins =
             source_ip::origins(self.session, self.sources, candidate.address, self.rotation);
         NextHop { candidate, tls_policy, origins, has_other_hosts }
@@ -139,7 +150,6 @@ impl<'a> Route<'a> {
         let Self { session, transcript, sources, is_counted, .. } = *self;
         let of_host =
             RemoteHostLimits::new(&session.config, &candidate.host, candidate.address.ip());
-        self.limited = of_host.any().then_some(candidate.preference);
         let to = (candidate.address, of_host);
         match SourceSelector::of(session, sources, to, origins, is_counted).await {
             Ok(choice) => {
@@ -154,18 +164,26 @@ impl<'a> Route<'a> {
                 ))
             }
             Err(why) => {
-                self.tried.no_source_error(session, transcript, self.limited, why);
+                self.no_source(&candidate, why);
                 None
             }
         }
     }
 
-    /// Records that no session could be opened with the current host.
+    fn no_source(&mut self, candidate: &Candidate, why: NoSource) {
+        if matches!(why, NoSource::Throttled(_)) {
+            self.throttled.push(candidate.clone());
+        }
+        let Candidate { host, address, preference, .. } = candidate;
+        let of_host = RemoteHostLimits::new(&self.session.config, host, address.ip());
+        let limited = of_host.any().then_some(*preference);
+        self.tried.no_source_error(self.session, self.transcript, limited, why);
+    }
+
+    /// Records that no session could be opened with a host.
     pub(super) fn host_failed(&mut self, host: &mut HostAttempt<'_>, error: HostError) {
         match error {
-            HostError::NoSource(why) => {
-                self.tried.no_source_error(self.session, self.transcript, self.limited, why);
-            }
+            HostError::NoSource(why) => self.no_source(&host.candidate, why),
             HostError::Failed(failed) => {
                 let address = host.give_up(&failed);
                 self.is_stopped = self.tried.failed(address, failed);
@@ -286,6 +304,7 @@ fn narrow(
         skipped.is_none() && !purpose.tried.contains(&candidate.address)
     });
     let usable = candidates.len();
+    put_silent_last(session, candidates);
     if let Some(Preference { source, avoided, .. }) = purpose.preference {
         candidates.sort_by_key(|Candidate { address, preference, .. }| {
             let is_other_family = source.is_some_and(|from| from.is_ipv4() != address.is_ipv4());
@@ -299,6 +318,18 @@ fn narrow(
     let some_left = purpose.require == RequireTls::Required && candidates.len() < planned;
     let some_skipped = usable < planned || some_left;
     (TriedHosts { some_skipped, refusal, ..TriedHosts::default() }, usable)
+}
+
+/// Puts the addresses that have recently not answered last among those of their preference. A retry
+/// that continues with the hosts that were left out keeps the order on which that relies.
+fn put_silent_last(session: &SessionContext, candidates: &mut [Candidate]) {
+    let most = session.settings.mx_connection_attempts.and_then(|most| usize::try_from(most).ok());
+    if session.failures > 0 && most.is_some_and(|most| candidates.len() > most) {
+        return;
+    }
+    for equals in candidates.chunk_by_mut(|one, next| one.preference == next.preference) {
+        session.shared.routing.silent_addresses.put_last(equals, |one| one.address, monotonic());
+    }
 }
 
 /// Drops addresses to which the system has no route (often IPv6), provided that others remain.

@@ -43,7 +43,7 @@ enum Counted {
     /// The destination has charged the connection. If source addresses have their own limits, it
     /// has left `max-connect-rate` to be charged once an address is available.
     ByDestination,
-    /// It was charged for an earlier origin that failed to connect.
+    /// It has been charged, for example for an earlier origin that failed to connect.
     Already,
 }
 
@@ -58,7 +58,7 @@ struct Admitted<'a> {
     counted: bool,
 }
 
-/// Selects the source address for connections to one host.
+/// Selects the source address for connections to one host. Dropping it releases its slots.
 pub(crate) struct SourceSelector<'a> {
     session: &'a SessionContext,
     sources: &'a [SourceHost],
@@ -85,6 +85,29 @@ impl<'a> SourceSelector<'a> {
         let now = admit_first(session, &left, (to, &of_host), counted).await;
         let now = now.map_err(NoSource::Throttled)?;
         Ok(Self { session, sources, to, of_host, remaining: left, failed: 0, current: now })
+    }
+
+    /// Like [`Self::of`], for an attempt that races another one. It never waits, and has no effect
+    /// on the queue if it finds no source address.
+    pub(crate) async fn of_rival(
+        session: &'a SessionContext,
+        sources: &'a [SourceHost],
+        (to, of_host): (SocketAddr, RemoteHostLimits),
+        (rotation, preferred): (usize, Option<IpAddr>),
+    ) -> Option<Self> {
+        let (routing, limits) = (&session.shared.routing, &session.shared.limits);
+        let egress = routing.egress.as_ref();
+        let mut remaining =
+            origin::candidates(sources, to.ip(), egress, &routing.proxies, rotation).ok()?;
+        remaining.retain(|origin| !origin.is_moving && is_enabled(session, origin, to));
+        if remaining.is_empty() {
+            return None;
+        }
+        prefer(&mut remaining, preferred);
+        limits.spend(&session.connects, 1, monotonic()).ok()?;
+        let admitted = admit_now(session, &remaining, (to, &of_host), Counted::Already).await;
+        let current = admitted.inspect_err(|_| limits.refund(&session.connects, 1)).ok()?;
+        Some(Self { session, sources, to, of_host, remaining, failed: 0, current })
     }
 
     pub(crate) const fn origin(&self) -> Origin<'a> {
@@ -176,6 +199,17 @@ impl<'a> SourceSelector<'a> {
         let places = std::mem::take(&mut self.current.slot_limits);
         self.session.shared.limits.release_slots(&self.session.permit, &places);
     }
+
+    /// Leaves the slots to the connection that has been opened.
+    pub(crate) fn keep_slots(&mut self) {
+        self.current.slot_limits.clear();
+    }
+}
+
+impl Drop for SourceSelector<'_> {
+    fn drop(&mut self) {
+        self.release_slots();
+    }
 }
 
 /// The available origins for a connection to `to`, in round-robin order. The `preferred` address
@@ -191,9 +225,7 @@ pub(crate) fn origins<'a>(
     let all =
         origin::candidates(sources, to.ip(), routing.egress.as_ref(), &routing.proxies, rotation);
     let mut left = enabled(session, all.map_err(NoSource::Unavailable)?, to)?;
-    if let Some(position) = preferred.and_then(|address| origin::position(&left, address)) {
-        left.make_contiguous()[..=position].rotate_right(1);
-    }
+    prefer(&mut left, preferred);
     if let Some(source) = left.front().filter(|first| first.is_moving).and_then(Origin::address)
         && (left.iter().all(|origin| origin.is_moving) || should_wait(session))
     {
@@ -202,6 +234,13 @@ pub(crate) fn origins<'a>(
     }
     left.retain(|origin| !origin.is_moving);
     Ok(left)
+}
+
+/// Moves the origin that has the `preferred` address to the front.
+fn prefer(origins: &mut VecDeque<Origin<'_>>, preferred: Option<IpAddr>) {
+    if let Some(position) = preferred.and_then(|address| origin::position(origins, address)) {
+        origins.make_contiguous()[..=position].rotate_right(1);
+    }
 }
 
 /// Whether a connection waits for a floating address although another address could be used.
@@ -227,6 +266,12 @@ pub(crate) fn is_usable(session: &SessionContext, address: IpAddr) -> bool {
         && !session.shared.backoff.is_disabled(&session.queue, address)
 }
 
+/// Whether the queue may use the address from which `origin` would connect to `to`.
+fn is_enabled(session: &SessionContext, origin: &Origin<'_>, to: SocketAddr) -> bool {
+    let address = origin.address().or_else(|| default_source(to));
+    address.is_none_or(|source| !session.shared.backoff.is_disabled(&session.queue, source))
+}
+
 /// Removes the addresses that are disabled for the queue.
 fn enabled<'a>(
     session: &SessionContext,
@@ -237,8 +282,7 @@ fn enabled<'a>(
     if !modes.has_disabled_sources() {
         return Ok(origins);
     }
-    let address = |origin: &Origin<'_>| origin.address().or_else(|| default_source(to));
-    origins.retain(|o| address(o).is_none_or(|source| !modes.is_disabled(&session.queue, source)));
+    origins.retain(|origin| is_enabled(session, origin, to));
     if origins.is_empty() {
         let reason = format!("All SMTP sources for queue {} are now disabled.", session.queue);
         modes.on_trigger(&session.queue, &session.settings, ModeTrigger::NoSource, &reason);
@@ -261,10 +305,8 @@ async fn admit_first<'a>(
     let (limits, permit) = (&session.shared.limits, &session.permit);
     let reclaimed = Box::pin(limits.reclaim(permit)).await.ok_or(again)?;
     let admitted = admit_now(session, origins, to, counted).await;
-    let uses = |it: &Admitted<'_>| it.slot_limits.iter().any(|bound| bound.key == reclaimed.key);
-    if !admitted.as_ref().is_ok_and(uses) {
-        limits.release_slots(permit, &[reclaimed]);
-    }
+    // An origin that needs the slot shares it by now, and keeps it.
+    limits.release_slots(permit, &[reclaimed]);
     admitted
 }
 

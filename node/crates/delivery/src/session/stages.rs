@@ -13,10 +13,11 @@ use super::outgoing::{MessageSource, PreparedMessage};
 use super::record::pending::PendingCommits;
 use super::record::{self, EndedTransaction};
 use super::send::failover::{Alternative, Failover};
-use super::{connect, route, secure, send};
+use super::{connect, race, route, secure, send};
 use crate::messages::Batch;
 use crate::observe::trace::Transcript;
 use crate::smtp_connection::SmtpConnection;
+use crate::smtp_connection::driver::Driver;
 
 /// Tries the queue's hosts in order. Returns the open connection and the hosts that failed before
 /// it.
@@ -44,8 +45,12 @@ async fn try_hosts(
         if let Some(link) = Box::pin(connect::reuse(session, purpose, &hop, transcript)).await {
             return Ok((*link, route.take_failed_hosts()));
         }
-        let Some(mut host) = route.select_source(hop).await else { continue };
-        let opened = try_host(&mut host).await;
+        let Some(first) = route.select_source(hop).await else { continue };
+        // Stage 2: connect, to this address or to an equally preferred one that answers sooner.
+        let Some((mut host, driver)) = Box::pin(race::run(&mut route, first)).await else {
+            continue;
+        };
+        let opened = Box::pin(try_host(&mut host, driver)).await;
         host.count_tls(opened.is_ok());
         match opened {
             Ok(link) => {
@@ -57,30 +62,39 @@ async fn try_hosts(
     Err(route.give_up().await)
 }
 
-/// Opens a session with one host. That may take several connections, as when TLS fails and the
-/// policy allows plaintext.
-async fn try_host(host: &mut HostAttempt<'_>) -> Result<SmtpConnection, HostError> {
-    let link = loop {
-        let error = match try_connection(host).await {
-            Ok(link) => break link,
+/// Opens a session with a host that has accepted a connection. That may take further connections,
+/// as when TLS fails and the policy allows plaintext.
+async fn try_host(
+    host: &mut HostAttempt<'_>,
+    mut driver: Driver,
+) -> Result<SmtpConnection, HostError> {
+    let extensions = loop {
+        let error = match negotiate(host, &mut driver).await {
+            Ok(extensions) => break extensions,
             Err(error) => error,
         };
+        drop(driver);
         connect::prepare_retry(host, error).await?;
+        connect::prepare(host).await?;
+        driver = connect::open(host).await?;
     };
+    let link = host.link(driver, extensions);
     secure::accept(host, link).await
 }
 
-async fn try_connection(host: &mut HostAttempt<'_>) -> Result<SmtpConnection, AttemptError> {
-    // Stage 2: connect.
-    let mut driver = connect::open(host).await?;
-    // Stage 3: secure.
+/// Stage 3: secure.
+async fn negotiate(
+    host: &mut HostAttempt<'_>,
+    driver: &mut Driver,
+) -> Result<Vec<String>, AttemptError> {
     let leaving = connect::leaving(host);
-    let extensions = tokio::select! {
+    let negotiated = tokio::select! {
         biased;
-        negotiated = secure::negotiate(host, &mut driver) => negotiated?,
-        error = leaving => return Err(error),
+        negotiated = secure::negotiate(host, driver) => negotiated,
+        error = leaving => Err(error),
     };
-    Ok(host.link(driver, extensions))
+    host.note_answer(driver);
+    negotiated
 }
 
 /// Finishes a transaction that has begun, and commits its result. On success the commit may still

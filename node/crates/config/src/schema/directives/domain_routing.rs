@@ -77,7 +77,11 @@ pub(super) const TIMEOUTS: &[Directive] = &[
     Directive::new("connect-timeout", DOMAIN, TIME)
         .default("2m")
         .example("connect-timeout 30s")
-        .doc("How long to wait for a TCP connection to one address before the next one is tried."),
+        .doc(
+            "How long to wait for a TCP connection to one address. After 250 ms, the next address \
+             of the same MX preference is tried as well. A less preferred host is tried only when \
+             all of them have failed.",
+        ),
     Directive::new("smtp-greeting-timeout", DOMAIN, TIME)
         .default("5m")
         .example("smtp-greeting-timeout 1m")
@@ -121,9 +125,9 @@ pub(super) const PROTOCOL: &[Directive] = &[
         .example("convert-to-7bit yes")
         .doc(
             "If the server does not offer 8BITMIME, encode the 8-bit parts of a message as \
-             quoted-printable or base64, down to 32 levels of nesting. Header fields are not \
-             converted. Convoy signs the converted message, but signatures that the message \
-             already had become invalid.",
+             quoted-printable or base64, down to 32 levels of nesting. Header fields and signed or \
+             encrypted multiparts are not converted. Convoy signs the converted message, but DKIM \
+             signatures that the message already had become invalid.",
         ),
     Directive::new("ignore-chunking", DOMAIN, BOOLEAN)
         .default("yes")

@@ -1,8 +1,9 @@
 //! Hosts whose addresses were not yet known when an attempt began. An attempt starts as soon as the
-//! most preferred host has an address, and waits for slower lookups only if the known hosts fail.
+//! most preferred host has an address, and waits for slower lookups only if the known hosts fail
+//! or do not answer.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::vec::IntoIter;
 
 use convoy_config::settings::SourceHost;
 use convoy_dns::mx_route::{Candidate, Route, Wait};
@@ -24,7 +25,7 @@ pub(super) struct LateHosts<'a> {
     /// Whether a late host was left out because it is being skipped.
     some_skipped: bool,
     /// How many more addresses `mx-connection-attempts` allows in this attempt.
-    left: usize,
+    pub(super) left: usize,
 }
 
 impl<'a> LateHosts<'a> {
@@ -57,29 +58,38 @@ impl<'a> LateHosts<'a> {
     /// unfinished lookups and refills it.
     pub(super) async fn next(
         &mut self,
-        planned: &mut IntoIter<Candidate>,
+        planned: &mut VecDeque<Candidate>,
         may_wait: bool,
     ) -> Option<Candidate> {
         self.left = self.left.checked_sub(1)?;
-        while planned.as_slice().is_empty() && self.is_partial && may_wait {
-            let route = self.route(Wait::ForFirstExcept(&self.known)).await.ok()?;
-            let mut added = self.take(route);
-            self.is_partial &= !added.is_empty();
-            if let Some(domain) = self.purpose.domain {
-                attach_domain_policy(self.session, domain, &mut added).await;
-            }
-            for Candidate { host, address, preference, .. } in &added {
-                let text = format!("resolved {}: {preference} {host} {address}", self.domain());
-                self.transcript.write(LineKind::Resolution, &text);
-            }
-            let skipped = &self.session.skipped;
-            let resolved = added.len();
-            added.retain(|one| skipped.iter().all(|(address, _)| *address != one.address));
-            added.retain(|one| !self.purpose.tried.contains(&one.address));
-            self.some_skipped |= added.len() < resolved;
-            *planned = added.into_iter();
+        while planned.is_empty() && may_wait {
+            planned.extend(self.more().await?);
         }
-        planned.next()
+        planned.pop_front()
+    }
+
+    /// Waits for the next unfinished lookup, and returns the candidates that it adds. Returns
+    /// `None` if there is none, or if the route no longer resolves. This method is cancel safe.
+    pub(super) async fn more(&mut self) -> Option<Vec<Candidate>> {
+        if !self.is_partial {
+            return None;
+        }
+        let mut route = self.route(Wait::ForFirstExcept(&self.known)).await.ok()?;
+        if let Some(domain) = self.purpose.domain {
+            attach_domain_policy(self.session, domain, &mut route.candidates).await;
+        }
+        let mut added = self.take(route);
+        self.is_partial &= !added.is_empty();
+        for Candidate { host, address, preference, .. } in &added {
+            let text = format!("resolved {}: {preference} {host} {address}", self.domain());
+            self.transcript.write(LineKind::Resolution, &text);
+        }
+        let skipped = &self.session.skipped;
+        let resolved = added.len();
+        added.retain(|one| skipped.iter().all(|(address, _)| *address != one.address));
+        added.retain(|one| !self.purpose.tried.contains(&one.address));
+        self.some_skipped |= added.len() < resolved;
+        Some(added)
     }
 
     /// Whether the route may have hosts that were not handed out, and that may accept mail later.

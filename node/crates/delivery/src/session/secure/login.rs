@@ -10,6 +10,7 @@ use convoy_smtp::client::{AuthReport, BearerToken, Client, Failure};
 use convoy_tls::policy::AppliedPolicy;
 
 use crate::observe::trace::LineKind;
+use crate::outcome::classify::QueueFailure;
 use crate::session::opening::{AttemptError, HostAttempt, LoginState, deferred};
 
 /// "Other or undefined security status" (RFC 3463 3.8).
@@ -23,7 +24,7 @@ fn failed(status: Status, reason: impl Into<String>) -> AttemptError {
 
 /// Gets a token if the queue uses OAuth. This precedes the connection, so that the server does not
 /// wait for the token endpoint.
-pub(crate) async fn get_token(host: &mut HostAttempt<'_>) -> Result<(), AttemptError> {
+pub(crate) async fn get_token(host: &mut HostAttempt<'_>) -> Result<(), QueueFailure> {
     host.login.token = host.token_instead_of(None).await?;
     Ok(())
 }
@@ -32,16 +33,16 @@ impl HostAttempt<'_> {
     async fn token_instead_of(
         &self,
         rejected: Option<&Arc<AccessToken>>,
-    ) -> Result<Option<Arc<AccessToken>>, AttemptError> {
+    ) -> Result<Option<Arc<AccessToken>>, QueueFailure> {
         let Some(oauth) = &self.session.settings.oauth else { return Ok(None) };
         let is_plaintext = self.tls_policy.situation.rule().applied == AppliedPolicy::None;
         let tls = is_plaintext.then_some("TLS, but use-starttls is no");
         if let Some(missing) = oauth.missing_directive().or(tls) {
-            return Err(failed(CANNOT_AUTHENTICATE, format!("OAuth needs {missing}")));
+            return Err(deferred(CANNOT_AUTHENTICATE, format!("OAuth needs {missing}")));
         }
         let tokens = &self.session.shared.routing.tokens;
         let token = Box::pin(tokens.get(oauth, &self.session.config.server, rejected)).await;
-        token.map(Some).map_err(|reason| failed(CANNOT_AUTHENTICATE, reason))
+        token.map(Some).map_err(|reason| deferred(CANNOT_AUTHENTICATE, reason))
     }
 
     /// Tells the client of a new connection how to authenticate.
@@ -85,7 +86,7 @@ impl HostAttempt<'_> {
                     return Some(self.reconnect(&format!("{reason}, trying a new token")));
                 }
                 Ok(_) => {}
-                Err(error) => return Some(error),
+                Err(failure) => return Some(AttemptError::Failed(failure)),
             }
         }
         Some(failed(TOKEN_REJECTED, reason))

@@ -1,0 +1,66 @@
+//! The part of a route that supplies a race with further addresses. Selecting a rival records no
+//! failure: one that cannot be used now keeps its turn. All methods are cancel safe.
+
+use convoy_dns::mx_route::Candidate;
+
+use super::Route;
+use crate::queue_limits::RemoteHostLimits;
+use crate::session::opening::HostAttempt;
+use crate::session::secure::tls_skip::check_policy;
+use crate::session::source_ip::SourceSelector;
+use crate::tls::policy_lookup::HostTlsPolicy;
+
+impl<'a> Route<'a> {
+    /// The untried addresses with the same preference as the `unanswered` ones, including those
+    /// that a limit has refused earlier.
+    pub(crate) fn rivals(&mut self, unanswered: &[Candidate]) -> Vec<Candidate> {
+        let is_rival = |one: &Candidate| {
+            unanswered.iter().all(|it| it.preference == one.preference && it.address != one.address)
+        };
+        for candidate in std::mem::take(&mut self.throttled).into_iter().filter(is_rival) {
+            self.put_back(candidate);
+        }
+        let may_try = self.late.left > 0;
+        self.candidates.iter().filter(|one| may_try && is_rival(one)).cloned().collect()
+    }
+
+    /// Begins an attempt at one of [`Self::rivals`], if its TLS policy and the limits allow it now.
+    pub(crate) async fn admit_rival(&mut self, candidate: Candidate) -> Option<HostAttempt<'a>> {
+        let Self { session, transcript, sources, rotation, require, .. } = *self;
+        let tls_policy = HostTlsPolicy::look_up(session.policy_lookup(require), &candidate).await;
+        tls_policy.situation.admits().ok()?;
+        let to = candidate.address;
+        let of_host = RemoteHostLimits::new(&session.config, &candidate.host, to.ip());
+        let choice = SourceSelector::of_rival(session, sources, (to, of_host), rotation).await?;
+        // The policy admits the host, so this only writes the transcript.
+        check_policy(&tls_policy, session, &candidate, transcript);
+        self.candidates.retain(|other| *other != candidate);
+        self.late.left = self.late.left.saturating_sub(1);
+        Some(HostAttempt::new(session, candidate, choice, transcript, tls_policy, true))
+    }
+
+    /// Waits until a slow lookup ends, and adds its addresses. Never resolves if there is none.
+    pub(crate) async fn add_late_hosts(&mut self) {
+        let Some(added) = self.late.more().await else { return std::future::pending().await };
+        for candidate in added {
+            self.insert(candidate);
+        }
+    }
+
+    /// Closes an idle connection of another queue that keeps a rival waiting, if there is one.
+    pub(crate) async fn make_room(&self) -> bool {
+        self.session.shared.limits.make_room(&self.session.permit).await
+    }
+
+    /// Returns a candidate that has been handed out, but has not had its full attempt.
+    pub(crate) fn put_back(&mut self, candidate: Candidate) {
+        self.late.left = self.late.left.saturating_add(1);
+        self.insert(candidate);
+    }
+
+    /// Inserts a candidate after the others of its preference.
+    fn insert(&mut self, candidate: Candidate) {
+        let later = self.candidates.iter().position(|one| one.preference > candidate.preference);
+        self.candidates.insert(later.unwrap_or(self.candidates.len()), candidate);
+    }
+}
