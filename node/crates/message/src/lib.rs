@@ -8,6 +8,7 @@ pub mod address;
 pub mod annotation;
 pub mod attempt_stats;
 pub mod dsn;
+pub mod encoded_words;
 pub mod envelope;
 pub mod esmtp_params;
 pub mod from_field;

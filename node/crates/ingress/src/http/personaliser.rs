@@ -171,11 +171,16 @@ impl Personaliser {
 
     /// The address in a recipient's `From` field, if it depends on the recipient.
     pub(super) fn author(&self, number: usize) -> Result<Option<String>, ApiError> {
+        self.author_for(&self.recipients[number])
+    }
+
+    fn author_for(&self, recipient: &RecipientData) -> Result<Option<String>, ApiError> {
         let Layout::Fields(content, names) = &self.content.layout else { return Ok(None) };
         let (Some(_), Some(Some(name))) = (&content.from, names.first()) else { return Ok(None) };
-        let (templates, recipient) = (&self.content.templates, &self.recipients[number]);
+        let templates = &self.content.templates;
+        let path = recipient.return_path.as_deref().filter(|path| !path.contains("{{"));
         let mut allowance = templates.allowance(self.rules.max_bytes);
-        let text = templates.render(name, &self.data(recipient), &mut allowance)?;
+        let text = templates.render(name, &self.data(recipient, path), &mut allowance)?;
         Ok(Some(Mailbox::parse(&text).email))
     }
 
@@ -192,7 +197,12 @@ impl Personaliser {
     fn build(&self, recipient: &RecipientData) -> Result<MessageData, ApiError> {
         let mut allowance = self.content.templates.allowance(self.rules.max_bytes);
         let mut text = self.metadata_field(recipient)?;
-        text.append(&mut self.render(&self.data(recipient), &mut allowance)?);
+        // The default return path is the sender's address, which can be a template.
+        let path = recipient.return_path.as_deref();
+        let has_tags = path.is_some_and(|path| path.contains("{{"));
+        let author = if has_tags { self.author_for(recipient)? } else { None };
+        let data = self.data(recipient, author.as_deref().or(path));
+        text.append(&mut self.render(&data, &mut allowance)?);
         allowance.pay_for(text.len())?;
         let is_built = matches!(self.content.layout, Layout::Fields(..));
         let message = MessageData { body: normalize_lines(&text), is_built };
@@ -224,15 +234,15 @@ impl Personaliser {
     }
 
     /// The objects in which a recipient's variables are looked up, in order of precedence.
-    fn data(&self, recipient: &RecipientData) -> Value {
-        let RecipientData { address, return_path, substitution_data, metadata, .. } = recipient;
+    fn data(&self, recipient: &RecipientData, return_path: Option<&str>) -> Value {
+        let RecipientData { address, substitution_data, metadata, .. } = recipient;
         let email = address.email.as_str();
         let reserved = context! {
             address => context! { email => email, name => address.name.as_deref() },
             email => email,
             email_id => email,
-            env_from => return_path.as_deref(),
-            return_path => return_path.as_deref(),
+            env_from => return_path,
+            return_path => return_path,
         };
         let own = [substitution_data, metadata].map(|data| value(data.as_ref()));
         own.into_iter().chain(self.common.clone()).chain([reserved]).collect::<Vec<_>>().into()

@@ -4,9 +4,13 @@
 //! client: literal text, names and strings are items of a list of constants, so a client can reach
 //! only the functions in `functions`.
 
+mod address_list;
+mod escape;
 mod expression;
 mod functions;
 mod memory;
+mod pieces;
+mod position;
 mod translate;
 
 use std::io;
@@ -35,15 +39,17 @@ const RENDERED_COPIES: u64 = 3;
 pub(super) enum TextKind {
     Plain,
     Html,
+    /// AMP HTML, which can contain templates for the mail client.
+    Amp,
     /// The value of a header field.
     Field,
     /// The value of a header field that lists addresses.
     Addresses,
 }
 
-/// The name of a compiled template.
+/// The name of a compiled template, and what it produces.
 #[derive(Debug)]
-pub(super) struct TemplateName(String);
+pub(super) struct TemplateName(String, TextKind);
 
 /// The compiled templates of a request.
 #[derive(Debug)]
@@ -123,13 +129,14 @@ impl Templates {
         }
         let wrong = |why: String| ApiError::template(format!("{what}: {why}"));
         let source = translate::to_jinja(text, kind, &mut self.constants).map_err(wrong)?;
+        let Some(source) = source else { return Ok(None) };
         self.reserve(COMPILING_BYTES * source.len() as u64)?;
         self.source_bytes += source.len() as u64;
         self.compiled += 1;
         let name = self.compiled.to_string();
         let added = self.environment.add_template_owned(name.clone(), source);
         added.map_err(|error| wrong(error.detail().unwrap_or("invalid template").to_owned()))?;
-        Ok(Some(TemplateName(name)))
+        Ok(Some(TemplateName(name, kind)))
     }
 
     /// Whether no text had a tag.
@@ -164,7 +171,9 @@ impl Templates {
         let levels = levels.map_err(|error| refusal.unwrap_or_else(|| render_error(error)))?;
         let (spent, _) = levels.unwrap_or_default();
         allowance.spend(spent)?;
-        String::from_utf8(text).map_err(|error| ApiError::template(error.to_string()))
+        let text =
+            String::from_utf8(text).map_err(|error| ApiError::template(error.to_string()))?;
+        Ok(if name.1 == TextKind::Addresses { address_list::join(&text) } else { text })
     }
 }
 

@@ -1,10 +1,13 @@
 //! Substitution in a complete message (`content.email_rfc822`): in its header fields, and in its
-//! plain text and HTML parts. All other bytes stay as they are.
+//! plain text, HTML and AMP parts. All other bytes, and signed parts, stay as they are.
 
 use std::ops::Range;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use convoy_message::encoded_words;
+use convoy_message::headers::Headers;
+use convoy_smtp::server::HEADROOM_BYTES;
 use mail_builder::mime::MimePart;
 use mail_parser::{Header, HeaderName, MessageParser, MessagePart, MimeHeaders as _, PartType};
 use memchr::{memchr_iter, memmem};
@@ -13,6 +16,7 @@ use super::mime_builder::{self, ENCODED_LINE_BYTES};
 use super::response::ApiError;
 use super::stable_lines::personal_part;
 use super::template::{TemplateName, Templates, TextKind};
+use super::transmission::normalize_lines;
 
 const WHAT: &str = "content.email_rfc822";
 /// Limits on the structure of a message, which are checked before it is parsed.
@@ -22,26 +26,28 @@ const MAX_FIELDS: usize = 4_000_000;
 /// The memory of a parsed header field or MIME parameter.
 const FIELD_BYTES: u64 = 96;
 
-/// A message, and the changes that make a recipient's copy of it.
+/// A message, and the changes that make a recipient's copy of it. A `T` yields a new text.
 #[derive(Debug)]
-pub(super) struct WholeTemplate {
+pub(super) struct WholeTemplate<T = TemplateName> {
     text: Vec<u8>,
     /// Ranges of `text` in ascending order, and what replaces each.
-    edits: Vec<(Range<usize>, Edit)>,
+    edits: Edits<T>,
     boundaries: Vec<String>,
 }
 
+type Edits<T> = Vec<(Range<usize>, Edit<T>)>;
+
 #[derive(Debug)]
-enum Edit {
+enum Edit<T> {
     Remove,
     Field {
         name: String,
-        value: TemplateName,
+        value: T,
     },
     /// The fields that describe a part's content, the blank line and the content.
     Part {
         media_type: &'static str,
-        content: TemplateName,
+        content: T,
         adds_version: bool,
     },
 }
@@ -53,36 +59,66 @@ impl WholeTemplate {
         in_bodies: bool,
         templates: &mut Templates,
     ) -> Result<Self, ApiError> {
-        let lower = text.to_ascii_lowercase();
-        let count = |word: &str| memmem::find_iter(&lower, word).count();
-        if count("content-type") > MAX_CONTENT_TYPES || count("\n--") > MAX_DASHED_LINES {
-            return Err(ApiError::template(format!(
-                "{WHAT} has more than {MAX_CONTENT_TYPES} Content-Type fields or \
-                 {MAX_DASHED_LINES} boundary lines"
-            )));
+        templates.reserve(parsing_bytes(&text)?)?;
+        let parts = parser().parse(&text).map(|message| message.parts).unwrap_or_default();
+        let mut edits = Vec::new();
+        for header in parts.first().into_iter().flat_map(|root| &root.headers) {
+            edits.extend(field_edit(&text, header, templates)?);
         }
-        drop(lower);
-        templates.reserve(FIELD_BYTES * count_fields(&text)? as u64)?;
-        let parts = parser().parse(&text).map(|message| message.parts);
-        let (mut edits, mut boundaries) = (Vec::new(), Vec::new());
-        for (number, part) in parts.unwrap_or_default().iter().enumerate() {
-            let boundary = part.content_type().and_then(|kind| kind.attribute("boundary"));
-            boundaries.extend(boundary.map(str::to_owned));
-            for header in part.headers.iter().filter(|_| number == 0) {
-                edits.extend(field_edit(&text, header, templates)?);
+        for part in text_parts(&parts).into_iter().filter(|_| in_bodies) {
+            let what = format!("{WHAT}, {}", part.media_type);
+            if part.is_garbled() && part.source.contains("{{") {
+                return Err(unknown_charset(&what));
             }
-            if in_bodies {
-                edits.extend(part_edits(&text, part, number == 0, templates)?);
+            if let Some(content) = templates.compile(&what, part.source, part.kind)? {
+                edits.extend(part.edits(content, text.len()));
             }
         }
+        let boundaries = boundaries(&parts);
+        drop(parts);
+        Ok(Self::new(text, edits, boundaries))
+    }
+}
+
+/// Returns a message with the new texts that `change` returns for its parts, or `None` if there are
+/// none. A message that its sender has signed, or that exceeds the limits, is not changed either.
+pub(super) fn with_texts(
+    message: &str,
+    memory: &mut Templates,
+    change: impl Fn(&str, TextKind) -> Option<String>,
+) -> Result<Option<String>, ApiError> {
+    let text = normalize_lines(message.as_bytes())[HEADROOM_BYTES..].to_vec();
+    let Ok(bytes) = parsing_bytes(&text) else { return Ok(None) };
+    memory.reserve(bytes)?;
+    if Headers::first(&text, "dkim-signature").is_some() {
+        return Ok(None);
+    }
+    let parts = parser().parse(&text).map(|message| message.parts).unwrap_or_default();
+    let mut edits = Vec::new();
+    for part in text_parts(&parts).into_iter().filter(|part| !part.is_garbled()) {
+        if let Some(content) = change(part.source, part.kind) {
+            edits.extend(part.edits(content, text.len()));
+        }
+    }
+    if edits.is_empty() {
+        return Ok(None);
+    }
+    let boundaries = boundaries(&parts);
+    drop(parts);
+    let copy = WholeTemplate::new(text, edits, boundaries).build(|content| Ok(content.clone()))?;
+    Ok(String::from_utf8(copy).ok())
+}
+
+impl<T> WholeTemplate<T> {
+    fn new(text: Vec<u8>, mut edits: Edits<T>, boundaries: Vec<String>) -> Self {
         edits.sort_by_key(|(range, _)| range.start);
-        Ok(Self { text, edits, boundaries })
+        Self { text, edits, boundaries }
     }
 
     /// Builds a copy with the texts that `render` returns.
     pub(super) fn build(
         &self,
-        mut render: impl FnMut(&TemplateName) -> Result<String, ApiError>,
+        mut render: impl FnMut(&T) -> Result<String, ApiError>,
     ) -> Result<Vec<u8>, ApiError> {
         let (mut copy, mut at) = (Vec::with_capacity(self.text.len()), 0);
         for (range, edit) in &self.edits {
@@ -124,8 +160,16 @@ impl WholeTemplate {
     }
 }
 
-/// An upper bound for the header fields and MIME parameters of all parts.
-fn count_fields(text: &[u8]) -> Result<usize, ApiError> {
+/// Checks the limits on the structure, and returns the most memory that the parsed fields can take.
+fn parsing_bytes(text: &[u8]) -> Result<u64, ApiError> {
+    let lower = text.to_ascii_lowercase();
+    let count = |word: &str| memmem::find_iter(&lower, word).count();
+    if count("content-type") > MAX_CONTENT_TYPES || count("\n--") > MAX_DASHED_LINES {
+        return Err(ApiError::template(format!(
+            "{WHAT} has more than {MAX_CONTENT_TYPES} Content-Type fields or {MAX_DASHED_LINES} \
+             boundary lines"
+        )));
+    }
     let count = |byte| memchr_iter(byte, text).count();
     let fields = count(b'\n').min(count(b':')) + count(b';').min(count(b'='));
     if fields > MAX_FIELDS {
@@ -133,7 +177,7 @@ fn count_fields(text: &[u8]) -> Result<usize, ApiError> {
             "{WHAT} may have more than {MAX_FIELDS} header fields and MIME parameters"
         )));
     }
-    Ok(fields)
+    Ok(FIELD_BYTES * fields as u64)
 }
 
 /// Leaves the other fields unparsed, because a list of addresses takes many times its size.
@@ -142,11 +186,27 @@ fn parser() -> MessageParser {
         .header_content_type(HeaderName::ContentType)
         .header_content_type(HeaderName::ContentDisposition)
         .header_text(HeaderName::ContentTransferEncoding)
-        .header_text(HeaderName::Subject)
 }
 
 fn range_of(header: &Header<'_>) -> Range<usize> {
     header.offset_field as usize..header.offset_end as usize
+}
+
+fn boundaries(parts: &[MessagePart<'_>]) -> Vec<String> {
+    parts.iter().filter_map(|part| parameter(part, "boundary")).map(str::to_owned).collect()
+}
+
+fn parameter<'a>(part: &'a MessagePart<'_>, name: &str) -> Option<&'a str> {
+    part.content_type()?.attribute(name)
+}
+
+/// Whether a text shows that its charset could not be decoded. ISO-2022 leaves escape characters.
+fn is_garbled(text: &str) -> bool {
+    text.contains([char::REPLACEMENT_CHARACTER, '\x1b'])
+}
+
+fn unknown_charset(what: &str) -> ApiError {
+    ApiError::template(format!("{what}: a template in this charset is not supported; use UTF-8"))
 }
 
 /// Compiles a field of the message's header, unless it describes the MIME structure.
@@ -154,45 +214,114 @@ fn field_edit(
     text: &[u8],
     header: &Header<'_>,
     templates: &mut Templates,
-) -> Result<Option<(Range<usize>, Edit)>, ApiError> {
+) -> Result<Edits<TemplateName>, ApiError> {
     let name = header.name.as_str();
     if name.to_ascii_lowercase().starts_with("content-") {
-        return Ok(None);
+        return Ok(Vec::new());
     }
     let raw = text.get(header.offset_start as usize..header.offset_end as usize);
     let raw = String::from_utf8_lossy(raw.unwrap_or_default()).replace("\r\n", "");
-    let decoded = header.value.as_text().filter(|_| name.eq_ignore_ascii_case("subject"));
     let (what, kind) = (format!("{WHAT}, field {name}"), mime_builder::kind_of_field(name));
-    let value = templates.compile(&what, decoded.unwrap_or_else(|| raw.trim()), kind)?;
-    Ok(value.map(|value| (range_of(header), Edit::Field { name: name.to_owned(), value })))
+    let write: fn(&mut String, &str) =
+        if kind == TextKind::Addresses { push_name } else { String::push_str };
+    let decoded = encoded_words::decode(raw.trim(), write);
+    if is_garbled(&decoded) && decoded.contains("{{") && !raw.contains("{{") {
+        return Err(unknown_charset(&what));
+    }
+    let source = if is_garbled(&decoded) { raw.trim() } else { decoded.as_str() };
+    let edit = |value| (range_of(header), Edit::Field { name: name.to_owned(), value });
+    Ok(templates.compile(&what, source, kind)?.map(edit).into_iter().collect())
 }
 
-/// Compiles a plain text or HTML part that is not an attachment.
-fn part_edits(
-    text: &[u8],
-    part: &MessagePart<'_>,
+/// Appends a decoded display name as a quoted string. Its tags stay as they are.
+fn push_name(list: &mut String, name: &str) {
+    let quote = (!list.ends_with('"')).then_some('"');
+    list.extend(quote);
+    let mut in_tag = false;
+    for (at, c) in name.char_indices() {
+        in_tag = name[at..].starts_with("{{") || (in_tag && !name[at..].starts_with("}}"));
+        list.extend((!in_tag && matches!(c, '"' | '\\')).then_some('\\'));
+        list.push(c);
+    }
+    list.extend(quote);
+}
+
+/// A part that the reader sees as the text of the message.
+struct TextPart<'a> {
+    part: &'a MessagePart<'a>,
     is_root: bool,
-    templates: &mut Templates,
-) -> Result<Vec<(Range<usize>, Edit)>, ApiError> {
-    let subtype = part.content_type().and_then(|kind| kind.subtype());
-    let is_attached = part.content_disposition().is_some_and(|kind| kind.is_attachment());
-    let (media_type, kind, source) = match (&part.body, subtype) {
-        _ if is_attached || part.is_encoding_problem => return Ok(Vec::new()),
-        (PartType::Text(source), None | Some("plain")) => ("text/plain", TextKind::Plain, source),
-        (PartType::Html(source), _) => ("text/html", TextKind::Html, source),
-        _ => return Ok(Vec::new()),
-    };
-    let Some(content) = templates.compile(&format!("{WHAT}, {media_type}"), source, kind)? else {
-        return Ok(Vec::new());
-    };
-    let named = |name: &'static str| {
-        part.headers.iter().filter(move |header| header.name.as_str().eq_ignore_ascii_case(name))
-    };
-    let replaced = named("content-type").chain(named("content-transfer-encoding"));
-    let mut edits: Vec<_> = replaced.map(|header| (range_of(header), Edit::Remove)).collect();
-    let start = part.headers.last().map_or(part.offset_header, |last| last.offset_end) as usize;
-    let end = if is_root { text.len() } else { part.offset_end as usize };
-    let adds_version = is_root && named("mime-version").next().is_none();
-    edits.push((start..end, Edit::Part { media_type, content, adds_version }));
-    Ok(edits)
+    /// The type with the parameters that a new encoding must keep.
+    media_type: &'static str,
+    kind: TextKind,
+    source: &'a str,
+}
+
+/// The plain text, HTML and AMP parts that are neither attached nor signed (RFC 1847).
+fn text_parts<'a>(parts: &'a [MessagePart<'a>]) -> Vec<TextPart<'a>> {
+    let (mut is_signed, mut found) = (vec![false; parts.len()], Vec::new());
+    for (number, part) in parts.iter().enumerate() {
+        if let PartType::Multipart(children) = &part.body {
+            let subtype = part.content_type().and_then(|kind| kind.subtype());
+            let signs = is_signed[number] || matches!(subtype, Some("signed" | "encrypted"));
+            for child in children {
+                if let Some(is_signed) = is_signed.get_mut(*child as usize) {
+                    *is_signed = signs;
+                }
+            }
+        } else if !is_signed[number] {
+            found.extend(TextPart::of(part, number == 0));
+        }
+    }
+    found
+}
+
+impl<'a> TextPart<'a> {
+    fn of(part: &'a MessagePart<'a>, is_root: bool) -> Option<Self> {
+        let subtype = part.content_type().and_then(|kind| kind.subtype());
+        let is_attached = part.content_disposition().is_some_and(|kind| kind.is_attachment());
+        let (media_type, kind, source) = match (&part.body, subtype) {
+            _ if is_attached || part.is_encoding_problem => return None,
+            (PartType::Text(text), _) if text.contains("-----BEGIN PGP SIGNED MESSAGE") => {
+                return None;
+            }
+            (PartType::Text(text), None | Some("plain")) => {
+                (plain_type(part), TextKind::Plain, text)
+            }
+            (PartType::Text(text), Some("x-amp-html")) => ("text/x-amp-html", TextKind::Amp, text),
+            (PartType::Html(text), _) => ("text/html", TextKind::Html, text),
+            _ => return None,
+        };
+        Some(Self { part, is_root, media_type, kind, source })
+    }
+
+    fn is_garbled(&self) -> bool {
+        let is_other = |name: &str| !name.eq_ignore_ascii_case("utf-8");
+        parameter(self.part, "charset").is_some_and(is_other) && is_garbled(self.source)
+    }
+
+    /// The edits that give the part a new content.
+    fn edits<T>(&self, content: T, message_bytes: usize) -> Edits<T> {
+        let Self { part, is_root, media_type, .. } = *self;
+        let named = |name: &'static str| {
+            let has_name = move |one: &&Header<'_>| one.name.as_str().eq_ignore_ascii_case(name);
+            part.headers.iter().filter(has_name)
+        };
+        let replaced = named("content-type").chain(named("content-transfer-encoding"));
+        let mut edits: Vec<_> = replaced.map(|header| (range_of(header), Edit::Remove)).collect();
+        let start = part.headers.last().map_or(part.offset_header, |last| last.offset_end) as usize;
+        let end = if is_root { message_bytes } else { part.offset_end as usize };
+        let adds_version = is_root && named("mime-version").next().is_none();
+        edits.push((start..end, Edit::Part { media_type, content, adds_version }));
+        edits
+    }
+}
+
+/// The type of a plain text part, with the parameters that join its lines (RFC 3676).
+fn plain_type(part: &MessagePart<'_>) -> &'static str {
+    let has = |name, value| parameter(part, name).is_some_and(|it| it.eq_ignore_ascii_case(value));
+    match (has("format", "flowed"), has("delsp", "yes")) {
+        (true, true) => "text/plain; format=flowed; delsp=yes",
+        (true, false) => "text/plain; format=flowed",
+        (false, _) => "text/plain",
+    }
 }

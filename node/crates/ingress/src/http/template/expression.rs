@@ -159,8 +159,8 @@ impl Scope<'_> {
             "nil" => "none".to_owned(),
             "loop_var" if depth > 0 => format!("v{depth}"),
             "loop_index" if depth > 0 => "loop.index".to_owned(),
-            "loop_vars" if skip(rest, ".") => {
-                let array = name(rest)?;
+            "loop_vars" if matches!(rest.first(), Some(Token::Symbol("." | "["))) => {
+                let array = loop_name(rest)?;
                 let at = self.loops.iter().rposition(|open| *open == array);
                 format!("v{}", at.ok_or_else(|| format!("there is no `each {array}` here"))? + 1)
             }
@@ -194,6 +194,17 @@ fn name<'a>(rest: &mut &[Token<'a>]) -> Result<&'a str, String> {
     match next(rest)? {
         Token::Name(name) => Ok(name),
         other => Err(unexpected(other)),
+    }
+}
+
+/// Reads the `.name` or `['name']` after `loop_vars`.
+fn loop_name<'a>(rest: &mut &[Token<'a>]) -> Result<&'a str, String> {
+    if next(rest)? == Token::Symbol(".") {
+        return name(rest);
+    }
+    match (next(rest)?, skip(rest, "]")) {
+        (Token::Text(name), true) => Ok(name),
+        (other, _) => Err(unexpected(other)),
     }
 }
 

@@ -1,61 +1,19 @@
 //! The functions that a translated template calls. They give values the meaning that they have in
-//! SparkPost's language, and escape them for the place at which they are inserted.
+//! SparkPost's language, and write the output.
 
 use std::cmp::Ordering;
-use std::fmt::Write as _;
 
 use minijinja::value::ValueKind;
-use minijinja::{Environment, Error, ErrorKind, State, Value};
+use minijinja::{Environment, Error, ErrorKind, Output, State, Value};
 
 use super::BYTES_PER_FUEL;
+use super::escape::Place;
+use super::position::Position;
 
 /// A longer string is not read as a number.
 const MAX_NUMBER_BYTES: usize = 32;
 /// Escaping can multiply the size of a value, so it is paid for in advance, at this higher rate.
 const ESCAPED_BYTES_PER_FUEL: u64 = 16;
-
-/// How a value is made safe for its place.
-#[derive(Clone, Copy)]
-pub(super) enum Escape {
-    Nothing,
-    Html,
-    /// A part of a link.
-    Url,
-    /// A part of a header field.
-    Line,
-    /// A part of a quoted display name.
-    Quoted,
-    /// Any other part of an address list.
-    Phrase,
-}
-
-impl Escape {
-    /// In the order of their numbers.
-    const ALL: [Self; 6] =
-        [Self::Nothing, Self::Html, Self::Url, Self::Line, Self::Quoted, Self::Phrase];
-
-    fn push(self, text: &mut String, c: char) {
-        match (self, c) {
-            (Self::Html, '&') => text.push_str("&amp;"),
-            (Self::Html, '<') => text.push_str("&lt;"),
-            (Self::Html, '>') => text.push_str("&gt;"),
-            (Self::Html, '"') => text.push_str("&quot;"),
-            (Self::Html, '\'') => text.push_str("&#x27;"),
-            (Self::Html, '/') => text.push_str("&#x2F;"),
-            (Self::Url, _) if !c.is_ascii_alphanumeric() && !"-._~".contains(c) => {
-                for byte in c.encode_utf8(&mut [0; 4]).bytes() {
-                    // Writing to a string cannot fail.
-                    let _ = write!(text, "%{byte:02X}");
-                }
-            }
-            (Self::Line | Self::Quoted | Self::Phrase, _) if c.is_control() => text.push(' '),
-            (Self::Quoted | Self::Phrase, '"') => text.push('\''),
-            (Self::Quoted | Self::Phrase, '\\')
-            | (Self::Phrase, '<' | '>' | '(' | ')' | ',' | ';' | ':') => text.push(' '),
-            _ => text.push(c),
-        }
-    }
-}
 
 pub(super) fn add_to(environment: &mut Environment<'_>) {
     environment.add_function("find", find);
@@ -65,6 +23,7 @@ pub(super) fn add_to(environment: &mut Environment<'_>) {
     environment.add_function("holds", holds);
     environment.add_function("apply", apply);
     environment.add_function("show", show);
+    environment.set_formatter(write);
 }
 
 fn is_missing(value: &Value) -> bool {
@@ -155,8 +114,17 @@ fn is_equal(left: &Value, right: &Value) -> bool {
     (is_missing(left) && is_missing(right)) || (is_plain && left == right)
 }
 
-/// The text for a value, escaped by the `Escape` with this number.
-fn show(state: &State<'_, '_>, value: &Value, escape: usize) -> Result<String, Error> {
+/// Writes literal text, or a result of `show`, which is marked as safe.
+fn write(output: &mut Output<'_>, state: &mut State<'_, '_>, value: &Value) -> Result<(), Error> {
+    let text = value.as_str().unwrap_or_default();
+    if !value.is_safe() {
+        state.get_or_insert_extension_with(Position::default).pass(text);
+    }
+    Ok(output.write_str(text)?)
+}
+
+/// The text for a value, escaped for the `Place` with this number.
+fn show(state: &State<'_, '_>, value: &Value, place: usize) -> Result<Value, Error> {
     let formatted;
     let text = match value.as_str() {
         Some(text) => text,
@@ -166,9 +134,8 @@ fn show(state: &State<'_, '_>, value: &Value, escape: usize) -> Result<String, E
         }
     };
     state.consume_fuel(text.len() as u64 / ESCAPED_BYTES_PER_FUEL)?;
-    let (escape, mut escaped) = (Escape::ALL[escape], String::with_capacity(text.len()));
-    text.chars().for_each(|c| escape.push(&mut escaped, c));
-    Ok(escaped)
+    let link = state.get_extension::<Position>().and_then(|position| position.link);
+    Ok(Value::from_safe_string(Place::ALL[place].escaped(link, text)))
 }
 
 fn format_scalar(value: &Value) -> Result<String, Error> {

@@ -3,12 +3,13 @@
 use minijinja::Value;
 
 use super::TextKind;
+use super::address_list::MARK;
+use super::escape::Place;
 use super::expression::{Scope, Token, constant, tokens};
-use super::functions::Escape;
+use super::pieces::{Pieces, Tag, at_line};
 
 /// Maximum depth of statements. An `elseif` counts as a level, as it does for minijinja's parser.
 const MAX_DEPTH: usize = 64;
-const BLANKS: [char; 2] = [' ', '\t'];
 
 /// An open statement.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -26,78 +27,48 @@ struct Translator<'a, 'c> {
     blocks: Vec<Block>,
     /// The names of the arrays of the open loops, outermost first.
     loops: Vec<&'a str>,
-    /// Whether the literal text so far ends inside a link, or inside quotes.
-    in_link: bool,
-    in_quotes: bool,
-    /// Whether the whole template is one tag.
-    is_one_tag: bool,
 }
 
-/// Returns the Jinja source, whose constants are appended to `constants`.
+/// Returns the Jinja source, whose constants are appended to `constants`, or `None` if the text has
+/// nothing to substitute.
 pub(super) fn to_jinja(
     text: &str,
     kind: TextKind,
     constants: &mut Vec<Value>,
-) -> Result<String, String> {
-    let only = text.trim().strip_prefix("{{").filter(|rest| rest.ends_with("}}"));
-    let mut translator = Translator {
-        kind,
-        constants,
-        jinja: String::new(),
-        blocks: Vec::new(),
-        loops: Vec::new(),
-        in_link: false,
-        in_quotes: false,
-        is_one_tag: only.is_some_and(|rest| !rest.contains("{{")),
-    };
-    let mut at = 0;
-    while let Some(start) = text[at..].find("{{").map(|found| at + found) {
-        let line = || text[..start].matches('\n').count() + 1;
-        at = translator.tag(text, at, start).map_err(|why| format!("line {}: {why}", line()))?;
+) -> Result<Option<String>, String> {
+    if kind == TextKind::Addresses && text.contains(MARK) {
+        return Err("the text contains a control character".to_owned());
     }
-    translator.literal(&text[at..]);
+    let Pieces { texts, tags, .. } = Pieces::of(text, kind)?;
+    if tags.is_empty() {
+        return Ok(None);
+    }
+    let mut translator =
+        Translator { kind, constants, jinja: String::new(), blocks: Vec::new(), loops: Vec::new() };
+    for (before, tag) in texts.iter().zip(&tags) {
+        translator.literal(before);
+        translator.tag(tag).map_err(|why| at_line(text, tag.range.start, &why))?;
+    }
+    translator.literal(texts[tags.len()]);
     match translator.blocks.last() {
-        None => Ok(translator.jinja),
+        None => Ok(Some(translator.jinja)),
         Some(Block::Each) => Err("`each` has no `end`".to_owned()),
         Some(_) => Err("`if` has no `end`".to_owned()),
     }
 }
 
 impl<'a> Translator<'a, '_> {
-    /// Translates the literal text from `at` and the tag at `start`. Returns the position at which
-    /// the next literal text begins.
-    fn tag(&mut self, text: &'a str, at: usize, start: usize) -> Result<usize, String> {
-        let is_raw = text[start..].starts_with("{{{");
-        let (open, close) = if is_raw { ("{{{", "}}}") } else { ("{{", "}}") };
-        let inside = text[start + open.len()..].split_once(close);
-        let (inside, after) = inside.ok_or_else(|| format!("`{open}` has no `{close}`"))?;
-        let (tokens, end) = (tokens(inside)?, text.len() - after.len());
-        let [Token::Name(word @ ("if" | "elseif" | "else" | "each" | "end")), rest @ ..] =
-            tokens.as_slice()
-        else {
-            self.literal(&text[at..start]);
-            let (value, escape) = (self.expression(&tokens)?, self.escape(is_raw) as u8);
-            self.jinja += &format!("{{{{ show({value}, {escape}) }}}}");
-            return Ok(end);
-        };
-        // A statement on a line of its own leaves no blank line. Text after the `end` of an `if`
-        // continues the previous line.
-        let before = text[at..start].trim_end_matches(BLANKS);
-        let starts_line = matches!(text.as_bytes()[..at + before.len()].last(), None | Some(b'\n'));
-        let next = after.trim_start_matches(BLANKS);
-        let next_line = next.strip_prefix("\r\n").or_else(|| next.strip_prefix('\n'));
-        let ends_if = *word == "end" && self.blocks.last() != Some(&Block::Each);
-        let (before, end) = match next_line.or_else(|| next.is_empty().then_some(next)) {
-            Some(next_line) if starts_line => (before, text.len() - next_line.len()),
-            None if starts_line && ends_if && !next.starts_with("{{") => {
-                let line = before.strip_suffix('\n').unwrap_or(before);
-                (line.strip_suffix('\r').unwrap_or(line), end)
-            }
-            _ => (&text[at..start], end),
-        };
-        self.literal(before);
-        self.statement(word, rest)?;
-        Ok(end)
+    fn tag(&mut self, tag: &Tag<'a>) -> Result<(), String> {
+        let tokens = tokens(tag.inside)?;
+        if let Some(word) = tag.statement {
+            return self.statement(word, &tokens[1..]);
+        }
+        // The macros without arguments give braces, which must remain braces in a link.
+        let is_braces = matches!(tokens[..], [_, Token::Symbol("("), Token::Symbol(")")]);
+        let place = Place::of(self.kind, tag.is_raw || is_braces) as u8;
+        let value = self.expression(&tokens)?;
+        self.jinja += &format!("{{{{ show({value}, {place}) }}}}");
+        Ok(())
     }
 
     fn statement(&mut self, word: &str, rest: &[Token<'a>]) -> Result<(), String> {
@@ -114,7 +85,10 @@ impl<'a> Translator<'a, '_> {
             "else" if in_if => (Block::Else, "else".to_owned()),
             "each" => {
                 let array = self.expression(rest)?;
-                self.loops.push(if let [.., Token::Name(name)] = rest { name } else { "" });
+                self.loops.push(match rest {
+                    [.., Token::Name(name)] | [.., Token::Text(name), Token::Symbol("]")] => name,
+                    _ => "",
+                });
                 (Block::Each, format!("for v{} in items({array})", self.loops.len()))
             }
             "end" => return self.end(),
@@ -147,28 +121,8 @@ impl<'a> Translator<'a, '_> {
     }
 
     fn literal(&mut self, text: &str) {
-        if text.is_empty() {
-            return;
-        }
-        let ends_link = |c: char| c.is_whitespace() || matches!(c, '"' | '\'' | '<' | '>');
-        let word = text.rsplit(ends_link).next().unwrap_or_default();
-        let continues = self.in_link && word.len() == text.len();
-        self.in_link = continues || word.contains("http://") || word.contains("https://");
-        if self.kind == TextKind::Addresses {
-            self.in_quotes ^= text.matches('"').count() % 2 == 1;
-        }
-        self.jinja += &format!("{{{{ {} }}}}", constant(self.constants, text));
-    }
-
-    const fn escape(&self, is_raw: bool) -> Escape {
-        match self.kind {
-            TextKind::Addresses if self.in_quotes => Escape::Quoted,
-            TextKind::Addresses if !self.is_one_tag => Escape::Phrase,
-            TextKind::Addresses | TextKind::Field => Escape::Line,
-            TextKind::Plain | TextKind::Html if is_raw => Escape::Nothing,
-            TextKind::Plain | TextKind::Html if self.in_link => Escape::Url,
-            TextKind::Plain => Escape::Nothing,
-            TextKind::Html => Escape::Html,
+        if !text.is_empty() {
+            self.jinja += &format!("{{{{ {} }}}}", constant(self.constants, text));
         }
     }
 }

@@ -1,0 +1,51 @@
+//! Decodes the encoded words (RFC 2047) in the value of a header field, and leaves its other text
+//! as it is.
+
+use mail_parser::parsers::MessageStream;
+
+/// Returns an unfolded value without encoded words. For each run of adjacent words, `write` gets
+/// the result so far and the run's text. Bytes in an unknown charset become U+FFFD.
+pub fn decode(value: &str, mut write: impl FnMut(&mut String, &str)) -> String {
+    let (mut decoded, mut rest) = (String::new(), value);
+    while let Some(start) = rest.find("=?") {
+        decoded.push_str(&rest[..start]);
+        let Some((mut run, after)) = word(&rest[start..]) else {
+            decoded.push('=');
+            rest = &rest[start + 1..];
+            continue;
+        };
+        rest = after;
+        // White space between two words is not part of the text (RFC 2047 6.2).
+        while let Some((text, after)) = word(rest.trim_start()) {
+            run.push_str(&text);
+            rest = after;
+        }
+        write(&mut decoded, &run);
+    }
+    decoded + rest
+}
+
+/// Decodes the word at the start of `text`, and returns it with the text after it.
+fn word(text: &str) -> Option<(String, &str)> {
+    let text = text.strip_prefix('=').filter(|text| text.starts_with('?'))?;
+    let (last_mark, _) = text.match_indices('?').nth(3)?;
+    let after = text[last_mark..].strip_prefix("?=")?;
+    let word = &text.as_bytes()[..text.len() - after.len()];
+    Some((MessageStream::new(word).decode_rfc2047()?, after))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn adjacent_words_are_one_run_and_other_text_stays() {
+        for (value, expected) in [
+            ("a =?utf-8?Q?Zo=C3=AB_?=  =?iso-8859-1?b?9g==?= <b>", "a [Zoë ö] <b>"),
+            ("=?utf-8?q?a?=,=?utf-8?q?=3Cb?=", "[a],[<b]"),
+            ("a=?b =?utf-8?x?c?= é=?", "a=?b =?utf-8?x?c?= é=?"),
+        ] {
+            assert_eq!(decode(value, |text, run| text.extend(["[", run, "]"])), expected);
+        }
+    }
+}
