@@ -41,6 +41,16 @@ async fn a_link_works_after_a_crash_and_stops_further_mail() -> Result<()> {
     let arguments: &[&str] =
         &["--silent", "--fail", "--max-time", "30", "--cacert", &ca_file, "--form", form, &url];
     run("curl", arguments).await?;
+    for form_of_request in [
+        ["--request", "POST"].as_slice(),
+        &["--data", form, "--header", "Transfer-Encoding: chunked"],
+        &["--data", form, "--header", "Content-Type:", "--header", "Expect: 100-continue"],
+        &["--data", form, "--header", "Content-Type: text/plain; charset=UTF-8"],
+    ] {
+        let common = ["--silent", "--fail", "--max-time", "30", "--cacert", &ca_file, &url];
+        let arguments = [common.as_slice(), form_of_request].concat();
+        run("curl", arguments.as_slice()).await?;
+    }
     node.submit("ann@x.example", "").await?;
     let row = node.row("b", "ann@x.example").await?;
     ensure!(row["dsnDiag"].contains("(unsubscribe: "), "{row:?}");

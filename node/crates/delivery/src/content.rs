@@ -6,6 +6,7 @@ pub(crate) mod body_cache;
 pub(crate) mod dkim;
 mod feedback_id;
 pub(crate) mod file_writers;
+pub(crate) mod own_unsubscribe;
 pub(crate) mod rewrite;
 pub(crate) mod senders;
 pub(crate) mod workers;

@@ -95,7 +95,7 @@ async fn respond(
     let sent = recipient_token::open(&secrets.0, Purpose::Unsubscribe, token).ok_or(INVALID)?;
     match head.method {
         Method::GET | Method::HEAD => Ok(FORM),
-        Method::POST if is_one_click(&body) => {
+        Method::POST if asks_to_unsubscribe(head.uri.query(), &body) => {
             if timeout(EVENT_TIMEOUT, record_event(deps, inbox, &sent)).await != Ok(true) {
                 warn!("an unsubscribe of tenant {:?} may have no event", sent.tenant);
             }
@@ -106,10 +106,16 @@ async fn respond(
     }
 }
 
+/// Whether a POST is a one-click request. Some clients send no body, or put the field in the query.
+fn asks_to_unsubscribe(query: Option<&str>, body: &[u8]) -> bool {
+    let is_in_query = query.is_some_and(|query| is_one_click(query.as_bytes()));
+    body.trim_ascii().is_empty() || is_in_query || is_one_click(body)
+}
+
 /// Whether a form has the field of RFC 8058. Its name and value are written alike in URL-encoded
 /// and multipart forms, and the token is what authorises the request, so the form is not parsed.
-fn is_one_click(body: &[u8]) -> bool {
-    let text = String::from_utf8_lossy(body).to_ascii_lowercase().replace("%2d", "-");
+fn is_one_click(form: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(form).to_ascii_lowercase().replace("%2d", "-");
     text.split_once("list-unsubscribe").is_some_and(|(_, rest)| rest.contains("one-click"))
 }
 

@@ -164,11 +164,38 @@ async fn each_recipient_gets_its_own_signed_link() {
 }
 
 #[actix_rt::test]
+async fn the_link_joins_the_senders_own_mailto_link_and_is_signed() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let text = format!("{LINKS}{}", domain("*", &sink, "dkim-sign yes"));
+    let site = Harness::start(&text);
+    let record = add_tenant_key(&site, &text);
+    for post in ["", "list-unsubscribe-post: One-Click\r\n"] {
+        let body = format!(
+            "From: n@client.example\r\n{post}List-Unsubscribe:\r\n <mailto:u@client.example>\r\n\
+             \r\nhello\r\n"
+        );
+        send(&site, Message { body: &body, ..to(THREE) }, of_tenant("acme")).await;
+    }
+    assert_eq!(sink.messages().len(), 6);
+    for message in sink.messages() {
+        assert_signed(&message.data, &record);
+        let headers = Headers::parse(message.data.as_bytes());
+        let all = |name| headers.all(name).collect::<Vec<_>>();
+        assert_eq!(all("list-unsubscribe-post"), ["List-Unsubscribe=One-Click"]);
+        let links = all("list-unsubscribe").join("|");
+        let token = links.strip_prefix("<https://u.example/unsubscribe/").unwrap();
+        let token = token.strip_suffix(">, <mailto:u@client.example>").unwrap();
+        let sent = recipient_token::open(&[SECRET], Purpose::Unsubscribe, token).unwrap();
+        assert!(message.recipients[0].contains(&sent.address), "{sent:?}");
+    }
+}
+
+#[actix_rt::test]
 async fn some_mail_gets_no_link_and_is_not_split() {
     let sink = Sink::start(Behaviour::default()).await;
     let site = Harness::start(&format!("{LINKS}{}", domain("x.example", &sink, "")));
     site.queue.lists.add_tenant("off", false);
-    let body = "list-unsubscribe: <mailto:u@client.example>\r\n\r\nhello\r\n";
+    let body = "list-unsubscribe: <https://client.example/u>\r\n\r\nhello\r\n";
     send(&site, Message { body, ..to(THREE) }, |_| {}).await;
     send(&site, Message { from: "", ..to(THREE) }, |_| {}).await;
     send(&site, to(THREE), |envelope| envelope.transactional = true).await;

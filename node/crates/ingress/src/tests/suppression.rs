@@ -136,18 +136,26 @@ fn only_a_one_click_post_with_a_valid_token_unsubscribes() {
             path.display()
         ));
         let valid = token(Purpose::Unsubscribe, "acme");
+        let in_query = format!("{valid}/?{ONE_CLICK}");
         let multipart = "--b\r\nContent-Disposition: form-data; name=\"List-Unsubscribe\"\r\n\r\n\
             One-Click\r\n--b--\r\n";
         assert!(request(&site, "GET", &valid, "").await.contains("<form method=\"post\">"));
         for (method, token, body, status, entries) in [
             ("GET", &*valid, ONE_CLICK, "200", 0),
             ("PUT", &valid, ONE_CLICK, "405", 0),
-            ("POST", &valid, "", "400", 0),
+            ("HEAD", &valid, "", "200", 0),
+            ("GET", &in_query, "", "200", 0),
+            ("POST", &valid, "a=b", "400", 0),
             ("POST", &valid, &"a".repeat(8193), "413", 0),
             ("POST", &valid[..valid.len() - 4], ONE_CLICK, "404", 0),
             ("POST", &token(Purpose::Report, "acme"), ONE_CLICK, "404", 0),
             ("POST", &valid, ONE_CLICK, "200", 1),
             ("POST", &valid, multipart, "200", 2),
+            ("POST", &valid, "", "200", 3),
+            ("POST", &valid, "\r\n", "200", 4),
+            ("POST", &in_query, "a=b", "200", 5),
+            ("POST", &valid, "a=b&list%2Dunsubscribe%3DONE%2dCLICK\n", "200", 6),
+            ("POST", &valid, r#"{"List-Unsubscribe": "One-Click"}"#, "200", 7),
         ] {
             let response = request(&site, method, token, body).await;
             assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{method}: {response}");

@@ -30,9 +30,10 @@ pub(super) const TABLE: &[Directive] = &[
         .example("one-click-unsubscribe no")
         .doc(
             "Add List-Unsubscribe and List-Unsubscribe-Post (RFC 8058) to each recipient's copy \
-             of a message, unless the message is transactional, is a DSN or has such a header. A \
-             tenant can override this directive. Requires unsubscribe-url and cluster format \
-             version (level) 2.",
+             of a message, unless the message is transactional, is a DSN or has its own https \
+             link. The link joins a List-Unsubscribe that has only mailto or http links. A tenant \
+             can override this directive. Requires unsubscribe-url and cluster format version \
+             (level) 2.",
         ),
     Directive::new("unsubscribe-url", GLOBAL, &[Arg::required("URL", Kind::Word)])
         .since("convoy 0.2")

@@ -17,23 +17,29 @@ use convoy_state::format::Feature;
 use convoy_state::meta::model::Cluster;
 
 use super::no_attempt;
+use crate::content::own_unsubscribe::{self, LINK_FIELD, POST_FIELD};
 use crate::content::rewrite::{HeaderSection, trace_fields_end};
 use crate::context::SharedContext;
 use crate::messages::{Batch, BatchEnd};
 use crate::session::context::{SessionContext, current_config};
 use crate::session::outgoing::LoadedBatch;
 
-const LINK_FIELD: &str = "List-Unsubscribe";
-const POST_FIELD: &str = "List-Unsubscribe-Post";
 /// How long a message waits for a new cluster to generate its secret.
 const SECRET_WAIT: Duration = Duration::from_secs(5);
 
 /// The fields that a message gets.
 pub(crate) struct PersonalFields {
-    /// The unsubscribe link up to its token.
-    link_prefix: Option<String>,
+    link: Option<Link>,
     has_reference: bool,
     names_message: bool,
+}
+
+/// The value of `List-Unsubscribe`, except for its token.
+struct Link {
+    /// The link up to its token.
+    prefix: String,
+    /// The sender's own links, which follow it.
+    own: Vec<u8>,
 }
 
 /// What a message may need personal fields for.
@@ -108,13 +114,11 @@ impl PersonalFields {
         let is_kept = |field: &str| {
             !settings.remove_headers.iter().any(|name| name.eq_ignore_ascii_case(field))
         };
-        let has_link = one_click && !envelope.transactional && {
-            let headers = Headers::parse(loaded.header());
-            [LINK_FIELD, POST_FIELD]
-                .into_iter()
-                .all(|name| is_kept(name) && headers.count(name) == 0)
-        };
-        if has_link && config.learning.link_prefix.is_none() {
+        let may_link =
+            one_click && !envelope.transactional && is_kept(LINK_FIELD) && is_kept(POST_FIELD);
+        let own = may_link.then(|| Headers::parse(loaded.header()));
+        let own = own.and_then(|headers| own_unsubscribe::after_link(&headers));
+        if own.is_some() && config.learning.link_prefix.is_none() {
             static WARNED: Once = Once::new();
             WARNED.call_once(|| {
                 tracing::warn!(
@@ -122,11 +126,12 @@ impl PersonalFields {
                 );
             });
         }
-        let link_prefix = config.learning.link_prefix.as_ref().filter(|_| has_link).cloned();
+        let prefix = config.learning.link_prefix.as_ref();
+        let link = prefix.zip(own).map(|(prefix, own)| Link { prefix: prefix.clone(), own });
         let has_reference =
             needs_reports && !config.processors.is_empty() && is_kept(REFERENCE_FIELD);
-        let has_fields = link_prefix.is_some() || has_reference;
-        has_fields.then_some(Self { link_prefix, has_reference, names_message })
+        let has_fields = link.is_some() || has_reference;
+        has_fields.then_some(Self { link, has_reference, names_message })
     }
 
     /// Adds the fields for the first recipient, and leaves out the others. Returns false, having
@@ -158,36 +163,44 @@ impl PersonalFields {
             job_hash: 0,
             message: self.names_message.then_some(loaded.stored.envelope.id),
         };
-        let mut text = String::new();
+        let (mut text, mut replaced) = (Vec::<u8>::new(), [].as_slice());
         if self.has_reference {
             let job_hash = name_hash(loaded.stored.envelope.job.as_deref().unwrap_or_default());
             let sent = SentTo { job_hash, ..sent.clone() };
             let token = recipient_token::seal(secret, Purpose::Report, &sent)?;
-            text.extend([REFERENCE_FIELD, ": ", &token, "\r\n"]);
+            text.extend(format!("{REFERENCE_FIELD}: {token}\r\n").bytes());
         }
-        if let Some(prefix) = &self.link_prefix {
+        if let Some(Link { prefix, own }) = &self.link {
             let token = recipient_token::seal(secret, Purpose::Unsubscribe, &sent)?;
-            text.extend([LINK_FIELD, ": <", prefix, &token, ">\r\n"]);
-            text.extend([POST_FIELD, ": List-Unsubscribe=One-Click\r\n"]);
+            text.extend(format!("{LINK_FIELD}: <{prefix}{token}>").bytes());
+            text.extend_from_slice(own);
+            text.extend(format!("\r\n{POST_FIELD}: List-Unsubscribe=One-Click\r\n").bytes());
+            replaced = &[LINK_FIELD, POST_FIELD];
         }
-        loaded.section = Some(with_fields(loaded.section.as_ref(), &loaded.body, &text));
+        loaded.section = Some(with_fields(loaded.section.as_ref(), &loaded.body, &text, replaced));
         Some(())
     }
 }
 
-/// The header section to send, with `fields` after its trace fields.
-fn with_fields(section: Option<&HeaderSection>, message: &[u8], fields: &str) -> HeaderSection {
-    let (old, rest) = match section {
+/// The header section to send, with `fields` after its trace fields, and without the fields that
+/// they replace.
+fn with_fields(
+    section: Option<&HeaderSection>,
+    message: &[u8],
+    fields: &[u8],
+    replaced: &[&str],
+) -> HeaderSection {
+    let headers = Headers::parse(section.map_or(message, |section| &section.text[..]));
+    let (whole, rest) = match section {
         Some(section) => (&section.text[..], section.rest),
-        None => {
-            let rest = Headers::parse(message).body_offset();
-            (&message[..rest], rest)
-        }
+        None => (&message[..headers.body_offset()], headers.body_offset()),
     };
-    let at = Some(trace_fields_end(old)).filter(|at| old[..*at].ends_with(b"\n")).unwrap_or(0);
+    let mut old = headers.without(replaced);
+    old.extend_from_slice(&whole[headers.section().len()..]);
+    let at = Some(trace_fields_end(&old)).filter(|at| old[..*at].ends_with(b"\n")).unwrap_or(0);
     // A message without a header needs a blank line, so that its content remains the body.
     let after = if old.is_empty() { b"\r\n" } else { &old[at..] };
-    HeaderSection { text: [&old[..at], fields.as_bytes(), after].concat().into(), rest }
+    HeaderSection { text: [&old[..at], fields, after].concat().into(), rest }
 }
 
 #[cfg(test)]
@@ -200,9 +213,12 @@ mod tests {
             ("Received: a\r\nTo: b\r\n\r\nc", "Received: a\r\nX: 1\r\nTo: b\r\n\r\nc"),
             ("Received: a", "X: 1\r\nReceived: a"),
             ("\r\nc", "X: 1\r\n\r\nc"),
+            ("y: a\r\n b\r\nTo: b\r\nY: d\r\n\r\nY: c", "X: 1\r\nTo: b\r\n\r\nY: c"),
+            ("Y: a\r\n\r\nc", "X: 1\r\n\r\nc"),
             ("c\r\n", "X: 1\r\n\r\nc\r\n"),
         ] {
-            let HeaderSection { text, rest } = with_fields(None, message.as_bytes(), "X: 1\r\n");
+            let HeaderSection { text, rest } =
+                with_fields(None, message.as_bytes(), b"X: 1\r\n", &["Y"]);
             assert_eq!([str::from_utf8(&text).unwrap(), &message[rest..]].concat(), expected);
         }
     }
