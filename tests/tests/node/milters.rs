@@ -107,7 +107,7 @@ async fn node(
          <smtp-listener 127.0.0.1:0>\n proxy-protocol yes\n{listener}</smtp-listener>\n\
          <smtp-user app>\n password sesame\n</smtp-user>\n\
          <source 0/0>\n always-allow-relaying yes\n allow-unencrypted-plain-auth yes\n \
-         add-received-header no\n content-filters {}\n</source>\n\
+         allow-starttls yes\n add-received-header no\n content-filters {}\n</source>\n\
          <acct-file acct.csv>\n records d\n</acct-file>\n\
          <domain *>\n smtp-hosts [127.0.0.1]:{}\n</domain>\n",
         dns::serve(zone).await?,
