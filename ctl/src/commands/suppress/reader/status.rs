@@ -169,6 +169,9 @@ pub(super) fn is_doubtful(column_title: &str, cell: &str) -> bool {
         return false;
     }
     let has_hint = || HINTS.split(' ').any(|hint| column_title.contains(hint));
-    is_in(RECEIVING, &title(cell))
+    // A state with a digit is not part of a postal address.
+    let is_coded_state = column_title == "state" && matches!(cell.as_bytes(), [b'0'..=b'9']);
+    is_coded_state
+        || is_in(RECEIVING, &title(cell))
         || (has_hint() && !column_title.contains("sms") && flag(cell).is_some())
 }

@@ -214,6 +214,7 @@ fn a_status_in_doubt_stops_the_import_and_names_its_column() {
         ("email,Subscribed", "ann,2020-01-31", r#"in column "Subscribed""#),
         ("email,Unsubscribe", "ann,u=12345", r#"unknown status "u=12345""#),
         ("email,Suppression status", "ann,active", r#"unknown status "active""#),
+        ("email,state", "ann,1/bob,2", r#""1" in column "state""#),
         ("email,status", "ann,true", r#"unknown status "true""#),
         ("email,unsubscribed", "ann,✓", r#"unknown status "✓""#),
         ("email,status", "ann,/bob,unsubscribed", r#"line 2 has no status in column "status""#),
