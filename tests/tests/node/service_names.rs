@@ -117,12 +117,14 @@ async fn recipient_domains_mx_hosts_and_names_with_a_final_dot_are_not_searched(
         trap.port
     );
     let node = start(&directory, &config).await?;
-    for to in ["u@typo.example", "u@dangling.example"] {
-        node.submit(to, "").await?;
-        node.row("b", to).await?;
+    for (domain, failure) in [
+        ("typo.example", "no such domain"),
+        ("dangling.example", "no mail exchanger with an address"),
+        ("dot.example", "smart host relay. is not in the DNS"),
+    ] {
+        node.submit(&format!("u@{domain}"), "").await?;
+        node.wait_for_log(&format!("{domain}/{{default}}: {failure}")).await?;
     }
-    node.submit("u@dot.example", "").await?;
-    node.wait_for_log("smart host relay. is not in the DNS").await?;
     ensure!(!trap.was_contacted());
     node.stop().await
 }
