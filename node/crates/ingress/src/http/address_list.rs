@@ -89,13 +89,14 @@ impl<'a> Item<'a> {
 
     /// Takes the last angle brackets for the address, and all text before them for the name.
     pub(super) fn parse(text: &'a str) -> Self {
-        let (start, end) = match tokens(text).iter().rfind(|token| !token.is_blank()) {
+        let tokens = tokens(text);
+        let (start, end) = match tokens.iter().rfind(|token| !token.is_blank()) {
             Some(last) if last.kind == Kind::Bracketed => (last.start, last.end()),
             // A quoted local part can contain angle brackets.
             _ => (text.len() - loose_address::split_name(text).1.len(), text.len()),
         };
         let bracketed = text.get(start..end).and_then(|it| it.strip_prefix('<')?.strip_suffix('>'));
-        let Some(address) = bracketed else { return Self::bare(text) };
+        let Some(address) = bracketed else { return Self::bare(inside_comments(text, &tokens)) };
         let (name, has_valid_name) = display_name(&text[..start]);
         Self { name, address: address.trim(), has_brackets: true, has_valid_name }
     }
@@ -103,6 +104,13 @@ impl<'a> Item<'a> {
     const fn bare(address: &'a str) -> Self {
         Self { name: None, address, has_brackets: false, has_valid_name: true }
     }
+}
+
+/// `text` without the comments at its ends. `loose_address` misreads one that has a quote in it.
+fn inside_comments<'a>(text: &'a str, tokens: &[Token<'_>]) -> &'a str {
+    let is_word = |token: &Token<'_>| !token.is_blank();
+    let ends = tokens.iter().position(is_word).zip(tokens.iter().rposition(is_word));
+    ends.map_or(text, |(first, last)| span(text, &tokens[first..=last]))
 }
 
 /// Whether `tokens` start with a semicolon that a comma or the end follows.
@@ -253,7 +261,7 @@ mod tests {
     fn lists_are_split_into_groups_and_mailboxes() {
         for (text, expected, is_well_formed) in [
             ("", "", true),
-            ("a@b.c,, \"x,y\"@e.f (one, two),", "a@b.c \"x,y\"@e.f (one, two)", true),
+            ("a@b.c,, \"x,y\"@e.f (one, \"two),", "a@b.c \"x,y\"@e.f", true),
             ("none:;", "none[]", true),
             ("a@b.c, \"A: B\": C <d@e.f>, g@h.i;, E:; (x)", "a@b.c A: B[C=d@e.f g@h.i] E[]", true),
             ("a@[IPv6:::1], <@x,@y:d@e.f>", "a@[IPv6:::1] @x,@y:d@e.f", true),
