@@ -154,6 +154,27 @@ fn set(names: &[&str]) -> BTreeSet<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
+/// Follows links of the console's reports, and checks which recipients each one lists.
+async fn check_reports(site: &Site) -> Result<()> {
+    let all = ["ann@one.test", "full@one.test", "gone@two.test"];
+    for (report, link, expected) in [
+        ("by=provider", "outcome=delivered&provider=one.test&", &all[..1]),
+        ("by=provider&span=month", "outcome=bounced&provider=two.test&", &all[2..]),
+        ("by=job&span=week", "outcome=deferred&job=welcome&tenant=acme&", &all[1..2]),
+        ("by=tenant&name=acme", "category=bad-mailbox&status=5.1.1&tenant=acme&", &all[2..]),
+        ("by=source", "outcome=deferred&source=", &all[1..2]),
+    ] {
+        let html = site.console(&format!("reports?{report}"), &[]).await?;
+        let html = html.replace("&#38;", "&").replace("&amp;", "&");
+        let mut urls = html.split("href=\"/console/").filter_map(|rest| rest.split('"').next());
+        let url = urls.find(|url| url.contains(link)).with_context(|| format!("{link}: {html}"))?;
+        let page = site.console(url, &[]).await?;
+        let listed: Vec<_> = all.into_iter().filter(|to| page.contains(to)).collect();
+        ensure!(listed == expected, "{url}: {page}");
+    }
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tenant_reads_what_became_of_its_mail_and_nothing_of_another() -> Result<()> {
     let mut site = Site::start().await?;
@@ -205,6 +226,7 @@ async fn a_tenant_reads_what_became_of_its_mail_and_nothing_of_another() -> Resu
     ] {
         assert_eq!(site.column(key, path, field).await?, set(expected), "{key} {path}");
     }
+    check_reports(&site).await?;
     site.add_key("sender", "--tenant acme --scope send,suppress").await?;
     for (key, path) in
         [("beta", "/history?tenant=acme"), ("beta", "/jobs"), ("sender", delivered.as_str())]

@@ -7,9 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_schema::admin::{HistoryReply, Timeline};
+use convoy_schema::delays::{DelaysReply, DelaysRequest};
 use convoy_schema::lookups::lookups_server::Lookups;
 use convoy_schema::lookups::{
-    FoundMessage, MessageLookup, SearchRequest, StatisticsReply, StatisticsRequest,
+    FoundMessage, MessageLookup, ReportReply, ReportRequest, SearchRequest, StatisticsReply,
+    StatisticsRequest,
 };
 use tonic::{Request, Status};
 
@@ -46,9 +48,20 @@ impl Lookups for Service {
         reply(message::find(&self.ports, scope, request.into_inner())).await
     }
 
+    async fn delays(&self, request: Request<DelaysRequest>) -> Reply<DelaysReply> {
+        let scope = Scope::of(&request);
+        reply(in_time(Box::pin(history::delays(&self.ports, scope, request.into_inner())))).await
+    }
+
     async fn statistics(&self, request: Request<StatisticsRequest>) -> Reply<StatisticsReply> {
         let scope = Scope::of(&request);
         let read = Box::pin(history::statistics(&self.ports, scope, request.into_inner()));
+        reply(in_time(read)).await
+    }
+
+    async fn report(&self, request: Request<ReportRequest>) -> Reply<ReportReply> {
+        let scope = Scope::of(&request);
+        let read = Box::pin(history::report(&self.ports, scope, request.into_inner()));
         reply(in_time(read)).await
     }
 }
@@ -65,7 +78,8 @@ async fn search(
 ) -> Result<HistoryReply, Status> {
     let query = request.query.unwrap_or_default();
     let tenant = query.tenant.trim().to_owned();
-    let mut found = in_time(Box::pin(history::search(ports, scope, query))).await?;
+    let mut found =
+        in_time(Box::pin(history::search_filtered(ports, scope, query, request.filter))).await?;
     found.timelines.retain(|timeline| is_visible(timeline, &tenant, request.not_before_ms));
     Ok(found)
 }

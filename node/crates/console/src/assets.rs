@@ -22,6 +22,7 @@ const STYLE: &str = concat!(
     include_str!("../assets/layout.css"),
     include_str!("../assets/components.css"),
     include_str!("../assets/pages.css"),
+    include_str!("../assets/reports.css"),
 );
 
 const ICON: &str = include_str!("../assets/icon.svg");

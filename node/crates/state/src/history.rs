@@ -8,8 +8,10 @@
 //! message events.
 
 mod attribution;
+pub mod delays;
 mod details;
 mod event;
+mod filter;
 mod index;
 mod keys;
 mod message_events;

@@ -3,8 +3,11 @@
 //! They are counted from the events that enter the history, and outlast them. A key consists of
 //! [`PREFIX`], the day (4 bytes), the grouping (1), the tenant and a zero byte. That row is the sum
 //! of the names that have no row of their own. The key of such a row continues with [`NAMED`] and
-//! the name.
+//! the name. The operator's [`reports`] are counted from the same events.
 
+mod facts;
+pub mod reports;
+mod sums;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +23,7 @@ use convoy_schema::lookups::{
 };
 use prost::Message as _;
 
+pub(crate) use self::facts::{Facts, HOUR_MS};
 use crate::history::SearchError;
 use crate::machine::{Changes, MachineError, Table, View};
 
@@ -28,7 +32,7 @@ const NAMED: u8 = 1;
 /// The key of the day before which all rows have been removed.
 const FIRST_DAY_KEY: &[u8] = b"stats-first-day";
 
-const DAY_MS: u64 = 86_400_000;
+pub(crate) const DAY_MS: u64 = 86_400_000;
 /// The days that are kept, including today. They always cover the previous calendar month.
 const KEPT_DAYS: u32 = 62;
 const DEFAULT_DAYS: u32 = 30;
@@ -155,7 +159,8 @@ pub(crate) fn count(
             store(&tenant_key(day, by, tenant), &name, sum, changes)?;
         }
     }
-    remove_before(first_day, changes)
+    remove_before(first_day, changes)?;
+    reports::count(events, now, changes)
 }
 
 /// Adds to the row of a name, or, if it can have none, to the row `rest_key`.

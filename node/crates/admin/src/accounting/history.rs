@@ -1,4 +1,4 @@
-//! The calls that read the message history, its traffic counts and the statistics.
+//! The calls that read the message history, its traffic counts, statistics and reports.
 //!
 //! The collector answers, because its replica is the most recent. If it cannot, any replica does,
 //! so that the history stays readable without a quorum.
@@ -7,8 +7,14 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
+use convoy_schema::delays::{DelaysReply, DelaysRequest};
 use convoy_schema::lookups::lookups_client::LookupsClient;
-use convoy_schema::lookups::{StatisticsReply, StatisticsRequest};
+use convoy_schema::lookups::{
+    EventFilter, ReportReply, ReportRequest, SearchRequest, StatisticsReply, StatisticsRequest,
+};
+use convoy_schema::senders::senders_client::SendersClient;
+use convoy_schema::senders::{ListSendersReply, ListSendersRequest};
+use convoy_schema::timeline_delays::TIMELINES_MAX;
 use convoy_schema::{admin as proto, format};
 use convoy_state::api::History;
 use convoy_state::format::Feature;
@@ -41,14 +47,36 @@ pub(crate) async fn search(
     scope: Scope,
     request: proto::HistoryRequest,
 ) -> Result<proto::HistoryReply, Status> {
-    let query = Query::new(request.clone()).map_err(status)?;
+    search_filtered(ports, scope, request, None).await
+}
+
+pub(crate) async fn search_filtered(
+    ports: &Ports,
+    scope: Scope,
+    request: proto::HistoryRequest,
+    filter: Option<EventFilter>,
+) -> Result<proto::HistoryReply, Status> {
+    let filter = filter.filter(|filter| *filter != EventFilter::default());
+    if filter.is_some() {
+        check_format_3(ports, "searches by user or outcome")?;
+    }
+    let query = Query::filtered(request.clone(), filter.clone().unwrap_or_default());
+    let query = query.map_err(status)?;
     let here = async {
         let reply = replica(ports)?.search(query).await.map_err(status)?;
         Ok(proto::HistoryReply { warning: lag_of_replica(ports).await.warning, ..reply })
     };
     let there = |connection: Connection| {
-        let request = request.clone();
-        async move { admin_client(connection).history(request).await }
+        let (request, filter) = (request.clone(), filter.clone());
+        Box::pin(async move {
+            // A node of release 0.2.0 has only the call without a filter.
+            if filter.is_none() {
+                return admin_client(connection).history(request).await;
+            }
+            let request = SearchRequest { query: Some(request), not_before_ms: 0, filter };
+            let client = LookupsClient::new(connection);
+            client.max_decoding_message_size(fan_out::MAX_REPLY_BYTES).search(request).await
+        })
     };
     let (reply, failure) = read(ports, (scope, SEARCH_DEADLINE), here, there).await?;
     // The node that answered may be too old to warn, or may not hear the node whose rows wait.
@@ -93,17 +121,41 @@ pub(crate) async fn traffic(
     Ok(read(ports, (scope, fan_out::DEADLINE), here, there).await?.0)
 }
 
+/// `what` is a plural.
+fn check_format_3(ports: &Ports, what: &str) -> Result<(), Status> {
+    if Feature::MessageEvents.is_enabled_at(ports.meta.cluster().borrow().level) {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(format!(
+        "{what} need format 3: upgrade all nodes, then run `mtactl cluster upgrade --finish`"
+    )))
+}
+
+pub(crate) async fn report(
+    ports: &Ports,
+    scope: Scope,
+    request: ReportRequest,
+) -> Result<ReportReply, Status> {
+    check_format_3(ports, "reports")?;
+    let here = async {
+        let reply = replica(ports)?.report(request.clone()).await.map_err(status)?;
+        Ok(ReportReply { warning: lag_of_replica(ports).await.warning, ..reply })
+    };
+    let there = |connection: Connection| {
+        let client = LookupsClient::new(connection);
+        let mut client = client.max_decoding_message_size(fan_out::MAX_REPLY_BYTES);
+        let request = request.clone();
+        async move { client.report(request).await }
+    };
+    Ok(read(ports, (scope, SEARCH_DEADLINE), here, there).await?.0)
+}
+
 pub(crate) async fn statistics(
     ports: &Ports,
     scope: Scope,
     request: StatisticsRequest,
 ) -> Result<StatisticsReply, Status> {
-    if !Feature::MessageEvents.is_enabled_at(ports.meta.cluster().borrow().level) {
-        return Err(Status::failed_precondition(
-            "statistics need format 3: upgrade all nodes, then run `mtactl cluster upgrade \
-             --finish`",
-        ));
-    }
+    check_format_3(ports, "statistics")?;
     let here = async {
         let reply = replica(ports)?.statistics(request.clone()).await.map_err(status)?;
         Ok(StatisticsReply { warning: lag_of_replica(ports).await.warning, ..reply })
@@ -115,6 +167,42 @@ pub(crate) async fn statistics(
         async move { client.statistics(request).await }
     };
     Ok(read(ports, (scope, SEARCH_DEADLINE), here, there).await?.0)
+}
+
+pub(crate) async fn delays(
+    ports: &Ports,
+    scope: Scope,
+    request: DelaysRequest,
+) -> Result<DelaysReply, Status> {
+    if !Feature::MessageEvents.is_enabled_at(ports.meta.cluster().borrow().level) {
+        return Err(Status::failed_precondition(
+            "delays need format 3: upgrade all nodes, then run `mtactl cluster upgrade --finish`",
+        ));
+    }
+    if request.timelines.len() > TIMELINES_MAX {
+        let text = format!("a request has at most {TIMELINES_MAX} timelines");
+        return Err(Status::invalid_argument(text));
+    }
+    let here = async { replica(ports)?.delays(request.timelines.clone()).await.map_err(status) };
+    let there = |connection: Connection| {
+        let request = request.clone();
+        async move { LookupsClient::new(connection).delays(request).await }
+    };
+    Ok(read(ports, (scope, SEARCH_DEADLINE), here, there).await?.0)
+}
+
+pub(crate) async fn senders(
+    ports: &Ports,
+    scope: Scope,
+    request: ListSendersRequest,
+) -> Result<ListSendersReply, Status> {
+    let here = async {
+        let reply = replica(ports)?.senders(request).await;
+        Ok(ListSendersReply { warning: lag_of_replica(ports).await.warning, ..reply })
+    };
+    let there =
+        |connection: Connection| async move { SendersClient::new(connection).list(request).await };
+    Ok(read(ports, (scope, fan_out::DEADLINE), here, there).await?.0)
 }
 
 /// The messages for one address. An older replica is as good as the collector's, because the reply

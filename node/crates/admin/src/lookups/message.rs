@@ -116,7 +116,8 @@ async fn timelines(
         max_items: MAX_TIMELINES,
         ..HistoryRequest::default()
     };
-    let request = SearchRequest { query: Some(query), not_before_ms: lookup.not_before_ms };
+    let request =
+        SearchRequest { query: Some(query), not_before_ms: lookup.not_before_ms, filter: None };
     let started = monotonic();
     loop {
         let found = super::search(ports, scope, request.clone()).await?;

@@ -1,8 +1,12 @@
 //! What administration needs from the message history.
 
-use convoy_schema::admin::{HistoryReply, RecipientIndexReply, TrafficReply, TrafficSpan};
+use convoy_schema::admin::{
+    HistoryReply, RecipientIndexReply, Timeline, TrafficReply, TrafficSpan,
+};
+use convoy_schema::delays::{DelayReport, DelaysReply};
 use convoy_schema::events::MessageEventPage;
-use convoy_schema::lookups::{StatisticsReply, StatisticsRequest};
+use convoy_schema::lookups::{ReportReply, ReportRequest, StatisticsReply, StatisticsRequest};
+use convoy_schema::senders::{ListSendersReply, ListSendersRequest};
 use futures_util::future::BoxFuture;
 
 use crate::history::{EventQuery, EventsError, Query, SearchError};
@@ -23,6 +27,26 @@ pub trait History: Send + Sync + 'static {
         _request: StatisticsRequest,
     ) -> BoxFuture<'_, Result<StatisticsReply, SearchError>> {
         Box::pin(std::future::ready(Err(SearchError::NotStarted)))
+    }
+
+    /// See [`crate::statistics::reports::read`]. The default implementation has no reports.
+    fn report(&self, _request: ReportRequest) -> BoxFuture<'_, Result<ReportReply, SearchError>> {
+        Box::pin(std::future::ready(Err(SearchError::NotStarted)))
+    }
+
+    /// See [`crate::history::delays::read`]. The default implementation has no delays.
+    fn delays(&self, _timelines: Vec<Timeline>) -> BoxFuture<'_, Result<DelaysReply, SearchError>> {
+        Box::pin(std::future::ready(Err(SearchError::NotStarted)))
+    }
+
+    /// Like [`super::DeliverySource::record_delays`].
+    fn add_delays(&self, _reports: Vec<DelayReport>) -> BoxFuture<'_, bool> {
+        Box::pin(std::future::ready(true))
+    }
+
+    /// See [`crate::senders::read`]. The default implementation has no senders.
+    fn senders(&self, _request: ListSendersRequest) -> BoxFuture<'_, ListSendersReply> {
+        Box::pin(std::future::ready(ListSendersReply::default()))
     }
 
     /// See [`crate::history::indexed_messages`].

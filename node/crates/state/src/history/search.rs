@@ -8,13 +8,14 @@ use convoy_schema::accounting::{HistorySegment, HistorySettings, RecipientEvent}
 use convoy_schema::admin::{
     HistoryEventKind, HistoryReply, HistoryRequest, IndexedRange, RecipientIndexReply,
 };
+use convoy_schema::lookups::EventFilter;
 use prost::Message as _;
 
 use super::event::{header_message_id, kind, time};
 use super::keys::{Kind, Position, TABLE};
 use super::reader::{Found, Reader, Scan};
 use super::term::{Field, Term};
-use super::{get, open, timeline};
+use super::{filter, get, open, timeline};
 use crate::codec;
 use crate::machine::{MachineError, View};
 use crate::privacy::Privacy;
@@ -50,6 +51,7 @@ pub enum SearchError {
 #[derive(Clone, Debug)]
 pub struct Query {
     request: HistoryRequest,
+    filter: EventFilter,
     /// On later pages: the end of the history at the first page, and where this page starts.
     resume: Option<(Position, Position)>,
 }
@@ -61,13 +63,24 @@ impl Query {
     ///
     /// Fails with [`SearchError::Invalid`].
     pub fn new(request: HistoryRequest) -> Result<Self, SearchError> {
+        Self::filtered(request, EventFilter::default())
+    }
+
+    /// Checks a request whose events must also match a filter.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`SearchError::Invalid`].
+    pub fn filtered(request: HistoryRequest, filter: EventFilter) -> Result<Self, SearchError> {
         let invalid = |text: &str| Err(SearchError::Invalid(text.to_owned()));
         let HistoryRequest { rcpt, sender, message_id, job, tenant, page_token, .. } = &request;
         let values = [rcpt, sender, message_id, job, tenant];
-        if values.iter().all(|value| value.trim().is_empty()) {
-            return invalid("give a recipient, sender, message id, job or tenant");
+        if values.iter().all(|value| value.trim().is_empty()) && filter::terms(&filter).is_empty() {
+            return invalid("give a recipient, sender, message id, job, tenant or user");
         }
-        if values.iter().any(|value| value.len() > MAX_VALUE_BYTES) {
+        let EventFilter { user, provider, source_ip, category, status, .. } = &filter;
+        let more = [user, provider, source_ip, category, status];
+        if values.iter().chain(&more).any(|value| value.len() > MAX_VALUE_BYTES) {
             return invalid(&format!("a search term has at most {MAX_VALUE_BYTES} bytes"));
         }
         if request.max_items > MAX_ITEMS {
@@ -78,7 +91,7 @@ impl Query {
         if resume.is_none() && !page_token.is_empty() {
             return invalid("the page token is not from an earlier reply");
         }
-        Ok(Self { request, resume })
+        Ok(Self { request, filter, resume })
     }
 
     /// The tenant whose mail is searched; empty if the search is not limited to one.
@@ -104,7 +117,8 @@ impl Query {
             given(sender).map(|sender| Term::new(Field::Sender, bare(sender))),
             given(tenant).map(|tenant| Term::new(Field::Tenant, tenant)),
         ];
-        Ok(terms.into_iter().flatten().collect())
+        let time = filter::time_term(&self.filter, self.request.since_ms);
+        Ok(terms.into_iter().flatten().chain(time).chain(filter::terms(&self.filter)).collect())
     }
 }
 
@@ -138,14 +152,18 @@ pub fn search(
     let reader = Reader::new(view, bounds)?;
     let (end, start) = query.resume.unwrap_or((reader.end(), reader.end()));
     let since = Timestamp(query.request.since_ms);
-    // Attempts do not have the Message-ID, so an old acceptance can lead to a recent event.
-    let skips_until = if query.request.message_id.is_empty() { since } else { Timestamp(0) };
+    // Attempts have neither the Message-ID nor the user, so an old acceptance can lead to a recent
+    // event.
+    let filter = &query.filter;
+    let needs_acceptance = !query.request.message_id.is_empty() || !filter.user.is_empty();
+    let skips_until = if needs_acceptance { Timestamp(0) } else { since };
     let first_segment = first_segment_since(view, &reader, skips_until)?;
     let scan = Scan::new(terms.clone(), start.min(reader.end()), first_segment);
     let reply = HistoryReply { kept_since_ms: reader.bounds.kept_since_ms, ..Default::default() };
     let max_items = Some(query.request.max_items).filter(|n| *n > 0).unwrap_or(DEFAULT_ITEMS);
     let (max_items, seen) = (max_items as usize, HashSet::new());
-    let page = Page { reader, terms, end, since, skips_until, max_items, seen, reply, bytes: 0 };
+    let page =
+        Page { reader, terms, filter, end, since, skips_until, max_items, seen, reply, bytes: 0 };
     page.fill(scan).map(Ok)
 }
 
@@ -172,6 +190,7 @@ fn first_segment_since(
 struct Page<'a> {
     reader: Reader<'a>,
     terms: Vec<Term>,
+    filter: &'a EventFilter,
     end: Position,
     since: Timestamp,
     /// Events before this time do not match.
@@ -187,7 +206,7 @@ impl Page<'_> {
     fn fill(mut self, mut scan: Scan) -> Result<HistoryReply, MachineError> {
         while let Some(matches) = self.reader.step(&mut scan)? {
             for found in matches {
-                let is_shown = found.1.event.is_some() && time(&found.1) >= self.skips_until;
+                let is_shown = found.1.event.is_some() && self.matches(&found.1);
                 if !is_shown || self.seen.contains(&found.0) {
                     continue;
                 }
@@ -224,7 +243,9 @@ impl Page<'_> {
     }
 
     fn matches(&self, event: &RecipientEvent) -> bool {
-        time(event) >= self.skips_until && self.terms.iter().all(|term| term.matches(event))
+        time(event) >= self.skips_until
+            && self.terms.iter().all(|term| term.matches(event))
+            && filter::matches(self.filter, event)
     }
 
     /// Ends the page. The next one has the events before `position`.

@@ -10,6 +10,7 @@ use siphasher::sip::SipHasher13;
 
 use super::details::annotation;
 use super::event::is_report;
+use crate::statistics::{DAY_MS, Facts, HOUR_MS};
 
 /// The hash of a term (4 bytes) and the number of a chunk (2 bytes), both big-endian.
 pub(super) type Posting = [u8; 6];
@@ -29,10 +30,19 @@ pub(super) enum Field {
     Tenant,
     /// The id in the one event of a message that has its annotation. Format 3.
     AnnotatedId,
+    /// The SMTP user in an acceptance. Format 3.
+    User,
+    /// These belong to the events that reports count. Format 3.
+    Outcome,
+    Provider,
+    Source,
+    Category,
+    Hour,
+    Day,
 }
 
 impl Field {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 16] = [
         Self::Id,
         Self::Rcpt,
         Self::Sender,
@@ -42,11 +52,19 @@ impl Field {
         Self::Job,
         Self::Tenant,
         Self::AnnotatedId,
+        Self::User,
+        Self::Outcome,
+        Self::Provider,
+        Self::Source,
+        Self::Category,
+        Self::Hour,
+        Self::Day,
     ];
 
     /// The field's value in the spelling in which it is compared; `None` if the event has none.
     fn of(self, event: &RecipientEvent) -> Option<Cow<'_, [u8]>> {
-        let text = match self {
+        let number = |number: u64| Some(Cow::Owned(number.to_be_bytes().to_vec()));
+        let text: &str = match self {
             Self::Id => return Some(Cow::Borrowed(&*event.id)).filter(|id| !id.is_empty()),
             Self::AnnotatedId => return annotation(event).map(|_| Cow::Borrowed(&*event.id)),
             Self::Sender => return Some(self.normalise(&event.sender)),
@@ -58,6 +76,13 @@ impl Field {
             Self::Rcpt => &event.rcpt,
             Self::Job => &event.job,
             Self::Tenant => &event.tenant,
+            Self::User => &event.details.as_ref().and(event.event.as_ref())?.user,
+            Self::Outcome => return number(Facts::of(event)?.outcome as u64),
+            Self::Provider => Facts::of(event)?.provider,
+            Self::Source => Facts::of(event)?.source_ip,
+            Self::Category => Facts::of(event)?.category,
+            Self::Hour => return number(Facts::of(event)?.at_ms / HOUR_MS),
+            Self::Day => return number(Facts::of(event)?.at_ms / DAY_MS),
         };
         (!text.is_empty()).then(|| self.normalise(text))
     }
@@ -95,6 +120,10 @@ pub(super) struct Term {
 impl Term {
     pub(super) fn new(field: Field, text: &str) -> Self {
         Self { field, value: field.normalise(text).into_owned() }
+    }
+
+    pub(super) fn number(field: Field, number: u64) -> Self {
+        Self { field, value: number.to_be_bytes().into() }
     }
 
     pub(super) fn id(id: &[u8]) -> Self {

@@ -1,3 +1,4 @@
+mod filters;
 mod message_events;
 
 use convoy_base::clock::Timestamp;

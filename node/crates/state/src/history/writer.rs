@@ -13,10 +13,10 @@ use super::event::{NewEvents, kind};
 use super::keys::{self, CHUNK_EVENTS, Kind, SEGMENT_CHUNKS, TABLE};
 use super::reader::open_postings;
 use super::term::{self, Posting};
-use super::{get, traffic};
+use super::{delays, get, traffic};
 use crate::format::Feature;
 use crate::machine::{Changes, MachineError, Table, View};
-use crate::statistics;
+use crate::{senders, statistics};
 
 /// The number of postings at which a segment is closed, which bounds the work of closing it.
 const SEGMENT_TERMS: u64 = 1 << 18;
@@ -54,6 +54,7 @@ impl Writer {
         if privacy(old.as_ref()) != privacy(self.settings.as_ref()) && self.bounds.take().is_some()
         {
             remove_segments(0, u64::MAX, changes);
+            delays::remove_before(u64::MAX, changes);
             changes.delete(Table::State, keys::BOUNDS);
         }
     }
@@ -85,6 +86,7 @@ impl Writer {
             ..HistoryBounds::default()
         });
         traffic::count(&new.events, now, changes)?;
+        delays::store(new.delays, changes)?;
         // The coverage comes first, so that a segment that is closed below includes its messages.
         for (partition, index, number) in new.accepted {
             cover(&mut bounds.coverage, partition, index, number);
@@ -94,9 +96,11 @@ impl Writer {
             // Late events come last, since the messages that they are about may be in this entry.
             let mut late: Vec<_> = events.extract_if(.., |it| is_late_kind(kind(it))).collect();
             statistics::count(&events, now, changes)?;
+            senders::count(&events, now, changes)?;
             add_events(bounds, settings, events, now, changes)?;
             attribute(changes, bounds, &mut late)?;
             statistics::count(&late, now, changes)?;
+            senders::count(&late, now, changes)?;
             events = late;
         }
         add_events(bounds, settings, events, now, changes)?;
@@ -245,6 +249,7 @@ fn remove_first(bounds: &mut HistoryBounds, changes: &mut dyn Changes) -> Result
     remove_segments(bounds.first, bounds.first + 1, changes);
     bounds.first += 1;
     bounds.kept_since_ms = bounds.kept_since_ms.max(removed.closed_ms);
+    delays::remove_before(bounds.kept_since_ms, changes);
     bounds.first_closed_ms = segment(changes, bounds.first)?.map_or(0, |next| next.closed_ms);
     let left = bounds.closed_bytes.saturating_sub(removed.bytes);
     bounds.closed_bytes = if bounds.first == bounds.open { 0 } else { left };

@@ -3,16 +3,21 @@
 use convoy_base::clock::Timestamp;
 use convoy_base::fair_share::{Party, Policy, Pool};
 use convoy_base::id::GroupId;
-use convoy_schema::admin::{HistoryReply, RecipientIndexReply, TrafficReply, TrafficSpan};
+use convoy_schema::admin::{
+    HistoryReply, RecipientIndexReply, Timeline, TrafficReply, TrafficSpan,
+};
+use convoy_schema::delays::{DelayReport, DelaysReply};
 use convoy_schema::events::MessageEventPage;
-use convoy_schema::lookups::{StatisticsReply, StatisticsRequest};
-use convoy_state::api::History;
+use convoy_schema::lookups::{ReportReply, ReportRequest, StatisticsReply, StatisticsRequest};
+use convoy_schema::senders::{ListSendersReply, ListSendersRequest};
+use convoy_state::api::{DeliverySource, History};
 use convoy_state::command::Draft;
 use convoy_state::format::Feature;
 use convoy_state::history::{self, EventQuery, EventsError, Query, SearchError, traffic};
 use convoy_state::machine::{MachineError, View};
 use convoy_state::model::Submission;
-use convoy_state::statistics;
+use convoy_state::senders;
+use convoy_state::statistics::{self, reports};
 use futures_util::future::BoxFuture;
 
 use crate::queue::Queue;
@@ -69,6 +74,27 @@ impl History for Queue {
         Box::pin(async move { found.await.unwrap_or(Err(SearchError::NotStarted)) })
     }
 
+    fn delays(&self, timelines: Vec<Timeline>) -> BoxFuture<'_, Result<DelaysReply, SearchError>> {
+        let party = Party::of(timelines.first().map(|first| first.tenant.as_str()));
+        let now = Timestamp::now();
+        let found =
+            self.search_replica(party, move |view| history::delays::read(view, &timelines, now));
+        Box::pin(async move { found.await.ok_or(SearchError::NotStarted) })
+    }
+
+    fn add_delays(&self, reports: Vec<DelayReport>) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            if !self.keeps_history() || !self.supports(Feature::MessageEvents) {
+                return true;
+            }
+            let Some((group, _)) = DeliverySource::led(self).into_iter().next() else {
+                return false;
+            };
+            let rows = reports.iter().map(history::delays::report::into_row).collect();
+            DeliverySource::record(self, group, rows).await.is_ok()
+        })
+    }
+
     fn indexed_messages(&self, rcpt: String) -> BoxFuture<'_, RecipientIndexReply> {
         let found = self
             .search_replica(Party::Operator, move |view| history::indexed_messages(view, &rcpt));
@@ -88,6 +114,20 @@ impl History for Queue {
         let (party, now) = (Party::of(Some(&request.tenant)), Timestamp::now());
         let found = self.search_replica(party, move |view| statistics::read(view, &request, now));
         Box::pin(async move { found.await.unwrap_or(Err(SearchError::NotStarted)) })
+    }
+
+    fn report(&self, request: ReportRequest) -> BoxFuture<'_, Result<ReportReply, SearchError>> {
+        let now = Timestamp::now();
+        let found =
+            self.search_replica(Party::Operator, move |view| reports::read(view, &request, now));
+        Box::pin(async move { found.await.ok_or(SearchError::NotStarted) })
+    }
+
+    fn senders(&self, request: ListSendersRequest) -> BoxFuture<'_, ListSendersReply> {
+        let now = Timestamp::now();
+        Box::pin(
+            self.read(GroupId::ACCOUNTING, move |state| senders::read(state.view(), request, now)),
+        )
     }
 
     fn traffic(&self, span: TrafficSpan) -> BoxFuture<'_, TrafficReply> {

@@ -1,0 +1,72 @@
+//! The properties of an event by which reports count it and searches find it. Both read them here,
+//! so that a figure and its messages agree.
+
+use std::net::IpAddr;
+
+use convoy_schema::accounting::RecipientEvent;
+use convoy_schema::admin::HistoryEventKind;
+use convoy_schema::events::EventType;
+use convoy_schema::lookups::{Dimension, Outcome};
+
+use super::provider;
+
+pub(crate) const HOUR_MS: u64 = 3_600_000;
+
+/// An event that reports count.
+#[derive(Clone, Copy)]
+pub(crate) struct Facts<'a> {
+    pub(crate) outcome: Outcome,
+    pub(crate) at_ms: u64,
+    /// The time since the acceptance.
+    pub(crate) delay_ms: u64,
+    /// It may have capital letters.
+    pub(crate) provider: &'a str,
+    pub(crate) source_ip: &'a str,
+    pub(crate) tenant: &'a str,
+    pub(crate) job: &'a str,
+    pub(crate) category: &'a str,
+    pub(crate) status: &'a str,
+}
+
+impl<'a> Facts<'a> {
+    /// Returns `None` for an event that is not counted, and for all events below format 3.
+    pub(crate) fn of(event: &'a RecipientEvent) -> Option<Self> {
+        let (details, shown) = (event.details.as_ref()?, event.event.as_ref()?);
+        let outcome = match details.r#type() {
+            EventType::Delivery => Outcome::Delivered,
+            EventType::Delay => Outcome::Deferred,
+            EventType::Bounce if shown.kind() != HistoryEventKind::Deleted => Outcome::Bounced,
+            EventType::OutOfBand => Outcome::RemoteBounce,
+            EventType::SpamComplaint => Outcome::Complaint,
+            EventType::Unspecified
+            | EventType::Injection
+            | EventType::Bounce
+            | EventType::PolicyRejection
+            | EventType::ListUnsubscribe => return None,
+        };
+        // The sender of a complaint chooses the text of its source address.
+        let is_junk = outcome == Outcome::Complaint && shown.source_ip.parse::<IpAddr>().is_err();
+        Some(Self {
+            outcome,
+            at_ms: details.at_ms,
+            delay_ms: details.at_ms.saturating_sub(details.accepted_ms),
+            provider: provider(event, details),
+            source_ip: if is_junk { "" } else { shown.source_ip.as_str() },
+            tenant: &event.tenant,
+            job: &event.job,
+            category: &details.bounce_category,
+            status: &shown.status,
+        })
+    }
+
+    /// The event's value in a dimension, which is empty if it has none.
+    pub(crate) const fn name(&self, dimension: Dimension) -> &'a str {
+        match dimension {
+            Dimension::Unspecified => "",
+            Dimension::Provider => self.provider,
+            Dimension::Source => self.source_ip,
+            Dimension::Tenant => self.tenant,
+            Dimension::Job => self.job,
+        }
+    }
+}

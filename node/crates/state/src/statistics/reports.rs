@@ -1,0 +1,267 @@
+//! The operator's reports: the outcomes of all mail, and of each provider, source address, tenant
+//! and job, by hour and by day.
+//!
+//! A key consists of [`PREFIX`], the step (1 byte), its number since 1970 (4) and the dimension
+//! (1). That row is the sum of the subjects that have no row of their own. The key of such a row
+//! continues with [`NAMED`], the tenant of a job, a zero byte and the name. With [`QUOTA`] and a
+//! tenant, a row counts the subjects that this tenant's mail has added.
+
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use convoy_base::clock::Timestamp;
+use convoy_message::{Status, status};
+use convoy_schema::accounting::RecipientEvent;
+use convoy_schema::lookups::{
+    Dimension, Figures, Outcome, ReportReply, ReportRequest, ReportRow, ReportSpan, StoredFigures,
+    Subject,
+};
+use prost::Message as _;
+
+use super::facts::{Facts, HOUR_MS};
+use super::sums::{DELAY_BOUNDS_S, STORED_CAUSES, add_event, add_figures, add_row};
+use super::{DAY_MS, MAX_NAME_BYTES, MAX_NAMES};
+use crate::machine::{Changes, MachineError, Table, View};
+
+const PREFIX: &[u8] = b"reports/";
+const NAMED: u8 = 1;
+const QUOTA: u8 = 2;
+/// The key of the hour at which old rows were last removed.
+const SWEPT_KEY: &[u8] = b"reports-swept";
+
+/// The most subjects of one dimension that have their own rows in a step. One tenant's mail adds at
+/// most [`MAX_NAMES`] of them, so that it cannot displace those of the others.
+const MAX_SUBJECTS: u32 = 2000;
+/// The most causes that a reply lists separately.
+const SHOWN_CAUSES: usize = 200;
+
+const DIMENSIONS: [Dimension; 5] = [
+    Dimension::Unspecified,
+    Dimension::Provider,
+    Dimension::Source,
+    Dimension::Tenant,
+    Dimension::Job,
+];
+
+/// A length of time by which events are summed.
+#[derive(Clone, Copy)]
+struct Step {
+    code: u8,
+    length_ms: u64,
+    /// How many are kept, including the current one.
+    kept: u32,
+}
+
+const HOUR: Step = Step { code: b'h', length_ms: HOUR_MS, kept: 24 };
+const DAY: Step = Step { code: b'd', length_ms: DAY_MS, kept: 30 };
+
+impl Step {
+    fn number(self, time_ms: u64) -> u32 {
+        u32::try_from(time_ms / self.length_ms).unwrap_or(u32::MAX)
+    }
+
+    /// The first of the last `count` steps.
+    fn first_of(self, count: u32, now: Timestamp) -> u32 {
+        self.number(now.0).saturating_sub(count - 1)
+    }
+
+    fn key(self, number: u32, dimension: Dimension) -> Vec<u8> {
+        [PREFIX, &[self.code], &number.to_be_bytes(), &[dimension as u8]].concat()
+    }
+}
+
+fn subject_key(rest_key: &[u8], dimension: Dimension, tenant: &str, name: &str) -> Vec<u8> {
+    let tenant = if dimension == Dimension::Job { tenant } else { "" };
+    let mut key = [rest_key, &[NAMED], tenant.as_bytes(), &[0], name.as_bytes()].concat();
+    if dimension == Dimension::Provider {
+        key[rest_key.len()..].make_ascii_lowercase();
+    }
+    key
+}
+
+/// Reads a row. One that cannot be decoded counts as missing, as in the history.
+fn get(view: &dyn View, key: &[u8]) -> Result<Option<StoredFigures>, MachineError> {
+    Ok(view.get(Table::State, key)?.and_then(|row| StoredFigures::decode(row.as_slice()).ok()))
+}
+
+/// Counts each event in the hour and on the day in which it happened, and removes old rows.
+pub(super) fn count(
+    events: &[RecipientEvent],
+    now: Timestamp,
+    changes: &mut dyn Changes,
+) -> Result<(), MachineError> {
+    let mut sums: BTreeMap<(u32, Dimension, &str, &str), StoredFigures> = BTreeMap::new();
+    for facts in events.iter().filter_map(Facts::of) {
+        let hour = HOUR.number(facts.at_ms.min(now.0));
+        for dimension in DIMENSIONS {
+            let key = (hour, dimension, facts.tenant, facts.name(dimension));
+            add_event(sums.entry(key).or_default(), &facts);
+        }
+    }
+    for ((hour, dimension, tenant, name), sum) in sums {
+        for step in [HOUR, DAY] {
+            let number = step.number(u64::from(hour) * HOUR_MS);
+            if number >= step.first_of(step.kept, now) {
+                let rest_key = step.key(number, dimension);
+                let key = subject_key(&rest_key, dimension, tenant, name);
+                let owner = (name.len() <= MAX_NAME_BYTES).then_some(tenant);
+                store(&key, (&rest_key, owner), &sum, changes)?;
+            }
+        }
+    }
+    sweep(now, changes)
+}
+
+/// Adds to the row `key`. If that is new, it counts towards the limit of the tenant `owner`, and
+/// without an owner or beyond a limit, `more` goes to the row `rest_key`.
+fn store(
+    key: &[u8],
+    (rest_key, owner): (&[u8], Option<&str>),
+    more: &StoredFigures,
+    changes: &mut dyn Changes,
+) -> Result<(), MachineError> {
+    if let Some(mut row) = get(changes, key)? {
+        add_row(&mut row, more, STORED_CAUSES);
+        changes.put(Table::State, key, &row.encode_to_vec());
+        return Ok(());
+    }
+    let mut rest = get(changes, rest_key)?.unwrap_or_default();
+    if let Some(owner) = owner
+        && rest.subjects < MAX_SUBJECTS
+        && (owner.is_empty()
+            || take_quota(&[rest_key, &[QUOTA], owner.as_bytes()].concat(), changes)?)
+    {
+        rest.subjects += 1;
+        changes.put(Table::State, key, &more.encode_to_vec());
+    } else {
+        add_row(&mut rest, more, 0);
+    }
+    changes.put(Table::State, rest_key, &rest.encode_to_vec());
+    Ok(())
+}
+
+/// Counts one more subject in the row `key`, unless that has reached its limit.
+fn take_quota(key: &[u8], changes: &mut dyn Changes) -> Result<bool, MachineError> {
+    let mut quota = get(changes, key)?.unwrap_or_default();
+    let has_room = quota.subjects < MAX_NAMES;
+    if has_room {
+        quota.subjects += 1;
+        changes.put(Table::State, key, &quota.encode_to_vec());
+    }
+    Ok(has_room)
+}
+
+fn sweep(now: Timestamp, changes: &mut dyn Changes) -> Result<(), MachineError> {
+    let hour = HOUR.number(now.0).to_be_bytes();
+    if changes.get(Table::State, SWEPT_KEY)?.is_none_or(|old| old != hour) {
+        for step in [HOUR, DAY] {
+            let [from, to] =
+                [0, step.first_of(step.kept, now)].map(|it| step.key(it, Dimension::Unspecified));
+            changes.delete_range(Table::State, &from, &to);
+        }
+        changes.put(Table::State, SWEPT_KEY, &hour);
+    }
+    Ok(())
+}
+
+/// Builds a report. It reads at most [`MAX_SUBJECTS`] rows for each step.
+///
+/// # Errors
+///
+/// Fails if the state cannot be read.
+pub fn read(
+    view: &dyn View,
+    request: &ReportRequest,
+    now: Timestamp,
+) -> Result<ReportReply, MachineError> {
+    let (step, count) = match request.span() {
+        ReportSpan::Day => (HOUR, HOUR.kept),
+        ReportSpan::Week => (DAY, 7),
+        ReportSpan::Month => (DAY, DAY.kept),
+    };
+    let (first, all) = (step.first_of(count, now), Subject::default());
+    let (dimension, subject) = match &request.subject {
+        Some(subject) => (request.by(), subject),
+        None => (Dimension::Unspecified, &all),
+    };
+    let (mut total, mut steps, mut sums) = (StoredFigures::default(), Vec::new(), BTreeMap::new());
+    for number in first..first + count {
+        let key =
+            subject_key(&step.key(number, dimension), dimension, &subject.tenant, &subject.name);
+        let row = get(view, &key)?.unwrap_or_default();
+        add_row(&mut total, &row, SHOWN_CAUSES);
+        steps.push(row.figures.unwrap_or_default());
+        if dimension != request.by() {
+            add_subjects(view, &step.key(number, request.by()), &mut sums)?;
+        }
+    }
+    total.causes.sort_by_key(|cause| Reverse(cause.count));
+    for cause in &mut total.causes {
+        description(&cause.status).unwrap_or_default().clone_into(&mut cause.description);
+    }
+    Ok(ReportReply {
+        start_ms: u64::from(first) * step.length_ms,
+        step_ms: step.length_ms,
+        steps,
+        total: Some(total.figures.unwrap_or_default()),
+        causes: total.causes,
+        total_rows: sums.len() as u64,
+        rows: rows(sums, request),
+        delay_bounds_ms: DELAY_BOUNDS_S.map(|bound| bound * 1000).into(),
+        warning: String::new(),
+    })
+}
+
+/// Adds the rows of one step and dimension to `sums`, by the rest of their keys.
+fn add_subjects(
+    view: &dyn View,
+    rest_key: &[u8],
+    sums: &mut BTreeMap<Vec<u8>, Figures>,
+) -> Result<(), MachineError> {
+    let end = [rest_key, &[QUOTA]].concat();
+    for row in view.scan(Table::State, rest_key, &end, MAX_SUBJECTS as usize + 1)? {
+        let stored = StoredFigures::decode(row.value.as_slice()).unwrap_or_default();
+        if let Some(figures) = &stored.figures {
+            add_figures(sums.entry(row.key[rest_key.len()..].to_vec()).or_default(), figures);
+        }
+    }
+    Ok(())
+}
+
+fn rows(sums: BTreeMap<Vec<u8>, Figures>, request: &ReportRequest) -> Vec<ReportRow> {
+    let weight = |it: &Figures| match request.sort() {
+        Outcome::Delivered => it.delivered,
+        Outcome::Deferred => it.deferred,
+        Outcome::Bounced => it.bounced,
+        Outcome::RemoteBounce => it.remote_bounces,
+        Outcome::Complaint => it.complaints,
+        Outcome::Unspecified => {
+            it.delivered + it.deferred + it.bounced + it.remote_bounces + it.complaints
+        }
+    };
+    let mut sums: Vec<_> = sums.into_iter().collect();
+    sums.sort_by_key(|(_, figures)| Reverse(weight(figures)));
+    if request.max_items > 0 {
+        sums.truncate(request.max_items as usize);
+    }
+    let row = |(key, figures): (Vec<u8>, Figures)| ReportRow {
+        subject: subject_of(&key),
+        figures: Some(figures),
+    };
+    sums.into_iter().map(row).collect()
+}
+
+fn subject_of(key: &[u8]) -> Option<Subject> {
+    let text = String::from_utf8_lossy(key.strip_prefix(&[NAMED])?);
+    let (tenant, name) = text.split_once('\0')?;
+    Some(Subject { name: name.to_owned(), tenant: tenant.to_owned() })
+}
+
+fn description(code: &str) -> Option<&'static str> {
+    let (class, rest) = code.split_once('.')?;
+    let (subject, detail) = rest.split_once('.')?;
+    Some(status::text(Status(class.parse().ok()?, subject.parse().ok()?, detail.parse().ok()?)))
+}
