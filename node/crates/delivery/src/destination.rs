@@ -9,6 +9,7 @@ mod applicant;
 mod bulk;
 pub(crate) mod can_send;
 mod cursor;
+mod delays;
 mod lanes;
 mod narrow;
 mod permit;
@@ -25,6 +26,7 @@ mod skipped_hosts;
 mod tenancy;
 mod throttled;
 mod turns;
+mod waits;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -47,6 +49,7 @@ use self::lanes::Lanes;
 use self::pool::SessionPool;
 use self::ramp_up::{BACKLOG_BATCHES, RampUp};
 use self::skipped_hosts::SkippedHosts;
+use self::waits::ReportedDelays;
 use crate::backoff::EffectiveSettings;
 use crate::bulk::probe_search::Probing;
 use crate::bulk::reroute::{RerouteTarget, resolve_reroute};
@@ -134,6 +137,7 @@ pub(crate) struct Destination {
     priority_changes: u64,
     sessions: SessionPool,
     skipped_hosts: SkippedHosts,
+    delays: ReportedDelays,
     reachability: Reachability,
     failures: u32,
     /// Whether paused mail was skipped, so that a change of the pause rules requires a rewind.
@@ -219,6 +223,7 @@ impl Destination {
             rollup: RollupStatus::Here,
             sessions: SessionPool::default(),
             skipped_hosts: SkippedHosts::default(),
+            delays: ReportedDelays::default(),
             reachability: Reachability::Probing,
             failures: rest.failures,
             has_paused: rest.has_paused,
@@ -296,6 +301,7 @@ impl Destination {
         self.review_request();
         self.offer_idle_connections();
         self.has_paused |= self.lanes.take_skipped();
+        self.report_delays();
         self.report_idle(ctx);
         self.arm_timer(ctx);
     }

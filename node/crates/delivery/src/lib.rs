@@ -117,6 +117,7 @@ impl Delivery {
         arbiter.spawn(supervise(Arc::clone(&shared), Arc::clone(&scheduler), arbiter.clone()));
         arbiter.spawn(enforce_limits(Arc::clone(&shared.limits), Arc::clone(&shared.runtime)));
         arbiter.spawn(bring_forward::run(Arc::clone(&shared)));
+        arbiter.spawn(record_delays(Arc::clone(&shared)));
         Self { shared, scheduler, arbiter, sessions: tokio::sync::Mutex::new(sessions) }
     }
 
@@ -200,6 +201,12 @@ impl Delivery {
             activity.next_due = due_queues.due(queue);
         }
         known
+    }
+
+    /// The status of one queue, without its next due time.
+    #[must_use]
+    pub fn activity_of(&self, queue: &QueueName) -> Activity {
+        self.shared.observer.status.activity_of(queue)
     }
 
     /// When the earliest recipient of an idle queue is due. Unlike [`Self::activity`], this also
@@ -546,6 +553,14 @@ async fn supervise(
             }
             () = tokio::time::sleep(WATCH_INTERVAL) => {}
         }
+    }
+}
+
+/// Passes delays to the history until the node stops.
+async fn record_delays(shared: Arc<SharedContext>) {
+    tokio::select! {
+        () = shared.runtime.stopped() => {}
+        () = shared.observer.delays.run(Arc::clone(&shared.store.source)) => {}
     }
 }
 

@@ -4,6 +4,7 @@ pub(crate) mod alignment;
 mod by_source;
 mod causes;
 mod deferrals;
+mod delays;
 mod heavy_hitters;
 mod labelled;
 pub(crate) mod rates;
@@ -17,6 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use arc_swap::ArcSwap;
 use convoy_config::Config;
 
+use self::delays::DelayReports;
 use self::status::StatusTable;
 use self::trace::Traces;
 
@@ -24,6 +26,7 @@ use self::trace::Traces;
 pub(crate) struct Observer {
     pub(crate) status: Arc<StatusTable>,
     pub(crate) traces: Traces,
+    pub(crate) delays: DelayReports,
     next_connection: AtomicU64,
 }
 
@@ -32,6 +35,7 @@ impl Observer {
         Self {
             status: Arc::new(StatusTable::new(config)),
             traces: Traces::default(),
+            delays: DelayReports::default(),
             next_connection: AtomicU64::new(1),
         }
     }

@@ -26,6 +26,9 @@ impl Destination {
     ) {
         self.skip(unreachable);
         if !matches!(self.reachability, Reachability::DeferredByPattern(_)) {
+            if self.failures > 0 {
+                self.report_recovery();
+            }
             self.reachability = Reachability::Open;
             self.failures = 0;
             self.shared.observer.status.reached(&self.queue);
@@ -179,6 +182,9 @@ impl Destination {
         }
         let retry_at = (!failure.bounces_all()).then_some(until);
         self.shared.observer.status.failed(&self.queue, now, text, retry_at);
+        if let Some(until) = retry_at {
+            self.report_failure(outcome, until);
+        }
         tracing::info!("{}: {text}", self.queue);
         // If no host was contacted and the failure only repeats a skipped host's earlier refusal,
         // write no accounting record, because that refusal already has one.

@@ -11,7 +11,7 @@ use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
 use super::Routes;
-use super::history::{TenantChoice, Timeline};
+use super::history::{self, TenantChoice, Timeline};
 use super::tables::MissingNode;
 use crate::access::{Caller, TenantScope};
 use crate::error::Result;
@@ -118,6 +118,8 @@ async fn get_message(
     let is_whole =
         |it: &proto::HistoryReply| it.next_page_token.is_empty() && it.warning.is_empty();
     let timelines_complete = found.history.as_ref().is_some_and(is_whole);
+    let timelines =
+        history::with_delays(&caller, found.history.unwrap_or_default().timelines).await;
     let history = with_readings(&caller, message.outcomes, &message.orig).await;
     Ok(Json(Message {
         id: message.id,
@@ -135,7 +137,7 @@ async fn get_message(
         recipients: each(message.recipients),
         history,
         history_complete: !message.unnamed && !message.cut,
-        timelines: each(found.history.unwrap_or_default().timelines),
+        timelines,
         timelines_complete,
         missing: each(message.missing),
     }))

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, NodeId, QueueName};
 use convoy_message::Record;
+use convoy_schema::delays::DelayReport;
 use futures_util::future::BoxFuture;
 
 use crate::excerpt::Excerpt;
@@ -40,6 +41,12 @@ pub trait DeliverySource: Send + Sync + 'static {
     /// Whether the message history needs an accounting record of every outcome.
     fn keeps_history(&self) -> bool {
         false
+    }
+
+    /// Passes delays to the history, if the cluster keeps them. Returns false if they may be lost,
+    /// as when this node leads no partition. The default implementation keeps none.
+    fn record_delays(&self, _reports: Vec<DelayReport>) -> BoxFuture<'_, bool> {
+        Box::pin(std::future::ready(true))
     }
 
     /// Waits until some queues have new work, then removes and returns the list of wake-ups.

@@ -8,7 +8,9 @@ use convoy_message::annotation::SentCopy;
 use convoy_message::{Record, RecordType, report};
 use convoy_schema::accounting::{Annotation, HistorySettings, RecipientEvent};
 use convoy_schema::admin::{HistoryEvent, HistoryEventKind as Kind};
+use convoy_schema::delays::DelayReport;
 
+use super::delays::report::{self as delay_report, Subject};
 use super::details;
 use crate::codec::{self, Acceptance};
 use crate::privacy::Privacy;
@@ -24,6 +26,7 @@ pub struct NewEvents {
     /// Whether the entry's format has message events.
     pub(super) has_details: bool,
     pub(super) events: Vec<RecipientEvent>,
+    pub(super) delays: Vec<DelayReport>,
     /// The partition, log index and number of each accepted message.
     pub(super) accepted: Vec<(GroupId, u64, u64)>,
 }
@@ -31,13 +34,16 @@ pub struct NewEvents {
 impl NewEvents {
     pub(super) fn new(settings: &HistorySettings, has_details: bool) -> Self {
         let privacy = settings.privacy.as_ref().map(Privacy::new);
-        Self { privacy, has_details, events: Vec::new(), accepted: Vec::new() }
+        Self { privacy, has_details, events: Vec::new(), delays: Vec::new(), accepted: Vec::new() }
     }
 
     /// Adds an event for each recipient of the message at `index` of the log of `partition`.
     pub fn add_acceptance(&mut self, partition: GroupId, index: u64, acceptance: &Acceptance) {
         let Acceptance { envelope, message_id, number, annotation } = acceptance;
         self.accepted.push((partition, index, *number));
+        if self.has_details {
+            delay_report::of_acceptance(envelope).into_iter().for_each(|it| self.add_delay(it));
+        }
         for recipient in 0..envelope.recipients.len() {
             let record = Record::of(RecordType::Receipt, envelope.received_at, envelope, recipient);
             let mut event = self.event(Kind::Accepted, &record, message_id);
@@ -45,9 +51,25 @@ impl NewEvents {
                 details.annotation = Some(self.redacted(annotation, &record));
                 details.transactional = envelope.transactional;
             }
+            if let Some(submitter) = event.details.as_mut().and_then(|it| it.submitter.as_mut()) {
+                submitter.api_key.clone_from(&annotation.api_key);
+            }
             let is_only_recipient = envelope.recipients.len() == 1;
             self.events.push(RecipientEvent { is_only_recipient, ..event });
         }
+    }
+
+    /// Adds the report of a delay, with its addresses hidden as the privacy policy says.
+    fn add_delay(&mut self, mut report: DelayReport) {
+        let mut rcpt = std::mem::take(&mut report.rcpt);
+        if let Some(privacy) = &self.privacy {
+            report.delay.iter_mut().for_each(|delay| delay.text = privacy.addresses(&delay.text));
+            rcpt = if rcpt.is_empty() { rcpt } else { privacy.address(&rcpt) };
+        }
+        if let Some(id) = Subject::message_in(&report.subject).filter(|_| !rcpt.is_empty()) {
+            report.subject = Subject::Recipient(id, &rcpt).name();
+        }
+        self.delays.push(report);
     }
 
     /// Under a privacy policy, hides every address in an annotation.
@@ -69,8 +91,14 @@ impl NewEvents {
             RecordType::Receipt if self.has_details && SentCopy::of(record).is_some() => {
                 Kind::Unspecified
             }
-            // A receipt record repeats the acceptance, and a queue's failure has no recipient.
-            RecordType::Receipt | RecordType::TransientQueue => return,
+            // A receipt record repeats the acceptance.
+            RecordType::Receipt => return,
+            RecordType::TransientQueue => {
+                if let Some(report) = delay_report::from_row(record).filter(|_| self.has_details) {
+                    self.add_delay(report);
+                }
+                return;
+            }
             RecordType::Delivery => Kind::Delivered,
             RecordType::Transient => Kind::Deferred,
             RecordType::Bounce if record.dsn_diag == DELETED => Kind::Deleted,

@@ -8,6 +8,9 @@ pub(super) const BOUNDS: &[u8] = b"history";
 /// in key order, so its files are rarely rewritten.
 pub(super) const TABLE: Table = Table::Token;
 
+/// The first byte of the keys of delays, which belong to no segment.
+pub(super) const DELAYS: u8 = b'w';
+
 /// The most chunks in a segment, and the most events in a chunk.
 pub(super) const SEGMENT_CHUNKS: u16 = 4096;
 pub(super) const CHUNK_EVENTS: u16 = 64;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, QueueName};
 use convoy_message::Record;
+use convoy_schema::delays::DelayReport;
 use convoy_state::api::{DeliverySource, LanePage, Outbox, Propose, ReportError};
 use convoy_state::codec::entry_size::{self, MAX_ENTRY_BYTES};
 use convoy_state::command::{Draft, ENTRY_ROWS, Proposal};
@@ -65,6 +66,10 @@ impl DeliverySource for Queue {
 
     fn keeps_history(&self) -> bool {
         Self::keeps_history(self)
+    }
+
+    fn record_delays(&self, reports: Vec<DelayReport>) -> BoxFuture<'_, bool> {
+        convoy_state::api::History::add_delays(self, reports)
     }
 
     fn wakes(&self) -> BoxFuture<'_, Vec<Wake>> {

@@ -1,0 +1,165 @@
+//! Finds the delays that overlap the time in which a recipient waited.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::QueueName;
+use convoy_schema::admin::{HistoryEventKind as Kind, Timeline};
+use convoy_schema::delays::{Delay, DelayCause, DelayReport, DelaysReply, TimelineDelays};
+use convoy_schema::objects::{Pause, PauseTarget};
+use convoy_schema::senders::UserTarget;
+use convoy_schema::{idn, wildcard};
+
+use super::fold;
+use super::report::Subject;
+use super::rows::{self, DAY_MS};
+use crate::machine::{MachineError, View};
+use crate::meta::queue_pattern::QueuePattern;
+
+/// The most delays of a timeline that are returned.
+const SHOWN_MAX: usize = 20;
+/// The most days of a recipient's wait, and the most of its queues, whose rows are read.
+const DAYS_MAX: u64 = 32;
+const QUEUES_MAX: usize = 4;
+/// A recipient that was sent as quickly as this has not waited for the state of its queue.
+const NOTICEABLE_MS: u64 = 1000;
+
+/// The time in which a recipient waited.
+#[derive(Clone, Copy)]
+struct Wait {
+    since_ms: u64,
+    until_ms: u64,
+    /// Whether the recipient has no result yet.
+    continues: bool,
+}
+
+/// The rows that one request has read, by day and subject.
+type Rows = HashMap<(u64, String), Vec<DelayReport>>;
+
+/// The delays of each of `timelines`.
+///
+/// # Errors
+///
+/// Fails if the state cannot be read.
+pub fn read(
+    view: &dyn View,
+    timelines: &[Timeline],
+    now: Timestamp,
+) -> Result<DelaysReply, MachineError> {
+    let (mut rows, mut reply) = (Rows::new(), DelaysReply::default());
+    for timeline in timelines {
+        let mut delays = Vec::new();
+        if let Some(wait) = wait_of(timeline, now) {
+            for subjects in subjects(timeline) {
+                let mut reports = combined(view, &mut rows, &subjects, wait)?;
+                reports.retain(|it| it.pause.as_ref().is_none_or(|it| applies(it, timeline)));
+                delays.extend(reports.into_iter().filter_map(|report| within(report, wait)));
+            }
+        }
+        reply.timelines.push(TimelineDelays { delays: longest(delays, now) });
+    }
+    Ok(reply)
+}
+
+fn wait_of(timeline: &Timeline, now: Timestamp) -> Option<Wait> {
+    let since_ms = timeline.events.first().filter(|_| !timeline.id.is_empty())?.at_ms;
+    let is_result = |kind| matches!(kind, Kind::Delivered | Kind::Bounced | Kind::Deleted);
+    let result = timeline.events.iter().rfind(|event| is_result(event.kind()));
+    let until_ms = result.map_or(now.0, |event| event.at_ms);
+    Some(Wait { since_ms, until_ms, continues: result.is_none() })
+}
+
+/// The subjects that include a recipient. Those in one list are combined, because the release of a
+/// recipient also ends the hold of its message.
+fn subjects(timeline: &Timeline) -> Vec<Vec<String>> {
+    let Timeline { id, rcpt, tenant, .. } = timeline;
+    let own = vec![Subject::Message(id).name(), Subject::Recipient(id, rcpt).name()];
+    let queues = queues(timeline).into_iter().map(Subject::Queue);
+    let shared = queues.chain([Subject::Tenant(tenant), Subject::Pauses]);
+    shared.map(|subject| vec![subject.name()]).chain([own]).collect()
+}
+
+fn queues(timeline: &Timeline) -> Vec<&str> {
+    let mut queues = Vec::new();
+    for queue in timeline.events.iter().map(|event| event.queue.as_str()) {
+        if !queue.is_empty() && !queues.contains(&queue) && queues.len() < QUEUES_MAX {
+            queues.push(queue);
+        }
+    }
+    queues
+}
+
+/// The intervals of `subjects` from the day before a wait to its end.
+fn combined(
+    view: &dyn View,
+    rows: &mut Rows,
+    subjects: &[String],
+    wait: Wait,
+) -> Result<Vec<DelayReport>, MachineError> {
+    let first = (wait.since_ms / DAY_MS).saturating_sub(1);
+    let mut known = Vec::new();
+    for day in first..=(wait.until_ms / DAY_MS).min(first + DAYS_MAX) {
+        for subject in subjects {
+            let row = match rows.entry((day, subject.clone())) {
+                Entry::Occupied(read) => read.into_mut(),
+                Entry::Vacant(unread) => unread.insert(rows::load(view, day, subject)?),
+            };
+            row.iter().for_each(|report| fold::add(&mut known, report.clone()));
+        }
+    }
+    Ok(known)
+}
+
+/// Whether a pause includes a recipient. Its subject has already selected the tenant.
+fn applies(pause: &Pause, timeline: &Timeline) -> bool {
+    match pause.target() {
+        PauseTarget::Tenant | PauseTarget::SuspendedTenant => true,
+        PauseTarget::Job => wildcard::matches(&pause.name, &timeline.job),
+        PauseTarget::Queue => QueuePattern::parse_idn(&pause.name)
+            .is_ok_and(|pattern| queues(timeline).iter().any(|it| is_in(&pattern, it, timeline))),
+        PauseTarget::Unspecified => {
+            pause.target == i32::from(UserTarget::Paused)
+                && timeline.events.first().is_some_and(|accepted| accepted.user == pause.name)
+        }
+    }
+}
+
+/// Whether a pattern matches a queue, or the recipient's own domain in it.
+fn is_in(pattern: &QueuePattern, queue: &str, timeline: &Timeline) -> bool {
+    let Ok(queue) = queue.parse::<QueueName>();
+    let domain = timeline.rcpt.rsplit_once('@').map_or("", |(_, domain)| domain);
+    let domain = idn::to_ascii(domain).to_ascii_lowercase();
+    pattern.matches(&queue) || pattern.matches(&QueueName { domain, ..queue })
+}
+
+/// The part of a delay that lies within a wait, unless that explains nothing.
+fn within(report: DelayReport, wait: Wait) -> Option<Delay> {
+    let delay = report.delay.filter(|_| !report.is_end)?;
+    let since_ms = delay.since_ms.max(wait.since_ms);
+    let until_ms = delay.until_ms.min(wait.until_ms);
+    // Mail can pass a queue that is limited or in back-off, and one that has just recovered.
+    let least_ms = match delay.cause() {
+        DelayCause::Backoff | DelayCause::Limit => NOTICEABLE_MS,
+        DelayCause::QueueFailure if delay.since_ms < wait.since_ms => NOTICEABLE_MS,
+        DelayCause::Unspecified
+        | DelayCause::QueueFailure
+        | DelayCause::Hold
+        | DelayCause::Pause
+        | DelayCause::Suspension
+        | DelayCause::Schedule => 1,
+    };
+    let is_shown = until_ms.saturating_sub(since_ms) >= least_ms;
+    let until_ms = if wait.continues && delay.until_ms > wait.until_ms { 0 } else { until_ms };
+    is_shown.then_some(Delay { since_ms, until_ms, ..delay })
+}
+
+/// The [`SHOWN_MAX`] longest delays, oldest first.
+fn longest(mut delays: Vec<Delay>, now: Timestamp) -> Vec<Delay> {
+    let end = |delay: &Delay| if delay.until_ms == 0 { now.0 } else { delay.until_ms };
+    delays.sort_by_key(|delay| Reverse(end(delay).saturating_sub(delay.since_ms)));
+    delays.truncate(SHOWN_MAX);
+    delays.sort_by_key(|delay| delay.since_ms);
+    delays
+}
