@@ -99,11 +99,6 @@ impl Target {
     }
 }
 
-/// Connects to the node's admin service. With `local`, calls apply to that node only.
-pub(crate) async fn connect(target: &Target, local: bool) -> Result<Client, Error> {
-    Ok(admin_client(open(target, local).await?))
-}
-
 /// A client of the admin service on an open connection.
 pub(crate) fn admin_client(connection: Connection) -> Client {
     AdminClient::new(connection).max_decoding_message_size(MAX_REPLY_BYTES)

@@ -10,8 +10,12 @@ use convoy_schema::admin::{
 };
 use convoy_schema::deferrals::deferrals_client::DeferralsClient;
 use convoy_schema::deferrals::{ReadRepliesRequest, Reading};
+use convoy_schema::delays::{Delay, DelaysRequest};
 use convoy_schema::format::{history_event, plain};
+use convoy_schema::lookups::lookups_client::LookupsClient;
+use convoy_schema::lookups::{EventFilter, SearchRequest};
 use convoy_schema::readings::{Readings, replies_in};
+use convoy_schema::timeline_delays::{Delays, Step};
 use serde_json::{Value, json};
 
 use crate::client::{Connection, admin_client};
@@ -25,9 +29,9 @@ pub(crate) const EXAMPLES: &str = "Examples:
   mtactl history --message-id '<20260131.42@example.com>'
   mtactl --json history --tenant acme --job spring --maxitems 0
 
-Shows the acceptance of each matching recipient, its delivery attempts, and any later bounce or
-complaint, starting with the most recently active. All given options must match. They ignore case
-and take no wildcards.";
+Shows the acceptance of each matching recipient, its delivery attempts, what delayed it, and any
+later bounce or complaint, starting with the most recently active. All given options must match.
+They ignore case and take no wildcards.";
 
 /// The most recipients that a node returns at a time.
 const PAGE_ITEMS: usize = 1000;
@@ -53,6 +57,9 @@ pub(crate) struct History {
     /// Mail of this tenant
     #[arg(long, group = "search", value_name = "NAME", value_parser = NonEmpty::new())]
     tenant: Option<String>,
+    /// Mail that this SMTP user has submitted; needs cluster level 3
+    #[arg(long, group = "search", value_name = "NAME", value_parser = NonEmpty::new())]
+    user: Option<String>,
     /// Only recipients with an event since this time: 1h, 2026-01-31, '2026-01-31 14:30'
     #[arg(long, value_name = "TIME", value_parser = moment::age)]
     since: Option<Duration>,
@@ -66,7 +73,6 @@ pub(crate) async fn history(
     output: &Output,
     options: &History,
 ) -> CommandStatus {
-    let mut client = admin_client(connection.clone());
     let mut request = HistoryRequest {
         rcpt: options.rcpt.clone().unwrap_or_default(),
         sender: options.sender.clone().unwrap_or_default(),
@@ -81,7 +87,7 @@ pub(crate) async fn history(
     let mut warning = String::new();
     let last = loop {
         request.max_items = PAGE_ITEMS.min(left).try_into().unwrap_or(0);
-        let page = match client.history(request.clone()).await {
+        let page = match search(&connection, request.clone(), options.user.as_deref()).await {
             Ok(page) => page.into_inner(),
             Err(status) => return Err(output.fail_list(items, status.into())),
         };
@@ -89,10 +95,10 @@ pub(crate) async fn history(
         if warning.is_empty() {
             warning.clone_from(&page.warning);
         }
-        let readings = readings(&connection, &page.timelines).await;
+        let notes = Notes::fetch(&connection, &page.timelines).await;
         let render = |timeline| match output.is_machine_readable() {
-            true => items.next(&data(timeline, &readings)),
-            false => text(timeline, &readings),
+            true => items.next(&data(timeline, &notes)),
+            false => text(timeline, &notes),
         };
         output.raw(&page.timelines.iter().map(render).collect::<String>())?;
         is_empty &= page.timelines.is_empty();
@@ -102,17 +108,44 @@ pub(crate) async fn history(
         }
         request.page_token = page.next_page_token;
     };
+    output.check_names_if(is_empty);
     let end = summary(&request, &last, is_empty);
     Ok(output.raw(&if output.is_machine_readable() { items.end(&end.1, None) } else { end.0 })?)
 }
 
-/// The causes and scopes of the replies in `timelines`.
-async fn readings(connection: &Connection, timelines: &[Timeline]) -> Readings {
-    let read = |request: ReadRepliesRequest| async move {
-        let reply = DeferralsClient::new(connection.clone()).read_replies(request).await;
-        reply.ok().map(tonic::Response::into_inner)
-    };
-    Readings::fetch(replies_in(timelines), read).await
+/// Reads one page. Only a search by user needs a call that nodes of release 0.2.0 lack.
+async fn search(
+    connection: &Connection,
+    query: HistoryRequest,
+    user: Option<&str>,
+) -> Result<tonic::Response<HistoryReply>, tonic::Status> {
+    let Some(user) = user else { return admin_client(connection.clone()).history(query).await };
+    let filter = Some(EventFilter { user: user.to_owned(), ..EventFilter::default() });
+    let request = SearchRequest { query: Some(query), filter, not_before_ms: 0 };
+    LookupsClient::new(connection.clone()).search(request).await
+}
+
+/// What is shown with timelines, beyond their events.
+#[derive(Debug, Default)]
+pub(crate) struct Notes {
+    /// The causes and scopes of their replies.
+    readings: Readings,
+    delays: Delays,
+}
+
+impl Notes {
+    pub(crate) async fn fetch(connection: &Connection, timelines: &[Timeline]) -> Self {
+        let read = |request: ReadRepliesRequest| async move {
+            let reply = DeferralsClient::new(connection.clone()).read_replies(request).await;
+            reply.ok().map(tonic::Response::into_inner)
+        };
+        let delays = |request: DelaysRequest| async move {
+            let reply = LookupsClient::new(connection.clone()).delays(request).await;
+            reply.ok().map(tonic::Response::into_inner)
+        };
+        let readings = Readings::fetch(replies_in(timelines), read).await;
+        Self { readings, delays: Delays::fetch(timelines, delays).await }
+    }
 }
 
 /// What follows the timelines, as text and as data.
@@ -152,7 +185,7 @@ fn hints(request: &HistoryRequest) -> impl Iterator<Item = String> {
 
 /// Whether an accepted or deferred recipient has no result. Redaction can give several recipients
 /// one timeline, so the results are counted.
-fn is_unfinished(timeline: &Timeline) -> bool {
+pub(crate) fn is_unfinished(timeline: &Timeline) -> bool {
     let count =
         |kinds: &[Kind]| timeline.events.iter().filter(|it| kinds.contains(&it.kind())).count();
     let is_deferred = timeline.events.last().is_some_and(|last| last.kind() == Kind::Deferred);
@@ -160,14 +193,17 @@ fn is_unfinished(timeline: &Timeline) -> bool {
     is_deferred || timeline.omitted_events == 0 && results < count(&[Kind::Accepted])
 }
 
-fn text(timeline: &Timeline, readings: &Readings) -> String {
-    let Timeline { id, message_id, sender, rcpt, job, tenant, events, omitted_events } = timeline;
+pub(crate) fn text(timeline: &Timeline, notes: &Notes) -> String {
+    let Timeline { id, message_id, sender, rcpt, job, tenant, omitted_events, .. } = timeline;
     let rcpt = if rcpt.is_empty() { "an unknown recipient" } else { rcpt };
     let header = if message_id.is_empty() { String::new() } else { format!("<{message_id}>") };
     let names = [("id ", id), ("Message-ID ", &header), ("job ", job), ("tenant ", tenant)];
     let mut lines = vec![format!("{rcpt} from <{sender}>"), format!("  {}", labelled(&names))];
     lines.retain(|line| !line.trim().is_empty());
-    lines.extend(events.iter().flat_map(|it| event_lines(it, readings.of_event(timeline, it))));
+    lines.extend(notes.delays.steps(timeline).into_iter().flat_map(|step| match step {
+        Step::Event(event) => event_lines(event, notes.readings.of_event(timeline, event)),
+        Step::Delay(delay) => delay_lines(delay),
+    }));
     if *omitted_events > 0 {
         lines.push(format!("  {omitted_events} events in the middle are not shown."));
     }
@@ -202,15 +238,33 @@ fn event_lines(event: &HistoryEvent, reading: Option<&Reading>) -> Vec<String> {
     lines
 }
 
+fn delay_lines(delay: &Delay) -> Vec<String> {
+    let facts = labelled(&[("", &delay.extent()), ("queue ", &delay.queue)]);
+    let first = format!("  {}  {:<13} {facts}", time(delay.since_ms), delay.name());
+    let details = (!delay.text.is_empty()).then(|| format!("      {}", delay.text));
+    [first].into_iter().chain(details).collect()
+}
+
+fn delay_data(delay: &Delay) -> Value {
+    json!({
+        "cause": delay.name(),
+        "since": time_zoned(delay.since_ms),
+        "until": time_zoned(delay.until_ms),
+        "queue": delay.queue,
+        "status": delay.status,
+        "details": delay.text,
+    })
+}
+
 /// Joins the values that are not empty, each after its label.
 fn labelled(values: &[(&str, &String)]) -> String {
     let given = values.iter().filter(|(_, value)| !value.is_empty());
     given.map(|(label, value)| format!("{label}{value}")).collect::<Vec<_>>().join(", ")
 }
 
-fn data(timeline: &Timeline, readings: &Readings) -> Value {
+pub(crate) fn data(timeline: &Timeline, notes: &Notes) -> Value {
     let event = |event: &HistoryEvent| {
-        let reading = readings.of_event(timeline, event).cloned().unwrap_or_default();
+        let reading = notes.readings.of_event(timeline, event).cloned().unwrap_or_default();
         json!({
             "type": history_event(event.kind()),
             "time": time_zoned(event.at_ms),
@@ -235,6 +289,7 @@ fn data(timeline: &Timeline, readings: &Readings) -> Value {
         "job": timeline.job,
         "tenant": timeline.tenant,
         "event": timeline.events.iter().map(event).collect::<Vec<_>>(),
+        "delay": notes.delays.of(timeline).iter().map(delay_data).collect::<Vec<_>>(),
         "omittedEvents": timeline.omitted_events,
     })
 }

@@ -1,5 +1,6 @@
 //! The `top` command: the overview of the cluster, updated live in a terminal or printed once.
 
+mod causes;
 mod link;
 mod screen;
 mod snapshot;
@@ -10,7 +11,7 @@ mod view;
 use std::io::{self, IsTerminal as _};
 
 use self::link::Link;
-use crate::client::{Target, connect};
+use crate::client::{Target, open};
 use crate::commands::CommandStatus;
 use crate::output::Output;
 
@@ -24,8 +25,8 @@ Set NO_COLOR to turn colours off. Without a terminal, or with --json, --xml or -
 prints the overview once.";
 
 pub(crate) async fn top(target: Target, local: bool, output: &Output) -> CommandStatus {
-    let client = connect(&target, local).await?;
-    let link = Link::new(target, local, client);
+    let connection = open(&target, local).await?;
+    let link = Link::new(target, local, connection);
     let is_dumb = std::env::var_os("TERM").is_some_and(|name| name == "dumb");
     let is_terminal = io::stdin().is_terminal() && io::stdout().is_terminal() && !is_dumb;
     if output.is_machine_readable() || !is_terminal {

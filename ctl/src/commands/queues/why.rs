@@ -1,18 +1,27 @@
-//! The `why` command, which gathers every reason why a queue's mail is not being delivered.
+//! The `why` command, which gathers every reason why a queue's mail is not being delivered, or
+//! says what has become of the mail of a recipient, a message, a job or a tenant.
+
+mod answer;
+mod mail;
+pub(crate) mod states;
+mod subject;
 
 use std::collections::HashMap;
 
-use clap::Args;
+use clap::builder::NonEmptyStringValueParser as NonEmpty;
+use clap::{ArgGroup, Args};
 use convoy_schema::admin::{
     Advice, DisabledSource, DisabledSourcesReply, DisabledSourcesRequest, LimitsReply,
     LimitsRequest, ListEnd, QueueMode, QueueRow, QueuesRequest, Sort,
 };
+use convoy_schema::backlog::{Cause, QueueState};
 use convoy_schema::controllers::ListedController;
 use convoy_schema::objects::Diversion;
 use convoy_schema::obstacles::{disabled_sources, exhausted_limits};
 use convoy_schema::tree;
 use serde_json::{Value, json};
 
+use self::subject::{Reading, Subject};
 use super as queues;
 use super::{diversions, limits, shaping, shared_queue};
 use crate::client::{Connection, admin_client};
@@ -26,23 +35,57 @@ pub(crate) const EXAMPLES: &str = "Examples:
   mtactl why yahoo.com
   mtactl why yahoo.com/customer1
   mtactl why '*/customer1' --maxitems 20
+  mtactl why bob@example.org
+  mtactl why '<20260131.42@example.com>'
+  mtactl why --job spring
 
-For each queue, shows what its recipients are waiting for, who paused it and why, the last error,
-back-off mode, disabled source addresses, exhausted limits, the limits of adaptive shaping and
-recent events, each with the command that changes it. If a provider's reply is the cause, advises
-what to do, and suggests no command that would make it worse. Also shows how pools route around
-blocked members.
-`mtactl show message ID` does the same for a single message.";
+For each queue, counts the recipients by what they wait for, and estimates the time to drain and how
+many will expire first. Shows who paused it and why, the last error, back-off mode, disabled source
+addresses, exhausted limits, the limits of adaptive shaping and recent events, each with the command
+that changes it. If a provider's reply is the cause, advises what to do, and suggests no command
+that would make it worse. Also shows how pools route around blocked members.
+
+For an address, a message, a job or a tenant, shows what its queued recipients wait for, and what
+the history knows about the others. A name without a dot is tried as a domain, a job and a tenant.";
 
 /// Options of `why`.
 #[derive(Args, Debug)]
+#[command(group(ArgGroup::new("subject").required(true)))]
 pub(crate) struct Why {
-    /// Queue pattern; without /VMTA it matches all virtual MTAs
-    #[arg(value_name = "DOMAIN[/VMTA]")]
-    pattern: String,
-    /// Maximum number of queues to show, those with the most recipients first; 0 shows all
+    /// DOMAIN/VMTA, DOMAIN for all virtual MTAs, an address, a message id, a job or a tenant
+    #[arg(value_name = "SUBJECT", group = "subject")]
+    pattern: Option<String>,
+    /// Mail to this address
+    #[arg(long, group = "subject", value_name = "ADDRESS", value_parser = NonEmpty::new())]
+    rcpt: Option<String>,
+    /// The message with this Message-ID header, or with this id from a 250 reply
+    #[arg(long, group = "subject", value_name = "ID", value_parser = NonEmpty::new())]
+    message_id: Option<String>,
+    /// Mail of this job
+    #[arg(long, alias = "jobid", group = "subject")]
+    #[arg(value_name = "JOB", value_parser = NonEmpty::new())]
+    job: Option<String>,
+    /// Mail of this tenant
+    #[arg(long, group = "subject", value_name = "NAME", value_parser = NonEmpty::new())]
+    tenant: Option<String>,
+    /// Maximum number of queues or timelines to show, the largest or latest first; 0 shows all
     #[arg(long, value_name = "N", default_value_t = 5)]
     maxitems: u32,
+}
+
+impl Why {
+    fn reading(self) -> Reading {
+        let named = [
+            self.rcpt.map(Subject::Recipient),
+            self.message_id.map(Subject::Message),
+            self.job.map(Subject::Job),
+            self.tenant.map(Subject::Tenant),
+        ];
+        match self.pattern {
+            Some(argument) => subject::read(&argument),
+            None => Reading::Mail(named.into_iter().flatten().collect()),
+        }
+    }
 }
 
 /// Number of recent events shown for each queue, the newest last.
@@ -55,6 +98,8 @@ const UNSIGNED: &str = "not sent without a DKIM signature";
 struct QueueDetails {
     rows: Vec<QueueRow>,
     end: ListEnd,
+    /// The states by queue. A node of release 0.2.0 reports none.
+    states: HashMap<String, QueueState>,
     disabled: Vec<DisabledSource>,
     diversions: Vec<Diversion>,
     limits: LimitsReply,
@@ -63,10 +108,40 @@ struct QueueDetails {
 }
 
 pub(crate) async fn why(connection: &Connection, output: &Output, options: Why) -> CommandStatus {
-    let pattern = of_all_vmtas(options.pattern);
-    let found = fetch_details(connection, &pattern, options.maxitems).await?;
+    let max_items = options.maxitems;
+    let (pattern, name) = match options.reading() {
+        Reading::Mail(subjects) => return of_mail(connection, output, subjects, max_items).await,
+        Reading::Queues(pattern) => (of_all_vmtas(pattern), None),
+        Reading::Name(name) => (of_all_vmtas(name.clone()), Some(name)),
+    };
+    let found = fetch_details(connection, &pattern, max_items).await?;
+    if let Some(name) = name.filter(|_| found.rows.is_empty())
+        && let Some(subject) = mail::named(connection, &name).await
+    {
+        return of_mail(connection, output, vec![subject], max_items).await;
+    }
+    output.check_names_if(found.rows.is_empty());
     let home = shared_queue::of(&mut admin_client(connection.clone()), &pattern).await;
     Ok(output.answer(&render(&pattern, home.as_deref(), &found))?)
+}
+
+/// Explains the first of `subjects` that has any mail, or else the first.
+async fn of_mail(
+    connection: &Connection,
+    output: &Output,
+    subjects: Vec<Subject>,
+    max_items: u32,
+) -> CommandStatus {
+    let mut first = None;
+    for subject in subjects {
+        let found = Box::pin(mail::fetch(connection, subject, max_items)).await?;
+        if !found.is_empty() {
+            return Ok(output.answer(&answer::render(&found))?);
+        }
+        first.get_or_insert(found);
+    }
+    output.check_names_if(true);
+    Ok(first.map_or(Ok(()), |empty| output.answer(&answer::render(&empty)))?)
 }
 
 async fn fetch_details(
@@ -82,7 +157,7 @@ async fn fetch_details(
         queued_replies: true,
         ..QueuesRequest::default()
     };
-    let (rows, end) = queues::fetch_queues(&mut client, request).await?;
+    let (rows, end, states) = states::list(connection, request).await?;
     let request = DisabledSourcesRequest { pattern: pattern.to_owned() };
     let DisabledSourcesReply { sources: disabled, diversions } =
         client.disabled_sources(request).await?.into_inner();
@@ -92,7 +167,7 @@ async fn fetch_details(
     for row in &rows {
         shaping.insert(row.name.clone(), shaping::of_queue(connection, &row.name).await?);
     }
-    Ok(QueueDetails { rows, end, disabled, diversions, limits, shaping })
+    Ok(QueueDetails { rows, end, states, disabled, diversions, limits, shaping })
 }
 
 /// Extends a bare domain to `DOMAIN/*`, so that it matches all virtual MTAs.
@@ -118,6 +193,9 @@ fn render(pattern: &str, home: Option<&str>, found: &QueueDetails) -> CommandOut
     let mut data = tree::queues(rows, end);
     for (row, queue) in rows.iter().zip(data["queue"].as_array_mut().into_iter().flatten()) {
         queue["pause"] = row.pauses.iter().map(tree::pause).collect();
+        if let Some(state) = found.states.get(&row.name) {
+            queue["queueState"] = state.data();
+        }
         if let Some(advice) = &row.advice {
             queue["advice"] = advice.data();
         }
@@ -151,20 +229,22 @@ fn no_mail_text(pattern: &str, domain: &str) -> String {
 /// Explains the state of one queue that holds mail for the domain `asked`.
 fn explain_queue(row: &QueueRow, asked: &str, found: &QueueDetails) -> String {
     let queue = plain(&row.name);
-    let mut text = format!("{queue}: {} recipient(s) wait", row.recipients);
-    // An older node does not report what the recipients are waiting for.
-    if !row.waiting_for.is_empty() {
-        text.push_str(&format!(" {}", plain(&row.waiting_for)));
-    }
-    text.push('\n');
+    let state = found.states.get(&row.name).filter(|state| !state.waiting.is_empty());
+    let first = state.map_or_else(
+        || format!("{queue}: {} recipient(s) wait {}", row.recipients, row.waiting_for),
+        states::first_line,
+    );
+    let mut text = plain(first.trim_end()) + "\n";
     let mut line = |entry: String| text.push_str(&format!("    {entry}\n"));
+    state.into_iter().flat_map(states::details).for_each(|entry| line(plain(&entry)));
     for pause in &row.pauses {
         line(convoy_schema::format::pause(pause));
         for note in convoy_schema::format::breaker_notes(pause) {
             line(format!("    {note}"));
         }
     }
-    if let Some((at_ms, error)) = row.latest_error() {
+    let of_state = state.map(|state| (state.last_error_ms, state.last_error.as_str()));
+    if let Some((at_ms, error)) = row.latest_error().or(of_state.filter(|it| !it.1.is_empty())) {
         let label = format!("last error {}", time(at_ms));
         line(format!("{}: {}", label.trim_end(), plain(error)));
     }
@@ -203,11 +283,18 @@ fn explain_queue(row: &QueueRow, asked: &str, found: &QueueDetails) -> String {
             line("can its mail be signed? mtactl status; mtactl dkim list".to_owned());
         } else if let Some(queue) = resolvable(&queue, asked)
             && row.known_cause().is_none()
+            && state.is_none_or(may_be_unreachable)
         {
             line(format!("can its servers be reached? mtactl resolve {queue} --connect"));
         }
     }
     text
+}
+
+/// Whether the servers may be what most of a queue's mail waits for.
+fn may_be_unreachable(state: &QueueState) -> bool {
+    let main = state.waiting.first().map(|main| main.cause());
+    matches!(main, Some(Cause::Unreachable | Cause::Sending | Cause::Retry))
 }
 
 /// The advice, with its steps and the provider's URLs indented below it.
@@ -277,6 +364,7 @@ mod tests {
         QueueDetails {
             rows: vec![row],
             end: ListEnd { shown: 1, total: 3, missing: vec![] },
+            states: HashMap::new(),
             shaping: HashMap::new(),
             disabled: vec![source("yahoo.com/*"), source("yahoo.com/v2")],
             diversions: vec![],

@@ -6,9 +6,13 @@ use std::time::Duration;
 use convoy_schema::admin::{
     OverviewReply, OverviewRequest, TrafficReply, TrafficRequest, TrafficSpan,
 };
+use convoy_schema::senders::ListSendersRequest;
+use convoy_schema::senders::senders_client::SendersClient;
 use tonic::{Code, Response, Status};
 
-use crate::client::{Client, Target, connect};
+use super::causes::{Causes, QUEUES_MAX, SENDERS_MAX};
+use crate::client::{Connection, Target, admin_client, open};
+use crate::commands::queues::why::states;
 use crate::error::Error;
 
 /// A node answers within about 3 seconds even while other nodes are down.
@@ -19,12 +23,12 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Link {
     target: Arc<Target>,
     local: bool,
-    client: Option<Client>,
+    connection: Option<Connection>,
 }
 
 impl Link {
-    pub(super) fn new(target: Target, local: bool, client: Client) -> Self {
-        Self { target: Arc::new(target), local, client: Some(client) }
+    pub(super) fn new(target: Target, local: bool, connection: Connection) -> Self {
+        Self { target: Arc::new(target), local, connection: Some(connection) }
     }
 
     /// The node's socket or address.
@@ -36,13 +40,13 @@ impl Link {
     }
 
     pub(super) async fn overview(&mut self) -> Result<OverviewReply, Error> {
-        self.call(async |client| client.overview(OverviewRequest {}).await).await
+        self.call(async |to| admin_client(to).overview(OverviewRequest {}).await).await
     }
 
     /// The traffic counts, or the reason why there are none.
     pub(super) async fn traffic(&mut self, span: TrafficSpan) -> Result<TrafficReply, String> {
         let request = TrafficRequest { span: span.into() };
-        let reply = self.call(async |client| client.traffic(request).await).await;
+        let reply = self.call(async |to| admin_client(to).traffic(request).await).await;
         reply.map_err(|error| match error {
             Error::Refused(status) if status.code() == Code::Unimplemented => {
                 "this mtad is too old to count traffic".to_owned()
@@ -51,21 +55,34 @@ impl Link {
         })
     }
 
+    /// The top senders, and the states of `queues`. What cannot be read is left out.
+    pub(super) async fn causes(&mut self, queues: &[String]) -> Causes {
+        let request = ListSendersRequest { max_items: SENDERS_MAX, ..Default::default() };
+        let senders = self.call(async |to| SendersClient::new(to).list(request).await).await;
+        let senders = senders.map(|reply| reply.senders).unwrap_or_default();
+        let mut causes = Causes { queues: Vec::new(), senders };
+        for queue in queues.iter().take(QUEUES_MAX) {
+            let state = self.call(async |to| states::of_queue(&to, queue).await.map(Response::new));
+            causes.queues.extend(state.await.unwrap_or_default());
+        }
+        causes
+    }
+
     async fn call<T>(
         &mut self,
-        call: impl AsyncFnOnce(&mut Client) -> Result<Response<T>, Status>,
+        call: impl AsyncFnOnce(Connection) -> Result<Response<T>, Status>,
     ) -> Result<T, Error> {
         let calling = async {
-            let mut client = match self.client.take() {
-                Some(client) => client,
-                None => connect(&self.target, self.local).await?,
+            let connection = match self.connection.take() {
+                Some(connection) => connection,
+                None => open(&self.target, self.local).await?,
             };
-            let reply = call(&mut client).await;
+            let reply = call(connection.clone()).await;
             let is_refusal = |status: &Status| {
                 matches!(status.code(), Code::FailedPrecondition | Code::Unimplemented)
             };
             if reply.as_ref().err().is_none_or(is_refusal) {
-                self.client = Some(client);
+                self.connection = Some(connection);
             }
             Ok(reply?.into_inner())
         };

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::link::Link;
 use super::state::State;
-use super::view;
+use super::{tables, view};
 use crate::commands::CommandStatus;
 use crate::error::Error;
 
@@ -20,6 +20,8 @@ use crate::error::Error;
 const OVERVIEW_INTERVAL: Duration = Duration::from_secs(2);
 /// The time between a reply and the next call for the traffic.
 const TRAFFIC_INTERVAL: Duration = Duration::from_secs(5);
+/// The same for the causes, for which the nodes read from their queues.
+const CAUSES_INTERVAL: Duration = Duration::from_secs(5);
 /// The screen is drawn at least this often, to update the age of its figures.
 const DRAW_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of terminal events that wait to be handled.
@@ -43,6 +45,7 @@ pub(super) async fn run(link: Link, has_colour: bool) -> CommandStatus {
         Ok(mut terminal) => tokio::select! {
             result = interact(&mut terminal, &state) => result,
             () = Box::pin(poll_overview(link.clone(), &state)) => Ok(()),
+            () = Box::pin(poll_causes(link.clone(), &state)) => Ok(()),
             () = Box::pin(poll_traffic(link, &state)) => Ok(()),
             _ = terminate.recv() => Ok(()),
             _ = interrupt.recv() => Ok(()),
@@ -100,6 +103,18 @@ async fn poll_overview(mut link: Link, state: &watch::Sender<State>) {
         let result = link.overview().await.map_err(|error| error.to_string());
         state.send_modify(|state| state.receive(result, Instant::now()));
         sleep(OVERVIEW_INTERVAL).await;
+    }
+}
+
+/// Never resolves.
+async fn poll_causes(mut link: Link, state: &watch::Sender<State>) {
+    // The sender outlives this wait.
+    drop(state.subscribe().wait_for(|state| state.overview.is_some()).await);
+    loop {
+        let queues = state.borrow().overview.as_ref().map(|(it, _)| tables::troubled_queues(it));
+        let causes = link.causes(&queues.unwrap_or_default()).await;
+        state.send_modify(|state| state.causes = causes);
+        sleep(CAUSES_INTERVAL).await;
     }
 }
 

@@ -6,6 +6,7 @@ use convoy_schema::admin::{
 };
 use serde_json::{Value, json};
 
+use super::causes::Causes;
 use super::link::Link;
 use super::tables::{self, SERIES, level_name, span_name};
 use crate::commands::CommandStatus;
@@ -15,13 +16,26 @@ use crate::output::{CommandOutput, Output};
 /// The traffic of a span, or the reason why there is none.
 type Traffic = (TrafficSpan, Result<TrafficReply, String>);
 
-pub(super) async fn print(link: Link, output: &Output) -> CommandStatus {
+pub(super) async fn print(mut link: Link, output: &Output) -> CommandStatus {
     let traffic = async |span| (span, link.clone().traffic(span).await);
     let overview = async { link.clone().overview().await };
     let (overview, hour, day) =
         tokio::join!(overview, traffic(TrafficSpan::Hour), traffic(TrafficSpan::Day));
     let (overview, traffic) = (overview?, [hour, day]);
-    Ok(output.answer(&CommandOutput::data(text(&overview, &traffic), data(&overview, &traffic)))?)
+    let causes = link.causes(&tables::troubled_queues(&overview)).await;
+    let answer = CommandOutput::data(text(&overview, &traffic), data(&overview, &traffic));
+    Ok(output.answer(&with_causes(answer, &causes))?)
+}
+
+fn with_causes(mut answer: CommandOutput, causes: &Causes) -> CommandOutput {
+    for lines in [causes.queue_lines(), causes.sender_lines()] {
+        if !lines.is_empty() {
+            answer.text += &format!("\n{}\n", lines.join("\n"));
+        }
+    }
+    answer.data["queue"] = causes.queue_data();
+    answer.data["sender"] = causes.sender_data();
+    answer
 }
 
 fn sums(traffic: &TrafficReply) -> [(&'static str, u64); 4] {

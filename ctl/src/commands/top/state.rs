@@ -3,6 +3,8 @@
 use convoy_schema::admin::{OverviewReply, TrafficReply, TrafficSpan};
 use tokio::time::Instant;
 
+use super::causes::Causes;
+
 #[derive(Debug, Default)]
 pub(super) struct State {
     /// The node's socket or address.
@@ -12,6 +14,7 @@ pub(super) struct State {
     pub(super) overview: Option<(OverviewReply, Instant)>,
     /// Why the latest call for the overview failed, if it did.
     pub(super) failure: Option<String>,
+    pub(super) causes: Causes,
     pub(super) span: TrafficSpan,
     /// The traffic of `span`, or the reason why there is none. `None` until the node has answered.
     pub(super) traffic: Option<Result<TrafficReply, String>>,

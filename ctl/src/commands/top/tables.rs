@@ -87,6 +87,13 @@ pub(super) fn nodes(nodes: &[NodeOverview], missing: &[String]) -> Vec<String> {
     table.lines()
 }
 
+/// The main queue of each provider in trouble.
+pub(super) fn troubled_queues(reply: &OverviewReply) -> Vec<String> {
+    let named =
+        reply.providers.iter().filter(|one| !one.trouble.is_empty() && !one.queue.is_empty());
+    named.map(|one| one.queue.clone()).collect()
+}
+
 /// The heading and one line per provider in trouble, or one sentence if there is none. For a
 /// `narrow` screen, long names are cut and the outcomes are left out.
 pub(super) fn providers(reply: &OverviewReply, narrow: bool) -> Vec<String> {

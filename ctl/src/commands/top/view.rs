@@ -12,6 +12,7 @@ use ratatui::text::Line;
 use ratatui::widgets::Paragraph;
 use tokio::time::Instant;
 
+use super::causes::Causes;
 use super::state::State;
 use super::tables;
 use crate::format::{age, plain};
@@ -27,10 +28,10 @@ pub(super) fn draw(frame: &mut Frame<'_>, state: &State, now: Instant) {
     let reply = state.overview.as_ref().map(|(reply, _)| reply);
     let findings = match &state.failure {
         Some(reason) => wrap(&plain(reason), area.width, style.bold()),
-        None => reply.map(findings).unwrap_or_default(),
+        None => reply.map(|reply| findings(reply, area.width)).unwrap_or_default(),
     };
     let nodes = reply.map(nodes).unwrap_or_default();
-    let providers = reply.map(|reply| providers(reply, area.width)).unwrap_or_default();
+    let providers = reply.map(|reply| mail(reply, &state.causes, area.width)).unwrap_or_default();
     let banner = wrap(&banner, area.width, Style::new());
     let rows = layout(area, banner.len(), [findings.len(), nodes.len(), providers.len()]);
     frame.render_widget(Paragraph::new(banner).style(style.reversed().bold()), rows.banner);
@@ -86,9 +87,9 @@ fn wrap(text: &str, width: u16, style: Style) -> Vec<Line<'static>> {
     lines.into_iter().map(|line| Line::styled(line, style)).collect()
 }
 
-fn findings(reply: &OverviewReply) -> Vec<Line<'static>> {
-    let line = |one: &HealthFinding| Line::styled(tables::finding(one), colour(one.level));
-    reply.findings.iter().map(line).collect()
+fn findings(reply: &OverviewReply, width: u16) -> Vec<Line<'static>> {
+    let lines = |one: &HealthFinding| wrap(&tables::finding(one), width, colour(one.level));
+    reply.findings.iter().flat_map(lines).collect()
 }
 
 /// The totals and the table of nodes. The least healthy come first, in case not all fit.
@@ -105,8 +106,19 @@ fn nodes(reply: &OverviewReply) -> Vec<Line<'static>> {
     [Line::from(tables::totals(reply))].into_iter().chain(table).collect()
 }
 
-fn providers(reply: &OverviewReply, width: u16) -> Vec<Line<'static>> {
-    let lines = tables::providers(reply, width < WIDE).into_iter().map(Line::from);
+/// The providers in trouble with their causes, and the top senders. An unusual sender comes first.
+fn mail(reply: &OverviewReply, causes: &Causes, width: u16) -> Vec<Line<'static>> {
+    let mut providers = with_heading(tables::providers(reply, width < WIDE));
+    providers.extend(causes.queue_lines().iter().flat_map(|line| wrap(line, width, Style::new())));
+    let senders = with_heading(causes.sender_lines());
+    let is_urgent =
+        causes.senders.first().is_some_and(|first| first.is_unusual() && !first.stopped);
+    let parts = if is_urgent { [senders, providers] } else { [providers, senders] };
+    parts.concat()
+}
+
+fn with_heading(table: Vec<String>) -> Vec<Line<'static>> {
+    let lines = table.into_iter().map(Line::from);
     lines.enumerate().map(|(n, line)| if n == 0 { line.bold() } else { line }).collect()
 }
 

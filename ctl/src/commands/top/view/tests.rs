@@ -5,6 +5,8 @@ use std::time::Duration;
 use convoy_schema::admin::{
     NodeOverview, ProviderOverview, TrafficReply, TrafficSpan, TrafficStep,
 };
+use convoy_schema::backlog::{QueueState, Waiting};
+use convoy_schema::senders::{Sender, SenderKind};
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 use ratatui::buffer::Buffer;
@@ -97,6 +99,22 @@ slow.example             40  in back-off  421 ?[2Jbusy
 q quit  h hour  d day  mtad.sock
 ";
     assert_eq!(screen(&state(reply()), 80, 24), expected);
+}
+
+#[test]
+fn the_cause_of_a_provider_and_an_unusual_sender_fit_into_80_by_24() {
+    let mut state = state(reply());
+    let waiting = vec![Waiting { recipients: 40, text: "for it".into(), ..Waiting::default() }];
+    let queue = "slow.example/v".into();
+    state.causes.queues = vec![QueueState { queue, recipients: 40, waiting, ..Default::default() }];
+    let (kind, name) = (SenderKind::User.into(), "app\u{1b}".into());
+    state.causes.senders = vec![Sender { kind, name, last_minute: 900, ..Sender::default() }];
+    let usual = screen(&state, 80, 24);
+    assert!(usual.contains("\nslow.example/v: 40 recipient(s) wait for it\n"), "{usual}");
+    state.causes.senders[0].unusual_since_ms = 1;
+    let unusual = screen(&state, 80, 24);
+    let row = unusual.lines().find(|line| line.starts_with("user app?"));
+    assert!(row.is_some_and(|row| row.contains(" 900 ") && row.ends_with("unusual")), "{unusual}");
 }
 
 #[test]
