@@ -58,12 +58,18 @@ pub const fn pause_target(target: PauseTarget) -> &'static str {
     }
 }
 
+/// Like [`pause_target`], and also for the pause of an SMTP user, whose number `PauseTarget` lacks.
+pub(crate) fn pause_kind(pause: &Pause) -> &'static str {
+    const PAUSED_USER: i32 = 5;
+    if pause.target == PAUSED_USER { "user" } else { pause_target(pause.target()) }
+}
+
 /// Says what is paused, and by whom, when and why if that is known.
 #[must_use]
 pub fn pause(pause: &Pause) -> String {
     let mut text = match pause.target() {
         PauseTarget::SuspendedTenant => format!("tenant {} was suspended", pause.name),
-        target => format!("{} {} was paused", pause_target(target), paused_name(pause)),
+        _ => format!("{} {} was paused", pause_kind(pause), paused_name(pause)),
     };
     if let Some(note) = &pause.note {
         text += &format!(" by {} at {}", note.author, time(note.since));
@@ -103,7 +109,7 @@ pub fn paused_name(pause: &Pause) -> String {
 pub fn resume_command(pause: &Pause) -> String {
     let tenant = pause.tenant.as_deref().map(|name| format!(" --tenant {}", shell_word(name)));
     let separator = if pause.name.starts_with('-') { " --" } else { "" };
-    let (target, name) = (pause_target(pause.target()), shell_word(&pause.name));
+    let (target, name) = (pause_kind(pause), shell_word(&pause.name));
     format!("mtactl resume {target}{}{separator} {name}", tenant.unwrap_or_default())
 }
 

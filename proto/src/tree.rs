@@ -152,7 +152,7 @@ pub fn queues(rows: &[QueueRow], end: &ListEnd) -> Value {
 pub fn pause(pause: &crate::objects::Pause) -> Value {
     let note = pause.note.clone().unwrap_or_default();
     json!({
-        "type": crate::format::pause_target(pause.target()),
+        "type": crate::format::pause_kind(pause),
         "name": pause.name,
         "tenant": pause.tenant.as_deref().unwrap_or_default(),
         "by": note.author,

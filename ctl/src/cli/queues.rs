@@ -87,6 +87,14 @@ pub(crate) enum Pause {
         #[command(flatten)]
         note: PauseOptions,
     },
+    /// Pause delivery for an SMTP user, who can still submit mail
+    #[command(after_help = "Examples:\n  mtactl pause user app --reason 'stolen password'")]
+    User {
+        /// The user's exact name
+        name: String,
+        #[command(flatten)]
+        note: PauseOptions,
+    },
 }
 
 /// Options of every `pause` command.
@@ -132,6 +140,12 @@ pub(crate) enum Resume {
     #[command(after_help = "Examples:\n  mtactl resume tenant acme")]
     Tenant {
         /// The tenant's name
+        name: String,
+    },
+    /// Resume delivery for a paused SMTP user
+    #[command(after_help = "Examples:\n  mtactl resume user app")]
+    User {
+        /// The user's exact name
         name: String,
     },
 }

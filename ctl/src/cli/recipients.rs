@@ -22,9 +22,10 @@ pub(super) const DELETE_EXAMPLES: &str = "Examples:
   mtactl delete --jobid spring --rcpt '*@example.com'
   mtactl delete --queue '*/*' --older-than 3d --dry-run
   mtactl delete --jobid spring --dsn
+  mtactl delete --user app --dry-run
 
-There is no confirmation prompt: use --dry-run to see what would be deleted. --queue, --jobid or
---tenant is required. Without --dsn, no DSN is sent to the senders.
+There is no confirmation prompt: use --dry-run to see what would be deleted. --queue, --jobid,
+--tenant or --user is required. Without --dsn, no DSN is sent to the senders.
 
 With --dsn, the recipients bounce with status 5.0.0, and NOTIFY and the null sender are obeyed. Mail
 in flight is skipped; after `pause queue`, none is in flight. DSNs and other mail that Convoy has
@@ -52,6 +53,9 @@ pub(crate) struct Filter {
     /// Only this tenant
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) tenant: Option<String>,
+    /// Only mail that the SMTP user with exactly this name has submitted
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) user: Option<String>,
     /// Only this job
     #[arg(long, alias = "jobId", value_name = "ID")]
     pub(crate) jobid: Option<String>,
@@ -69,7 +73,8 @@ pub(crate) struct List {
     #[command(flatten)]
     pub(crate) filter: Filter,
     /// Only recipients whose last attempt has an unknown result because the sending node stopped
-    #[arg(long)]
+    // Without the alias, `--u` would be an ambiguous prefix of `--unknown` and `--user`.
+    #[arg(long, alias = "u")]
     pub(crate) unknown: bool,
     /// Add a column with each recipient's priority
     #[arg(long)]
@@ -100,7 +105,7 @@ pub(crate) struct List {
 /// Options of `reroute`.
 #[derive(Args, Debug)]
 #[command(group = clap::ArgGroup::new("what").required(true).multiple(true)
-    .args(["queue", "jobid", "tenant"]))]
+    .args(["queue", "jobid", "tenant", "user"]))]
 pub(crate) struct Reroute {
     #[command(flatten)]
     pub(crate) filter: Filter,
@@ -112,7 +117,7 @@ pub(crate) struct Reroute {
 /// Options of `delete`.
 #[derive(Args, Debug)]
 #[command(group = clap::ArgGroup::new("what").required(true).multiple(true)
-    .args(["queue", "jobid", "tenant"]))]
+    .args(["queue", "jobid", "tenant", "user"]))]
 pub(crate) struct Delete {
     #[command(flatten)]
     pub(crate) filter: Filter,

@@ -1,19 +1,20 @@
-//! The `user` commands, which manage replicated SMTP users.
+//! The `user` commands, which manage SMTP users.
 
 use clap::{ArgGroup, Args, Subcommand};
+use convoy_schema::format::shell_word;
 use convoy_schema::objects::{
     CreateUserRequest, GetRequest, UpdateUserRequest, User, UserOptions, UserReply,
 };
 use serde_json::{Value, json};
 
 use super::password::Password;
-use super::{Client, List, Named, change_output, details, with_history};
+use super::{Client, List, Named, change_output, details, lines, with_history};
 use crate::client::Connection;
-use crate::commands::CommandStatus;
 use crate::commands::tenant::lacks_options;
 use crate::commands::tenant::values::{Override, choice};
+use crate::commands::{CommandStatus, senders};
 use crate::error::Error;
-use crate::format::{or_dash, time};
+use crate::format::{or_dash, plain, time};
 use crate::output::{CommandOutput, Output};
 use crate::table::listing;
 
@@ -22,7 +23,8 @@ pub(crate) const EXAMPLES: &str = "Examples:
   mtactl user list --tenant acme
   mtactl user revoke app@acme.example
 
-These users are stored in the cluster. Users in <smtp-user> sections are not listed or changed.";
+These users are stored in the cluster. The users of <smtp-user> sections are listed too, and can be
+revoked and restored.";
 
 const CREATE_EXAMPLES: &str = "Examples:
   mtactl user create app@acme.example --tenant acme --source customers
@@ -56,8 +58,12 @@ pub(crate) enum Command {
         name: String,
     },
     /// Refuse a user's logins and end its open sessions; its queued mail is still sent
-    #[command(after_help = "Examples:\n  mtactl user revoke ann")]
+    // Without the aliases, these would be ambiguous prefixes of `revoke` and `restore`.
+    #[command(aliases = ["r", "re"], after_help = "Examples:\n  mtactl user revoke ann")]
     Revoke(Named),
+    /// Let a revoked user log in again, with the password that it has now
+    #[command(after_help = "Examples:\n  mtactl user restore ann")]
+    Restore(Named),
     /// Delete a user and end its open sessions; its queued mail is still sent
     #[command(after_help = "Examples:\n  mtactl user delete ann")]
     Delete(Named),
@@ -104,7 +110,7 @@ pub(crate) struct Update {
 }
 
 pub(crate) async fn run(connection: Connection, output: &Output, what: &Command) -> CommandStatus {
-    let mut client = Client::new(connection);
+    let mut client = Client::new(connection.clone());
     let answer = match what {
         Command::Create(options) => {
             let reply = client.create_user(options.request()?).await?.into_inner();
@@ -124,11 +130,12 @@ pub(crate) async fn run(connection: Connection, output: &Output, what: &Command)
         }
         Command::List(options) => list(client, options).await?,
         Command::Show { name } => {
-            let reply = client.get_user(GetRequest { name: name.clone() }).await?.into_inner();
-            shown(&reply.user.unwrap_or_default(), reply.options.unwrap_or_default())
+            shown(&client.get_user(GetRequest { name: name.clone() }).await?.into_inner().into())
         }
-        Command::Revoke(user) => {
-            changed(client.revoke_user(user.request()).await?.into_inner(), "Revoked")
+        Command::Revoke(user) => revoked(client.revoke_user(user.request()).await?.into_inner()),
+        Command::Restore(user) => {
+            let reply = senders::client(&connection).restore_user(user.request()).await?;
+            changed(reply.into_inner(), "Restored")
         }
         Command::Delete(user) => {
             client.delete_user(user.request()).await?;
@@ -175,7 +182,8 @@ async fn list(mut client: Client, options: &List) -> Result<CommandOutput, Error
         let mut page = client.list_users(options.request(token)).await?.into_inner();
         for user in page.users {
             let options = page.options.remove(&user.name).unwrap_or_default();
-            users.push((user, options));
+            let is_configured = page.configured.contains(&user.name);
+            users.push(Account { user, options, is_configured });
         }
         token = page.next_page_token;
         if token.is_empty() {
@@ -184,46 +192,85 @@ async fn list(mut client: Client, options: &List) -> Result<CommandOutput, Error
     }
 }
 
-fn listed(users: &[(User, UserOptions)]) -> CommandOutput {
-    let items: Vec<_> = users.iter().map(|(user, options)| data(user, *options)).collect();
-    let data = json!({"user": items});
-    let headings = ["user", "tenant", "source", "state", "updated"];
-    let row = |(user, _): &(User, UserOptions)| {
-        let (tenant, source) = (or_dash(&user.tenant), or_dash(&user.source));
-        let updated = time(user.revision.unwrap_or_default().updated_at);
-        [user.name.clone(), tenant, source, state(user).to_owned(), updated]
-    };
-    CommandOutput::data(listing(headings, users.iter().map(row), "No users."), data)
+/// A user with what the node says about it.
+struct Account {
+    user: User,
+    options: UserOptions,
+    /// Whether it is an `<smtp-user>` of the configuration.
+    is_configured: bool,
 }
 
-fn shown(user: &User, options: UserOptions) -> CommandOutput {
-    let fields = [
+impl From<UserReply> for Account {
+    fn from(UserReply { user, options, configured, .. }: UserReply) -> Self {
+        let (user, options) = (user.unwrap_or_default(), options.unwrap_or_default());
+        Self { user, options, is_configured: configured }
+    }
+}
+
+fn listed(accounts: &[Account]) -> CommandOutput {
+    let data = json!({"user": accounts.iter().map(data).collect::<Vec<_>>()});
+    let headings = ["user", "tenant", "source", "state", "updated"];
+    let row = |Account { user, is_configured, .. }: &Account| {
+        let (tenant, source) = (or_dash(&user.tenant), or_dash(&user.source));
+        let updated = match is_configured {
+            true => "in the configuration".to_owned(),
+            false => time(user.revision.unwrap_or_default().updated_at),
+        };
+        [user.name.clone(), tenant, source, state(user).to_owned(), updated]
+    };
+    CommandOutput::data(listing(headings, accounts.iter().map(row), "No users."), data)
+}
+
+fn shown(account: &Account) -> CommandOutput {
+    let Account { user, options, is_configured } = account;
+    let mut fields = vec![
         ("User", user.name.clone()),
         ("Tenant", or_dash(&user.tenant)),
         ("Source", or_dash(&user.source)),
         ("State", state(user).to_owned()),
-        ("Options", format!("transactional {}", choice(options.transactional))),
     ];
-    CommandOutput::data(details(&fields, user.revision.unwrap_or_default()), data(user, options))
-}
-
-fn changed(reply: UserReply, verb: &str) -> CommandOutput {
-    let user = reply.user.unwrap_or_default();
-    let message = match reply.changed {
-        true => format!("{verb} user {}.", user.name),
-        false => format!("Nothing was changed: user {} is already in that state.", user.name),
+    let text = if *is_configured {
+        fields.push(("Defined", format!("by <smtp-user {}> in the configuration", user.name)));
+        lines(&fields)
+    } else {
+        fields.push(("Options", format!("transactional {}", choice(options.transactional))));
+        details(&fields, user.revision.unwrap_or_default())
     };
-    let data = data(&user, reply.options.unwrap_or_default());
-    change_output(data, reply.changed, message, ("Password", reply.password))
+    CommandOutput::data(text, data(account))
 }
 
-fn data(user: &User, options: UserOptions) -> Value {
+/// A configured user is not restored by a new password, as a stored one is.
+fn revoked(reply: UserReply) -> CommandOutput {
+    let name = reply.user.as_ref().filter(|_| reply.configured).map(|user| shell_word(&user.name));
+    let mut answer = changed(reply, "Revoked");
+    if let Some(name) = name {
+        answer.message += &plain(&format!(
+            " Its queued mail is still sent. After you have changed its password in the \
+             configuration: mtactl user restore {name}"
+        ));
+    }
+    answer
+}
+
+fn changed(mut reply: UserReply, verb: &str) -> CommandOutput {
+    let (is_changed, password) = (reply.changed, std::mem::take(&mut reply.password));
+    let account = Account::from(reply);
+    let name = &account.user.name;
+    let message = match is_changed {
+        true => format!("{verb} user {name}."),
+        false => format!("Nothing was changed: user {name} is already in that state."),
+    };
+    change_output(data(&account), is_changed, message, ("Password", password))
+}
+
+fn data(Account { user, options, is_configured }: &Account) -> Value {
     let data = json!({
         "name": user.name,
         "tenant": user.tenant,
         "source": user.source,
         "state": state(user),
         "transactional": options.transactional,
+        "configured": is_configured,
     });
     with_history(data, user.revision.unwrap_or_default())
 }
@@ -241,7 +288,8 @@ mod tests {
     fn a_generated_password_is_shown_and_an_unchanged_user_is_reported() {
         let user = Some(User { name: "ann".to_owned(), ..User::default() });
         let password = "abc".to_owned();
-        let reply = UserReply { user: user.clone(), changed: true, password, options: None };
+        let reply =
+            UserReply { user: user.clone(), changed: true, password, ..UserReply::default() };
         let answer = changed(reply, "Created");
         assert_eq!(answer.data["password"], "abc");
         assert_eq!(

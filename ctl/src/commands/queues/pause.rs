@@ -9,14 +9,15 @@ use convoy_schema::admin::{
 use convoy_schema::format::{caveats, shell_word};
 use convoy_schema::jobs::PauseJobRequest;
 use convoy_schema::jobs::jobs_client::JobsClient;
-use convoy_schema::objects::PauseTarget;
+use convoy_schema::objects::{GetRequest, PauseTarget};
+use convoy_schema::senders::PauseUserRequest;
 use serde_json::json;
 
 use super as queues;
 use super::mode;
 use crate::cli::{Mode, Pause, PauseOptions, Resume, Schedule, Set};
 use crate::client::{Client, Connection, admin_client};
-use crate::commands::CommandStatus;
+use crate::commands::{CommandStatus, senders};
 use crate::error::Error;
 use crate::format::{duration, plain};
 use crate::missing;
@@ -34,10 +35,9 @@ pub(crate) async fn pause(connection: &Connection, output: &Output, what: Pause)
             (PauseTarget::Job, id, note, "paused job.".to_owned())
         }
         Pause::Tenant { name, note } => (PauseTarget::Tenant, name, note, "Tenant paused.".into()),
+        Pause::User { name, note } => return pause_user(connection, output, name, note).await,
     };
-    if let Some(time) = options.duration {
-        said += &format!(" The pause ends in {}.", duration(time));
-    }
+    said += &end_of(&options);
     let reply = match job_tenant {
         None => send_pause(&mut client, target, name.clone(), options).await?,
         Some(tenant) => {
@@ -46,12 +46,32 @@ pub(crate) async fn pause(connection: &Connection, output: &Output, what: Pause)
             JobsClient::new(connection.clone()).pause(request).await?.into_inner()
         }
     };
+    output.check_names_if(target != PauseTarget::Tenant);
     print_result(output, &reply, &said, "")?;
     if target == PauseTarget::Queue {
         let others = QueuesRequest { running: true, ..QueuesRequest::default() };
         suggest_other_vmtas(&mut client, &name, "pause queue", "are not paused", others).await;
     }
     Ok(())
+}
+
+async fn pause_user(
+    connection: &Connection,
+    output: &Output,
+    name: String,
+    options: PauseOptions,
+) -> CommandStatus {
+    let said = format!("User paused.{}", end_of(&options));
+    let (reason, duration_ms) = reason_and_duration(options);
+    let request = PauseUserRequest { name, reason, duration_ms };
+    let reply = senders::client(connection).pause_user(request).await?.into_inner();
+    print_result(output, &reply, &said, "")
+}
+
+/// The sentence about the end of a timed pause, or nothing.
+fn end_of(options: &PauseOptions) -> String {
+    let sentence = |time| format!(" The pause ends in {}.", duration(time));
+    options.duration.map(sentence).unwrap_or_default()
 }
 
 /// Without options, this uses the calls that older nodes know too.
@@ -97,7 +117,12 @@ async fn job_remedy(client: &mut Client, tenant: Option<String>, reply: &SwitchR
     "resume job".to_owned()
 }
 
-pub(crate) async fn resume(mut client: Client, output: &Output, what: Resume) -> CommandStatus {
+pub(crate) async fn resume(
+    connection: &Connection,
+    output: &Output,
+    what: Resume,
+) -> CommandStatus {
+    let mut client = admin_client(connection.clone());
     let pattern = match what {
         Resume::Queue { pattern } => pattern,
         Resume::Job { id, tenant } => {
@@ -105,6 +130,10 @@ pub(crate) async fn resume(mut client: Client, output: &Output, what: Resume) ->
             let reply = client.resume_job(request).await?.into_inner();
             let remedy = job_remedy(&mut client, tenant, &reply).await;
             return print_result(output, &reply, "resumed job.", &remedy);
+        }
+        Resume::User { name } => {
+            let reply = senders::client(connection).resume_user(GetRequest { name }).await?;
+            return print_result(output, reply.get_ref(), "User resumed.", "");
         }
         Resume::Tenant { name } => {
             let reply = client.resume_tenant(TenantRequest { name }).await?.into_inner();
@@ -147,6 +176,7 @@ pub(crate) async fn set(connection: &Connection, output: &Output, what: Set) -> 
     };
     let request = SetQueueModeRequest { pattern: pattern.clone(), mode: mode(chosen).into() };
     let reply = client.set_queue_mode(request).await?.into_inner();
+    output.check_names_if(true);
     print_result(
         output,
         &reply,
@@ -213,6 +243,7 @@ pub(crate) fn print_result(
     said: &str,
     remedy: &str,
 ) -> CommandStatus {
+    output.check_names_if(!reply.changed);
     let answer = render(reply, said, remedy);
     if reply.changed || reply.still_held_by.is_empty() {
         return Ok(output.answer(&answer)?);
@@ -249,6 +280,7 @@ pub(crate) async fn schedule(
     let Schedule { pattern, retry_recipients } = options;
     let request = ScheduleRequest { pattern: pattern.clone(), retry_recipients, wake_only: false };
     let reply = client.schedule(request).await?.into_inner();
+    output.check_names_if(reply.matching == 0);
     missing::print_result(output, scheduled(&reply), &reply.missing)?;
     let command = schedule_command(retry_recipients);
     let others = QueuesRequest::default();

@@ -1,9 +1,10 @@
 //! The `show pauses` command.
 
 use convoy_schema::admin::{PausesReply, PausesRequest};
-use convoy_schema::format::{pause_target, paused_name};
+use convoy_schema::format::paused_name;
 use convoy_schema::objects::Pause;
 use convoy_schema::tree;
+use convoy_schema::users::pause_kind;
 use serde_json::{Value, json};
 
 use crate::client::Client;
@@ -22,7 +23,7 @@ fn render(PausesReply { pauses, total }: &PausesReply) -> CommandOutput {
         let note = pause.note.clone().unwrap_or_default();
         let [author, since, until] =
             [note.author, time(note.since), time(note.until)].map(|text| or_dash(&text));
-        let target = pause_target(pause.target()).to_owned();
+        let target = pause_kind(pause).to_owned();
         [target, paused_name(pause), author, since, until, note.reason]
     };
     let headings = ["type", "name", "by", "since", "until", "reason"];

@@ -12,6 +12,7 @@ const TRANSMISSION: &str = ":transmission";
 const METADATA: &str = ":metadata";
 const RECIPIENT_METADATA: &str = ":recipient-metadata";
 const TAG: &str = ":tag";
+const API_KEY: &str = ":api-key";
 const SENT_ID: &str = ":sent-id";
 const SENT_TO: &str = ":sent-to";
 const SENT_AT: &str = ":sent-at";
@@ -27,6 +28,8 @@ pub struct Annotation {
     pub recipient_metadata: String,
     /// The recipient's tags.
     pub tags: Vec<String>,
+    /// The name of the API key with which the message was submitted; may be empty.
+    pub api_key: String,
 }
 
 impl Annotation {
@@ -39,6 +42,7 @@ impl Annotation {
             (TRANSMISSION, transmission),
             (METADATA, self.metadata),
             (RECIPIENT_METADATA, self.recipient_metadata),
+            (API_KEY, self.api_key),
         ];
         let values = values.into_iter().filter(|(_, value)| !value.is_empty());
         let values = values.chain(self.tags.into_iter().map(|tag| (TAG, tag)));
@@ -63,6 +67,7 @@ impl Annotation {
                 TRANSMISSION => found.transmission = value.parse().ok(),
                 METADATA => found.metadata.clone_from(value),
                 RECIPIENT_METADATA => found.recipient_metadata.clone_from(value),
+                API_KEY => found.api_key.clone_from(value),
                 TAG => found.tags.push(value.clone()),
                 _ => {}
             }

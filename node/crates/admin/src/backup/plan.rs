@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use convoy_base::clock::Timestamp;
 use convoy_schema::objects::{Pause, StoredOptions};
+use convoy_schema::senders::UserTarget;
 use convoy_schema::shaping::{ScopedUpdate, Updates};
 use convoy_schema::storage as proto;
 use convoy_schema::storage::cluster_change as command;
@@ -35,6 +36,8 @@ pub enum Kind {
     PausedQueues,
     /// Paused jobs.
     PausedJobs,
+    /// Pauses of users, and revocations of configured users.
+    StoppedUsers,
     /// Back-off modes and disabled source addresses.
     Restraints,
     /// Warm-up counters of cold virtual MTAs, by domain.
@@ -75,6 +78,7 @@ impl Kind {
             Self::Configurations => ("configurations", "configuration versions"),
             Self::PausedQueues => ("pausedQueues", "paused queues"),
             Self::PausedJobs => ("pausedJobs", "paused jobs"),
+            Self::StoppedUsers => ("stoppedUsers", "paused and revoked users"),
             Self::Restraints => ("backoffAndSources", "back-off and source settings"),
             Self::WarmUps => ("warmUps", "warm-up counts"),
             Self::StsPolicies => ("stsPolicies", "MTA-STS policies"),
@@ -126,6 +130,10 @@ fn tripped_jobs(backup: &Backup) -> impl Iterator<Item = &Pause> {
     backup.pause_notes.iter().filter(|pause| pause.tenant.is_some())
 }
 
+fn stopped_users(backup: &Backup) -> impl Iterator<Item = &Pause> {
+    backup.pause_notes.iter().filter(|pause| UserTarget::of(pause).is_some())
+}
+
 impl RestorePlan {
     /// Counts the items in a backup, by kind.
     #[must_use]
@@ -134,6 +142,7 @@ impl RestorePlan {
             (Kind::Configurations, backup.configurations.len()),
             (Kind::PausedQueues, backup.paused_queues.len()),
             (Kind::PausedJobs, backup.paused_jobs.len() + tripped_jobs(backup).count()),
+            (Kind::StoppedUsers, stopped_users(backup).count()),
             (Kind::Restraints, backup.restraints.len()),
             (Kind::WarmUps, backup.warm_ups.len()),
             (Kind::StsPolicies, backup.sts_policies.len()),
@@ -160,6 +169,7 @@ impl RestorePlan {
         plan.pauses(Kind::PausedQueues, PauseKind::PausedQueues, (saved, current), now);
         plan.pauses(Kind::PausedJobs, PauseKind::PausedJobs, (saved, current), now);
         plan.tripped_jobs(saved, current);
+        plan.stopped_users(saved, current, now);
         for kind in objects::KINDS {
             plan.add(
                 kind,
@@ -218,6 +228,20 @@ impl RestorePlan {
         for pause in tripped_jobs(saved).filter(|pause| !is_known(pause)) {
             self.changes.push(Change::add_pause(pause.clone()));
             *self.counts.entry(Kind::PausedJobs).or_default() += 1;
+        }
+    }
+
+    /// Plans the missing pauses of users, and the revocations of configured ones.
+    fn stopped_users(&mut self, saved: &Backup, current: &Backup, now: Timestamp) {
+        let key = |pause: &Pause| (pause.target, pause.name.clone());
+        let known = by_key(&current.pause_notes, key);
+        let is_over = |pause: &Pause| {
+            pause.note.as_ref().is_some_and(|note| (1..=now.as_millis()).contains(&note.until))
+        };
+        for pause in stopped_users(saved).filter(|it| !known.contains_key(&key(it)) && !is_over(it))
+        {
+            self.changes.push(Change::add_pause(pause.clone()));
+            *self.counts.entry(Kind::StoppedUsers).or_default() += 1;
         }
     }
 

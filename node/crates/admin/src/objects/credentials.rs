@@ -1,14 +1,14 @@
 //! The `Credentials` service behind `mtactl user` and `mtactl apikey`.
 
 mod api_keys;
-mod users;
+pub(crate) mod users;
 
 use std::sync::Arc;
 
 use convoy_schema::objects::credentials_server::Credentials;
 use convoy_schema::objects::{
     ApiKey, ApiKeyPage, ApiKeyReply, CreateApiKeyRequest, CreateUserRequest, DeleteReply,
-    GetRequest, ListRequest, NameRequest, UpdateUserRequest, User, UserPage, UserReply,
+    GetRequest, ListRequest, NameRequest, UpdateUserRequest, UserPage, UserReply,
 };
 use convoy_state::meta::directory::{Entry, Object};
 use futures_util::TryFutureExt as _;
@@ -64,27 +64,22 @@ impl Credentials for Service {
     }
 
     async fn get_user(&self, request: Request<GetRequest>) -> Reply<UserReply> {
-        let user = commit::find::<User>(&self.ports, &request.get_ref().name)?.value.clone();
-        Ok(Response::new(users::reply(&self.ports, (user, false), String::new())))
+        users::get(&self.ports, &request.get_ref().name).map(Response::new)
     }
 
     async fn list_users(&self, request: Request<ListRequest>) -> Reply<UserPage> {
-        let (users, next_page_token) = page::<User>(&self.ports, request.get_ref())?;
-        let directory = commit::directory(&self.ports);
-        let options_of = |user: &User| (user.name.clone(), directory.user_options(&user.name));
-        let options = users.iter().map(options_of).collect();
-        Ok(Response::new(UserPage { users, next_page_token, options }))
+        users::list(&self.ports, request.get_ref()).map(Response::new)
     }
 
     async fn revoke_user(&self, request: Request<NameRequest>) -> Reply<UserReply> {
         let action = Action::begin(&self.ports, "user revoke", &request).await;
-        let revoked = self.revoke::<User>(request.into_inner(), |user| &mut user.revoked);
-        action.run(revoked.map_ok(|stored| users::reply(&self.ports, stored, String::new()))).await
+        let author = action.author();
+        action.run(users::revoke(&self.ports, request.into_inner(), author)).await
     }
 
     async fn delete_user(&self, request: Request<NameRequest>) -> Reply<DeleteReply> {
         let action = Action::begin(&self.ports, "user delete", &request).await;
-        action.run(self.delete::<User>(request.into_inner())).await
+        action.run(users::delete(&self.ports, request.into_inner())).await
     }
 
     async fn create_api_key(&self, request: Request<CreateApiKeyRequest>) -> Reply<ApiKeyReply> {

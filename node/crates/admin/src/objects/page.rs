@@ -61,14 +61,28 @@ pub(crate) fn page<T: Object>(
     ports: &Ports,
     request: &ListRequest,
 ) -> Result<(Vec<T>, String), Status> {
+    page_with(ports, request, Vec::new())
+}
+
+/// Like [`page`], with further objects that take the place of stored ones of the same name.
+pub(crate) fn page_with<T: Object>(
+    ports: &Ports,
+    request: &ListRequest,
+    mut items: Vec<T>,
+) -> Result<(Vec<T>, String), Status> {
     let size = page_size(request)?;
     let tenant = request.tenant.as_deref();
     check_tenant(ports, tenant.unwrap_or_default())?;
     let tokens = PageTokens::of(T::NOUN, tenant);
     let after = tokens.decode(&request.page_token)?.max(request.start_after.clone());
     let entries = directory(ports).page::<T>(tenant, &after, size + 1);
-    let items: Vec<T> = entries.iter().take(size).map(|entry| entry.value.clone()).collect();
-    let last = items.last().filter(|_| entries.len() > size);
+    items.retain(|item| item.name() > after.as_str());
+    items.extend(entries.iter().map(|entry| entry.value.clone()));
+    items.sort_by(|one, other| one.name().cmp(other.name()));
+    items.dedup_by(|one, other| one.name() == other.name());
+    let has_more = items.len() > size;
+    items.truncate(size);
+    let last = items.last().filter(|_| has_more);
     let token = last.map(|last| tokens.encode(last.name())).unwrap_or_default();
     Ok((items, token))
 }

@@ -1,5 +1,5 @@
-//! Recipient filter for `--queue --orig --rcpt --tenant --jobid --envid --older-than`. Performs no
-//! I/O.
+//! Recipient filter for `--queue --orig --rcpt --tenant --user --jobid --envid --older-than`.
+//! Performs no I/O.
 
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use convoy_message::address::{Address, unquoted};
 use convoy_message::{Origin, Recipient};
 use convoy_schema::admin as proto;
 use convoy_schema::idn::matches_address;
+use convoy_schema::users::split_owner;
 use convoy_smtp::command::without_brackets;
 use convoy_state::meta::queue_pattern::{InvalidPattern, QueuePattern, matches};
 use convoy_state::model::{OpenRecipient, Stored};
@@ -16,6 +17,7 @@ use tonic::Status;
 use crate::objects::commit;
 use crate::ports::Ports;
 use crate::rpc::reply::refused;
+use crate::senders::stops;
 
 /// Conditions that a recipient must all meet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,6 +30,8 @@ pub(crate) struct Filter {
     pub rcpt: Option<String>,
     /// Wildcard pattern for the tenant. It never matches mail without a tenant.
     pub tenant: Option<String>,
+    /// The exact name of the SMTP user who submitted the mail.
+    pub user: Option<String>,
     /// Wildcard pattern for the job id.
     pub job_id: Option<String>,
     /// Wildcard pattern for the envelope id.
@@ -48,12 +52,14 @@ impl Filter {
     /// The queue is not a valid pattern.
     pub(crate) fn read(request: Option<&proto::Filter>) -> Result<Self, InvalidPattern> {
         let Some(request) = request else { return Ok(Self::default()) };
-        let given = |text: &String| (!text.is_empty()).then(|| text.clone());
+        let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+        let (tenant, user) = split_owner(&request.tenant);
         Ok(Self {
             queue: given(&request.queue).map(|q| QueuePattern::parse_idn(&q)).transpose()?,
             orig: given(&request.orig).map(bare),
             rcpt: given(&request.rcpt).map(bare),
-            tenant: given(&request.tenant),
+            tenant: given(tenant),
+            user: given(user),
             job_id: given(&request.job_id),
             env_id: given(&request.env_id),
             older_than: (request.older_than_ms > 0)
@@ -63,14 +69,20 @@ impl Filter {
         })
     }
 
-    /// Whether the filter names a queue, job or tenant, as a command that changes mail must.
+    /// Whether the filter names a queue, job, tenant or user, as a command that changes mail must.
     pub(crate) const fn is_specific(&self) -> bool {
-        self.queue.is_some() || self.job_id.is_some() || self.tenant.is_some()
+        self.queue.is_some()
+            || self.job_id.is_some()
+            || self.tenant.is_some()
+            || self.user.is_some()
     }
 
     /// Refuses a tenant while the cluster may have nodes that would ignore it, and so select the
-    /// mail of all tenants.
+    /// mail of all tenants. Likewise refuses a user, whose mail older nodes would not find.
     pub(crate) fn check_format(&self, ports: &Ports) -> Result<(), Status> {
+        if self.user.is_some() {
+            return stops::check_format(ports, "selecting mail by user");
+        }
         self.tenant.as_ref().map_or(Ok(()), |_| commit::check_format(ports))
     }
 
@@ -103,6 +115,9 @@ impl Filter {
             && !(self.submitted && envelope.origin == Origin::Internal)
             && self.tenant.as_deref().is_none_or(|pattern| {
                 envelope.tenant.as_deref().is_some_and(|tenant| matches(pattern, tenant))
+            })
+            && self.user.as_ref().is_none_or(|name| {
+                matches!(&envelope.origin, Origin::Smtp { user: Some(user), .. } if user == name)
             })
             && matches_if_set(self.job_id.as_deref(), envelope.job.as_deref().unwrap_or_default())
             && matches_if_set(self.env_id.as_deref(), envelope.envid.as_deref().unwrap_or_default())
@@ -152,6 +167,19 @@ mod tests {
         let mut filter = proto::Filter::default();
         set(&mut filter);
         filter
+    }
+
+    #[test]
+    fn a_user_is_selected_by_its_exact_name() {
+        let (mut stored, here) = (stored(1, 0), [127, 0, 0, 1].into());
+        let (helo, user) = ("client".to_owned(), Some("app".to_owned()));
+        stored.envelope.origin = Origin::Smtp { helo, client: here, local: here, user, tls: None };
+        stored.envelope.tenant = Some("acme".to_owned());
+        for (owner, count) in [("/app", 3), ("ac*/app", 3), ("/App", 0), ("/*", 0), ("b/app", 0)] {
+            let filter = Filter::read(Some(&filter(|f| f.tenant = owner.into()))).unwrap();
+            assert!(filter.is_specific());
+            assert_eq!(filter.select(&stored, Timestamp(1)).count(), count, "{owner}");
+        }
     }
 
     #[test]

@@ -68,7 +68,7 @@ pub(crate) async fn pause(
     Ok(proto::SwitchReply { changed, unconfirmed, ..proto::SwitchReply::default() })
 }
 
-pub(super) fn note(
+pub(crate) fn note(
     ports: &Ports,
     request: &proto::PauseRequest,
     author: String,

@@ -19,6 +19,8 @@ pub(super) struct Credential {
     /// Identifies the credential, for shared bodies and idempotency keys.
     pub(super) owner: BodyOwner,
     pub(super) tenant: Option<Arc<str>>,
+    /// The name of a key object.
+    pub(super) api_key: Option<String>,
 }
 
 /// Why a client may not submit mail.
@@ -47,14 +49,15 @@ pub(super) fn authenticate(
     let token = token_in(config, field);
     let owner = Submitter::ApiKey(token).body_owner();
     if config.api.admits(token) {
-        return Ok(Credential { owner, tenant: None });
+        return Ok(Credential { owner, tenant: None, api_key: None });
     }
     let entry = directory.authenticate(token, Timestamp::now()).ok_or(KeyError::Unknown)?;
     let key = &entry.value;
     if !key.scopes().any(|scope| scope == Scope::Send) {
         return Err(KeyError::NoScope);
     }
-    Ok(Credential { owner, tenant: (!key.tenant.is_empty()).then(|| key.tenant.as_str().into()) })
+    let tenant = (!key.tenant.is_empty()).then(|| key.tenant.as_str().into());
+    Ok(Credential { owner, tenant, api_key: Some(key.name.clone()) })
 }
 
 /// The revoked or expired key in the value of an `Authorization` field.

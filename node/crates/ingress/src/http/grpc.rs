@@ -119,7 +119,8 @@ impl Ingress {
         mut request: SubmitRequest,
     ) -> Result<SubmitReply, GrpcRefusal> {
         let (shared, config) = (&self.shared, self.shared.config.load_full());
-        let Credential { owner, tenant } = self.credential(&config, caller, &request.tenant)?;
+        let Credential { owner, tenant, api_key } =
+            self.credential(&config, caller, &request.tenant)?;
         let settings = api_source_settings(&config, CLIENT);
         if matches!(caller, GrpcCaller::ApiKey(_))
             && !request.vmta.is_empty()
@@ -144,6 +145,7 @@ impl Ingress {
         let options = RequestOptions {
             tenant,
             transactional: request.transactional,
+            api_key,
             ..RequestOptions::default()
         };
         let parsing = shared.admission.workers.run_with(lease, move || {
@@ -188,7 +190,7 @@ impl Ingress {
                 // No API key contains a NUL.
                 let owner =
                     Submitter::ApiKey(format!("\0{name}\0{tenant}").as_bytes()).body_owner();
-                return Ok(Credential { owner, tenant: named.map(Arc::from) });
+                return Ok(Credential { owner, tenant: named.map(Arc::from), api_key: None });
             }
         };
         let key = authenticate(config, directory, field).map_err(key_refusal)?;

@@ -109,7 +109,7 @@ impl ApiConnection {
         lease: ByteLease,
     ) -> Result<ApiResponse, ApiResponse> {
         let Call { config, client, settings, credential, head } = call;
-        let Credential { owner, tenant } = credential;
+        let Credential { owner, tenant, api_key } = credential;
         if config.api.log_data {
             self.log(">>>", &json);
         }
@@ -141,6 +141,7 @@ impl ApiConnection {
         let request = RequestOptions {
             tenant,
             transactional,
+            api_key,
             keyed_id: None,
             personaliser,
             annotations,

@@ -156,6 +156,9 @@ impl Logins {
     /// The user of this name. The configuration takes precedence over the directory.
     fn find(&self, config: &Config, name: &str) -> Result<Login, Reason> {
         if let Some(user) = config.users.get(name) {
+            if self.is_revoked(config, name) {
+                return Err(Reason::Revoked);
+            }
             return Ok(Login { user: user.clone(), stored: None });
         }
         let stored = self.directory.get::<User>(name).ok_or(Reason::UnknownUser)?;
@@ -188,6 +191,22 @@ impl Logins {
             Some(false) => Err(attempt.refuse(Reason::Invalid)),
             None => Err(Reason::Unavailable),
         }
+    }
+
+    /// Whether `name` is a user of the configuration that an operator has revoked.
+    pub(crate) fn is_revoked(&self, config: &Config, name: &str) -> bool {
+        config.users.contains_key(name) && self.directory.is_revoked_in_configuration(name)
+    }
+
+    /// The user of the configuration `new`, if a login under `old` still holds. That needs the same
+    /// credentials, because a password is typically changed after it has leaked.
+    pub(crate) fn renew_configured<'a>(
+        &self,
+        (old, new): (&Config, &'a Config),
+        name: &str,
+    ) -> Option<&'a SmtpUser> {
+        let user = new.users.get(name).filter(|_| !self.is_revoked(new, name))?;
+        (old.users.get(name)?.method == user.method).then_some(user)
     }
 
     /// Whether the directory still holds exactly this version of the user.

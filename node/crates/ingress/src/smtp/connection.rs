@@ -501,7 +501,8 @@ impl Connection {
         let users = self.shared.certificate_users.load();
         let user = first
             .filter(|_| judged.in_force)
-            .and_then(|der| self.config.users.get(users.user(der)?));
+            .and_then(|der| self.config.users.get(users.user(der)?))
+            .filter(|user| !self.shared.logins.is_revoked(&self.config, &user.name));
         if let Some(user) = user.filter(|_| self.server.settings().log_tls) {
             info!("({}) tls:client certificate belongs to user {}", self.number, user.name);
         }
@@ -555,11 +556,8 @@ impl Connection {
             if stored.as_ref().is_some_and(|old| old.value.name == identity.user) {
                 return Some(auth::identity(&config, self.client, source, &renewed.as_ref()?.user));
             }
-            let user = config.users.get(&identity.user)?;
-            // The client stays authenticated only if the user's credentials are unchanged, because
-            // a password is typically changed after it has leaked.
-            let is_proved = self.config.users.get(&identity.user)?.method == user.method;
-            is_proved.then(|| auth::identity(&config, self.client, source, user))
+            let user = self.shared.logins.renew_configured((&self.config, &config), &identity.user);
+            Some(auth::identity(&config, self.client, source, user?))
         };
         self.server.renew(setup(&config, &listener, self.client), identify);
         self.stored_user = renewed.and_then(|login| login.stored);

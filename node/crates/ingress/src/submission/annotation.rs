@@ -75,6 +75,7 @@ pub(crate) fn attach(
         metadata: given.map(|given| given.metadata.clone()).unwrap_or_default(),
         recipient_metadata: own.metadata,
         tags: own.tags,
+        api_key: passage.request.api_key.clone().unwrap_or_default(),
     };
     submission.records.extend(annotation.into_row(submission.envelope.received_at));
 }

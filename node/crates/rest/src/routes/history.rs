@@ -5,12 +5,13 @@ use std::num::NonZeroU32;
 use axum::Json;
 use convoy_admin::rpc::calls::Lookups;
 use convoy_schema::admin::{self as proto, HistoryEventKind as Kind};
-use convoy_schema::lookups::SearchRequest;
+use convoy_schema::lookups::{EventFilter, SearchRequest};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
 use super::Routes;
+use super::delays::{self, Delay};
 use super::objects::Paging;
 use crate::access::{Caller, TenantScope};
 use crate::error::Result;
@@ -37,6 +38,8 @@ pub(super) struct Timeline {
     tenant: Option<String>,
     /// Oldest first.
     events: Vec<TimelineEvent>,
+    /// What the recipient waited for between the events, oldest first. Empty below cluster level 3.
+    delays: Vec<Delay>,
     /// The number of events that are left out of the middle of a very long timeline.
     omitted_events: u64,
 }
@@ -97,6 +100,9 @@ struct HistoryChoice {
     message_id: Option<Text>,
     #[param(value_type = Option<String>, min_length = 1)]
     job_id: Option<Text>,
+    /// The SMTP user who submitted the mail.
+    #[param(value_type = Option<String>, min_length = 1)]
+    user: Option<Text>,
     /// Only recipients with an event at or after this time.
     #[param(value_type = Option<String>, format = DateTime)]
     since: Option<Time>,
@@ -129,10 +135,11 @@ async fn search_history(
         max_items: paging.page_size.map_or(0, NonZeroU32::get),
         page_token: paging.page_token.unwrap_or_default(),
     };
-    let request = SearchRequest { query: Some(query), not_before_ms: caller.created_ms };
+    let filter = choice.user.map(|user| EventFilter { user: user.0, ..EventFilter::default() });
+    let request = SearchRequest { query: Some(query), filter, not_before_ms: caller.created_ms };
     let found = caller.call(Lookups::search, request).await?;
     Ok(Json(TimelinePage {
-        items: each(found.timelines),
+        items: with_delays(&caller, found.timelines).await,
         next_page_token: non_empty(found.next_page_token),
         kept_since: Time(found.kept_since_ms),
         warning: lag_warning(&caller, found.warning),
@@ -145,6 +152,13 @@ pub(super) fn lag_warning(caller: &Caller, warning: String) -> Option<String> {
     non_empty(warning).map(|detailed| brief.unwrap_or(detailed))
 }
 
+/// Converts timelines, and adds their delays.
+pub(super) async fn with_delays(caller: &Caller, timelines: Vec<proto::Timeline>) -> Vec<Timeline> {
+    let delays = delays::of_each(caller, &timelines).await;
+    let joined = timelines.into_iter().zip(delays);
+    joined.map(|(timeline, delays)| Timeline { delays, ..timeline.into() }).collect()
+}
+
 impl From<proto::Timeline> for Timeline {
     fn from(timeline: proto::Timeline) -> Self {
         Self {
@@ -155,6 +169,7 @@ impl From<proto::Timeline> for Timeline {
             job_id: non_empty(timeline.job),
             tenant: non_empty(timeline.tenant),
             events: each(timeline.events),
+            delays: Vec::new(),
             omitted_events: timeline.omitted_events,
         }
     }

@@ -3,10 +3,11 @@
 use std::num::NonZeroU64;
 
 use axum::Json;
-use convoy_admin::rpc::calls::{Admin, Jobs};
+use convoy_admin::rpc::calls::{Admin, Jobs, Senders};
 use convoy_schema::admin as proto;
 use convoy_schema::jobs::PauseJobRequest;
 use convoy_schema::objects::{self, PauseTarget};
+use convoy_schema::senders::{PauseUserRequest, UserTarget};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::routes;
@@ -31,13 +32,14 @@ enum PauseKind {
     Queue,
     Job,
     Tenant,
+    User,
 }
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct NewPause {
     kind: PauseKind,
-    /// A queue pattern, a job pattern or the name of a tenant.
+    /// A queue pattern, a job pattern or the name of a tenant or an SMTP user.
     name: Text,
     /// Only for a job: pause only this tenant's. The empty name stands for mail without a tenant.
     tenant: Option<String>,
@@ -77,14 +79,14 @@ struct Pauses {
     get,
     path = "/pauses",
     tag = "queues",
-    responses((status = 200, description = "The paused queues, jobs and tenants.", body = Pauses))
+    responses((status = 200, description = "The pauses of all kinds.", body = Pauses))
 )]
 async fn list_pauses(caller: Caller) -> Result<Json<Pauses>> {
     let reply = caller.call(Admin::pauses, proto::PausesRequest {}).await?;
     Ok(Json(Pauses { items: each(reply.pauses), total: reply.total }))
 }
 
-/// Pause queues, jobs or a tenant, with a reason or for a time
+/// Pause queues, jobs, a tenant or a user, with a reason or for a time
 #[utoipa::path(
     post,
     path = "/pauses",
@@ -93,32 +95,33 @@ async fn list_pauses(caller: Caller) -> Result<Json<Pauses>> {
     responses((status = 200, description = "The result.", body = Switched))
 )]
 async fn add_pause(caller: Caller, Input(body): Input<NewPause>) -> Result<Json<Switched>> {
-    let target = match body.kind {
-        PauseKind::Queue => PauseTarget::Queue,
-        PauseKind::Job => PauseTarget::Job,
-        PauseKind::Tenant => PauseTarget::Tenant,
-    };
     let (name, reason) = (body.name.0, Text::or_empty(body.reason));
     let duration_ms = body.duration_seconds.map_or(0, |it| it.get().saturating_mul(1000));
-    Ok(switched(match body.tenant {
-        None => {
-            let request = proto::PauseRequest { target: target.into(), name, reason, duration_ms };
-            caller.call(Admin::pause, request).await?
-        }
-        Some(tenant) if target == PauseTarget::Job => {
+    let target = match (body.kind, body.tenant) {
+        (PauseKind::Job, Some(tenant)) => {
             let request = PauseJobRequest { tenant, id: name, reason, duration_ms };
-            caller.call(Jobs::pause, request).await?
+            return Ok(switched(caller.call(Jobs::pause, request).await?));
         }
-        Some(_) => return Err(Error::invalid("only the pause of a job can have a `tenant`")),
-    }))
+        (_, Some(_)) => return Err(Error::invalid("only the pause of a job can have a `tenant`")),
+        (PauseKind::User, None) => {
+            let request = PauseUserRequest { name, reason, duration_ms };
+            return Ok(switched(caller.call(Senders::pause_user, request).await?));
+        }
+        (PauseKind::Queue, None) => PauseTarget::Queue,
+        (PauseKind::Job, None) => PauseTarget::Job,
+        (PauseKind::Tenant, None) => PauseTarget::Tenant,
+    };
+    let request = proto::PauseRequest { target: target.into(), name, reason, duration_ms };
+    Ok(switched(caller.call(Admin::pause, request).await?))
 }
 
 impl From<objects::Pause> for Pause {
     fn from(pause: objects::Pause) -> Self {
-        let target = pause.target();
+        let (target, is_user) = (pause.target(), UserTarget::of(&pause).is_some());
         let note = pause.note.unwrap_or_default();
         Self {
             kind: match target {
+                _ if is_user => PauseKind::User,
                 PauseTarget::Unspecified | PauseTarget::Queue => PauseKind::Queue,
                 PauseTarget::Job => PauseKind::Job,
                 PauseTarget::Tenant | PauseTarget::SuspendedTenant => PauseKind::Tenant,

@@ -9,6 +9,7 @@ use convoy_admin::rpc::calls::Admin;
 use convoy_schema::admin as proto;
 use convoy_schema::admin::ListAction;
 use convoy_schema::admin::list_item::Item;
+use convoy_schema::users::join_owner;
 use serde::{Deserialize, Serialize};
 use tokio_stream::StreamExt as _;
 use utoipa::{IntoParams, ToSchema};
@@ -48,6 +49,8 @@ struct RecipientFilter {
     /// The `RCPT TO` address.
     recipient: Option<Text>,
     tenant: Option<Text>,
+    /// The exact name of the SMTP user who submitted the mail.
+    user: Option<Text>,
     job_id: Option<Text>,
     envelope_id: Option<Text>,
     /// The minimum time in the queue.
@@ -356,11 +359,12 @@ impl Selection {
 impl RecipientFilter {
     /// The service has the same rule, but its message names the options of `mtactl`.
     fn check_specific(&self) -> Result<()> {
-        if self.tenant.is_some() || self.queue.is_some() || self.job_id.is_some() {
+        if [&self.tenant, &self.user, &self.queue, &self.job_id].iter().any(|it| it.is_some()) {
             return Ok(());
         }
         Err(Error::invalid(
-            "the filter needs `tenant`, `queue` or `job_id`; the queue `*/*` selects all mail",
+            "the filter needs `tenant`, `user`, `queue` or `job_id`; the queue `*/*` selects all \
+             mail",
         ))
     }
 
@@ -380,7 +384,7 @@ impl From<RecipientFilter> for proto::Filter {
             queue: Text::or_empty(filter.queue),
             orig: Text::or_empty(filter.sender),
             rcpt: Text::or_empty(filter.recipient),
-            tenant: Text::or_empty(filter.tenant),
+            tenant: join_owner(&Text::or_empty(filter.tenant), &Text::or_empty(filter.user)),
             job_id: Text::or_empty(filter.job_id),
             env_id: Text::or_empty(filter.envelope_id),
             older_than_ms: filter.older_than_seconds.unwrap_or_default().saturating_mul(1000),

@@ -1,16 +1,18 @@
-//! `/users`: the calls of the service `Credentials` for SMTP users.
+//! `/users`: the calls for SMTP users.
 
 use std::num::NonZeroU64;
 
 use axum::Json;
 use axum::http::StatusCode;
-use convoy_admin::rpc::calls::Credentials;
+use convoy_admin::rpc::calls::{Credentials, Senders};
 use convoy_schema::objects as proto;
+use convoy_schema::senders::PauseUserRequest;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
 use super::Routes;
+use super::controls::{Switched, switched};
 use super::objects::{Named, Owner, Paging, Versioned};
 use crate::access::Caller;
 use crate::error::Result;
@@ -26,6 +28,9 @@ pub(super) fn routes() -> Routes {
         .routes(calling(Credentials::update_user, routes!(update_user)))
         .routes(calling(Credentials::delete_user, routes!(delete_user)))
         .routes(calling(Credentials::revoke_user, routes!(revoke_user)))
+        .routes(calling(Senders::restore_user, routes!(restore_user)))
+        .routes(calling(Senders::pause_user, routes!(pause_user_delivery)))
+        .routes(calling(Senders::resume_user, routes!(resume_user_delivery)))
 }
 
 /// An SMTP user.
@@ -40,6 +45,9 @@ struct User {
     /// The `<source>` whose settings apply after the login.
     source: Option<String>,
     revoked: bool,
+    /// Whether this is an `<smtp-user>` of the configuration. Its version and times are then 0, and
+    /// it can only be revoked and restored.
+    configured: bool,
     options: UserOptions,
     /// Present only if this request generated the password. It cannot be read again.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -130,10 +138,13 @@ async fn list_users(
     Params(paging): Params<Paging>,
 ) -> Result<Json<UserPage>> {
     let request = paging.list(owner.tenant);
-    let proto::UserPage { users, next_page_token, mut options } =
+    let proto::UserPage { users, next_page_token, mut options, configured } =
         caller.call(Credentials::list_users, request).await?;
-    let items = users.into_iter().map(|user| User::new(options.remove(&user.name), user)).collect();
-    Ok(Json(UserPage { items, next_page_token: non_empty(next_page_token) }))
+    let items = users.into_iter().map(|user| User {
+        configured: configured.contains(&user.name),
+        ..User::new(options.remove(&user.name), user)
+    });
+    Ok(Json(UserPage { items: items.collect(), next_page_token: non_empty(next_page_token) }))
 }
 
 /// Show a user
@@ -209,9 +220,56 @@ async fn revoke_user(
     Ok(versioned(caller.call(Credentials::revoke_user, request).await?))
 }
 
+/// Let a revoked user log in again
+#[utoipa::path(
+    post,
+    path = "/users/{name}/restore",
+    tag = "users",
+    params(Named, IfMatch),
+    responses((status = 200, description = "The user.", body = User))
+)]
+async fn restore_user(
+    caller: Caller,
+    Segments(named): Segments<Named>,
+    condition: IfMatch,
+) -> Result<Versioned<User>> {
+    Ok(versioned(caller.call(Senders::restore_user, named.change(condition)).await?))
+}
+
+/// Pause the delivery of a user's mail
+#[utoipa::path(
+    post,
+    path = "/users/{name}/delivery/pause",
+    tag = "users",
+    params(Named),
+    responses((status = 200, description = "The result.", body = Switched))
+)]
+async fn pause_user_delivery(
+    caller: Caller,
+    Segments(named): Segments<Named>,
+) -> Result<Json<Switched>> {
+    let request = PauseUserRequest { name: named.name, ..PauseUserRequest::default() };
+    Ok(switched(caller.call(Senders::pause_user, request).await?))
+}
+
+/// Resume the delivery of a user's mail
+#[utoipa::path(
+    post,
+    path = "/users/{name}/delivery/resume",
+    tag = "users",
+    params(Named),
+    responses((status = 200, description = "The result.", body = Switched))
+)]
+async fn resume_user_delivery(
+    caller: Caller,
+    Segments(named): Segments<Named>,
+) -> Result<Json<Switched>> {
+    Ok(switched(caller.call(Senders::resume_user, named.get()).await?))
+}
+
 fn versioned(reply: proto::UserReply) -> Versioned<User> {
     let user = User::new(reply.options, reply.user.unwrap_or_default());
-    let user = User { password: non_empty(reply.password), ..user };
+    let user = User { password: non_empty(reply.password), configured: reply.configured, ..user };
     Versioned::new(user.version, user)
 }
 
@@ -232,6 +290,7 @@ impl User {
             tenant: non_empty(user.tenant),
             source: non_empty(user.source),
             revoked: user.revoked,
+            configured: false,
             options: UserOptions { transactional: options.and_then(|it| it.transactional) },
             password: None,
         }

@@ -42,6 +42,7 @@ pub(crate) fn annotation(records: &[Record]) -> Bytes {
         recipient_metadata: given.recipient_metadata,
         tags: given.tags,
         metadata_of: None,
+        api_key: given.api_key,
     };
     stored.encode_to_vec().into()
 }

@@ -17,7 +17,7 @@ pub fn switches(s: &PauseRules) -> proto::Switches {
     proto::Switches {
         paused_queues: s.paused_queues.clone(),
         paused_jobs: s.paused_jobs.clone(),
-        notes: notes.chain(s.tripped_jobs.pauses()).collect(),
+        notes: notes.chain(s.tripped_jobs.pauses()).chain(s.users().all()).collect(),
     }
 }
 
@@ -53,11 +53,15 @@ pub fn read_switches(s: proto::Switches) -> PauseRules {
     for pause in s.notes.iter().filter(|pause| pause.tenant.is_some()) {
         tripped_jobs.add(pause.clone());
     }
-    PauseRules {
+    let mut rules = PauseRules {
         tripped_jobs: Arc::new(tripped_jobs),
-        notes: Arc::new(s.notes.into_iter().filter_map(note).collect()),
+        notes: Arc::new(s.notes.iter().cloned().filter_map(note).collect()),
         paused_queues: s.paused_queues,
         paused_jobs: s.paused_jobs,
         ..PauseRules::default()
+    };
+    for pause in s.notes {
+        rules.users_mut().add(pause);
     }
+    rules
 }

@@ -100,6 +100,7 @@ fn complete(event: &mut RecipientEvent, acceptance: &RecipientEvent) {
     let Some(details) = &mut event.details else { return };
     details.about.clone_from(&acceptance.id);
     details.accepted_ms = time(acceptance).0;
+    details.submitter = acceptance.details.as_ref().and_then(|it| it.submitter.clone());
     if details.recipient.is_empty() {
         details.recipient.clone_from(&acceptance.rcpt);
     }

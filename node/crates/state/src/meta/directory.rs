@@ -16,6 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_schema::objects::{ApiKey, DkimKey, Tenant, User};
+use convoy_schema::senders::UserTarget;
 use parking_lot::RwLock;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
@@ -23,6 +24,7 @@ use tokio::sync::watch;
 use self::claims::Claims;
 pub use self::objects::{Entry, Object, delete, put};
 use self::options::AllOptions;
+use super::stopped_users::StoppedUsers;
 
 /// The objects of one kind.
 #[derive(Debug, PartialEq)]
@@ -103,6 +105,8 @@ impl Contents {
 #[derive(Clone, Default)]
 pub struct Directory {
     contents: Arc<RwLock<Contents>>,
+    /// The revoked users of the configuration. They are stored with the pause rules.
+    revoked: Arc<RwLock<BTreeSet<String>>>,
     applied: watch::Sender<u64>,
 }
 
@@ -181,6 +185,17 @@ impl Directory {
     #[must_use]
     pub fn held_tenants(&self) -> Arc<BTreeSet<String>> {
         Arc::clone(&self.contents.read().held)
+    }
+
+    /// Whether the `<smtp-user>` of this name is revoked. This says nothing about a stored user.
+    #[must_use]
+    pub fn is_revoked_in_configuration(&self, name: &str) -> bool {
+        self.revoked.read().contains(name)
+    }
+
+    pub(crate) fn set_revoked_in_configuration(&self, users: &StoppedUsers) {
+        let names = users.of(UserTarget::Revoked).map(|revocation| revocation.name).collect();
+        *self.revoked.write() = names;
     }
 
     /// Whether a tenant's suppression list may have entries. The empty name is the global list.

@@ -13,6 +13,7 @@ use convoy_schema::storage::cluster_change::Kind;
 
 use super::model::Change;
 use super::queue_pattern::{QueuePattern, matches};
+use super::stopped_users::StoppedUsers;
 use crate::model::PauseRules;
 
 /// The maximum number of paused patterns, and of paused jobs. The rules are limited because they
@@ -29,31 +30,35 @@ pub const MAX_TRIPPED_JOBS_OF_TENANT: usize = 100;
 /// The pauses of jobs that are confined to one tenant, by tenant and name. An operator's pause has
 /// a pattern. That of a circuit breaker has an exact name, because senders choose the names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TrippedJobs(BTreeMap<String, BTreeMap<String, PauseNote>>);
+pub struct TrippedJobs {
+    jobs: BTreeMap<String, BTreeMap<String, PauseNote>>,
+    /// These are here because `PauseRules` is a released type. See [`PauseRules::users`].
+    users: StoppedUsers,
+}
 
 impl TrippedJobs {
     /// The pause of a tenant's job. The empty name stands for no tenant.
     #[must_use]
     pub fn get(&self, tenant: &str, job: &str) -> Option<Pause> {
-        Some(Self::pause(tenant, job, Some(self.0.get(tenant)?.get(job)?.clone())))
+        Some(Self::pause(tenant, job, Some(self.jobs.get(tenant)?.get(job)?.clone())))
     }
 
     /// Whether a tenant has a pause of exactly this name.
     #[must_use]
     pub fn contains(&self, tenant: &str, job: &str) -> bool {
-        self.0.get(tenant).is_some_and(|jobs| jobs.contains_key(job))
+        self.jobs.get(tenant).is_some_and(|jobs| jobs.contains_key(job))
     }
 
     /// Whether any tenant has a pause of exactly this name.
     #[must_use]
     pub fn contains_name(&self, job: &str) -> bool {
-        self.0.values().any(|jobs| jobs.contains_key(job))
+        self.jobs.values().any(|jobs| jobs.contains_key(job))
     }
 
     /// The name of a pause that applies to a tenant's job, exactly or as a pattern.
     #[must_use]
     pub fn paused_by(&self, tenant: &str, job: &str) -> Option<&str> {
-        let pauses = self.0.get(tenant)?;
+        let pauses = self.jobs.get(tenant)?;
         let by_pattern = || {
             pauses.iter().find(|(name, note)| note.author != BREAKER_AUTHOR && matches(name, job))
         };
@@ -63,26 +68,31 @@ impl TrippedJobs {
     /// Whether a pause applies to any tenant's job of this name.
     #[must_use]
     pub fn is_paused_for_any(&self, job: &str) -> bool {
-        self.0.keys().any(|tenant| self.paused_by(tenant, job).is_some())
+        self.jobs.keys().any(|tenant| self.paused_by(tenant, job).is_some())
+    }
+
+    /// The stopped users.
+    pub(super) const fn users(&self) -> &StoppedUsers {
+        &self.users
     }
 
     /// Whether no job is paused.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.jobs.is_empty()
     }
 
     /// Whether another job of this tenant can be paused.
     #[must_use]
     pub fn has_room(&self, tenant: &str) -> bool {
-        let own = self.0.get(tenant).filter(|_| !tenant.is_empty()).map_or(0, BTreeMap::len);
+        let own = self.jobs.get(tenant).filter(|_| !tenant.is_empty()).map_or(0, BTreeMap::len);
         own < MAX_TRIPPED_JOBS_OF_TENANT
-            && self.0.values().map(BTreeMap::len).sum::<usize>() < MAX_PAUSE_RULES
+            && self.jobs.values().map(BTreeMap::len).sum::<usize>() < MAX_PAUSE_RULES
     }
 
     /// All pauses.
     pub fn pauses(&self) -> impl Iterator<Item = Pause> + '_ {
-        self.0.iter().flat_map(|(tenant, jobs)| {
+        self.jobs.iter().flat_map(|(tenant, jobs)| {
             jobs.iter().map(move |(job, note)| Self::pause(tenant, job, Some(note.clone())))
         })
     }
@@ -103,14 +113,14 @@ impl TrippedJobs {
         if !self.has_room(&tenant) {
             return PauseOutcome::TooMany;
         }
-        self.0.entry(tenant).or_default().insert(pause.name, note);
+        self.jobs.entry(tenant).or_default().insert(pause.name, note);
         PauseOutcome::Changed
     }
 
     /// Gives an existing pause the note of an operator's new one. Returns whether it did.
     pub(crate) fn renew(&mut self, pause: &Pause) -> bool {
         let (Some(tenant), Some(new)) = (&pause.tenant, &pause.note) else { return false };
-        let Some(old) = self.0.get_mut(tenant).and_then(|jobs| jobs.get_mut(&pause.name)) else {
+        let Some(old) = self.jobs.get_mut(tenant).and_then(|jobs| jobs.get_mut(&pause.name)) else {
             return false;
         };
         let is_renewed = new.author != BREAKER_AUTHOR
@@ -123,11 +133,11 @@ impl TrippedJobs {
 
     /// Removes a job's pause, unless `note` is given and is no longer that of the pause.
     fn end(&mut self, tenant: &str, job: &str, note: Option<&PauseNote>) -> PauseOutcome {
-        if note.is_some() && note != self.0.get(tenant).and_then(|jobs| jobs.get(job)) {
+        if note.is_some() && note != self.jobs.get(tenant).and_then(|jobs| jobs.get(job)) {
             return PauseOutcome::Unchanged;
         }
-        let removed = self.0.get_mut(tenant).and_then(|jobs| jobs.remove(job));
-        self.0.retain(|_, jobs| !jobs.is_empty());
+        let removed = self.jobs.get_mut(tenant).and_then(|jobs| jobs.remove(job));
+        self.jobs.retain(|_, jobs| !jobs.is_empty());
         if removed.is_some() { PauseOutcome::Changed } else { PauseOutcome::Unchanged }
     }
 }
@@ -253,6 +263,16 @@ pub fn supersedes(new: &PauseNote, old: Option<&PauseNote>) -> bool {
 }
 
 impl PauseRules {
+    /// The paused users, and the revoked users of the configuration.
+    #[must_use]
+    pub fn users(&self) -> &StoppedUsers {
+        &self.tripped_jobs.users
+    }
+
+    pub(crate) fn users_mut(&mut self) -> &mut StoppedUsers {
+        &mut Arc::make_mut(&mut self.tripped_jobs).users
+    }
+
     /// The patterns of one kind.
     #[must_use]
     pub fn patterns(&self, kind: PauseKind) -> &[String] {

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use convoy_base::id::{DEFAULT_VMTA, QueueName};
-use convoy_message::{Envelope, Recipient};
+use convoy_message::{Envelope, Origin, Recipient};
 use convoy_schema::idn;
 use convoy_schema::objects::Pause;
+use convoy_schema::senders::UserTarget;
 pub use convoy_schema::wildcard::matches;
 
 use super::pause::TrippedJobs;
@@ -253,13 +254,21 @@ impl PauseMatcher {
         self.tenants.contains(tenant)
     }
 
-    /// Whether a message must wait because of its job or its tenant.
+    /// The SMTP user who has submitted a message, if that user is paused.
+    #[must_use]
+    pub fn user_paused_by<'a>(&self, envelope: &'a Envelope) -> Option<&'a str> {
+        let Origin::Smtp { user: Some(user), .. } = &envelope.origin else { return None };
+        self.tripped_jobs.users().contains(UserTarget::Paused, user).then_some(user.as_str())
+    }
+
+    /// Whether a message must wait because of its job, its tenant or its user.
     #[must_use]
     pub fn holds(&self, envelope: &Envelope) -> bool {
         let job = envelope.job.as_deref().unwrap_or_default();
         let tenant = envelope.tenant.as_deref();
         self.is_tenant_job_paused(tenant.unwrap_or_default(), job)
             || tenant.is_some_and(|tenant| self.is_tenant_held(tenant))
+            || self.user_paused_by(envelope).is_some()
     }
 
     /// Whether a recipient of a message must wait because of any pause.

@@ -3,7 +3,7 @@
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
 use convoy_config::Config;
-use convoy_schema::objects::{KeyScope, Scope, Tenant, UserOptions};
+use convoy_schema::objects::{KeyScope, Scope, Tenant, User, UserOptions};
 use convoy_secret::password::PasswordHash;
 use convoy_state::api::{Meta, ReportError};
 use convoy_state::command::{Draft, entry};
@@ -99,9 +99,49 @@ async fn a_user_is_created_revoked_given_a_password_and_deleted() {
     );
 
     let listed = service.list_users(Request::new(ListRequest::default())).await.unwrap();
-    assert_eq!(listed.into_inner().users, [user]);
+    let (listed, own) = (listed.into_inner(), User { name: "own".into(), ..User::default() });
+    assert_eq!((listed.users, listed.configured), (vec![user, own], vec!["own".to_owned()]));
     service.delete_user(named(name)).await.unwrap();
     assert_eq!(service.delete_user(named(name)).await.unwrap_err().code(), Code::NotFound);
+}
+
+#[tokio::test]
+async fn a_configured_user_is_revoked_from_level_3_on_and_never_called_missing() {
+    let service = service().await;
+    let update = UpdateUserRequest { name: "own".into(), ..Default::default() };
+    for refusal in [
+        service.revoke_user(named("own")).await.unwrap_err(),
+        service.update_user(Request::new(update)).await.unwrap_err(),
+        service.delete_user(named("own")).await.unwrap_err(),
+    ] {
+        assert_eq!(refusal.code(), Code::FailedPrecondition);
+        assert!(refusal.message().contains("<smtp-user>"), "{refusal}");
+    }
+    service.ports.meta.change(Change::raise_level(3)).await.unwrap();
+    let revoked = service.revoke_user(named("own")).await.unwrap().into_inner();
+    assert!(revoked.configured && revoked.user.unwrap().revoked);
+    let restored = users::restore(&service.ports, named("own").into_inner()).await.unwrap();
+    assert!(!restored.user.unwrap().revoked);
+    assert_eq!(service.revoke_user(named("other")).await.unwrap_err().code(), Code::NotFound);
+}
+
+#[tokio::test]
+async fn configured_and_stored_users_share_the_pages_of_the_list() {
+    let service = service().await;
+    for name in ["ann", "own", "zoe"] {
+        let user = User { name: name.into(), source: "stored".into(), ..User::default() };
+        commit::directory(&service.ports).insert(user, HASH);
+    }
+    let (mut request, mut seen) = (ListRequest { page_size: 1, ..Default::default() }, Vec::new());
+    loop {
+        let page = users::list(&service.ports, &request).unwrap();
+        seen.extend(page.users.iter().map(|user| format!("{} {}", user.name, user.source)));
+        request.page_token = page.next_page_token;
+        if request.page_token.is_empty() {
+            break;
+        }
+    }
+    assert_eq!(seen, ["ann stored", "own ", "zoe stored"]);
 }
 
 #[tokio::test]

@@ -1,9 +1,13 @@
-//! Validates, creates and changes SMTP users.
+//! Validates, creates and changes SMTP users. A user of the configuration can only be shown,
+//! revoked and restored.
 
 use bytes::Bytes;
+use convoy_config::settings::SmtpUser;
 use convoy_schema::objects::{
-    CreateUserRequest, StoredOptions, UpdateUserRequest, User, UserReply,
+    CreateUserRequest, DeleteReply, ListRequest, NameRequest, StoredOptions, UpdateUserRequest,
+    User, UserOptions, UserPage, UserReply,
 };
+use convoy_schema::senders::UserTarget;
 use convoy_secret::password::{PasswordError, PasswordHash};
 use convoy_secret::token;
 use convoy_state::meta::directory::Entry;
@@ -11,7 +15,9 @@ use tokio::sync::Semaphore;
 use tonic::Status;
 
 use crate::objects::commit;
+use crate::objects::page::page_with;
 use crate::ports::Ports;
+use crate::senders::stops;
 
 /// The maximum length of a name, which is that of an email address.
 const MAX_NAME_BYTES: usize = 254;
@@ -34,7 +40,7 @@ pub(super) async fn create(ports: &Ports, request: CreateUserRequest) -> Result<
 
 pub(super) async fn update(ports: &Ports, request: UpdateUserRequest) -> Result<UserReply, Status> {
     let UpdateUserRequest { name, expected_version, source, options, .. } = request;
-    commit::find::<User>(ports, &name)?;
+    check_stored(ports, &name)?;
     check_not_configured(ports, &name)?;
     check_source(ports, source.as_deref().unwrap_or_default())?;
     let (secret, password) =
@@ -53,10 +59,106 @@ pub(super) async fn update(ports: &Ports, request: UpdateUserRequest) -> Result<
     Ok(reply(ports, stored, password))
 }
 
+pub(super) fn get(ports: &Ports, name: &str) -> Result<UserReply, Status> {
+    if let Some(user) = ports.runtime.config().users.get(name) {
+        let (user, options) = (Some(shown(ports, user)), Some(UserOptions::default()));
+        return Ok(UserReply { user, options, configured: true, ..UserReply::default() });
+    }
+    let user = commit::find::<User>(ports, name)?.value.clone();
+    Ok(reply(ports, (user, false), String::new()))
+}
+
+pub(super) fn list(ports: &Ports, request: &ListRequest) -> Result<UserPage, Status> {
+    let (config, directory) = (ports.runtime.config(), commit::directory(ports));
+    let has_no_tenant = request.tenant.as_deref().is_none_or(str::is_empty);
+    let own = config.users.values().filter(|_| has_no_tenant).map(|user| shown(ports, user));
+    let (users, next_page_token) = page_with(ports, request, own.collect())?;
+    let is_configured = |user: &&User| has_no_tenant && config.users.contains_key(&user.name);
+    let configured = users.iter().filter(is_configured).map(|user| user.name.clone()).collect();
+    let options_of = |user: &User| (user.name.clone(), directory.user_options(&user.name));
+    let options = users.iter().map(options_of).collect();
+    Ok(UserPage { users, next_page_token, options, configured })
+}
+
+/// A user of the configuration, in the form of a stored one.
+fn shown(ports: &Ports, user: &SmtpUser) -> User {
+    User {
+        name: user.name.clone(),
+        source: user.source.clone().unwrap_or_default(),
+        revoked: commit::directory(ports).is_revoked_in_configuration(&user.name),
+        ..User::default()
+    }
+}
+
+/// Revokes both the configured and the stored user of a name, if there are two.
+pub(super) async fn revoke(
+    ports: &Ports,
+    request: NameRequest,
+    author: String,
+) -> Result<UserReply, Status> {
+    let mut changed = set_revoked(ports, &request, true).await?;
+    if is_configured(ports, &request.name) {
+        changed |= stops::revoke(ports, &request.name, author).await?;
+    }
+    Ok(UserReply { changed, ..get(ports, &request.name)? })
+}
+
+/// Undoes [`revoke`].
+pub(crate) async fn restore(ports: &Ports, request: NameRequest) -> Result<UserReply, Status> {
+    let mut changed = set_revoked(ports, &request, false).await?;
+    if is_configured(ports, &request.name) {
+        changed |= stops::end(ports, UserTarget::Revoked, &request.name).await?;
+    }
+    Ok(UserReply { changed, ..get(ports, &request.name)? })
+}
+
+/// Changes the stored user, unless there is only a configured one. Returns whether it did.
+async fn set_revoked(ports: &Ports, request: &NameRequest, revoked: bool) -> Result<bool, Status> {
+    let NameRequest { name, expected_version } = request;
+    if is_only_configured(ports, name) {
+        let user = User { name: name.clone(), ..User::default() };
+        return commit::check_version(&user, *expected_version).map(|()| false);
+    }
+    let edit = |entry: &mut Entry<User>| {
+        entry.value.revoked = revoked;
+        Ok(())
+    };
+    Ok(commit::update(ports, name, *expected_version, edit).await?.1)
+}
+
+pub(super) async fn delete(ports: &Ports, request: NameRequest) -> Result<DeleteReply, Status> {
+    if is_only_configured(ports, &request.name) {
+        return Err(not_stored(&request.name));
+    }
+    commit::delete::<User>(ports, &request.name, request.expected_version).await?;
+    Ok(DeleteReply {})
+}
+
 /// The reply with a stored user and its options. `password` is a generated one, or empty.
-pub(super) fn reply(ports: &Ports, (user, changed): (User, bool), password: String) -> UserReply {
+fn reply(ports: &Ports, (user, changed): (User, bool), password: String) -> UserReply {
     let options = Some(commit::directory(ports).user_options(&user.name));
-    UserReply { user: Some(user), changed, password, options }
+    UserReply { user: Some(user), changed, password, options, configured: false }
+}
+
+fn is_configured(ports: &Ports, name: &str) -> bool {
+    ports.runtime.config().users.contains_key(name)
+}
+
+fn is_only_configured(ports: &Ports, name: &str) -> bool {
+    is_configured(ports, name) && commit::directory(ports).get::<User>(name).is_none()
+}
+
+fn check_stored(ports: &Ports, name: &str) -> Result<(), Status> {
+    if is_only_configured(ports, name) {
+        return Err(not_stored(name));
+    }
+    commit::find::<User>(ports, name).map(drop)
+}
+
+fn not_stored(name: &str) -> Status {
+    Status::failed_precondition(format!(
+        "user {name} is defined in the configuration: change or remove its <smtp-user> section"
+    ))
 }
 
 /// The rule admits usual email addresses, and keeps names safe in URLs, headers, logs and CSV.
@@ -74,7 +176,7 @@ fn check_name(name: &str) -> Result<(), Status> {
 }
 
 fn check_not_configured(ports: &Ports, name: &str) -> Result<(), Status> {
-    if !ports.runtime.config().users.contains_key(name) {
+    if !is_configured(ports, name) {
         return Ok(());
     }
     Err(Status::already_exists(format!(

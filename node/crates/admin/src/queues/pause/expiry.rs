@@ -7,6 +7,7 @@ use std::time::Duration;
 use convoy_base::id::GroupId;
 use convoy_schema::format;
 use convoy_schema::objects::{ActionLog, Pause, PauseTarget};
+use convoy_schema::users::pause_kind;
 use convoy_state::meta::model::{Change, ChangeOutcome};
 use tonic::Status;
 
@@ -37,8 +38,7 @@ async fn end_expired(ports: &Arc<Ports>) -> Result<(), Status> {
     let is_over = |pause: &Pause| pause.note.as_ref().is_some_and(|n| (1..=now).contains(&n.until));
     for pause in list::all(ports).into_iter().filter(is_over) {
         if end(ports, &pause).await? {
-            let (target, name) =
-                (format::pause_target(pause.target()), format::paused_name(&pause));
+            let (target, name) = (pause_kind(&pause), format::paused_name(&pause));
             let command = format!("resume {target} {name}");
             let result = format!("the time is over: {}", format::pause(&pause));
             actions::record(ports, ActionLog::General, AUTHOR, &command, &result).await;

@@ -1,8 +1,9 @@
-//! Lists the pauses of queues, jobs and tenants, as this node has applied them.
+//! Lists the pauses of queues, jobs, tenants and users, as this node has applied them.
 
 use convoy_schema::admin::PausesReply;
 use convoy_schema::format::is_by_breaker;
 use convoy_schema::objects::{Pause, PauseTarget, Tenant};
+use convoy_schema::senders::UserTarget;
 use convoy_state::meta::pause::PauseKind;
 use convoy_state::model::PauseRules;
 
@@ -12,7 +13,7 @@ use crate::ports::Ports;
 /// The most pauses that a reply lists.
 const MAX_LISTED: usize = 5000;
 
-/// The pauses that select mail by its job or tenant.
+/// The pauses that select mail by its job, tenant or user.
 pub(crate) fn of_jobs_and_tenants<'a>(
     ports: &Ports,
     rules: &'a PauseRules,
@@ -20,7 +21,8 @@ pub(crate) fn of_jobs_and_tenants<'a>(
     let directory = directory(ports);
     let tenants = rules.held_tenants.iter().filter_map(move |name| directory.get::<Tenant>(name));
     let jobs = rules.pauses(PauseKind::PausedJobs).chain(rules.tripped_jobs.pauses());
-    jobs.chain(tenants.flat_map(|tenant| of_tenant(&tenant.value)))
+    let users = rules.users().of(UserTarget::Paused);
+    jobs.chain(tenants.flat_map(|tenant| of_tenant(&tenant.value))).chain(users)
 }
 
 fn of_tenant(tenant: &Tenant) -> Vec<Pause> {

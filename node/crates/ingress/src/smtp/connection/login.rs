@@ -1,4 +1,4 @@
-//! Answers AUTH, and ends the login of a replicated user that has been revoked or changed.
+//! Answers AUTH, and ends the login of a user that has been revoked or changed.
 
 use convoy_base::clock::monotonic;
 use convoy_secret::login::{self, Protocol, Reason};
@@ -45,17 +45,23 @@ impl Connection {
         }
     }
 
-    /// Whether the client has logged in as a replicated user that has changed since.
+    /// Whether the client has logged in as a user that has been changed or revoked since.
     pub(super) fn has_user_changed(&self) -> bool {
-        self.stored_user.as_ref().is_some_and(|user| !self.shared.logins.is_unchanged(user))
+        let logins = &self.shared.logins;
+        self.stored_user.as_ref().is_some_and(|user| !logins.is_unchanged(user))
+            || self.server.user().is_some_and(|name| logins.is_revoked(&self.config, name))
     }
 
     /// Whether the login under which a message of `user` was begun has ended.
     pub(super) fn has_lost_login(&self, user: Option<&str>) -> bool {
-        let stored = self.stored_user.as_ref().filter(|it| Some(it.value.name.as_str()) == user);
-        let logins = &self.shared.logins;
-        stored
-            .is_some_and(|it| !logins.is_unchanged(it) && logins.renew(&self.config, it).is_none())
+        let (Some(name), logins) = (user, &self.shared.logins) else { return false };
+        match self.stored_user.as_ref().filter(|it| it.value.name == name) {
+            Some(it) => !logins.is_unchanged(it) && logins.renew(&self.config, it).is_none(),
+            None => {
+                let current = self.shared.config.load();
+                logins.renew_configured((&self.config, &current), name).is_none()
+            }
+        }
     }
 
     /// Defers the message. The session is closed at the client's next command.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use convoy_schema::objects::{Pause, PauseTarget};
+use convoy_schema::senders::UserTarget;
 use convoy_schema::storage as proto;
 use prost::Message as _;
 
@@ -41,7 +42,22 @@ impl MetaMachine {
         Ok(self.store_rules(outcome, changes))
     }
 
-    pub(super) fn add_pause(&mut self, pause: Pause, changes: &mut dyn Changes) -> CommandResult {
+    /// Whether a change concerns a user. Release 0.2.0 takes it for one that changes nothing.
+    fn stops_user(&self, pause: &Pause) -> bool {
+        UserTarget::of(pause).is_some() && Feature::Senders.is_enabled_at(self.cluster.level)
+    }
+
+    pub(super) fn add_pause(
+        &mut self,
+        at: EntryInfo,
+        pause: Pause,
+        changes: &mut dyn Changes,
+    ) -> CommandResult {
+        if self.stops_user(&pause) {
+            self.note_object_command(at, changes);
+            let outcome = self.switches.users_mut().add(pause);
+            return self.store_rules(outcome, changes);
+        }
         let is_renewed = Feature::TenantJobPauses.is_enabled_at(self.cluster.level)
             && Arc::make_mut(&mut self.switches.tripped_jobs).renew(&pause);
         let outcome = if is_renewed { PauseOutcome::Changed } else { self.switches.add(pause) };
@@ -54,6 +70,11 @@ impl MetaMachine {
         pause: Pause,
         changes: &mut dyn Changes,
     ) -> CommandResult {
+        if self.stops_user(&pause) {
+            self.note_object_command(at, changes);
+            let outcome = self.switches.users_mut().end(&pause);
+            return self.store_rules(outcome, changes);
+        }
         let outcome = self.switches.end(&pause);
         if (outcome, pause.target()) == (PauseOutcome::Changed, PauseTarget::Job) {
             self.note_resumption(at, (pause.tenant, pause.name), changes);

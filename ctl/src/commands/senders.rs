@@ -1,0 +1,202 @@
+//! The `show senders` command.
+
+use clap::{Args, ValueEnum};
+use convoy_schema::senders::senders_client::SendersClient;
+use convoy_schema::senders::{ListSendersReply, ListSendersRequest, Sender, SenderKind};
+use serde_json::{Value, json};
+use tonic::{Code, Status};
+
+use crate::client::Connection;
+use crate::commands::CommandStatus;
+use crate::error::Error;
+use crate::format::{or_dash, plain, time, time_zoned};
+use crate::output::{CommandOutput, Output};
+use crate::table::{Align, Table};
+
+pub(crate) const EXAMPLES: &str = "Examples:
+  mtactl show senders
+  mtactl show senders --by user --maxitems 100
+
+Shows who has submitted mail to the cluster in the last hour. Senders that submit far more than
+usual come first, then the others by their last minute. All numbers are of recipients.
+
+Columns:
+  minute, hour         accepted in the last minute and in the last hour
+  usual                the average of the last week, before the current burst
+  bounced, complaints  in the last hour; an API key's bounces count for its tenant and client";
+
+/// Options of `show senders`.
+#[derive(Args, Debug)]
+pub(crate) struct ShowSenders {
+    /// Show only senders of this kind
+    #[arg(long, value_name = "KIND")]
+    by: Option<Kind>,
+    /// Maximum number of senders to show
+    #[arg(long, value_name = "N", default_value_t = 20)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
+    maxitems: u32,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Kind {
+    /// SMTP users
+    User,
+    /// API keys that `mtactl apikey` has created
+    Apikey,
+    /// Tenants
+    Tenant,
+    /// The addresses of clients that are not logged in as SMTP users
+    Client,
+}
+
+pub(crate) fn client(connection: &Connection) -> SendersClient<Connection> {
+    SendersClient::new(connection.clone())
+}
+
+pub(crate) async fn show(
+    connection: &Connection,
+    output: &Output,
+    ShowSenders { by, maxitems }: ShowSenders,
+) -> CommandStatus {
+    let kind = match by {
+        None => SenderKind::Unspecified,
+        Some(Kind::User) => SenderKind::User,
+        Some(Kind::Apikey) => SenderKind::ApiKey,
+        Some(Kind::Tenant) => SenderKind::Tenant,
+        Some(Kind::Client) => SenderKind::Client,
+    };
+    let request = ListSendersRequest { kind: kind.into(), max_items: maxitems };
+    let reply = client(connection).list(request).await?.into_inner();
+    Ok(output.answer(&render(&reply))?)
+}
+
+/// Fails if the node's release does not know `--user`, and would report that no mail matches.
+pub(crate) async fn check_support(connection: &Connection) -> Result<(), Error> {
+    // A node that has the service refuses this number without reading anything.
+    let request = ListSendersRequest { max_items: u32::MAX, ..ListSendersRequest::default() };
+    match client(connection).list(request).await {
+        // The cluster listener refuses a call that it does not know.
+        Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
+            let text = "this node's release cannot select mail by user: upgrade all nodes, then \
+                        run `mtactl cluster upgrade --finish`";
+            Err(Status::failed_precondition(text).into())
+        }
+        Err(status) if status.code() != Code::InvalidArgument => Err(status.into()),
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+fn render(reply: &ListSendersReply) -> CommandOutput {
+    let ListSendersReply { senders, total, usual_since_ms, warning } = reply;
+    let mut lines = Vec::new();
+    if senders.is_empty() {
+        lines.push("No mail was submitted in the last hour.".to_owned());
+    } else {
+        lines.push(format!(
+            "{} of {total} senders shown. The usual rates are averages since {}.",
+            senders.len(),
+            time(*usual_since_ms)
+        ));
+    }
+    if let Some(first) = senders.first().filter(|first| first.is_unusual()) {
+        lines.push(format!("The {}.\nIf this is spam: {}", first.finding(), first.next_step()));
+    }
+    if !warning.is_empty() {
+        lines.push(format!("Warning: {}.", plain(warning)));
+    }
+    let data = json!({
+        "sender": senders.iter().map(data).collect::<Vec<_>>(),
+        "shown": senders.len(),
+        "total": total,
+        "usualSince": time_zoned(*usual_since_ms),
+        "warning": warning,
+    });
+    let table = if senders.is_empty() { String::new() } else { table(senders) };
+    CommandOutput::data(format!("{table}{}\n", lines.join("\n")), data)
+}
+
+fn table(senders: &[Sender]) -> String {
+    let mut table = Table::new(&[
+        ("kind", Align::Left),
+        ("name", Align::Left),
+        ("tenant", Align::Left),
+        ("minute", Align::Right),
+        ("usual", Align::Right),
+        ("hour", Align::Right),
+        ("bounced", Align::Right),
+        ("complaints", Align::Right),
+        ("state", Align::Left),
+    ]);
+    for sender in senders {
+        table.row([
+            sender.kind().name().to_owned(),
+            sender.name.clone(),
+            or_dash(&sender.tenant),
+            sender.last_minute.to_string(),
+            sender.usual(),
+            sender.last_hour.to_string(),
+            or_dash(&sender.bounced.map(|count| count.to_string()).unwrap_or_default()),
+            sender.complaints.to_string(),
+            sender.state(),
+        ]);
+    }
+    table.text()
+}
+
+fn data(sender: &Sender) -> Value {
+    json!({
+        "kind": sender.kind().name(),
+        "name": sender.name,
+        "tenant": sender.tenant,
+        "lastMinute": sender.last_minute,
+        "usualPerHour": sender.usual_per_hour,
+        "unusual": sender.is_unusual(),
+        "unusualSince": time_zoned(sender.unusual_since_ms),
+        "lastHour": sender.last_hour,
+        "bounced": sender.bounced,
+        "complaints": sender.complaints,
+        "stopped": sender.stopped,
+        "paused": sender.paused,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::Cli;
+    use crate::output::to_text;
+
+    #[test]
+    fn the_first_unusual_sender_gets_one_next_step() {
+        let (kind, name) = (SenderKind::User.into(), "a b".to_owned());
+        let quiet = Sender { kind, name, usual_per_hour: Some(1200), ..Sender::default() };
+        let unusual = Sender { unusual_since_ms: 1000, ..quiet.clone() };
+        let text = |sender| {
+            let senders = vec![sender];
+            to_text(&render(&ListSendersReply { senders, total: 3, ..Default::default() }))
+        };
+        assert!(text(unusual.clone()).ends_with("If this is spam: mtactl user revoke 'a b'\n"));
+        assert!(
+            text(Sender { stopped: true, ..unusual }).contains("delete --user 'a b' --dry-run")
+        );
+        let quiet = text(quiet);
+        assert!(quiet.contains("20/min") && quiet.contains("1 of 3") && !quiet.contains("spam"));
+    }
+
+    #[test]
+    fn the_new_commands_and_options_leave_the_released_abbreviations_valid() {
+        for line in [
+            "show sen --by apikey",
+            "show se a.example",
+            "list --u",
+            "delete --user app",
+            "reroute --user app --to b",
+            "user r app",
+            "user re app",
+            "user restore app",
+        ] {
+            let parsed = Cli::read(["mtactl"].into_iter().chain(line.split(' ')));
+            assert!(parsed.is_ok(), "{line}: {parsed:?}");
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Pauses the mail of SMTP users, and revokes the users of the configuration.
+
+use convoy_schema::admin::{PauseRequest, SwitchReply};
+use convoy_schema::objects::{Pause, User};
+use convoy_schema::senders::{PauseUserRequest, UserTarget};
+use convoy_state::format::Feature;
+use convoy_state::meta::model::{Change, ChangeOutcome};
+use convoy_state::meta::pause::MAX_PAUSE_RULES;
+use tonic::Status;
+
+use crate::objects::commit;
+use crate::ports::Ports;
+use crate::queues::pause;
+use crate::rpc::reply::refused;
+
+/// No longer name is stored, because all pauses share one row.
+const MAX_NAME_BYTES: usize = 512;
+
+pub(crate) fn is_available(ports: &Ports) -> bool {
+    Feature::Senders.is_enabled_at(ports.meta.cluster().borrow().level)
+}
+
+/// Fails while the cluster may have nodes that know nothing of `what`.
+pub(crate) fn check_format(ports: &Ports, what: &str) -> Result<(), Status> {
+    if is_available(ports) {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(format!(
+        "{what} needs format 3: upgrade all nodes, then run `mtactl cluster upgrade --finish`"
+    )))
+}
+
+/// Pauses a user's mail on all nodes, including mail that arrives later.
+pub(super) async fn pause(
+    ports: &Ports,
+    PauseUserRequest { name, reason, duration_ms }: PauseUserRequest,
+    author: String,
+) -> Result<SwitchReply, Status> {
+    check_format(ports, "nothing was paused: pausing a user")?;
+    // A misspelt name would seem to stop mail that is still sent.
+    check_exists(ports, &name)?;
+    let options = PauseRequest { reason, duration_ms, ..PauseRequest::default() };
+    let mut note = pause::note(ports, &options, author)?;
+    let old = ports.queue.switches().users().of(UserTarget::Paused).find(|old| old.name == name);
+    if let Some(old) = old.and_then(|old| old.note).filter(|_| note.reason.is_empty()) {
+        note.reason = old.reason;
+    }
+    let (changed, index) = add(ports, UserTarget::Paused.pause(&name, Some(note))).await?;
+    let unconfirmed = commit::lacking(ports, index).await;
+    Ok(SwitchReply { changed, unconfirmed, ..SwitchReply::default() })
+}
+
+/// Ends a user's pause, also if the user has been deleted since.
+pub(super) async fn resume(ports: &Ports, name: String) -> Result<SwitchReply, Status> {
+    check_format(ports, "resuming a user")?;
+    let changed = end(ports, UserTarget::Paused, &name).await?;
+    if !changed {
+        check_exists(ports, &name)?;
+    }
+    Ok(SwitchReply { changed, ..SwitchReply::default() })
+}
+
+/// Refuses the logins of an `<smtp-user>` on all nodes. Returns whether they were allowed before.
+pub(crate) async fn revoke(ports: &Ports, name: &str, author: String) -> Result<bool, Status> {
+    if !is_available(ports) {
+        return Err(Status::failed_precondition(format!(
+            "user {name} can still log in: it is an <smtp-user> of the configuration, and revoking \
+             those needs format 3. Change its password in the configuration, which also ends its \
+             sessions"
+        )));
+    }
+    let note = pause::note(ports, &PauseRequest::default(), author)?;
+    Ok(add(ports, UserTarget::Revoked.pause(name, Some(note))).await?.0)
+}
+
+/// Ends a pause or a revocation. Returns whether there was one.
+pub(crate) async fn end(ports: &Ports, target: UserTarget, name: &str) -> Result<bool, Status> {
+    if name.len() > MAX_NAME_BYTES || !is_available(ports) {
+        return Ok(false);
+    }
+    let outcome = commit::commit(ports, Change::end_pause(target.pause(name, None))).await?;
+    Ok(outcome == ChangeOutcome::Number(1))
+}
+
+/// Returns whether anything has changed, and the log index.
+async fn add(ports: &Ports, pause: Pause) -> Result<(bool, u64), Status> {
+    if pause.name.len() > MAX_NAME_BYTES {
+        return Err(refused(format_args!("the name has more than {MAX_NAME_BYTES} bytes")));
+    }
+    let proposed = ports.meta.change_at(Change::add_pause(pause)).await;
+    let proposed = proposed.map(|(outcome, index)| ((outcome, index), index));
+    match commit::confirm(ports, proposed).await? {
+        (ChangeOutcome::Refused, _) => Err(Status::resource_exhausted(format!(
+            "nothing was changed: {MAX_PAUSE_RULES} users are stopped in this way already"
+        ))),
+        (outcome, index) => Ok((outcome != ChangeOutcome::Number(0), index)),
+    }
+}
+
+fn check_exists(ports: &Ports, name: &str) -> Result<(), Status> {
+    if ports.runtime.config().users.contains_key(name) {
+        return Ok(());
+    }
+    commit::find::<User>(ports, name).map(drop)
+}
