@@ -15,11 +15,13 @@ NODEMAILER := $(TOOLS)/nodemailer/$(SMTP_SERVER_VERSION)-$(NODEMAILER_VERSION)
 PLAYWRIGHT_VERSION := 1.66.1
 ESLINT_VERSION := 10.17.0
 TYPESCRIPT_VERSION := 7.1.2
+AXE_VERSION := 4.14.1
 # The console's browser test and its checks. uPlot is installed only for its types.
 BROWSER_MODULES := playwright-core@$(PLAYWRIGHT_VERSION) eslint@$(ESLINT_VERSION) @eslint/js@10.0.1 \
-  typescript@$(TYPESCRIPT_VERSION) @types/node@20.19.25 uplot@$(file < node/crates/console/assets/uplot/VERSION)
+  typescript@$(TYPESCRIPT_VERSION) @types/node@20.19.25 axe-core@$(AXE_VERSION) \
+  uplot@$(file < node/crates/console/assets/uplot/VERSION)
 BROWSER_TOOLS := $(TOOLS)/browser
-BROWSER_STAMP := $(BROWSER_TOOLS)/$(PLAYWRIGHT_VERSION)-$(ESLINT_VERSION)-$(TYPESCRIPT_VERSION)
+BROWSER_STAMP := $(BROWSER_TOOLS)/$(PLAYWRIGHT_VERSION)-$(ESLINT_VERSION)-$(TYPESCRIPT_VERSION)-$(AXE_VERSION)
 DKIMPY_VERSION := 1.1.8
 CHECKDMARC_VERSION := 6.0.4
 SPARKPOST_VERSION := 1.3.10

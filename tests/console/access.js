@@ -64,11 +64,11 @@ async function aMonitorCanOnlyRead() {
   assert.equal(await page.locator("main button").count(), 0);
   await screenshot(page, "monitor");
   for (const path of ["messages?job=spring", "suppression", "actions", "delete?name=*/*"]) {
-    await page.goto(url(path));
+    assert.equal((await page.goto(url(path)))?.status(), 403, path);
     await shows(page, "main", "this needs the role operator");
   }
   assert.equal(await postPause(page, await csrfToken(page)), 403);
-  checkProblems(/status of 403 .*\/console\/pause$/);
+  checkProblems(/status of 403 .*\/console\/(pause$|messages|suppression|actions|delete)/);
 }
 
 /**
@@ -112,7 +112,7 @@ async function otherSitesCannotAct() {
   assert.doesNotMatch(await request("mtactl", "show", "pauses"), /forged/);
   assert.equal(await postPause(session, await csrfToken(session)), 0);
   assert.match(await request("mtactl", "resume", "job", "forged"), /resumed/i);
-  checkProblems(/status of 403 .*\/console\/pause$/);
+  checkProblems(/status of 403 .*\/console\/(pause|suppression)$/);
 }
 
 async function plaintextIsRedirectedByDefault() {

@@ -1,6 +1,6 @@
 // Actions take effect on the whole cluster, and another node's action log names their author.
 const assert = require("node:assert/strict");
-const { asOperator, follow, screenshot, shows } = require("./browser.js");
+const { asOperator, follow, logIn, screenshot, shows } = require("./browser.js");
 const { request, setup, url } = require("./cluster.js");
 
 /**
@@ -75,10 +75,37 @@ async function anAddressIsSuppressedAndRemoved() {
   await shows(page, "main", "Removed left@good.test", "No entries.");
 }
 
+async function aUserIsStoppedAndRestored() {
+  const page = await logIn("ada", url("credentials"));
+  await follow(page, "button", "Revoke shop");
+  await shows(page, "#users", "Revoked");
+  await follow(page, "button", "Restore shop");
+  await shows(page, "#users", "Active");
+  await page.goto(url("pauses"));
+  await page.getByLabel("Kind").selectOption("User");
+  await page.getByLabel("Name or pattern").fill("shop");
+  await follow(page, "button", "Pause");
+  await shows(page, "#pauses", "shop user API key ada");
+  await follow(page, "button", "Resume shop");
+  await shows(page, "main", "Nothing is paused.");
+}
+
+async function aKeyIsRevokedOnlyByAnAdministrator() {
+  const operator = await asOperator("credentials");
+  assert.equal(await operator.getByText("Revoke…").count(), 0);
+  assert(!(await operator.content()).includes("cvy_"));
+  const page = await logIn("ada", url("credentials"));
+  await follow(page, "link", "Revoke old");
+  await follow(page, "button", "Revoke old");
+  await shows(page, "#api-keys", "old Revoked", "olga Active");
+}
+
 module.exports = {
   aQueueIsPausedAndResumed,
   obstaclesAreRemovedFromTheDiagnosis,
   aDeletionRemovesTheMailThatItCounted,
   aTenantIsSuspendedAndResumed,
   anAddressIsSuppressedAndRemoved,
+  aUserIsStoppedAndRestored,
+  aKeyIsRevokedOnlyByAnAdministrator,
 };

@@ -13,6 +13,9 @@ async function openPagesReportEachFailure() {
   assert.match(await other.title(), /^⚠ Critical/);
   await screenshot(overview, "dead-node");
   await screenshot(other, "dead-node-banner");
+  await other.goto(url("nodes"));
+  await other.locator("#n3 .notice", { hasText: /down since .*Next: start mtad/s }).waitFor();
+  await screenshot(other, "dead-node-details");
 
   await request("kill", "1");
   await overview.locator(".health.critical h2", { hasText: /quorum/i }).waitFor();

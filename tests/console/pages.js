@@ -1,5 +1,7 @@
-// Every page shows the data of the whole cluster, as text, in both themes and at 390 px.
+// Every page shows the data of the whole cluster, as text, in both themes and at 390 px, and
+// passes the accessibility rules of axe.
 const assert = require("node:assert/strict");
+const axe = require("axe-core");
 const { asOperator, follow, logIn, screenshot, shows } = require("./browser.js");
 const { setup, url } = require("./cluster.js");
 
@@ -10,16 +12,24 @@ const EVIL_ADDRESS = `"evil${hostileWord}"@busy.test`;
 
 /** @type {Record<string, string[]>} The path of each page, and texts that it must show. */
 const PAGES = {
-  overview: ["", "Providers in trouble", "busy.test", "slow.test"],
+  overview: ["", "Providers in trouble", "busy.test", "slow.test", "Top senders"],
   day: ["?span=day", "in the last day"],
   providers: ["providers", "127.0.0.11", "127.0.0.12", "good.test", "100% 28 attempts", "25%"],
-  queues: ["queues", "busy.test/v1", "slow.test/v1", "Back-off"],
+  queues: ["queues", "busy.test/v1", "slow.test/v1", "In back-off"],
   queue: ["queue?name=busy.test/v1", "28 recipients wait", hostile, hostileWord, EVIL_ADDRESS],
   backoff: ["queue?name=slow.test/v1", "450 4.7.0 not now", "127.0.0.12 is disabled"],
   deletion: ["delete?name=busy.test/v1", "Delete 28 recipients from busy.test/v1?"],
   search: ["messages", "Find out what happened"],
   messages: [`messages?job=${encodeURIComponent(hostileWord)}`, "Accepted", "Deferred", hostile],
   job: ["messages?job=spring", "Delivered", "Older messages"],
+  outcome: ["messages?outcome=deferred", "Deferred", "busy.test"],
+  jobs: ["jobs", "spring", hostileWord, "15 delivered"],
+  reports: ["reports", "good.test", "busy.test"],
+  month: ["reports?by=job&span=month", "spring", hostileWord],
+  senders: ["senders", "client 127.0.0.1"],
+  userMail: ["delete-user-mail?name=shop", "Delete 0 recipients of the user shop?"],
+  credentials: ["credentials", "shop", "olga", "operator"],
+  nodes: ["nodes", "n1", "n2", "n3", "left for new mail"],
   tenants: ["tenants", "acme", "Active", "100 messages per second"],
   suppression: ["suppression", "left@good.test", hostile],
   pauses: ["pauses", `old${hostileWord}`, hostile],
@@ -53,7 +63,20 @@ async function checkLooks(page, name) {
     assert.equal(await isDark(page), colorScheme === "dark", name);
     assert.deepEqual(await page.evaluate(overflowing), [], `${name} at ${width} px`);
     await screenshot(page, `${name}-${look}`);
+    // The first two looks cover both themes and both layouts.
+    if (look !== "light") assert.deepEqual(await violations(page), [], `${name}, ${look}`);
   }
+}
+
+/**
+ * The rules of axe that the page breaks, each with its first element.
+ * @param {Page} page
+ */
+async function violations(page) {
+  if (await page.evaluate("typeof axe === 'undefined'")) await page.evaluate(axe.source);
+  /** @type {import("axe-core").AxeResults} */
+  const found = await page.evaluate("axe.run({ preload: false, resultTypes: ['violations'] })");
+  return found.violations.map(({ id, nodes: [it] }) => `${id}: ${it.html} ${it.failureSummary}`);
 }
 
 /** Runs in the browser: the elements that widen the page or are cut off by their card. */
@@ -99,6 +122,23 @@ async function aQueueGroupsRepliesAndLeadsToASubject() {
   await checkLooks(page, "message");
 }
 
+async function aRepeatedReplyIsShownOnce() {
+  const page = await asOperator("queue?name=slow.test%2Fv1");
+  const diagnosis = await page.locator("#diagnosis").innerText();
+  assert.equal(diagnosis.match(/450 4\.7\.0 not now/g)?.length, 1, diagnosis);
+}
+
+async function theMenuCollapsesOnAPhone() {
+  const page = await logIn("olga");
+  const link = page.getByRole("link", { name: "Nodes", exact: true });
+  assert(await link.isVisible());
+  await page.setViewportSize({ width: 390, height: 900 });
+  assert(!(await link.isVisible()));
+  await page.getByText("Menu", { exact: true }).click();
+  await screenshot(page, "menu");
+  await Promise.all([page.waitForURL(url("nodes")), link.click()]);
+}
+
 async function theChosenThemeOutlastsThePage() {
   const page = await asOperator("");
   await page.getByRole("button", { name: "Dark mode" }).click();
@@ -112,5 +152,7 @@ module.exports = {
   theChartsCountTheMailOfAllNodes,
   everyPageShowsItsDataAsText,
   aQueueGroupsRepliesAndLeadsToASubject,
+  aRepeatedReplyIsShownOnce,
+  theMenuCollapsesOnAPhone,
   theChosenThemeOutlastsThePage,
 };

@@ -102,6 +102,7 @@ async fn submit_mail(cluster: &Cluster) -> Result<()> {
 async fn create_objects(cluster: &Cluster) -> Result<Value> {
     for command in [
         &["tenant", "create", "acme", "--max-msg-rate", "100/s"][..],
+        &["user", "create", "shop"],
         &["suppress", "add", "left@good.test", "--reason", HOSTILE],
         &["pause", "job", &format!("old{HOSTILE_WORD}"), "--reason", HOSTILE],
         &["disable", "source", "127.0.0.12", "slow.test/*"],
@@ -109,9 +110,14 @@ async fn create_objects(cluster: &Cluster) -> Result<Value> {
         cluster.mtactl(0, command).await?;
     }
     let mut tokens = json!({});
-    for (name, scope) in
-        [("olga", "operator"), ("max", "monitor"), ("leaver", "monitor"), ("app", "send")]
-    {
+    for (name, scope) in [
+        ("ada", "admin"),
+        ("olga", "operator"),
+        ("max", "monitor"),
+        ("leaver", "monitor"),
+        ("app", "send"),
+        ("old", "send"),
+    ] {
         let key = cluster.json(0, &["apikey", "create", name, "--scope", scope]).await?;
         tokens[name] = key["token"].clone();
     }

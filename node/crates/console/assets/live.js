@@ -22,7 +22,8 @@
       const signal = AbortSignal.timeout(TIMEOUT_MS);
       const response = await fetch(url, { signal, redirect: "manual" });
       if (response.type === "opaqueredirect") return "logged-out";
-      if (!response.ok) return "unreachable";
+      // A page that the role does not allow has status 403, and says so itself.
+      if (!response.ok && response.status !== 403) return "unreachable";
       return new DOMParser().parseFromString(await response.text(), "text/html");
     } catch {
       return "unreachable";

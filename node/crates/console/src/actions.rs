@@ -4,13 +4,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use convoy_admin::rpc::calls::{Admin, Controllers, Jobs, Suppressions, Tenants};
+use convoy_admin::rpc::calls::{
+    Admin, Controllers, Credentials, Jobs, Senders, Suppressions, Tenants,
+};
 use convoy_base::clock::Timestamp;
 use convoy_schema::admin::{self, Missing, SwitchReply};
 use convoy_schema::controllers::{ControllerFilter, ControllerScope, ResetControllersRequest};
 use convoy_schema::format::{caveats, deletion};
 use convoy_schema::jobs::PauseJobRequest;
 use convoy_schema::objects::{self, PauseTarget};
+use convoy_schema::senders::{PauseUserRequest, UserTarget};
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _};
 use hyper::StatusCode;
@@ -26,6 +29,9 @@ use crate::response::{self, Response};
 /// How long the response waits for an action. The action keeps running after that.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The value of a form's field `target` for a user, which `PauseTarget` lacks.
+pub(crate) const USER_TARGET: &str = "USER";
+
 type Outcome = Result<Notice, Status>;
 type Action = fn(&Context) -> BoxFuture<'_, Outcome>;
 
@@ -35,6 +41,11 @@ pub(crate) fn find(path: &str) -> Option<Action> {
         "pause" => |context| pause(context).boxed(),
         "pause-job" => |context| pause_job(context).boxed(),
         "resume" => |context| resume(context).boxed(),
+        "pause-user" => |context| pause_user(context).boxed(),
+        "resume-user" => |context| resume_user(context).boxed(),
+        "revoke-user" => |context| revoke_user(context).boxed(),
+        "restore-user" => |context| restore_user(context).boxed(),
+        "revoke-key" => |context| revoke_key(context).boxed(),
         "retry" => |context| retry(context).boxed(),
         "end-backoff" => |context| end_backoff(context).boxed(),
         "enable-source" => |context| enable_source(context).boxed(),
@@ -86,9 +97,22 @@ fn switched(done: String, reply: &SwitchReply) -> Notice {
     result(if reply.changed { done } else { "Nothing was changed.".to_owned() }, remarks)
 }
 
+fn if_changed(done: String, changed: bool) -> Notice {
+    switched(done, &SwitchReply { changed, ..SwitchReply::default() })
+}
+
+fn named(context: &Context) -> objects::NameRequest {
+    objects::NameRequest { name: context.text("name"), expected_version: None }
+}
+
 fn unreached(missing: &[Missing]) -> Vec<String> {
     let text = |gone: &Missing| format!("n{} was not reached: {}.", gone.node, gone.reason);
     missing.iter().map(text).collect()
+}
+
+/// The value of the field `target` in the form that ends `pause`.
+pub(crate) fn target_name(pause: &objects::Pause) -> &'static str {
+    if UserTarget::of(pause).is_some() { USER_TARGET } else { pause.target().as_str_name() }
 }
 
 fn target(context: &Context) -> Result<PauseTarget, Status> {
@@ -99,6 +123,9 @@ fn target(context: &Context) -> Result<PauseTarget, Status> {
 async fn pause(context: &Context) -> Outcome {
     let minutes = context.parameters.number("minutes");
     let minutes = minutes.ok_or_else(|| Status::invalid_argument("the form has no duration"))?;
+    if context.parameters.get("target") == USER_TARGET {
+        return pause_user(context).await;
+    }
     let request = admin::PauseRequest {
         target: target(context)?.into(),
         name: context.text("name"),
@@ -115,7 +142,43 @@ async fn pause_job(context: &Context) -> Outcome {
     Ok(switched(format!("Paused {}.", request.id), &context.change(Jobs::pause, request).await?))
 }
 
+/// Pauses the delivery of a user's mail, by default until it is resumed.
+async fn pause_user(context: &Context) -> Outcome {
+    let minutes = context.parameters.number("minutes").unwrap_or_default();
+    let request = PauseUserRequest {
+        name: context.text("name"),
+        reason: context.text("reason"),
+        duration_ms: minutes.saturating_mul(60_000),
+    };
+    let done = format!("Paused the mail of {}.", request.name);
+    Ok(switched(done, &context.change(Senders::pause_user, request).await?))
+}
+
+async fn resume_user(context: &Context) -> Outcome {
+    let request = objects::GetRequest { name: context.text("name") };
+    let done = format!("Resumed the mail of {}.", request.name);
+    Ok(switched(done, &context.change(Senders::resume_user, request).await?))
+}
+
+async fn revoke_user(context: &Context) -> Outcome {
+    let done = format!("Revoked {}. This does not stop its queued mail.", context.text("name"));
+    Ok(if_changed(done, context.change(Credentials::revoke_user, named(context)).await?.changed))
+}
+
+async fn restore_user(context: &Context) -> Outcome {
+    let done = format!("{} can log in again.", context.text("name"));
+    Ok(if_changed(done, context.change(Senders::restore_user, named(context)).await?.changed))
+}
+
+async fn revoke_key(context: &Context) -> Outcome {
+    let done = format!("Revoked {}.", context.text("name"));
+    Ok(if_changed(done, context.change(Credentials::revoke_api_key, named(context)).await?.changed))
+}
+
 async fn resume(context: &Context) -> Outcome {
+    if context.parameters.get("target") == USER_TARGET {
+        return resume_user(context).await;
+    }
     let name = context.text("name");
     let done = format!("Resumed {name}.");
     let reply = match target(context)? {
@@ -185,7 +248,7 @@ async fn reset_shaping(context: &Context) -> Outcome {
     let filter = Some(ControllerFilter { provider, scope: scope.into(), subject });
     let request = ResetControllersRequest { filter };
     let changed = context.change(Controllers::reset, request).await?.changed > 0;
-    Ok(switched(done, &SwitchReply { changed, ..SwitchReply::default() }))
+    Ok(if_changed(done, changed))
 }
 
 /// Deletes the mail that was queued when the confirmation counted it.
@@ -214,10 +277,8 @@ async fn delete(context: &Context) -> Outcome {
 }
 
 async fn suspend(context: &Context) -> Outcome {
-    let request = objects::NameRequest { name: context.text("name"), expected_version: None };
-    let done = format!("Suspended {}.", request.name);
-    let changed = context.change(Tenants::suspend, request).await?.changed;
-    Ok(switched(done, &SwitchReply { changed, ..SwitchReply::default() }))
+    let done = format!("Suspended {}.", context.text("name"));
+    Ok(if_changed(done, context.change(Tenants::suspend, named(context)).await?.changed))
 }
 
 async fn suppress(context: &Context) -> Outcome {

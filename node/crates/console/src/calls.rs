@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use convoy_admin::rpc::calls::{Admin, Call};
+use convoy_admin::rpc::calls::{Admin, Call, QueueStates};
 use convoy_admin::rpc::client::Client;
 use convoy_schema::admin::{self, ListDone, ListEnd, ListRow, QueueRow, list_item, queue_item};
+use convoy_schema::backlog::QueueState;
 use futures_util::StreamExt as _;
 use tokio::time::timeout;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use crate::context::Context;
 
@@ -19,6 +20,11 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(crate) fn timed_out(limit: Duration) -> Status {
     Status::deadline_exceeded(format!("the cluster did not answer within {} s", limit.as_secs()))
+}
+
+/// The filter for the mail of the queues that match `pattern`.
+pub(crate) fn in_queue(pattern: &str) -> admin::Filter {
+    admin::Filter { queue: pattern.to_owned(), ..admin::Filter::default() }
 }
 
 impl Context {
@@ -35,7 +41,11 @@ impl Context {
     async fn call<Q, R>(&self, call: Call<Q, R>, message: Q, limit: Duration) -> Result<R, Status> {
         let services = Arc::clone(&self.shared.services);
         let client = Client::new(services, self.visitor.name.clone(), self.visitor.role);
-        timeout(limit, Box::pin(client.call(call, message))).await.map_err(|_| timed_out(limit))?
+        let reply = timeout(limit, Box::pin(client.call(call, message))).await;
+        let reply = reply.unwrap_or_else(|_| Err(timed_out(limit)));
+        let is_denied = reply.as_ref().is_err_and(|it| it.code() == Code::PermissionDenied);
+        self.permissions.record(is_denied);
+        reply
     }
 
     /// Collects the reply of `Queues`. The request must limit the number of rows.
@@ -54,15 +64,25 @@ impl Context {
         Err(Status::unavailable("the list of queues was cut short"))
     }
 
-    /// Passes up to `max_items` recipients of a queue to `visit`, or all for 0. This scans the
+    /// The queues that `request` selects, each with its state.
+    pub(crate) async fn queue_states(
+        &self,
+        request: admin::QueuesRequest,
+    ) -> Result<(Vec<(QueueRow, QueueState)>, ListEnd), Status> {
+        let reply = self.read(QueueStates::list, request).await?;
+        let queues = reply.queues.into_iter();
+        let queues = queues.map(|it| (it.row.unwrap_or_default(), it.state.unwrap_or_default()));
+        Ok((queues.collect(), reply.end.unwrap_or_default()))
+    }
+
+    /// Passes up to `max_items` matching recipients to `visit`, or all for 0. This scans the
     /// store, so it waits for a permit. Returns `None` if the scan has not ended within `limit`.
     pub(crate) async fn scan(
         &self,
-        (queue, max_items): (&str, u64),
+        (filter, max_items): (admin::Filter, u64),
         limit: Duration,
         mut visit: impl FnMut(ListRow),
     ) -> Result<Option<ListDone>, Status> {
-        let filter = admin::Filter { queue: queue.to_owned(), ..admin::Filter::default() };
         let request = admin::ListRequest { filter: Some(filter), max_items, ..Default::default() };
         let scan = async {
             let _permit = self.shared.scan_permits.acquire().await;

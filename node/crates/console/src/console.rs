@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::access::{Access, is_cross_site};
-use crate::context::{Context, Shared};
+use crate::context::{Context, Permissions, Shared};
 use crate::notice::Results;
 use crate::parameters::Parameters;
 use crate::response::{self, Response};
@@ -79,8 +79,8 @@ impl Console {
             let text = "The form has expired. Go back, reload the page and try again.";
             return response::refusal(StatusCode::FORBIDDEN, text);
         }
-        let shared = Arc::clone(&self.shared);
-        let context = Context { shared, visitor, connection, here, parameters };
+        let (shared, permissions) = (Arc::clone(&self.shared), Permissions::default());
+        let context = Context { shared, visitor, connection, here, parameters, permissions };
         if is_post { routes::post(path, context).await } else { routes::get(path, &context).await }
     }
 }

@@ -1,6 +1,7 @@
 //! What a page or an action has to work with.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use convoy_admin::rpc::calls::Services;
 use convoy_admin::web::ConsoleConnection;
@@ -27,6 +28,26 @@ pub(crate) struct Context {
     /// The URL of the page, to which its forms return.
     pub(crate) here: String,
     pub(crate) parameters: Parameters,
+    pub(crate) permissions: Permissions,
+}
+
+/// Whether the visitor's role has allowed the calls of a request.
+#[derive(Default)]
+pub(crate) struct Permissions {
+    was_allowed: AtomicBool,
+    was_denied: AtomicBool,
+}
+
+impl Permissions {
+    pub(crate) fn record(&self, is_denied: bool) {
+        let flag = if is_denied { &self.was_denied } else { &self.was_allowed };
+        flag.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the page has nothing to show but a refusal.
+    pub(crate) fn denied_all(&self) -> bool {
+        self.was_denied.load(Ordering::Relaxed) && !self.was_allowed.load(Ordering::Relaxed)
+    }
 }
 
 impl Context {

@@ -5,8 +5,9 @@ use hyper::StatusCode;
 
 use crate::context::Context;
 use crate::pages::{
-    action_log, addresses, certificates, configuration, confirm, health, jobs, message, messages,
-    overview, pauses, providers, queue, queues, suppression, tenants, tls,
+    action_log, addresses, certificates, configuration, confirm, credentials, health, jobs,
+    message, messages, nodes, overview, pauses, providers, queue, queues, reports, senders,
+    suppression, tenants, tls,
 };
 use crate::response::{self, Response};
 use crate::{actions, login};
@@ -21,6 +22,10 @@ pub(crate) async fn get(path: &str, context: &Context) -> Response {
         "jobs" => jobs::page(context).boxed(),
         "messages" => messages::page(context).boxed(),
         "message" => message::page(context).boxed(),
+        "reports" => reports::page(context).boxed(),
+        "senders" => senders::page(context).boxed(),
+        "credentials" => credentials::page(context).boxed(),
+        "nodes" => nodes::page(context).boxed(),
         "tenants" => tenants::page(context).boxed(),
         "suppression" => suppression::page(context).boxed(),
         "pauses" => pauses::page(context).boxed(),
@@ -31,11 +36,17 @@ pub(crate) async fn get(path: &str, context: &Context) -> Response {
         "actions" => action_log::page(context).boxed(),
         "delete" => confirm::deletion(context).boxed(),
         "delete-job" => confirm::job_deletion(context).boxed(),
+        "delete-user-mail" => confirm::user_deletion(context).boxed(),
+        "revoke-key" => confirm::key_revocation(context).boxed(),
         "suspend" => confirm::suspension(context).boxed(),
         "unsuppress" => confirm::removal(context).boxed(),
         _ => return not_found(),
     };
-    page.await
+    let page = page.await;
+    match context.permissions.denied_all() {
+        true => response::with_status(StatusCode::FORBIDDEN, page),
+        false => page,
+    }
 }
 
 pub(crate) async fn post(path: &str, context: Context) -> Response {

@@ -3,15 +3,17 @@
 use std::time::Duration;
 
 use askama::Template;
-use convoy_admin::rpc::calls::{Jobs, Suppressions, Tenants};
+use convoy_admin::rpc::calls::{Credentials, Jobs, Suppressions, Tenants};
 use convoy_base::clock::Timestamp;
-use convoy_schema::admin::{ListRow, QueuesRequest};
+use convoy_schema::admin::{Filter, ListRow, QueuesRequest};
 use convoy_schema::format;
 use convoy_schema::jobs::ListJobsRequest;
 use convoy_schema::objects::{CheckSuppressionRequest, GetRequest};
+use convoy_schema::users::join_owner;
 use tonic::Status;
 
 use super::jobs;
+use crate::calls::in_queue;
 use crate::context::Context;
 use crate::figures::Figure as _;
 use crate::frame::{Frame, MENU};
@@ -22,6 +24,7 @@ use crate::{assets, links};
 const COUNT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The maximum number of queues whose counters are added up when counting takes too long.
 const MAX_QUEUES: u32 = 1000;
+const ALL_QUEUES: &str = "*/*";
 const DELETION_CONSEQUENCE: &str = "This cannot be undone. It applies to all nodes, and to the \
                                     mail that was queued when this page was opened.";
 
@@ -62,7 +65,7 @@ async fn count_queue(context: &Context, name: String) -> Loaded<Question> {
         count += u64::from(row.received_ms <= counted);
         of_others += u64::from(format::is_of_other_domain(&name, &row.rcpt));
     };
-    let done = context.scan((&name, 0), COUNT_TIMEOUT, visit).await?;
+    let done = context.scan((in_queue(&name), 0), COUNT_TIMEOUT, visit).await?;
     let (amount, mut warnings) = match done {
         Some(done) if done.missing.is_empty() => (count.of("recipient"), Vec::new()),
         Some(done) => {
@@ -98,7 +101,7 @@ async fn from_counters(context: &Context, name: &str) -> Loaded<(String, Vec<Not
 pub(crate) async fn job_deletion(context: &Context) -> Response {
     let tenant = context.text("tenant");
     let id = context.parameters.exact("job").unwrap_or_default().to_owned();
-    let (frame, back) = (Frame::new(context, "queues"), links::to("jobs", "tenant", &tenant));
+    let (frame, back) = (Frame::new(context, "jobs"), links::to("jobs", "tenant", &tenant));
     let question = count_job(context, tenant, id).await;
     response::html(&ConfirmPage { frame, title: "Delete mail", action: "delete", back, question })
 }
@@ -120,6 +123,47 @@ async fn count_job(context: &Context, tenant: String, id: String) -> Loaded<Ques
         fields: vec![("tenant", tenant), ("job", id), ("counted", counted.to_string())],
         button: format!("Delete {amount}"),
     })
+}
+
+pub(crate) async fn user_deletion(context: &Context) -> Response {
+    let (frame, back) = (Frame::new(context, "senders"), links::page("senders", &[]));
+    let question = count_user(context, context.text("name")).await;
+    response::html(&ConfirmPage { frame, title: "Delete mail", action: "delete", back, question })
+}
+
+async fn count_user(context: &Context, name: String) -> Loaded<Question> {
+    if name.is_empty() {
+        return Err(Status::invalid_argument("a user is required").into());
+    }
+    let (counted, mut count, owner) = (Timestamp::now().as_millis(), 0_u64, join_owner("", &name));
+    let filter = Filter { tenant: owner.clone(), ..in_queue(ALL_QUEUES) };
+    let visit = |row: ListRow| count += u64::from(row.received_ms <= counted);
+    let done = context.scan((filter, 0), COUNT_TIMEOUT, visit).await?;
+    let is_exact = done.as_ref().is_some_and(|done| done.missing.is_empty());
+    let amount = format!("{}{}", if is_exact { "" } else { "at least " }, count.of("recipient"));
+    let queues = ALL_QUEUES.to_owned();
+    Ok(Question {
+        text: format!("Delete {amount} of the user {name}?"),
+        consequence: DELETION_CONSEQUENCE,
+        warnings: Notice::of_missing(&done.unwrap_or_default().missing),
+        fields: vec![("name", queues), ("tenant", owner), ("counted", counted.to_string())],
+        button: format!("Delete {amount}"),
+    })
+}
+
+pub(crate) async fn key_revocation(context: &Context) -> Response {
+    let (frame, back) = (Frame::new(context, "credentials"), links::page("credentials", &[]));
+    let name = context.text("name");
+    let found = context.read(Credentials::get_api_key, GetRequest { name: name.clone() }).await;
+    let question = found.map_err(Notice::from).map(|_| Question {
+        text: format!("Revoke the API key {name}?"),
+        consequence: "This cannot be undone. It does not stop the mail that is already queued.",
+        warnings: Vec::new(),
+        button: format!("Revoke {name}"),
+        fields: vec![("name", name)],
+    });
+    let (title, action) = ("Revoke API key", "revoke-key");
+    response::html(&ConfirmPage { frame, title, action, back, question })
 }
 
 pub(crate) async fn suspension(context: &Context) -> Response {

@@ -2,7 +2,8 @@
 
 use askama::Template;
 use convoy_admin::rpc::calls::Admin;
-use convoy_schema::admin::{HealthLevel, OverviewReply, OverviewRequest};
+use convoy_schema::absence::NEXT_STEP;
+use convoy_schema::admin::{HealthFinding, HealthLevel, OverviewReply, OverviewRequest};
 
 use crate::context::Context;
 use crate::notice::{Loaded, Notice};
@@ -26,6 +27,11 @@ pub(super) const fn tone(level: HealthLevel) -> &'static str {
         HealthLevel::Warning => "warning",
         HealthLevel::Critical => "critical",
     }
+}
+
+/// The statement of a finding, and its next step, which may be empty.
+pub(super) fn statement_and_step(finding: &HealthFinding) -> (&str, &str) {
+    finding.text.split_once(NEXT_STEP).unwrap_or((finding.text.as_str(), ""))
 }
 
 pub(super) const fn label(level: HealthLevel) -> &'static str {

@@ -1,9 +1,13 @@
-//! The jobs that have queued mail, by tenant.
+//! The jobs that have queued mail, by tenant, with their outcomes of the last day.
+
+use std::time::Duration;
 
 use askama::Template;
-use convoy_admin::rpc::calls::Jobs;
+use convoy_admin::rpc::calls::{Jobs, Lookups};
 use convoy_schema::admin::{ListEnd, Sort};
 use convoy_schema::jobs::{ListJobsRequest, ListedJob};
+use convoy_schema::lookups::{Dimension, Figures, ReportRequest, ReportRow, Subject};
+use tokio::time::timeout;
 
 use crate::context::Context;
 use crate::figures::Figure as _;
@@ -13,6 +17,9 @@ use crate::response::{self, Response};
 use crate::{assets, links};
 
 const MAX_JOBS: u32 = 200;
+/// The number of the busiest jobs whose outcomes are read.
+const MAX_REPORTED: u32 = 1000;
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Template)]
 #[template(path = "jobs.html")]
@@ -20,6 +27,15 @@ struct JobsPage {
     frame: Frame,
     tenant: String,
     jobs: Loaded<(Vec<ListedJob>, ListEnd)>,
+    /// Empty if there is no report.
+    outcomes: Vec<ReportRow>,
+}
+
+impl JobsPage {
+    fn figures(&self, job: &ListedJob) -> Option<&Figures> {
+        let is_job = |subject: &Subject| subject.name == job.id && subject.tenant == job.tenant;
+        self.outcomes.iter().find(|row| row.subject.as_ref().is_some_and(is_job))?.figures.as_ref()
+    }
 }
 
 pub(crate) async fn page(context: &Context) -> Response {
@@ -29,15 +45,33 @@ pub(crate) async fn page(context: &Context) -> Response {
         sort: Sort::Recipients.into(),
         max_items: MAX_JOBS,
     };
-    let reply = context.read(Jobs::list, request).await.map_err(Notice::from);
-    let jobs = reply.map(|reply| (reply.jobs, reply.end.unwrap_or_default()));
-    response::html(&JobsPage { frame: Frame::new(context, "queues"), tenant, jobs })
+    let report = ReportRequest {
+        by: Dimension::Job.into(),
+        max_items: MAX_REPORTED,
+        ..ReportRequest::default()
+    };
+    let report = timeout(REPORT_TIMEOUT, context.read(Lookups::report, report));
+    let (reply, report) = tokio::join!(context.read(Jobs::list, request), report);
+    let outcomes = report.ok().and_then(Result::ok).map(|it| it.rows).unwrap_or_default();
+    let jobs = reply.map_err(Notice::from).map(|reply| (reply.jobs, reply.end.unwrap_or_default()));
+    response::html(&JobsPage { frame: Frame::new(context, "jobs"), tenant, jobs, outcomes })
 }
 
 /// Whether a deletion can select this job without others. Its filter takes patterns, and cannot
 /// select mail without a tenant.
 pub(super) fn is_selectable(tenant: &str, id: &str) -> bool {
     [tenant, id].iter().all(|name| !name.is_empty() && !name.contains('*'))
+}
+
+fn messages(job: &ListedJob) -> String {
+    links::page("messages", &[("tenant", job.tenant.as_str()), ("job", job.id.as_str())])
+}
+
+fn report(job: &ListedJob) -> String {
+    links::page(
+        "reports",
+        &[("by", "job"), ("name", job.id.as_str()), ("tenant", job.tenant.as_str())],
+    )
 }
 
 fn deletion(job: &ListedJob) -> Option<String> {

@@ -7,12 +7,11 @@ use convoy_admin::rpc::calls::Admin;
 use convoy_schema::admin::{
     HistoryReply, HistoryRequest, MessageContentRequest, MessageReply, MessageRequest,
 };
-use convoy_schema::readings::Readings;
 use futures_util::StreamExt as _;
 use mail_parser::MessageParser;
 use tokio::time::timeout;
 
-use super::timeline;
+use super::timeline::{self, Explanations};
 use crate::calls::timed_out;
 use crate::context::Context;
 use crate::figures::Figure as _;
@@ -33,7 +32,7 @@ struct MessagePage {
     id: String,
     message: Loaded<MessageReply>,
     history: Loaded<HistoryReply>,
-    readings: Readings,
+    explanations: Explanations,
     /// `None` unless the visitor has asked for it.
     subject: Option<Loaded<String>>,
 }
@@ -55,9 +54,9 @@ async fn render(context: &Context, subject: Option<Loaded<String>>) -> Response 
         HistoryRequest { message_id: id.clone(), max_items: MAX_TIMELINES, ..Default::default() };
     let (message, history) = tokio::join!(message, context.read(Admin::history, search));
     let (message, history) = (message.map_err(Notice::from), history.map_err(Notice::from));
-    let readings = timeline::readings(context, history.as_ref().ok()).await;
+    let explanations = timeline::explain(context, history.as_ref().ok()).await;
     let frame = Frame::new(context, "messages");
-    response::html(&MessagePage { frame, id, message, history, readings, subject })
+    response::html(&MessagePage { frame, id, message, history, explanations, subject })
 }
 
 /// The decoded subject, if it is in the first piece of the header.

@@ -1,4 +1,4 @@
-//! The first page: cluster health, traffic charts and the providers in trouble.
+//! The first page: cluster health, the providers in trouble, the top senders and traffic charts.
 
 use std::time::Duration;
 
@@ -8,10 +8,11 @@ use convoy_schema::admin::{
     OverviewReply, OverviewRequest, ProviderOverview, TrafficReply, TrafficRequest, TrafficSpan,
     TrafficStep,
 };
+use convoy_schema::senders::ListSendersReply;
 use serde_json::json;
 use tokio::time::timeout;
 
-use super::health;
+use super::{health, senders};
 use crate::calls::timed_out;
 use crate::context::Context;
 use crate::figures::Figure as _;
@@ -20,8 +21,9 @@ use crate::notice::{Loaded, Notice};
 use crate::response::{self, Response};
 use crate::{assets, links};
 
-/// The page waits only briefly for the charts, so that they never hold up the cluster's health.
-const TRAFFIC_TIMEOUT: Duration = Duration::from_secs(2);
+/// The page waits only briefly for the history, so that it never holds up the cluster's health.
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_SENDERS: u32 = 5;
 
 /// The name of each chart's series, and its title.
 const CHARTS: [(&str, &str); 4] = [
@@ -36,6 +38,7 @@ const CHARTS: [(&str, &str); 4] = [
 struct OverviewPage {
     frame: Frame,
     overview: Loaded<OverviewReply>,
+    top: Loaded<ListSendersReply>,
     is_day: bool,
     /// The data of the charts, as JSON.
     series: Loaded<String>,
@@ -45,13 +48,15 @@ pub(crate) async fn page(context: &Context) -> Response {
     let is_day = context.parameters.get("span") == "day";
     let span = if is_day { TrafficSpan::Day } else { TrafficSpan::Hour };
     let traffic = context.read(Admin::traffic, TrafficRequest { span: span.into() });
-    let traffic = timeout(TRAFFIC_TIMEOUT, traffic);
-    let (overview, traffic) =
-        tokio::join!(context.read(Admin::overview, OverviewRequest {}), traffic);
-    let traffic = traffic.unwrap_or_else(|_| Err(timed_out(TRAFFIC_TIMEOUT)));
+    let traffic = timeout(HISTORY_TIMEOUT, traffic);
+    let top = timeout(HISTORY_TIMEOUT, senders::load(context, MAX_SENDERS));
+    let (overview, traffic, top) =
+        tokio::join!(context.read(Admin::overview, OverviewRequest {}), traffic, top);
+    let traffic = traffic.unwrap_or_else(|_| Err(timed_out(HISTORY_TIMEOUT)));
     response::html(&OverviewPage {
         frame: Frame::new(context, ""),
         overview: overview.map_err(Notice::from),
+        top: top.unwrap_or_else(|_| Err(timed_out(HISTORY_TIMEOUT).into())),
         is_day,
         series: traffic.map(|reply| series(&reply)).map_err(Notice::from),
     })

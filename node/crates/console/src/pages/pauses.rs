@@ -1,4 +1,4 @@
-//! The paused queues, jobs and tenants, with their notes.
+//! The paused queues, jobs, tenants and users, with their notes.
 
 use askama::Template;
 use convoy_admin::rpc::calls::Admin;

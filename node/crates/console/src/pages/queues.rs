@@ -1,8 +1,12 @@
 //! The list of queues, those with the most recipients first.
 
-use askama::Template;
-use convoy_schema::admin::{ListEnd, QueueMode, QueueRow, QueuesRequest, Sort};
+use std::collections::HashMap;
 
+use askama::Template;
+use convoy_schema::admin::{ListEnd, QueueRow, QueuesRequest, Sort};
+use convoy_schema::backlog::{Cause, QueueState, Trouble};
+
+use super::replies::constant_words;
 use crate::context::Context;
 use crate::figures::Figure as _;
 use crate::frame::{Frame, MENU};
@@ -17,7 +21,7 @@ const MAX_QUEUES: u32 = 200;
 struct QueuesPage {
     frame: Frame,
     pattern: String,
-    queues: Loaded<(Vec<QueueRow>, ListEnd)>,
+    queues: Loaded<(Vec<(QueueRow, QueueState)>, ListEnd)>,
 }
 
 pub(crate) async fn page(context: &Context) -> Response {
@@ -30,23 +34,84 @@ pub(crate) async fn page(context: &Context) -> Response {
         no_recipient_events: true,
         ..QueuesRequest::default()
     };
-    let queues = context.queues(request).await.map_err(Notice::from);
+    let mut queues = context.queue_states(request).await.map_err(Notice::from);
+    if let Ok((rows, _)) = &mut queues {
+        show_errors_once(rows);
+    }
     response::html(&QueuesPage { frame: Frame::new(context, "queues"), pattern, queues })
 }
 
-/// The CSS class and the text of a queue's badge.
-pub(super) fn state(row: &QueueRow) -> (&'static str, &'static str) {
-    if row.paused {
-        ("warning", "Paused")
-    } else if row.mode() == QueueMode::Backoff {
-        ("critical", "Back-off")
-    } else if row.connections > 0 {
-        ("ok", "Sending")
-    } else if row.recipients == 0 {
-        ("neutral", "Empty")
-    } else if row.on_hold {
-        ("warning", "On hold")
-    } else {
-        ("neutral", "Waiting")
+/// Leaves an error only in the first row that has it, with the number of such rows.
+fn show_errors_once(rows: &mut [(QueueRow, QueueState)]) {
+    let mut groups: HashMap<String, Vec<usize>> = HashMap::new();
+    for (at, (_, state)) in rows.iter().enumerate().filter(|(_, it)| !it.1.last_error.is_empty()) {
+        groups.entry(constant_words(&state.last_error).join(" ")).or_default().push(at);
+    }
+    for group in groups.into_values().filter(|group| group.len() > 1) {
+        let (row, state) = &mut rows[group[0]];
+        state.last_error += &format!(" (in {} queues)", group.len());
+        let reference = format!("The same error as {}", row.name);
+        group[1..].iter().for_each(|at| rows[*at].1.last_error.clone_from(&reference));
+    }
+}
+
+/// The CSS class and the text of a queue's badges: its trouble, or else what most of its mail waits
+/// for.
+pub(super) fn badges(state: &QueueState) -> Vec<(&'static str, String)> {
+    let of_trouble = |trouble: Trouble| {
+        let (first, rest) = trouble.text().split_at(1);
+        let tone = if trouble == Trouble::Paused { "warning" } else { "critical" };
+        (tone, first.to_uppercase() + rest)
+    };
+    if !state.trouble.is_empty() {
+        return state.trouble().map(of_trouble).collect();
+    }
+    let (tone, text) = state.waiting.first().map_or(("neutral", "Empty"), |it| badge(it.cause()));
+    vec![(tone, text.to_owned())]
+}
+
+pub(super) const fn badge(cause: Cause) -> (&'static str, &'static str) {
+    match cause {
+        Cause::Unspecified => ("neutral", "Waiting"),
+        Cause::Sending => ("ok", "Sending"),
+        Cause::Limit => ("info", "Limited"),
+        Cause::NoSource => ("warning", "No source"),
+        Cause::Unreachable => ("warning", "No host"),
+        Cause::Retry => ("warning", "Deferred"),
+        Cause::Throttled => ("warning", "Throttled"),
+        Cause::Scheduled => ("neutral", "Scheduled"),
+        Cause::UserPaused | Cause::TenantPaused | Cause::JobPaused | Cause::QueuePaused => {
+            ("warning", "Paused")
+        }
+        Cause::Held => ("warning", "Held"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_schema::backlog::Waiting;
+
+    use super::*;
+
+    #[test]
+    fn an_error_of_several_queues_is_shown_once() {
+        let errors = [("a/v", "450 busy x1"), ("b/v", "452 full"), ("a/w", "450 busy y2")];
+        let mut rows = errors.map(|(name, error)| {
+            let row = QueueRow { name: name.into(), ..QueueRow::default() };
+            (row, QueueState { last_error: error.into(), ..QueueState::default() })
+        });
+        show_errors_once(&mut rows);
+        let expected = ["450 busy x1 (in 2 queues)", "452 full", "The same error as a/v"];
+        assert_eq!(rows.map(|(_, state)| state.last_error), expected);
+    }
+
+    #[test]
+    fn a_queue_in_trouble_is_never_green() {
+        let waiting = vec![Waiting { cause: Cause::Sending.into(), ..Waiting::default() }];
+        let mut state = QueueState { waiting, ..QueueState::default() };
+        assert_eq!(badges(&state), [("ok", "Sending".to_owned())]);
+        state.trouble = vec![Trouble::Throttled.into(), Trouble::Paused.into()];
+        let expected = [("critical", "Throttled".to_owned()), ("warning", "Paused".to_owned())];
+        assert_eq!(badges(&state), expected);
     }
 }

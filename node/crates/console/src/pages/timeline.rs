@@ -1,16 +1,111 @@
-//! The wording of a recipient's timeline, and the readings of its replies.
+//! The entries of a recipient's timeline: its events with the readings of their replies, and its
+//! delays.
 
-use convoy_admin::rpc::calls::Deferrals;
+use convoy_admin::rpc::calls::{Deferrals, Lookups};
 use convoy_schema::admin::{HistoryEvent, HistoryEventKind, HistoryReply, Timeline};
+use convoy_schema::delays::{Delay, DelayCause};
 use convoy_schema::readings::{Readings, replies_in};
+use convoy_schema::timeline_delays::{Delays, Step};
 
+use super::replies;
 use crate::context::Context;
 
-/// The causes and scopes of the replies in a page of the history.
-pub(super) async fn readings(context: &Context, history: Option<&HistoryReply>) -> Readings {
-    let replies = history.map(|history| replies_in(&history.timelines)).unwrap_or_default();
+/// What other calls add to a page of the history.
+#[derive(Default)]
+pub(super) struct Explanations {
+    readings: Readings,
+    delays: Delays,
+}
+
+/// An event, a run of deferrals with the same reply, or a delay.
+pub(super) struct Entry<'a> {
+    pub(super) tone: &'static str,
+    pub(super) label: &'static str,
+    pub(super) at_ms: u64,
+    /// How often a deferral was repeated, or how long a delay has lasted.
+    pub(super) extent: String,
+    pub(super) is_possible_duplicate: bool,
+    pub(super) text: &'a str,
+    /// The fields that apply, with their labels.
+    pub(super) details: Vec<(&'static str, &'a str)>,
+}
+
+pub(super) async fn explain(context: &Context, history: Option<&HistoryReply>) -> Explanations {
+    let Some(HistoryReply { timelines, .. }) = history else { return Explanations::default() };
     let read = |request| async move { context.read(Deferrals::read_replies, request).await.ok() };
-    Readings::fetch(replies, read).await
+    let readings = Readings::fetch(replies_in(timelines), read).await;
+    let read = |request| async move { context.read(Lookups::delays, request).await.ok() };
+    Explanations { readings, delays: Delays::fetch(timelines, read).await }
+}
+
+impl Explanations {
+    /// The entries of a timeline, oldest first. A run of deferrals has the details of its last one.
+    pub(super) fn entries<'a>(&'a self, timeline: &'a Timeline) -> Vec<Entry<'a>> {
+        let mut entries: Vec<Entry<'a>> = Vec::new();
+        // The latest event, the position of its entry, and the length of its run.
+        let mut run: Option<(&HistoryEvent, usize, u64)> = None;
+        for step in self.delays.steps(timeline) {
+            match (step, run) {
+                (Step::Delay(delay), _) => entries.push(Entry::of_delay(delay)),
+                (Step::Event(event), Some((last, at, count))) if repeats(event, last) => {
+                    let last_time = convoy_schema::format::time(event.at_ms);
+                    let extent = format!("{} times, last at {last_time}", count + 1);
+                    let at_ms = entries[at].at_ms;
+                    entries[at] = Entry { at_ms, extent, ..self.entry(timeline, event) };
+                    run = Some((event, at, count + 1));
+                }
+                (Step::Event(event), _) => {
+                    run = Some((event, entries.len(), 1));
+                    entries.push(self.entry(timeline, event));
+                }
+            }
+        }
+        entries
+    }
+
+    fn entry<'a>(&'a self, timeline: &Timeline, event: &'a HistoryEvent) -> Entry<'a> {
+        let (tone, label) = badge(event);
+        Entry {
+            tone,
+            label,
+            at_ms: event.at_ms,
+            extent: String::new(),
+            is_possible_duplicate: event.possible_duplicate,
+            text: &event.reply,
+            details: details(timeline, event, &self.readings),
+        }
+    }
+}
+
+impl<'a> Entry<'a> {
+    fn of_delay(delay: &'a Delay) -> Self {
+        let label = match delay.cause() {
+            DelayCause::Unspecified => "Delayed",
+            DelayCause::QueueFailure => "Queue deferred",
+            DelayCause::Hold => "Held",
+            DelayCause::Pause => "Paused",
+            DelayCause::Suspension => "Tenant suspended",
+            DelayCause::Backoff => "Back-off",
+            DelayCause::Limit => "Waiting for a limit",
+            DelayCause::Schedule => "Scheduled",
+        };
+        let details = [("Queue", delay.queue.as_str()), ("Status", delay.status.as_str())];
+        Self {
+            tone: "neutral",
+            label,
+            at_ms: delay.since_ms,
+            extent: delay.extent(),
+            is_possible_duplicate: false,
+            text: &delay.text,
+            details: details.into_iter().filter(|(_, value)| !value.is_empty()).collect(),
+        }
+    }
+}
+
+fn repeats(event: &HistoryEvent, last: &HistoryEvent) -> bool {
+    let is_plain =
+        |it: &HistoryEvent| it.kind() == HistoryEventKind::Deferred && !it.possible_duplicate;
+    is_plain(event) && is_plain(last) && replies::are_alike(&event.reply, &last.reply)
 }
 
 /// The CSS class and the name of an event.
@@ -29,7 +124,7 @@ pub(super) fn badge(event: &HistoryEvent) -> (&'static str, &'static str) {
 }
 
 /// The fields that apply to an event, with their labels.
-pub(super) fn details<'a>(
+fn details<'a>(
     timeline: &Timeline,
     event: &'a HistoryEvent,
     readings: &'a Readings,
@@ -49,4 +144,35 @@ pub(super) fn details<'a>(
         reading.flat_map(|reading| [("Cause", &reading.cause), ("Scope", &reading.scope)]);
     let given = reading.chain(fields).filter(|(_, value)| !value.is_empty());
     given.map(|(label, value)| (label, value.as_str())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_of_like_deferrals_is_one_entry_with_a_count() {
+        use HistoryEventKind::{Accepted, Deferred, Delivered};
+        let events = [
+            (Accepted, ""),
+            (Deferred, "450 busy a1"),
+            (Deferred, "450 busy b2"),
+            (Deferred, "450 busy c3"),
+            (Deferred, "452 full"),
+            (Delivered, "250 ok"),
+        ];
+        let event = |(at_ms, (kind, reply)): (u64, (HistoryEventKind, &str))| HistoryEvent {
+            at_ms,
+            kind: kind.into(),
+            reply: reply.to_owned(),
+            ..HistoryEvent::default()
+        };
+        let events = (1..).zip(events).map(event).collect();
+        let (timeline, explanations) =
+            (Timeline { events, ..Timeline::default() }, Explanations::default());
+        let entries = explanations.entries(&timeline);
+        let shown: Vec<_> = entries.iter().map(|entry| (entry.at_ms, entry.text)).collect();
+        assert_eq!(shown, [(1, ""), (2, "450 busy c3"), (5, "452 full"), (6, "250 ok")]);
+        assert!(entries[1].extent.starts_with("3 times, last at ") && entries[2].extent.is_empty());
+    }
 }

@@ -26,8 +26,30 @@ pub(super) fn group<'a>(replies: impl Iterator<Item = &'a str>) -> Vec<ReplyGrou
     groups
 }
 
+/// Whether two replies belong to the same group.
+pub(super) fn are_alike(one: &str, other: &str) -> bool {
+    constant_words(one) == constant_words(other)
+}
+
+/// Whether two texts report the same reply, whatever else they say before or after it.
+pub(super) fn quote_same_reply(one: &str, other: &str) -> bool {
+    let (first, second) = (quoted_reply(one), quoted_reply(other));
+    match first.is_empty() || second.is_empty() {
+        true => are_alike(one, other),
+        false => first.starts_with(&second) || second.starts_with(&first),
+    }
+}
+
+/// The constant words from the first reply code up to a closing quote.
+fn quoted_reply(text: &str) -> Vec<&str> {
+    let mut replies = text.split('"').map(|piece| {
+        constant_words(piece).into_iter().skip_while(|word| !is_code(word)).collect::<Vec<_>>()
+    });
+    replies.find(|words| !words.is_empty()).unwrap_or_default()
+}
+
 /// The words of a reply that do not vary between recipients.
-fn constant_words(reply: &str) -> Vec<&str> {
+pub(super) fn constant_words(reply: &str) -> Vec<&str> {
     let varies = |word: &str| word.contains(|c: char| c == '@' || c.is_ascii_digit());
     reply.split_whitespace().filter(|word| is_code(word) || !varies(word)).collect()
 }
@@ -60,6 +82,19 @@ mod tests {
         let groups = group(replies.into_iter());
         assert_eq!(groups[0], ReplyGroup { example: replies[1].to_owned(), count: 2 });
         assert_eq!(groups.len(), 4);
+    }
+
+    #[test]
+    fn a_reply_is_recognised_within_other_text() {
+        let reply = "450 4.7.0 not now x17";
+        for (other, is_same) in [
+            ("\"450 4.7.0 not now y2\" from mx.test matches /now/", true),
+            ("deferred: 450 4.7.0 not now (after RCPT)", true),
+            ("450 4.7.0 not today", false),
+            ("connection refused", false),
+        ] {
+            assert_eq!(quote_same_reply(reply, other), is_same, "{other}");
+        }
     }
 
     #[test]
