@@ -66,9 +66,7 @@ impl NameServers {
         let was_distrusted = credibility.is_lost();
         let mut response = self.exchange(address, query).await?;
         if let Some(question) = query.queries.first() {
-            if response.answers.is_empty()
-                && credibility.needs_check(question.query_type(), &self.known)
-            {
+            if response.answers.is_empty() && self.known.needs_check(question.query_type()) {
                 if !credibility.check(address, &self.known).await {
                     let text = format!("name server {address} denies names that exist");
                     return Err(NetError::from(text));

@@ -40,6 +40,12 @@ impl KnownDomains {
         }
     }
 
+    /// Whether a denial for this type needs a check. A node that has never seen an MX record may be
+    /// in a closed network without any, and then needs the denials of other types as they are.
+    pub(super) fn needs_check(&self, kind: RecordType) -> bool {
+        kind == RecordType::MX || !self.0.lock().is_empty()
+    }
+
     /// Asks a server for the domains. If it resolves `com.`, one that exists is enough.
     async fn ask_again(&self, server: SocketAddr, public: Answer) -> Vec<Answer> {
         let (names, mut answers) = (self.0.lock().clone(), Vec::new());
@@ -102,13 +108,6 @@ impl History {
 impl Credibility {
     pub(super) fn is_lost(&self) -> bool {
         self.is_lost.load(Ordering::SeqCst)
-    }
-
-    /// Whether a denial for this type needs a check. A node that has never seen an MX record may be
-    /// in a closed network without any, and then needs the denials of other types as they are.
-    pub(super) fn needs_check(&self, kind: RecordType, known: &KnownDomains) -> bool {
-        kind == RecordType::MX
-            || ((kind == RecordType::A || self.is_lost()) && !known.0.lock().is_empty())
     }
 
     /// Whether a denial that has just arrived can be believed. Concurrent callers share a check,
