@@ -10,6 +10,7 @@ mod layout;
 mod names;
 mod report;
 mod template;
+mod web_ports;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -30,6 +31,7 @@ use self::layout::{
     ZONE_FILE,
 };
 use self::report::Report;
+use self::web_ports::WebPorts;
 use crate::runtime::print_line;
 
 /// The name of the first SMTP user.
@@ -86,6 +88,15 @@ pub struct InitOptions {
     #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..))]
     #[arg(default_value_t = CLUSTER_PORT)]
     cluster_port: u16,
+
+    /// Port of the web console, on loopback. The default is the first free port from 8080 on, or
+    /// from a higher one with another --cluster-port or loopback address.
+    #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..))]
+    console_port: Option<u16>,
+
+    /// Port of the metrics and health checks, on loopback. The default is the free port after that.
+    #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..))]
+    metrics_port: Option<u16>,
 }
 
 /// The name, addresses and paths of the new node.
@@ -94,6 +105,7 @@ struct NewNode {
     /// `None` stands for all IPv4 addresses.
     address: Option<IpAddr>,
     ports: Ports,
+    web: WebPorts,
     layout: Layout,
 }
 
@@ -128,10 +140,12 @@ pub fn run(options: &InitOptions) -> Result<()> {
 fn initialize(options: &InitOptions) -> Result<String> {
     let layout = Layout::new(&options.out)?;
     let is_privileged = layout.is_service || rustix::process::geteuid().is_root();
+    let ports = Ports::new(options, is_privileged)?;
     let node = NewNode {
         host_name: options.host_name.clone(),
         address: options.listen_address.filter(|address| !address.is_unspecified()),
-        ports: Ports::new(options, is_privileged)?,
+        ports,
+        web: WebPorts::new(options, ports, web_ports::is_free)?,
         layout,
     };
     let role = Role::new(options)?;

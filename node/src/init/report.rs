@@ -7,6 +7,7 @@ use convoy_schema::format::shell_word;
 
 use super::directory::{Change, PACKAGED_COPY};
 use super::layout::{CERTIFICATE_FILE, CONFIG_FILE, TOKEN_FILE, ZONE_FILE};
+use super::web_ports::WebPorts;
 use super::{NewNode, Ports, Role, USER};
 
 pub(super) struct Report<'a> {
@@ -86,7 +87,20 @@ impl Report<'_> {
         match self.role {
             Role::First { .. } => writeln!(f, "  {mtactl} doctor\n  {mtactl} send-test ADDRESS"),
             Role::Joining { .. } => writeln!(f, "  {mtactl} cluster status"),
-        }
+        }?;
+        self.web(f, &mtactl)
+    }
+
+    fn web(&self, f: &mut Formatter<'_>, mtactl: &str) -> fmt::Result {
+        let (WebPorts { console, metrics }, host_name) = (self.node.web, &self.node.host_name);
+        writeln!(
+            f,
+            "\nThe console and the metrics are served on loopback only:\n\n  \
+             http://127.0.0.1:{console}/console/\n  http://{metrics}/metrics\n\n\
+             From another machine, use `ssh -L {console}:127.0.0.1:{console} {host_name}`.\n\
+             To act in the console, log in with the token that this command prints:\n\n  \
+             {mtactl} apikey create NAME --scope operator"
+        )
     }
 }
 

@@ -9,6 +9,7 @@ use super::keys::DkimKey;
 use super::layout::{
     CERTIFICATE_FILE, CONFIG_FILE, DKIM_FILE, KEY_FILE, PROVIDERS_FILE, TOKEN_FILE, ZONE_FILE,
 };
+use super::web_ports::WebPorts;
 use super::{NewNode, Ports, Role, USER};
 
 pub(super) fn config(node: &NewNode, role: &Role) -> String {
@@ -42,6 +43,7 @@ domain-key-inline {selector} {domain} {private}
 fn node_settings(node: &NewNode) -> String {
     let NewNode { host_name, layout, .. } = node;
     let Ports { smtp, submission, tls, cluster } = node.ports;
+    let WebPorts { console, metrics } = node.web;
     let socket = |port| match node.address {
         Some(address) => SocketAddr::new(address, port).to_string(),
         None => format!("0.0.0.0:{port}"),
@@ -74,6 +76,10 @@ smtp-server-tls-key {key}
 cluster-listener {cluster}
 cluster-address {reached_at}
 
+# The web console, and Prometheus metrics at /metrics.
+http-mgmt-port {console}
+health-listener {metrics}
+
 spool {spool}
 log-file {log}
 acct-directory {logs}
@@ -104,11 +110,20 @@ fn shared_settings(node: &NewNode, domain: &str, password_hash: &str) -> String 
 
 postmaster postmaster@{domain}
 
-# All clients must start TLS and authenticate, on every port.
+# Local clients may read the console, in plaintext. If you grant access to other addresses, remove
+# the last of these lines.
+http-access 127.0.0.1 monitor
+http-access ::1 monitor
+http-redirect-to-https no
+
+# All clients must start TLS and authenticate, on every port. A message that lacks Message-ID or
+# Date gets one, because large providers reject it otherwise.
 <source 0/0>
     allow-starttls yes
     require-starttls-before-auth yes
     require-auth yes
+    add-message-id-header yes
+    add-date-header yes
 </source>
 
 # Authenticated users may send to any domain. `mtactl user create NAME` adds another user.

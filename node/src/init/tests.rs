@@ -33,7 +33,8 @@ fn joining(out: &Path, expires_at: Timestamp) -> InitOptions {
 fn node(out: &str) -> NewNode {
     let ports = Ports::new(&first(Path::new(out)), true).unwrap();
     let layout = Layout::new(Path::new(out)).unwrap();
-    NewNode { host_name: "mx1.example.com".to_owned(), address: None, ports, layout }
+    let web = WebPorts::new(&first(Path::new(out)), ports, |_| true).unwrap();
+    NewNode { host_name: "mx1.example.com".to_owned(), address: None, ports, web, layout }
 }
 
 #[track_caller]
@@ -82,6 +83,7 @@ fn a_refusal_writes_nothing() {
         (first(&below("a\u{200b}b")), "cannot hold"),
         (first(&below(&"a".repeat(100))), "too long for a Unix socket"),
         (options(&below("a"), "--domain example.com --tls-port 2526"), "use port 2526"),
+        (options(&below("a"), "--domain example.com --metrics-port 2526"), "use port 2526"),
         (options(&below("a"), "--join mx0.example.com --token cj1-abc"), "damaged"),
         (joining(&below("a"), Timestamp(1)), "expired"),
     ] {
@@ -114,6 +116,24 @@ fn the_paths_of_the_service_are_those_of_the_unit_and_the_package() {
 fn a_node_without_privileges_gets_ports_that_it_can_bind() {
     let ports = Ports::new(&first(Path::new("x")), false).unwrap();
     assert_eq!(ports, Ports { smtp: 2525, submission: 2587, tls: 2465, cluster: 2526 });
+}
+
+#[test]
+fn the_console_and_the_metrics_get_free_ports_that_differ_between_nodes() {
+    for (more, busy, expected) in [
+        ("", 0, "8080 127.0.0.1:8081"),
+        ("", 8080, "8081 127.0.0.1:8082"),
+        ("--tls-port 8081", 0, "8080 127.0.0.1:8082"),
+        ("--metrics-port 8080", 0, "8081 127.0.0.1:8080"),
+        ("--cluster-port 2527", 0, "8082 127.0.0.1:8083"),
+        ("--listen-address 127.0.0.2", 0, "8082 127.0.0.2:8083"),
+        ("--listen-address 192.0.2.1 --console-port 80", 80, "80 127.0.0.1:8081"),
+    ] {
+        let options = options(Path::new("x"), &format!("--domain example.com {more}"));
+        let ports = Ports::new(&options, true).unwrap();
+        let web = WebPorts::new(&options, ports, |address| address.port() != busy).unwrap();
+        assert_eq!(format!("{} {}", web.console, web.metrics), expected, "{more}");
+    }
 }
 
 #[test]

@@ -36,10 +36,11 @@ impl Site {
     /// Runs `mtad init` with free ports on loopback, and adds a name server that knows no name.
     async fn new(directory: PathBuf, arguments: &str) -> Result<Self> {
         let (smtp, submission, tls) = (free_port()?, free_port()?, free_port()?);
-        let cluster = free_port()?;
+        let (cluster, console, metrics) = (free_port()?, free_port()?, free_port()?);
         let arguments = format!(
             "{arguments} --listen-address 127.0.0.1 --smtp-port {smtp} --submission-port \
-             {submission} --tls-port {tls} --cluster-port {cluster}"
+             {submission} --tls-port {tls} --cluster-port {cluster} --console-port {console} \
+             --metrics-port {metrics}"
         );
         let (status, output) = init(&directory, &arguments).await?;
         ensure!(status == Some(0), "{output}");
@@ -131,7 +132,22 @@ async fn a_new_node_signs_the_mail_of_its_user_and_refuses_all_other_clients() -
     }
     let (is_accepted, transcript) = swaks(node.listeners[1], "ann@example.net", &login).await?;
     ensure!(!is_accepted && transcript.contains("did not advertise auth"), "{transcript}");
-    ensure!(sink.wait_for(3).await.len() == 3);
+    let bare = r"--data From:news@example.com\nSubject:bare\n\nhello";
+    submit(node.listeners[1], "bob@example.net", &format!("--tls {login} {bare}")).await?;
+    let messages = sink.wait_for(4).await;
+    ensure!(messages.len() == 4);
+    for message in messages {
+        let text = String::from_utf8_lossy(&message.data).to_lowercase();
+        let counts =
+            ["\nmessage-id:", "\ndate:"].map(|name| format!("\n{text}").matches(name).count());
+        ensure!(counts == [1, 1], "{text}");
+    }
+    let urls = Vec::from_iter(site.output.lines().filter(|line| line.starts_with("  http://")));
+    ensure!(urls.len() == 2, "{}", site.output);
+    for url in urls {
+        let page = run("curl", &["--fail", "--silent", "--noproxy", "*", url.trim()]).await?;
+        ensure!(page.to_lowercase().contains("convoy"), "{url}: {page}");
+    }
     site.verify(&sink).await?;
     node.row("d", "ann@example.net").await?;
 
@@ -187,6 +203,10 @@ async fn three_nodes_share_the_user_and_the_key_and_work_without_the_first() -> 
     let said = std::fs::read_to_string(first.directory.join("stderr"))?;
     let said = said + &mx1.mtactl(&["reload"]).await?;
     ensure!(!said.contains("warning"), "{said}");
+
+    let whole = mx1.mtactl(&["config", "push", &first.config()]).await;
+    let said = whole.err().context("the complete file was pushed")?.to_string();
+    ensure!(said.matches("error:").count() == 1 && said.contains("--shared-part"), "{said}");
 
     first.append("track-dmarc-alignment yes\n")?;
     let said = mx1.mtactl(&["reload"]).await?;
