@@ -12,7 +12,8 @@ use convoy_tests::certificates::TestCa;
 use convoy_tests::cluster::{Cluster, ClusterSpec};
 use convoy_tests::dkim::DkimKeys;
 use convoy_tests::dns::{self, Entry};
-use convoy_tests::node::{Node, program};
+use convoy_tests::node::{Node, eventually, program};
+use convoy_tests::programs::free_port;
 use convoy_tests::sink::{Behaviour, Sink, Tls};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -96,6 +97,8 @@ fn zone(key_record: String) -> HashMap<&'static str, Entry> {
         ("shop.example", Entry::Text("v=spf1 a:mta.example -all")),
         ("s._domainkey.shop.example", Entry::Text(key_record.leak())),
         ("_dmarc.shop.example", Entry::Text("v=DMARC1; p=none")),
+        ("open.example", Entry::Text("v=spf1 a:mta.example +all")),
+        ("2.0.0.127.bl.example", Entry::Address(Ipv4Addr::new(127, 0, 0, 2))),
         ("gmail.com", Entry::Mx(vec![(10, "mx.inbox.example")])),
         ("inbox.example", Entry::Mx(vec![(10, "mx.inbox.example")])),
         ("mx.inbox.example", Entry::Address(Ipv4Addr::LOCALHOST)),
@@ -161,6 +164,42 @@ async fn doctor_names_the_fix_for_each_finding() -> Result<()> {
     }
     assert!(site.sink.messages().is_empty());
     Ok(())
+}
+
+#[tokio::test]
+async fn the_advice_for_a_single_node_works_as_printed() -> Result<()> {
+    let site = Site::new().await?;
+    let listener = format!("cluster-listener 127.0.0.1:{}\n", free_port()?);
+    let (_node, at) = (site.start(&listener).await?, site.directory.path());
+    let (_, report) = json(at, "doctor --domain open.example").await?;
+    assert_eq!(
+        findings(&report, "spf"),
+        ["error: end the TXT record open.example with ~all or -all"]
+    );
+    assert!(findings(&report, "headers")[0].starts_with("warning: set `add-message-id-header"));
+    let advice = findings(&report, "redundancy").remove(0);
+    let commands = Vec::from_iter(advice.split('`').filter_map(|it| it.strip_prefix("mtactl ")));
+    assert_eq!(commands.len(), 2, "{advice}");
+    for command in commands {
+        assert_eq!(mtactl(at, command).await?.0, 0, "{command}");
+    }
+    assert!(mtactl(at, "config show").await?.1.contains("always-allow-relaying"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_scheduled_check_exports_the_listed_source_addresses() -> Result<()> {
+    let site = Site::new().await?;
+    let more = "health-listener 127.0.0.1:0\nsource-blocklists bl.example\n\
+                <virtual-mta two>\n smtp-source-host 127.0.0.2\n</virtual-mta>\n";
+    let node = site.start(more).await?;
+    let metrics = eventually("the listing", async || {
+        let metrics = node.get_health("/metrics").await.ok()?;
+        metrics.contains("blocklisted{address=\"127.0.0.2\"").then_some(metrics)
+    })
+    .await?;
+    assert!(metrics.contains("{blocklist=\"bl.example\",result=\"clear\"} 1"), "{metrics}");
+    node.wait_for_log("source address 127.0.0.2 is listed by bl.example").await
 }
 
 #[tokio::test]

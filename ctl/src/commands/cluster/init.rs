@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use convoy_schema::admin::{ClusterInitRequest, ConfigPushRequest};
+use convoy_schema::admin::{ClusterInitRequest, ConfigHistoryRequest, ConfigPushRequest};
 use convoy_schema::format::shell_word;
 use serde_json::json;
 
@@ -14,11 +14,22 @@ use crate::commands::config::push;
 use crate::error::Error;
 use crate::output::{CommandOutput, Output};
 
-pub(super) async fn run(mut client: Client, output: &Output, file: Option<&Path>) -> CommandStatus {
+pub(super) async fn run(client: Client, output: &Output, file: Option<&Path>) -> CommandStatus {
     match file {
         Some(file) => create_and_push(client, output, file).await,
-        None => Ok(output.answer(&create(&mut client).await?)?),
+        None => create_only(client, output).await,
     }
+}
+
+async fn create_only(mut client: Client, output: &Output) -> CommandStatus {
+    let mut answer = create(&mut client).await?;
+    let history = client.config_history(ConfigHistoryRequest::default()).await;
+    if history.is_ok_and(|reply| reply.get_ref().versions.is_empty()) {
+        answer.message += "\nThe cluster has no shared configuration yet, without which a node of \
+                           `mtad init --join` accepts no mail. Share the settings of this node's \
+                           file with `mtactl config push --shared-part FILE`.";
+    }
+    Ok(output.answer(&answer)?)
 }
 
 async fn create(client: &mut Client) -> Result<CommandOutput, Error> {

@@ -160,7 +160,7 @@ fn reject_node_local(shared: &Checked, diagnostics: &mut Diagnostics) {
 }
 
 fn node_local_error(what: &str, at: &Text) -> Diagnostic {
-    let message = format!("{what} is node-local: it belongs in each node's own file");
+    let message = format!("{what} {}", crate::bundle::Bundle::IS_NODE_LOCAL);
     let help = "move it to the file that each mtad is started with; \
                 mtad --split-config FILE --out DIR splits a whole file, and \
                 mtactl config push --shared-part FILE pushes only its shared settings";

@@ -35,6 +35,8 @@ pub enum SharedPartError {
 impl Bundle {
     /// The comment that replaces each node-local line in a shared part.
     pub const OMITTED_LINE: &str = "# (node-local line omitted)";
+    /// What the error for a node-local line in a shared configuration says after the line's name.
+    pub const IS_NODE_LOCAL: &str = "is node-local: it belongs in each node's own file";
 
     /// Returns the configuration without the settings that [`split`] assigns to the node's file.
     /// Syntax errors are kept, for the nodes to report.

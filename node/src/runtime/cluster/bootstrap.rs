@@ -103,7 +103,7 @@ impl BootstrapAdapter {
     fn identity(&self) -> Result<Identity, Refusal> {
         let cluster = self.queue.cluster().borrow().clone();
         cluster.identity.clone().ok_or_else(|| {
-            refused("this node belongs to no cluster: create one with `mtactl cluster init`")
+            refused("this node belongs to no cluster: run `mtactl cluster init --config FILE`")
         })
     }
 

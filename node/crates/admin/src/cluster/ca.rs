@@ -32,7 +32,9 @@ pub(crate) async fn authority(
         }
     }
     show(&known_cluster(ports)).ok_or_else(|| {
-        Status::failed_precondition("this node belongs to no cluster: see mtactl cluster init")
+        Status::failed_precondition(
+            "this node belongs to no cluster: see mtactl cluster init --config FILE",
+        )
     })
 }
 

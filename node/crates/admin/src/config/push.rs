@@ -74,19 +74,39 @@ pub(crate) async fn push(
         if request.shared_part { shared_part(bundle).await? } else { (bundle, None) };
     let replaced = request.shared_part.then(|| other_file_warning(ports, &bundle)).flatten();
     let plan = PushPlan {
-        bundle,
+        bundle: bundle.clone(),
         author,
         comment: request.comment,
         dry_run: request.dry_run,
         skip_unreachable: request.skip_unreachable,
     };
     let mut reply = execute(ports, plan).await?;
+    if let Some(error) = complete_file_error(&reply)
+        && shared_part(bundle).await.is_ok()
+    {
+        let rejecting = reply.members.iter_mut().filter(|member| !is_valid(&member.diagnostics));
+        rejecting.for_each(|member| member.diagnostics = vec![error.clone()]);
+    }
     let replaces =
         matches!(reply.outcome(), proto::ConfigOutcome::Pushed | proto::ConfigOutcome::Acceptable);
     if let Some(own) = reply.members.first_mut() {
         own.diagnostics.extend(warning.into_iter().chain(replaced.filter(|_| replaces)));
     }
     Ok(reply)
+}
+
+/// One error in place of those for several node-local lines. A node's complete file has many such
+/// lines, and also conflicts with the file that the node runs with.
+fn complete_file_error(reply: &proto::ConfigPushReply) -> Option<proto::Diagnostic> {
+    let all = reply.members.first()?.diagnostics.iter();
+    let local: Vec<_> = all.filter(|one| one.text.contains(Bundle::IS_NODE_LOCAL)).collect();
+    let [first, _, ..] = local[..] else { return None };
+    let text = format!(
+        "the file has {} node-local settings, as a node's complete file does: push only its \
+         shared settings with `mtactl config push --shared-part FILE`",
+        local.len()
+    );
+    Some(proto::Diagnostic { text, ..first.clone() })
 }
 
 /// Reactivates an earlier version by pushing its files as a new version.

@@ -10,7 +10,7 @@ pub(super) mod dmarc;
 pub(super) mod findings;
 mod header;
 mod routes;
-mod sender_domains;
+pub(super) mod sender_domains;
 mod signatures;
 pub(crate) mod sources;
 mod unsubscribe;

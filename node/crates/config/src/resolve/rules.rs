@@ -215,6 +215,11 @@ impl SourceTable {
         self.networks.sort_by_key(|(net, _)| (net.prefix_len(), net.addr().is_ipv6()));
     }
 
+    /// The networks that have a section.
+    pub(crate) fn networks(&self) -> impl Iterator<Item = &IpNet> {
+        self.networks.iter().map(|(network, _)| network)
+    }
+
     /// The name of the highest-precedence section for a client, and the layers of settings in order
     /// of precedence. Without a client address, no network section applies.
     pub(crate) fn view(&self, client: Option<IpAddr>, names: &[&str]) -> (String, View<'_>) {

@@ -9,6 +9,8 @@ use super::{Algorithm, Key};
 
 /// Upper bound on the size of the `SubjectPublicKeyInfo` wrapper around a bare RSA public key.
 const SPKI_WRAPPER_BYTES: usize = 32;
+/// The quotes and the escape character of a zone file, and the quotes of a word processor.
+const ZONE_SYNTAX: [char; 4] = ['"', '\\', '\u{201c}', '\u{201d}'];
 
 /// The decoder for the base64 of keys and signatures, in which padding is optional (RFC 6376 2.10).
 pub(super) const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -48,18 +50,48 @@ pub fn record_problems(key: &Key, published: &[String], signs_reports: bool) -> 
 /// Like [`record_problems`], for a key of which only the [`record`] is known.
 #[must_use]
 pub fn published_problems(ours: &str, published: &[String], signs_reports: bool) -> Vec<String> {
+    match published {
+        [] => vec!["there is no such record".to_owned()],
+        [record] if has_zone_syntax(record) => {
+            let cause = "the published value contains the quotes or backslashes of a zone file, so \
+                         receivers cannot read it: in a web form, enter it without them";
+            let others = problems_of(ours, &without_zone_syntax(record), signs_reports);
+            [cause.to_owned()].into_iter().chain(others).collect()
+        }
+        [record] => problems_of(ours, record, signs_reports),
+        pieces if are_pieces(ours, pieces) => vec![format!(
+            "the key is split over {} TXT records, which receivers do not join: publish its \
+             strings as one record",
+            pieces.len()
+        )],
+        more => {
+            vec![format!("there are {} records, and receivers may use any of them", more.len())]
+        }
+    }
+}
+
+/// Whether a record has quotes or backslashes outside its note, as after pasting it into a form.
+fn has_zone_syntax(record: &str) -> bool {
+    let mut tags = record.split(';').filter(|tag| !tag.trim_start().starts_with("n="));
+    tags.any(|tag| tag.contains(ZONE_SYNTAX))
+}
+
+fn without_zone_syntax(record: &str) -> String {
+    record.replace(ZONE_SYNTAX, "").replace(['(', ')'], "")
+}
+
+/// Whether no record has our whole key, and one is a bare piece of it.
+fn are_pieces(ours: &str, records: &[String]) -> bool {
+    let key = ours.split_once("p=").map_or(ours, |(_, key)| key);
+    let bare = |record: &String| without_zone_syntax(record).replace([' ', ';'], "");
+    let mut texts = records.iter().map(bare);
+    texts.clone().all(|text| !text.contains(key))
+        && texts.any(|text| !text.is_empty() && key.contains(&text))
+}
+
+fn problems_of(ours: &str, record: &str, signs_reports: bool) -> Vec<String> {
     let ours = tags(ours);
     let own = |name| ours.iter().find(|(n, _)| *n == name).map_or("", |(_, value)| value.as_str());
-    let record = match published {
-        [] => return vec!["there is no such record".to_owned()],
-        [record] => record,
-        more => {
-            return vec![format!(
-                "there are {} records, and receivers may use any of them",
-                more.len()
-            )];
-        }
-    };
     let tags = tags(record);
     let tag = |name: &'static str| {
         let found = tags.iter().find(|(n, _)| *n == name);
@@ -95,4 +127,31 @@ pub fn published_problems(ours: &str, published: &[String], signs_reports: bool)
     let is_test = tag("t").is_some_and(|flags| flags.split(':').any(|flag| flag == "y"));
     check(!is_test, "t=y marks the key as in testing, so receivers ignore valid signatures");
     faults
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_that_was_pasted_wrongly_is_not_taken_for_another_key() {
+        let (start, end) =
+            ("v=DKIM1; k=ed25519; p=11qYAYKxCrfVS/7TyWQH", "Og7hcvPapiMlrwIaaPcHURo=");
+        let ours = format!("{start}{end}");
+        for (published, expected) in [
+            (vec![format!("{start} {end}; n=\"ours\"")], &[][..]),
+            (vec![format!("\"{ours}\"")], &["quotes"]),
+            (vec![format!("\"{ours};\"")], &["quotes"]),
+            (vec![format!("{start}\" \"{end}")], &["quotes"]),
+            (vec![format!("( \"{start}\" \"{end}\" )")], &["quotes"]),
+            (vec![ours.replace(';', "\\;")], &["quotes"]),
+            (vec![format!("\"{}\"", ours.replace("11q", "22q"))], &["quotes", "does not match"]),
+            (vec![end.to_owned(), start.to_owned()], &["split over 2"]),
+            (vec![ours.clone(), "v=DKIM1; p=".to_owned()], &["any of them"]),
+        ] {
+            let found = published_problems(&ours, &published, false);
+            assert_eq!(found.len(), expected.len(), "{published:?}: {found:?}");
+            assert!(found.iter().zip(expected).all(|(all, part)| all.contains(part)), "{found:?}");
+        }
+    }
 }

@@ -16,6 +16,7 @@ use futures_util::{StreamExt as _, stream};
 
 use super::findings::Check;
 use super::outbound::Source;
+use super::spf::{of_host_names, of_other_senders};
 use super::{Call, DOMAINS_MAX};
 use crate::diagnose::check_sources::CONCURRENT_LOOKUPS;
 use crate::diagnose::preflight::findings::{RETRY_DNS, SpfTerm, publish_txt};
@@ -82,7 +83,13 @@ pub(super) async fn check_spf(
     sources: &[Source],
 ) -> Vec<DoctorFinding> {
     let checks: Vec<_> = domains.iter().map(|domain| spf_of(call, domain, sources)).collect();
-    stream::iter(checks).buffered(CONCURRENT_LOOKUPS).concat().await
+    let names: BTreeSet<_> =
+        domains.iter().filter(|it| it.is_envelope).map(|it| it.name.as_str()).collect();
+    let (of_domains, of_hosts) = tokio::join!(
+        stream::iter(checks).buffered(CONCURRENT_LOOKUPS).concat(),
+        Box::pin(of_host_names(&*call.dns, sources, &names))
+    );
+    [of_domains, of_hosts].concat()
 }
 
 async fn spf_of(call: &Call<'_>, domain: &Domain, all: &[Source]) -> Vec<DoctorFinding> {
@@ -122,6 +129,10 @@ async fn spf_of(call: &Call<'_>, domain: &Domain, all: &[Source]) -> Vec<DoctorF
                 format!("`mtactl check spf ADDRESS HELO postmaster@{name}` checks one of them"),
             ),
         });
+    }
+    if let Some(too_open) = Box::pin(of_other_senders(&*call.dns, name)).await {
+        allowed.retain(|_| too_open.status() != DoctorStatus::Error);
+        findings.push(too_open);
     }
     let failures = findings.iter_mut().filter(|one| one.status() == DoctorStatus::Error);
     for failure in failures.filter(|_| !domain.is_envelope) {

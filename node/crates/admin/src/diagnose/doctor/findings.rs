@@ -25,10 +25,12 @@ pub(super) enum Check {
     Clock,
     Redundancy,
     ReplyPatterns,
+    Headers,
+    Monitoring,
 }
 
 /// The names of the checks, in the order of [`Check`] and of the reply.
-const NAMES: [&str; 15] = [
+const NAMES: [&str; 17] = [
     "node",
     "host-name",
     "reverse-dns",
@@ -44,6 +46,8 @@ const NAMES: [&str; 15] = [
     "clock",
     "redundancy",
     "reply-patterns",
+    "headers",
+    "monitoring",
 ];
 
 impl Check {

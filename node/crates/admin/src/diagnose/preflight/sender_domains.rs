@@ -77,11 +77,9 @@ async fn receives_mail(dns: &dyn Resolve, domain: &str) -> Finding {
 
 /// Evaluates the domain's SPF record for an address that it does not name. `None` unless that
 /// passes or a lookup fails.
-async fn allows_all(dns: &dyn Resolve, domain: &str) -> Option<Finding> {
-    let (helo, local) = (domain.to_owned(), String::new());
-    let input = SpfInput { client: UNAUTHORISED, helo, local, domain: domain.to_owned() };
+pub(crate) async fn allows_all(dns: &dyn Resolve, domain: &str) -> Option<Finding> {
     let mut policies = Policies { dns, open: None };
-    let result = evaluate(input, u32::MAX, &mut policies).await;
+    let result = evaluate(unauthorised(domain), u32::MAX, &mut policies).await;
     if result.verdict == Verdict::TempError {
         let detail = format!("an SPF lookup for {domain} failed: {}", result.reason);
         return Some(Check::OpenSpf.unknown(detail, RETRY_DNS));
@@ -93,6 +91,17 @@ async fn allows_all(dns: &dyn Resolve, domain: &str) -> Option<Finding> {
     };
     let detail = format!("the SPF record of {domain} allows every address (+all)");
     (result.verdict == Verdict::Pass).then(|| Check::OpenSpf.fail(detail, fix))
+}
+
+/// Whether the domain's SPF record says nothing about an address that it does not name.
+pub(crate) async fn is_neutral(dns: &dyn Resolve, domain: &str) -> bool {
+    let mut policies = Policies { dns, open: None };
+    evaluate(unauthorised(domain), u32::MAX, &mut policies).await.verdict == Verdict::Neutral
+}
+
+fn unauthorised(domain: &str) -> SpfInput {
+    let (helo, local) = (domain.to_owned(), String::new());
+    SpfInput { client: UNAUTHORISED, helo, local, domain: domain.to_owned() }
 }
 
 /// A resolver that finds only policies, so that no `a`, `mx`, `ptr` or `exists` term matches.
@@ -120,7 +129,7 @@ impl SpfResolver for Policies<'_> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use convoy_dns::Mx;
     use futures_util::future::BoxFuture;
 
@@ -129,7 +138,7 @@ mod tests {
     type Lookup<'a, T> = BoxFuture<'a, Result<Vec<T>, DnsError>>;
 
     /// Records of the form `NAME TYPE VALUE`. The value `!` makes the lookup fail.
-    struct Zone(&'static [&'static str]);
+    pub(crate) struct Zone(pub(crate) &'static [&'static str]);
 
     impl Zone {
         fn find<T>(&self, name: &str, kind: &str, read: fn(&str) -> T) -> Lookup<'_, T>
