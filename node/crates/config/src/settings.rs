@@ -72,6 +72,8 @@ pub struct Config {
     pub floating: Arc<floating::Floating>,
     /// How addresses are added to the replicated suppression lists.
     pub learning: Learning,
+    /// The scheduled blocklist checks of the source addresses.
+    pub source_blocklists: crate::model::blocklists::SourceBlocklists,
     /// What an email service provider adds to, and reads from, its customers' mail.
     pub esp: Esp,
     /// `<smtp-user>` by name.

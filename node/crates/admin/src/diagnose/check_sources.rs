@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
 use convoy_config::Config;
+use convoy_config::model::blocklists::MAX_BLOCKLISTS;
 use convoy_dns::{DnsError, Family, Resolve};
 use convoy_schema::admin as proto;
 use futures_util::{StreamExt as _, stream};
 use tonic::Status;
 
+use crate::ports::listings::Listing;
 use crate::rpc::reply::refused;
 use crate::service::Ports;
 
@@ -17,8 +19,6 @@ use crate::service::Ports;
 pub(super) const CONCURRENT_LOOKUPS: usize = 16;
 /// Maximum number of PTR names checked per address. More than one is rare.
 const NAMES_MAX: usize = 10;
-/// Maximum number of blocklists queried for each address.
-const LISTS_MAX: usize = 20;
 /// The test entry that every working blocklist contains (RFC 5782 5).
 const ALWAYS_LISTED: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
 
@@ -38,14 +38,15 @@ pub(crate) async fn check(
     request: proto::CheckSourcesRequest,
 ) -> Result<proto::CheckSourcesReply, Status> {
     let proto::CheckSourcesRequest { vmta, blocklists } = request;
-    if blocklists.len() > LISTS_MAX || blocklists.iter().any(String::is_empty) {
+    if blocklists.len() > MAX_BLOCKLISTS || blocklists.iter().any(String::is_empty) {
         return Err(refused(format_args!(
-            "give at most {LISTS_MAX} blocklists, none with an empty name"
+            "give at most {MAX_BLOCKLISTS} blocklists, none with an empty name"
         )));
     }
     let config = ports.runtime.config();
     if !vmta.is_empty() && !config.vmtas.contains_key(&vmta) {
-        return Err(refused(format_args!("there is no virtual MTA `{vmta}`")));
+        let hint = config.vmta_hint(&vmta);
+        return Err(refused(format_args!("there is no virtual MTA `{vmta}`{hint}")));
     }
     let dns = ports.runtime.fresh_resolver()?;
     let checks = sources(&config, &vmta).into_iter().map(|(source, vmtas)| {
@@ -58,7 +59,7 @@ pub(crate) async fn check(
 }
 
 /// Maps each source to the virtual MTAs that use it. An empty `wanted` selects all virtual MTAs.
-fn sources(config: &Config, wanted: &str) -> BTreeMap<Source, Vec<String>> {
+pub(super) fn sources(config: &Config, wanted: &str) -> BTreeMap<Source, Vec<String>> {
     let mut found: BTreeMap<Source, Vec<String>> = BTreeMap::new();
     for (name, vmta) in &config.vmtas {
         if !wanted.is_empty() && name != wanted {
@@ -89,7 +90,11 @@ async fn look_up(
         faults.extend(fault.map(|fault| format!("it greets as {}", fault.text)));
     }
     for list in blocklists {
-        faults.extend(listed(dns, list, address).await);
+        match listing(dns, list, address).await {
+            Listing::Clear => {}
+            Listing::Listed(codes) => faults.push(format!("listed by {list} ({codes})")),
+            Listing::Unknown(why) => faults.push(format!("{list} {why}")),
+        }
     }
     proto::CheckedSource { address: address.to_string(), greeting, vmtas, names, faults }
 }
@@ -135,30 +140,35 @@ pub(super) async fn forward_mismatch(
     Some(Fault { text: format!("{name}, which {problem}"), is_temporary })
 }
 
-/// Queries a blocklist for an address (RFC 5782). Returns `None` if the list works and the address
-/// is not on it.
-async fn listed(dns: &dyn Resolve, list: &str, address: IpAddr) -> Option<String> {
+/// Queries a blocklist for an address (RFC 5782).
+pub(super) async fn listing(dns: &dyn Resolve, list: &str, address: IpAddr) -> Listing {
     let ask = |address| dns.addresses_in(format!("{}.{list}", reversed(address)), Family::V4);
-    let found = match ask(address).await {
-        Ok(found) => found,
-        Err(DnsError::Temporary(why)) => return Some(format!("{list} does not answer: {why}")),
+    match ask(address).await {
+        Ok(found) => read_codes(&found),
+        Err(DnsError::Temporary(why)) => Listing::Unknown(format!("does not answer: {why}")),
         // The address is not listed. A mistyped blocklist zone would give the same answer, so check
         // that the zone has the standard test entry.
-        Err(DnsError::NoSuchDomain | DnsError::NoRecords) => {
-            let test = ask(ALWAYS_LISTED).await;
-            let is_none = matches!(test, Err(DnsError::NoSuchDomain | DnsError::NoRecords));
-            return is_none
-                .then(|| format!("{list} is not a blocklist: it does not list 127.0.0.2"));
-        }
-    };
-    let codes = joined(&found);
+        Err(DnsError::NoSuchDomain | DnsError::NoRecords) => match ask(ALWAYS_LISTED).await {
+            Err(DnsError::NoSuchDomain | DnsError::NoRecords) => {
+                Listing::Unknown("is not a blocklist: it does not list 127.0.0.2".to_owned())
+            }
+            Err(DnsError::Temporary(why)) => Listing::Unknown(format!("does not answer: {why}")),
+            Ok(_) => Listing::Clear,
+        },
+    }
+}
+
+fn read_codes(found: &[IpAddr]) -> Listing {
+    let codes = joined(found);
     // Large lists return these codes to refuse queries from public resolvers.
-    let refuses = codes.contains("127.255.255.");
-    Some(match found.iter().all(IpAddr::is_loopback) {
-        true if refuses => format!("{list} does not answer this node's name server ({codes})"),
-        true => format!("listed by {list} ({codes})"),
-        false => format!("{list} is not a blocklist: it answers {codes}"),
-    })
+    let refuses = codes.contains("127.255.255.") || codes == "127.0.0.1";
+    match found.iter().all(IpAddr::is_loopback) {
+        true if refuses => {
+            Listing::Unknown(format!("does not answer this node's name server ({codes})"))
+        }
+        true => Listing::Listed(codes),
+        false => Listing::Unknown(format!("is not a blocklist: it answers {codes}")),
+    }
 }
 
 fn joined(addresses: &[IpAddr]) -> String {
@@ -260,6 +270,33 @@ mod tests {
             let source = (address.parse().unwrap(), greeting.to_owned());
             let checked = look_up(&Zone, &lists, source, Vec::new()).await;
             assert_eq!(checked.faults, expected, "{address}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_scheduled_check_counts_only_listings_and_keeps_one_while_its_list_fails() {
+        use crate::diagnose::blocklists::check;
+        use crate::ports::listings::{ListingState, Listings};
+
+        // The system chooses the address of one virtual MTA, so that of the host name stands in.
+        let text = "host-name one.example\n\
+                    source-blocklists list.example,large.example,shop.example,slow.example\n\
+                    <virtual-mta b>\n smtp-source-host 192.0.2.2\n</virtual-mta>\n";
+        let (first, second) = (IpAddr::from([192, 0, 2, 1]), IpAddr::from([192, 0, 2, 2]));
+        let listed = ListingState { is_listed: true, has_failed: false };
+        let earlier = Listings::from([
+            ("slow.example".to_owned(), [(first, listed)].into()),
+            ("list.example".to_owned(), [(second, listed)].into()),
+        ]);
+        let found = check(&Zone, &Config::from_text(text).unwrap(), &earlier).await;
+        for (list, address, is_listed, has_failed) in [
+            ("list.example", first, true, false),
+            ("list.example", second, false, false),
+            ("large.example", first, false, true),
+            ("shop.example", first, false, true),
+            ("slow.example", first, true, true),
+        ] {
+            assert_eq!(found[list][&address], ListingState { is_listed, has_failed }, "{list}");
         }
     }
 

@@ -5,12 +5,17 @@ use std::time::Duration;
 use convoy_base::clock::Instant;
 use parking_lot::Mutex;
 
+use super::recurrence::Recurrence;
 use super::window::{Meter, Tally, Windows};
 
-/// Sliding windows of inbound and outbound traffic.
+/// Sliding windows of inbound and outbound traffic, and what else the admin service remembers.
 #[derive(Debug, Default)]
 pub struct Monitor {
     meters: Mutex<Meters>,
+    /// The faults of replication that the overview has seen.
+    pub(crate) replication: Mutex<Recurrence>,
+    /// The results of the latest blocklist check.
+    pub(crate) listings: Mutex<super::listings::Listings>,
 }
 
 #[derive(Debug, Default)]

@@ -4,6 +4,7 @@ mod acct_file;
 mod acme;
 mod address_file;
 mod api;
+mod blocklists;
 mod circuit_breakers;
 mod cluster_timing;
 mod cold_vmta;
@@ -116,6 +117,7 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
         acme: acme::acme(&global, diagnostics),
         cluster_timing: cluster_timing::cluster_timing(&global, diagnostics),
         floating: Arc::new(floating::floating(&global, &server, diagnostics)),
+        source_blocklists: blocklists::source_blocklists(&global, diagnostics),
         learning: learning::learning(&global, diagnostics),
         esp: esp::esp(root, &global, diagnostics),
         circuit_breakers: circuit_breakers::rules(root, diagnostics),

@@ -10,6 +10,7 @@
 mod acct_file;
 mod acme;
 mod api;
+mod blocklists;
 mod circuit_breaker;
 mod content_filter;
 mod convoy;
@@ -82,6 +83,7 @@ pub const TABLES: &[&[Directive]] = &[
     floating::TABLE,
     history::TABLE,
     learning::TABLE,
+    blocklists::TABLE,
     sealing::TABLE,
     webhooks::TABLE,
     virtual_mta::MEMBERS,
