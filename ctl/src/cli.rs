@@ -42,6 +42,7 @@ use crate::commands::tls::sts::Sts;
 use crate::commands::tls::tlsrpt::Tlsrpt;
 use crate::commands::webhook;
 use crate::output::OutputFormat;
+use crate::unmatched::{Name, names_in};
 
 const ABOUT: &str = "Administers a Convoy node";
 
@@ -116,6 +117,10 @@ pub(crate) struct Cli {
 
     #[command(subcommand)]
     pub(crate) command: Command,
+
+    /// The arguments of the command that name something.
+    #[arg(skip)]
+    pub(crate) names: Vec<Name>,
 }
 
 impl Cli {
@@ -130,6 +135,7 @@ impl Cli {
     ) -> Result<Self, clap::Error> {
         let matches = Self::command().try_get_matches_from(words)?;
         let mut cli = Self::from_arg_matches(&matches)?;
+        cli.names = names_in(&matches);
         let typed = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
         let csv = matches!(&cli.command, Command::Acct(Acct::Find(find)) if find.csv);
         let forms = [("--json", cli.json), ("--xml", cli.xml), ("--dom", cli.dom), ("--csv", csv)];

@@ -14,6 +14,7 @@ mod missing;
 mod moment;
 mod output;
 mod table;
+mod unmatched;
 
 use std::process::ExitCode;
 
@@ -36,7 +37,7 @@ fn main() -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return report(&mut output, &Error::Local(error.to_string())),
     };
-    match runtime.block_on(commands::run(cli, &mut output)) {
+    match runtime.block_on(unmatched::run(cli, &mut output)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => report(&mut output, &error),
     }

@@ -63,6 +63,7 @@ pub(super) async fn queues(
         queued_replies: false,
     };
     let (rows, end) = fetch_queues(&mut client, request).await?;
+    output.check_names_if(rows.is_empty());
     let events = options.errors || options.mode_events;
     let mut answer = render(&rows, &end);
     note_shared_queue(&mut answer, &pattern, rows.iter().map(|row| row.name.as_str()));
@@ -81,7 +82,7 @@ fn note_shared_queue<'a>(
 }
 
 /// Fetches the queues that match the request, and the trailer with their total number.
-pub(super) async fn fetch_queues(
+pub(crate) async fn fetch_queues(
     client: &mut Client,
     request: QueuesRequest,
 ) -> Result<(Vec<QueueRow>, ListEnd), Error> {

@@ -49,6 +49,7 @@ pub(crate) async fn show(
     let mut client = DeferralsClient::new(connection).max_decoding_message_size(MAX_REPLY_BYTES);
     let provider = options.provider.clone().unwrap_or_default();
     let reply = client.show(ShowDeferralsRequest { provider, max_items: options.maxitems }).await?;
+    output.check_names_if(reply.get_ref().providers.as_ref().is_none_or(|it| it.rows.is_empty()));
     Ok(output.answer(&render(reply.into_inner()))?)
 }
 

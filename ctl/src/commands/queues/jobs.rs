@@ -50,6 +50,7 @@ pub(crate) async fn show(
     let (sort, max_items) = (sort(sorted.sort, None).into(), sorted.maxitems.unwrap_or(0));
     let mut client = JobsClient::new(connection.clone()).max_decoding_message_size(MAX_REPLY_BYTES);
     let reply = client.list(ListJobsRequest { tenant, sort, max_items }).await?.into_inner();
+    output.check_names_if(reply.jobs.is_empty());
     let end = reply.end.unwrap_or_default();
     let pmta = || tables::jobs(&without_tenants(&reply.jobs), &end);
     Ok(output.table(&render(&reply.jobs, &end), &end.missing, pmta)?)

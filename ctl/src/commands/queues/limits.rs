@@ -14,6 +14,7 @@ pub(crate) async fn limits(mut client: Client, output: &Output, options: Limits)
     let pattern = options.pattern.unwrap_or_default();
     let request = LimitsRequest { pattern, max_items: options.maxitems };
     let reply = client.limits(request).await?.into_inner();
+    output.check_names_if(reply.rows.is_empty());
     Ok(output.answer(&render(&reply))?)
 }
 

@@ -24,6 +24,7 @@ pub(crate) async fn rates(mut client: Client, output: &Output, options: Rates) -
     let pattern = options.pattern.map(of_all_vmtas).unwrap_or_default();
     let request = RatesRequest { pattern, by: by.into(), max_items: options.maxitems };
     let reply = client.rates(request).await?.into_inner();
+    output.check_names_if(reply.rates.is_empty());
     Ok(output.answer(&render(options.by, &reply))?)
 }
 

@@ -11,6 +11,7 @@ use convoy_schema::admin::{
 use convoy_schema::format::{deletion, is_of_other_domain, other_domains};
 use convoy_schema::powermta::tables;
 use convoy_schema::tree;
+use convoy_schema::users::join_owner;
 use serde_json::json;
 
 use crate::cli::{Delete, Filter, List, Reroute};
@@ -33,7 +34,7 @@ fn conditions(filter: Filter, unknown: bool) -> Conditions {
         queue: filter.queue.unwrap_or_default(),
         orig: filter.orig.unwrap_or_default(),
         rcpt: filter.rcpt.unwrap_or_default(),
-        tenant: filter.tenant.unwrap_or_default(),
+        tenant: join_owner(&filter.tenant.unwrap_or_default(), &filter.user.unwrap_or_default()),
         job_id: filter.jobid.unwrap_or_default(),
         env_id: filter.envid.unwrap_or_default(),
         older_than_ms: u64::try_from(age_ms).unwrap_or(u64::MAX),
@@ -101,6 +102,7 @@ async fn show_or_change(
             Ok(item) => item.and_then(|item| item.item),
             Err(status) => return Err(output.fail_list(rows.items, status.into())),
         };
+        output.check_names_if(matches!(&item, Some(Item::Done(done)) if done.recipients == 0));
         match item {
             Some(Item::Row(_)) if action != ListAction::Show => {
                 return Err(Error::Local(
@@ -270,10 +272,16 @@ fn before_last<T>([a, b, c, d, e, f, g, h, i, last]: [T; 10], added: T) -> [T; 1
 }
 
 /// Formats the time of a recipient's next attempt. A recipient that is already due has no time of
-/// its own: it is sent when its queue is next tried.
+/// its own: it is sent when its queue is next tried. Nor has one that waits for an operator.
 fn next(row: &ListRow, now_ms: u64) -> String {
-    let is_due = (1..=now_ms).contains(&row.due_ms) && !row.held;
-    if is_due { "with its queue".to_owned() } else { time(row.due_ms) }
+    match row.due_ms {
+        _ if row.held => "when released".to_owned(),
+        _ if row.next.starts_with("until its") && row.next.contains(" is resumed") => {
+            "when resumed".to_owned()
+        }
+        due_ms if (1..=now_ms).contains(&due_ms) => "with its queue".to_owned(),
+        due_ms => time(due_ms),
+    }
 }
 
 /// Renders the table of attempts with an unknown result, and what each recipient is waiting for.
@@ -295,7 +303,7 @@ fn unknown_text(rows: &[ListRow]) -> String {
             format!("n{}", unknown.node),
             unknown.term.to_string(),
             time(unknown.at_ms),
-            time(row.due_ms),
+            if row.held { String::new() } else { time(row.due_ms) },
             row.next.clone(),
         ]);
     }
@@ -324,6 +332,7 @@ pub(crate) async fn delete(mut client: Client, output: &Output, options: Delete)
             );
         }
         if progress.finished {
+            output.check_names_if(progress.deleted == 0);
             let answer = deleted(&progress, options.dsn);
             return missing::print_result(output, answer, &progress.missing);
         }
@@ -355,6 +364,7 @@ async fn would_delete(mut client: Client, output: &Output, filter: Conditions) -
                 *queues.entry(row.queue).or_default() += 1;
             }
             Some(Item::Done(done)) => {
+                output.check_names_if(queues.is_empty());
                 let mut answer = render_dry_run(queues, &done);
                 if others > 0 {
                     answer.text += &format!("{}\n", other_domains(others));
@@ -413,8 +423,8 @@ mod tests {
     #[test]
     fn recipients_are_shown_as_a_table() {
         let expected = "\
-message  rcpt         orig           queue                kbytes  tries  st  next  job-id  last error
-01K4     a@yahoo.com  s@example.com  yahoo.com/{default}     1.0      2  P         spring  421 busy
+message  rcpt         orig           queue                kbytes  tries  st  next           job-id  last error
+01K4     a@yahoo.com  s@example.com  yahoo.com/{default}     1.0      2  P   when released  spring  421 busy
 ";
         assert_eq!(text(&[row()]), expected);
         let due = ListRow { due_ms: 5000, held: false, ..row() };
@@ -422,6 +432,8 @@ message  rcpt         orig           queue                kbytes  tries  st  nex
             [5000, 4999].map(|now_ms| next(&due, now_ms) == "with its queue"),
             [true, false]
         );
+        let paused = ListRow { next: "until its job is resumed: mtactl".into(), ..due };
+        assert_eq!(next(&paused, 0), "when resumed");
         let done = |more| ListDone { recipients: 1, more, ..ListDone::default() };
         assert_eq!(footer(&done(false)), "1 recipient(s) shown.\n");
         assert_eq!(footer(&done(true)), "1 recipient(s) shown; there are more, see --maxitems.\n");

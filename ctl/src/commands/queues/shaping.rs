@@ -189,6 +189,7 @@ pub(crate) async fn show(
 ) -> CommandStatus {
     let filter = options.domains.into_filter(options.provider.unwrap_or_default());
     let reply = list(connection, filter, options.maxitems).await?;
+    output.check_names_if(reply.controllers.is_empty());
     Ok(output.answer(&render::tables(&reply, options.history))?)
 }
 
@@ -233,6 +234,7 @@ pub(crate) async fn reset(
 }
 
 fn print_change(output: &Output, changed: u64, done: &str) -> CommandStatus {
+    output.check_names_if(changed == 0);
     let text = match changed {
         0 => "Nothing was changed. `mtactl show shaping` lists the controllers.\n".to_owned(),
         _ => format!("{done} {changed} controller(s).\n"),

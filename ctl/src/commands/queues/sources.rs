@@ -31,6 +31,7 @@ pub(crate) async fn disable(mut client: Client, output: &Output, what: Disable) 
         reenable_after_ms: ms,
     };
     let reply = client.disable_source(request).await?.into_inner();
+    output.check_names_if(true);
     print_result(output, &reply, &confirmation("Source disabled.", &pattern), &enable_command(ip))?;
     suggest_other_queues(&mut client, &pattern, &disable_command(ip, reenable_after)).await;
     Ok(())

@@ -41,6 +41,7 @@ pub(crate) async fn domains(
         match items.message().await?.and_then(|item| item.item) {
             Some(Item::Row(row)) => rows.push(row),
             Some(Item::End(end)) => {
+                output.check_names_if(rows.is_empty());
                 let pmta = || tables::domains(&rows, &end);
                 let mut answer = render_domains(&rows, &end);
                 super::note_shared_queue(&mut answer, &pattern, rows.iter().map(|row| &*row.name));

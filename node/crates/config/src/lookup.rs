@@ -1,12 +1,13 @@
 //! Lookup methods of `Config`, through which the rest of the node gets its effective settings.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use convoy_base::id::QueueName;
 use convoy_message::RecordType;
 use convoy_message::outcome::Stage;
 
+use crate::diagnostic::did_you_mean;
 use crate::model::address_list::local_key;
 use crate::model::api::API_SOURCE;
 use crate::model::domain_keys::KeyMatch;
@@ -30,6 +31,15 @@ const LOCALHOST: &str = "localhost";
 pub(crate) const PICKUP_SOURCE: &str = "{pickup}";
 
 impl Config {
+    /// The end of an error about an unknown virtual MTA or pool, which suggests the nearest name.
+    /// Empty if none is similar. It must not be shown to a tenant.
+    #[must_use]
+    pub fn vmta_hint(&self, unknown: &str) -> String {
+        let names = self.vmtas.keys().chain(self.pools.keys()).map(String::as_str);
+        let others = names.filter(|name| *name != unknown);
+        did_you_mean(unknown, others).map(|hint| format!("; {hint}")).unwrap_or_default()
+    }
+
     /// The `<smtp-pattern-list>` of a queue with these settings.
     #[must_use]
     pub fn patterns_of(&self, settings: &DomainSettings) -> Option<&Arc<ReplyPatterns>> {
@@ -163,6 +173,21 @@ impl Config {
     #[must_use]
     pub fn api_source(&self, client: IpAddr) -> Arc<SourceSettings> {
         self.source(client, Some(API_SOURCE), None)
+    }
+
+    /// The settings of each `<source>` section whose SMTP clients may relay. A named section is
+    /// merged only with that of all addresses.
+    #[must_use]
+    pub fn relaying_sources(&self) -> Vec<SourceSettings> {
+        let table = &self.rules.sources;
+        let mut names: Vec<&str> = table.named.keys().map(String::as_str).collect();
+        names.retain(|name| ![API_SOURCE, PICKUP_SOURCE].contains(name));
+        names.sort_unstable();
+        let anywhere = Some(Ipv4Addr::UNSPECIFIED.into());
+        let named = names.into_iter().map(|name| table.view(anywhere, &[name]));
+        let networks = table.networks().map(|network| table.view(Some(network.addr()), &[]));
+        let all = named.chain(networks).map(|(name, view)| source_settings(name, &view));
+        all.filter(|settings| settings.always_allow_relaying).collect()
     }
 
     /// The TLS settings of every SMTP and HTTP submission listener.

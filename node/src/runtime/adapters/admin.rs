@@ -259,6 +259,10 @@ impl RuntimePort for RuntimeAdapter {
         self.spool.clone()
     }
 
+    fn config_file(&self) -> Option<PathBuf> {
+        std::path::absolute(&self.reloader.path).ok()
+    }
+
     fn fresh_resolver(&self) -> Result<Arc<dyn Resolve>, Refusal> {
         let server = &self.config.load().server;
         let resolver = SystemResolver::new(&server.name_servers, server.edns_udp_bytes);
@@ -278,7 +282,8 @@ impl RuntimePort for RuntimeAdapter {
         let config = self.config.load();
         let known = config.vmtas.contains_key(vmta) || config.pools.contains_key(vmta);
         if !known {
-            return Err(Refusal::Refused(format!("there is no virtual MTA {vmta}")));
+            let hint = config.vmta_hint(vmta);
+            return Err(Refusal::Refused(format!("there is no virtual MTA {vmta}{hint}")));
         }
         let shown = |settings: Vec<(String, String, Option<config::Position>)>| {
             let setting = |(name, value, position): (String, String, Option<config::Position>)| {

@@ -32,7 +32,10 @@ pub(crate) fn target_vmtas(
     if config.vmtas.contains_key(name) {
         return Ok(Some(vec![name.clone()]));
     }
-    let unknown = || Status::invalid_argument(format!("there is no virtual MTA or pool `{name}`"));
+    let unknown = || {
+        let hint = config.vmta_hint(name);
+        Status::invalid_argument(format!("there is no virtual MTA or pool `{name}`{hint}"))
+    };
     config.pools.get(name).map(|pool| Some(pool.members.clone())).ok_or_else(unknown)
 }
 

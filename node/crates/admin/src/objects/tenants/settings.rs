@@ -78,8 +78,9 @@ pub(super) fn check_vmtas(
     let exists = |name: &String| config.vmtas.contains_key(name) || config.pools.contains_key(name);
     match names.iter().find(|name| !exists(name) && !kept.contains(name)) {
         Some(name) => Err(Status::failed_precondition(format!(
-            "the configuration has no virtual MTA or pool {:?}",
-            shortened(name)
+            "the configuration has no virtual MTA or pool {:?}{}",
+            shortened(name),
+            config.vmta_hint(shortened(name))
         ))),
         None => Ok(()),
     }

@@ -1,0 +1,67 @@
+//! Tests that `mtactl` says when a name matches nothing, and suggests the nearest one.
+
+use anyhow::{Result, ensure};
+use convoy_tests::node::{Node, program};
+use tempfile::TempDir;
+use tokio::process::Command;
+
+const CONFIG: &str = "smtp-listener 127.0.0.1:0\n\
+    <source 127.0.0.1>\n always-allow-relaying yes\n process-x-job yes\n\
+    default-virtual-mta news\n</source>\n\
+    <virtual-mta news>\n</virtual-mta>\n<virtual-mta billing>\n</virtual-mta>\n\
+    <smtp-user app>\n password secret\n</smtp-user>\n\
+    <domain *>\n type discard\n</domain>\n";
+
+/// The exit code of a command, and what it has written to standard error.
+async fn run(node: &Node, line: &str) -> Result<(Option<i32>, String)> {
+    let mut command = Command::new(program("mtactl"));
+    command.arg("--socket").arg(node.directory.join("mtad.sock")).args(line.split(' '));
+    let output = command.output().await?;
+    Ok((output.status.code(), String::from_utf8(output.stderr)?))
+}
+
+#[tokio::test]
+async fn a_name_that_matches_nothing_is_reported_and_keeps_the_exit_code() -> Result<()> {
+    let directory = TempDir::new()?;
+    let node = Node::start(directory.path(), CONFIG).await?;
+    for line in ["pause queue shop.example/*", "tenant create acme", "apikey create portal"] {
+        node.mtactl(&line.split(' ').collect::<Vec<_>>()).await?;
+    }
+    node.submit("bob@shop.example", "x-job: spring\n").await?;
+    let queues = "did you mean 'shop.example/*'?";
+    for (line, code, end) in [
+        ("show queues shpo.example/*", 0, queues),
+        ("show queues shop.example", 0, queues),
+        ("pause queue shap.example/*", 0, queues),
+        ("resume queue shopp.example/*", 0, queues),
+        ("schedule */nwes", 0, "did you mean '*/news'?"),
+        ("show domains --vmta new", 0, "did you mean news?"),
+        ("why shpo.example", 0, "did you mean shop.example?"),
+        ("why bob@shpo.example", 0, "did you mean bob@shop.example?"),
+        ("why sprnig", 0, "did you mean spring?"),
+        ("list --jobid sprng", 0, "no job with queued mail matches sprng; did you mean spring?"),
+        ("delete --jobid winter", 0, "no job with queued mail matches winter"),
+        ("delete --user ap --dry-run", 0, "no user matches ap; did you mean app?"),
+        ("history --tenant acne", 0, "did you mean acme?"),
+        ("tenant suspend acm", 1, "there is no tenant \"acm\"; did you mean acme?"),
+        ("tenant suspend globex", 1, "there is no tenant \"globex\""),
+        ("user revoke apq", 1, "did you mean app?"),
+        ("apikey show protal", 1, "did you mean portal?"),
+        ("reroute --jobid spring --to biling", 1, "did you mean `billing`?"),
+    ] {
+        let (exit, said) = run(&node, line).await?;
+        ensure!(exit == Some(code) && said.trim_end().ends_with(end), "{line}: {exit:?} {said}");
+    }
+    for line in [
+        "show queues shop.example/* --failing",
+        "list --jobid SPRING --user app --tenant acme",
+        "why other.example",
+        "--json list --jobid sprng",
+        "pause job spring",
+        "resume job spring",
+        "delete --jobid spring",
+    ] {
+        assert_eq!(run(&node, line).await?, (Some(0), String::new()), "{line}");
+    }
+    node.stop().await
+}
