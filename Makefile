@@ -23,9 +23,11 @@ demo: setup-build ## send mail through a node under every STARTTLS situation and
 	$(call build,--bin mtad --bin demo)
 	$(BIN)/demo
 
-playground: setup-build ## run three nodes with simulated providers and traffic until Ctrl-C
+playground: setup-build ## run three nodes with simulated providers and traffic; INCIDENT=name stages one
 	$(call build,--bin mtad --bin mtactl --bin playground)
-	@exec $(BIN)/playground
+	@# The disk that fills is a tmpfs, which only root can mount.
+	@exec $(if $(filter disk-fills,$(INCIDENT)),$$([ "$$(id -u)" = 0 ] || echo sudo)) \
+	  $(BIN)/playground $(INCIDENT)
 
 cluster: build ## start three nodes, kill one during a mail flow, and show that nothing is lost
 	$(BIN)/cluster

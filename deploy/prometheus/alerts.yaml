@@ -1,5 +1,6 @@
 # Prometheus alerts for Convoy. `severity: page` needs immediate action; `ticket` can wait for
-# working hours. The annotation `next` is the first command to run, on any node.
+# working hours. The annotation `next` is the first command to run, on any node, and `runbook` is a
+# page in Convoy's source tree.
 #
 # A target is a Convoy node if the name of its job begins with `convoy`, or if it has the label
 # app_kubernetes_io_name="convoy", as in the usual job `kubernetes-pods`. The nodes with the same
@@ -18,6 +19,7 @@ groups:
             The node is down or unreachable. Its groups fail over to other nodes if a majority
             remains.
           next: mtactl cluster status
+          runbook: docs/runbooks/node-down.md
 
       - alert: ConvoyNotWatched
         expr: absent(up{job=~"convoy.*"} or up{app_kubernetes_io_name="convoy"})
@@ -41,6 +43,7 @@ groups:
             fails, the group can neither accept nor deliver mail. Do not stop any node; restore or
             replace the missing one.
           next: mtactl cluster status
+          runbook: docs/runbooks/node-down.md
 
       - alert: ConvoyNoLeader
         expr: max by (job, namespace, group) (convoy_group_has_leader) == 0
@@ -53,6 +56,7 @@ groups:
             the cluster accepts no mail. A majority of the group's replicas must be able to reach
             each other.
           next: mtactl cluster status
+          runbook: docs/runbooks/node-down.md
 
       - alert: ConvoyTakesNoMail
         expr: convoy_unready{reason!~"draining|stopping"} == 1
@@ -79,15 +83,19 @@ groups:
           next: mtactl address list
 
       - alert: ConvoyDiskNearlyFull
-        expr: convoy_store_free_bytes < 0.1 * convoy_store_size_bytes
+        # The second line is for nodes of releases before 0.3.0.
+        expr: >-
+          (convoy_disk_used_ratio and convoy_disk_space_low == 1)
+          or (1 - convoy_store_free_bytes / convoy_store_size_bytes > 0.9 unless convoy_disk_space_low)
         for: 10m
         labels: {severity: page}
         annotations:
-          summary: "Only {{ $value | humanize1024 }}B are free for the store of {{ $labels.instance }}"
+          summary: "The disk of {{ $labels.instance }} is {{ $value | humanizePercentage }} full, and space is short"
           description: >-
-            A node stops accepting mail when only its reserve is free. Check whether the queue has
-            grown, or old accounting and log files are filling the disk.
-          next: mtactl show topqueues
+            A node stops accepting mail when only its reserve is free. The status says what takes
+            the space, and how to free it.
+          next: mtactl cluster status
+          runbook: docs/runbooks/disk-fills.md
 
       # The limits are those of the warning in `mtactl top` and the console.
       - alert: ConvoyDiskFullSoon
@@ -104,7 +112,8 @@ groups:
           description: >-
             At the recent rate, clients will then get 452. Submit less mail, resume or delete the
             largest queues, or free or add disk space.
-          next: mtactl show topqueues
+          next: mtactl cluster status
+          runbook: docs/runbooks/disk-fills.md
 
       - alert: ConvoyDiskFilling
         expr: convoy_store_full_in_seconds <= 6 * 3600
@@ -116,6 +125,7 @@ groups:
             The free space has been shrinking for half an hour. Check whether mail arrives faster
             than it leaves, or another program is filling the disk.
           next: mtactl show topqueues
+          runbook: docs/runbooks/disk-fills.md
 
       - alert: ConvoyClockWrong
         expr: convoy_clock_offset_seconds and ignoring (state) convoy_clock_state{state=~"wrong|jumped"} == 1
@@ -211,6 +221,7 @@ groups:
             Outbound connections may be blocked, DNS may be failing, or all queues may be paused.
             mtactl why DOMAIN shows why a queue is waiting.
           next: mtactl show topqueues
+          runbook: docs/runbooks/missing-mail.md
 
       - alert: ConvoyMailLate
         expr: |
@@ -225,6 +236,7 @@ groups:
             The limits are too low for the incoming volume, or large receivers are deferring mail.
             mtactl why DOMAIN shows the cause.
           next: mtactl show topqueues
+          runbook: docs/runbooks/missing-mail.md
 
       - record: provider:mail_delivered:increase15m
         expr: |
@@ -247,21 +259,55 @@ groups:
             The provider may be throttling this sender. The dashboard shows which virtual MTAs and
             tenants are affected, and the queue's events show the SMTP replies.
           next: mtactl why DOMAIN
+          runbook: docs/runbooks/provider-defers.md
 
-      # A provider that refuses connections defers no recipients, so the alert above misses it.
-      - alert: ConvoyProviderTakesNoMail
+      # The next three alerts use the state of a queue, as `mtactl why`, `top` and the console do.
+      # Adaptive shaping leaves few attempts to defer, so the alert above misses a lasting limit.
+      - alert: ConvoyProviderThrottles
         expr: |
-          sum by (job, namespace, provider) (convoy_provider_queue_recipients) > 1000
-          and max by (job, namespace, provider) (convoy_provider_queue_oldest_seconds) > 1800
-          unless provider:mail_delivered:increase15m > 0
+          sum by (job, namespace, provider) (convoy_provider_queue_recipients) > 100
+          and on (job, namespace, provider) convoy_provider_queue_trouble{reason=~"blocked|throttled"}
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $value }} recipients wait for {{ $labels.provider }}, and none is delivered"
+          summary: "{{ $labels.provider }} throttles or blocks mail, and {{ $value }} recipients wait"
           description: >-
-            The provider is unreachable, refuses connections or defers all mail, or the mail is
-            paused or scheduled for later.
+            The provider accepts nothing, or the rate that it accepts needs more than an hour for
+            the queued mail.
           next: mtactl why DOMAIN
+          runbook: docs/runbooks/provider-defers.md
+
+      - alert: ConvoyMailWillExpire
+        expr: max by (job, namespace, provider, vmta) (convoy_provider_queue_expiring_recipients) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "About {{ $value }} recipients in {{ $labels.provider }}/{{ $labels.vmta }} will expire"
+          description: At the rate that binds, they will bounce before their next attempt.
+          next: mtactl why DOMAIN
+          runbook: docs/runbooks/provider-defers.md
+
+      - alert: ConvoyProviderTakesNoMail
+        # The part after `or` is for clusters of releases before 0.3.0.
+        expr: |
+          sum by (job, namespace, provider) (convoy_provider_queue_recipients) > 1000
+          and on (job, namespace, provider) (
+            convoy_provider_queue_trouble{reason=~"unreachable|no_source|stalled"}
+            or (
+              max by (job, namespace, provider) (convoy_provider_queue_oldest_seconds) > 1800
+              unless provider:mail_delivered:increase15m > 0
+              unless on (job, namespace) convoy_provider_queue_waiting_recipients
+            )
+          )
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $value }} recipients wait for {{ $labels.provider }}, and a queue delivers none"
+          description: >-
+            The provider is unreachable, refuses connections or defers all mail, or all source
+            addresses of the queue are disabled.
+          next: mtactl why DOMAIN
+          runbook: docs/runbooks/missing-mail.md
 
       # An hourly quota blocks for up to an hour, and a block cannot end while no mail is queued.
       - alert: ConvoyProviderBlocks
@@ -276,6 +322,7 @@ groups:
             The provider throttles every attempt of that address or domain, so adaptive shaping
             sends only single probes. The mail waits, and bounces when it expires.
           next: mtactl show shaping
+          runbook: docs/runbooks/provider-defers.md
 
       - alert: ConvoyBackoffLasts
         expr: |
@@ -319,6 +366,39 @@ groups:
             sent. Continuing to send harms your reputation.
           next: mtactl show actions --automatic
 
+      - alert: ConvoySenderUnusual
+        expr: max by (job, namespace, kind, sender) (convoy_sender_unusual) == 1
+        labels: {severity: page}
+        annotations:
+          summary: "The {{ $labels.kind }} {{ $labels.sender }} submits far more mail than usual"
+          description: >-
+            This is a new campaign, or spam with stolen credentials. Spam gets the source addresses
+            blocked, so look at the mail now.
+          next: mtactl show senders
+          runbook: docs/runbooks/account-sends-spam.md
+
+      - alert: ConvoySourceBlocklisted
+        expr: max by (job, namespace, address, blocklist) (convoy_source_blocklisted) == 1
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.address }} is listed by {{ $labels.blocklist }}"
+          description: >-
+            Receivers that use the list reject mail from this address. Stop the mail that has
+            caused the listing, and then ask the list for its removal.
+          next: mtactl check sources --blocklist ZONE
+          runbook: docs/runbooks/account-sends-spam.md
+
+      - alert: ConvoyBlocklistUnanswered
+        expr: max by (job, namespace, blocklist) (convoy_blocklist_addresses{result="unknown"}) > 0
+        for: 3h
+        labels: {severity: ticket}
+        annotations:
+          summary: "The blocklist {{ $labels.blocklist }} cannot be checked"
+          description: >-
+            The list refuses the queries or does not answer, so a listing would go unnoticed. Large
+            lists refuse public resolvers.
+          next: mtactl check sources --blocklist ZONE
+
       - alert: ConvoyContentFilterFails
         expr: >-
           sum by (job, namespace, filter)
@@ -343,6 +423,7 @@ groups:
             scheduled for a later date, or never gets a connection. mtactl show message ID shows the
             cause.
           next: mtactl list --older-than 7d
+          runbook: docs/runbooks/missing-mail.md
 
       - record: job:mail_bounced:ratio_rate30m
         expr: |

@@ -21,6 +21,7 @@ pub mod newsletter;
 pub mod node;
 pub mod objects;
 pub mod pebble;
+pub mod playground;
 pub mod ports;
 pub mod programs;
 pub mod provider;

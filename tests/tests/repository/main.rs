@@ -9,4 +9,5 @@ mod packages;
 mod playground;
 mod prometheus;
 mod protoc;
+mod runbooks;
 mod tidy;

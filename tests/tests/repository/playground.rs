@@ -37,8 +37,8 @@ async fn socket_addresses(pids: &[String]) -> Result<Vec<String>> {
 
 #[tokio::test]
 async fn the_playground_delivers_throttles_and_bounces_on_loopback_until_ctrl_c() -> Result<()> {
-    let mut child =
-        Command::new(program("playground")).process_group(0).stdout(Stdio::piped()).spawn()?;
+    let mut command = Command::new(program("playground"));
+    let mut child = command.arg("missing-mail").process_group(0).stdout(Stdio::piped()).spawn()?;
     let pid = child.id().context("the playground has exited")?;
     let ctrl_c = CtrlC(Pid::from_raw(pid.try_into()?).context("no process id")?);
     let mut lines = BufReader::new(child.stdout.take().context("no output")?).lines();
@@ -49,6 +49,7 @@ async fn the_playground_delivers_throttles_and_bounces_on_loopback_until_ctrl_c(
     let directory = PathBuf::from(&captures("three nodes in (.*)", &guide)[0]);
     let mut pids = captures(r"process (\d+)", &guide);
     assert_eq!(pids.len(), 3, "{guide}");
+    assert!(guide.contains("Runbook: docs/runbooks/missing-mail.md"), "{guide}");
     pids.push(pid.to_string());
 
     for reply in ["250 ", "451 4.7.650", "452 4.2.2", "550 5.1.1"] {
