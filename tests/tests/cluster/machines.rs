@@ -143,3 +143,32 @@ async fn a_single_node_gives_the_time_left_before_its_disk_is_full() -> Result<(
     }
     anyhow::bail!("no warning in:\n{}", cluster.mtactl(0, &["--json", "cluster", "status"]).await?)
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_warning_about_space_names_what_fills_the_disk() -> Result<()> {
+    let directory = TempDir::new()?;
+    let spec = ClusterSpec::new(
+        1,
+        directory.path(),
+        format!("{CONFIG}<acct-file rows.csv>\n</acct-file>\n"),
+    );
+    let cluster = Cluster::bootstrap(ClusterSpec { disk_mib: Some(256), ..spec }).await?;
+    let (place, used_mib) = (&cluster.member(0).directory, cluster.disk(0)?.used_mib()?);
+    let used_mib = usize::try_from(used_mib)?;
+    let fill =
+        |name: &str, mib: usize| std::fs::write(place.join(name), vec![1; (mib - used_mib) << 20]);
+    fill("other-program", 224)?;
+    let taken_by = |text: &str, content: &str, step: &str| {
+        text.contains(&format!("the space is taken by {content} (")) && text.contains(step)
+    };
+    wait_for(&cluster, &["top"], |text| taken_by(text, "other files", "du -x")).await?;
+    ensure!(metric(&cluster, 0, "convoy_disk_space_low").await? > 0.0);
+    let other = metric(&cluster, 0, r#"convoy_disk_used_bytes{content="other_files"}"#).await?;
+    ensure!(other > 150e6, "{other}");
+
+    std::fs::remove_file(place.join("other-program"))?;
+    wait_for(&cluster, &["top"], |text| text.starts_with("OK")).await?;
+    fill("rows-old.csv", 232)?;
+    wait_for(&cluster, STATUS, |text| taken_by(text, "accounting files", "delete-after")).await?;
+    Ok(())
+}

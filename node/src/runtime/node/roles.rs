@@ -54,6 +54,8 @@ pub(super) fn spawn(
     }
     tasks.push(runtime.spawn(probe_readers(Arc::clone(queue), watchdog)));
     tasks.push(runtime.spawn(accounting.measure_lag()));
+    tasks.push(runtime.spawn(convoy_admin::measure_files(Arc::clone(admin_ports))));
+    tasks.push(runtime.spawn(convoy_admin::check_blocklists(Arc::clone(admin_ports))));
     tasks
 }
 

@@ -1,22 +1,25 @@
 //! The `Machines` service: the condition of each node's machine, as this node knows it from its
 //! probes. Everything here is read from memory, so it also answers while a disk hangs.
 
+pub(crate) mod disk;
+pub(crate) mod file_space;
 mod findings;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use convoy_base::id::NodeId;
+use convoy_schema::admin::HealthFinding;
 use convoy_schema::machine::machines_server::Machines;
 use convoy_schema::machine::{
-    Cause, ListMachinesReply, ListMachinesRequest, Machine, MachineReport,
+    Cause, ListMachinesReply, ListMachinesRequest, Machine, MachineReport, Silence,
 };
 use convoy_state::health::MachineHealth;
 use convoy_state::model::RaftGroupStatus;
 use tonic::{Request, Response, Status};
 
 use self::findings::Survey;
-pub(crate) use self::findings::{Finding, Subject, size};
+pub(crate) use self::findings::{Finding, Subject};
 use super::quorum::has_majority;
 use crate::ports::Ports;
 
@@ -44,9 +47,13 @@ impl Machines for Service {
             node: node.0,
             report: report.clone(),
             findings: survey.findings(*node).into_iter().map(Into::into).collect(),
+            disk_used_percent: report
+                .as_ref()
+                .and_then(|it| it.disk.as_ref().map(disk::used_percent)),
+            disk_contents: report.as_ref().map(disk::contents).unwrap_or_default(),
         };
         let machines = survey.reports.iter().map(machine).collect();
-        Ok(Response::new(ListMachinesReply { machines }))
+        Ok(Response::new(ListMachinesReply { machines, silences: silences(&self.ports) }))
     }
 }
 
@@ -67,6 +74,15 @@ fn survey(ports: &Ports) -> Survey {
     }
 }
 
+/// Since when each member has been silent that does not answer this node's probes.
+pub(crate) fn silences(ports: &Ports) -> Vec<Silence> {
+    let (cluster, health) = (ports.cluster.cluster(), ports.meta.health());
+    let answers = health.round_trips();
+    let is_silent = |node: &NodeId| !answers.contains_key(node) || ports.peers.is_lost(*node);
+    let silent = cluster.members.keys().copied().filter(is_silent);
+    silent.filter_map(|node| health.silence(node)).collect()
+}
+
 /// What is wrong with this node's machine.
 pub(crate) fn own_findings(ports: &Ports) -> Vec<Finding> {
     survey(ports).findings(ports.cluster.me())
@@ -75,7 +91,7 @@ pub(crate) fn own_findings(ports: &Ports) -> Vec<Finding> {
 /// What is wrong with the machines of `nodes`, as warnings of `cluster status`.
 pub(crate) fn warnings(ports: &Ports, nodes: impl Iterator<Item = NodeId>) -> Vec<String> {
     let survey = survey(ports);
-    nodes.flat_map(|node| survey.findings(node)).map(|finding| finding.text).collect()
+    nodes.flat_map(|node| survey.findings(node)).map(|it| HealthFinding::from(it).text).collect()
 }
 
 /// The nodes that could not store a log entry now. While a group is idle, their replicas have

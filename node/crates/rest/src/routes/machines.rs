@@ -13,7 +13,7 @@ use super::Routes;
 use crate::access::Caller;
 use crate::error::Result;
 use crate::operation::calling;
-use crate::values::each;
+use crate::values::{Time, each};
 
 pub(super) fn routes() -> Routes {
     Routes::default().routes(calling(Machines::list, routes!(list_machines)))
@@ -23,6 +23,18 @@ pub(super) fn routes() -> Routes {
 struct MachineList {
     /// The node that was asked, and the members that answer its probes.
     items: Vec<Machine>,
+    /// The members that do not answer.
+    down: Vec<DownNode>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct DownNode {
+    node: u64,
+    /// The time of the node's last answer.
+    down_since: Time,
+    /// False if the node that was asked has never had an answer, so that `down_since` is the time
+    /// of its first probe.
+    exact: bool,
 }
 
 /// A node's machine. A figure is null until it is measured, and on a node of release 0.2.0.
@@ -101,6 +113,21 @@ struct MachineDisk {
     usable_bytes: u64,
     /// When the usable space runs out at the recent rate; null if it is not shrinking.
     full_in_seconds: Option<u64>,
+    /// How full the disk is, as `df` reports it.
+    used_percent: u32,
+    /// What takes the space, the largest first.
+    contents: Vec<DiskContent>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct DiskContent {
+    /// `mail`, `history`, `raft_logs`, `accounting_rows`, `other_store`, `accounting_files`,
+    /// `log_files` or `other_files`.
+    kind: String,
+    /// An estimate.
+    bytes: u64,
+    /// How to free that space.
+    remedy: String,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -118,7 +145,7 @@ struct MachineLink {
 )]
 async fn list_machines(caller: Caller) -> Result<Json<MachineList>> {
     let reply = caller.call(Machines::list, proto::ListMachinesRequest {}).await?;
-    Ok(Json(MachineList { items: each(reply.machines) }))
+    Ok(Json(MachineList { items: each(reply.machines), down: each(reply.silences) }))
 }
 
 impl From<proto::Machine> for Machine {
@@ -129,7 +156,14 @@ impl From<proto::Machine> for Machine {
             findings: each(machine.findings),
             impairments: each(report.impairments),
             clock: report.clock.map(Into::into),
-            disk: report.disk.map(Into::into),
+            disk: report.disk.map(|disk| MachineDisk {
+                total_bytes: disk.total_bytes,
+                free_bytes: disk.free_bytes,
+                usable_bytes: disk.usable_bytes,
+                full_in_seconds: disk.full_in_s,
+                used_percent: machine.disk_used_percent.unwrap_or_default(),
+                contents: each(machine.disk_contents),
+            }),
             sync_microseconds: report.latency.map(|latency| latency.sync_us),
             scheduling_microseconds: report.latency.map(|latency| latency.scheduling_us),
             links: each(report.links),
@@ -175,10 +209,15 @@ impl From<proto::Clock> for MachineClock {
     }
 }
 
-impl From<proto::Disk> for MachineDisk {
-    fn from(disk: proto::Disk) -> Self {
-        let proto::Disk { total_bytes, free_bytes, usable_bytes, full_in_s } = disk;
-        Self { total_bytes, free_bytes, usable_bytes, full_in_seconds: full_in_s }
+impl From<proto::DiskContent> for DiskContent {
+    fn from(content: proto::DiskContent) -> Self {
+        Self { kind: content.kind, bytes: content.bytes, remedy: content.remedy }
+    }
+}
+
+impl From<proto::Silence> for DownNode {
+    fn from(silence: proto::Silence) -> Self {
+        Self { node: silence.node, down_since: Time(silence.since_ms), exact: silence.is_exact }
     }
 }
 

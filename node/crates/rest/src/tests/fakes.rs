@@ -15,13 +15,16 @@ use convoy_schema::controllers::{
     ListedController, ResetControllersRequest,
 };
 use convoy_schema::deferrals::{ShowDeferralsReply, ShowDeferralsRequest};
+use convoy_schema::delays;
 use convoy_schema::events::{MessageEvent, MessageEventPage, ReadEventsRequest};
 use convoy_schema::jobs::{ListJobsReply, ListJobsRequest, PauseJobRequest};
 use convoy_schema::lookups::{
-    FoundMessage, MessageLookup, SearchRequest, StatisticsReply, StatisticsRequest, StatisticsRow,
+    FoundMessage, MessageLookup, ReportReply, ReportRequest, SearchRequest, StatisticsReply,
+    StatisticsRequest, StatisticsRow,
 };
 use convoy_schema::machine::{ListMachinesReply, ListMachinesRequest, Machine};
 use convoy_schema::objects::*;
+use convoy_schema::senders::{ListSendersReply, ListSendersRequest, PauseUserRequest};
 use convoy_schema::shaping::{ChangeReply, Controller};
 use convoy_schema::webhooks;
 use tokio::sync::mpsc;
@@ -159,7 +162,7 @@ fake! { Webhooks in webhooks:
 
 fake! { Machines in machines:
     list(ListMachinesRequest) -> ListMachinesReply =
-        ListMachinesReply { machines: vec![Machine::default()] };
+        ListMachinesReply { machines: vec![Machine::default()], silences: Vec::new() };
 }
 
 fn addresses() -> ListAddressesReply {
@@ -201,6 +204,17 @@ fake! { MessageEvents in events:
         MessageEventPage { events: vec![MessageEvent::default()], ..MessageEventPage::default() };
 }
 
+fake! { Senders in senders:
+    list(ListSendersRequest) -> ListSendersReply = ListSendersReply::default();
+    pause_user(PauseUserRequest) -> admin::SwitchReply = admin::SwitchReply::default();
+    resume_user(GetRequest) -> admin::SwitchReply = admin::SwitchReply::default();
+    restore_user(NameRequest) -> UserReply = UserReply::default();
+}
+
+fake! { QueueStates in queue_states:
+    list(admin::QueuesRequest) -> convoy_schema::backlog::QueueStatesReply = Default::default();
+}
+
 fake! { Jobs in jobs:
     list(ListJobsRequest) -> ListJobsReply = ListJobsReply::default();
     pause(PauseJobRequest) -> admin::SwitchReply = admin::SwitchReply::default();
@@ -215,6 +229,8 @@ fake! { Lookups in lookups:
     search(SearchRequest) -> admin::HistoryReply = admin::HistoryReply::default();
     message(MessageLookup) -> FoundMessage = FoundMessage::default();
     statistics(StatisticsRequest) -> StatisticsReply = statistics();
+    report(ReportRequest) -> ReportReply = ReportReply::default();
+    delays(delays::DelaysRequest) -> delays::DelaysReply = delays::DelaysReply::default();
 }
 
 fn stream<T>(items: impl Iterator<Item = T>) -> Stream<T> {

@@ -40,6 +40,8 @@ pub(crate) struct Usage {
     pub total: u64,
     /// The space that is available for writing.
     pub free: u64,
+    /// The space that files take.
+    pub used: u64,
     /// The write buffers. Flushing needs that much space until their WAL is deleted.
     pub unwritten: u64,
     /// The table files. A compaction writes at most as much as it reads.
@@ -56,7 +58,8 @@ impl Usage {
             message: error.to_string(),
         })?;
         let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
-        Ok(Self { total: bytes(stat.f_blocks), free: bytes(stat.f_bavail), ..Self::default() })
+        let (total, free) = (bytes(stat.f_blocks), bytes(stat.f_bavail));
+        Ok(Self { total, free, used: total.saturating_sub(bytes(stat.f_bfree)), ..Self::default() })
     }
 
     /// The room for the writes without which no mail can leave the queue.
@@ -105,7 +108,7 @@ mod tests {
             ([1 << 22, 9000, 0, 50_000, 0], 1 << 20, [4450, 6754, 6882, 8998]),
         ] {
             let [total, free, unwritten, tables, min_free] = sizes.map(|mib| mib * MIB);
-            let usage = Usage { total, free, unwritten, tables, ballast: 0 };
+            let usage = Usage { total, free, unwritten, tables, ..Usage::default() };
             let clients = usage.for_clients(recipients, min_free);
             let rooms =
                 [clients, usage.for_replication(), usage.for_snapshots(), usage.for_finishing()];

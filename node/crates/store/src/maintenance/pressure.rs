@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::NodeId;
-use convoy_schema::machine::{Cause, Disk};
+use convoy_schema::machine::{Cause, Disk, StoreSpace};
 use convoy_state::health::Answer;
 use convoy_state::meta::model::Cluster;
 use convoy_state::model::Pressure;
@@ -40,6 +40,7 @@ struct Measurement {
     /// Whether the committer is in a write.
     is_writing: bool,
     usage: Usage,
+    parts: StoreSpace,
     /// Whether RocksDB delays writes.
     is_stalled: bool,
     headroom: Arc<Headroom>,
@@ -75,10 +76,14 @@ impl Monitor {
 
     async fn measure(&mut self, queue: &Queue) {
         let read = |database: &Arc<Database>| {
+            let written = database.written_bytes();
+            let is_writing = database.write_timer.running().is_some();
+            let usage = database.measure()?;
             Ok::<_, StoreError>(Measurement {
-                written: database.written_bytes(),
-                is_writing: database.write_timer.running().is_some(),
-                usage: database.measure()?,
+                written,
+                is_writing,
+                usage,
+                parts: database.parts(&usage)?,
                 is_stalled: database.stalled(),
                 headroom: Arc::clone(&database.headroom),
             })
@@ -94,7 +99,7 @@ impl Monitor {
     }
 
     fn update(&mut self, queue: &Queue, measurement: Measurement) {
-        let Measurement { written, is_writing, usage, is_stalled, headroom } = measurement;
+        let Measurement { written, is_writing, usage, parts, is_stalled, headroom } = measurement;
         let progress = written - std::mem::replace(&mut self.last.1, written);
         let recipients = queue.index.recipients();
         let room = usage.for_clients(recipients, queue.room.min_free_bytes);
@@ -105,7 +110,7 @@ impl Monitor {
         let QuorumRoom { share, full } = self.quorum_room(queue, usable);
         queue.room.measured(usable, share);
         headroom.measured(usage, is_writing.then_some(progress), !full.0.is_empty());
-        self.report(queue, &usage, usable);
+        self.report(queue, &usage, parts, usable);
         let has_peers = queue.meta.cluster.borrow().members.len() > 1;
         report_exhaustion(queue, has_peers && headroom.is_exhausted());
         self.publish(if usable == 0 {
@@ -161,15 +166,16 @@ impl Monitor {
         (!is_stalled).then(|| with_overdraft(disk.usable_bytes).saturating_sub(since).max(1))
     }
 
-    fn report(&self, queue: &Queue, usage: &Usage, usable: u64) {
-        let full_in = self.trend.full_in(usable, 2 * unit(usage.total)).filter(|_| usable > 0);
+    fn report(&mut self, queue: &Queue, usage: &Usage, parts: StoreSpace, usable: u64) {
+        let full_in = self.trend.forecast(usable, 2 * unit(usage.total)).filter(|_| usable > 0);
         let disk = Disk {
             total_bytes: usage.total,
             free_bytes: usage.free,
+            used_bytes: usage.used,
             usable_bytes: usable,
             full_in_s: full_in.map(|left| left.as_secs()),
         };
-        queue.health.update(|report| report.disk = Some(disk));
+        queue.health.update(|report| (report.disk, report.store_space) = (Some(disk), Some(parts)));
     }
 
     fn publish(&self, now: Pressure) {

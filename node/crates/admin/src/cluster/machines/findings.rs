@@ -7,20 +7,13 @@ use std::time::Duration;
 
 use convoy_base::id::{GroupId, NodeId};
 use convoy_config::model::cluster_timing::ClusterTiming;
+use convoy_schema::absence::NEXT_STEP;
 use convoy_schema::admin::{HealthFinding, HealthLevel};
 use convoy_schema::format::age;
 use convoy_schema::machine::{Cause, Clock, ClockState, Disk, Impairment, MachineReport};
 
-// The alert `ConvoyDiskFullSoon` has the first three of these limits too.
-/// A disk that is full within this time is reported, however much space it has.
-const FULL_SOON_S: u64 = 10 * 60;
-/// A disk that is low on space is reported if it is full within this time. A large disk is not,
-/// because every campaign would fill it if its rate lasted for hours.
-const FULL_LATER_S: u64 = 24 * 3600;
-/// A disk is low on space if a smaller part of it is usable.
-const LOW_PERCENT: u64 = 10;
-/// A disk that is low on space and has fewer usable bytes is reported even if it is not filling.
-const LOW_BYTES: u64 = 1 << 30;
+use super::disk;
+
 /// A probe also takes CPU time on both nodes, so it may exceed the allowed round trip by this much.
 const ROUND_TRIP_MARGIN_PERCENT: u128 = 10;
 /// The highest value of `cluster-election-timeout`.
@@ -42,17 +35,20 @@ pub(crate) struct Finding {
     pub(crate) subject: Subject,
     pub(crate) level: HealthLevel,
     pub(crate) text: String,
+    /// What the operator should do, if that depends on more than the subject.
+    pub(crate) next_step: Option<String>,
 }
 
 impl Finding {
     const fn warning(subject: Subject, text: String) -> Self {
-        Self { subject, level: HealthLevel::Warning, text }
+        Self { subject, level: HealthLevel::Warning, text, next_step: None }
     }
 }
 
 impl From<Finding> for HealthFinding {
     fn from(finding: Finding) -> Self {
-        Self { level: finding.level.into(), text: finding.text }
+        let next_step = finding.next_step.map(|step| format!("{NEXT_STEP}{step}"));
+        Self { level: finding.level.into(), text: finding.text + &next_step.unwrap_or_default() }
     }
 }
 
@@ -78,6 +74,11 @@ impl Survey {
         let others = others.filter(|one| one.cause() != Cause::WrongClock || clock.is_none());
         let mut findings: Vec<_> = others.map(|one| self.impaired(node, one)).collect();
         findings.extend(clock.into_iter().chain(space).chain(self.distances(node)));
+        for finding in findings.iter_mut().filter(|finding| finding.subject == Subject::Space) {
+            let (contents, next_step) = disk::explanation(report);
+            finding.text.push_str(&contents);
+            finding.next_step = Some(next_step);
+        }
         findings.sort_by_key(|finding| Reverse(finding.level));
         findings
     }
@@ -97,7 +98,8 @@ impl Survey {
             Cause::Unspecified => (Subject::Load, Warning, "is impaired"),
         };
         let (transfer, detail) = (self.transfer(node, impairment), &impairment.detail);
-        Finding { subject, level, text: format!("{node} {what}{transfer}: {detail}") }
+        let text = format!("{node} {what}{transfer}: {detail}");
+        Finding { subject, level, text, next_step: None }
     }
 
     /// The clause on the leaderships that `node` gives up. It is empty if no node could take them.
@@ -208,24 +210,8 @@ fn impairment(report: &MachineReport, cause: Cause) -> Option<&Impairment> {
 }
 
 fn space(node: NodeId, disk: Disk) -> Option<Finding> {
-    let is_low = disk.usable_bytes < disk.total_bytes / 100 * LOW_PERCENT;
-    let horizon_s = if is_low { FULL_LATER_S } else { FULL_SOON_S };
-    let state = match disk.full_in_s.filter(|left_s| *left_s <= horizon_s) {
-        _ if is_low && disk.usable_bytes == 0 => "is full".to_owned(),
-        Some(left_s) => format!("will be full in {} at the recent rate", age(left_s)),
-        None if is_low && disk.usable_bytes < LOW_BYTES => "is nearly full".to_owned(),
-        None => return None,
-    };
-    let text = format!("the disk of {node} {state}: {} left for mail", size(disk.usable_bytes));
+    let text = format!("the disk of {node} {}", disk::shortage(&disk)?);
     Some(Finding::warning(Subject::Space, text))
-}
-
-/// An amount of disk space, in MB below 1 GB.
-pub(crate) fn size(bytes: u64) -> String {
-    match bytes {
-        ..1_000_000_000 => format!("{} MB", bytes / 1_000_000),
-        _ => format!("{:.1} GB", bytes as f64 / 1e9),
-    }
 }
 
 /// Rounds to the smallest unit that [`age`] shows, so that a measured 8.99999 days are `9d0h`.

@@ -14,7 +14,8 @@ use tokio::task::spawn_blocking;
 
 use super::clock::ENABLE_NTP;
 use super::findings::Check;
-use crate::cluster::machines::{Finding, Subject, size};
+use crate::cluster::machines::disk::{FREE_SPACE, size};
+use crate::cluster::machines::{Finding, Subject};
 use crate::ports::{NodeSnapshot, Unready};
 use crate::service::Ports;
 
@@ -30,7 +31,6 @@ const SLOW_FSYNC: Duration = Duration::from_millis(50);
 const FSYNC_TIMEOUT: Duration = Duration::from_secs(10);
 /// The `f_type` of a tmpfs in statfs(2).
 const TMPFS_MAGIC: i128 = 0x0102_1994;
-const FREE_SPACE: &str = "free or add disk space; `mtactl show topqueues` shows the queued mail";
 const CHECK_DISK: &str = "check the disk, and the kernel's log";
 
 /// Held while the disk is measured, so that a stalled disk does not collect blocked threads.
@@ -56,7 +56,7 @@ pub(super) fn check(ports: &Ports) -> Vec<DoctorFinding> {
 
 /// Adds what the node has noticed about its machine. A check that this concerns is no longer ok.
 pub(super) fn add_findings(found: &mut Vec<DoctorFinding>, of_machine: Vec<Finding>) {
-    for Finding { subject, level, text } in of_machine {
+    for Finding { subject, level, text, next_step } in of_machine {
         let (check, fix) = match subject {
             Subject::Clock => (Check::Clock, ENABLE_NTP),
             Subject::Space => (Check::Disk, FREE_SPACE),
@@ -64,6 +64,15 @@ pub(super) fn add_findings(found: &mut Vec<DoctorFinding>, of_machine: Vec<Findi
             Subject::Load => (Check::Node, "check the machine's load, and the node's log"),
             Subject::Link => (Check::Node, "check the network, or lengthen the timeouts"),
         };
+        let fix = next_step.as_deref().unwrap_or(fix);
+        if subject == Subject::Space {
+            // The finding says more than the check's own warning, and gives the one next step.
+            let disk = Check::Disk.ok("").check;
+            found.retain(|one| one.check != disk || one.status() == DoctorStatus::Error);
+            for error in found.iter_mut().filter(|one| one.check == disk) {
+                fix.clone_into(&mut error.fix);
+            }
+        }
         let finding = match level {
             HealthLevel::Ok | HealthLevel::Warning => check.warning(text, fix),
             HealthLevel::Critical => check.error(text, fix),
@@ -245,8 +254,26 @@ mod tests {
     fn a_finding_on_the_machine_replaces_only_the_ok_of_its_check() {
         let mut found = vec![Check::Disk.ok(""), Check::Fsync.ok("")];
         let (subject, level) = (Subject::Sync, HealthLevel::Critical);
-        add_findings(&mut found, vec![Finding { subject, level, text: "stalled".to_owned() }]);
+        let stalled = Finding { subject, level, text: "stalled".to_owned(), next_step: None };
+        add_findings(&mut found, vec![stalled]);
         assert_eq!(found, [Check::Disk.ok(""), Check::Fsync.error("stalled", CHECK_DISK)]);
+    }
+
+    #[test]
+    fn a_filling_disk_has_one_next_step() {
+        let (subject, level, next_step) = (Subject::Space, HealthLevel::Warning, Some("a".into()));
+        let filling = Finding { subject, level, text: "filling".to_owned(), next_step };
+        for (own, kept) in [
+            (Check::Disk.warning("little room", "b"), None),
+            (Check::Disk.error("no room", "b"), Some(Check::Disk.error("no room", "a"))),
+        ] {
+            let mut found = vec![own];
+            add_findings(&mut found, vec![filling.clone()]);
+            assert_eq!(
+                found,
+                Vec::from_iter(kept.into_iter().chain([Check::Disk.warning("filling", "a")]))
+            );
+        }
     }
 
     #[test]

@@ -4,6 +4,7 @@ use convoy_base::id::NodeId;
 use convoy_schema::machine::{Cause, ClockState, MachineReport};
 
 use super::{MetricsWriter, label, unlabelled};
+use crate::cluster::machines::disk::{contents, shortage, used_percent};
 
 const CLOCK_STATES: [(ClockState, &str); 4] = [
     (ClockState::Right, "right"),
@@ -81,6 +82,27 @@ fn disk(page: &mut MetricsWriter, report: &MachineReport) {
         unlabelled(report.disk.and_then(|disk| disk.full_in_s)),
     );
     page.family(
+        "convoy_disk_used_ratio",
+        "gauge",
+        "How full the spool's disk is, as df reports it, from 0 to 1.",
+        unlabelled(report.disk.map(|disk| f64::from(used_percent(&disk)) / 100.0)),
+    );
+    page.family(
+        "convoy_disk_space_low",
+        "gauge",
+        "1 while mtactl top and the console warn about the space on the spool's disk.",
+        unlabelled(report.disk.map(|disk| u8::from(shortage(&disk).is_some()))),
+    );
+    let mut contents = contents(report);
+    contents.sort_by(|a, b| a.kind.cmp(&b.kind));
+    page.family(
+        "convoy_disk_used_bytes",
+        "gauge",
+        "Estimate of the used space on the spool's disk, by content: mail, history, raft_logs, \
+         accounting_rows, other_store, accounting_files, log_files or other_files.",
+        contents.iter().map(|one| (label("content", &one.kind), one.bytes)),
+    );
+    page.family(
         "convoy_store_sync_seconds",
         "gauge",
         "How long a sync of the log has recently taken.",
@@ -94,7 +116,7 @@ fn seconds(micros: u64) -> f64 {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use convoy_schema::machine::{Clock, Disk, Impairment, Latency, Link};
+    use convoy_schema::machine::{Clock, Disk, FileSpace, Impairment, Latency, Link, StoreSpace};
 
     use super::*;
 
@@ -105,7 +127,15 @@ pub(super) mod tests {
             system_time_ms: 0,
             impairments: vec![Impairment { cause, ..Impairment::default() }],
             clock: Some(Clock { state, offset_ms: -90_500, hold_left_ms: 0 }),
-            disk: Some(Disk { usable_bytes: 60, full_in_s: Some(61), ..Disk::default() }),
+            disk: Some(Disk {
+                total_bytes: 1000,
+                used_bytes: 880,
+                free_bytes: 120,
+                usable_bytes: 60,
+                full_in_s: Some(61),
+            }),
+            store_space: Some(StoreSpace { mail_bytes: 700, ..StoreSpace::default() }),
+            file_space: Some(FileSpace::default()),
             links: vec![Link { node: 3, round_trip_us: 30_250 }],
             latency: Some(Latency { sync_us: 2000, scheduling_us: 500, accounting_us: 1_500_000 }),
         }
@@ -128,6 +158,9 @@ pub(super) mod tests {
             "convoy_clock_offset_seconds -90.5",
             "convoy_store_usable_bytes 60",
             "convoy_store_full_in_seconds 61",
+            "convoy_disk_used_ratio 0.88",
+            "convoy_disk_space_low 1",
+            r#"convoy_disk_used_bytes{content="other_files"} 180"#,
             "convoy_store_sync_seconds 0.002",
             "convoy_scheduling_delay_seconds 0.0005",
             r#"convoy_peer_round_trip_seconds{peer="n3"} 0.03025"#,

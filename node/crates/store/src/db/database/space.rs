@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use convoy_base::id::GroupId;
+use convoy_schema::machine::StoreSpace;
 use convoy_state::machine::Table;
 use rocksdb::{BottommostLevelCompaction, CompactOptions, Range};
 
@@ -49,6 +50,30 @@ impl Database {
         let from = GroupId::partition(0).0.to_be_bytes();
         let (family, ranges) = (Family::Table(Table::Outbox), [Range::new(&from, &[u8::MAX; 4])]);
         self.db.get_approximate_sizes_cf(self.family(family), &ranges).iter().sum()
+    }
+
+    /// Estimates the parts of the store, given a measurement of the whole.
+    pub(crate) fn parts(&self, usage: &Usage) -> Result<StoreSpace, StoreError> {
+        let (from, to) =
+            (GroupId::ACCOUNTING.0.to_be_bytes(), keys::group_end(GroupId::ACCOUNTING));
+        let of_accounting = |table| -> u64 {
+            let (family, ranges) = (Family::Table(table), [Range::new(&from, &to)]);
+            self.db.get_approximate_sizes_cf(self.family(family), &ranges).iter().sum()
+        };
+        let history_bytes = of_accounting(Table::Token) + of_accounting(Table::Outbox);
+        let queued = [Table::Message, Table::Recipient, Table::Due].map(Family::Table);
+        let mail = self.table_bytes(&queued)? + self.table_bytes(&[Family::Body])?;
+        let (log, outbox_bytes) = (self.table_bytes(&[Family::Log])?, self.outbox_bytes());
+        let rest = usage.tables.saturating_sub(history_bytes + mail + log + outbox_bytes);
+        let blobs = self.blobs()?;
+        Ok(StoreSpace {
+            mail_bytes: mail + blobs.live + blobs.garbage,
+            history_bytes,
+            // What the write buffers hold is on the disk only in the WAL.
+            log_bytes: log + usage.unwritten,
+            outbox_bytes,
+            rest_bytes: rest + usage.ballast,
+        })
     }
 
     pub(super) fn sum(&self, families: &[Family], property: &str) -> Result<u64, StoreError> {

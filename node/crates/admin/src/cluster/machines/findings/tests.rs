@@ -133,12 +133,12 @@ fn a_disk_is_reported_earlier_the_less_space_it_has() {
         (GB / 2, None, Some("is nearly full: 500 MB")),
         (0, Some(0), Some("is full: 0 MB")),
     ] {
-        let disk = Disk { total_bytes: 1000 * GB, free_bytes: 0, usable_bytes, full_in_s };
+        let disk = Disk { total_bytes: 1000 * GB, usable_bytes, full_in_s, ..Disk::default() };
         let report = MachineReport { disk: Some(disk), ..MachineReport::default() };
         let expected = expected.map(|text| format!("the disk of n1 {text} left for mail"));
         assert_eq!(texts(vec![Some(report)]), Vec::from_iter(expected));
     }
-    let small = Disk { total_bytes: GB, free_bytes: GB, usable_bytes: GB / 2, full_in_s: None };
+    let small = Disk { total_bytes: GB, free_bytes: GB, usable_bytes: GB / 2, ..Disk::default() };
     assert_eq!(space(NodeId(1), small), None);
 }
 
