@@ -14,6 +14,7 @@ mod dkim_keys;
 pub(crate) mod events;
 pub(crate) mod history;
 pub(crate) mod queues;
+pub(crate) mod senders;
 mod shell;
 mod status;
 pub(crate) mod suppress;
@@ -32,7 +33,9 @@ use self::credentials::{api_key, user};
 use self::diagnose::{dkim, doctor, preflight, send_test, spf};
 use self::queues::{limits, message, pause, rates, recipients, sources, totals, warm_up, why};
 use self::tls::{cert, sts, tlsrpt};
-use crate::cli::{Acct, Cli, Command, Config, Delete, List, Reroute, Rotate, Show, Sort, Test};
+use crate::cli::{
+    Acct, Cli, Command, Config, Delete, List, Reroute, Rotate, Set, Show, Sort, Test,
+};
 use crate::client::{Client, Connection, Target, admin_client, open};
 use crate::error::Error;
 use crate::output::Output;
@@ -59,7 +62,10 @@ pub(crate) async fn run(cli: Cli, output: &mut Output) -> CommandStatus {
         Command::Restore(options) => {
             return backup::restore(connect().await?, output, options).await;
         }
-        Command::Cluster(Cluster::Members(Members::Status)) => {
+        Command::Cluster(Cluster::Members(Members::Status { check: true })) => {
+            return members::check::run(connect().await, output).await;
+        }
+        Command::Cluster(Cluster::Members(Members::Status { check: false })) => {
             return members::status(connect().await?, output).await;
         }
         Command::Cluster(Cluster::Members(Members::Drain { node, timeout })) => {
@@ -86,10 +92,20 @@ pub(crate) async fn run(cli: Cli, output: &mut Output) -> CommandStatus {
         Command::List(List { filter, .. })
         | Command::Delete(Delete { filter, .. })
         | Command::Reroute(Reroute { filter, .. })
-            if filter.tenant.is_some() =>
+            if filter.tenant.is_some() && filter.user.is_none() =>
         {
             tenant::check_support(connect().await?).await?;
             connect().await?
+        }
+        Command::List(List { filter, .. })
+        | Command::Delete(Delete { filter, .. })
+        | Command::Reroute(Reroute { filter, .. })
+        | Command::Set(Set::Priority { filter, .. })
+            if filter.user.is_some() =>
+        {
+            let connection = connect().await?;
+            senders::check_support(&connection).await?;
+            connection
         }
         Command::User(what) => {
             return user::run(connect().await?, output, what).await;
@@ -127,7 +143,7 @@ async fn run_connected(
         Command::Delete(options) => recipients::delete(client, output, options).await,
         Command::Reroute(options) => recipients::reroute(client, output, options).await,
         Command::Pause(what) => pause::pause(&connection, output, what).await,
-        Command::Resume(what) => pause::resume(client, output, what).await,
+        Command::Resume(what) => pause::resume(&connection, output, what).await,
         Command::Set(what) => pause::set(&connection, output, what).await,
         Command::Disable(what) => sources::disable(client, output, what).await,
         Command::Enable(what) => sources::enable(client, output, what).await,
@@ -186,6 +202,7 @@ async fn run_show(connection: &Connection, output: &mut Output, what: Show) -> C
         }
         Show::Vmtas(options) => totals::vmtas(client, output, options).await,
         Show::Jobs(options) => queues::jobs::show(connection, output, options).await,
+        Show::Senders(options) => senders::show(connection, output, options).await,
         Show::Pauses => queues::pauses::show(client, output).await,
         Show::Actions(options) => actions::show(client, output, options).await,
         Show::Rates(options) => rates::rates(client, output, options).await,

@@ -21,6 +21,9 @@ pub(crate) enum Error {
     /// printed.
     #[error("{0}")]
     Inconclusive(String),
+    /// `cluster status --check` has printed its result, which has this exit code.
+    #[error("the cluster is not known to be healthy")]
+    Unhealthy(u8),
     /// An error in `mtactl` itself, such as a bad argument or an unreadable file.
     #[error("{0}")]
     Local(String),
@@ -41,6 +44,7 @@ impl Error {
         match self {
             Self::Unreachable { .. } => ExitCode::from(3),
             Self::Inconclusive(_) => ExitCode::from(4),
+            Self::Unhealthy(code) => ExitCode::from(*code),
             Self::Refused(_) | Self::Found(_) | Self::Local(_) => ExitCode::from(1),
             Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
             Self::Output(_) => ExitCode::from(1),

@@ -35,7 +35,10 @@ pub(crate) fn print_result(
         answer.data = json!({"missing": data(missing)});
     }
     let names: Vec<String> = missing.iter().map(|gone| format!("n{}", gone.node)).collect();
-    let message = format!("Nothing was done on {}: repeat the command later.", names.join(", "));
+    let message = format!(
+        "The other nodes have done this, but {} did not confirm it: repeat the command later.",
+        names.join(", ")
+    );
     Err(output.fail_with(&answer, &message))
 }
 

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::ffi::OsStr;
 use std::io::{self, Write};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use convoy_schema::admin::Missing;
 use convoy_schema::{dom, powermta, xml};
@@ -55,11 +56,13 @@ pub(crate) struct Output {
     form: OutputFormat,
     /// Whether the output follows PowerMTA's conventions.
     is_pmta: bool,
+    /// Whether a name on the command line may match nothing.
+    doubts_names: AtomicBool,
 }
 
 impl Output {
     pub(crate) const fn new(form: OutputFormat) -> Self {
-        Self { form, is_pmta: false }
+        Self { form, is_pmta: false, doubts_names: AtomicBool::new(false) }
     }
 
     /// Selects PowerMTA's conventions if `program`, the first word of the command line, names a
@@ -71,6 +74,16 @@ impl Output {
     /// Whether the output follows PowerMTA's conventions.
     pub(crate) const fn is_pmta(&self) -> bool {
         self.is_pmta
+    }
+
+    /// Asks for a check of the command's names after its end, as an empty result should.
+    pub(crate) fn check_names_if(&self, condition: bool) {
+        self.doubts_names.fetch_or(condition, Ordering::Relaxed);
+    }
+
+    /// Whether a check was asked for. Output that is meant for scripts gets none.
+    pub(crate) fn wants_name_check(&self) -> bool {
+        self.doubts_names.load(Ordering::Relaxed) && !self.is_pmta && !self.is_machine_readable()
     }
 
     /// Whether booleans are written as `yes` and `no`.
@@ -170,6 +183,7 @@ impl Output {
             Error::Output(closed) => closed.kind() == io::ErrorKind::BrokenPipe,
             // Machine-readable output has already included the error with the findings.
             Error::Found(_) | Error::Inconclusive(_) => self.is_machine_readable(),
+            Error::Unhealthy(_) => true,
             Error::Unreachable { .. } | Error::Refused(_) | Error::Local(_) => false,
         };
         if silent {

@@ -5,13 +5,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use convoy_tests::client::submit;
 use convoy_tests::cluster::{Cluster, ClusterSpec};
-use convoy_tests::node::eventually;
+use convoy_tests::node::{eventually, program};
 use convoy_tests::sink::{Behaviour, Observer, Sink, Tls};
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use tokio::process::Command;
 use tokio::time::Instant;
 
 const GOOD: &str = "127.0.0.21";
@@ -78,6 +79,28 @@ async fn check_providers(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Checks that all tools say since when the third node is down, and give the same next step.
+async fn check_dead_node(cluster: &Cluster) -> Result<()> {
+    let member = eventually("the time of the failure", async || {
+        let member = cluster.json(0, &["cluster", "status"]).await.ok()?["member"][2].take();
+        (member["downSince"] != "").then_some(member)
+    });
+    let member = member.await?;
+    let (since, step) = (member["downSince"].as_str(), member["nextStep"].as_str());
+    let (since, step) = (since.context("no time")?, step.context("no step")?);
+    let said = format!("n3 has been unreachable or down since {} (", &since[..19]);
+    let mut check = Command::new(program("mtactl"));
+    check.arg("--socket").arg(cluster.member(0).directory.join("mtad.sock"));
+    let check = check.args(["cluster", "status", "--check"]).output().await?;
+    assert_eq!(check.status.code(), Some(2));
+    let status = cluster.mtactl(0, &["cluster", "status"]).await?;
+    for text in [status, cluster.mtactl(0, &["top"]).await?, String::from_utf8(check.stdout)?] {
+        ensure!(text.contains(&said) && text.matches(step).count() == 1, "{text}");
+        ensure!(!text.contains("replace"), "{text}");
+    }
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn top_shows_providers_in_trouble_a_dead_node_and_a_lost_quorum() -> Result<()> {
     let observer: Arc<dyn Observer> = Arc::new(Receiver);
@@ -100,7 +123,11 @@ async fn top_shows_providers_in_trouble_a_dead_node_and_a_lost_quorum() -> Resul
     assert_eq!(overview["finding"][1]["text"], "the cluster can lose no node");
     assert_eq!(overview["node"][2]["state"], "down");
     assert_eq!(overview["missing"], json!([overview["node"][2]["name"]]));
-    // The other nodes have taken over, so a deletion is complete without the dead one.
+    check_dead_node(&cluster).await?;
+    // The other nodes have taken over, so a change is complete without the dead one.
+    let held = cluster.mtactl(0, &["list", "--queue", "slow.test/*", "--hold"]).await?;
+    assert_eq!(held.trim(), "30 recipient(s) held.");
+    cluster.mtactl(0, &["schedule", "big.test/*"]).await?;
     let deleted = cluster.mtactl(0, &["delete", "--queue", "slow.test/*"]).await?;
     assert_eq!(deleted.trim(), "30 recipient(s) deleted.");
 

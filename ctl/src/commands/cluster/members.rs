@@ -1,5 +1,6 @@
 //! The `cluster status` command, and the commands that change membership and leadership.
 
+pub(crate) mod check;
 mod machines;
 mod replicas;
 
@@ -8,10 +9,11 @@ use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 use clap::Subcommand;
+use convoy_schema::absence::Absence;
 use convoy_schema::addresses::AddressRange;
 use convoy_schema::admin as proto;
 use convoy_schema::admin::{ClusterGroup, ClusterMember, ClusterStatusReply, MemberStanding};
-use convoy_schema::machine::Machine;
+use convoy_schema::machine::{ListMachinesReply, Silence};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -21,13 +23,14 @@ use super::{parse_node, upgrade};
 use crate::client::{Client, Connection, admin_client};
 use crate::commands::{CommandStatus, address};
 use crate::error::Error;
-use crate::format::{parse_duration, plain};
+use crate::format::{parse_duration, plain, time_zoned};
 use crate::missing;
 use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Table};
 
 const STATUS_EXAMPLES: &str = "Examples:
   mtactl cluster status
+  mtactl cluster status --check
   mtactl --json cluster status
 
 `Can lose` lists the nodes and zones that could fail right now, disks included, without any mail
@@ -67,7 +70,11 @@ const TRANSFER_EXAMPLES: &str = "Examples:
 pub(crate) enum Members {
     /// Show members, Raft groups, leaders, lag, and which nodes the cluster can afford to lose
     #[command(after_help = STATUS_EXAMPLES)]
-    Status,
+    Status {
+        /// Print only the health, and exit with 0 (OK), 1 (warning), 2 (critical) or 3 (unknown)
+        #[arg(long)]
+        check: bool,
+    },
     /// Make a node transfer all its leadership and stop accepting mail
     #[command(after_help = DRAIN_EXAMPLES)]
     Drain {
@@ -139,7 +146,7 @@ pub(crate) enum Members {
 pub(crate) async fn run(mut client: Client, output: &Output, what: Members) -> CommandStatus {
     match what {
         // These commands need further services, so `commands::run` calls them itself.
-        Members::Status | Members::Drain { .. } => Ok(()),
+        Members::Status { .. } | Members::Drain { .. } => Ok(()),
         Members::Undrain { node } => {
             set_member_state(&mut client, node, MemberStanding::MemberActive, false).await?;
             let reply = fetch_status(&mut client).await?;
@@ -319,7 +326,11 @@ async fn remove(mut client: Client, output: &Output, node: u64, yes: bool) -> Co
     Err(output.fail_with(&answer, "Nothing was done. To remove the node anyway, add --yes."))
 }
 
-fn text(reply: &ClusterStatusReply, machines: &[Machine], addresses: &[AddressRange]) -> String {
+fn text(
+    reply: &ClusterStatusReply,
+    machines: &ListMachinesReply,
+    addresses: &[AddressRange],
+) -> String {
     // With `--local`, the reply has no members. It holds only the node's own Raft groups, and is
     // meant to be merged with the replies of the other nodes.
     if reply.members.is_empty() {
@@ -336,42 +347,22 @@ fn text(reply: &ClusterStatusReply, machines: &[Machine], addresses: &[AddressRa
         reply.me,
         members(reply),
         groups(&reply.groups),
-        machines::round_trips(machines),
+        machines::round_trips(&machines.machines),
         address::summary(addresses),
         upgrade::line(reply),
         replicas::line(reply),
         fault_tolerance(reply),
         zone_fault_tolerance(reply),
         missing::text(&reply.missing),
-        next_step(reply),
+        absences(reply, &machines.silences),
         removal_hint(reply)
     )
 }
 
-/// How the reason begins if a member answers other nodes but does not serve the admin API yet.
-const STILL_STARTING: &str = "it is still starting";
-
-/// Advises the operator what to do about each member that is down. There is no advice while the
-/// meta group has no leader, because a replacement node could not be admitted then.
-fn next_step(reply: &ClusterStatusReply) -> String {
-    let is_led = reply.groups.iter().any(|group| group.name == "meta" && group.leader != 0);
-    let is_down = |member: &&ClusterMember| {
-        !member.reachable && member.standing() == MemberStanding::MemberActive
-    };
-    let down = reply.members.iter().filter(is_down).filter(|_| is_led);
-    let step = |member: &ClusterMember| {
-        if member.unreachable.starts_with(STILL_STARTING) {
-            return format!(
-                "n{} is running, and is starting or rebuilding its store: wait, and see its log\n",
-                member.node
-            );
-        }
-        format!(
-            "If n{0} is down, start it; if its disk is lost: mtactl cluster replace n{0}\n",
-            member.node
-        )
-    };
-    down.map(step).collect()
+/// One line for each member that does not answer, with the next step.
+fn absences(reply: &ClusterStatusReply, silences: &[Silence]) -> String {
+    let absent = reply.members.iter().filter_map(|member| Absence::of(member, reply, silences));
+    absent.map(|absence| plain(&absence.to_string()) + "\n").collect()
 }
 
 /// A hint for when the connected node is being removed: only the other nodes can confirm the
@@ -494,8 +485,12 @@ fn groups(groups: &[ClusterGroup]) -> String {
     table.text()
 }
 
-fn data(reply: &ClusterStatusReply, machines: &[Machine]) -> Value {
+fn data(reply: &ClusterStatusReply, machines: &ListMachinesReply) -> Value {
+    let ListMachinesReply { machines, silences } = machines;
     let member = |m: &ClusterMember| {
+        let absence = Absence::of(m, reply, silences);
+        let is_down = absence.as_ref().is_some_and(|absence| !absence.is_starting);
+        let silence = silences.iter().find(|silence| is_down && silence.node == m.node);
         json!({
             "node": m.node, "name": m.name, "address": m.address, "standing": member_state(m),
             "version": m.version, "level": m.level, "oldestLevel": m.oldest_level,
@@ -503,6 +498,8 @@ fn data(reply: &ClusterStatusReply, machines: &[Machine]) -> Value {
             "unreachable": m.unreachable, "configurationVersion": m.configuration_version,
             "configurationRefused": m.configuration_refused, "egress": m.egress_addresses,
             "replaces": m.replaces, "leads": m.leads, "replicas": m.replicas, "zone": m.zone,
+            "downSince": time_zoned(silence.map_or(0, |silence| silence.since_ms)),
+            "nextStep": absence.map(|absence| absence.next_step).unwrap_or_default(),
         })
     };
     let replica = |r: &proto::GroupReplica| {

@@ -1,8 +1,8 @@
 //! The `Overview` call: the health of the cluster, its nodes, and the providers in trouble.
 //!
 //! Each node describes itself and a bounded number of its providers. The node that was asked merges
-//! these reports with `cluster status`. All nodes are asked concurrently, so the call takes no
-//! longer than one forwarded call may, and it needs no quorum.
+//! these reports with `cluster status`. It then asks the nodes that have answered for a census of
+//! one queue of each provider. Nodes are asked concurrently, and the call needs no quorum.
 
 mod health;
 mod node;
@@ -16,8 +16,9 @@ use std::time::Duration;
 use convoy_message::attempt_stats::RECENT_WINDOW;
 use convoy_schema::admin as proto;
 
-use crate::cluster::{addresses, machines, members};
+use crate::cluster::{addresses, machines};
 use crate::queues::pause;
+use crate::queues::state::{self, Circumstances};
 use crate::rpc::fan_out::{self, Scope};
 use crate::service::Ports;
 
@@ -36,19 +37,34 @@ pub(crate) async fn overview(ports: &Arc<Ports>, scope: Scope) -> proto::Overvie
         Ok(peer.overview(proto::OverviewRequest {}).await?.into_inner())
     });
     let (status, (others, _), own) =
-        tokio::join!(members::replication_status(ports, scope), others, here(ports));
+        tokio::join!(health::steady::status(ports, scope), others, here(ports));
     let (pauses, window_ms) = (own.pauses, own.window_ms);
     let mut reports: health::Reports = others.into_iter().map(|(id, one)| (id.0, one)).collect();
     reports.insert(status.me, own);
+    let providers = judged_providers(ports, &reports).await;
     let of_addresses = addresses::findings(ports).into_iter().map(Into::into).collect();
     proto::OverviewReply {
         queued_recipients: reports.values().map(|one| one.queued_recipients).sum(),
         connections: reports.values().map(|one| one.connections).sum(),
         pauses,
         window_ms,
-        providers: providers::merge(reports.values().flat_map(|one| &one.providers)),
-        ..health::assess(&status, &reports, of_addresses)
+        providers,
+        ..health::assess(&status, &machines::silences(ports), &reports, of_addresses)
     }
+}
+
+/// The providers in the nodes' reports, with the trouble that the state of each one's queue shows.
+async fn judged_providers(
+    ports: &Ports,
+    reports: &health::Reports,
+) -> Vec<proto::ProviderOverview> {
+    let (rows, around) =
+        (reports.values().flat_map(|one| &one.providers), Circumstances::new(ports));
+    let merged = providers::merge(rows, |provider| around.is_throttled(provider));
+    let with_mail = merged.iter().filter(|provider| provider.queued_recipients > 0);
+    let queues = with_mail.map(|provider| provider.queue.clone()).collect();
+    let states = state::of_names(ports, |node| reports.contains_key(&node.0), queues).await;
+    providers::judge(merged, &states)
 }
 
 /// This node's report. It lists the node as missing if its figures are incomplete.

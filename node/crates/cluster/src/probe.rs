@@ -58,6 +58,7 @@ pub async fn run(me: NodeId, peers: Arc<dyn Peers>, health: Arc<MachineHealth>) 
 }
 
 async fn follow(node: NodeId, peers: Arc<dyn Peers>, health: Arc<MachineHealth>) {
+    health.expect_answers(node);
     let mut is_connected = false;
     loop {
         match timeout(TIMEOUT, ask(node, &*peers)).await {

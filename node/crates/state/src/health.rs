@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use convoy_base::clock::{Instant, monotonic};
+use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::machine::{Cause, Impairment, Link, MachineReport};
+use convoy_schema::machine::{Cause, Impairment, Link, MachineReport, Silence};
 use parking_lot::Mutex;
 
 use crate::watchdog::Watchdog;
@@ -52,6 +52,8 @@ impl Peer {
 pub struct MachineHealth {
     own: Mutex<MachineReport>,
     peers: Mutex<BTreeMap<NodeId, Peer>>,
+    /// When each node last answered (`true`), or else when it was first probed (`false`).
+    contacts: Mutex<BTreeMap<NodeId, (Timestamp, bool)>>,
     watchdog: Watchdog,
 }
 
@@ -102,8 +104,21 @@ impl MachineHealth {
         impairment(peers.get(&node).filter(|peer| peer.is_recent())?.latest.report.as_ref()?, group)
     }
 
+    /// Records that the probes of a node begin.
+    pub fn expect_answers(&self, node: NodeId) {
+        self.contacts.lock().entry(node).or_insert((Timestamp::now(), false));
+    }
+
+    /// The time since a node's last answer, however short. `None` if the node is not probed.
+    pub fn silence(&self, node: NodeId) -> Option<Silence> {
+        let (since, is_exact) = *self.contacts.lock().get(&node)?;
+        let duration_s = Timestamp::now().since(since).as_secs();
+        Some(Silence { node: node.0, since_ms: since.as_millis(), is_exact, duration_s })
+    }
+
     /// Records a node's answer to a probe.
     pub fn record(&self, node: NodeId, latest: Answer) {
+        self.contacts.lock().insert(node, (Timestamp::now(), true));
         let mut peers = self.peers.lock();
         peers.retain(|_, peer| peer.is_recent());
         let mut round_trips = peers.remove(&node).map(|peer| peer.round_trips).unwrap_or_default();
@@ -163,6 +178,18 @@ mod tests {
             health.record(NodeId(2), answer(MachineReport::default(), round_trip_ms));
         }
         assert_eq!(health.own().links, [Link { node: 2, round_trip_us: 31_000 }]);
+    }
+
+    #[test]
+    fn a_silence_is_exact_only_after_an_answer() {
+        let (health, node) = (MachineHealth::default(), NodeId(2));
+        let is_exact = || health.silence(node).map(|silence| silence.is_exact);
+        assert_eq!(is_exact(), None);
+        health.expect_answers(node);
+        assert_eq!(is_exact(), Some(false));
+        health.record(node, answer(MachineReport::default(), 1));
+        health.expect_answers(node);
+        assert_eq!(is_exact(), Some(true));
     }
 
     #[test]

@@ -3,7 +3,9 @@
 
 use convoy_schema::admin::HealthFinding;
 use convoy_schema::machine::machines_client::MachinesClient;
-use convoy_schema::machine::{Impairment, Link, ListMachinesRequest, Machine};
+use convoy_schema::machine::{
+    DiskContent, Impairment, Link, ListMachinesReply, ListMachinesRequest, Machine,
+};
 use serde_json::{Value, json};
 use tonic::Code;
 
@@ -11,12 +13,12 @@ use crate::client::Connection;
 use crate::error::Error;
 
 /// The machines that the node knows of. A node of release 0.2.0 or earlier knows of none.
-pub(super) async fn fetch(connection: Connection) -> Result<Vec<Machine>, Error> {
+pub(super) async fn fetch(connection: Connection) -> Result<ListMachinesReply, Error> {
     match MachinesClient::new(connection).list(ListMachinesRequest {}).await {
-        Ok(reply) => Ok(reply.into_inner().machines),
+        Ok(reply) => Ok(reply.into_inner()),
         // The cluster listener refuses a call that it does not know.
         Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
-            Ok(Vec::new())
+            Ok(ListMachinesReply::default())
         }
         Err(status) => Err(status.into()),
     }
@@ -39,9 +41,12 @@ pub(super) fn data(machine: &Machine) -> Value {
         json!({"state": name(clock.state().as_str_name(), "CLOCK_STATE_"),
                "offsetMs": clock.offset_ms, "holdLeftMs": clock.hold_left_ms})
     });
+    let content = |it: &DiskContent| json!({"kind": it.kind, "bytes": it.bytes, "fix": it.remedy});
     let disk = report.disk.map(|disk| {
         json!({"totalBytes": disk.total_bytes, "freeBytes": disk.free_bytes,
-               "usableBytes": disk.usable_bytes, "fullInSeconds": disk.full_in_s})
+               "usableBytes": disk.usable_bytes, "fullInSeconds": disk.full_in_s,
+               "usedPercent": machine.disk_used_percent,
+               "content": machine.disk_contents.iter().map(content).collect::<Vec<_>>()})
     });
     let impairment = |one: &Impairment| {
         let cause = name(one.cause().as_str_name(), "CAUSE_");
@@ -86,7 +91,7 @@ mod tests {
             impairments: vec![Impairment { cause: Cause::WrongClock.into(), ..Default::default() }],
             ..MachineReport::default()
         };
-        let new = Machine { node: 1, report: Some(report), findings: Vec::new() };
+        let new = Machine { node: 1, report: Some(report), ..Machine::default() };
         let old = Machine { node: 2, ..Machine::default() };
         assert_eq!(data(&new)["clock"], json!({"state": "wrong", "offsetMs": -5, "holdLeftMs": 0}));
         assert_eq!(data(&new)["impairment"][0]["cause"], "wrong_clock");

@@ -2,6 +2,10 @@
 
 use super::*;
 
+fn no_machines() -> ListMachinesReply {
+    ListMachinesReply::default()
+}
+
 fn reply() -> ClusterStatusReply {
     let member = |node: u64, reachable| ClusterMember {
         node,
@@ -62,9 +66,10 @@ Replication factor: 3
 Can lose: no node
 warning: p0 is slow
 missing: n3: timed out
+n3 is unreachable or down: timed out; next: start mtad on mx3, or allow connections to mx3:2526
 ";
-    assert_eq!(text(&reply(), &[], &[]), expected);
-    let json = data(&reply(), &[]);
+    assert_eq!(text(&reply(), &no_machines(), &[]), expected);
+    let json = data(&reply(), &no_machines());
     assert_eq!(json["group"][0]["replica"][1]["lag"], 4);
     assert_eq!(json["member"][2]["reachable"], false);
 }
@@ -72,12 +77,17 @@ missing: n3: timed out
 #[test]
 fn a_node_that_is_down_is_shown_with_advice() {
     let mut reply = reply();
-    assert_eq!(next_step(&reply), "", "without a meta leader no replacement can join");
+    let silences = [Silence { node: 3, since_ms: 86_400_000, is_exact: true, duration_s: 7200 }];
+    let said = absences(&reply, &silences);
+    assert!(said.starts_with("n3 has been unreachable or down since 1970-01-0"), "{said}");
+    assert!(!said.contains("replace"), "without a meta leader no replacement can join");
     reply.groups[0].name = "meta".into();
-    let expected = "If n3 is down, start it; if its disk is lost: mtactl cluster replace n3\n";
-    assert_eq!(next_step(&reply), expected);
+    assert!(absences(&reply, &silences).ends_with("run `mtactl cluster replace n3`\n"));
+    let json = data(&reply, &ListMachinesReply { silences: silences.into(), ..no_machines() });
+    assert_eq!(json["member"][2]["downSince"], time_zoned(86_400_000));
+    assert_eq!(json["member"][1]["downSince"], "");
     reply.members[2].set_standing(MemberStanding::MemberRemoving);
-    assert_eq!(next_step(&reply), "");
+    assert!(!absences(&reply, &silences).contains("replace"));
 }
 
 #[test]
@@ -86,8 +96,8 @@ fn a_node_that_is_rebuilding_its_store_is_not_to_be_replaced() {
     reply.groups[0].name = "meta".into();
     reply.members[2].unreachable = "it is still starting, or its version is too old".into();
     let expected =
-        "n3 is running, and is starting or rebuilding its store: wait, and see its log\n";
-    assert_eq!(next_step(&reply), expected);
+        "n3 is running, and is starting or rebuilding its store; next: wait, and see its log\n";
+    assert_eq!(absences(&reply, &[]), expected);
 }
 
 #[test]
@@ -147,10 +157,10 @@ fn zones_get_a_column_and_a_line() {
     ] {
         reply.can_lose_any_zone = any;
         reply.can_lose_zones = single.iter().map(ToString::to_string).collect();
-        let text = text(&reply, &[], &[]);
+        let text = text(&reply, &no_machines(), &[]);
         assert!(text.contains(&format!("Can lose: no node\nCan lose: {expected}\n")), "{text}");
         assert!(text.contains("reachable  zone\n") && text.contains("yes        b\n"), "{text}");
-        assert_eq!(data(&reply, &[])["canLoseAnyZone"], any);
+        assert_eq!(data(&reply, &no_machines())["canLoseAnyZone"], any);
     }
 }
 

@@ -14,6 +14,9 @@ mod machine;
 mod outbound;
 mod redundancy;
 mod reply_patterns;
+mod settings;
+mod setup;
+mod spf;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -102,7 +105,10 @@ impl<'a> Call<'a> {
             Some(pool) => pool.members.clone(),
             None if vmta.is_empty() => config.vmtas.keys().cloned().collect(),
             None if config.vmtas.contains_key(vmta) => vec![vmta.clone()],
-            None => return Err(refused(format_args!("there is no virtual MTA or pool `{vmta}`"))),
+            None => {
+                let hint = config.vmta_hint(vmta);
+                return Err(refused(format!("there is no virtual MTA or pool `{vmta}`{hint}")));
+            }
         };
         vmtas.sort_unstable();
         let probed = match probe.as_str() {
@@ -145,7 +151,7 @@ async fn check_node(call: &Call<'_>) -> Vec<DoctorFinding> {
     machine::add_findings(&mut found, machines::own_findings(ports));
     let in_use = ports.certificates.certificates();
     found.extend(certificates::judge(config, &in_use, Timestamp::now()));
-    found.extend(reply_patterns::judge(config));
+    found.extend(reply_patterns::judge(config).into_iter().chain(settings::judge(config)));
     let acme = ports.certificates.acme();
     found.extend(acme.iter().flat_map(|acme| certificates::judge_acme(acme, Timestamp::now())));
     found
@@ -158,7 +164,12 @@ async fn check_cluster(ports: &Ports, scope: Scope) -> Vec<DoctorFinding> {
     }
     let (status, skew) =
         tokio::join!(members::replication_status(ports, scope), clock::skew(ports));
-    [redundancy::judge(&status), skew, addresses::check_cluster(ports)].concat()
+    [
+        redundancy::judge(&status, &machines::silences(ports), &setup::steps_to_add_nodes(ports)),
+        skew,
+        addresses::check_cluster(ports),
+    ]
+    .concat()
 }
 
 fn not_run(proto::Missing { node, reason }: &proto::Missing) -> DoctorFinding {

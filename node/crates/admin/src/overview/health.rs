@@ -1,19 +1,26 @@
-//! Judges the health of the cluster from `cluster status` and the nodes' own reports. Performs no
-//! I/O.
+//! Judges the health of the cluster from `cluster status` and the nodes' own reports. Only
+//! `steady`, which fetches that status, performs I/O.
+
+pub(super) mod steady;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use convoy_base::id::GroupId;
+use convoy_schema::absence::{Absence, NEXT_STEP};
 use convoy_schema::admin::HealthLevel::{Critical, Warning};
 use convoy_schema::admin::{
     ClusterGroup, ClusterMember, ClusterStatusReply, HealthFinding, HealthLevel, MemberStanding,
     NodeOverview, OverviewReply,
 };
+use convoy_schema::machine::Silence;
 
 use super::node::UP;
 use super::{finding, highest};
 use crate::cluster::members::Outage;
+
+/// The state of a member that does not answer, and is not known to run.
+const DOWN: &str = "down";
 
 /// The report of each node that has sent one, by node id.
 pub(super) type Reports = BTreeMap<u64, OverviewReply>;
@@ -21,6 +28,7 @@ pub(super) type Reports = BTreeMap<u64, OverviewReply>;
 /// The parts of the overview that concern health: level, headline, findings, nodes and missing.
 pub(super) fn assess(
     status: &ClusterStatusReply,
+    silences: &[Silence],
     reports: &Reports,
     of_addresses: Vec<HealthFinding>,
 ) -> OverviewReply {
@@ -29,8 +37,9 @@ pub(super) fn assess(
     let (mut nodes, mut missing) = (Vec::new(), Vec::new());
     for member in &status.members {
         let report = reports.get(&member.node);
-        let of_node = member_findings(member, report);
-        let node = node_row(status, member, report, highest(&of_node));
+        let absence = Absence::of(member, status, silences);
+        let of_node = member_findings(member.node, absence.as_ref(), report);
+        let node = node_row(status, member, absence.as_ref(), report, highest(&of_node));
         if !is_complete(report) {
             missing.push(node.name.clone());
         }
@@ -47,7 +56,7 @@ pub(super) fn assess(
     findings.sort_by_key(|one| Reverse(one.level));
     OverviewReply {
         level: highest(&findings).into(),
-        headline: headline(status, &findings, has_unowned),
+        headline: headline(status, &nodes, &findings, has_unowned),
         findings,
         nodes,
         missing,
@@ -76,11 +85,16 @@ fn outages(status: &ClusterStatusReply) -> Vec<HealthFinding> {
     findings
 }
 
-fn member_findings(member: &ClusterMember, report: Option<&OverviewReply>) -> Vec<HealthFinding> {
-    let node = member.node;
-    if !member.reachable {
-        let text = format!("n{node} is down or unreachable: {}", member.unreachable);
-        return vec![finding(Critical, text)];
+fn member_findings(
+    node: u64,
+    absence: Option<&Absence>,
+    report: Option<&OverviewReply>,
+) -> Vec<HealthFinding> {
+    if let Some(absence) = absence {
+        return vec![finding(
+            if absence.is_starting { Warning } else { Critical },
+            absence.to_string(),
+        )];
     }
     let mut findings = report.map(|report| report.findings.clone()).unwrap_or_default();
     if !is_complete(report) {
@@ -93,12 +107,14 @@ fn member_findings(member: &ClusterMember, report: Option<&OverviewReply>) -> Ve
 fn node_row(
     status: &ClusterStatusReply,
     member: &ClusterMember,
+    absence: Option<&Absence>,
     report: Option<&OverviewReply>,
     level: HealthLevel,
 ) -> NodeOverview {
     let own = report.and_then(|report| report.nodes.first()).cloned();
     let state = match (member.standing(), &own) {
-        _ if !member.reachable => "down",
+        _ if absence.is_some_and(|absence| absence.is_starting) => "starting",
+        _ if absence.is_some() => DOWN,
         (MemberStanding::MemberRemoving, _) => "removing",
         (_, Some(own)) => &own.state,
         (MemberStanding::MemberDraining, None) => "draining",
@@ -125,10 +141,12 @@ fn redundancy(status: &ClusterStatusReply) -> Option<HealthFinding> {
     if status.members.len() < 2 || status.can_lose_any > 0 || has_lost_quorum(status) {
         return None;
     }
-    let text = match status.can_lose.as_slice() {
-        [] => "the cluster can lose no node".to_owned(),
-        [only] => format!("the cluster can lose only n{only}"),
-        spare => format!("the cluster can lose only one of {}", names(spare.iter().copied())),
+    let up = status.members.iter().filter(|member| member.reachable).map(|member| member.node);
+    let needed = up.filter(|node| !status.can_lose.contains(node)).map(|node| format!("n{node}"));
+    let needed = needed.collect::<Vec<_>>().join(" or ");
+    let text = match status.can_lose.is_empty() || needed.is_empty() {
+        true => "the cluster can lose no node".to_owned(),
+        false => format!("mail would wait if {needed} failed"),
     };
     Some(finding(Warning, text))
 }
@@ -142,16 +160,24 @@ fn names(nodes: impl Iterator<Item = u64>) -> String {
 }
 
 /// `findings` must have the most severe first.
-fn headline(status: &ClusterStatusReply, findings: &[HealthFinding], has_unowned: bool) -> String {
-    let all = status.members.len();
-    let down = || status.members.iter().filter(|one| !one.reachable).map(|one| one.node);
+fn headline(
+    status: &ClusterStatusReply,
+    nodes: &[NodeOverview],
+    findings: &[HealthFinding],
+    has_unowned: bool,
+) -> String {
+    let all = nodes.len();
+    let down = || nodes.iter().filter(|one| one.state == DOWN).map(|one| one.id);
     let verb = if down().count() == 1 { "is" } else { "are" };
     let which = format!("{} of {all} nodes {verb} down ({})", down().count(), names(down()));
     match (down().count(), findings.first()) {
         (1.., _) if has_lost_quorum(status) => format!("Quorum is lost: {which}."),
         (1.., _) if has_unowned => format!("{which}, and a floating address has no owner."),
         (1.., _) => format!("{which}."),
-        (0, Some(first)) => format!("Needs attention: {}.", first.text),
+        (0, Some(first)) => {
+            let statement = first.text.split(NEXT_STEP).next().unwrap_or_default();
+            format!("Needs attention: {statement}.")
+        }
         (0, None) if all < 2 => "The only node is up; its mail has no other replica.".to_owned(),
         (0, None) => {
             format!("All {all} nodes are up; the cluster can lose any {}.", status.can_lose_any)

@@ -8,7 +8,9 @@ use convoy_base::clock::Timestamp;
 use convoy_message::{Recipient, priority};
 use convoy_schema::admin as proto;
 use convoy_schema::admin::list_item::Item;
+use convoy_schema::delays::DelayReport;
 use convoy_state::format::Feature;
+use convoy_state::history::delays::report;
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::model::{OpenRecipient, Operation, Stored, Target};
 use tokio::sync::mpsc;
@@ -17,6 +19,7 @@ use tonic::Status;
 use super::filter::Filter;
 use super::paginate::{MessageCursor, operate};
 use super::{message, reroute};
+use crate::cluster::members::Leaders;
 use crate::rpc::fan_out::{self, Peer, Scope};
 use crate::rpc::reply::{refused, stream};
 use crate::service::Ports;
@@ -39,6 +42,10 @@ pub(crate) fn list(
     }
     let ports = Arc::clone(ports);
     Ok(stream(move |items| async move {
+        let leaders = match shows(request.action()) {
+            true => None,
+            false => Some(Leaders::now(&ports, scope).await),
+        };
         let mut done = match &goals {
             Some(goals) => reroute::here(&ports, scope, &filter, goals, &items).await,
             None => list_here(&ports, scope, &filter, &request, &items).await?,
@@ -52,6 +59,9 @@ pub(crate) fn list(
             if let Err(status) = list_there(peer, &request, &mut done, &items).await {
                 done.missing.push(fan_out::missing(node, &fan_out::reason(&status)));
             }
+        }
+        if let Some(leaders) = leaders {
+            done.missing = leaders.relevant(&ports, done.missing).await;
         }
         let _gone = items.send(Ok(proto::ListItem { item: Some(Item::Done(done)) })).await;
         Ok(())
@@ -157,7 +167,7 @@ async fn list_here(
     let mut walk = MessageCursor::matching(ports, filter).await;
     let mut done = proto::ListDone::default();
     'pages: while let Some(page) = walk.next().await {
-        let mut targets = Vec::new();
+        let (mut targets, mut holds) = (Vec::new(), Vec::new());
         for stored in &page {
             for (waiting, recipient) in filter.select(stored, now) {
                 if done.recipients + targets.len() as u64 >= most {
@@ -172,10 +182,15 @@ async fn list_here(
                     done.recipients += 1;
                 } else {
                     targets.push(target(stored, waiting));
+                    holds.extend(hold_report(action, stored, waiting, recipient));
                 }
             }
         }
         done.recipients += change(ports, request, targets, now).await?;
+        if let Some(history) = ports.queue.history().filter(|_| !holds.is_empty()) {
+            // The change stands even if the history does not get it.
+            history.add_delays(holds).await;
+        }
         if scope == Scope::Here {
             let examined = Some(Item::Examined(walk.examined));
             let _gone = items.send(Ok(proto::ListItem { item: examined })).await;
@@ -185,6 +200,19 @@ async fn list_here(
         }
     }
     Ok(done)
+}
+
+/// The report for the history, if `action` holds or releases the recipient.
+fn hold_report(
+    action: proto::ListAction,
+    stored: &Stored,
+    waiting: &OpenRecipient,
+    recipient: &Recipient,
+) -> Option<DelayReport> {
+    let changes = if waiting.held { proto::ListAction::Release } else { proto::ListAction::Hold };
+    let (id, address) = (stored.envelope.id, &recipient.address);
+    (action == changes)
+        .then(|| report::of_hold(id, address.to_string(), !waiting.held, Timestamp::now()))
 }
 
 /// Applies the request's action to the targets. Returns how many were changed.

@@ -13,6 +13,7 @@ use tonic::Status;
 
 use super::paginate::{MessageCursor, operate};
 use super::selection::Selection;
+use crate::cluster::members::Leaders;
 use crate::rpc::fan_out::{self, Scope};
 use crate::rpc::reply::refused;
 use crate::service::Ports;
@@ -28,6 +29,7 @@ pub(crate) async fn schedule(
 ) -> Result<proto::ScheduleReply, Status> {
     let pattern = QueuePattern::parse_idn(&request.pattern).map_err(refused)?.to_string();
     let request = &proto::ScheduleRequest { pattern, ..*request };
+    let leaders = Leaders::now(ports, scope).await;
     let others = fan_out::call_all(ports, scope, SCHEDULE_DEADLINE, |mut peer| {
         let request = request.clone();
         async move { Ok(peer.schedule(request).await?.into_inner()) }
@@ -37,6 +39,7 @@ pub(crate) async fn schedule(
     if scope == Scope::Here {
         return Ok(own);
     }
+    let missing = leaders.relevant(ports, missing).await;
     let all: Vec<_> = std::iter::once(own).chain(others.into_iter().map(|(_, r)| r)).collect();
     let distinct = |of: fn(&proto::ScheduleReply) -> &Vec<String>| {
         all.iter().flat_map(of).collect::<BTreeSet<_>>().len() as u64

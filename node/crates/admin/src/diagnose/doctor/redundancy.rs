@@ -1,36 +1,41 @@
 //! Judges from `cluster status` which failures the cluster survives. Performs no I/O.
 
+use convoy_schema::absence::Absence;
 use convoy_schema::admin::{ClusterStatusReply, DoctorFinding};
+use convoy_schema::machine::Silence;
 
 use super::findings::Check;
 use crate::cluster::members::Outage;
 
-pub(super) fn judge(status: &ClusterStatusReply) -> Vec<DoctorFinding> {
-    let down = status.members.iter().filter(|member| !member.reachable).map(|member| {
-        let (node, name) = (member.node, &member.name);
-        Check::Redundancy.error(
-            format!("n{node} ({name}) is down or unreachable: {}", member.unreachable),
-            format!(
-                "start mtad on {name}, and allow connections to {}; if the machine is lost, run \
-                 `mtactl cluster replace n{node}`",
-                member.address
-            ),
-        )
-    });
+/// `steps` says how a single node gets two others.
+pub(super) fn judge(
+    status: &ClusterStatusReply,
+    silences: &[Silence],
+    steps: &str,
+) -> Vec<DoctorFinding> {
+    let absent = status.members.iter().filter_map(|member| Absence::of(member, status, silences));
+    let absent: Vec<_> = absent.collect();
+    // While a member is absent, the other findings follow from that, and have the same next step.
+    let first_step = absent.first().map(|absence| absence.next_step.as_str());
+    let down =
+        absent.iter().map(|Absence { is_starting, statement, next_step }| match is_starting {
+            true => Check::Redundancy.warning(statement, next_step),
+            false => Check::Redundancy.error(statement, next_step),
+        });
     let warnings = status.warnings.iter().map(|text| match Outage::of(text) {
-        Some(_) => Check::Redundancy.error(text, "bring a majority of the nodes back into contact"),
+        Some(_) => Check::Redundancy
+            .error(text, first_step.unwrap_or("bring a majority of the nodes back into contact")),
         None => Check::Redundancy.warning(text, "if this lasts, see `mtactl cluster status`"),
     });
-    down.chain(warnings).chain([tolerance(status)]).collect()
+    down.chain(warnings).chain([tolerance(status, steps, first_step)]).collect()
 }
 
-fn tolerance(status: &ClusterStatusReply) -> DoctorFinding {
+fn tolerance(status: &ClusterStatusReply, steps: &str, first_step: Option<&str>) -> DoctorFinding {
     let nodes = status.members.len();
-    let init = if status.cluster.is_empty() { "`mtactl cluster init` and " } else { "" };
     match (nodes, status.can_lose_any) {
         (..=1, _) => Check::Redundancy.warning(
             "there is one node: mail stops while it is down, and its disk has the only copy",
-            format!("add two nodes with {init}`mtactl cluster token`"),
+            format!("to add two nodes, {steps}"),
         ),
         (2, _) => Check::Redundancy.warning(
             "a cluster of two nodes stops if either fails",
@@ -38,7 +43,7 @@ fn tolerance(status: &ClusterStatusReply) -> DoctorFinding {
         ),
         (_, 0) => Check::Redundancy.warning(
             format!("one more failure among the {nodes} nodes can stop mail"),
-            "bring all nodes up, and wait until `mtactl cluster status` shows them in sync",
+            first_step.unwrap_or("wait until `mtactl cluster status` shows all nodes in sync"),
         ),
         (_, any) => {
             Check::Redundancy.ok(format!("the cluster can lose any {any} of {nodes} nodes"))
@@ -52,6 +57,16 @@ mod tests {
     use convoy_schema::admin::DoctorStatus::{Error, Ok, Warning};
 
     use super::*;
+
+    #[test]
+    fn a_node_that_is_down_has_one_next_step() {
+        let member = |node| ClusterMember { node, reachable: node < 3, ..Default::default() };
+        let members = (1..=3).map(member).collect();
+        let found =
+            judge(&ClusterStatusReply { members, ..ClusterStatusReply::default() }, &[], "");
+        let [down, tolerance] = &found[..] else { panic!("{found:?}") };
+        assert!(down.fix.starts_with("start mtad") && down.fix == tolerance.fix, "{found:?}");
+    }
 
     #[test]
     fn only_a_cluster_that_can_lose_a_node_is_ok() {
@@ -69,7 +84,7 @@ mod tests {
                 warnings: Vec::from_iter(warning.map(str::to_owned)),
                 ..ClusterStatusReply::default()
             };
-            let found: Vec<_> = judge(&status).iter().map(DoctorFinding::status).collect();
+            let found: Vec<_> = judge(&status, &[], "").iter().map(DoctorFinding::status).collect();
             assert_eq!(found, expected, "{up} of {nodes}");
         }
     }

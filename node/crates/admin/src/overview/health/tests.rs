@@ -15,8 +15,8 @@ fn report(id: u64, refusing: Option<Unready>) -> OverviewReply {
     OverviewReply { nodes: vec![row], findings, ..OverviewReply::default() }
 }
 
-/// A cluster with a node per character: `u` is up, `x` down, `d` draining, `f` has a full disk, and
-/// `o` is too old to report. The first node leads all groups.
+/// A cluster with a node per character: `u` is up, `x` down, `d` draining, `f` has a full disk, `s`
+/// is starting, and `o` is too old to report. The first node leads all groups.
 fn judge(nodes: &str, can_lose_any: u32, warnings: &[&str]) -> OverviewReply {
     judge_with_addresses(nodes, can_lose_any, warnings, Vec::new())
 }
@@ -28,11 +28,12 @@ fn judge_with_addresses(
     of_addresses: Vec<HealthFinding>,
 ) -> OverviewReply {
     let nodes = || (1..).zip(nodes.chars());
-    let member = |(node, kind)| ClusterMember {
+    let member = |(node, kind): (u64, char)| ClusterMember {
         node,
         name: format!("mx{node}"),
-        reachable: kind != 'x',
-        unreachable: "refused".to_owned(),
+        address: format!("mx{node}:2526"),
+        reachable: !"xs".contains(kind),
+        unreachable: if kind == 's' { "it is still starting" } else { "refused" }.to_owned(),
         ..ClusterMember::default()
     };
     let group = |name: &str| ClusterGroup { name: name.into(), leader: 1, ..Default::default() };
@@ -49,12 +50,13 @@ fn judge_with_addresses(
         'f' => Some((id, report(id, Some(Unready::DiskFull)))),
         _ => None,
     });
-    assess(&status, &reports.collect(), of_addresses)
+    assess(&status, &[], &reports.collect(), of_addresses)
 }
 
 #[test]
 fn the_level_and_headline_name_the_worst_problem() {
     use HealthLevel::Ok;
+    let starting = "Needs attention: n3 is running, and is starting or rebuilding its store.";
     let (lag, stall) = ("n3 is catching up with p0", "the log of p0 does not commit");
     for (nodes, can_lose, warnings, level, headline) in [
         ("u", 0, &[][..], Ok, "The only node is up; its mail has no other replica."),
@@ -66,6 +68,7 @@ fn the_level_and_headline_name_the_worst_problem() {
         ("duf", 1, &[], Critical, "Needs attention: n3 accepts no mail: disk full."),
         ("uuu", 1, &[lag, stall], Critical, "Needs attention: the log of p0 does not commit."),
         ("uuu", 0, &["no leader yet for p0"], Critical, "Needs attention: no leader yet for p0."),
+        ("uus", 0, &[], Warning, starting),
         ("uuuux", 1, &[], Critical, "1 of 5 nodes is down (n5)."),
         ("uxx", 0, &[NO_MAJORITY], Critical, "Quorum is lost: 2 of 3 nodes are down (n2 n3)."),
     ] {
@@ -82,7 +85,8 @@ fn nodes_without_figures_are_missing_and_never_healthy() {
     assert_eq!(rows.collect::<Vec<_>>(), expected);
     assert_eq!(found.missing, ["mx2", "mx3"]);
     let expected = [
-        "n3 is down or unreachable: refused",
+        "n3 is unreachable or down: refused; next: start mtad on mx3, or allow connections to \
+         mx3:2526",
         "n2 reports no figures: it is starting, busy or an older version",
         "the cluster can lose no node",
     ];
@@ -90,11 +94,15 @@ fn nodes_without_figures_are_missing_and_never_healthy() {
 }
 
 #[test]
-fn the_nodes_that_the_cluster_can_lose_are_named() {
-    for (can_lose, expected) in [(vec![3], "only n3"), (vec![3, 4], "only one of n3 n4")] {
-        let members = vec![ClusterMember::default(); 4];
+fn the_nodes_that_the_cluster_cannot_lose_are_named() {
+    for (can_lose, expected) in [(vec![3], "n1 or n2"), (vec![2, 3], "n1")] {
+        let member = |node| ClusterMember { node, reachable: node < 4, ..Default::default() };
+        let members = (1..=4).map(member).collect();
         let status = ClusterStatusReply { members, can_lose, ..ClusterStatusReply::default() };
-        assert_eq!(redundancy(&status).unwrap().text, format!("the cluster can lose {expected}"));
+        assert_eq!(
+            redundancy(&status).unwrap().text,
+            format!("mail would wait if {expected} failed")
+        );
     }
 }
 
