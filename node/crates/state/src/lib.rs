@@ -21,6 +21,8 @@ pub mod model;
 pub mod partition;
 pub mod preview;
 pub mod privacy;
+pub mod sample;
+pub mod senders;
 pub mod sharing;
 pub mod statistics;
 #[cfg(any(test, feature = "testing"))]

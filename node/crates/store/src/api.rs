@@ -11,6 +11,7 @@ mod inspect;
 mod lanes;
 pub(crate) mod meta;
 pub(crate) mod reads;
+mod sample;
 pub(crate) mod status;
 pub(crate) mod submit;
 mod suppressions;

@@ -16,6 +16,7 @@ use crate::meta::pause::{PauseChange, PauseOutcome};
 use crate::model::{Oldest, Operation, PauseRules, QueueStats, Stored};
 use crate::partition::audit::PartitionAudit;
 use crate::partition::index::TenantJob;
+use crate::sample::{QueueTotals, SampleSize, Sampled};
 
 /// The interface through which the admin service inspects and changes queues for operators.
 pub trait Inspect: Send + Sync + 'static {
@@ -28,6 +29,34 @@ pub trait Inspect: Send + Sync + 'static {
     /// Statistics of every non-empty queue, over all partitions that this node leads, sorted by
     /// name.
     fn queues(&self) -> Vec<(QueueName, QueueStats)>;
+
+    /// The totals of one queue, over the same partitions. The default implementation finds no held
+    /// recipient.
+    fn totals(&self, queue: &QueueName) -> QueueTotals {
+        let mut sum = QueueTotals::default();
+        for (_, part) in self.queues().into_iter().filter(|(name, _)| name == queue) {
+            sum.recipients += part.recipients;
+            sum.bytes += part.bytes;
+        }
+        sum
+    }
+
+    /// The recipients on hold in all queues, over the same partitions.
+    fn held_recipients(&self) -> u64 {
+        0
+    }
+
+    /// Reads a sample of the recipients of a queue that are not held, over the same partitions.
+    /// Those that are due at `now` and the others are sampled separately. The default
+    /// implementation reads none.
+    fn sample<'a>(
+        &'a self,
+        _queue: &'a QueueName,
+        _now: Timestamp,
+        _size: SampleSize,
+    ) -> BoxFuture<'a, Vec<Sampled>> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
 
     /// Statistics of the open (still queued) recipients, per job id.
     fn jobs(&self) -> Vec<(String, QueueStats)>;

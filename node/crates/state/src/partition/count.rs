@@ -9,7 +9,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
-use convoy_base::id::Locator;
+use convoy_base::id::{Locator, QueueName};
 use convoy_schema::storage as proto;
 use prost::Message;
 
@@ -69,6 +69,7 @@ impl Uncounted {
 #[derive(Default)]
 struct StatsBuilder {
     queues: HashMap<Bytes, QueueStats>,
+    held: HashMap<Bytes, u64>,
     /// By tenant and id.
     jobs: HashMap<(Bytes, Bytes), QueueStats>,
 }
@@ -77,6 +78,9 @@ impl StatsBuilder {
     fn add(&mut self, row: &[u8]) -> Result<(), MachineError> {
         let row = proto::RecipientFigures::decode(row).map_err(unreadable)?;
         let due = (!row.held).then_some(Timestamp(row.due));
+        if row.held {
+            *self.held.entry(row.queue.clone()).or_default() += 1;
+        }
         open(&mut self.queues, row.queue, row.size_bytes, due);
         if !row.job.is_empty() {
             open(&mut self.jobs, (row.tenant, row.job), row.size_bytes, due);
@@ -85,19 +89,24 @@ impl StatsBuilder {
     }
 
     fn figures(self) -> Result<GroupStats, MachineError> {
-        let queue = |(name, figures): (Bytes, _)| {
-            let name = proto::QueueName::decode(name).map_err(unreadable)?;
-            Ok((codec::read_queue_name(Some(name))?, figures))
-        };
         let text = |name: Bytes| String::from_utf8(name.into()).map_err(unreadable);
         let job = |((tenant, id), figures): ((Bytes, Bytes), _)| {
             Ok((TenantJob { tenant: text(tenant)?, id: text(id)? }, figures))
         };
         Ok(GroupStats {
-            queues: self.queues.into_iter().map(queue).collect::<Result<_, MachineError>>()?,
+            queues: by_name(self.queues)?,
+            held: by_name(self.held)?,
             jobs: self.jobs.into_iter().map(job).collect::<Result<_, MachineError>>()?,
         })
     }
+}
+
+fn by_name<T>(encoded: HashMap<Bytes, T>) -> Result<HashMap<QueueName, T>, MachineError> {
+    let decode = |(name, value): (Bytes, T)| {
+        let name = proto::QueueName::decode(name).map_err(unreadable)?;
+        Ok((codec::read_queue_name(Some(name))?, value))
+    };
+    encoded.into_iter().map(decode).collect()
 }
 
 fn unreadable(error: impl std::fmt::Display) -> MachineError {

@@ -19,6 +19,7 @@ use crate::command::ENTRY_COMMANDS;
 use crate::machine::MachineError;
 use crate::model::{Arrivals, Due, QueueStats, Wake};
 use crate::partition::tenants::TenantIndex;
+use crate::sample::QueueTotals;
 
 /// The maximum number of new recipients listed in one wake-up, equal to the number of commands in a
 /// full entry. If there are more, delivery reads them from the store.
@@ -47,6 +48,8 @@ pub(crate) enum Effect {
     Opened { queue: QueueName, job: Option<TenantJob>, bytes: u64, due: Option<Due> },
     /// A recipient was finished.
     Closed { queue: QueueName, job: Option<TenantJob>, bytes: u64 },
+    /// An open recipient was put on hold, or is no longer on hold in this queue.
+    Held { queue: QueueName, is_held: bool },
     /// A recipient was rescheduled.
     Due { queue: QueueName, due: Timestamp },
     /// The priority of a recipient in this queue was changed.
@@ -60,6 +63,8 @@ pub(crate) enum Effect {
 pub(crate) struct GroupStats {
     pub queues: HashMap<QueueName, QueueStats>,
     pub jobs: HashMap<TenantJob, QueueStats>,
+    /// The number of held recipients of each queue that has any.
+    pub held: HashMap<QueueName, u64>,
 }
 
 /// A pending wake-up for a queue.
@@ -149,6 +154,9 @@ impl Index {
         for (job, part) in page.jobs {
             add(figures.jobs.entry(job).or_default(), part);
         }
+        for (queue, held) in page.held {
+            *figures.held.entry(queue).or_default() += held;
+        }
     }
 
     /// Records that all rows of a group are counted.
@@ -194,6 +202,7 @@ impl Index {
                 let arrival = match &effect {
                     Effect::Opened { due, .. } => due.clone(),
                     Effect::Closed { .. }
+                    | Effect::Held { .. }
                     | Effect::Due { .. }
                     | Effect::Priority(_)
                     | Effect::Outbox => None,
@@ -329,6 +338,25 @@ impl Index {
         self.sum(|figures| &figures.queues)
     }
 
+    /// The totals of a queue in each group that has some of it, otherwise like [`Self::queues`].
+    pub fn totals(&self, queue: &QueueName) -> Vec<(GroupId, QueueTotals)> {
+        let inner = self.inner.lock();
+        let totals = |group: &GroupId| {
+            let figures = inner.complete(*group)?;
+            let QueueStats { recipients, bytes, .. } = *figures.queues.get(queue)?;
+            let held = figures.held.get(queue).copied().unwrap_or(0);
+            Some((*group, QueueTotals { recipients, bytes, held }))
+        };
+        inner.led.keys().filter_map(totals).collect()
+    }
+
+    /// The held recipients of all queues, otherwise like [`Self::queues`].
+    pub fn held(&self) -> u64 {
+        let inner = self.inner.lock();
+        let led = inner.led.keys().filter_map(|group| inner.complete(*group));
+        led.flat_map(|figures| figures.held.values()).sum()
+    }
+
     /// Statistics per tenant and job, otherwise like [`Self::queues`].
     pub fn tenant_jobs(&self) -> Vec<(TenantJob, QueueStats)> {
         self.sum(|figures| &figures.jobs)
@@ -423,6 +451,9 @@ impl GroupStats {
                 if let Some(job) = job {
                     open(&mut self.jobs, job, bytes, due);
                 }
+                if due.is_none() {
+                    self.count_held(queue.clone(), true);
+                }
                 Ok(due.map(|due| (queue, due)))
             }
             Effect::Closed { queue, job, bytes } => {
@@ -430,6 +461,10 @@ impl GroupStats {
                 if let Some(job) = job {
                     close(&mut self.jobs, job, bytes)?;
                 }
+                Ok(None)
+            }
+            Effect::Held { queue, is_held } => {
+                self.count_held(queue, is_held);
                 Ok(None)
             }
             Effect::Due { queue, due } => {
@@ -440,6 +475,12 @@ impl GroupStats {
             }
             Effect::Priority(_) | Effect::Outbox => Ok(None),
         }
+    }
+
+    fn count_held(&mut self, queue: QueueName, is_held: bool) {
+        let before = self.held.remove(&queue).unwrap_or(0);
+        let held = if is_held { before + 1 } else { before.saturating_sub(1) };
+        self.held.extend((held > 0).then_some((queue, held)));
     }
 }
 

@@ -70,7 +70,7 @@ impl StateReader<'_> {
         }
     }
 
-    fn excerpt(&self, at: Locator, numbers: &[u16]) -> Result<Option<Excerpt>> {
+    pub(super) fn excerpt(&self, at: Locator, numbers: &[u16]) -> Result<Option<Excerpt>> {
         let row = match self.cached_row(at)? {
             Some(cached) => cached,
             None => match self.row(Table::Message, &keys::message(at))? {

@@ -17,6 +17,7 @@ use convoy_state::machine::CommandResult;
 use convoy_state::meta::pause::{PauseChange, PauseOutcome};
 use convoy_state::model::{Oldest, Operation, PauseRules, QueueStats, Stored, Target};
 use convoy_state::partition::index::TenantJob;
+use convoy_state::sample::{QueueTotals, SampleSize, Sampled};
 use futures_util::future::BoxFuture;
 
 use super::dequeue::report_error;
@@ -35,6 +36,28 @@ impl Inspect for Queue {
 
     fn queues(&self) -> Vec<(QueueName, QueueStats)> {
         self.index.queues()
+    }
+
+    fn totals(&self, queue: &QueueName) -> QueueTotals {
+        let add = |sum: QueueTotals, (_, part): (GroupId, QueueTotals)| QueueTotals {
+            recipients: sum.recipients + part.recipients,
+            bytes: sum.bytes + part.bytes,
+            held: sum.held + part.held,
+        };
+        self.index.totals(queue).into_iter().fold(QueueTotals::default(), add)
+    }
+
+    fn held_recipients(&self) -> u64 {
+        self.index.held()
+    }
+
+    fn sample<'a>(
+        &'a self,
+        queue: &'a QueueName,
+        now: Timestamp,
+        size: SampleSize,
+    ) -> BoxFuture<'a, Vec<Sampled>> {
+        Box::pin(self.read_sample(queue, now, size))
     }
 
     fn jobs(&self) -> Vec<(String, QueueStats)> {

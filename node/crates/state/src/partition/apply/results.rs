@@ -94,6 +94,9 @@ impl ApplyContext<'_> {
             let (queue, due) = Self::due_entry(at, number, new)?;
             keys::due_keys(&queue, &due).for_each(|key| self.changes.put(Table::Due, &key, &[]));
             self.effects.push(Effect::Due { queue, due: Timestamp(new.due) });
+        } else if self.is_counted(at, number) {
+            let queue = codec::read_queue_name(new.queue.clone())?;
+            self.effects.push(Effect::Held { queue, is_held: true });
         }
         Ok(())
     }
@@ -158,6 +161,8 @@ impl ApplyContext<'_> {
             if let Some(key) = keys::due_by_time(&queue, &due) {
                 self.changes.delete(Table::Due, &key);
             }
+        } else if self.is_counted(at, number) {
+            self.effects.push(Effect::Held { queue, is_held: false });
         }
         Ok(())
     }

@@ -385,7 +385,7 @@ impl Run {
                 figures.queues.into_iter().map(|(q, f)| (q, (f.recipients, f.bytes))).collect();
             let jobs: BTreeMap<_, _> =
                 figures.jobs.into_iter().map(|(j, f)| (j, (f.recipients, f.bytes))).collect();
-            (queues, jobs)
+            (queues, jobs, figures.held)
         };
         assert_eq!(sizes(&rebuilt), sizes(&self.partition.index));
         for (queue, figures) in rebuilt.figures(GROUP).queues {
