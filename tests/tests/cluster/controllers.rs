@@ -118,7 +118,7 @@ async fn check_explanations(site: &Site, provider: &Provider) -> Result<()> {
     eventually("the other sender's mail", has_passed).await?;
     let reason = "for adaptive shaping of sender domain bad.example: mtactl show shaping x.example";
     site.wait_for("--json list --queue x.example/v --maxitems 100", reason).await?;
-    let condition = "for adaptive shaping if they belong to sender domain bad.example";
+    let condition = "for adaptive shaping of sender domain bad.example at 1/h";
     site.wait_for("why x.example", condition).await?;
     let limit = "limits only the mail of sender domain bad.example to 1/h";
     let command = "mtactl reset shaping x.example --sender bad.example";

@@ -106,10 +106,10 @@ async fn why_attributes_waiting_mail_to_a_paused_job() -> Result<()> {
     // A connection that found nothing to send stays open briefly, so poll.
     let why = eventually("`why` to report the pause", async || {
         let why = node.mtactl(&["why", "a.example"]).await.ok()?;
-        why.contains("wait for an operator").then_some(why)
+        why.contains("wait until their job 'spring' is resumed").then_some(why)
     })
     .await?;
-    ensure!(why.contains("mtactl show jobs") && !why.contains("mtactl resolve"), "{why}");
+    ensure!(why.contains("mtactl resume job 'spring'") && !why.contains("mtactl resolve"), "{why}");
     node.mtactl(&["resume", "job", "spring"]).await?;
     sink.wait_for(1).await;
     node.stop().await

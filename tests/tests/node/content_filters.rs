@@ -171,7 +171,7 @@ async fn rspamd_accepts_changes_rejects_and_holds_a_tenants_mail() -> Result<()>
     ensure!(listed.contains("held by content filter quarantine: Spam message quar"), "{listed}");
     ensure!(listed.contains("the milter asked to discard the message"), "{listed}");
     let why = mtactl(&node, "why x.example").await?;
-    ensure!(why.contains("they are held"), "{why}");
+    ensure!(why.contains("released from hold"), "{why}");
     let id = listed.split_whitespace().find(|word| word.len() == 26).context("no message id")?;
     let shown = mtactl(&node, &format!("show message {id}")).await?;
     ensure!(shown.contains("held by content filter") && shown.contains("--release"), "{shown}");

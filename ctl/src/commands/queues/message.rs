@@ -130,7 +130,9 @@ fn recipient_text(recipient: &RecipientState, rows: &[&AcctRow]) -> String {
     line("last", &recipient.last_reply);
     line("at", &recipient.last_mta);
     line("unknown", &recipient.unknown.as_ref().map(unknown_text).unwrap_or_default());
-    line("next", &time(recipient.due_ms));
+    if !recipient.held && !recipient.paused {
+        line("next", &time(recipient.due_ms));
+    }
     line("waits", &recipient.waiting_for);
     let tried: Vec<&&AcctRow> = rows.iter().filter(|row| row.kind == "t").collect();
     for row in tried.iter().skip(tried.len().saturating_sub(MAX_ATTEMPTS_SHOWN)) {

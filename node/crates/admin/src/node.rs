@@ -7,6 +7,7 @@ mod metrics;
 pub mod probes;
 pub mod process_metrics;
 mod queue_ages;
+mod queue_states;
 pub mod sampler;
 pub(crate) mod status;
 

@@ -20,5 +20,6 @@ pub(crate) mod schedule;
 mod selection;
 pub(crate) mod shaping;
 pub(crate) mod show;
+pub(crate) mod state;
 pub(crate) mod warm_up;
 mod why;

@@ -102,6 +102,10 @@ impl DeliveryPort for DeliveryAdapter {
         self.delivery.activity()
     }
 
+    fn activity_of(&self, queue: &QueueName) -> Activity {
+        self.delivery.activity_of(queue)
+    }
+
     fn next_due(&self, queue: &QueueName) -> Option<Timestamp> {
         self.delivery.next_due(queue)
     }

@@ -23,6 +23,7 @@ use super::health::{self, Unready};
 use super::metrics::{self, MetricsSnapshot};
 use super::process_metrics;
 use super::queue_ages::{self, QueueAges};
+use super::queue_states::{self, StateCache};
 use crate::http::{HttpRequest, HttpResponse, Listener, PLAIN, Site, reply};
 use crate::ports::HealthPort;
 use crate::queues::backoff::Modes;
@@ -52,6 +53,7 @@ impl Probes {
             ports,
             health,
             queue_ages: Mutex::default(),
+            queue_states: StateCache::default(),
             accounting: Mutex::default(),
         };
         Ok(Self(Listener::start(socket, Arc::new(site))?))
@@ -68,6 +70,7 @@ struct HealthSite {
     ports: Arc<Ports>,
     health: Arc<dyn HealthPort>,
     queue_ages: Mutex<QueueAges>,
+    queue_states: StateCache,
     /// The latest status of accounting that arrived in time.
     accounting: Mutex<AcctReplica>,
 }
@@ -96,6 +99,7 @@ impl Site for HealthSite {
             "/metrics" => {
                 let text = metrics::text(&self.snapshot().await);
                 let process = tokio::task::spawn_blocking(process_metrics::metrics).await;
+                let text = text + &metrics::senders::metrics(&self.ports).await;
                 let text = text + &process.unwrap_or_default();
                 reply(StatusCode::OK, metrics::CONTENT_TYPE, text)
             }
@@ -143,13 +147,20 @@ impl HealthSite {
             &ports.queue.queued_by_tenant(),
         );
         let largest = breakdown.largest_queues(queue_ages::QUEUES_MAX);
-        let queue_ages = self.queue_ages.lock().await.of(&*ports.queue, &largest).await;
+        let judged = breakdown.largest_queues(queue_states::QUEUES_MAX);
+        let judged = judged.into_iter().map(ToString::to_string).collect();
+        let (queue_ages, queue_states) = tokio::join!(
+            async { self.queue_ages.lock().await.of(&*ports.queue, &largest).await },
+            self.queue_states.of(ports, judged)
+        );
+        let listings = ports.monitor.listings.lock().clone();
         MetricsSnapshot {
             now: Timestamp::now(),
             version: convoy_base::version(),
             node: ports.runtime.figures(),
             machine: ports.meta.health().own(),
             floating: ports.meta.floating().view(),
+            listings,
             shaping: crate::queues::shaping::controllers(ports),
             readiness: self.readiness(),
             groups: self.health.groups(),
@@ -172,6 +183,7 @@ impl HealthSite {
             breakdown,
             causes: ports.delivery.failures_by_cause(),
             queue_ages,
+            queue_states,
             waiting_rows: accounting.waiting_rows,
             accounting_fails: !accounting.error.is_empty(),
             webhooks: accounting
@@ -202,15 +214,22 @@ fn stalls(ports: &Ports) -> Vec<(GroupId, bool)> {
     known.map(|one| (one.group, one.stalled)).collect()
 }
 
-/// Counts the recipients in paused queues and in queues in back-off mode.
-fn held(ports: &Ports, queues: &[(QueueName, QueueStats)]) -> [(&'static str, u64); 2] {
+/// Counts the recipients that are held back. Unlike the states of queues, this covers all mail.
+fn held(ports: &Ports, queues: &[(QueueName, QueueStats)]) -> [(&'static str, u64); 5] {
     let (paused, modes) = (PauseMatcher::new(&ports.queue.switches()), Modes::new(ports));
     let sum = |is_held: &dyn Fn(&QueueName) -> bool| {
         let held = queues.iter().filter(|(queue, _)| is_held(queue));
         held.map(|(_, figures)| figures.recipients).sum()
     };
+    let tenants = ports.queue.queued_by_tenant().into_iter();
+    let tenants = tenants.filter(|(tenant, _)| paused.is_tenant_held(tenant));
+    let jobs = ports.queue.tenant_jobs().into_iter();
+    let jobs = jobs.filter(|(job, _)| paused.is_tenant_job_paused(&job.tenant, &job.id));
     [
         ("pause", sum(&|queue| paused.paused_by(queue).is_some())),
         ("backoff", sum(&|queue| modes.backoff(queue).is_some())),
+        ("tenant", tenants.map(|(_, recipients)| recipients).sum()),
+        ("job", jobs.map(|(_, figures)| figures.recipients).sum()),
+        ("hold", ports.queue.held_recipients()),
     ]
 }

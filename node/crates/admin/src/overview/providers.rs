@@ -6,21 +6,51 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use convoy_schema::admin::{ProviderOverview, SourceOutcomes};
+use convoy_schema::backlog::QueueState;
 
-use super::trouble::{self, Condition};
+use super::trouble;
 
 /// Maximum number of providers in the overview of the cluster.
 const PROVIDERS_MAX: usize = 50;
 /// Maximum number of distinct source addresses in a reply.
 const SOURCES_MAX: usize = 64;
 
-/// Sums the nodes' rows by provider, and judges each provider from its sums.
-pub(super) fn merge<'a>(rows: impl Iterator<Item = &'a ProviderOverview>) -> Vec<ProviderOverview> {
+/// Sums the nodes' rows by provider, and judges each provider from its sums. Those with mail for
+/// which `is_throttled` holds are kept like those in trouble, because [`judge`] may find that they
+/// are.
+pub(super) fn merge<'a>(
+    rows: impl Iterator<Item = &'a ProviderOverview>,
+    is_throttled: impl Fn(&str) -> bool,
+) -> Vec<ProviderOverview> {
     let mut by_name: BTreeMap<&str, Vec<&ProviderOverview>> = BTreeMap::new();
     for row in rows {
         by_name.entry(&row.name).or_default().push(row);
     }
-    shortlist(by_name.values().map(|rows| sum(rows)).collect(), PROVIDERS_MAX)
+    let all: Vec<_> = by_name.values().map(|rows| sum(rows)).collect();
+    let chosen = choose(all, PROVIDERS_MAX, |one| {
+        let (is_in_trouble, volume) = rank(one);
+        (is_in_trouble || (one.queued_recipients > 0 && is_throttled(&one.name)), volume)
+    });
+    shortlist(chosen, PROVIDERS_MAX)
+}
+
+/// Adds the trouble that the states of the providers' queues show.
+pub(super) fn judge(
+    mut all: Vec<ProviderOverview>,
+    states: &[QueueState],
+) -> Vec<ProviderOverview> {
+    for provider in &mut all {
+        let Some(state) = states.iter().find(|state| state.queue == provider.queue) else {
+            continue;
+        };
+        let mut conditions = trouble::named_in(&provider.trouble);
+        conditions.extend(state.trouble());
+        provider.trouble = trouble::describe(provider, &conditions);
+        if provider.last_error.is_empty() {
+            provider.last_error.clone_from(&state.last_error);
+        }
+    }
+    shortlist(all, PROVIDERS_MAX)
 }
 
 fn sum(rows: &[&ProviderOverview]) -> ProviderOverview {
@@ -44,7 +74,7 @@ fn sum(rows: &[&ProviderOverview]) -> ProviderOverview {
         queue: first(|row| &row.queue),
         sources: sum_sources(rows.iter().flat_map(|row| &row.sources)),
     };
-    let conditions = rows.iter().flat_map(|row| Condition::named_in(&row.trouble)).collect();
+    let conditions = rows.iter().flat_map(|row| trouble::named_in(&row.trouble)).collect();
     ProviderOverview { trouble: trouble::describe(&provider, &conditions), ..provider }
 }
 
@@ -64,12 +94,13 @@ fn sum_sources<'a>(parts: impl Iterator<Item = &'a SourceOutcomes>) -> Vec<Sourc
 
 /// The rows of a reply: at most `limit` providers, with a bounded set of source addresses.
 pub(super) fn shortlist(all: Vec<ProviderOverview>, limit: usize) -> Vec<ProviderOverview> {
-    let mut chosen = choose(all, limit, |one| {
-        let volume = one.queued_recipients + one.delivered + one.deferred + one.bounced;
-        (!one.trouble.is_empty(), volume)
-    });
+    let mut chosen = choose(all, limit, rank);
     limit_sources(&mut chosen);
     chosen
+}
+
+const fn rank(one: &ProviderOverview) -> (bool, u64) {
+    (!one.trouble.is_empty(), one.queued_recipients + one.delivered + one.deferred + one.bounced)
 }
 
 /// Chooses up to `limit` items: those in trouble first, then the busiest. `rank` says whether an

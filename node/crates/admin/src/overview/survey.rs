@@ -12,12 +12,14 @@ use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_message::Outcomes;
 use convoy_schema::admin::{ProviderOverview, SourceOutcomes};
+use convoy_schema::backlog::Trouble;
 use convoy_state::activity::Activity;
 use convoy_state::meta::queue_pattern::PauseMatcher;
 
 use super::providers::{choose, shortlist};
-use super::trouble::{self, Condition};
+use super::trouble;
 use crate::queues::backoff::{Modes, source_hosts};
+use crate::queues::state::Circumstances;
 use crate::service::Ports;
 
 /// Maximum number of providers that a node reports. It is larger than the number in the overview,
@@ -94,6 +96,7 @@ fn join<'a>(
 struct Examiner<'a> {
     config: Arc<Config>,
     modes: Modes,
+    around: Circumstances,
     pauses: PauseMatcher,
     by_source: BySource<'a>,
     /// Whether some queues are missing from the recent outcomes by queue.
@@ -115,6 +118,7 @@ impl<'a> Examiner<'a> {
         let domains = patterns.filter_map(|pattern| pattern.split('/').next());
         Self {
             config: ports.runtime.config(),
+            around: Circumstances::new(ports),
             pauses: PauseMatcher::new(&rules),
             by_source,
             has_overflow,
@@ -129,6 +133,7 @@ impl<'a> Examiner<'a> {
         let Outcomes { delivered, deferred, bounced } = self.outcomes(queues);
         let is_suspect = queues.iter().any(Queue::is_unavailable)
             || self.restricted.contains(&queues[0].name.domain)
+            || self.around.is_throttled(&queues[0].name.domain)
             || trouble::high_shares(delivered, deferred, bounced).next().is_some();
         let recipients: u64 = queues.iter().map(|queue| queue.recipients).sum();
         (is_suspect, recipients + delivered + deferred + bounced)
@@ -147,9 +152,12 @@ impl<'a> Examiner<'a> {
 
     fn provider(&self, queues: &[Queue<'_>]) -> ProviderOverview {
         let mut examined: Vec<_> = queues.iter().collect();
-        examined.sort_by_key(|queue| {
+        examined.sort_by_cached_key(|queue| {
             let Outcomes { delivered, deferred, bounced } = queue.outcomes;
-            Reverse((queue.is_unavailable(), deferred + bounced, queue.recipients, delivered))
+            let has_mail = queue.recipients > 0;
+            let is_shaped = has_mail && self.around.is_shaped(queue.name);
+            let load = (has_mail, deferred + bounced, queue.recipients, delivered);
+            Reverse((queue.is_unavailable(), is_shaped, load))
         });
         examined.truncate(QUEUES_MAX);
         let conditions: Vec<_> = examined.iter().map(|queue| self.conditions(queue)).collect();
@@ -170,11 +178,12 @@ impl<'a> Examiner<'a> {
         ProviderOverview { trouble: trouble::describe(&provider, &conditions), ..provider }
     }
 
-    fn conditions(&self, queue: &Queue<'_>) -> Vec<Condition> {
+    /// The trouble that needs no census, and can therefore be found for many queues.
+    fn conditions(&self, queue: &Queue<'_>) -> Vec<Trouble> {
         let all = [
-            (queue.is_unavailable(), Condition::Unavailable),
-            (self.modes.backoff(queue.name).is_some(), Condition::Backoff),
-            (self.pauses.paused_by(queue.name).is_some(), Condition::Paused),
+            (queue.is_unavailable(), Trouble::Unreachable),
+            (self.modes.backoff(queue.name).is_some(), Trouble::Backoff),
+            (self.pauses.paused_by(queue.name).is_some(), Trouble::Paused),
         ];
         all.into_iter().filter_map(|(holds, condition)| holds.then_some(condition)).collect()
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use convoy_schema::admin::{ProviderOverview, SourceOutcomes};
+use convoy_schema::backlog::Trouble;
 
 /// Below this many outcomes, the shares of deferrals and bounces say too little.
 const MIN_OUTCOMES: u64 = 20;
@@ -14,36 +15,16 @@ const BOUNCED_PERCENT: u64 = 10;
 /// number is low, because a queue waits after each refused connection.
 const MIN_SOURCE_FAILURES: u64 = 3;
 
-/// A state of a queue that holds back its mail, the most serious first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Condition {
-    /// The queue waits to retry, because no host could be reached or would take mail.
-    Unavailable,
-    Backoff,
-    Paused,
-}
-
-impl Condition {
-    const fn text(self) -> &'static str {
-        match self {
-            Self::Unavailable => "hosts unavailable",
-            Self::Backoff => "in back-off",
-            Self::Paused => "paused",
-        }
-    }
-
-    /// The conditions that a result of [`describe`] names. Nodes report them to each other in this
-    /// form, so the texts must not change.
-    pub(super) fn named_in(trouble: &str) -> BTreeSet<Self> {
-        let is_named = |one: &Self| trouble.split(SEPARATOR).any(|part| part == one.text());
-        [Self::Unavailable, Self::Backoff, Self::Paused].into_iter().filter(is_named).collect()
-    }
+/// The trouble of queues that a result of [`describe`] names.
+pub(super) fn named_in(text: &str) -> BTreeSet<Trouble> {
+    let all = (1..).map_while(|number: i32| Trouble::try_from(number).ok());
+    all.filter(|one| text.split(SEPARATOR).any(|part| part == one.text())).collect()
 }
 
 const SEPARATOR: &str = ", ";
 
 /// All reasons why the provider is in trouble; empty if it is not.
-pub(super) fn describe(provider: &ProviderOverview, conditions: &BTreeSet<Condition>) -> String {
+pub(super) fn describe(provider: &ProviderOverview, conditions: &BTreeSet<Trouble>) -> String {
     let conditions = conditions.iter().map(|one| one.text().to_owned());
     let shares = high_shares(provider.delivered, provider.deferred, provider.bounced);
     let shares = shares.map(|(percent, outcome)| format!("{percent}% {outcome}"));
@@ -126,10 +107,10 @@ mod tests {
 
     #[test]
     fn conditions_come_first_and_can_be_read_back() {
-        let all = BTreeSet::from([Condition::Paused, Condition::Backoff, Condition::Unavailable]);
+        let all = BTreeSet::from([Trouble::Paused, Trouble::Backoff, Trouble::Unreachable]);
         let text = describe(&ProviderOverview { deferred: 20, ..Default::default() }, &all);
         assert_eq!(text, "hosts unavailable, in back-off, paused, 100% deferred");
-        assert_eq!(Condition::named_in(&text), all);
-        assert_eq!(Condition::named_in("100% deferred"), BTreeSet::new());
+        assert_eq!(named_in(&text), all);
+        assert_eq!(named_in("100% deferred"), BTreeSet::new());
     }
 }

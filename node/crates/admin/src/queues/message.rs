@@ -1,5 +1,6 @@
 //! The `show message` call: everything the cluster knows about one message.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
@@ -7,10 +8,11 @@ use convoy_base::id::{MessageId, NodeId};
 use convoy_config::Config;
 use convoy_config::model::reply_table::Echoes;
 use convoy_config::settings::AcctTarget;
-use convoy_message::schedule::ScheduleState;
 use convoy_message::sender_domains::SenderDomains;
-use convoy_message::{Origin, Outcome, Recipient, postponed};
+use convoy_message::{Origin, Outcome, Recipient};
 use convoy_schema::admin as proto;
+use convoy_schema::backlog::{Cause, QueueState};
+use convoy_schema::format::is_by_breaker;
 use convoy_schema::shaping::{Scope as ControllerScope, ScopedController};
 use convoy_state::activity::Activity;
 use convoy_state::api::Located;
@@ -19,7 +21,7 @@ use convoy_state::model::{OpenRecipient, Stored, UnknownAttempt};
 use tonic::Status;
 
 use super::backoff::{Backoff, Modes};
-use super::why::ExhaustedLimits;
+use super::state::{self, cause};
 use super::{advice, shaping};
 use crate::accounting::lag::AccountingLag;
 use crate::accounting::rows::{find_local_rows, find_rows, why_no_row};
@@ -186,7 +188,18 @@ async fn here(ports: &Ports, id: MessageId) -> Option<proto::MessageReply> {
         return Some(proto::MessageReply { finished: FINISHED.to_owned(), ..place });
     };
     let senders = limited_senders(ports, &stored).await;
-    Some(describe(ports, &stored, &senders, leader, place))
+    let states = states_of_due_mail(ports, &stored).await;
+    Some(describe(ports, &stored, (&senders, &states), leader, place))
+}
+
+/// The states of this node's part of the queues in which the message has a due recipient.
+async fn states_of_due_mail(ports: &Ports, stored: &Stored) -> Vec<QueueState> {
+    let now = Timestamp::now();
+    let due = stored.waiting.iter().filter(|open| !open.held && open.due <= now);
+    let queues: BTreeSet<_> =
+        due.map(|open| &stored.envelope.recipients[usize::from(open.recipient)].queue).collect();
+    let names = queues.into_iter().map(ToString::to_string).collect();
+    state::of_names(ports, |_| false, names).await
 }
 
 /// The sender domains of a message. Its body is read only if one of its providers limits a sender.
@@ -204,7 +217,7 @@ async fn limited_senders(ports: &Ports, stored: &Stored) -> SenderDomains {
 fn describe(
     ports: &Ports,
     stored: &Stored,
-    senders: &SenderDomains,
+    (senders, states): (&SenderDomains, &[QueueState]),
     leader: Option<NodeId>,
     place: proto::MessageReply,
 ) -> proto::MessageReply {
@@ -212,13 +225,13 @@ fn describe(
     let envelope = &stored.envelope;
     let (held, modes) = (PauseMatcher::new(&ports.queue.switches()), Modes::new(ports));
     let now = Timestamp::now();
-    let (spent, config) = (ExhaustedLimits::of(ports), ports.runtime.config());
+    let config = ports.runtime.config();
     let controllers = shaping::controllers(ports);
     let recipient = |number: usize| {
         let recipient = &envelope.recipients[number];
         let queue = &recipient.queue;
         let activity = activity.get(queue);
-        let is_connected = activity.is_some_and(|activity| activity.connections > 0);
+        let name = queue.to_string();
         let narrow =
             controllers.narrow_for(&queue.domain, senders, &recipient.address.domain_key());
         let around = SendContext {
@@ -228,8 +241,7 @@ fn describe(
             leader,
             is_leader: leader == Some(ports.cluster.me()),
             activity,
-            max_connections: modes.max_connections(queue),
-            exhausted_limit: spent.waiting_for(queue, is_connected),
+            state: states.iter().find(|state| state.queue == name),
             controller: narrow
                 .filter(|_| shaping::is_shaped(&config, queue))
                 .min_by_key(|row| row.per_hour().unwrap_or(u64::MAX)),
@@ -276,10 +288,7 @@ struct SendContext<'a> {
     /// Whether this node leads the partition, and therefore knows the delivery activity.
     is_leader: bool,
     activity: Option<&'a Activity>,
-    /// The queue's connection limit, and the directive that sets it.
-    max_connections: Option<(u32, &'static str)>,
-    /// What the queue is waiting for, if one of its limits is exhausted.
-    exhausted_limit: Option<String>,
+    state: Option<&'a QueueState>,
     /// The slowest controller of the recipient's domain and its message's sender domains.
     controller: Option<&'a ScopedController>,
     backoff: Option<Backoff>,
@@ -359,16 +368,7 @@ fn why_not_now(
     recipient: &Recipient,
     around: &SendContext<'_>,
 ) -> String {
-    let SendContext {
-        held,
-        now,
-        leader,
-        is_leader: here,
-        activity,
-        max_connections: most,
-        exhausted_limit: spent,
-        ..
-    } = around;
+    let SendContext { held, now, leader, is_leader: here, activity, .. } = around;
     let queue = &recipient.queue;
     let basic_reason = waiting_for(stored, waiting, recipient, held, *now);
     let ready =
@@ -390,15 +390,11 @@ fn why_not_now(
     if let Some(controller) = around.controller {
         return for_controller(&controller.describe_subject(), recipient);
     }
-    if let Some(spent) = spent {
-        return spent.clone();
+    let mut groups = around.state.iter().flat_map(|state| &state.waiting);
+    if let Some(due) = groups.find(|it| matches!(it.cause(), Cause::Limit | Cause::NoSource)) {
+        return due.with_command();
     }
-    let Some(activity) = activity else { return basic_reason };
-    if let Some((_, directive)) = most.filter(|(most, _)| activity.connections >= *most) {
-        let used = activity.connections;
-        return format!("for one of the {used} connections of its queue: {directive}");
-    }
-    match activity.events.last() {
+    match activity.and_then(|activity| activity.events.last()) {
         Some(event) => format!("{basic_reason} (last: {})", event.text),
         None => basic_reason,
     }
@@ -418,10 +414,10 @@ pub(crate) fn waiting_for(
     held: &PauseMatcher,
     now: Timestamp,
 ) -> String {
-    let job = held.job_paused_by(stored.envelope.job.as_deref().unwrap_or_default());
-    let queue = &recipient.queue;
-    match (waiting.held, held.recipient_paused_by(recipient), job) {
-        (true, _, _) => {
+    let group = cause::of(&stored.envelope, (waiting, recipient), held, now);
+    let (queue, command) = (&recipient.queue, &group.command);
+    match group.cause() {
+        Cause::Held => {
             let address = &recipient.address;
             let by_filter = filter_hold(stored, waiting).is_some();
             let whose = if by_filter { " from a content filter's hold" } else { "" };
@@ -429,32 +425,28 @@ pub(crate) fn waiting_for(
                 "until it is released{whose}: mtactl list --queue {queue} --rcpt {address} --release"
             )
         }
-        (false, Some(pattern), _) => {
-            format!("until its queue is resumed: mtactl resume queue '{pattern}'")
+        Cause::QueuePaused => format!("until its queue is resumed: {command}"),
+        Cause::JobPaused => {
+            let is_tripped =
+                held.tripped_job(&stored.envelope).is_some_and(|it| is_by_breaker(&it));
+            let after = if is_tripped { " after a circuit breaker's pause" } else { "" };
+            format!("until its job is resumed{after}: {command}")
         }
-        (false, None, Some(job)) => {
-            format!("until its job is resumed: mtactl resume job '{job}'")
+        Cause::TenantPaused => format!("until its tenant is resumed: {command}"),
+        Cause::UserPaused => format!("until its user is resumed: {command}"),
+        Cause::Scheduled => {
+            let start = Timestamp(group.until_ms);
+            format!("until {start}, as its schedule says; no command sends it earlier")
         }
-        (false, None, None) if held.holds(&stored.envelope) => {
-            if let Some(pause) = held.tripped_job(&stored.envelope) {
-                let command = convoy_schema::format::resume_command(&pause);
-                let is_tripped = convoy_schema::format::is_by_breaker(&pause);
-                let after = if is_tripped { " after a circuit breaker's pause" } else { "" };
-                return format!("until its job is resumed{after}: {command}");
-            }
-            let tenant = stored.envelope.tenant.as_deref().unwrap_or_default();
-            format!("until its tenant is resumed: mtactl tenant show {tenant}")
+        Cause::Throttled => for_controller(&group.subject, recipient),
+        Cause::Retry => format!("for its next attempt: mtactl schedule {queue} --retry-recipients"),
+        Cause::Unspecified
+        | Cause::Sending
+        | Cause::Limit
+        | Cause::NoSource
+        | Cause::Unreachable => {
+            format!("for its queue to send it: mtactl why {queue}")
         }
-        (false, None, None) => match stored.envelope.schedule.as_ref().map(|it| it.turn(now)) {
-            Some(ScheduleState::From(start)) => {
-                format!("until {start}, as its schedule says; no command sends it earlier")
-            }
-            _ if waiting.due > now => match waiting.last.as_ref().and_then(postponed::subject) {
-                Some(subject) => for_controller(subject, recipient),
-                None => format!("for its next attempt: mtactl schedule {queue} --retry-recipients"),
-            },
-            _ => format!("for a connection of its queue: mtactl show queues {queue}"),
-        },
     }
 }
 
@@ -495,7 +487,8 @@ mod tests {
             stored.envelope.recipients[0].queue = queue.parse().unwrap();
             let senders = SenderDomains { author: author.into(), ..SenderDomains::default() };
             let leader = Some(ports.cluster.me());
-            let reply = describe(&ports, &stored, &senders, leader, proto::MessageReply::default());
+            let reply =
+                describe(&ports, &stored, (&senders, &[]), leader, proto::MessageReply::default());
             let why = &reply.recipients[0].waiting_for;
             let is_shaped = why.starts_with("for adaptive shaping of sender domain a.example: ");
             assert_eq!(is_shaped, expected, "{queue} {author}: {why}");

@@ -5,8 +5,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use convoy_base::clock::Timestamp;
-use convoy_base::id::QueueName;
+use convoy_base::id::{NodeId, QueueName};
 use convoy_schema::admin as proto;
+use convoy_schema::backlog::QueueState;
 use convoy_schema::idn;
 use convoy_state::activity::{Activity, Event, EventKind};
 use convoy_state::meta::queue_pattern::{PauseMatcher, QueuePattern, matches};
@@ -16,9 +17,10 @@ use tonic::Status;
 use super::advice::{advise, queued_replies};
 use super::backoff::{Backoff, Modes};
 use super::filter::queues_or_all;
+use super::oldest;
 use super::selection::Selection;
-use super::why::{self, ExhaustedLimits, PauseIndex, QueueContext};
-use super::{oldest, shaping};
+use super::state::{self, Effort};
+use super::why::PauseIndex;
 use crate::rpc::fan_out::{self, Scope};
 use crate::rpc::reply::{Stream, stream};
 use crate::service::Ports;
@@ -28,8 +30,6 @@ struct QueueSummary {
     name: QueueName,
     figures: QueueStats,
     activity: Activity,
-    /// Whether this node has any of the queue's recipients.
-    is_here: bool,
     /// Whether none of its recipients is due, now or later.
     is_on_hold: bool,
 }
@@ -109,7 +109,6 @@ fn of_row(row: proto::QueueRow) -> QueueSummary {
             last_error: given(row.last_error_ms).map(|at| (at, row.last_error)),
             events: row.events.into_iter().map(event).collect(),
         },
-        is_here: false,
         is_on_hold: row.on_hold,
     }
 }
@@ -174,9 +173,8 @@ fn local_summaries(ports: &Ports, wanted: impl Fn(&QueueName) -> bool) -> Vec<Qu
                 let scheduled = activity.next_due.or_else(|| ports.delivery.next_due(&name));
                 figures.next_due = scheduled.or(figures.next_due);
             }
-            let is_here = figures.recipients > 0;
-            let is_on_hold = is_here && ports.delivery.is_on_hold(&name);
-            QueueSummary { name, figures, activity, is_here, is_on_hold }
+            let is_on_hold = figures.recipients > 0 && ports.delivery.is_on_hold(&name);
+            QueueSummary { name, figures, activity, is_on_hold }
         })
         .collect()
 }
@@ -264,13 +262,22 @@ pub(crate) async fn list_queues(
     scope: Scope,
     request: &proto::QueuesRequest,
 ) -> Result<Listed<proto::QueueRow>, Status> {
+    Ok(with_states(ports, scope, request, Effort::Low).await?.0)
+}
+
+/// Like [`list_queues`], with the state of each queue unless the request is `unfiltered`.
+pub(crate) async fn with_states(
+    ports: &Ports,
+    scope: Scope,
+    request: &proto::QueuesRequest,
+    effort: Effort,
+) -> Result<(Listed<proto::QueueRow>, Vec<QueueState>), Status> {
     let pattern = queues_or_all(&request.pattern)?;
     let selection = match request.unfiltered {
         true => Selection::literal(pattern),
         false => Selection::resolve(ports, pattern).await,
     };
-    let rules = &ports.queue.switches();
-    let (held, modes) = (PauseMatcher::new(rules), Modes::new(ports));
+    let (held, modes) = (PauseMatcher::new(&ports.queue.switches()), Modes::new(ports));
     let paused_by = |name: &QueueName| {
         held.paused_by(name).or_else(|| held.paused_by(&selection.own_queue(name)?))
     };
@@ -280,50 +287,52 @@ pub(crate) async fn list_queues(
     let rows = all
         .into_iter()
         .map(|queue| {
-            let (is_here, paused) = (queue.is_here, paused_by(&queue.name).is_some());
-            (is_here, proto::QueueRow { paused, ..queue_row(queue, &modes, request, now) })
+            let paused = paused_by(&queue.name).is_some();
+            proto::QueueRow { paused, ..queue_row(queue, &modes, request, now) }
         })
-        .filter(|(_, row)| wants_queue(request, row))
+        .filter(|row| wants_queue(request, row))
         .collect();
-    let size = |row: &(bool, proto::QueueRow)| (row.1.recipients, row.1.bytes);
+    let size = |row: &proto::QueueRow| (row.recipients, row.bytes);
     let mut listed = sort_and_truncate(rows, request.sort(), request.max_items, missing, size);
-    if !request.unfiltered {
-        let mut queued = match request.queued_replies {
-            true => {
-                let names = listed.rows.iter().map(|(_, row)| row.name.clone()).collect();
-                queued_replies::of(ports, scope, names).await.into_iter()
-            }
-            false => Vec::new().into_iter(),
-        };
-        let config = ports.runtime.config();
-        let (all_spent, controllers) = (ExhaustedLimits::of(ports), shaping::controllers(ports));
-        let pauses = PauseIndex::new(ports, rules);
-        for (is_here, row) in &mut listed.rows {
-            let Ok(name) = row.name.parse::<QueueName>();
-            let settings = config.queue(&name.domain, &name.vmta);
-            // A limit that is exhausted on this node explains the delay only if this node holds
-            // some of the queue's recipients.
-            let spent =
-                is_here.then(|| all_spent.waiting_for(&name, row.connections > 0)).flatten();
-            let (paused_by, spent) = (paused_by(&name), spent.as_deref());
-            let most = modes.max_connections(&name);
-            let lacks_sources = modes.lacks_sources(&name);
-            let domains = settings
-                .adaptive_shaping
-                .and_then(|_| shaping::limited_domains(&controllers, &name.domain));
-            let limited = domains.as_deref();
-            let around =
-                QueueContext { paused_by, most, spent, lacks_sources, limited, rules, now };
-            row.priority = Some(u32::from(settings.priority.level));
-            let mut replies = modes.causes(&name);
-            replies.extend(queued.next().into_iter().flatten().map(|it| (Timestamp(0), it)));
-            row.advice = advise(&config, row, &replies, now);
-            row.waiting_for = why::waiting_for(row, &around);
-            row.pauses = pauses.of(&name, selection.own_queue(&name).as_ref(), row.on_hold);
-        }
+    if request.unfiltered {
+        return Ok((listed, Vec::new()));
     }
-    let Listed { rows, end, recipients } = listed;
-    Ok(Listed { rows: rows.into_iter().map(|(_, row)| row).collect(), end, recipients })
+    let queued = match request.queued_replies {
+        true => {
+            let names = listed.rows.iter().map(|row| row.name.clone()).collect();
+            queued_replies::of(ports, scope, names).await
+        }
+        false => Vec::new(),
+    };
+    add_advice_and_pauses(ports, &selection, &mut listed.rows, queued);
+    let missing = &listed.end.missing;
+    let has_answered =
+        |node: NodeId| scope == Scope::Everywhere && missing.iter().all(|it| it.node != node.0);
+    let states = state::of_rows(ports, has_answered, &listed.rows, effort).await;
+    for (row, state) in listed.rows.iter_mut().zip(&states) {
+        row.waiting_for = state::waiting_for(state);
+    }
+    Ok((listed, states))
+}
+
+/// `queued` has the stored replies of the first rows.
+fn add_advice_and_pauses(
+    ports: &Ports,
+    selection: &Selection,
+    rows: &mut [proto::QueueRow],
+    queued: Vec<Vec<String>>,
+) {
+    let (config, modes, now) = (ports.runtime.config(), Modes::new(ports), Timestamp::now());
+    let (pauses, mut queued) =
+        (PauseIndex::new(ports, &ports.queue.switches()), queued.into_iter());
+    for row in rows {
+        let Ok(name) = row.name.parse::<QueueName>();
+        row.priority = Some(u32::from(config.queue(&name.domain, &name.vmta).priority.level));
+        let mut replies = modes.causes(&name);
+        replies.extend(queued.next().into_iter().flatten().map(|it| (Timestamp(0), it)));
+        row.advice = advise(&config, row, &replies, now);
+        row.pauses = pauses.of(&name, selection.own_queue(&name).as_ref(), row.on_hold);
+    }
 }
 
 fn queue_row(
@@ -332,7 +341,7 @@ fn queue_row(
     request: &proto::QueuesRequest,
     now: Timestamp,
 ) -> proto::QueueRow {
-    let QueueSummary { name, figures, activity, is_here: _, is_on_hold } = queue;
+    let QueueSummary { name, figures, activity, is_on_hold } = queue;
     let backoff = modes.backoff(&name);
     let idle = activity.connections == 0;
     let next_due = figures.next_due.filter(|due| idle && *due > now);

@@ -13,6 +13,7 @@ use convoy_state::api::{AuditError, AuditPartitions, AuditPoint, Inspect, Locate
 use convoy_state::meta::pause::{PauseChange, PauseOutcome};
 use convoy_state::model::{Oldest, OpenRecipient, Operation, PauseRules, QueueStats, Stored};
 use convoy_state::partition::audit::PartitionAudit;
+use convoy_state::sample::{QueueTotals, SampleSize, Sampled};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, ready};
 use parking_lot::Mutex;
@@ -146,6 +147,35 @@ impl Inspect for Store {
             }
         }
         figures
+    }
+
+    fn totals(&self, queue: &QueueName) -> QueueTotals {
+        let mut sum = QueueTotals::default();
+        for Stored { envelope, waiting, .. } in self.messages.lock().values() {
+            let is_here = |it: &&OpenRecipient| {
+                envelope.recipients[usize::from(it.recipient)].queue == *queue
+            };
+            for open in waiting.iter().filter(is_here) {
+                sum.recipients += 1;
+                sum.bytes += envelope.size_bytes;
+                sum.held += u64::from(open.held);
+            }
+        }
+        sum
+    }
+
+    /// All messages, also with their held recipients and those of other queues.
+    fn sample<'a>(
+        &'a self,
+        _: &'a QueueName,
+        _: Timestamp,
+        _: SampleSize,
+    ) -> BoxFuture<'a, Vec<Sampled>> {
+        if self.hangs {
+            return std::future::pending().boxed();
+        }
+        let sampled = |stored: &Stored| Sampled { message: stored.clone().into(), weight: 1.0 };
+        ready(self.messages.lock().values().map(sampled).collect()).boxed()
     }
 
     fn jobs(&self) -> Vec<(String, QueueStats)> {

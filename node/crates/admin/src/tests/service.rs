@@ -7,6 +7,7 @@ mod fan_out;
 mod idn;
 mod node;
 mod overview;
+mod queue_states;
 mod recipients;
 mod show;
 
@@ -18,6 +19,7 @@ use convoy_config::Config;
 use convoy_message::{Class, Outcome, Status};
 use convoy_schema::admin as proto;
 use convoy_schema::admin::admin_client::AdminClient;
+use convoy_schema::backlog::queue_states_server::QueueStatesServer;
 use convoy_state::activity::{Activity, Event, EventKind};
 use convoy_state::api::ReportError;
 use hyper_util::rt::TokioIo;
@@ -87,9 +89,12 @@ impl Fixture {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("mtad.sock");
         let listener = socket::bind(&path).await.unwrap();
-        let service = server(Service::new(Arc::new(ports)));
+        let ports = Arc::new(ports);
+        let states = crate::QueueStateService::new(Arc::clone(&ports));
+        let service = server(Service::new(ports));
         let serving = Server::builder()
             .add_service(service)
+            .add_service(QueueStatesServer::new(states))
             .serve_with_incoming(UnixListenerStream::new(listener));
         tokio::spawn(serving);
         let connector = tower::service_fn(move |_| {

@@ -265,6 +265,11 @@ impl StatusTable {
         self.known.lock().queues.clone()
     }
 
+    /// A snapshot of the status of one queue.
+    pub(crate) fn activity_of(&self, queue: &QueueName) -> Activity {
+        self.known.lock().queues.get(queue).cloned().unwrap_or_default()
+    }
+
     /// The status of each queue that has a failure, without its events. `last_error` is the latest
     /// failure of the queue, of a connection or of a recipient.
     pub(crate) fn failures(&self, now: Timestamp) -> Vec<(QueueName, Activity)> {

@@ -7,12 +7,15 @@ use convoy_state::damage::{Damage, FileKind, Repair};
 use crate::node::process_metrics;
 
 /// The source files that export metrics.
-const SOURCES: [&str; 8] = [
+const SOURCES: [&str; 11] = [
     include_str!("../metrics.rs"),
     include_str!("addresses.rs"),
+    include_str!("blocklists.rs"),
     include_str!("causes.rs"),
     include_str!("labelled.rs"),
     include_str!("machine.rs"),
+    include_str!("queue_states.rs"),
+    include_str!("senders.rs"),
     include_str!("shaping.rs"),
     include_str!("webhooks.rs"),
     include_str!("../process_metrics.rs"),
@@ -85,7 +88,7 @@ fn describe_labels(page: &mut Page) {
     page.list(LABEL_NOTES.map(str::to_owned));
 }
 
-const LABEL_NOTES: [&str; 7] = [
+const LABEL_NOTES: [&str; 8] = [
     "The counters name the first values that they see. After that, a value replaces the smallest \
      one when it has twice as many results plus 20. For this comparison, results lose half their \
      weight every hour.",
@@ -101,6 +104,10 @@ const LABEL_NOTES: [&str; 7] = [
      for `other`. It covers the next 1,000 recipients that are due in each partition, and no held \
      ones. A scrape reads the ages that are more than 30 seconds old again, and starts no further \
      read after 100 ms.",
+    "Trouble, waiting and expiring recipients and the time to drain come from the [state of a \
+     queue](../explanation/queue-state.md). A node exports them for the 50 largest of its queues \
+     that have a series of their own, and derives them again after 10 seconds. They cover the \
+     whole cluster, so combine the nodes with `max`.",
     "The metrics `convoy_shaping_*` name 50 providers: first those with blocked controllers, then \
      those with the most controllers.",
     "A gauge's series is absent while it has neither queued mail nor a connection.",
@@ -115,7 +122,7 @@ fn node_metrics() -> String {
         repair: Repair::Pending,
         changed_at: Timestamp(0),
     });
-    super::text(&figures)
+    super::text(&figures) + &super::senders::text(&[super::senders::tests::sender()])
 }
 
 /// The table row of a metric, from its lines in the exposition without the leading `# HELP`.

@@ -328,7 +328,7 @@ async fn a_node_without_free_connections_delays_only_its_own_queues() {
     let (mut one, two) = (Fixture::start_node(1, 0).await, Fixture::start_node(2, 1).await);
     *one.others.others.lock() = vec![(NodeId(2), Ok(two.channel.clone()))];
     one.delivery.connections.lock().current = 2400;
-    for expected in ["see mtactl show limits gmail.com/{default}", "2400 allows no more"] {
+    for expected in ["mtactl trace gmail.com/{default}", "limited by total-max-smtp-out 2400"] {
         let pattern = "gmail.com".to_owned();
         let request = proto::QueuesRequest { pattern, ..proto::QueuesRequest::default() };
         let items = all(one.client.queues(request).await.unwrap().into_inner()).await;

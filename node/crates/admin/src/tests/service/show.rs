@@ -91,15 +91,23 @@ async fn queues_are_filtered_sorted_and_truncated() {
     assert_eq!(node.client.queues(bad).await.unwrap_err().code(), Code::InvalidArgument);
 }
 
+fn change_gmail_recipient(
+    node: &Fixture,
+    change: impl Fn(&mut convoy_state::model::OpenRecipient),
+) {
+    node.store.messages.lock().values_mut().for_each(|stored| change(&mut stored.waiting[1]));
+}
+
 #[tokio::test]
 async fn a_queue_with_deferred_recipients_reports_when_they_are_due() {
     let mut node = Fixture::start(1).await;
     let later = Timestamp(Timestamp::now().0 + 600_000);
     for (next_due, expected) in [
-        (None, "for a connection: see mtactl show limits gmail.com/{default}"),
+        (None, "for a connection: mtactl trace gmail.com/{default}"),
         (Some(later), "mtactl schedule gmail.com/{default} --retry-recipients"),
     ] {
         node.activity("gmail.com", Activity { next_due, ..Activity::default() });
+        change_gmail_recipient(&node, |open| open.due = next_due.unwrap_or(open.due));
         let pattern = "gmail.com".to_owned();
         let request = proto::QueuesRequest { pattern, ..proto::QueuesRequest::default() };
         let items = all(node.client.queues(request).await.unwrap().into_inner()).await;
@@ -114,12 +122,13 @@ async fn a_queue_whose_recipients_are_held_waits_for_an_operator() {
     use proto::queue_item::Item;
     let mut node = Fixture::start(1).await;
     node.delivery.on_hold.lock().push("gmail.com".parse().unwrap());
+    change_gmail_recipient(&node, |open| open.held = true);
     let request = proto::QueuesRequest { pattern: "*".into(), ..proto::QueuesRequest::default() };
     let items = all(node.client.queues(request).await.unwrap().into_inner()).await;
     let mut shown = Vec::new();
     for item in items {
         if let Some(Item::Row(row)) = item.item {
-            let for_whom = row.waiting_for.starts_with("for an operator");
+            let for_whom = row.waiting_for.starts_with("until they are released");
             shown.push((row.name, row.on_hold, for_whom));
         }
     }
@@ -227,6 +236,7 @@ async fn a_queue_waiting_for_a_retry_reports_its_time() {
     let mut node = Fixture::start(1).await;
     let later = Timestamp::now() + Duration::from_secs(600);
     node.activity("gmail.com", Activity { next_due: Some(later), ..Activity::default() });
+    change_gmail_recipient(&node, |open| open.due = later);
     let request =
         proto::QueuesRequest { pattern: "gmail.com".into(), ..proto::QueuesRequest::default() };
     let items = all(node.client.queues(request).await.unwrap().into_inner()).await;
@@ -256,16 +266,17 @@ async fn limits_of_matching_queues_are_shown() {
 #[tokio::test]
 async fn a_limit_is_named_after_the_directive_of_the_current_mode() {
     use proto::QueueMode::{Backoff, Normal};
-    let mut node = Fixture::start(1).await;
+    let mut node = Fixture::start(3).await;
     let text = "<domain yahoo.com>\n backoff-max-smtp-out 2\n</domain>\n";
     *node.runtime.config.lock() = Arc::new(Config::from_text(text).unwrap());
     node.activity("yahoo.com/vm1", Activity { connections: 2, ..Activity::default() });
     for (wanted, name, expected) in [
-        (Normal, "max-smtp-out", "for their turn on 2 connection(s)"),
+        (Normal, "max-smtp-out", "behind the mail on 2 connection(s): mtactl trace yahoo.com/vm1"),
         (
             Backoff,
             "backoff-max-smtp-out",
-            "for a free connection: all 2 that backoff-max-smtp-out allows are in use",
+            "for a free connection, limited by backoff-max-smtp-out 2: \
+             mtactl show limits 'yahoo.com/vm1'",
         ),
     ] {
         let pattern = "*/vm1".to_owned();
@@ -290,7 +301,7 @@ async fn a_queue_whose_source_addresses_are_all_disabled_says_so() {
                 smtp-source-host 192.0.2.2 b.example\n</virtual-mta>\n";
     *node.runtime.config.lock() = Arc::new(Config::from_text(text).unwrap());
     for (source, expected) in
-        [("192.0.2.1", "for a connection: "), ("192.0.2.2", "for a source address: none is")]
+        [("192.0.2.1", "for a connection: "), ("192.0.2.2", "for a source address, because")]
     {
         let (source, pattern) = (source.to_owned(), "yahoo.com/vm1".to_owned());
         let request =

@@ -1,0 +1,86 @@
+//! Decides what one recipient waits for, as far as that follows from its row and the pauses.
+//! `list`, `show message` and the census of a queue all use this. Performs no I/O.
+
+use convoy_base::clock::Timestamp;
+use convoy_message::schedule::ScheduleState;
+use convoy_message::{Envelope, Recipient, postponed};
+use convoy_schema::backlog::{Cause, Waiting};
+use convoy_schema::format::{resume_command, shell_word};
+use convoy_state::meta::queue_pattern::PauseMatcher;
+use convoy_state::model::OpenRecipient;
+
+/// The group of one recipient. A due recipient has [`Cause::Sending`], whatever its queue waits
+/// for. Only a pause has a command, and no group has a text.
+pub(crate) fn of(
+    envelope: &Envelope,
+    (open, recipient): (&OpenRecipient, &Recipient),
+    pauses: &PauseMatcher,
+    now: Timestamp,
+) -> Waiting {
+    if open.held {
+        return group(Cause::Held, 1);
+    }
+    if let Some(paused) = paused(envelope, recipient, pauses) {
+        return paused;
+    }
+    let until = |cause, at: Timestamp| Waiting { until_ms: at.as_millis(), ..group(cause, 1) };
+    match envelope.schedule.as_ref().map(|schedule| schedule.turn(now)) {
+        Some(ScheduleState::From(start)) => until(Cause::Scheduled, start),
+        _ if open.due <= now => group(Cause::Sending, 1),
+        _ => match open.last.as_ref().and_then(postponed::subject) {
+            Some(subject) => Waiting { subject: subject.to_owned(), ..group(Cause::Throttled, 1) },
+            None => until(Cause::Retry, open.due),
+        },
+    }
+}
+
+fn paused(envelope: &Envelope, recipient: &Recipient, pauses: &PauseMatcher) -> Option<Waiting> {
+    let pause = |cause, subject: &str, command| {
+        Some(Waiting { subject: subject.to_owned(), command, ..group(cause, 1) })
+    };
+    if let Some(pattern) = pauses.recipient_paused_by(recipient) {
+        return Some(queue_pause(pattern.to_string(), 1));
+    }
+    if let Some(job) = pauses.job_paused_by(envelope.job.as_deref().unwrap_or_default()) {
+        return pause(Cause::JobPaused, job, format!("mtactl resume job '{job}'"));
+    }
+    if let Some(tripped) = pauses.tripped_job(envelope) {
+        return pause(Cause::JobPaused, &tripped.name, resume_command(&tripped));
+    }
+    if let Some(tenant) = envelope.tenant.as_deref().filter(|name| pauses.is_tenant_held(name)) {
+        return pause(Cause::TenantPaused, tenant, format!("mtactl tenant show {tenant}"));
+    }
+    let user = pauses.user_paused_by(envelope)?;
+    pause(Cause::UserPaused, user, format!("mtactl resume user {}", shell_word(user)))
+}
+
+/// The group of recipients whose queue or domain `pattern` pauses.
+pub(super) fn queue_pause(pattern: String, recipients: u64) -> Waiting {
+    let command = format!("mtactl resume queue '{pattern}'");
+    Waiting { subject: pattern, command, ..group(Cause::QueuePaused, recipients) }
+}
+
+pub(super) fn group(cause: Cause, recipients: u64) -> Waiting {
+    Waiting { cause: cause.into(), recipients, ..Waiting::default() }
+}
+
+/// Adds a group to the one of `groups` that has its cause, subject and command, or appends it.
+pub(super) fn merge(groups: &mut Vec<Waiting>, more: Waiting) {
+    match groups.iter_mut().find(|known| is_same(known, &more)) {
+        Some(known) => {
+            known.recipients += more.recipients;
+            known.until_ms = earlier(known.until_ms, more.until_ms);
+        }
+        None if more.recipients > 0 => groups.push(more),
+        None => {}
+    }
+}
+
+pub(super) fn is_same(one: &Waiting, other: &Waiting) -> bool {
+    one.cause == other.cause && one.subject == other.subject && one.command == other.command
+}
+
+/// The earlier of two times, of which 0 stands for none.
+pub(super) fn earlier(one_ms: u64, other_ms: u64) -> u64 {
+    [one_ms, other_ms].into_iter().filter(|ms| *ms > 0).min().unwrap_or(0)
+}

@@ -1,0 +1,346 @@
+//! The census of this node's part of a queue, and the sum of several parts.
+//!
+//! The numbers of all recipients and of the held ones are exact. The others are divided among the
+//! causes in the proportions of a sample, which has all of them if the queue is short.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_base::clock::{self, Timestamp};
+use convoy_base::id::QueueName;
+use convoy_config::Config;
+use convoy_message::{Envelope, Outcomes, postponed};
+use convoy_schema::admin::QueueRow;
+use convoy_schema::backlog::{Cause, CensusRequest, LimitInUse, QueueCensus, Waiting};
+use convoy_state::activity::Activity;
+use convoy_state::meta::queue_pattern::PauseMatcher;
+use convoy_state::model::OpenRecipient;
+use convoy_state::sample::{QueueTotals, SampleSize, Sampled};
+use tokio::time::{Instant, timeout_at};
+
+use super::MAX_QUEUES;
+use super::cause::{self, earlier, group, merge};
+use super::limit::{MEMORY_LIMIT, NODE_CONNECTION_LIMIT};
+use crate::ports::LimitUsage;
+use crate::queues::limits;
+use crate::service::Ports;
+
+/// The size of each sample, and the time for all of them. Both times are below
+/// [`crate::rpc::fan_out::DEADLINE`].
+const THOROUGH: (SampleSize, Duration) =
+    (SampleSize { keys: 100_000, rows: 1000 }, Duration::from_millis(1500));
+const QUICK: (SampleSize, Duration) =
+    (SampleSize { keys: 10_000, rows: 100 }, Duration::from_millis(500));
+/// For how long the event about a lack of memory describes a queue. Delivery repeats it sooner.
+const MEMORY_EVENT_AGE: Duration = Duration::from_secs(60);
+
+/// The census of each requested queue in the partitions that this node leads.
+pub(super) async fn here(ports: &Ports, request: &CensusRequest) -> Vec<QueueCensus> {
+    let (size, time) = if request.is_thorough { THOROUGH } else { QUICK };
+    let deadline = Instant::now() + time;
+    let mut has_time = timeout_at(deadline, ports.queue.counted()).await.is_ok();
+    let (node, mut all) = (Node::new(ports), Vec::new());
+    for name in request.queues.iter().take(MAX_QUEUES) {
+        let Ok(queue) = name.parse::<QueueName>();
+        let (now, mut sample) = (Timestamp::now(), Vec::new());
+        if has_time {
+            match timeout_at(deadline, ports.queue.sample(&queue, now, size)).await {
+                Ok(read) => sample = read,
+                Err(_) => has_time = false,
+            }
+        }
+        all.push(node.census(&queue, &sample, now));
+    }
+    all
+}
+
+/// What this node knows about all its queues.
+struct Node<'a> {
+    ports: &'a Ports,
+    config: Arc<Config>,
+    pauses: PauseMatcher,
+    recent: HashMap<QueueName, Outcomes>,
+    limits: HashMap<QueueName, Vec<LimitUsage>>,
+    /// `total-max-smtp-out`, if it has been reached.
+    full_at: Option<u64>,
+}
+
+impl<'a> Node<'a> {
+    fn new(ports: &'a Ports) -> Self {
+        let mut limits: HashMap<_, Vec<_>> = HashMap::new();
+        for limit in limits::in_force(ports) {
+            limits.entry(limit.queue.clone()).or_default().push(limit);
+        }
+        let most = u64::from(ports.runtime.figures().most_outbound);
+        Self {
+            ports,
+            config: ports.runtime.config(),
+            pauses: PauseMatcher::new(&ports.queue.switches()),
+            recent: ports.delivery.lately().into_iter().collect(),
+            limits,
+            full_at: (ports.delivery.connections().current >= most).then_some(most),
+        }
+    }
+
+    fn census(&self, queue: &QueueName, sample: &[Sampled], now: Timestamp) -> QueueCensus {
+        let (totals, delivery) = (self.ports.queue.totals(queue), &self.ports.delivery);
+        let activity = delivery.activity_of(queue);
+        let bounce_after = self.config.queue(&queue.domain, &queue.vmta).bounce_after;
+        let mut tally = Tally::new(&self.pauses, bounce_after, now);
+        sample.iter().for_each(|sampled| tally.add(queue, sampled));
+        let mut census = tally.census(totals).unwrap_or_else(|| {
+            let next_due = activity.next_due.or_else(|| delivery.next_due(queue));
+            let next_due_ms = next_due.filter(|due| *due > now).map_or(0, Timestamp::as_millis);
+            unread(
+                totals.recipients.saturating_sub(totals.held),
+                delivery.is_on_hold(queue),
+                next_due_ms,
+            )
+        });
+        merge(&mut census.waiting, group(Cause::Held, totals.held));
+        let has_mail = totals.recipients > 0;
+        let Outcomes { delivered, deferred, bounced } =
+            self.recent.get(queue).copied().unwrap_or_default();
+        census.limits = self.limits(queue, has_mail.then_some(&activity), now);
+        if let Some((at, text)) = activity.last_error {
+            (census.last_error_ms, census.last_error) = (at.as_millis(), text);
+        }
+        QueueCensus {
+            bytes: totals.bytes,
+            connections: activity.connections.into(),
+            // A retry time without mail is left over from mail that is gone or has another leader.
+            retry_ms: activity.retry_at.filter(|_| has_mail).map_or(0, Timestamp::as_millis),
+            recently_attempted: delivered + deferred + bounced,
+            recently_delivered: delivered,
+            ..census
+        }
+    }
+
+    /// The limits that apply to a queue. `activity` is given if this node has some of its mail. If
+    /// it has none, its limits delay nothing, and only its connections count.
+    fn limits(
+        &self,
+        queue: &QueueName,
+        activity: Option<&Activity>,
+        now: Timestamp,
+    ) -> Vec<LimitInUse> {
+        let of_vmta = QueueName { domain: "*".to_owned(), vmta: queue.vmta.clone() };
+        let of_provider = QueueName { domain: queue.domain.clone(), vmta: "*".to_owned() };
+        let named = [queue, &of_vmta, &of_provider].map(|name| self.limits.get(name));
+        let in_use = |limit: &LimitUsage| LimitInUse {
+            name: limit.name.clone(),
+            queue: limit.queue.to_string(),
+            source: limit.source.clone(),
+            limit: limit.limit,
+            period_ms: u64::try_from(limit.period.as_millis()).unwrap_or(u64::MAX),
+            used: limit.used,
+            is_exhausted: activity.is_some() && (!limit.wait.is_zero() || limit.granted == 0),
+        };
+        let mut all: Vec<_> = named.into_iter().flatten().flatten().map(in_use).collect();
+        let Some(activity) = activity else { return all };
+        let reached = |name: &str, limit| LimitInUse {
+            name: name.to_owned(),
+            limit,
+            used: limit,
+            ..LimitInUse::default()
+        };
+        all.extend(self.full_at.map(|most| reached(NODE_CONNECTION_LIMIT, most)));
+        let mut recent = activity.events.iter().filter(|it| now.since(it.at) < MEMORY_EVENT_AGE);
+        let lacks_memory = recent.any(|event| event.text.contains(MEMORY_LIMIT));
+        all.extend(lacks_memory.then(|| reached(MEMORY_LIMIT, 0)));
+        all
+    }
+}
+
+/// Sums the weights of the sampled recipients of a queue.
+struct Tally<'a> {
+    pauses: &'a PauseMatcher,
+    bounce_after: Duration,
+    now: Timestamp,
+    groups: Vec<(Waiting, f64)>,
+    untried: f64,
+    expiries: BTreeMap<u64, f64>,
+    /// The figures that are not sums.
+    rest: QueueCensus,
+}
+
+impl<'a> Tally<'a> {
+    fn new(pauses: &'a PauseMatcher, bounce_after: Duration, now: Timestamp) -> Self {
+        let (groups, untried, expiries, rest) = Default::default();
+        Self { pauses, bounce_after, now, groups, untried, expiries, rest }
+    }
+
+    fn add(&mut self, queue: &QueueName, Sampled { message, weight }: &Sampled) {
+        for open in &message.waiting {
+            let recipient = message.recipient(open.recipient);
+            // The recipient may have been held or moved since its key was read.
+            if open.held || recipient.queue != *queue {
+                continue;
+            }
+            let waiting = cause::of(&message.envelope, (open, recipient), self.pauses, self.now);
+            self.note(&message.envelope, open, waiting.cause(), *weight);
+            match self.groups.iter_mut().find(|(known, _)| cause::is_same(known, &waiting)) {
+                Some((known, sum)) => {
+                    known.until_ms = earlier(known.until_ms, waiting.until_ms);
+                    *sum += weight;
+                }
+                None => self.groups.push((waiting, *weight)),
+            }
+        }
+    }
+
+    fn note(&mut self, envelope: &Envelope, open: &OpenRecipient, cause: Cause, weight: f64) {
+        let (now, rest) = (self.now, &mut self.rest);
+        rest.is_estimate |= weight > 1.0;
+        rest.oldest_s = rest.oldest_s.max(Some(now.since(envelope.received_at).as_secs()));
+        if open.attempts == 0 {
+            self.untried += weight;
+        } else if let Some(last) = open.last.as_ref().map(postponed::without_note) {
+            rest.last_error = if last.reply.is_empty() { last.reason } else { last.reply };
+        }
+        match cause {
+            Cause::Sending => rest.overdue_s = rest.overdue_s.max(now.since(open.due).as_secs()),
+            Cause::Retry => {
+                rest.last_retry_s = rest.last_retry_s.max(open.due.since(now).as_secs())
+            }
+            _ => return,
+        }
+        let received = envelope.received_at;
+        let end = match &envelope.schedule {
+            Some(schedule) => schedule.end(),
+            None => received + self.bounce_after + clock::skipped_since(received),
+        };
+        *self.expiries.entry(rounded_up(end.since(now).as_secs())).or_default() += weight;
+    }
+
+    /// The census of the recipients that are not held; `None` if there are some but none was read.
+    fn census(self, totals: QueueTotals) -> Option<QueueCensus> {
+        let recipients = totals.recipients.saturating_sub(totals.held);
+        if recipients == 0 {
+            return Some(QueueCensus::default());
+        }
+        if self.groups.is_empty() {
+            return None;
+        }
+        let scale = recipients as f64 / self.groups.iter().map(|(_, weight)| weight).sum::<f64>();
+        let scaled = |weight: f64| (weight * scale).round() as u64;
+        // Rounding the running sum makes the groups add up to the total.
+        let (mut waiting, mut sum, mut given) = (Vec::new(), 0.0, 0);
+        for (group, weight) in self.groups {
+            sum += weight;
+            let count = scaled(sum) - given;
+            given += count;
+            merge(&mut waiting, Waiting { recipients: count, ..group });
+        }
+        let expiries = self.expiries.into_iter().map(|(left_s, sum)| (left_s, scaled(sum)));
+        let untried = Some(scaled(self.untried));
+        Some(QueueCensus { waiting, untried, expiries: expiries.collect(), ..self.rest })
+    }
+}
+
+/// Rounds up by at most an eighth, so that few distinct values remain.
+const fn rounded_up(seconds: u64) -> u64 {
+    seconds.next_multiple_of(1 << (seconds | 1).ilog2().saturating_sub(3))
+}
+
+/// The census of recipients of which none was read. `next_due_ms` is set if none is due yet.
+fn unread(recipients: u64, is_on_hold: bool, next_due_ms: u64) -> QueueCensus {
+    let all = match next_due_ms {
+        _ if is_on_hold => group(Cause::Unspecified, recipients),
+        0 => group(Cause::Sending, recipients),
+        until_ms => Waiting { until_ms, ..group(Cause::Retry, recipients) },
+    };
+    QueueCensus { waiting: vec![all], is_estimate: true, ..QueueCensus::default() }
+}
+
+/// Adds the recipients of `row` that `sum` does not cover.
+pub(super) fn completed(mut sum: QueueCensus, row: &QueueRow) -> QueueCensus {
+    let known: u64 = sum.waiting.iter().map(|group| group.recipients).sum();
+    if row.recipients > known {
+        // Without a retry time of the queue, the row has the time of its first recipient there.
+        let retry_ms = if row.next_due_ms == 0 { row.retry_ms } else { 0 };
+        let (last_error, last_error_ms) = (row.last_error.clone(), row.last_error_ms);
+        let rest = unread(row.recipients - known, row.on_hold, row.next_due_ms);
+        add(&mut sum, QueueCensus { retry_ms, last_error, last_error_ms, ..rest });
+    }
+    QueueCensus { bytes: row.bytes, connections: row.connections.into(), ..sum }
+}
+
+/// Adds another node's part of the same queue.
+pub(super) fn add(sum: &mut QueueCensus, part: QueueCensus) {
+    part.waiting.into_iter().for_each(|group| merge(&mut sum.waiting, group));
+    for (left_s, recipients) in part.expiries {
+        *sum.expiries.entry(left_s).or_default() += recipients;
+    }
+    part.limits.into_iter().for_each(|limit| add_limit(&mut sum.limits, limit));
+    sum.is_estimate |= part.is_estimate;
+    sum.untried = sum.untried.into_iter().chain(part.untried).reduce(|one, other| one + other);
+    sum.oldest_s = sum.oldest_s.max(part.oldest_s);
+    sum.overdue_s = sum.overdue_s.max(part.overdue_s);
+    sum.last_retry_s = sum.last_retry_s.max(part.last_retry_s);
+    sum.retry_ms = earlier(sum.retry_ms, part.retry_ms);
+    sum.bytes += part.bytes;
+    sum.connections += part.connections;
+    sum.recently_attempted += part.recently_attempted;
+    sum.recently_delivered += part.recently_delivered;
+    if sum.last_error.is_empty() || part.last_error_ms > sum.last_error_ms {
+        (sum.last_error, sum.last_error_ms) = (part.last_error, part.last_error_ms);
+    }
+}
+
+fn add_limit(all: &mut Vec<LimitInUse>, more: LimitInUse) {
+    let is_same = |known: &&mut LimitInUse| {
+        known.name == more.name && known.queue == more.queue && known.source == more.source
+    };
+    match all.iter_mut().find(is_same) {
+        Some(known) => {
+            known.used += more.used;
+            known.is_exhausted |= more.is_exhausted;
+        }
+        None => all.push(more),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_state::model::PauseRules;
+
+    use super::*;
+    use crate::testing::stored;
+
+    #[test]
+    fn the_groups_of_a_partial_sample_add_up_to_the_queue() {
+        let (pauses, queue) =
+            (PauseMatcher::new(&PauseRules::default()), "gmail.com".parse().unwrap());
+        let mut tally = Tally::new(&pauses, Duration::from_secs(100), Timestamp(5000));
+        for (due_ms, weight) in [(1000, 1.5), (2000, 1.5), (9000, 6.0)] {
+            let mut message = stored(1, 1000);
+            message.waiting[1].due = Timestamp(due_ms);
+            tally.add(&queue, &Sampled { message: message.into(), weight });
+        }
+        let census = tally.census(QueueTotals { recipients: 1007, bytes: 0, held: 7 }).unwrap();
+        let retry = Waiting { until_ms: 9000, ..group(Cause::Retry, 667) };
+        assert_eq!(census.waiting, [group(Cause::Sending, 333), retry]);
+        assert_eq!((census.is_estimate, census.untried, census.overdue_s), (true, Some(1000), 4));
+        assert_eq!(census.expiries, HashMap::from([(96, 1000)]));
+    }
+
+    #[test]
+    fn mail_without_a_census_is_judged_by_its_row() {
+        let counted =
+            QueueCensus { waiting: vec![group(Cause::Held, 2)], ..QueueCensus::default() };
+        for (on_hold, next_due_ms, retry_ms, expected) in [
+            (true, 0, 0, (Cause::Unspecified, 0)),
+            (false, 0, 0, (Cause::Sending, 0)),
+            (false, 0, 9000, (Cause::Sending, 9000)),
+            (false, 9000, 9000, (Cause::Retry, 0)),
+        ] {
+            let row =
+                QueueRow { recipients: 5, on_hold, next_due_ms, retry_ms, ..QueueRow::default() };
+            let sum = completed(counted.clone(), &row);
+            assert_eq!((sum.waiting[1].cause(), sum.retry_ms), expected);
+            assert_eq!((sum.waiting[1].recipients, sum.is_estimate), (3, true));
+        }
+    }
+}

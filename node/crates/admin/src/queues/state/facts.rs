@@ -1,0 +1,130 @@
+//! What the configuration and the replicated state say about a queue. Every node knows these facts,
+//! so they are not part of a census.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::QueueName;
+use convoy_config::Config;
+use convoy_schema::shaping::Controller;
+use convoy_schema::shaping::controller::Phase;
+use convoy_state::meta::queue_pattern::PauseMatcher;
+use convoy_state::meta::shaping::Controllers;
+
+use crate::queues::backoff::{Modes, source_hosts};
+use crate::queues::shaping;
+use crate::service::Ports;
+
+/// The facts about one queue.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Facts {
+    pub(super) queue: String,
+    pub(super) now: Timestamp,
+    /// The pattern that pauses the whole queue.
+    pub(super) paused_by: Option<String>,
+    pub(super) is_in_backoff: bool,
+    /// Whether the queue has source addresses, and all are disabled for it.
+    pub(super) lacks_sources: bool,
+    /// The addresses that the queue can use. Empty if the system chooses and none is shaped.
+    pub(super) sources: Vec<Source>,
+    /// The queue's cluster-wide connection limit, and the directive that sets it.
+    pub(super) max_connections: Option<(u32, &'static str)>,
+    pub(super) messages_per_connection: Option<u32>,
+    /// The sender and recipient domains that adaptive shaping limits, with their rates per hour.
+    pub(super) throttled: Vec<(String, u64)>,
+    /// The same domains in words.
+    pub(super) throttled_text: Option<String>,
+    /// The reply that has caused back-off or shaping.
+    pub(super) reply: Option<String>,
+    /// Whether an early retry would be against the advice on the queue's replies.
+    pub(super) avoids_retry: bool,
+}
+
+/// A source address with what adaptive shaping has learned about it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Source {
+    pub(super) address: IpAddr,
+    pub(super) per_hour: Option<u64>,
+    pub(super) is_blocked: bool,
+}
+
+/// A snapshot of the replicated state, for looking up the facts of many queues.
+pub(crate) struct Circumstances {
+    config: Arc<Config>,
+    modes: Modes,
+    pauses: PauseMatcher,
+    controllers: Arc<Controllers>,
+}
+
+impl Circumstances {
+    pub(crate) fn new(ports: &Ports) -> Self {
+        Self {
+            config: ports.runtime.config(),
+            modes: Modes::new(ports),
+            pauses: PauseMatcher::new(&ports.queue.switches()),
+            controllers: shaping::controllers(ports),
+        }
+    }
+
+    /// Whether adaptive shaping limits the rate of any mail to `provider`.
+    pub(crate) fn is_throttled(&self, provider: &str) -> bool {
+        self.controllers.of(provider).any(|(_, controller)| per_hour(controller).is_some())
+            || self.controllers.scoped_of(provider).any(|row| row.per_hour().is_some())
+    }
+
+    /// Whether adaptive shaping limits the rate of every address of the queue.
+    pub(crate) fn is_shaped(&self, queue: &QueueName) -> bool {
+        let sources = self.sources(queue);
+        !sources.is_empty() && sources.iter().all(|(_, it)| it.and_then(per_hour).is_some())
+    }
+
+    pub(super) fn facts(&self, queue: &QueueName, avoids_retry: bool) -> Facts {
+        let settings = self.config.queue(&queue.domain, &queue.vmta);
+        let (is_shaped, backoff) = (settings.adaptive_shaping.is_some(), self.modes.backoff(queue));
+        let narrow = self.controllers.scoped_of(&queue.domain).filter(|_| is_shaped);
+        let sources = self.sources(queue);
+        let replies = sources.iter().filter_map(|(_, it)| it.map(|it| &it.reply));
+        let of_shaping = replies.filter(|reply| !reply.is_empty()).max().cloned();
+        let source = |(address, controller): (IpAddr, Option<&Controller>)| Source {
+            address,
+            per_hour: controller.and_then(per_hour),
+            is_blocked: controller
+                .is_some_and(|it| matches!(it.phase, Some(Phase::BlockedSince(_)))),
+        };
+        Facts {
+            queue: queue.to_string(),
+            now: Timestamp::now(),
+            paused_by: self.pauses.paused_by(queue).map(ToString::to_string),
+            is_in_backoff: backoff.is_some(),
+            lacks_sources: self.modes.lacks_sources(queue),
+            sources: sources.into_iter().map(source).collect(),
+            max_connections: self.modes.max_connections(queue),
+            messages_per_connection: settings.max_msg_per_connection,
+            throttled: narrow
+                .filter_map(|it| Some((it.describe_subject(), it.per_hour()?)))
+                .collect(),
+            throttled_text: shaping::limited_domains(&self.controllers, &queue.domain)
+                .filter(|_| is_shaped),
+            reply: backoff.and_then(|it| it.into_reply()).map(|(_, reply)| reply).or(of_shaping),
+            avoids_retry,
+        }
+    }
+
+    /// The enabled addresses of a queue with their controllers. If the configuration names none,
+    /// these are the addresses that have a controller.
+    fn sources(&self, queue: &QueueName) -> Vec<(IpAddr, Option<&Controller>)> {
+        let (hosts, is_shaped) =
+            (source_hosts(&self.config, queue), shaping::is_shaped(&self.config, queue));
+        let learned = self.controllers.of(&queue.domain).filter(|_| is_shaped && hosts.is_empty());
+        let all = hosts.iter().map(|host| host.address).chain(learned.map(|(address, _)| address));
+        let controller =
+            |address| self.controllers.get(&queue.domain, address).filter(|_| is_shaped);
+        let enabled = all.filter(|address| !self.modes.is_disabled(queue, *address));
+        enabled.map(|address| (address, controller(address))).collect()
+    }
+}
+
+fn per_hour(controller: &Controller) -> Option<u64> {
+    controller.limits?.per_hour
+}

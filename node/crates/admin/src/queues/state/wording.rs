@@ -1,0 +1,105 @@
+//! Says what a group of recipients waits for, and names the next step. Performs no I/O.
+
+use convoy_base::clock::Timestamp;
+use convoy_schema::backlog::{Cause, Limit, LimitKind, QueueCensus, Waiting};
+
+use super::facts::Facts;
+
+/// Mail that has been due for longer waits for something, even if no limit is known.
+const PROMPT_S: u64 = 10;
+
+/// The text and the command of a group.
+pub(super) fn of(
+    group: &Waiting,
+    limit: Option<&Limit>,
+    census: &QueueCensus,
+    facts: &Facts,
+) -> (String, String) {
+    let (queue, subject, until) = (&facts.queue, &group.subject, Timestamp(group.until_ms));
+    let retry = |option: &str| match facts.avoids_retry {
+        true => String::new(),
+        false => format!("mtactl schedule {queue}{option}"),
+    };
+    let (list, why) = (format!("mtactl list --queue '{queue}'"), format!("mtactl why '{queue}'"));
+    match group.cause() {
+        Cause::Unspecified => ("for an operator".to_owned(), why),
+        Cause::Sending if census.untried.is_none() => ("for an attempt".to_owned(), why),
+        Cause::Sending | Cause::Limit => due(limit, census, facts),
+        Cause::NoSource => (
+            "for a source address, because none is enabled".to_owned(),
+            format!("mtactl show disabled sources {queue}"),
+        ),
+        Cause::Unreachable if until > facts.now => {
+            (format!("until the queue is tried again at {until}"), retry(""))
+        }
+        Cause::Unreachable => ("for a host that takes mail".to_owned(), String::new()),
+        Cause::Retry => {
+            let first = if group.recipients > 1 { ", the first" } else { "" };
+            (format!("for their next attempt{first} at {until}"), retry(" --retry-recipients"))
+        }
+        Cause::Throttled => (throttled(subject, facts), show_shaping(facts)),
+        Cause::Scheduled => ("for the times in their schedules".to_owned(), list),
+        Cause::UserPaused => paused("user", group),
+        Cause::TenantPaused => paused("paused or suspended tenant", group),
+        Cause::JobPaused => paused("job", group),
+        Cause::QueuePaused if facts.paused_by.is_some() => {
+            ("until the queue is resumed".to_owned(), group.command.clone())
+        }
+        Cause::QueuePaused => paused("domain", group),
+        // A content filter may have held them, so the reasons come before the release.
+        Cause::Held => ("until they are released from hold, which --release does".to_owned(), list),
+    }
+}
+
+fn due(limit: Option<&Limit>, census: &QueueCensus, facts: &Facts) -> (String, String) {
+    let Some(limit) = limit else {
+        // A sender domain is known only from the message, which a census does not read.
+        return match &facts.throttled_text {
+            Some(domains) => (
+                format!("for adaptive shaping if they belong to {domains}, or else are being sent"),
+                show_shaping(facts),
+            ),
+            None if census.overdue_s <= PROMPT_S => {
+                ("for their delivery, which no limit delays".to_owned(), String::new())
+            }
+            None => {
+                let text = match census.connections {
+                    0 => "for a connection".to_owned(),
+                    open => format!("behind the mail on {open} connection(s)"),
+                };
+                (text, format!("mtactl trace {}", facts.queue))
+            }
+        };
+    };
+    let (text, show_limits) = (limit.text(), format!("mtactl show limits '{}'", limit.queue));
+    match limit.kind() {
+        LimitKind::Shaping => (format!("for {text}"), show_shaping(facts)),
+        LimitKind::Rate | LimitKind::Unspecified => (format!("for {text}"), show_limits),
+        LimitKind::ConnectRate => (format!("for a new connection, limited by {text}"), show_limits),
+        LimitKind::Memory => (format!("for memory, limited by {text}"), String::new()),
+        LimitKind::Connections => {
+            let command = if limit.queue.is_empty() { String::new() } else { show_limits };
+            (format!("for a free connection, limited by {text}"), command)
+        }
+    }
+}
+
+fn throttled(subject: &str, facts: &Facts) -> String {
+    let known = facts.throttled.iter().find(|(known, _)| known == subject);
+    let rate = known.map(|(_, per_hour)| format!(" at {per_hour}/h")).unwrap_or_default();
+    let subject = if subject.is_empty() { "other domains" } else { subject };
+    format!("for adaptive shaping of {subject}{rate}")
+}
+
+fn paused(kind: &str, group: &Waiting) -> (String, String) {
+    match (group.subject.as_str(), group.command.clone()) {
+        (_, command) if command.is_empty() => {
+            (format!("until other {kind}s are resumed"), "mtactl show pauses".to_owned())
+        }
+        (subject, command) => (format!("until their {kind} '{subject}' is resumed"), command),
+    }
+}
+
+fn show_shaping(facts: &Facts) -> String {
+    format!("mtactl show shaping {}", facts.queue.split('/').next().unwrap_or_default())
+}
