@@ -368,12 +368,26 @@ groups:
 
       - alert: ConvoySenderUnusual
         expr: max by (job, namespace, kind, sender) (convoy_sender_unusual) == 1
-        labels: {severity: page}
+        labels: {severity: ticket}
         annotations:
           summary: "The {{ $labels.kind }} {{ $labels.sender }} submits far more mail than usual"
           description: >-
             This is a new campaign, or spam with stolen credentials. Spam gets the source addresses
-            blocked, so look at the mail now.
+            blocked, so look at the mail.
+          next: mtactl show senders
+          runbook: docs/runbooks/account-sends-spam.md
+
+      - alert: ConvoySenderFloods
+        expr: |
+          max by (job, namespace, kind, sender)
+            (convoy_sender_recipients_last_minute and convoy_sender_unusual == 1) >= 200
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "The {{ $labels.kind }} {{ $labels.sender }} keeps submitting {{ $value }} recipients a minute"
+          description: >-
+            That is far more than usual. Unless it is an expected campaign, stop the sender before
+            the source addresses are blocked.
           next: mtactl show senders
           runbook: docs/runbooks/account-sends-spam.md
 

@@ -4,8 +4,8 @@ use clap::builder::BoolishValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::queues::{QUEUE_NAME_HELP, QUEUE_PATTERN_HELP};
-use crate::commands::actions;
 use crate::commands::queues::{deferrals, jobs, shaping};
+use crate::commands::{actions, senders};
 
 const QUEUES_EXAMPLES: &str = "Examples:
   mtactl show queues
@@ -97,7 +97,10 @@ pub(crate) enum Show {
     /// Jobs that have queued recipients
     #[command(after_help = jobs::EXAMPLES)]
     Jobs(jobs::ShowJobs),
-    /// Paused queues, jobs and tenants: by whom, since when, until when and why
+    /// Users, API keys, tenants and clients that submit the most, with their usual rates
+    #[command(after_help = senders::EXAMPLES)]
+    Senders(senders::ShowSenders),
+    /// Paused queues, jobs, tenants and users: by whom, since when, until when and why
     #[command(after_help = "Examples:\n  mtactl show pauses")]
     Pauses,
     /// Administrative actions in the whole cluster, newest first
@@ -126,7 +129,8 @@ pub(crate) enum Show {
     #[command(after_help = super::tls::SHOW_EXAMPLES)]
     Tls(super::ShowTls),
     /// Effective settings of a queue, and where each is set
-    #[command(after_help = "Examples:\n  mtactl show settings yahoo.com/customer1")]
+    // Without the alias, `show se` would be an ambiguous prefix of `settings` and `senders`.
+    #[command(alias = "se", after_help = "Examples:\n  mtactl show settings yahoo.com/customer1")]
     Settings {
         #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUE_NAME_HELP)]
         queue: String,

@@ -56,8 +56,12 @@ pub(super) fn details(fields: &[(&str, String)], revision: Revision) -> String {
         ("Created", time(revision.created_at)),
         ("Updated", time(revision.updated_at)),
     ];
-    let line = |(name, value): &(&str, String)| format!("{name:<9}{}\n", plain(value));
-    fields.iter().chain(&history).map(line).collect()
+    lines(fields) + &lines(&history)
+}
+
+/// One line per field.
+fn lines(fields: &[(&str, String)]) -> String {
+    fields.iter().map(|(name, value)| format!("{name:<9}{}\n", plain(value))).collect()
 }
 
 /// Adds the version and times to an object's data.

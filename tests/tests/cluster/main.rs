@@ -30,6 +30,7 @@ mod reading_back;
 mod results;
 mod rollup;
 mod sender_shaping;
+mod senders;
 mod shaping;
 mod shared_configuration_nodes;
 mod shared_tls;

@@ -3,7 +3,9 @@
 
 mod bootstrap;
 mod certificates;
+pub(crate) mod listings;
 mod monitor;
+mod recurrence;
 mod unready;
 pub mod window;
 
@@ -269,6 +271,11 @@ pub trait DeliveryPort: Send + Sync + 'static {
     /// The delivery activity of each queue that has any.
     fn activity(&self) -> HashMap<QueueName, Activity>;
 
+    /// The delivery activity of one queue. `next_due` may be left out.
+    fn activity_of(&self, queue: &QueueName) -> Activity {
+        self.activity().remove(queue).unwrap_or_default()
+    }
+
     /// When the earliest recipient of an idle queue is due, if that is known.
     fn next_due(&self, _queue: &QueueName) -> Option<Timestamp> {
         None
@@ -498,6 +505,11 @@ pub trait RuntimePort: Send + Sync + 'static {
     /// The directory of the store.
     fn spool(&self) -> PathBuf {
         self.config().server.spool.clone()
+    }
+
+    /// The absolute path of the node's own configuration file, if it is known.
+    fn config_file(&self) -> Option<PathBuf> {
+        None
     }
 
     /// A new resolver with an empty cache that ignores the hosts file, to see the records that

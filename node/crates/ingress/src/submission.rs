@@ -90,6 +90,8 @@ pub(crate) struct ConnectionInfo {
 pub(crate) struct RequestOptions {
     pub(crate) tenant: Option<Arc<str>>,
     pub(crate) transactional: bool,
+    /// The name of the request's API key, if that is a key object.
+    pub(crate) api_key: Option<String>,
     /// The id that the request's idempotency key gives its first message.
     pub(crate) keyed_id: Option<MessageId>,
     /// Builds the messages of a batch, in place of the batch's parts.

@@ -7,6 +7,7 @@ mod addresses;
 mod api_keys;
 mod controls;
 mod deferrals;
+mod delays;
 mod diversions;
 mod dkim_keys;
 mod events;
@@ -17,9 +18,11 @@ mod messages;
 mod objects;
 mod pauses;
 mod preflight;
+mod queue_states;
 mod queues;
 mod recipients;
 mod scan;
+mod senders;
 mod shaping;
 mod statistics;
 mod status;
@@ -81,6 +84,7 @@ pub(crate) fn all() -> Routes {
     let subjects = [
         tenants::routes(),
         users::routes(),
+        senders::routes(),
         api_keys::routes(),
         dkim_keys::routes(),
         suppressions::routes(),
@@ -89,6 +93,7 @@ pub(crate) fn all() -> Routes {
         machines::routes(),
         addresses::routes(),
         queues::routes(),
+        queue_states::routes(),
         deferrals::routes(),
         controls::routes(),
         diversions::routes(),

@@ -125,7 +125,9 @@ impl Site {
             deferrals: fake.clone(),
             events: fake.clone(),
             jobs: fake.clone(),
+            queue_states: fake.clone(),
             lookups: fake.clone(),
+            senders: fake.clone(),
         };
         Self { api: Api::with_timeouts(Arc::new(services), directory, timeouts), fake }
     }

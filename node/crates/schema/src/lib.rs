@@ -3,12 +3,17 @@
 //! A type that has not changed since release 0.2.0 is that of `convoy-proto`, whose other items
 //! this crate re-exports too. A new or changed type is generated here, and hides the released one.
 
+pub mod absence;
 pub mod event_formats;
 pub mod readings;
 pub mod tenant_lists;
+pub mod timeline_delays;
+pub mod users;
 
 mod key_scope;
 mod listed_controller;
+mod listed_sender;
+mod queue_state;
 mod released_report;
 mod scoped_controller;
 mod stored_options;

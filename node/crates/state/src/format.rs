@@ -86,6 +86,8 @@ pub enum Feature {
     /// The controllers of adaptive shaping for sender domains, recipient domains and the messages
     /// of a connection.
     ScopedShaping,
+    /// The pauses of users, the revocation of configured users, and the list of senders.
+    Senders,
     /// Bodies that are built from a shared base.
     SharedBodies,
     /// Suppression lists, and learning their entries from bounces and complaints.
@@ -137,6 +139,7 @@ impl Feature {
             | Self::MessageEvents
             | Self::ObjectOptions
             | Self::ScopedShaping
+            | Self::Senders
             | Self::SuppressionUndo
             | Self::TenantJobPauses
             | Self::TenantPriorities

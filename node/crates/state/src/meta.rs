@@ -13,6 +13,7 @@ pub mod model;
 pub mod pause;
 pub mod queue_pattern;
 pub mod shaping;
+pub mod stopped_users;
 pub mod suppression;
 pub mod throttle;
 pub mod webhooks;

@@ -103,7 +103,7 @@ impl Privacy {
     }
 
     /// Redacts every address in the text.
-    fn addresses(&self, text: &str) -> String {
+    pub(crate) fn addresses(&self, text: &str) -> String {
         let mut redacted = String::with_capacity(text.len());
         let mut rest = text;
         while let Some((before, after)) = rest.split_once('@') {

@@ -10,6 +10,7 @@ use convoy_console::Console;
 use convoy_ingress::Ingress;
 use convoy_rest::Api;
 use convoy_schema::addresses::addresses_server::AddressesServer;
+use convoy_schema::backlog::queue_states_server::QueueStatesServer;
 use convoy_schema::controllers::controllers_server::ControllersServer;
 use convoy_schema::deferrals::deferrals_server::DeferralsServer;
 use convoy_schema::events::message_events_server::MessageEventsServer;
@@ -19,6 +20,7 @@ use convoy_schema::machine::machines_server::MachinesServer;
 use convoy_schema::objects::credentials_server::CredentialsServer;
 use convoy_schema::objects::signing_keys_server::SigningKeysServer;
 use convoy_schema::objects::tenants_server::TenantsServer;
+use convoy_schema::senders::senders_server::SendersServer;
 use convoy_schema::warmup::warm_ups_server::WarmUpsServer;
 use convoy_schema::webhooks::webhooks_server::WebhooksServer;
 use convoy_store::Queue;
@@ -34,9 +36,10 @@ use super::submission;
 pub(super) const SUBMISSION: &str = "convoy.submission.v1.Submission";
 
 /// Convoy's services that are meant for clients. The others are protocols between nodes.
-pub(super) const PUBLIC: [&str; 17] = [
+pub(super) const PUBLIC: [&str; 19] = [
     "convoy.addresses.v1.Addresses",
     "convoy.admin.v1.Admin",
+    "convoy.backlog.v1.QueueStates",
     "convoy.backup.v1.Backups",
     "convoy.controllers.v1.Controllers",
     "convoy.deferrals.v1.Deferrals",
@@ -49,6 +52,7 @@ pub(super) const PUBLIC: [&str; 17] = [
     "convoy.objects.v1.SuppressionEntries",
     "convoy.objects.v1.Suppressions",
     "convoy.objects.v1.Tenants",
+    "convoy.senders.v1.Senders",
     SUBMISSION,
     "convoy.warmup.v1.WarmUps",
     "convoy.webhooks.v1.Webhooks",
@@ -85,7 +89,9 @@ impl OperatorServices {
         let controllers = Arc::new(admin::ControllerService::new(ports()));
         let deferrals = Arc::new(admin::DeferralService::new(ports()));
         let jobs = Arc::new(admin::JobService::new(ports()));
+        let queue_states = Arc::new(admin::QueueStateService::new(ports()));
         let lookups = Arc::new(admin::LookupService::new(ports()));
+        let senders = Arc::new(admin::SenderService::new(ports()));
         let events = Arc::new(admin::MessageEventService::new(ports()));
         let tenants = Arc::new(tenants::Service::new(ports()));
         let credentials = Arc::new(credentials::Service::new(ports()));
@@ -99,7 +105,9 @@ impl OperatorServices {
             .add_service(ControllersServer::from_arc(Arc::clone(&controllers)))
             .add_service(DeferralsServer::from_arc(Arc::clone(&deferrals)))
             .add_service(JobsServer::from_arc(Arc::clone(&jobs)))
+            .add_service(QueueStatesServer::from_arc(Arc::clone(&queue_states)))
             .add_service(LookupsServer::from_arc(Arc::clone(&lookups)))
+            .add_service(SendersServer::from_arc(Arc::clone(&senders)))
             .add_service(MessageEventsServer::from_arc(Arc::clone(&events)))
             .add_service(TenantsServer::from_arc(Arc::clone(&tenants)))
             .add_service(CredentialsServer::from_arc(Arc::clone(&credentials)))
@@ -122,7 +130,9 @@ impl OperatorServices {
             deferrals,
             events,
             jobs,
+            queue_states,
             lookups,
+            senders,
             tenants,
             credentials,
             signing_keys,

@@ -71,8 +71,10 @@ impl Words {
 
     fn filter(self, filter: Option<&admin::Filter>) -> Self {
         let Some(filter) = filter else { return self };
+        let (tenant, user) = convoy_schema::users::split_owner(&filter.tenant);
         self.option("queue", &filter.queue)
-            .option("tenant", &filter.tenant)
+            .option("tenant", tenant)
+            .option("user", user)
             .option("jobid", &filter.job_id)
             .option("envid", &filter.env_id)
             .option("orig", &filter.orig)
@@ -259,6 +261,11 @@ arguments! {
     addresses::RebalanceRequest: |_, w| w;
     backup::SaveRequest: |_, w| w;
     backup::RestoreRequest: |r, w| w.flag("before-lists", r.before_lists);
+    convoy_schema::senders::PauseUserRequest: |r, w| w
+        .word(&r.name)
+        .duration("for", r.duration_ms)
+        .option("reason", &r.reason);
+    objects::GetRequest: |r, w| w.word(&r.name);
     objects::NameRequest: |r, w| w.word(&r.name);
     objects::Tenant: |r, w| tenant(r, None, w);
     objects::UpdateTenantRequest: |r, w| r.tenant.iter().fold(w, |w, new| {

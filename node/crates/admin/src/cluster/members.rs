@@ -338,7 +338,7 @@ async fn undrain(ports: &Ports, node: NodeId) {
 fn require_member(cluster: &Cluster, node: NodeId) -> Result<(), Status> {
     if cluster.identity.is_none() {
         return Err(Status::failed_precondition(
-            "this node is not a member of a cluster: see mtactl cluster init",
+            "this node is not a member of a cluster: see mtactl cluster init --config FILE",
         ));
     }
     if !cluster.members.contains_key(&node) {

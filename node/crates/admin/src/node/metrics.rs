@@ -4,9 +4,12 @@
 //! address or job, so the number of series does not grow with the mail.
 
 mod addresses;
+mod blocklists;
 mod causes;
 mod labelled;
 mod machine;
+mod queue_states;
+pub(super) mod senders;
 mod shaping;
 mod webhooks;
 
@@ -40,6 +43,7 @@ pub(crate) struct MetricsSnapshot {
     pub(crate) node: NodeSnapshot,
     pub(crate) machine: MachineReport,
     pub(crate) floating: Arc<View>,
+    pub(crate) listings: crate::ports::listings::Listings,
     pub(crate) shaping: Arc<Controllers>,
     pub(crate) readiness: Result<(), Unready>,
     pub(crate) groups: Vec<Leadership>,
@@ -60,8 +64,8 @@ pub(crate) struct MetricsSnapshot {
     pub(crate) bytes: u64,
     /// When the oldest message in these queues was received.
     pub(crate) oldest: Option<Timestamp>,
-    /// Recipients in held queues, by cause: `pause` or `backoff`.
-    pub(crate) held: [(&'static str, u64); 2],
+    /// Recipients that are held back, by cause.
+    pub(crate) held: [(&'static str, u64); 5],
     /// Tripped circuit breakers in the cluster, by action.
     pub(crate) tripped: [(&'static str, u64); 2],
     pub(crate) inbound: u64,
@@ -74,6 +78,8 @@ pub(crate) struct MetricsSnapshot {
     pub(crate) causes: Vec<(String, Vec<CauseCount>)>,
     /// The age of the oldest message in each of the largest queues.
     pub(crate) queue_ages: Vec<(QueueName, Duration)>,
+    /// The states of the largest queues in the whole cluster.
+    pub(crate) queue_states: Vec<convoy_schema::backlog::QueueState>,
     /// Accounting rows that the collector has not received yet.
     pub(crate) waiting_rows: u64,
     /// Whether rows cannot reach the collector, or accounting files cannot be written.
@@ -115,6 +121,7 @@ pub(crate) fn text(figures: &MetricsSnapshot) -> String {
     signatures(&mut page, figures);
     attempts(&mut page, &figures.attempts);
     labelled::write(&mut page, figures);
+    queue_states::write(&mut page, &figures.queue_states);
     causes::write(&mut page, &figures.causes);
     shaping::write(&mut page, &figures.shaping, figures.now);
     accounting(&mut page, figures);
@@ -132,6 +139,7 @@ pub(crate) fn text(figures: &MetricsSnapshot) -> String {
     failed_logins(&mut page, figures);
     tunnels(&mut page, figures.node.tunnels);
     addresses::write(&mut page, figures.node.node, &figures.floating);
+    blocklists::write(&mut page, &figures.listings);
     groups(&mut page, &figures.groups);
     stalls(&mut page, &figures.stalls);
     certificates(&mut page, figures);
@@ -244,8 +252,9 @@ fn queues(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
     page.family(
         "convoy_queue_held_recipients",
         "gauge",
-        "Recipients in queues that are paused or in back-off mode, in the partitions that this \
-         node leads.",
+        "Recipients whose queue is paused or in back-off mode, whose tenant is paused or \
+         suspended, whose job is paused, or that are on hold, in the partitions that this node \
+         leads. A recipient counts once for each cause that it has.",
         figures.held.iter().filter(|_| figures.is_counted).map(|(by, n)| (label("by", by), n)),
     );
     page.family(
@@ -592,6 +601,7 @@ mod tests {
     /// A snapshot in which each value is different.
     pub(super) fn figures() -> MetricsSnapshot {
         MetricsSnapshot {
+            listings: blocklists::tests::listings(),
             now: Timestamp(86_400_000),
             version: "1.2.3",
             node: NodeSnapshot {
@@ -640,7 +650,7 @@ mod tests {
             recipients: 4,
             bytes: 5,
             oldest: Some(Timestamp(86_357_000)),
-            held: [("pause", 37), ("backoff", 38)],
+            held: [("pause", 37), ("backoff", 38), ("tenant", 0), ("job", 0), ("hold", 0)],
             tripped: [("pause", 45), ("notify", 46)],
             inbound: 6,
             outbound: 7,
@@ -656,6 +666,7 @@ mod tests {
             causes: causes::tests::figures(),
             breakdown: Breakdown::default(),
             queue_ages: Vec::new(),
+            queue_states: queue_states::tests::figures(),
             waiting_rows: 14,
             accounting_fails: true,
             webhooks: vec![(
@@ -771,7 +782,7 @@ mod tests {
             assert!(text.lines().any(|l| l == line), "{line} is missing in\n{text}");
         }
         let samples = text.lines().filter(|line| !line.starts_with('#')).count();
-        assert_eq!(samples, 162, "{text}");
+        assert_eq!(samples, 184, "{text}");
     }
 
     #[test]
@@ -781,7 +792,7 @@ mod tests {
         let omitted = all.lines().filter(|line| !line.starts_with('#') && !partial.contains(line));
         let names: Vec<_> = omitted.filter_map(|line| line.split([' ', '{']).next()).collect();
         let held = "convoy_queue_held_recipients";
-        let totals = ["convoy_queue_recipients", "convoy_queue_bytes", "convoy_queues", held, held];
-        assert_eq!(names, totals);
+        let totals = ["convoy_queue_recipients", "convoy_queue_bytes", "convoy_queues"];
+        assert_eq!(names, [&totals[..], &[held; 5]].concat());
     }
 }

@@ -147,12 +147,31 @@ services! {
         Operator: pause(PauseJobRequest) -> convoy_schema::admin::SwitchReply;
     }
 
+    QueueStates("convoy.backlog.v1.QueueStates") in queue_states:
+        backlog::queue_states_server::QueueStates for crate::QueueStateService
+    {
+        Monitor: list(convoy_schema::admin::QueuesRequest) -> QueueStatesReply;
+    }
+
     Lookups("convoy.lookups.v1.Lookups") in lookups:
         lookups::lookups_server::Lookups for crate::LookupService
     {
+        Monitor: delays(convoy_schema::delays::DelaysRequest) -> convoy_schema::delays::DelaysReply;
         Monitor: message(MessageLookup) -> FoundMessage;
         Monitor: statistics(StatisticsRequest) -> StatisticsReply;
+        Monitor: report(ReportRequest) -> ReportReply;
         Operator: search(SearchRequest) -> convoy_schema::admin::HistoryReply;
+    }
+
+    Senders("convoy.senders.v1.Senders") in senders:
+        senders::senders_server::Senders for crate::SenderService
+    {
+        Monitor: list(ListSendersRequest) -> ListSendersReply;
+        Operator: pause_user(PauseUserRequest) -> convoy_schema::admin::SwitchReply;
+        Operator: resume_user(convoy_schema::objects::GetRequest)
+            -> convoy_schema::admin::SwitchReply;
+        Admin: restore_user(convoy_schema::objects::NameRequest)
+            -> convoy_schema::objects::UserReply;
     }
 
     // Events reveal addresses.
@@ -251,6 +270,7 @@ const GRPC_ONLY: &[Entry] = &[
     (Admin::NAME, "watch_message", None),
     (Deferrals::NAME, "count", None),
     (Jobs::NAME, "pause_await", None),
+    (QueueStates::NAME, "census", None),
 ];
 
 /// The full name of a service, the name of a method in snake case, and its minimum role.

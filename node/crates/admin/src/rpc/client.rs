@@ -85,6 +85,8 @@ mod tests {
     impl calls::jobs::Methods for Callers {}
     impl calls::lookups::Methods for Callers {}
     impl calls::machines::Methods for Callers {}
+    impl calls::queue_states::Methods for Callers {}
+    impl calls::senders::Methods for Callers {}
     impl calls::signing_keys::Methods for Callers {}
     impl calls::suppression_entries::Methods for Callers {}
     impl calls::suppressions::Methods for Callers {}
@@ -107,7 +109,9 @@ mod tests {
             deferrals: callers.clone(),
             events: callers.clone(),
             jobs: callers.clone(),
+            queue_states: callers.clone(),
             lookups: callers.clone(),
+            senders: callers.clone(),
             tenants: callers.clone(),
             credentials: callers.clone(),
             signing_keys: callers.clone(),

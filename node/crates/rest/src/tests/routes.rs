@@ -21,6 +21,10 @@ monitor | Credentials.get_user | name: "u/@x" | GET /users/u%2F%40x
 admin | Credentials.update_user | generate_password: true | PATCH /users/u {"generate_password":true}
 admin | Credentials.delete_user | name: "u" | DELETE /users/u
 admin | Credentials.revoke_user | name: "u" | POST /users/u/revoke
+admin | Senders.restore_user | name: "u" | POST /users/u/restore
+operator | Senders.pause_user | name: "u" | POST /users/u/delivery/pause
+operator | Senders.resume_user | name: "u" | POST /users/u/delivery/resume
+monitor | Senders.list | kind: ApiKey, max_items: 5 | GET /senders?by=apikey&max_items=5
 admin | Credentials.create_api_key | [Suppress], expires_at: Some(1000) | POST /api-keys {"name":"k","scopes":["suppress"],"expires_at":"1970-01-01T01:00:01+01:00"}
 monitor | Credentials.list_api_keys | tenant: None | GET /api-keys
 monitor | Credentials.get_api_key | name: "k" | GET /api-keys/k
@@ -52,6 +56,7 @@ monitor | Addresses.list | ListAddressesRequest | GET /addresses
 admin | Addresses.assign | target: "out", node: "n2" | POST /addresses/move {"target":"out","node":2}
 admin | Addresses.rebalance | RebalanceRequest | POST /addresses/rebalance
 monitor | Admin.queues | running: true | GET /queues?paused=false
+monitor | QueueStates.list | pattern: "d/*" | GET /queues/states?pattern=d/*
 monitor | Admin.jobs | sort: Size | GET /jobs?sort=bytes
 monitor | Deferrals.show | provider: "d", max_items: 5 | GET /deferrals?provider=d&max_items=5
 monitor+read | Lookups.message | id: "m" | GET /messages/m
@@ -84,7 +89,7 @@ operator | Admin.list | max_items: 0, action: Release | POST /recipients/release
 operator | Admin.list | action: ScheduleNow | POST /recipients/schedule {"filter":{}}
 operator | Admin.list | action: Reroute, vmta: "v" | POST /recipients/reroute {"filter":{"queue":"d"},"vmta":"v"}
 operator | Admin.list | priority: Some(90) | POST /recipients/priority {"filter":{},"priority":90}
-operator | Admin.delete | tenant: "a" | POST /recipients/delete {"filter":{"tenant":"a"}}
+operator | Admin.delete | tenant: "a/u" | POST /recipients/delete {"filter":{"tenant":"a","user":"u"}}
 "#;
 
 fn operations() -> impl Iterator<Item = [&'static str; 4]> {

@@ -3,7 +3,7 @@
 use convoy_message::Record;
 use convoy_message::annotation::SentCopy;
 use convoy_message::signal::is_objection;
-use convoy_schema::accounting::{Annotation, EventDetails, RecipientEvent};
+use convoy_schema::accounting::{Annotation, EventDetails, RecipientEvent, Submitter};
 use convoy_schema::admin::HistoryEventKind as Kind;
 use convoy_schema::events::EventType;
 
@@ -26,6 +26,7 @@ pub(super) fn of(
         at_ms: record.logged_at.0,
         accepted_ms: record.queued_at.map_or(0, |at| at.0),
         bounce_category: if is_failure { record.bounce_cat.clone() } else { String::new() },
+        submitter: matches!(kind, Kind::Accepted | Kind::Bounced).then(|| submitter(record, &value)),
         ..EventDetails::default()
     };
     if !is_late_kind(kind) {
@@ -40,6 +41,14 @@ pub(super) fn of(
         about: copy.message.map(codec::message_id).unwrap_or_default(),
         recipient: value("rcpt", &copy.recipient),
         ..own
+    }
+}
+
+/// The user, or else the client. Only an acceptance has the API key, from its annotation.
+fn submitter(record: &Record, value: &impl Fn(&str, &str) -> String) -> Submitter {
+    match record.rcv_smtp_user.as_str() {
+        "" => Submitter { client: value("rcvSourceIp", &record.rcv_source_ip), ..Submitter::default() },
+        user => Submitter { user: value("rcvSmtpUser", user), ..Submitter::default() },
     }
 }
 

@@ -217,7 +217,7 @@ impl MetaMachine {
                 let action = Action { at: at.proposed_at, ..action };
                 return actions::append(action, changes).map(CommandResult::Number);
             }
-            Kind::AddPause(pause) => return Ok(self.add_pause(pause, changes)),
+            Kind::AddPause(pause) => return Ok(self.add_pause(at, pause, changes)),
             Kind::EndPause(pause) => return Ok(self.end_pause(at, pause, changes)),
             Kind::TripBreaker(trip) => return self.trip_breaker(at, trip, changes),
             Kind::AnnounceTrips(last) => return Ok(self.announce_trips(last, changes)),
@@ -256,6 +256,7 @@ impl MetaMachine {
             let changed = *shown != self.switches;
             if changed {
                 shown.clone_from(&self.switches);
+                self.cluster.directory.set_revoked_in_configuration(self.switches.users());
             }
             changed
         });

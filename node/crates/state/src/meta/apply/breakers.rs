@@ -57,7 +57,7 @@ impl MetaMachine {
     ) -> Result<CommandResult, MachineError> {
         let pause = pause_of(trip);
         if !trip.job.is_empty() {
-            return Ok(self.add_pause(pause, changes));
+            return Ok(self.add_pause(at, pause, changes));
         }
         let Some(old) = self.cluster.directory.get::<Tenant>(&trip.tenant) else {
             return Ok(CommandResult::Refused);

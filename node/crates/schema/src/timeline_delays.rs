@@ -1,0 +1,119 @@
+//! The delays of timelines, for the tools that show them between the events.
+
+use std::collections::HashMap;
+
+use crate::admin::{HistoryEvent, Timeline};
+use crate::delays::{Delay, DelayCause, DelaysReply, DelaysRequest};
+use crate::format::{age, time};
+
+/// The most timelines in one request.
+pub const TIMELINES_MAX: usize = 100;
+
+/// The delays of some timelines, by message id and recipient.
+#[derive(Debug, Default)]
+pub struct Delays(HashMap<(String, String), Vec<Delay>>);
+
+/// One entry of a timeline.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Step<'a> {
+    /// Something that happened to the recipient.
+    Event(&'a HistoryEvent),
+    /// A time for which it waited.
+    Delay(&'a Delay),
+}
+
+impl Delays {
+    /// Reads the delays with `call`, which makes the call `Lookups.Delays`. If that fails, as it
+    /// does below cluster level 3, the remaining timelines have none.
+    pub async fn fetch<F>(timelines: &[Timeline], mut call: impl FnMut(DelaysRequest) -> F) -> Self
+    where
+        F: Future<Output = Option<DelaysReply>>,
+    {
+        let mut known = HashMap::new();
+        for chunk in timelines.chunks(TIMELINES_MAX) {
+            let request = DelaysRequest { timelines: chunk.iter().map(without_replies).collect() };
+            let Some(reply) = call(request).await else { break };
+            for (timeline, found) in chunk.iter().zip(reply.timelines) {
+                known.insert(key(timeline), found.delays);
+            }
+        }
+        Self(known)
+    }
+
+    /// The delays of a timeline, oldest first.
+    #[must_use]
+    pub fn of(&self, timeline: &Timeline) -> &[Delay] {
+        self.0.get(&key(timeline)).map_or(&[], Vec::as_slice)
+    }
+
+    /// The events and the delays of a timeline, in the order in which they began.
+    #[must_use]
+    pub fn steps<'a>(&'a self, timeline: &'a Timeline) -> Vec<Step<'a>> {
+        let (mut delays, mut steps) = (self.of(timeline).iter().peekable(), Vec::new());
+        for event in &timeline.events {
+            while let Some(delay) = delays.next_if(|delay| delay.since_ms < event.at_ms) {
+                steps.push(Step::Delay(delay));
+            }
+            steps.push(Step::Event(event));
+        }
+        steps.extend(delays.map(Step::Delay));
+        steps
+    }
+}
+
+fn key(timeline: &Timeline) -> (String, String) {
+    (timeline.id.clone(), timeline.rcpt.clone())
+}
+
+fn without_replies(timeline: &Timeline) -> Timeline {
+    let mut timeline = timeline.clone();
+    timeline.events.iter_mut().for_each(|event| event.reply.clear());
+    timeline
+}
+
+impl Delay {
+    /// The name of the cause, for programs and for people.
+    #[must_use]
+    pub fn name(&self) -> &'static str {
+        match self.cause() {
+            DelayCause::Unspecified => "delayed",
+            DelayCause::QueueFailure => "queue-failure",
+            DelayCause::Hold => "held",
+            DelayCause::Pause => "paused",
+            DelayCause::Suspension => "suspended",
+            DelayCause::Backoff => "back-off",
+            DelayCause::Limit => "limited",
+            DelayCause::Schedule => "scheduled",
+        }
+    }
+
+    /// How long the delay has lasted, such as `for 5m, until 2026-01-30 09:19:02`.
+    #[must_use]
+    pub fn extent(&self) -> String {
+        if self.until_ms == 0 {
+            return "continues".to_owned();
+        }
+        let lasted = age(self.until_ms.saturating_sub(self.since_ms).div_ceil(1000));
+
+        format!("for {lasted}, until {}", time(self.until_ms))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_delay_follows_the_event_at_which_it_began() {
+        let event = |at_ms| HistoryEvent { at_ms, ..HistoryEvent::default() };
+        let delay = |since_ms| Delay { since_ms, ..Delay::default() };
+        let timeline = Timeline { events: vec![event(10), event(20)], ..Timeline::default() };
+        let delays = Delays([(key(&timeline), vec![delay(10), delay(15), delay(20)])].into());
+        let shown = |step: Step<'_>| match step {
+            Step::Event(event) => format!("e{}", event.at_ms),
+            Step::Delay(delay) => format!("d{}", delay.since_ms),
+        };
+        let steps: Vec<_> = delays.steps(&timeline).into_iter().map(shown).collect();
+        assert_eq!(steps, ["e10", "d10", "d15", "e20", "d20"]);
+    }
+}
