@@ -26,7 +26,7 @@ pub(super) const OUTCOMES: [(Outcome, &str, &str); 5] = [
 ];
 
 /// The percentiles of the time to delivery, with their labels.
-const PERCENTILES: [(u64, &str); 2] = [(50, "Median time"), (95, "95% within")];
+const PERCENTILES: [(u64, &str); 2] = [(50, "Median time"), (95, "95th percentile")];
 /// The height of a chart and the width of a step in it, in the units of its `viewBox`.
 const HEIGHT: u64 = 100;
 const STEP_WIDTH: usize = 10;
@@ -104,7 +104,7 @@ pub(super) struct Cell {
     pub(super) text: String,
     /// Its messages. Empty if it has none, or if no search selects them.
     pub(super) url: String,
-    /// Its share of the recipients with a final result; empty if that says nothing.
+    /// Its share of the delivered and bounced recipients; empty if that says nothing.
     pub(super) share: String,
     /// What a chart shows for it.
     value: u64,
@@ -223,7 +223,7 @@ fn cells(
     let search = |more: &[(&str, &str)]| selection.map(|it| it.search(period, more));
     let counts = OUTCOMES.map(|(outcome, key, label)| {
         let (value, finished) = (count_of(figures, outcome), figures.delivered + figures.bounced);
-        let has_share = value > 0 && matches!(outcome, Outcome::Delivered | Outcome::Bounced);
+        let has_share = value > 0 && finished > 0 && outcome != Outcome::Deferred;
         Cell {
             label,
             text: value.grouped(),
