@@ -63,7 +63,7 @@ pub(crate) async fn run(cli: Cli, output: &mut Output) -> CommandStatus {
             return backup::restore(connect().await?, output, options).await;
         }
         Command::Cluster(Cluster::Members(Members::Status { check: true })) => {
-            return members::check::run(connect().await, output).await;
+            return members::check::run(connect(), output).await;
         }
         Command::Cluster(Cluster::Members(Members::Status { check: false })) => {
             return members::status(connect().await?, output).await;

@@ -1,5 +1,7 @@
 //! `cluster status --check`, which follows the conventions of Nagios plugins.
 
+use std::time::Duration;
+
 use convoy_schema::admin::{HealthFinding, HealthLevel, OverviewReply, OverviewRequest};
 use serde_json::json;
 
@@ -10,16 +12,24 @@ use crate::format::plain;
 use crate::output::{CommandOutput, Output};
 
 const UNKNOWN: u8 = 3;
+/// Nagios ends a plugin after ten seconds by default.
+const TIMEOUT: Duration = Duration::from_secs(9);
 
 /// Prints the health of the cluster. A failure to ask is a result too.
-pub(crate) async fn run(connection: Result<Connection, Error>, output: &Output) -> CommandStatus {
-    let (code, answer) = render(fetch(connection).await);
-    output.answer(&answer)?;
-    if code == 0 { Ok(()) } else { Err(Error::Unhealthy(code)) }
-}
-
-async fn fetch(connection: Result<Connection, Error>) -> Result<OverviewReply, Error> {
-    Ok(admin_client(connection?).overview(OverviewRequest {}).await?.into_inner())
+pub(crate) async fn run(
+    connecting: impl Future<Output = Result<Connection, Error>>,
+    output: &Output,
+) -> CommandStatus {
+    let asking = async {
+        let mut client = admin_client(connecting.await?);
+        Ok::<_, Error>(client.overview(OverviewRequest {}).await?.into_inner())
+    };
+    let late = |_| Err(Error::Local(format!("mtad did not answer in {} s", TIMEOUT.as_secs())));
+    let reply = tokio::time::timeout(TIMEOUT, Box::pin(asking)).await.unwrap_or_else(late);
+    let (code, answer) = render(reply);
+    let printed = output.answer(&answer);
+    // A closed pipe must not hide the result.
+    if code == 0 { Ok(printed?) } else { Err(Error::Unhealthy(code)) }
 }
 
 /// The exit code and the name of a level. One that this version does not know counts as critical.
