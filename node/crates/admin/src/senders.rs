@@ -88,7 +88,8 @@ fn state_of(ports: &Ports, users: &StoppedUsers, sender: &Sender) -> (bool, bool
         SenderKind::User => {
             let is_revoked = match ports.runtime.config().users.contains_key(name) {
                 true => directory.is_revoked_in_configuration(name),
-                false => directory.get::<User>(name).is_none_or(|user| user.value.revoked),
+                // An unknown name may be hidden by the privacy policy, or configured elsewhere.
+                false => directory.get::<User>(name).is_some_and(|user| user.value.revoked),
             };
             (is_revoked, users.contains(UserTarget::Paused, name))
         }

@@ -1,7 +1,7 @@
 //! Health checks and metrics over HTTP (`health-listener`), for load balancers and monitoring.
 //!
 //! It serves three read-only paths. There is no authentication, so it reveals only totals about
-//! mail, and the names of the largest providers, virtual MTAs and tenants.
+//! mail, and the names of the largest providers, virtual MTAs, tenants and senders.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

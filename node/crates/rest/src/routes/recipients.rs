@@ -107,7 +107,7 @@ struct Selection {
     max_recipients: Option<NonZeroU64>,
 }
 
-/// The filter must have `tenant`, `queue` or `job_id`.
+/// The filter must have `tenant`, `user`, `queue` or `job_id`.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Reroute {
@@ -117,7 +117,7 @@ struct Reroute {
     vmta: Text,
 }
 
-/// The filter must have `tenant`, `queue` or `job_id`.
+/// The filter must have `tenant`, `user`, `queue` or `job_id`.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Deletion {
