@@ -66,7 +66,8 @@ impl NameServers {
         let was_distrusted = credibility.is_lost();
         let mut response = self.exchange(address, query).await?;
         if let Some(question) = query.queries.first() {
-            if response.answers.is_empty() && self.known.needs_check(question.query_type()) {
+            let kind = question.query_type();
+            if response.answers.is_empty() && self.known.needs_check(kind, credibility.is_lost()) {
                 if !credibility.check(address, &self.known).await {
                     let text = format!("name server {address} denies names that exist");
                     return Err(NetError::from(text));

@@ -40,10 +40,12 @@ impl KnownDomains {
         }
     }
 
-    /// Whether a denial for this type needs a check. A node that has never seen an MX record may be
-    /// in a closed network without any, and then needs the denials of other types as they are.
-    pub(super) fn needs_check(&self, kind: RecordType) -> bool {
-        kind == RecordType::MX || !self.0.lock().is_empty()
+    /// Whether a denial for this type needs a check. Types that cannot bounce mail are checked only
+    /// while the server is distrusted, because they are denied often. A node that has never seen an
+    /// MX record may be in a closed network without any, and needs the other denials as they are.
+    pub(super) fn needs_check(&self, kind: RecordType, is_distrusted: bool) -> bool {
+        let is_address = matches!(kind, RecordType::A | RecordType::AAAA);
+        kind == RecordType::MX || ((is_address || is_distrusted) && !self.0.lock().is_empty())
     }
 
     /// Asks a server for the domains. If it resolves `com.`, one that exists is enough.
