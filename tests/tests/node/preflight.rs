@@ -360,10 +360,19 @@ async fn alignment_is_recorded_and_counted() -> Result<()> {
         ("n@x.broken.example", "y.broken.example", "unknown"),
     ];
     for (n, (sender, author, expected)) in cases.into_iter().enumerate() {
-        let (to, message) =
-            (format!("r{n}@inbox.example"), MESSAGE.replace("shop.example", author));
-        site.send(sender, &to, &message).await?;
-        assert_eq!(site.node.row("d", &to).await?["dmarcAlignment"], expected, "{sender} {author}");
+        let message = MESSAGE.replace("shop.example", author);
+        let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
+        for copy in 0_u32.. {
+            let to = format!("r{n}-{copy}@inbox.example");
+            site.send(sender, &to, &message).await?;
+            let row = site.node.row("d", &to).await?;
+            // Only a further message shows that the lookup in the background has ended.
+            let is_pending = expected == "both" && row["dmarcAlignment"] == "dkim";
+            if !is_pending || tokio::time::Instant::now() > deadline {
+                assert_eq!(row["dmarcAlignment"], expected, "{sender} {author}");
+                break;
+            }
+        }
         let series =
             format!("convoy_dmarc_alignment_recipients_total{{alignment=\"{expected}\"}} 1\n");
         eventually("the metric", async || {
