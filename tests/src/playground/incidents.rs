@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep, sleep_until};
 
 use super::Playground;
@@ -15,8 +16,9 @@ use super::providers::{BLOCKED, OFFLINE, PACED};
 use crate::client::Client;
 
 const SENDER: &str = "news@shop.example";
-/// The recipients that are queued for the provider that blocks.
-const BLOCKED_RECIPIENTS: usize = 150;
+/// The clients that submit mail for the provider that blocks, and the messages of each.
+const CLIENTS: usize = 10;
+const MESSAGES: usize = 15;
 /// The login of the user `app`.
 const LOGIN: &str = "AUTH PLAIN AGFwcABzZWNyZXQ=";
 /// The time for which `app` sends nothing, so that the cluster learns its usual rate.
@@ -62,8 +64,12 @@ impl Playground {
         let listener = self.cluster.member(0).smtp;
         Ok(match incident {
             Incident::ProviderDefers => {
-                let to = (0..BLOCKED_RECIPIENTS).map(|n| format!("user{n}@{BLOCKED}"));
-                send_each(listener, "sale", to.collect()).await?;
+                let mut clients = JoinSet::new();
+                for client in 0..CLIENTS {
+                    let to = (0..MESSAGES).map(|n| format!("user{client}-{n}@{BLOCKED}"));
+                    clients.spawn(send_each(listener, "sale", to.collect()));
+                }
+                clients.join_all().await.into_iter().collect::<Result<()>>()?;
                 format!("{BLOCKED} defers all mail. It shows within a minute.")
             }
             Incident::MissingMail => {

@@ -109,15 +109,15 @@ async fn the_commands_of_each_runbook_name_the_cause_of_its_incident() -> Result
     use Incident::{AccountSendsSpam, DiskFills, MissingMail, NodeDown, ProviderDefers};
     let directory = TempDir::new()?;
     let mut playground = Playground::start(directory.path(), Incident::value_variants()).await?;
-    // These take a minute or so to show, so they begin together.
-    for incident in [AccountSendsSpam, DiskFills, MissingMail, ProviderDefers] {
+    // These take a minute or so to show, so they begin together. The disk fills only briefly.
+    for incident in [AccountSendsSpam, MissingMail, ProviderDefers, DiskFills] {
         playground.stage(incident).await?;
     }
-    for incident in [MissingMail, ProviderDefers, DiskFills] {
+    follow_runbook(&playground, DiskFills).await?;
+    std::fs::remove_file(playground.growing_file())?;
+    for incident in [MissingMail, ProviderDefers, AccountSendsSpam] {
         follow_runbook(&playground, incident).await?;
     }
-    std::fs::remove_file(playground.growing_file())?;
-    follow_runbook(&playground, AccountSendsSpam).await?;
     eventually("the end of the warning about the disk", async || {
         shell(&playground, "mtactl top").await.ok().filter(|top| !top.contains("the disk of n1"))
     })
