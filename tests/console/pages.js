@@ -42,6 +42,9 @@ const PAGES = {
   reflected: [`suppression?address=${encodeURIComponent(hostile)}`],
 };
 
+/** axe is slow, so it checks the dark theme and the wide layout only on pages with many colours. */
+const AUDITED_IN_DARK = ["overview", "providers", "backoff", "configuration"];
+
 /** @param {Page} page */
 async function isDark(page) {
   const colour = await page.evaluate(() => getComputedStyle(document.body).backgroundColor);
@@ -63,8 +66,8 @@ async function checkLooks(page, name) {
     assert.equal(await isDark(page), colorScheme === "dark", name);
     assert.deepEqual(await page.evaluate(overflowing), [], `${name} at ${width} px`);
     await screenshot(page, `${name}-${look}`);
-    // The first two looks cover both themes and both layouts.
-    if (look !== "light") assert.deepEqual(await violations(page), [], `${name}, ${look}`);
+    const isAudited = look === "phone" || (look === "dark" && AUDITED_IN_DARK.includes(name));
+    if (isAudited) assert.deepEqual(await violations(page), [], `${name}, ${look}`);
   }
 }
 

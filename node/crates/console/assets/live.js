@@ -22,9 +22,10 @@
       const signal = AbortSignal.timeout(TIMEOUT_MS);
       const response = await fetch(url, { signal, redirect: "manual" });
       if (response.type === "opaqueredirect") return "logged-out";
+      const page = new DOMParser().parseFromString(await response.text(), "text/html");
       // A page that the role does not allow has status 403, and says so itself.
-      if (!response.ok && response.status !== 403) return "unreachable";
-      return new DOMParser().parseFromString(await response.text(), "text/html");
+      const isOwnRefusal = response.status === 403 && page.querySelector("body.console") !== null;
+      return response.ok || isOwnRefusal ? page : "unreachable";
     } catch {
       return "unreachable";
     }

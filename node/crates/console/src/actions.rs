@@ -166,7 +166,7 @@ async fn revoke_user(context: &Context) -> Outcome {
 }
 
 async fn restore_user(context: &Context) -> Outcome {
-    let done = format!("{} can log in again.", context.text("name"));
+    let done = format!("{} can log in again with its current password.", context.text("name"));
     Ok(if_changed(done, context.change(Senders::restore_user, named(context)).await?.changed))
 }
 

@@ -141,11 +141,16 @@ async fn count_user(context: &Context, name: String) -> Loaded<Question> {
     let done = context.scan((filter, 0), COUNT_TIMEOUT, visit).await?;
     let is_exact = done.as_ref().is_some_and(|done| done.missing.is_empty());
     let amount = format!("{}{}", if is_exact { "" } else { "at least " }, count.of("recipient"));
+    let uncounted = "Counting took too long. All queued mail of the user is deleted.";
+    let warnings = match done {
+        Some(done) => Notice::of_missing(&done.missing),
+        None => vec![Notice::warning(uncounted)],
+    };
     let queues = ALL_QUEUES.to_owned();
     Ok(Question {
         text: format!("Delete {amount} of the user {name}?"),
         consequence: DELETION_CONSEQUENCE,
-        warnings: Notice::of_missing(&done.unwrap_or_default().missing),
+        warnings,
         fields: vec![("name", queues), ("tenant", owner), ("counted", counted.to_string())],
         button: format!("Delete {amount}"),
     })

@@ -15,6 +15,8 @@ use crate::notice::Loaded;
 use crate::response::{self, Response};
 use crate::{assets, links};
 
+const MAX_CONTENTS: usize = 4;
+
 #[derive(Template)]
 #[template(path = "nodes.html")]
 struct NodesPage {

@@ -183,6 +183,15 @@ async fn find(
     Ok((row, state, warnings))
 }
 
+/// What a recipient waits for, without the command, which the diagnosis shows once.
+fn waits(row: &ListRow) -> String {
+    let text = row.next.split(": mtactl ").next().unwrap_or_default();
+    match text.ends_with("next attempt") {
+        true => format!("{text} at {}", row.due_ms.time()),
+        false => text.to_owned(),
+    }
+}
+
 async fn sample(context: &Context, name: &str) -> Loaded<Sample> {
     let mut rows = Vec::new();
     let done =

@@ -41,16 +41,19 @@ pub(crate) async fn page(context: &Context) -> Response {
     response::html(&QueuesPage { frame: Frame::new(context, "queues"), pattern, queues })
 }
 
-/// Leaves an error only in the first row that has it, with the number of such rows.
+/// Leaves an error only in the first of a domain's queues that has it, with their number.
 fn show_errors_once(rows: &mut [(QueueRow, QueueState)]) {
     let mut groups: HashMap<String, Vec<usize>> = HashMap::new();
-    for (at, (_, state)) in rows.iter().enumerate().filter(|(_, it)| !it.1.last_error.is_empty()) {
-        groups.entry(constant_words(&state.last_error).join(" ")).or_default().push(at);
+    for (at, (row, state)) in rows.iter().enumerate().filter(|(_, it)| !it.1.last_error.is_empty())
+    {
+        let domain = row.name.split('/').next().unwrap_or_default();
+        let key = format!("{domain} {}", constant_words(&state.last_error).join(" "));
+        groups.entry(key).or_default().push(at);
     }
     for group in groups.into_values().filter(|group| group.len() > 1) {
         let (row, state) = &mut rows[group[0]];
         state.last_error += &format!(" (in {} queues)", group.len());
-        let reference = format!("The same error as {}", row.name);
+        let reference = format!("Like the error of {}", row.name);
         group[1..].iter().for_each(|at| rows[*at].1.last_error.clone_from(&reference));
     }
 }
@@ -95,13 +98,13 @@ mod tests {
 
     #[test]
     fn an_error_of_several_queues_is_shown_once() {
-        let errors = [("a/v", "450 busy x1"), ("b/v", "452 full"), ("a/w", "450 busy y2")];
+        let errors = [("a/v", "450 busy x1"), ("b/v", "450 busy z3"), ("a/w", "450 busy y2")];
         let mut rows = errors.map(|(name, error)| {
             let row = QueueRow { name: name.into(), ..QueueRow::default() };
             (row, QueueState { last_error: error.into(), ..QueueState::default() })
         });
         show_errors_once(&mut rows);
-        let expected = ["450 busy x1 (in 2 queues)", "452 full", "The same error as a/v"];
+        let expected = ["450 busy x1 (in 2 queues)", "450 busy z3", "Like the error of a/v"];
         assert_eq!(rows.map(|(_, state)| state.last_error), expected);
     }
 

@@ -46,7 +46,11 @@ impl Explanations {
         let mut run: Option<(&HistoryEvent, usize, u64)> = None;
         for step in self.delays.steps(timeline) {
             match (step, run) {
-                (Step::Delay(delay), _) => entries.push(Entry::of_delay(delay)),
+                (Step::Delay(delay), _) => {
+                    use DelayCause::{Hold, Pause, Suspension};
+                    run = run.filter(|_| !matches!(delay.cause(), Hold | Pause | Suspension));
+                    entries.push(Entry::of_delay(delay));
+                }
                 (Step::Event(event), Some((last, at, count))) if repeats(event, last) => {
                     let last_time = convoy_schema::format::time(event.at_ms);
                     let extent = format!("{} times, last at {last_time}", count + 1);
@@ -105,7 +109,10 @@ impl<'a> Entry<'a> {
 fn repeats(event: &HistoryEvent, last: &HistoryEvent) -> bool {
     let is_plain =
         |it: &HistoryEvent| it.kind() == HistoryEventKind::Deferred && !it.possible_duplicate;
-    is_plain(event) && is_plain(last) && replies::are_alike(&event.reply, &last.reply)
+    is_plain(event)
+        && is_plain(last)
+        && event.queue == last.queue
+        && replies::are_alike(&event.reply, &last.reply)
 }
 
 /// The CSS class and the name of an event.
