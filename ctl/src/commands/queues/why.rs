@@ -20,6 +20,7 @@ use convoy_schema::objects::Diversion;
 use convoy_schema::obstacles::{disabled_sources, exhausted_limits};
 use convoy_schema::tree;
 use serde_json::{Value, json};
+use tonic::Code;
 
 use self::subject::{Reading, Subject};
 use super as queues;
@@ -118,7 +119,11 @@ pub(crate) async fn why(connection: &Connection, output: &Output, options: Why) 
     if let Some(name) = name.filter(|_| found.rows.is_empty())
         && let Some(subject) = mail::named(connection, &name).await
     {
-        return of_mail(connection, output, vec![subject], max_items).await;
+        match of_mail(connection, output, vec![subject], max_items).await {
+            // The role `monitor` may ask about queues, but not about recipients.
+            Err(Error::Refused(status)) if status.code() == Code::PermissionDenied => {}
+            answered => return answered,
+        }
     }
     output.check_names_if(found.rows.is_empty());
     let home = shared_queue::of(&mut admin_client(connection.clone()), &pattern).await;

@@ -1,10 +1,12 @@
 //! What `top` shows beyond the overview: why the providers in trouble wait, and who submits mail.
 
+use convoy_schema::admin::OverviewReply;
 use convoy_schema::backlog::QueueState;
 use convoy_schema::format::shell_word;
 use convoy_schema::senders::Sender;
 use serde_json::{Value, json};
 
+use super::tables;
 use crate::commands::queues::why::states::summary;
 use crate::format::plain;
 use crate::table::{Align, Table};
@@ -14,7 +16,7 @@ pub(super) const QUEUES_MAX: usize = 3;
 pub(super) const SENDERS_MAX: u32 = 5;
 
 /// Both lists are empty if the node cannot report them.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Causes {
     /// The main queues of the first providers in trouble.
     pub(super) queues: Vec<QueueState>,
@@ -23,11 +25,21 @@ pub(super) struct Causes {
 }
 
 impl Causes {
-    /// One line for each queue, and the next step.
-    pub(super) fn queue_lines(&self) -> Vec<String> {
-        let next =
-            self.queues.first().map(|it| format!("Next: mtactl why {}", shell_word(&it.queue)));
-        self.queues.iter().map(summary).chain(next).map(|line| plain(&line)).collect()
+    /// The finding about the first unusual sender that still submits, and the next step.
+    pub(super) fn alarm_lines(&self) -> Vec<String> {
+        let sender = self.senders.iter().find(|it| it.is_unusual() && !it.stopped);
+        let lines = |it: &Sender| {
+            vec![format!("{}.", it.finding()), format!("Next, if it is spam: {}", it.next_step())]
+        };
+        sender.map(lines).unwrap_or_default()
+    }
+
+    /// One line for each queue whose provider is still in trouble, and the next step.
+    pub(super) fn queue_lines(&self, overview: &OverviewReply) -> Vec<String> {
+        let troubled = tables::troubled_queues(overview);
+        let queues = || self.queues.iter().filter(|it| troubled.contains(&it.queue));
+        let next = queues().next().map(|it| format!("Next: mtactl why {}", shell_word(&it.queue)));
+        queues().map(summary).chain(next).map(|line| plain(&line)).collect()
     }
 
     /// The heading and one line per sender, or nothing if there is none.
@@ -63,7 +75,7 @@ impl Causes {
             json!({
                 "kind": it.kind().name(), "name": it.name, "lastMinute": it.last_minute,
                 "lastHour": it.last_hour, "usualPerHour": it.usual_per_hour,
-                "unusual": it.is_unusual(),
+                "unusual": it.is_unusual(), "stopped": it.stopped, "paused": it.paused,
             })
         };
         self.senders.iter().map(sender).collect()

@@ -55,17 +55,22 @@ impl Link {
         })
     }
 
-    /// The top senders, and the states of `queues`. What cannot be read is left out.
-    pub(super) async fn causes(&mut self, queues: &[String]) -> Causes {
+    /// The top senders, and the states of `queues`. What cannot be read is taken from `old`.
+    pub(super) async fn causes(&mut self, queues: &[String], old: &Causes) -> Causes {
+        let state = async |mut link: Self, index: usize| {
+            let queue = queues.get(index)?;
+            let state = link.call(async |to| states::of_queue(&to, queue).await.map(Response::new));
+            state.await.unwrap_or_else(|_| old.queues.iter().find(|it| it.queue == *queue).cloned())
+        };
+        let [first, second, third]: [_; QUEUES_MAX] =
+            std::array::from_fn(|index| Box::pin(state(self.clone(), index)));
         let request = ListSendersRequest { max_items: SENDERS_MAX, ..Default::default() };
-        let senders = self.call(async |to| SendersClient::new(to).list(request).await).await;
-        let senders = senders.map(|reply| reply.senders).unwrap_or_default();
-        let mut causes = Causes { queues: Vec::new(), senders };
-        for queue in queues.iter().take(QUEUES_MAX) {
-            let state = self.call(async |to| states::of_queue(&to, queue).await.map(Response::new));
-            causes.queues.extend(state.await.unwrap_or_default());
+        let senders = self.call(async |to| SendersClient::new(to).list(request).await);
+        let (senders, first, second, third) = tokio::join!(senders, first, second, third);
+        Causes {
+            queues: [first, second, third].into_iter().flatten().collect(),
+            senders: senders.map_or_else(|_| old.senders.clone(), |reply| reply.senders),
         }
-        causes
     }
 
     async fn call<T>(

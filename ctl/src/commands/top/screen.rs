@@ -112,7 +112,8 @@ async fn poll_causes(mut link: Link, state: &watch::Sender<State>) {
     drop(state.subscribe().wait_for(|state| state.overview.is_some()).await);
     loop {
         let queues = state.borrow().overview.as_ref().map(|(it, _)| tables::troubled_queues(it));
-        let causes = link.causes(&queues.unwrap_or_default()).await;
+        let old = state.borrow().causes.clone();
+        let causes = link.causes(&queues.unwrap_or_default(), &old).await;
         state.send_modify(|state| state.causes = causes);
         sleep(CAUSES_INTERVAL).await;
     }

@@ -22,13 +22,20 @@ pub(super) async fn print(mut link: Link, output: &Output) -> CommandStatus {
     let (overview, hour, day) =
         tokio::join!(overview, traffic(TrafficSpan::Hour), traffic(TrafficSpan::Day));
     let (overview, traffic) = (overview?, [hour, day]);
-    let causes = link.causes(&tables::troubled_queues(&overview)).await;
+    let causes = link.causes(&tables::troubled_queues(&overview), &Causes::default()).await;
     let answer = CommandOutput::data(text(&overview, &traffic), data(&overview, &traffic));
-    Ok(output.answer(&with_causes(answer, &causes))?)
+    Ok(output.answer(&with_causes(answer, &overview, &causes))?)
 }
 
-fn with_causes(mut answer: CommandOutput, causes: &Causes) -> CommandOutput {
-    for lines in [causes.queue_lines(), causes.sender_lines()] {
+fn with_causes(
+    mut answer: CommandOutput,
+    overview: &OverviewReply,
+    causes: &Causes,
+) -> CommandOutput {
+    let alarm: String = causes.alarm_lines().iter().map(|line| format!("\n{line}")).collect();
+    let end_of_findings = answer.text.find("\n\n").unwrap_or_default();
+    answer.text.insert_str(end_of_findings, &alarm);
+    for lines in [causes.queue_lines(overview), causes.sender_lines()] {
         if !lines.is_empty() {
             answer.text += &format!("\n{}\n", lines.join("\n"));
         }

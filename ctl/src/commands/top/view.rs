@@ -28,7 +28,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, state: &State, now: Instant) {
     let reply = state.overview.as_ref().map(|(reply, _)| reply);
     let findings = match &state.failure {
         Some(reason) => wrap(&plain(reason), area.width, style.bold()),
-        None => reply.map(|reply| findings(reply, area.width)).unwrap_or_default(),
+        None => reply.map(|reply| findings(reply, &state.causes, area.width)).unwrap_or_default(),
     };
     let nodes = reply.map(nodes).unwrap_or_default();
     let providers = reply.map(|reply| mail(reply, &state.causes, area.width)).unwrap_or_default();
@@ -87,9 +87,11 @@ fn wrap(text: &str, width: u16, style: Style) -> Vec<Line<'static>> {
     lines.into_iter().map(|line| Line::styled(line, style)).collect()
 }
 
-fn findings(reply: &OverviewReply, width: u16) -> Vec<Line<'static>> {
+fn findings(reply: &OverviewReply, causes: &Causes, width: u16) -> Vec<Line<'static>> {
     let lines = |one: &HealthFinding| wrap(&tables::finding(one), width, colour(one.level));
-    reply.findings.iter().flat_map(lines).collect()
+    let warning = colour(HealthLevel::Warning.into());
+    let alarm = causes.alarm_lines().into_iter().flat_map(|line| wrap(&line, width, warning));
+    reply.findings.iter().flat_map(lines).chain(alarm).collect()
 }
 
 /// The totals and the table of nodes. The least healthy come first, in case not all fit.
@@ -109,7 +111,8 @@ fn nodes(reply: &OverviewReply) -> Vec<Line<'static>> {
 /// The providers in trouble with their causes, and the top senders. An unusual sender comes first.
 fn mail(reply: &OverviewReply, causes: &Causes, width: u16) -> Vec<Line<'static>> {
     let mut providers = with_heading(tables::providers(reply, width < WIDE));
-    providers.extend(causes.queue_lines().iter().flat_map(|line| wrap(line, width, Style::new())));
+    providers
+        .extend(causes.queue_lines(reply).iter().flat_map(|line| wrap(line, width, Style::new())));
     let senders = with_heading(causes.sender_lines());
     let is_urgent =
         causes.senders.first().is_some_and(|first| first.is_unusual() && !first.stopped);

@@ -103,7 +103,9 @@ q quit  h hour  d day  mtad.sock
 
 #[test]
 fn the_cause_of_a_provider_and_an_unusual_sender_fit_into_80_by_24() {
-    let mut state = state(reply());
+    let mut troubled = reply();
+    troubled.providers[0].queue = "slow.example/v".into();
+    let mut state = state(troubled);
     let waiting = vec![Waiting { recipients: 40, text: "for it".into(), ..Waiting::default() }];
     let queue = "slow.example/v".into();
     state.causes.queues = vec![QueueState { queue, recipients: 40, waiting, ..Default::default() }];
@@ -113,8 +115,9 @@ fn the_cause_of_a_provider_and_an_unusual_sender_fit_into_80_by_24() {
     assert!(usual.contains("\nslow.example/v: 40 recipient(s) wait for it\n"), "{usual}");
     state.causes.senders[0].unusual_since_ms = 1;
     let unusual = screen(&state, 80, 24);
-    let row = unusual.lines().find(|line| line.starts_with("user app?"));
+    let row = unusual.lines().rfind(|line| line.starts_with("user app?"));
     assert!(row.is_some_and(|row| row.contains(" 900 ") && row.ends_with("unusual")), "{unusual}");
+    assert!(unusual.contains("Next, if it is spam: mtactl user revoke "), "{unusual}");
 }
 
 #[test]

@@ -11,8 +11,9 @@ const LIMIT_GAP_MS: u64 = 5000;
 pub(super) fn add(known: &mut Vec<DelayReport>, new: DelayReport) {
     let Some(delay) = &new.delay else { return };
     if new.is_end {
-        // The end may be meant for a delay in another row, unless this row knows its kind.
-        if !end(known, delay, new.at_ms, |_| true) {
+        // The end may be meant for a delay in another row, unless this row knows its kind. A
+        // release always is, since it also ends the hold of a filter.
+        if !end(known, delay, new.at_ms, |_| true) || delay.cause() == DelayCause::Hold {
             known.push(new);
         }
         return;

@@ -52,12 +52,13 @@ pub fn read(
     for timeline in timelines {
         let mut delays = Vec::new();
         if let Some(wait) = wait_of(timeline, now) {
-            for subjects in subjects(timeline) {
+            for (subjects, wait) in subjects(timeline, wait) {
                 let mut reports = combined(view, &mut rows, &subjects, wait)?;
                 reports.retain(|it| it.pause.as_ref().is_none_or(|it| applies(it, timeline)));
                 delays.extend(reports.into_iter().filter_map(|report| within(report, wait)));
             }
         }
+        drop_idle_limits(&mut delays);
         reply.timelines.push(TimelineDelays { delays: longest(delays, now) });
     }
     Ok(reply)
@@ -71,14 +72,28 @@ fn wait_of(timeline: &Timeline, now: Timestamp) -> Option<Wait> {
     Some(Wait { since_ms, until_ms, continues: result.is_none() })
 }
 
-/// The subjects that include a recipient. Those in one list are combined, because the release of a
-/// recipient also ends the hold of its message.
-fn subjects(timeline: &Timeline) -> Vec<Vec<String>> {
+/// The subjects that include a recipient, each with the part of `wait` in which it does. Those in
+/// one list are combined, because the release of a recipient also ends the hold of its message.
+fn subjects(timeline: &Timeline, wait: Wait) -> Vec<(Vec<String>, Wait)> {
     let Timeline { id, rcpt, tenant, .. } = timeline;
     let own = vec![Subject::Message(id).name(), Subject::Recipient(id, rcpt).name()];
-    let queues = queues(timeline).into_iter().map(Subject::Queue);
-    let shared = queues.chain([Subject::Tenant(tenant), Subject::Pauses]);
-    shared.map(|subject| vec![subject.name()]).chain([own]).collect()
+    let queues = queues(timeline).into_iter();
+    let queues = queues.map(|queue| (Subject::Queue(queue), wait_in(queue, timeline, wait)));
+    let shared = queues.chain([(Subject::Tenant(tenant), wait), (Subject::Pauses, wait)]);
+    shared.map(|(subject, wait)| (vec![subject.name()], wait)).chain([(own, wait)]).collect()
+}
+
+/// The part of `wait` in which a recipient may have been in `queue`. A move has no event, so the
+/// time between the events in two queues counts for both.
+fn wait_in(queue: &str, timeline: &Timeline, wait: Wait) -> Wait {
+    let events = || timeline.events.iter().filter(|event| !event.queue.is_empty());
+    let before = events().take_while(|event| event.queue != queue).last();
+    let after = events().rev().take_while(|event| event.queue != queue).last();
+    Wait {
+        since_ms: before.map_or(wait.since_ms, |event| event.at_ms),
+        until_ms: after.map_or(wait.until_ms, |event| event.at_ms.min(wait.until_ms)),
+        continues: wait.continues && after.is_none(),
+    }
 }
 
 fn queues(timeline: &Timeline) -> Vec<&str> {
@@ -153,6 +168,18 @@ fn within(report: DelayReport, wait: Wait) -> Option<Delay> {
     let is_shown = until_ms.saturating_sub(since_ms) >= least_ms;
     let until_ms = if wait.continues && delay.until_ms > wait.until_ms { 0 } else { until_ms };
     is_shown.then_some(Delay { since_ms, until_ms, ..delay })
+}
+
+/// Drops the limits during which the recipient could not have been sent anyway.
+fn drop_idle_limits(delays: &mut Vec<Delay>) {
+    use DelayCause::{Hold, Limit, Pause, Schedule, Suspension};
+    let span = |it: &Delay| (it.since_ms, if it.until_ms == 0 { u64::MAX } else { it.until_ms });
+    let is_stop = |it: &&Delay| matches!(it.cause(), Hold | Pause | Schedule | Suspension);
+    let stops: Vec<_> = delays.iter().filter(is_stop).map(span).collect();
+    delays.retain(|delay| {
+        let (since_ms, until_ms) = span(delay);
+        delay.cause() != Limit || !stops.iter().any(|it| it.0 <= since_ms && until_ms <= it.1)
+    });
 }
 
 /// The [`SHOWN_MAX`] longest delays, oldest first.

@@ -110,6 +110,21 @@ fn the_waits_for_a_limit_are_joined_and_do_not_count_for_mail_that_passed_at_onc
 }
 
 #[test]
+fn a_limit_does_not_count_while_the_recipient_is_held() {
+    let hold = |is_held, seconds| report::of_hold(ID, RCPT.into(), is_held, at(seconds));
+    let waits = [hold(true, 10), limit(20, 30), hold(false, 50), limit(60, 70)];
+    check(&waits, timeline(0, Some(80)), "held 10-50, limited 60-70");
+}
+
+#[test]
+fn a_queue_does_not_delay_a_recipient_that_has_left_it() {
+    let mut moved = timeline(0, None);
+    let (kind, queue) = (Kind::Deferred.into(), "x.example/w".to_owned());
+    moved.events.push(HistoryEvent { kind, at_ms: at(300).0, queue, ..HistoryEvent::default() });
+    check(&[failure(QUEUE, "4.4.1", 10, 9000)], moved, "queue-failure 10-300");
+}
+
+#[test]
 fn a_pause_delays_only_the_mail_that_it_selects() {
     use PauseTarget::{Job, Queue, SuspendedTenant, Tenant};
     for (target, name, tenant, expected) in [
@@ -152,7 +167,8 @@ fn a_message_brings_its_schedule_and_the_hold_of_a_filter() {
     envelope.schedule = Schedule::new(spans.into()).map(Box::new);
     let (message_id, annotation) = (String::new(), Annotation::default());
     let acceptance = Acceptance { envelope, message_id, number: 0, annotation };
-    let release = [report::of_hold(ID, RCPT.into(), false, at(70))];
+    let hold = |is_held, seconds| report::of_hold(ID, RCPT.into(), is_held, at(seconds));
+    let (release, held_again) = ([hold(false, 70)], [hold(true, 20), hold(false, 70)]);
     for (format, expected) in [(3, "held 0-70, scheduled 0-50, scheduled 60-400"), (2, "")] {
         let state = stored(settings(), format, |events| {
             events.add_acceptance(GroupId(2), 1, &acceptance);
@@ -160,6 +176,11 @@ fn a_message_brings_its_schedule_and_the_hold_of_a_filter() {
         });
         assert_eq!(outline(&state, timeline(0, Some(401))), expected);
     }
+    let state = stored(settings(), 3, |events| {
+        events.add_acceptance(GroupId(2), 1, &acceptance);
+        add_all(&held_again)(events);
+    });
+    assert!(outline(&state, timeline(0, Some(401))).starts_with("held 0-70, "));
 }
 
 #[test]
