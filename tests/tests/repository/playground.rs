@@ -38,7 +38,9 @@ async fn socket_addresses(pids: &[String]) -> Result<Vec<String>> {
 #[tokio::test]
 async fn the_playground_delivers_throttles_and_bounces_on_loopback_until_ctrl_c() -> Result<()> {
     let mut command = Command::new(program("playground"));
-    let mut child = command.arg("missing-mail").process_group(0).stdout(Stdio::piped()).spawn()?;
+    // On a busy machine, the steady traffic alone can be too slow to be throttled.
+    command.arg("provider-defers");
+    let mut child = command.process_group(0).stdout(Stdio::piped()).spawn()?;
     let pid = child.id().context("the playground has exited")?;
     let ctrl_c = CtrlC(Pid::from_raw(pid.try_into()?).context("no process id")?);
     let mut lines = BufReader::new(child.stdout.take().context("no output")?).lines();
@@ -49,7 +51,7 @@ async fn the_playground_delivers_throttles_and_bounces_on_loopback_until_ctrl_c(
     let directory = PathBuf::from(&captures("three nodes in (.*)", &guide)[0]);
     let mut pids = captures(r"process (\d+)", &guide);
     assert_eq!(pids.len(), 3, "{guide}");
-    assert!(guide.contains("Runbook: docs/runbooks/missing-mail.md"), "{guide}");
+    assert!(guide.contains("Runbook: docs/runbooks/provider-defers.md"), "{guide}");
     pids.push(pid.to_string());
 
     for reply in ["250 ", "451 4.7.650", "452 4.2.2", "550 5.1.1"] {
