@@ -6,6 +6,7 @@ mod certificates;
 pub(crate) mod listings;
 mod monitor;
 mod recurrence;
+pub(crate) mod samples;
 mod unready;
 pub mod window;
 

@@ -16,6 +16,7 @@ pub struct Monitor {
     pub(crate) replication: Mutex<Recurrence>,
     /// The results of the latest blocklist check.
     pub(crate) listings: Mutex<super::listings::Listings>,
+    pub(crate) samples: Mutex<super::samples::Samples>,
 }
 
 #[derive(Debug, Default)]

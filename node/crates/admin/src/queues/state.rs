@@ -75,7 +75,8 @@ pub(crate) async fn of_names(
     queues: Vec<String>,
 ) -> Vec<QueueState> {
     let request = CensusRequest { queues: queues.clone(), is_thorough: false };
-    let (sums, _) = take_census(ports, is_asked, request).await;
+    let (mut sums, is_complete) = take_census(ports, is_asked, request).await;
+    sums.iter_mut().for_each(|sum| sum.is_estimate |= !is_complete);
     let around = Circumstances::new(ports);
     let state = |(name, sum): (&String, &QueueCensus)| {
         let Ok(queue) = name.parse::<QueueName>();

@@ -7,22 +7,22 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use convoy_base::clock::{self, Timestamp};
+use convoy_base::clock::{self, Timestamp, monotonic};
 use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_message::{Envelope, Outcomes, postponed};
 use convoy_schema::admin::QueueRow;
 use convoy_schema::backlog::{Cause, CensusRequest, LimitInUse, QueueCensus, Waiting};
 use convoy_state::activity::Activity;
-use convoy_state::meta::queue_pattern::PauseMatcher;
-use convoy_state::model::OpenRecipient;
-use convoy_state::sample::{QueueTotals, SampleSize, Sampled};
+use convoy_state::meta::queue_pattern::{PauseMatcher, matches};
+use convoy_state::model::{OpenRecipient, PauseRules};
+use convoy_state::sample::{SampleSize, Sampled};
 use tokio::time::{Instant, timeout_at};
 
 use super::MAX_QUEUES;
 use super::cause::{self, earlier, group, merge};
 use super::limit::{MEMORY_LIMIT, NODE_CONNECTION_LIMIT};
-use crate::ports::LimitUsage;
+use crate::ports::{LimitUsage, samples};
 use crate::queues::limits;
 use crate::service::Ports;
 
@@ -40,17 +40,25 @@ pub(super) async fn here(ports: &Ports, request: &CensusRequest) -> Vec<QueueCen
     let (size, time) = if request.is_thorough { THOROUGH } else { QUICK };
     let deadline = Instant::now() + time;
     let mut has_time = timeout_at(deadline, ports.queue.counted()).await.is_ok();
-    let (node, mut all) = (Node::new(ports), Vec::new());
+    let rules = ports.queue.switches();
+    let (node, mut all) = (Node::new(ports, &rules), Vec::new());
+    let known = &ports.monitor.samples;
+    known.lock().expire(&rules, monotonic());
     for name in request.queues.iter().take(MAX_QUEUES) {
         let Ok(queue) = name.parse::<QueueName>();
-        let (now, mut sample) = (Timestamp::now(), Vec::new());
-        if has_time {
+        let fresh = known.lock().get(&queue, samples::FRESH, monotonic());
+        let (now, mut sampled) = (Timestamp::now(), fresh.filter(|_| !request.is_thorough));
+        if sampled.is_none() && has_time {
             match timeout_at(deadline, ports.queue.sample(&queue, now, size)).await {
-                Ok(read) => sample = read,
+                Ok(sample) => {
+                    sampled = node.tally(&queue, &sample, now);
+                    known.lock().put(&queue, sampled.as_ref(), monotonic());
+                }
                 Err(_) => has_time = false,
             }
         }
-        all.push(node.census(&queue, &sample, now));
+        let sampled = sampled.or_else(|| known.lock().get(&queue, samples::KEPT, monotonic()));
+        all.push(node.census(&queue, sampled, now));
     }
     all
 }
@@ -67,7 +75,7 @@ struct Node<'a> {
 }
 
 impl<'a> Node<'a> {
-    fn new(ports: &'a Ports) -> Self {
+    fn new(ports: &'a Ports, rules: &PauseRules) -> Self {
         let mut limits: HashMap<_, Vec<_>> = HashMap::new();
         for limit in limits::in_force(ports) {
             limits.entry(limit.queue.clone()).or_default().push(limit);
@@ -76,28 +84,62 @@ impl<'a> Node<'a> {
         Self {
             ports,
             config: ports.runtime.config(),
-            pauses: PauseMatcher::new(&ports.queue.switches()),
+            pauses: PauseMatcher::new(rules),
             recent: ports.delivery.lately().into_iter().collect(),
             limits,
             full_at: (ports.delivery.connections().current >= most).then_some(most),
         }
     }
 
-    fn census(&self, queue: &QueueName, sample: &[Sampled], now: Timestamp) -> QueueCensus {
-        let (totals, delivery) = (self.ports.queue.totals(queue), &self.ports.delivery);
-        let activity = delivery.activity_of(queue);
+    /// What a sample says about the recipients that are not held; `None` if it has none of them.
+    fn tally(&self, queue: &QueueName, sample: &[Sampled], now: Timestamp) -> Option<QueueCensus> {
         let bounce_after = self.config.queue(&queue.domain, &queue.vmta).bounce_after;
         let mut tally = Tally::new(&self.pauses, bounce_after, now);
         sample.iter().for_each(|sampled| tally.add(queue, sampled));
-        let mut census = tally.census(totals).unwrap_or_else(|| {
-            let next_due = activity.next_due.or_else(|| delivery.next_due(queue));
-            let next_due_ms = next_due.filter(|due| *due > now).map_or(0, Timestamp::as_millis);
-            unread(
-                totals.recipients.saturating_sub(totals.held),
-                delivery.is_on_hold(queue),
-                next_due_ms,
-            )
-        });
+        let mut census = tally.census()?;
+        if census.is_estimate {
+            limit_pauses(&mut census.waiting, |group| self.most_paused(group));
+        }
+        Some(census)
+    }
+
+    /// The recipients that the pause of a group can cover in all queues of this node, if known.
+    fn most_paused(&self, group: &Waiting) -> Option<u64> {
+        let store = &self.ports.queue;
+        match group.cause() {
+            Cause::TenantPaused => {
+                let mut tenants = store.queued_by_tenant().into_iter();
+                tenants.find(|(name, _)| **name == *group.subject).map(|(_, count)| count)
+            }
+            // Mail without a job is not counted by job.
+            Cause::JobPaused if !matches(&group.subject, "") => {
+                let jobs = store.tenant_jobs().into_iter();
+                let paused =
+                    jobs.filter(|(job, _)| self.pauses.is_tenant_job_paused(&job.tenant, &job.id));
+                Some(paused.map(|(_, figures)| figures.recipients).sum())
+            }
+            _ => None,
+        }
+    }
+
+    fn census(
+        &self,
+        queue: &QueueName,
+        sampled: Option<QueueCensus>,
+        now: Timestamp,
+    ) -> QueueCensus {
+        let (totals, delivery) = (self.ports.queue.totals(queue), &self.ports.delivery);
+        let (activity, not_held) =
+            (delivery.activity_of(queue), totals.recipients.saturating_sub(totals.held));
+        let mut census = match sampled {
+            _ if not_held == 0 => QueueCensus::default(),
+            Some(sampled) => resized(sampled, not_held),
+            None => {
+                let next_due = activity.next_due.or_else(|| delivery.next_due(queue));
+                let next_due_ms = next_due.filter(|due| *due > now).map_or(0, Timestamp::as_millis);
+                unread(not_held, delivery.is_on_hold(queue), next_due_ms)
+            }
+        };
         merge(&mut census.waiting, group(Cause::Held, totals.held));
         let has_mail = totals.recipients > 0;
         let Outcomes { delivered, deferred, bounced } =
@@ -214,29 +256,42 @@ impl<'a> Tally<'a> {
         *self.expiries.entry(rounded_up(end.since(now).as_secs())).or_default() += weight;
     }
 
-    /// The census of the recipients that are not held; `None` if there are some but none was read.
-    fn census(self, totals: QueueTotals) -> Option<QueueCensus> {
-        let recipients = totals.recipients.saturating_sub(totals.held);
-        if recipients == 0 {
-            return Some(QueueCensus::default());
-        }
-        if self.groups.is_empty() {
-            return None;
-        }
-        let scale = recipients as f64 / self.groups.iter().map(|(_, weight)| weight).sum::<f64>();
-        let scaled = |weight: f64| (weight * scale).round() as u64;
-        // Rounding the running sum makes the groups add up to the total.
-        let (mut waiting, mut sum, mut given) = (Vec::new(), 0.0, 0);
-        for (group, weight) in self.groups {
-            sum += weight;
-            let count = scaled(sum) - given;
-            given += count;
-            merge(&mut waiting, Waiting { recipients: count, ..group });
-        }
-        let expiries = self.expiries.into_iter().map(|(left_s, sum)| (left_s, scaled(sum)));
-        let untried = Some(scaled(self.untried));
-        Some(QueueCensus { waiting, untried, expiries: expiries.collect(), ..self.rest })
+    fn census(self) -> Option<QueueCensus> {
+        let whole = |weight: f64| weight.round() as u64;
+        let group = |(group, weight)| Waiting { recipients: whole(weight), ..group };
+        let waiting: Vec<_> = self.groups.into_iter().map(group).collect();
+        let expiries =
+            self.expiries.into_iter().map(|(left_s, sum)| (left_s, whole(sum))).collect();
+        let untried = Some(whole(self.untried));
+        (!waiting.is_empty()).then_some(QueueCensus { waiting, untried, expiries, ..self.rest })
     }
+}
+
+/// Takes the recipients that a pause cannot cover to be due. Paused mail collects at the start of
+/// the due index, so the sample of a long queue has too much of it.
+fn limit_pauses(groups: &mut Vec<Waiting>, most: impl Fn(&Waiting) -> Option<u64>) {
+    let mut excess = 0;
+    for one in &mut *groups {
+        let kept = most(one).map_or(one.recipients, |most| most.min(one.recipients));
+        excess += std::mem::replace(&mut one.recipients, kept) - kept;
+    }
+    merge(groups, group(Cause::Sending, excess));
+}
+
+/// Scales the counts of a sample so that its groups add up to `recipients`.
+fn resized(sampled: QueueCensus, recipients: u64) -> QueueCensus {
+    let all: u64 = sampled.waiting.iter().map(|group| group.recipients).sum();
+    let scaled = |count: u64| (count * recipients + all / 2) / all.max(1);
+    // Rounding the running sum loses no recipient.
+    let (mut waiting, mut sum) = (Vec::new(), 0);
+    for group in sampled.waiting {
+        let before = scaled(sum);
+        sum += group.recipients;
+        merge(&mut waiting, Waiting { recipients: scaled(sum) - before, ..group });
+    }
+    let expiries = sampled.expiries.into_iter().map(|(left_s, count)| (left_s, scaled(count)));
+    let untried = sampled.untried.map(|count| scaled(count).min(recipients));
+    QueueCensus { waiting, untried, expiries: expiries.collect(), ..sampled }
 }
 
 /// Rounds up by at most an eighth, so that few distinct values remain.
@@ -304,8 +359,6 @@ fn add_limit(all: &mut Vec<LimitInUse>, more: LimitInUse) {
 
 #[cfg(test)]
 mod tests {
-    use convoy_state::model::PauseRules;
-
     use super::*;
     use crate::testing::stored;
 
@@ -319,11 +372,22 @@ mod tests {
             message.waiting[1].due = Timestamp(due_ms);
             tally.add(&queue, &Sampled { message: message.into(), weight });
         }
-        let census = tally.census(QueueTotals { recipients: 1007, bytes: 0, held: 7 }).unwrap();
+        let census = resized(tally.census().unwrap(), 1000);
         let retry = Waiting { until_ms: 9000, ..group(Cause::Retry, 667) };
         assert_eq!(census.waiting, [group(Cause::Sending, 333), retry]);
         assert_eq!((census.is_estimate, census.untried, census.overdue_s), (true, Some(1000), 4));
         assert_eq!(census.expiries, HashMap::from([(96, 1000)]));
+    }
+
+    #[test]
+    fn a_pause_covers_no_more_than_its_mail() {
+        let mut groups = vec![group(Cause::JobPaused, 512_000), group(Cause::Retry, 9)];
+        limit_pauses(&mut groups, |one| (one.cause() == Cause::JobPaused).then_some(12_000));
+        let counts: Vec<_> = groups.iter().map(|one| (one.cause(), one.recipients)).collect();
+        assert_eq!(
+            counts,
+            [(Cause::JobPaused, 12_000), (Cause::Retry, 9), (Cause::Sending, 500_000)]
+        );
     }
 
     #[test]

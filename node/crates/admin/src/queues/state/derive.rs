@@ -17,7 +17,7 @@ const NAMED_SUBJECTS: usize = 3;
 /// Mail that adaptive shaping delays for longer than this is in trouble.
 const MAX_THROTTLED_S: u64 = 3600;
 /// A queue that delivers nothing is in trouble with this many recipients, of which the oldest has
-/// this age. Fewer may all have full mailboxes.
+/// this age.
 const STALLED_RECIPIENTS: u64 = 20;
 const STALLED_AGE_S: u64 = 3600;
 
@@ -50,8 +50,12 @@ pub(super) fn state(census: &QueueCensus, facts: &Facts) -> QueueState {
     }
     state.trouble = trouble(&state, census, facts, backlog).into_iter().map(Into::into).collect();
     let limit = state.limit.as_ref();
+    // A slow rate binds also while it allows the few due recipients to be sent.
+    let is_delayed = due > census.connections
+        || census.limits.iter().any(|one| one.is_exhausted)
+        || limit.is_some_and(|limit| limit.kind() == LimitKind::Memory);
     for group in &mut state.waiting {
-        if group.cause() == Cause::Sending && limit.is_some() {
+        if group.cause() == Cause::Sending && limit.is_some() && is_delayed {
             group.set_cause(Cause::Limit);
         }
         (group.text, group.command) = wording::of(group, limit, census, facts);
@@ -135,10 +139,13 @@ fn trouble(state: &QueueState, census: &QueueCensus, facts: &Facts, backlog: u64
     let shaped = state.limit.as_ref().filter(|_| kind == Some(LimitKind::Shaping));
     let shaped_s = shaped.and_then(|limit| limit.per_hour).map(|rate| seconds(backlog, rate));
     let is_throttled = shaped_s.max(throttled_s(state, facts)) > Some(MAX_THROTTLED_S);
+    let status = census.last_error.split([' ', '-']).nth(1).unwrap_or_default();
+    let are_mailboxes_full = status.starts_with("4.2.") && census.overdue_s < STALLED_AGE_S;
     // A configured rate may allow no attempt for many minutes.
     let is_stalled = backlog >= STALLED_RECIPIENTS
         && state.oldest_s > Some(STALLED_AGE_S)
         && census.recently_delivered == 0
+        && !are_mailboxes_full
         && !matches!(kind, Some(LimitKind::Rate | LimitKind::ConnectRate));
     let all = [
         (has_mail && is_blocked, Trouble::Blocked),

@@ -24,7 +24,8 @@ pub(super) fn of(
     match group.cause() {
         Cause::Unspecified => ("for an operator".to_owned(), why),
         Cause::Sending if census.untried.is_none() => ("for an attempt".to_owned(), why),
-        Cause::Sending | Cause::Limit => due(limit, census, facts),
+        Cause::Sending => due(None, census, facts),
+        Cause::Limit => due(limit, census, facts),
         Cause::NoSource => (
             "for a source address, because none is enabled".to_owned(),
             format!("mtactl show disabled sources {queue}"),

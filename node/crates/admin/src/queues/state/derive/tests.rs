@@ -82,6 +82,7 @@ fn trouble_depends_on_backlog_age_and_blocks() {
         (held, shaped(&[Some(20)], true), ""),
         (old(0, 19), facts(), ""),
         (old(0, 20), facts(), "nothing delivered"),
+        (QueueCensus { last_error: "452-4.2.2 full".into(), ..old(0, 20) }, facts(), ""),
         (QueueCensus { retry_ms: 9000, ..old(20, 0) }, facts(), "hosts unavailable"),
         (
             QueueCensus { retry_ms: 5000 * DAY_S, ..census(1, 0) },
@@ -136,6 +137,12 @@ fn the_limit_that_binds_is_named() {
         (state.limit.unwrap().text().as_str(), state.drain_s),
         ("max-connect-rate 1/m", Some(540))
     );
+}
+
+#[test]
+fn a_recipient_in_transfer_does_not_wait_for_a_slow_rate() {
+    let state = state(&QueueCensus { connections: 1, ..census(1, 0) }, &shaped(&[Some(20)], false));
+    assert_eq!(state.headline(), "1 recipient(s) wait for their delivery, which no limit delays");
 }
 
 #[test]
