@@ -5,8 +5,8 @@ use std::time::Duration;
 use askama::Template;
 use convoy_admin::rpc::calls::Admin;
 use convoy_schema::admin::{
-    OverviewReply, OverviewRequest, ProviderOverview, TrafficReply, TrafficRequest, TrafficSpan,
-    TrafficStep,
+    HealthFinding, OverviewReply, OverviewRequest, ProviderOverview, TrafficReply, TrafficRequest,
+    TrafficSpan, TrafficStep,
 };
 use convoy_schema::senders::ListSendersReply;
 use serde_json::json;
@@ -72,6 +72,11 @@ fn series(reply: &TrafficReply) -> String {
     });
     let starts = column(|step| step.start_ms / 1000);
     json!({"stepSeconds": reply.step_ms / 1000, "starts": starts, "counts": counts}).to_string()
+}
+
+/// Whether the headline already has the statement of a finding.
+fn is_headline(overview: &OverviewReply, finding: &HealthFinding) -> bool {
+    overview.headline.contains(health::statement_and_step(finding).0)
 }
 
 fn in_trouble(overview: &OverviewReply) -> Vec<&ProviderOverview> {
