@@ -26,7 +26,8 @@ pub(super) fn of(
         at_ms: record.logged_at.0,
         accepted_ms: record.queued_at.map_or(0, |at| at.0),
         bounce_category: if is_failure { record.bounce_cat.clone() } else { String::new() },
-        submitter: matches!(kind, Kind::Accepted | Kind::Bounced).then(|| submitter(record, &value)),
+        submitter: matches!(kind, Kind::Accepted | Kind::Bounced)
+            .then(|| submitter(record, &value)),
         ..EventDetails::default()
     };
     if !is_late_kind(kind) {
