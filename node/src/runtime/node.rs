@@ -212,8 +212,12 @@ impl Node {
             print_line(format_args!("mtad: health on {}", probes.address()));
         }
         if let Some(address) = self.services.web_addresses.first() {
-            let url = monitor_url(*address, self.controls.certificates.has_web_certificate());
+            let has_certificate = self.controls.certificates.has_web_certificate();
+            let url = monitor_url(*address, has_certificate);
             print_line(format_args!("mtad: web monitor on {url}"));
+            let redirects = self.components.config.load().server.web.redirect_to_https;
+            let scheme = if has_certificate && redirects { "https" } else { "http" };
+            print_line(format_args!("mtad: console on {scheme}://{address}/console/"));
         }
         if let Some(address) = self.services.sink_address {
             print_line(format_args!("mtad: dummy smtp on {address} (discards all mail)"));
