@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use convoy_base::id::GroupId;
-use convoy_schema::absence::{Absence, NEXT_STEP};
+use convoy_schema::absence::Absence;
 use convoy_schema::admin::HealthLevel::{Critical, Warning};
 use convoy_schema::admin::{
     ClusterGroup, ClusterMember, ClusterStatusReply, HealthFinding, HealthLevel, MemberStanding,
@@ -175,7 +175,8 @@ fn headline(
         (1.., _) if has_unowned => format!("{which}, and a floating address has no owner."),
         (1.., _) => format!("{which}."),
         (0, Some(first)) => {
-            let statement = first.text.split(NEXT_STEP).next().unwrap_or_default();
+            // The details and the next step are left to the finding.
+            let statement = first.text.split("; ").next().unwrap_or_default();
             format!("Needs attention: {statement}.")
         }
         (0, None) if all < 2 => "The only node is up; its mail has no other replica.".to_owned(),

@@ -55,16 +55,21 @@ pub(crate) fn shortage(disk: &Disk) -> Option<String> {
     let state = match disk.full_in_s {
         _ if is_low && disk.usable_bytes == 0 => "is full".to_owned(),
         Some(left_s) if percent >= HIGH_PERCENT => {
-            format!("is {percent}% full, and will be full in {} at the recent rate", age(left_s))
+            format!("is {percent}% full, and will be full in {} at the recent rate", within(left_s))
         }
         Some(left_s) if left_s <= horizon_s => {
-            format!("will be full in {} at the recent rate", age(left_s))
+            format!("will be full in {} at the recent rate", within(left_s))
         }
         _ if percent >= HIGH_PERCENT => format!("is {percent}% full"),
         _ if is_low && disk.usable_bytes < LOW_BYTES => "is nearly full".to_owned(),
         _ => return None,
     };
     Some(format!("{state}: {} left for mail", size(disk.usable_bytes)))
+}
+
+/// The time left. The estimate is too rough to be given in seconds.
+fn within(left_s: u64) -> String {
+    if left_s < 60 { "less than a minute".to_owned() } else { age(left_s) }
 }
 
 /// What takes the space, the largest first. Empty until all of it is measured.
@@ -141,6 +146,7 @@ mod tests {
         for (used, full_in_s, expected) in [
             (84, None, None),
             (84, Some(3600), None),
+            (84, Some(0), Some("will be full in less than a minute at the recent rate: 15.0 GB")),
             (85, None, Some("is 85% full: 14.0 GB")),
             (88, Some(3 * 86_400), Some(growing)),
             (99, None, Some("is full: 0 MB")),
