@@ -76,7 +76,7 @@ impl Trend {
         let then = older.find(|then| lost_since(then) > noise)?;
         let (span, lost) = (now.at.saturating_duration_since(then.at), lost_since(then));
         let lately = lost_since(self.before(span / 2)?);
-        let continues = lost_since(self.before(span / 4)?) > 0;
+        let continues = lost_since(self.before(span / 4)?) > lost / 32;
         let is_steady = continues && (lost / 8..=lost - lost / 8).contains(&lately);
         let seconds = span.as_secs_f64() * usable as f64 / lost as f64;
         Duration::try_from_secs_f64(seconds).ok().filter(|_| is_steady)
@@ -117,6 +117,8 @@ mod tests {
     fn a_single_step_or_a_sawtooth_is_no_trend() {
         assert_eq!(estimates(99, |second| if second < 30 { 0 } else { 5000 }), [None; 100]);
         assert_eq!(estimates(99, |second| second % 20 * 5), [None; 100]);
+        let measured_halfway = |second: u64| second + second.saturating_sub(29).min(2) * 2500;
+        assert_eq!(estimates(99, measured_halfway), [None; 100]);
     }
 
     #[test]
