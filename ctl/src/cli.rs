@@ -178,7 +178,7 @@ pub(crate) enum Command {
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl show topqueues\n  mtactl show queues --help")]
     Show(Show),
-    /// Explain why mail for a domain is not being delivered, and what to do about it
+    /// Explain what mail for a domain, an address, a job or a tenant waits for, and what to do
     // The alias `w` keeps that abbreviation, which would otherwise also match `webhook`.
     #[command(alias = "w", after_help = why::EXAMPLES)]
     Why(Why),
@@ -191,14 +191,14 @@ pub(crate) enum Command {
     /// Move queued mail to another virtual MTA
     #[command(after_help = recipients::REROUTE_EXAMPLES)]
     Reroute(Reroute),
-    /// Pause delivery for queues, jobs or a tenant
+    /// Pause delivery for queues, jobs, a tenant or a user
     // The alias `p` keeps that abbreviation, which would otherwise also match `preflight`.
     #[command(subcommand, infer_subcommands = true, alias = "p")]
     #[command(
         after_help = "Examples:\n  mtactl pause queue 'yahoo.com/*'\n  mtactl pause job spring"
     )]
     Pause(Pause),
-    /// Resume delivery for paused queues, jobs or a tenant
+    /// Resume delivery for paused queues, jobs, a tenant or a user
     #[command(subcommand, infer_subcommands = true)]
     #[command(
         after_help = "Examples:\n  mtactl resume queue 'yahoo.com/*'\n  mtactl resume job spring"

@@ -14,6 +14,7 @@ use convoy_schema::format::shell_word;
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
+use self::arguments::Kind;
 pub(crate) use self::arguments::{Name, names_in};
 use self::nearest::Mismatch;
 use crate::cli::{Cli, Command};
@@ -32,13 +33,15 @@ pub(crate) async fn run(mut cli: Cli, output: &mut Output) -> Result<(), Error> 
     let target = Target::of(cli.socket.clone(), cli.node.clone(), cli.credentials.clone()).ok();
     let (local, says_so) =
         (cli.local, matches!(cli.command, Command::Why(_) | Command::History(_)));
+    let has_paused = matches!(cli.command, Command::Pause(_));
     let result = Box::pin(commands::run(cli, output)).await;
     let Some(target) = target else { return result };
     match result {
         Ok(()) if output.wants_name_check() => {
             for (name, mismatch) in Box::pin(examine(&target, local, &names)).await {
-                if let Some(note) = note(name, &mismatch, says_so) {
-                    let _closed = writeln!(io::stderr(), "mtactl: {}", plain(&note));
+                let Some(note) = note(name, &mismatch, says_so) else { continue };
+                for line in [note].into_iter().chain(undo(name, &names).filter(|_| has_paused)) {
+                    let _closed = writeln!(io::stderr(), "mtactl: {}", plain(&line));
                 }
             }
             Ok(())
@@ -92,13 +95,25 @@ fn note(name: &Name, mismatch: &Mismatch, says_so: bool) -> Option<String> {
     }
 }
 
+/// How to end the pause of `name`, which is one of the `names` of a `pause` command.
+fn undo(name: &Name, names: &[Name]) -> Option<String> {
+    let tenant = names.iter().find(|other| other.kind == Kind::Tenant);
+    let what = match (name.kind, tenant) {
+        (Kind::Queue, _) => "queue".to_owned(),
+        (Kind::Job, None) => "job".to_owned(),
+        (Kind::Job, Some(tenant)) => format!("job --tenant {}", shell_word(&tenant.text)),
+        _ => return None,
+    };
+    let name = shell_word(&name.text);
+    Some(format!("the pause applies to later mail; to undo it: mtactl resume {what} {name}"))
+}
+
 fn hint(near: &str) -> String {
     format!("; did you mean {}?", shell_word(near))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::arguments::Kind;
     use super::*;
 
     #[test]

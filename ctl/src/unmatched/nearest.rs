@@ -68,9 +68,13 @@ fn nearest_queue<'a>(
     let new_domain = corrected(domain, queues.iter().map(|queue| queue.0));
     let of_domain = queues.iter().filter(|queue| matches_address(new_domain, queue.0));
     let own: Vec<_> = of_domain.map(|queue| queue.1).collect();
-    let new_vmta = match vmta {
-        DEFAULT_VMTA if !own.is_empty() && !own.contains(&DEFAULT_VMTA) => "*",
-        _ => corrected(vmta, queues.iter().map(|queue| queue.1)),
+    let near = corrected(vmta, queues.iter().map(|queue| queue.1));
+    let is_own = own.iter().any(|other| matches_address(near, other));
+    let new_vmta = match own.first().filter(|_| !is_own) {
+        Some(_) if vmta == DEFAULT_VMTA => "*",
+        // The domain's mail is in another queue.
+        Some(&largest) if !domain.contains('*') => largest,
+        Some(_) | None => near,
     };
     Some((new_domain, new_vmta)).filter(|new| *new != (domain, vmta))
 }
@@ -135,7 +139,9 @@ mod tests {
             (Kind::Domain, "yhaoo.com", Some("yahoo.com")),
             (Kind::Recipient, "<bob@yaho.com>", Some("<bob@yahoo.com>")),
             (Kind::Vmta, "bils", Some("bills")),
-            (Kind::Queue, "yahoo.com/bills", None),
+            (Kind::Queue, "yahoo.com/bills", Some("yahoo.com/news")),
+            (Kind::Domain, "hotmail.com/out1", Some("hotmail.com/{default}")),
+            (Kind::Queue, "*/out1", None),
             (Kind::Domain, "gmail.com", None),
             (Kind::Domain, "YAHOO.com", None),
             (Kind::Domain, "bücher.example", None),

@@ -32,7 +32,8 @@ async fn a_name_that_matches_nothing_is_reported_and_keeps_the_exit_code() -> Re
     for (line, code, end) in [
         ("show queues shpo.example/*", 0, queues),
         ("show queues shop.example", 0, queues),
-        ("pause queue shap.example/*", 0, queues),
+        ("pause queue shap.example/*", 0, "to undo it: mtactl resume queue 'shap.example/*'"),
+        ("why shop.example/out1", 0, "did you mean shop.example/news?"),
         ("resume queue shopp.example/*", 0, queues),
         ("schedule */nwes", 0, "did you mean '*/news'?"),
         ("show domains --vmta new", 0, "did you mean news?"),

@@ -16,6 +16,7 @@ use convoy_schema::admin::{
 };
 use convoy_schema::backlog::{Cause, QueueState};
 use convoy_schema::controllers::ListedController;
+use convoy_schema::format::shell_word;
 use convoy_schema::objects::Diversion;
 use convoy_schema::obstacles::{disabled_sources, exhausted_limits};
 use convoy_schema::tree;
@@ -225,6 +226,13 @@ fn no_mail_text(pattern: &str, domain: &str) -> String {
     if domain.contains('*') {
         return format!("No mail waits in {pattern}.\n");
     }
+    if !domain.contains(['.', '{', '[']) {
+        let name = shell_word(domain);
+        return format!(
+            "No mail waits in {pattern}.\nIf this is an SMTP user: mtactl list --user {name}; \
+             mtactl history --user {name}\nIf it is a recipient, give the whole address.\n"
+        );
+    }
     format!(
         "No mail waits in {pattern}.\nIf it was delivered or bounced: mtactl acct find --rcpt \
          '*@{domain}' FILE, where `mtactl acct status` names the files\n"
@@ -430,6 +438,8 @@ yahoo.com/v1: 12 recipient(s) wait until the queue is tried again at 12:00: mtac
         let text = to_text(&render("yahoo.com/*", None, &none));
         assert!(text.contains("No mail waits in yahoo.com/*"), "{text}");
         assert!(text.contains("mtactl acct find --rcpt '*@yahoo.com'"), "{text}");
+        let text = to_text(&render("app/*", None, &none));
+        assert!(text.contains("mtactl list --user app") && !text.contains("acct find"), "{text}");
     }
 
     #[test]

@@ -120,7 +120,11 @@ pub(super) fn tables(reply: &ListControllersReply, with_history: bool) -> Comman
     if !others.is_empty() {
         parts.push(scoped_table(&others, with_history));
     }
-    let end = format!("{} of {} controllers shown.\n", reply.controllers.len(), reply.total);
+    let mut end = format!("{} of {} controllers shown.\n", reply.controllers.len(), reply.total);
+    if reply.total == 0 {
+        end += "A provider gets a controller only if its <domain> has adaptive-shaping yes, and it \
+                throttles mail.\n";
+    }
     let all = |rows: &[&ListedController]| rows.iter().map(|it| data(it)).collect::<Value>();
     let data = json!({
         "title": "shaping",
