@@ -158,7 +158,7 @@ async fn a_new_leader_knows_that_deferred_mail_waits_for_its_next_attempt() -> R
         cluster.transfer("p0", leader).await?;
         eventually("the right diagnosis", async || {
             let why = cluster.mtactl(leader, &["why", "a.test"]).await.ok()?;
-            why.contains("for their next attempt").then_some(())
+            why.contains("for the next attempt").then_some(())
         })
         .await?;
     }

@@ -106,7 +106,7 @@ async fn why_attributes_waiting_mail_to_a_paused_job() -> Result<()> {
     // A connection that found nothing to send stays open briefly, so poll.
     let why = eventually("`why` to report the pause", async || {
         let why = node.mtactl(&["why", "a.example"]).await.ok()?;
-        why.contains("wait until their job 'spring' is resumed").then_some(why)
+        why.contains("wait until the job 'spring' is resumed").then_some(why)
     })
     .await?;
     ensure!(why.contains("mtactl resume job 'spring'") && !why.contains("mtactl resolve"), "{why}");

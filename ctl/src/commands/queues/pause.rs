@@ -281,7 +281,11 @@ pub(crate) async fn schedule(
     let request = ScheduleRequest { pattern: pattern.clone(), retry_recipients, wake_only: false };
     let reply = client.schedule(request).await?.into_inner();
     output.check_names_if(reply.matching == 0);
-    missing::print_result(output, scheduled(&reply), &reply.missing)?;
+    let mut answer = scheduled(&reply);
+    if reply.scheduled == 0 && reply.matching > 0 && !output.is_pmta() {
+        answer.text = nothing_scheduled(retry_recipients).to_owned();
+    }
+    missing::print_result(output, answer, &reply.missing)?;
     let command = schedule_command(retry_recipients);
     let others = QueuesRequest::default();
     suggest_other_vmtas(&mut client, &pattern, command, "were not scheduled", others).await;
@@ -291,6 +295,16 @@ pub(crate) async fn schedule(
 /// Rebuilds the `schedule` command with its options, for use in a hint about other queues.
 const fn schedule_command(retry_recipients: bool) -> &'static str {
     if retry_recipients { "schedule --retry-recipients" } else { "schedule" }
+}
+
+/// Explains why none of the matching queues was scheduled.
+const fn nothing_scheduled(retry_recipients: bool) -> &'static str {
+    if retry_recipients {
+        "Nothing was waiting for a retry. `mtactl why` shows what the mail waits for.\n"
+    } else {
+        "No queue was waiting for a retry as a whole. Deferred recipients need --retry-recipients; \
+         `mtactl why` shows what the mail waits for.\n"
+    }
 }
 
 fn scheduled(reply: &ScheduleReply) -> CommandOutput {

@@ -70,11 +70,11 @@ fn groups(rows: &[ListRow]) -> Vec<Group<'_>> {
 }
 
 impl Group<'_> {
-    /// Completes "they wait".
+    /// Completes "it waits".
     fn next(&self) -> String {
         let ListRow { held, queue, next, .. } = self.first;
         match *held && self.count > 1 {
-            true => format!("until they are released: mtactl list --queue {}", shell_word(queue)),
+            true => format!("until it is released: mtactl list --queue {}", shell_word(queue)),
             false => next.clone(),
         }
     }
@@ -83,7 +83,7 @@ impl Group<'_> {
         let ListRow { message, rcpt, queue, .. } = self.first;
         match self.count {
             1 => format!("message {message} to {rcpt} waits in {queue} {}", self.next()),
-            count => format!("{count} recipients in {queue} each wait {}", self.next()),
+            count => format!("each of {count} recipients in {queue} waits {}", self.next()),
         }
     }
 }
@@ -256,7 +256,7 @@ mod tests {
                 &job,
                 &three,
                 &[],
-                "job j: 3 recipient(s) are queued; 2 recipients in x/v each wait until",
+                "job j: 3 recipient(s) are queued; each of 2 recipients in x/v waits until",
             ),
             (&job, &[], &[Kind::Delivered; 2], "job j: no mail waits\nIts 2 most recently active"),
         ] {

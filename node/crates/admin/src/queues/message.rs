@@ -439,7 +439,8 @@ pub(crate) fn waiting_for(
             format!("until {start}, as its schedule says; no command sends it earlier")
         }
         Cause::Throttled => for_controller(&group.subject, recipient),
-        Cause::Retry => format!("for its next attempt: mtactl schedule {queue} --retry-recipients"),
+        // Whether an early retry would do harm depends on the replies to the whole queue.
+        Cause::Retry => format!("for its next attempt: mtactl why {queue}"),
         Cause::Unspecified
         | Cause::Sending
         | Cause::Limit

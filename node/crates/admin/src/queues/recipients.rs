@@ -1,6 +1,7 @@
 //! The `list` call on queued recipients. It runs on this node first, then on each other node in
 //! sequence.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -164,6 +165,11 @@ async fn list_here(
     let most = if request.max_items == 0 { u64::MAX } else { request.max_items };
     let held = PauseMatcher::new(&ports.queue.switches());
     let now = Timestamp::now();
+    // A queue that gets no connection makes no attempt, so only the queue has the error.
+    let queue_errors: HashMap<_, _> = (ports.delivery.failures().into_iter())
+        .filter(|(_, activity)| activity.retry_at.is_some())
+        .filter_map(|(queue, activity)| Some((queue, activity.last_error?.1)))
+        .collect();
     let mut walk = MessageCursor::matching(ports, filter).await;
     let mut done = proto::ListDone::default();
     'pages: while let Some(page) = walk.next().await {
@@ -175,7 +181,12 @@ async fn list_here(
                     break;
                 }
                 if shows(action) {
-                    let item = Some(Item::Row(row(stored, waiting, recipient, &held, now)));
+                    let mut shown = row(stored, waiting, recipient, &held, now);
+                    if shown.last_error.is_empty() && !waiting.held && waiting.due <= now {
+                        let error = queue_errors.get(&recipient.queue);
+                        shown.last_error = error.cloned().unwrap_or_default();
+                    }
+                    let item = Some(Item::Row(shown));
                     if items.send(Ok(proto::ListItem { item })).await.is_err() {
                         return Ok(done);
                     }

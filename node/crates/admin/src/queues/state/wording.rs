@@ -8,7 +8,7 @@ use super::facts::Facts;
 /// Mail that has been due for longer waits for something, even if no limit is known.
 const PROMPT_S: u64 = 10;
 
-/// The text and the command of a group.
+/// The text and the command of a group. The text fits one recipient as well as several.
 pub(super) fn of(
     group: &Waiting,
     limit: Option<&Limit>,
@@ -36,10 +36,10 @@ pub(super) fn of(
         Cause::Unreachable => ("for a host that takes mail".to_owned(), String::new()),
         Cause::Retry => {
             let first = if group.recipients > 1 { ", the first" } else { "" };
-            (format!("for their next attempt{first} at {until}"), retry(" --retry-recipients"))
+            (format!("for the next attempt{first} at {until}"), retry(" --retry-recipients"))
         }
         Cause::Throttled => (throttled(subject, facts), show_shaping(facts)),
-        Cause::Scheduled => ("for the times in their schedules".to_owned(), list),
+        Cause::Scheduled => ("for the time that the sender has scheduled".to_owned(), list),
         Cause::UserPaused => paused("user", group),
         Cause::TenantPaused => paused("paused or suspended tenant", group),
         Cause::JobPaused => paused("job", group),
@@ -48,7 +48,10 @@ pub(super) fn of(
         }
         Cause::QueuePaused => paused("domain", group),
         // A content filter may have held them, so the reasons come before the release.
-        Cause::Held => ("until they are released from hold, which --release does".to_owned(), list),
+        Cause::Held => (
+            "until released from hold (list without --release shows the reasons)".to_owned(),
+            format!("{list} --release"),
+        ),
     }
 }
 
@@ -57,11 +60,11 @@ fn due(limit: Option<&Limit>, census: &QueueCensus, facts: &Facts) -> (String, S
         // A sender domain is known only from the message, which a census does not read.
         return match &facts.throttled_text {
             Some(domains) => (
-                format!("for adaptive shaping if they belong to {domains}, or else are being sent"),
+                format!("for delivery, which adaptive shaping delays for {domains}"),
                 show_shaping(facts),
             ),
             None if census.overdue_s <= PROMPT_S => {
-                ("for their delivery, which no limit delays".to_owned(), String::new())
+                ("for delivery, which no limit delays".to_owned(), String::new())
             }
             None => {
                 let text = match census.connections {
@@ -97,7 +100,7 @@ fn paused(kind: &str, group: &Waiting) -> (String, String) {
         (_, command) if command.is_empty() => {
             (format!("until other {kind}s are resumed"), "mtactl show pauses".to_owned())
         }
-        (subject, command) => (format!("until their {kind} '{subject}' is resumed"), command),
+        (subject, command) => (format!("until the {kind} '{subject}' is resumed"), command),
     }
 }
 

@@ -128,7 +128,7 @@ async fn a_queue_whose_recipients_are_held_waits_for_an_operator() {
     let mut shown = Vec::new();
     for item in items {
         if let Some(Item::Row(row)) = item.item {
-            let for_whom = row.waiting_for.starts_with("until they are released");
+            let for_whom = row.waiting_for.starts_with("until released");
             shown.push((row.name, row.on_hold, for_whom));
         }
     }
@@ -242,7 +242,7 @@ async fn a_queue_waiting_for_a_retry_reports_its_time() {
     let items = all(node.client.queues(request).await.unwrap().into_inner()).await;
     let Some(proto::queue_item::Item::Row(row)) = &items[0].item else { panic!("no row") };
     assert_eq!((row.next_due_ms, row.retry_ms), (later.as_millis(), later.as_millis()));
-    assert!(row.waiting_for.starts_with("for their next attempt at "), "{}", row.waiting_for);
+    assert!(row.waiting_for.starts_with("for the next attempt at "), "{}", row.waiting_for);
 }
 
 #[tokio::test]

@@ -107,13 +107,13 @@ fn the_limit_that_binds_is_named() {
         (spent("max-smtp-msg-rate", "*/v", 9, 1), spent("max-msg-rate", QUEUE, 9, 60));
     let free = "for a free connection, limited by";
     for (due, connections, limits, expected) in [
-        (2, 2, vec![], "for their delivery, which no limit delays".to_owned()),
+        (2, 2, vec![], "for delivery, which no limit delays".to_owned()),
         (9, 2, vec![], format!("{free} max-smtp-out 2")),
         (9, 2, vec![fast.clone(), slow], "for max-msg-rate 9/m".to_owned()),
         (9, 1, vec![fast], "for max-smtp-msg-rate 9/s of */v".to_owned()),
         (9, 2, vec![of_source], "for source-ip-max-msg-rate 9/m".to_owned()),
         (9, 1, vec![of_vmta.clone()], format!("{free} max-smtp-out 5 of */v")),
-        (9, 1, vec![LimitInUse { used: 4, ..of_vmta.clone() }], "for their delivery".to_owned()),
+        (9, 1, vec![LimitInUse { used: 4, ..of_vmta.clone() }], "for delivery".to_owned()),
         (
             9,
             0,
@@ -142,7 +142,7 @@ fn the_limit_that_binds_is_named() {
 #[test]
 fn a_recipient_in_transfer_does_not_wait_for_a_slow_rate() {
     let state = state(&QueueCensus { connections: 1, ..census(1, 0) }, &shaped(&[Some(20)], false));
-    assert_eq!(state.headline(), "1 recipient(s) wait for their delivery, which no limit delays");
+    assert_eq!(state.headline(), "1 recipient(s) wait for delivery, which no limit delays");
 }
 
 #[test]
@@ -166,7 +166,8 @@ fn a_cause_of_the_whole_queue_replaces_those_of_its_recipients() {
         let groups = state(&census, facts).waiting.into_iter();
         groups.map(|one| (one.recipients, one.command)).collect()
     };
-    let (held, retry) = ("mtactl list --queue 'a.example/v'", "mtactl schedule a.example/v");
+    let (held, retry) =
+        ("mtactl list --queue 'a.example/v' --release", "mtactl schedule a.example/v");
     let own_retry = format!("{retry} --retry-recipients");
     for (facts, expected) in [
         (facts(), vec![(5, retry), (2, own_retry.as_str()), (1, held)]),
