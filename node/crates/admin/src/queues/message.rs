@@ -422,7 +422,8 @@ pub(crate) fn waiting_for(
             let by_filter = filter_hold(stored, waiting).is_some();
             let whose = if by_filter { " from a content filter's hold" } else { "" };
             format!(
-                "until it is released{whose}: mtactl list --queue {queue} --rcpt {address} --release"
+                "until it is released{whose}: mtactl list --queue {queue} --rcpt {address} \
+                 --release"
             )
         }
         Cause::QueuePaused => format!("until its queue is resumed: {command}"),
