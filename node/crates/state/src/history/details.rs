@@ -48,7 +48,10 @@ pub(super) fn of(
 /// The user, or else the client. Only an acceptance has the API key, from its annotation.
 fn submitter(record: &Record, value: &impl Fn(&str, &str) -> String) -> Submitter {
     match record.rcv_smtp_user.as_str() {
-        "" => Submitter { client: value("rcvSourceIp", &record.rcv_source_ip), ..Submitter::default() },
+        "" => Submitter {
+            client: value("rcvSourceIp", &record.rcv_source_ip),
+            ..Submitter::default()
+        },
         user => Submitter { user: value("rcvSmtpUser", user), ..Submitter::default() },
     }
 }
