@@ -1,6 +1,7 @@
 //! Test fixture: several nodes in one process, with real connections that tests can break.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::fs::File;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -239,14 +240,22 @@ impl TestCluster {
         }
     }
 
+    /// Waits until the tasks of a stopped node have ended, and with them their hold on its store.
+    async fn until_store_is_closed(&self, node: NodeId) {
+        let is_closed = || File::open(self.store(node)).map_or(true, |dir| dir.try_lock().is_ok());
+        self.until("the stopped node's store is closed", is_closed).await;
+    }
+
     /// Forces a stopped node to form a new cluster without the others.
     pub(crate) async fn force_new_cluster(&self, node: NodeId) -> Result<(), QueueError> {
+        self.until_store_is_closed(node).await;
         let dial = NetDial { net: Arc::clone(&self.net), from: node };
         queue::force_new_cluster(self.options(node, Transport::new(Arc::new(dial)))).await
     }
 
     /// Starts a node. A restarted node reuses its store and address.
     pub(crate) async fn start(&mut self, node: NodeId) {
+        self.until_store_is_closed(node).await;
         let wanted = self.addresses.get(&node).cloned();
         let listener = TcpListener::bind(wanted.as_deref().unwrap_or("127.0.0.1:0")).await.unwrap();
         self.addresses.insert(node, listener.local_addr().unwrap().to_string());
