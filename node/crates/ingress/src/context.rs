@@ -328,7 +328,8 @@ impl IngressContext {
         let id_source = if keyed.is_some() { IdSource::IdempotencyKey } else { IdSource::Random };
         let storing =
             Arc::clone(self).store(admitted, passage.owner, id_source, fingerprint, lease);
-        let store = actix_rt::spawn(storing);
+        // Spawning moves a future many times, so a large one is boxed first.
+        let store = actix_rt::spawn(Box::pin(storing));
         match self.await_commit(store, party, fingerprint, is_named, id).await {
             Ok(()) => {
                 // A message without a `Message-ID` may be sent again deliberately, so it is not

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::num::NonZero;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::thread;
@@ -351,7 +352,7 @@ impl Queue {
         &self,
         group: GroupId,
         draft: Draft,
-        mut when: AckWhen,
+        when: AckWhen,
     ) -> Result<ProposalReceipt, ProposalFailure> {
         if !self.may_store_stamps(LEADER_TIMEOUT).await {
             return Err(ProposalFailure::NotLeader);
@@ -359,8 +360,19 @@ impl Queue {
         if draft.term.is_some() {
             // A session that waits for its result holds a connection, which counts against limits
             // that the new leader needs.
-            return self.unless_stepped_down(group, self.propose_here(group, draft, when)).await;
+            let result = pin!(self.propose_here(group, draft, when));
+            return self.unless_stepped_down(group, result).await;
         }
+        // The future is boxed so that the commit of a delivery result does not have its size.
+        Box::pin(self.propose_anywhere(group, draft, when)).await
+    }
+
+    async fn propose_anywhere(
+        &self,
+        group: GroupId,
+        draft: Draft,
+        mut when: AckWhen,
+    ) -> Result<ProposalReceipt, ProposalFailure> {
         let until = clock::monotonic() + LEADER_TIMEOUT;
         loop {
             let result = self.propose_once(group, &draft, when).await;
@@ -395,7 +407,8 @@ impl Queue {
                 self.propose_at(node, group, draft, when).await
             }
             Some(_) | None => {
-                self.unless_stepped_down(group, self.propose_here(group, draft.clone(), when)).await
+                let result = pin!(self.propose_here(group, draft.clone(), when));
+                self.unless_stepped_down(group, result).await
             }
         }
     }

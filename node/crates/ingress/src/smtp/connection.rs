@@ -163,6 +163,19 @@ pub(crate) async fn serve(shared: Arc<IngressContext>, accepted: AcceptedConnect
     }
 }
 
+/// Waits for a write to a client that is slow to read its replies.
+async fn finish_write(
+    write: impl Future<Output = io::Result<()>>,
+    lease: &ByteLease,
+) -> io::Result<()> {
+    tokio::select! {
+        biased;
+        written = lazy_timeout(WRITE_TIMEOUT, write) => written?,
+        // A client must not keep memory that is needed by leaving its replies unread.
+        () = lease.revoked() => Err(io::ErrorKind::OutOfMemory.into()),
+    }
+}
+
 /// Whether the client has already sent data. This peeks at the socket directly, because the async
 /// runtime may not have polled it yet.
 fn has_early_input(stream: &TcpStream) -> bool {
@@ -410,15 +423,16 @@ impl Connection {
         if self.output.is_empty() {
             return Ok(());
         }
-        let write = async {
-            stream.write_all(&self.output).await?;
-            stream.flush().await
-        };
-        tokio::select! {
-            biased;
-            written = lazy_timeout(WRITE_TIMEOUT, write) => written??,
-            // A client must not keep memory that is needed by leaving its replies unread.
-            () = self.lease.revoked() => return Err(io::ErrorKind::OutOfMemory.into()),
+        {
+            let mut write = pin!(async {
+                stream.write_all(&self.output).await?;
+                stream.flush().await
+            });
+            // Nearly every write completes at once.
+            match (&mut write).now_or_never() {
+                Some(written) => written?,
+                None => Box::pin(finish_write(write, &self.lease)).await?,
+            }
         }
         self.sent_bytes += self.output.len() as u64;
         self.output.clear();

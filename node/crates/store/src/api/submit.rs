@@ -2,6 +2,7 @@
 //! twice.
 
 use std::collections::{HashMap, VecDeque};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -200,11 +201,12 @@ impl Queue {
             None => None,
         };
         let mut guard = InDoubtGuard { uncertain: self.uncertain.clone(), id, group: None };
-        let stored =
-            self.store_somewhere(&submission, encoded.as_ref(), &mut guard, maybe_at, keyed);
-        let result = match tokio::time::timeout(self.commit_timeout, stored).await {
-            Ok(result) => result,
-            Err(_) => Err(SubmitError::Unknown),
+        let result = {
+            let encoded = encoded.as_ref();
+            let stored =
+                pin!(self.store_somewhere(&submission, encoded, &mut guard, maybe_at, keyed));
+            let stored = tokio::time::timeout(self.commit_timeout, stored).await;
+            stored.unwrap_or(Err(SubmitError::Unknown))
         };
         if result != Err(SubmitError::Unknown) {
             guard.group = None;
@@ -317,15 +319,18 @@ impl Queue {
     ) -> Result<ProposalReceipt, ProposalFailure> {
         let member = self.members.get(&group).ok_or(ProposalFailure::NotLeader)?;
         match self.leader_of(group) {
-            Some(node) if node != self.node => self.propose_at(node, group, &draft, when).await,
+            Some(node) if node != self.node => {
+                Box::pin(self.propose_at(node, group, &draft, when)).await
+            }
             // The chunks are already stored, so wait for room in the proposer's queue: refusing now
             // would make the client send the whole body again.
             Some(_) | None if has_pieces => {
-                self.unless_stepped_down(group, member.proposer.propose(draft, when)).await
+                let answer = Box::pin(member.proposer.propose(draft, when));
+                self.unless_stepped_down(group, answer).await
             }
             Some(_) | None => {
                 let answer = member.proposer.offer(draft, when)?;
-                let answer = async { answer.await.unwrap_or(Err(ProposalFailure::Unknown)) };
+                let answer = pin!(async { answer.await.unwrap_or(Err(ProposalFailure::Unknown)) });
                 self.unless_stepped_down(group, answer).await
             }
         }
@@ -369,7 +374,7 @@ impl Queue {
         }
         let member = self.members.get(&group).ok_or(ProposalFailure::NotLeader)?;
         let _permit = member.long_bodies.acquire().await.map_err(|_| ProposalFailure::Stopping)?;
-        self.store_chunks(group, id, body, term).await.map(Some)
+        Box::pin(self.store_chunks(group, id, body, term)).await.map(Some)
     }
 
     /// Stores a body as chunks, which a message with this id can claim.

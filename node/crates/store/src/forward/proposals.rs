@@ -41,7 +41,7 @@ impl Queue {
     pub(crate) async fn unless_stepped_down(
         &self,
         group: GroupId,
-        result: impl Future<Output = Result<ProposalReceipt, ProposalFailure>>,
+        result: impl Future<Output = Result<ProposalReceipt, ProposalFailure>> + Unpin,
     ) -> Result<ProposalReceipt, ProposalFailure> {
         let stepped_down = async {
             loop {
