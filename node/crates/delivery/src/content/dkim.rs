@@ -1,15 +1,15 @@
 //! DKIM signing of outbound messages.
 //!
-//! A message is signed for each attempt, with the keys, time and settings of that moment. Its body
-//! hash is cached, so the body is normally hashed once for all recipients and attempts. Signing
-//! takes half a millisecond or more, so sessions run it on the [workers](super::workers).
+//! Each attempt uses the keys, time and settings of that moment. The body hash is cached, and so is
+//! the signature for as long as none of its inputs changes. Signing takes half a millisecond or
+//! more, so sessions run it on the [workers](super::workers).
 
 mod choice;
 mod failure;
-mod hashes;
 mod message_keys;
 mod operator;
 mod replicated_keys;
+mod reuse;
 mod tenant;
 
 use std::collections::HashSet;
@@ -18,9 +18,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
+use convoy_base::id::Locator;
 use convoy_config::settings::{Sign, SignatureSettings};
 use convoy_config::{Config, DomainSettings};
-use convoy_mailauth::dkim::{self, BodyHash, Canon, SignatureOptions};
+use convoy_mailauth::dkim::{self, BodyHash, Canon, Draft, Key, SignError, SignatureOptions};
 use convoy_message::Origin;
 use convoy_message::headers::Headers;
 use convoy_state::excerpt::Excerpt;
@@ -30,9 +31,9 @@ use parking_lot::Mutex;
 use self::choice::{KeySelector, PrivateKey, SelectedKey, SigningInput};
 use self::failure::CAUSES;
 pub(crate) use self::failure::SigningFailure;
-use self::hashes::BodyHashCache;
 use self::message_keys::MessageKeyCache;
 use self::replicated_keys::ReplicatedKeyCache;
+use self::reuse::ReuseCache;
 use super::rewrite::HeaderSection;
 
 /// Maximum number of failure reasons remembered so that each is logged only once.
@@ -90,13 +91,13 @@ impl Signatures {
     }
 }
 
-/// Signs messages, caching their body hashes.
+/// Signs messages, caching their body hashes and signatures.
 #[derive(Default)]
 pub(crate) struct Signer {
     directory: Directory,
     replicated_keys: ReplicatedKeyCache,
     message_keys: MessageKeyCache,
-    hashes: Mutex<BodyHashCache>,
+    reuse: Mutex<ReuseCache>,
     logged: Mutex<HashSet<String>>,
     is_quiet: bool,
     made: AtomicU64,
@@ -343,20 +344,41 @@ impl Signer {
             further_fields: &settings.headers,
             closed_fields: &settings.closed_headers,
         };
-        let field = dkim::draft(&terms, &hash, attempt.headers)?.sign(&key)?;
+        let draft = dkim::draft(&terms, &hash, attempt.headers)?;
+        let field = self.sign_or_reuse(attempt.input.locator, draft, &key)?;
         let (algorithm, domain) = (terms.algorithm.name(), terms.domain);
         Ok((field, format!("{SIGNED}d={domain} s={} ({algorithm})", terms.selector)))
+    }
+
+    fn sign_or_reuse(
+        &self,
+        message: Locator,
+        draft: Draft,
+        key: &Arc<Key>,
+    ) -> Result<String, SignError> {
+        let digest = draft.digest();
+        if let Some(signature) = self.reuse.lock().signature(message, key, &digest) {
+            return Ok(draft.complete(&signature));
+        }
+        let signature = draft.signature(key)?;
+        self.reuse.lock().put_signature(message, key, digest, &signature);
+        Ok(draft.complete(&signature))
+    }
+
+    /// Keeps the body hash and the signatures of a message for its next attempt.
+    pub(crate) fn keep_deferred(&self, message: Locator) {
+        self.reuse.lock().keep_deferred(message);
     }
 
     fn hash(&self, attempt: &mut Attempt<'_>, canon: Canon) -> BodyHash {
         if let Some((_, hash)) = attempt.hash.filter(|(known, _)| *known == canon) {
             return hash;
         }
-        let key = (!attempt.is_adapted).then_some((attempt.input.locator, canon));
-        let cached = key.and_then(|key| self.hashes.lock().get(&key));
+        let message = (!attempt.is_adapted).then_some(attempt.input.locator);
+        let cached = message.and_then(|message| self.reuse.lock().hash(message, canon));
         let hash = cached.unwrap_or_else(|| BodyHash::of(canon, attempt.body));
-        if let (Some(key), None) = (key, cached) {
-            self.hashes.lock().put(key, hash);
+        if let (Some(message), None) = (message, cached) {
+            self.reuse.lock().put_hash(message, canon, hash);
         }
         attempt.hash = Some((canon, hash));
         hash

@@ -226,6 +226,10 @@ pub(crate) async fn report(
     if path.dlv_type == "smtp" {
         count_results(session, loaded, &outcomes);
     }
+    let is_deferred = |(_, outcome, _): &IndexedOutcome| outcome.class == Class::Deferred;
+    if !loaded.head.is_empty() && outcomes.iter().any(is_deferred) {
+        session.shared.content.signer.keep_deferred(loaded.stored.locator);
+    }
     let tried = outcomes
         .into_iter()
         .map(|(i, outcome, counts)| RecipientOutcome {

@@ -1,5 +1,6 @@
 //! Generation of the `DKIM-Signature` header field, including the choice of fields to sign.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use convoy_base::clock::Timestamp;
@@ -133,10 +134,32 @@ impl Draft {
     ///
     /// Fails if the private-key operation fails.
     pub fn sign(self, key: &Key) -> Result<String, SignError> {
-        let signature = key.sign(&self.data).ok_or(SignError::Failed)?;
+        let signature = self.signature(key)?;
+        Ok(self.complete(&signature))
+    }
+
+    /// SHA-256 of the data to sign. With the same key, the same digest has the same signature.
+    #[must_use]
+    pub fn digest(&self) -> [u8; 32] {
+        let digest = digest(&SHA256, &self.data);
+        std::array::from_fn(|at| digest.as_ref()[at])
+    }
+
+    /// The value of `b=`, before Base64 encoding.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the private-key operation fails.
+    pub fn signature(&self, key: &Key) -> Result<Vec<u8>, SignError> {
+        key.sign(&self.data).ok_or(SignError::Failed)
+    }
+
+    /// Adds the [signature](Self::signature), and returns the field with its final CRLF.
+    #[must_use]
+    pub fn complete(self, signature: &[u8]) -> String {
         let mut field = self.field;
         field.fill(&STANDARD.encode(signature));
-        Ok(field.text + "\r\n")
+        field.text + "\r\n"
     }
 }
 

@@ -54,7 +54,27 @@ fn tag(fields: &str, name: &str) -> Option<String> {
 }
 
 #[test]
-fn each_attempt_is_signed_again_but_the_body_is_hashed_once() {
+fn a_signature_is_reused_until_its_key_or_a_signed_field_changes() {
+    let directory = tempfile::tempdir().unwrap();
+    let (first, signer) = (config(directory.path(), "dkim-sign yes\n"), Signer::default());
+    let text = b"From: a@mta.example\r\n\r\nhello\r\n";
+    let signed = sign(&signer, &first, 1, text, 5_000).fields;
+    let message = Locator { group: GROUP, index: 1, slot: 0 };
+    signer.keep_deferred(message);
+    // The private-key operation is deterministic, so only a marked signature shows the reuse.
+    signer.reuse.lock().overwrite_signatures(message, b"mark");
+    assert_eq!(tag(&sign(&signer, &first, 1, text, 9_000).fields, "b").unwrap(), "bWFyaw==");
+    assert_eq!(sign(&signer, &first, 2, text, 9_000).fields, signed);
+    let changed = b"From: b@mta.example\r\n\r\nhello\r\n";
+    let second = config(directory.path(), "dkim-sign yes\n");
+    for (config, text) in [(&first, changed), (&second, text)] {
+        let fresh = sign(&Signer::default(), config, 1, text, 0).fields;
+        assert_eq!(sign(&signer, config, 1, text, 0).fields, fresh);
+    }
+}
+
+#[test]
+fn each_attempt_is_signed_with_its_time_but_the_body_is_hashed_once() {
     let directory = tempfile::tempdir().unwrap();
     let config = config(directory.path(), "dkim-sign yes\ndkim-add-timestamp yes\n");
     let signer = Signer::default();
