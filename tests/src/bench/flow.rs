@@ -107,6 +107,12 @@ pub async fn campaign(stage: &Testbed<'_>, workload: &Workload) -> Result<Sample
     let floor = before.midpoint(spawn_blocking(move || floor(size)).await??);
     if let Some(&cpu) = sample.metrics.get(&Metric::Cpu) {
         sample.metrics.extend([(Metric::Floor, floor), (Metric::CpuOverFloor, cpu / floor)]);
+        // A server that opens its connections during the warm-up has opened them all the same.
+        sample.metrics.insert(Metric::Connections, f64::from(stage.target.connections()));
+    }
+    if stage.system.nodes() == Some(1) {
+        let peak = peak_memory(&stage.running.processes);
+        sample.metrics.insert(Metric::PeakMemory, peak as f64 / MIB);
     }
     let times =
         [Metric::AcceptP99, Metric::AcceptMedian].map(|at| sample.metrics.get(&at).copied());

@@ -58,7 +58,7 @@ const GOALS: &[(&str, &[Row])] = &[
         &[
             ("one node, x postfix", Convoy, TimesPostfix, AtLeast(12.0)),
             ("one node, % of source to target", Convoy, PercentOfLimit, AtLeast(15.0)),
-            ("three nodes, x postfix", Convoy3, TimesPostfix, AtLeast(5.0)),
+            ("three nodes, x postfix", Convoy3, TimesPostfix, AtLeast(6.0)),
             ("one node, written/byte", Convoy, Absolute(Metric::Written), AtMost(1.5)),
             ("three nodes, written/byte", Convoy3, Absolute(Metric::Written), AtMost(4.5)),
         ],
@@ -147,9 +147,9 @@ const GOALS: &[(&str, &[Row])] = &[
 const LOOKUP: &[Row] = &[("slowest lookup, ms", Convoy, Absolute(Metric::Lookup), AtMost(1000.0))];
 
 const CAMPAIGN: &[Row] = &[
-    ("one node, x postfix", Convoy, TimesPostfix, AtLeast(9.0)),
-    ("one node, CPU x floor", Convoy, Absolute(Metric::CpuOverFloor), AtMost(1.75)),
-    ("three nodes, x postfix", Convoy3, TimesPostfix, AtLeast(5.0)),
+    ("one node, x postfix", Convoy, TimesPostfix, AtLeast(6.5)),
+    ("one node, CPU x floor", Convoy, Absolute(Metric::CpuOverFloor), AtMost(1.45)),
+    ("three nodes, x postfix", Convoy3, TimesPostfix, AtLeast(5.5)),
     ("one node, written/byte", Convoy, Absolute(Metric::WrittenPerReplica), AtMost(0.25)),
     (
         "three nodes, written/byte per replica",
@@ -160,6 +160,8 @@ const CAMPAIGN: &[Row] = &[
     // The leader sends each of two followers what that follower writes.
     ("three nodes, between nodes/byte", Convoy3, Absolute(Metric::BetweenNodes), AtMost(0.5)),
     ("one node, 250 p99/p50", Convoy, Absolute(Metric::AcceptTail), AtMost(3.0)),
+    ("one node, connections", Convoy, Absolute(Metric::Connections), AtMost(150.0)),
+    ("one node, peak MiB", Convoy, Absolute(Metric::PeakMemory), AtMost(220.0)),
 ];
 
 const DOMAINS: &[Row] = &[

@@ -324,12 +324,12 @@ mod tests {
 
     #[test]
     fn goals_apply_only_to_their_default_workload() {
-        let rates = [(System::Postfix, 100.0), (System::Convoy, 1100.0), (System::Convoy3, 500.0)];
+        let rates = [(System::Postfix, 100.0), (System::Convoy, 1100.0), (System::Convoy3, 600.0)];
         let runs = rates.map(|(system, rate)| run(system, 1, rate)).to_vec();
         let mut report = Report { scenarios: scenarios(), runs, ..Report::default() };
         let expected = [
             ["flow: one node, x postfix", "11.0", ">= 12", "MISSED"],
-            ["flow: three nodes, x postfix", "5.00", ">= 5", "reached"],
+            ["flow: three nodes, x postfix", "6.00", ">= 6", "reached"],
         ];
         assert_eq!(report.goals().expect("two goals were measured")[1..], expected);
         report.scenarios.iter_mut().for_each(|scenario| scenario.workload.sessions = 200);
