@@ -7,11 +7,14 @@ pub(crate) mod dkim;
 mod feedback_id;
 pub(crate) mod file_writers;
 pub(crate) mod own_unsubscribe;
+pub(crate) mod pacing;
 pub(crate) mod rewrite;
 pub(crate) mod senders;
 pub(crate) mod workers;
 
+use std::num::NonZero;
 use std::sync::Arc;
+use std::thread::available_parallelism;
 
 use convoy_config::Config;
 use convoy_state::meta::directory::Directory;
@@ -19,6 +22,7 @@ use convoy_state::meta::directory::Directory;
 use self::body_cache::BodyCache;
 use self::dkim::Signer;
 use self::file_writers::FileWriters;
+use self::pacing::Pacer;
 use self::senders::SenderReader;
 use self::workers::Workers;
 
@@ -28,16 +32,19 @@ pub(crate) struct MessageContent {
     pub(crate) senders: SenderReader,
     pub(crate) signer: Arc<Signer>,
     pub(crate) workers: Workers,
+    pub(crate) pacer: Arc<Pacer>,
     pub(crate) file_writers: FileWriters,
 }
 
 impl MessageContent {
     pub(crate) fn new(config: &Config, directory: Directory) -> Self {
+        let threads = available_parallelism().map_or(1, NonZero::get);
         Self {
             bodies: BodyCache::new(config.server.max_bytes_in_delivery),
             senders: SenderReader::default(),
             signer: Arc::new(Signer::new(directory)),
-            workers: Workers::default(),
+            workers: Workers::new(threads),
+            pacer: Arc::new(Pacer::new(threads)),
             file_writers: FileWriters::default(),
         }
     }

@@ -12,6 +12,8 @@ mod cursor;
 mod delays;
 mod lanes;
 mod narrow;
+mod pacer_request;
+mod pacing;
 mod permit;
 mod pool;
 mod probes;
@@ -46,6 +48,7 @@ use convoy_state::meta::queue_pattern::PauseMatcher;
 use tokio::sync::{Notify, watch};
 
 use self::lanes::Lanes;
+use self::pacer_request::Pacing;
 use self::pool::SessionPool;
 use self::ramp_up::{BACKLOG_BATCHES, RampUp};
 use self::skipped_hosts::SkippedHosts;
@@ -53,6 +56,7 @@ use self::waits::ReportedDelays;
 use crate::backoff::EffectiveSettings;
 use crate::bulk::probe_search::Probing;
 use crate::bulk::reroute::{RerouteTarget, resolve_reroute};
+use crate::content::pacing::Ticket;
 use crate::context::SharedContext;
 use crate::limits::{Applicant, Owner, Permit};
 use crate::messages::{FromSession, Idle, Refresh, SessionEvent, TryNow, WorkAvailable};
@@ -161,6 +165,9 @@ pub(crate) struct Destination {
     ramp_up: RampUp,
     /// The ready batches wait for the open connections until this time.
     ramp_hold: Option<Instant>,
+    pacing: Pacing,
+    /// Whether the next connection is held back because the signers have a backlog.
+    awaits_signers: bool,
     /// The minimum idle timeout, which is longer if the queue reconnects often.
     min_idle: Duration,
     /// Tells the sessions whether more batches are coming, in which case they are not idle.
@@ -239,6 +246,8 @@ impl Destination {
             connect_hold: None,
             ramp_up: RampUp::default(),
             ramp_hold: None,
+            pacing: Pacing::default(),
+            awaits_signers: false,
             min_idle: MIN_IDLE,
             has_backlog: watch::Sender::new(true),
             linger_until: None,
@@ -275,6 +284,7 @@ impl Destination {
         self.message_hold = None;
         self.narrow_hold = None;
         self.ramp_hold = None;
+        self.awaits_signers = false;
         self.linger_until = self.linger_until.filter(|until| *until > monotonic());
         self.connect_hold = self.connect_hold.filter(|hold| *hold > monotonic());
         if self.reachability.until().is_some_and(|until| until <= Timestamp::now()) {
@@ -389,6 +399,11 @@ impl Destination {
         if self.acquiring || enough || held || self.is_rate_limited(now) {
             return;
         }
+        if !self.is_admitted(ctx, now) {
+            return;
+        }
+        let ticket = self.pacing.take_ticket();
+        self.awaits_signers = false;
         self.acquiring = true;
         let more = (self.lanes.ready() - self.sessions.available())
             .min(max_sessions - self.sessions.len()) as u64;
@@ -401,7 +416,7 @@ impl Destination {
                 && this.lanes.ready() > 0
             {
                 match this.shared.limits.spend(&this.limits.charged_upfront, 1, monotonic()) {
-                    Ok(()) => this.start_session(permit, ctx),
+                    Ok(()) => this.start_session(permit, ticket, ctx),
                     Err(when) => this.connect_hold = Some(when),
                 }
             }
@@ -409,7 +424,7 @@ impl Destination {
         }));
     }
 
-    fn start_session(&mut self, permit: Permit, ctx: &Context<Self>) {
+    fn start_session(&mut self, permit: Permit, ticket: Option<Ticket>, ctx: &Context<Self>) {
         let Some(alive) = self.shared.runtime.session_token() else { return };
         let history = &self.shared.schedule.reconnects;
         if self.sessions.len() == 0 && history.record(&self.queue, monotonic()) {
@@ -417,7 +432,7 @@ impl Destination {
         }
         self.address_changes = self.shared.routing.address_changes();
         let is_for_probe = self.lanes.probes() > self.sessions.available();
-        let (number, assignments, presence) = self.sessions.add();
+        let (number, assignments, presence) = self.sessions.add(ticket);
         let session = crate::session::SessionContext {
             shared: Arc::clone(&self.shared),
             config: Arc::clone(&self.config),

@@ -116,6 +116,7 @@ impl Delivery {
         let scheduler = Arc::new(Mutex::new(start_scheduler(&shared, &arbiter)));
         arbiter.spawn(supervise(Arc::clone(&shared), Arc::clone(&scheduler), arbiter.clone()));
         arbiter.spawn(enforce_limits(Arc::clone(&shared.limits), Arc::clone(&shared.runtime)));
+        arbiter.spawn(pace_connections(Arc::clone(&shared)));
         arbiter.spawn(bring_forward::run(Arc::clone(&shared)));
         arbiter.spawn(record_delays(Arc::clone(&shared)));
         Self { shared, scheduler, arbiter, sessions: tokio::sync::Mutex::new(sessions) }
@@ -561,6 +562,14 @@ async fn record_delays(shared: Arc<SharedContext>) {
     tokio::select! {
         () = shared.runtime.stopped() => {}
         () = shared.observer.delays.run(Arc::clone(&shared.store.source)) => {}
+    }
+}
+
+/// Resizes the windows that pace new connections.
+async fn pace_connections(shared: Arc<SharedContext>) {
+    while !shared.runtime.is_stopping() {
+        tokio::time::sleep(content::pacing::TICK).await;
+        shared.content.pacer.tick();
     }
 }
 

@@ -9,6 +9,7 @@ mod local_delivery;
 mod many_domains;
 mod narrow_limits;
 mod next_hops;
+mod pacing;
 mod patterns;
 mod priority;
 mod receivers;

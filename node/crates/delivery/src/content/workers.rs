@@ -1,10 +1,8 @@
 //! The threads that sign and convert messages, so that this work does not delay replies to clients.
 
 use std::collections::HashMap;
-use std::num::NonZero;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::thread::available_parallelism;
 
 use convoy_base::fair_share::{Decision, Ledger, Party, Policy, Ticket};
 use parking_lot::Mutex;
@@ -43,14 +41,8 @@ pub(crate) struct Workers {
     slow: Pool,
 }
 
-impl Default for Workers {
-    fn default() -> Self {
-        Self::new(available_parallelism().map_or(1, NonZero::get))
-    }
-}
-
 impl Workers {
-    fn new(threads: usize) -> Self {
+    pub(crate) fn new(threads: usize) -> Self {
         Self { quick: Pool::new("signer", threads), slow: Pool::new("signer-slow", threads) }
     }
 

@@ -6,6 +6,7 @@ use convoy_schema::delays::{Delay, DelayCause};
 use convoy_state::history::delays::report;
 
 use super::Destination;
+use super::pacer_request::Pacing;
 use super::waits::{Obstacle, RENEWAL, Wait};
 
 impl Destination {
@@ -86,6 +87,8 @@ impl Destination {
         Some(match self.sessions.len() {
             _ if self.message_hold.is_some() => Obstacle::Rate,
             _ if self.connect_hold.is_some() => Obstacle::NewConnection,
+            _ if self.awaits_signers => Obstacle::Signers,
+            0 if matches!(self.pacing, Pacing::Waiting(_)) => Obstacle::Connecting,
             0 => Obstacle::Slot,
             _ if self.sessions.working() == 0 => Obstacle::Connecting,
             _ => Obstacle::EarlierMail,
@@ -97,6 +100,7 @@ impl Destination {
         let (bounds, others): (Vec<_>, _) = match obstacle {
             Obstacle::EarlierMail => return "mail waited for the queue's busy connections".into(),
             Obstacle::Connecting => return "mail waited for a server to answer".into(),
+            Obstacle::Signers => return "mail waited for the CPU to sign earlier mail".into(),
             Obstacle::Slot => (limits.connections.iter().collect(), "total-max-smtp-out"),
             Obstacle::NewConnection if limits.charged_upfront.is_empty() => {
                 return "mail waited until a source address or host allowed a connection".into();

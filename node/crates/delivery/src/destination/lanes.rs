@@ -266,6 +266,13 @@ impl Lanes {
         lanes.map(|lane| Owner::of(lane, &self.directory)).chain(default).collect()
     }
 
+    /// The lanes that have mail due, with the default lane counted as in [`Self::tenants`].
+    pub(super) fn with_mail(&self) -> impl Iterator<Item = &Lane> {
+        let others = self.others.iter().filter(|(_, state)| state.has_mail(self.now));
+        let default = self.default.ready.front().map(|batch| &batch.lane);
+        default.into_iter().chain(others.map(|(lane, _)| lane))
+    }
+
     /// The partitions in which the queue has or had work.
     pub(super) fn groups(&self) -> Vec<GroupId> {
         self.groups.iter().copied().collect()

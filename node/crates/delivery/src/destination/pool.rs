@@ -10,6 +10,7 @@ use convoy_base::id::GroupId;
 use convoy_state::lane::Lane;
 use tokio::sync::mpsc;
 
+use crate::content::pacing::Ticket;
 use crate::messages::Batch;
 use crate::session::MAX_IN_DOUBT;
 use crate::store::claims::Key;
@@ -52,6 +53,8 @@ pub(super) struct PooledSession {
     state: State,
     /// Whether the session has connected to the server.
     is_open: bool,
+    /// Counts the session as a new connection until then.
+    ticket: Option<Ticket>,
     /// The batches assigned to the session, oldest first.
     tasks: VecDeque<AssignedBatch>,
     /// When the session began its oldest batch.
@@ -118,7 +121,7 @@ impl SessionPool {
 
     /// Adds a session. Returns its number, the receiver for its batches, and a liveness token that
     /// its task must hold.
-    pub(super) fn add(&mut self) -> (u64, mpsc::Receiver<Batch>, Arc<()>) {
+    pub(super) fn add(&mut self, ticket: Option<Ticket>) -> (u64, mpsc::Receiver<Batch>, Arc<()>) {
         let (assign, assignments) = mpsc::channel(MAX_ASSIGNED);
         let presence = Arc::new(());
         self.next += 1;
@@ -128,6 +131,7 @@ impl SessionPool {
             liveness: Arc::downgrade(&presence),
             state: State::Opening,
             is_open: false,
+            ticket,
             tasks: VecDeque::new(),
             began: monotonic(),
             given: 0,
@@ -153,6 +157,13 @@ impl SessionPool {
             slot.is_open && matches!(slot.state, State::Idle(_) | State::Busy)
         };
         self.slots.iter().filter(working).count()
+    }
+
+    /// The usual time for a batch, or more if all busy sessions have taken longer for theirs.
+    pub(super) fn batch_time(&self, now: Instant) -> Duration {
+        let busy = self.slots.iter().filter(|slot| !slot.tasks.is_empty());
+        let current = busy.map(|slot| now.saturating_duration_since(slot.began)).min();
+        self.batch_time.max(current).unwrap_or_default()
     }
 
     /// The number of recipients that sessions hold, including those whose results may not be
@@ -204,7 +215,7 @@ impl SessionPool {
     /// Records that a session has connected. It may already have its first batch.
     pub(super) fn opened(&mut self, number: u64, source: Option<IpAddr>) {
         let Some(slot) = self.get_mut(number) else { return };
-        (slot.source, slot.is_open) = (source, true);
+        (slot.source, slot.is_open, slot.ticket) = (source, true, None);
         if slot.tasks.is_empty() {
             slot.set_idle();
         }

@@ -13,6 +13,7 @@ pub(super) const RENEWAL: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Obstacle {
     EarlierMail,
+    Signers,
     Connecting,
     Slot,
     NewConnection,

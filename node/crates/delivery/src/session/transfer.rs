@@ -130,6 +130,6 @@ async fn prepare(
         }
     }
     personal::personalise(session, &batch, &mut loaded).await.map_err(ready)?;
-    let job = start_job(session, link, &loaded);
+    let job = start_job(session, link, &batch, &loaded);
     complete(session, link, batch, loaded, job).await
 }

@@ -223,12 +223,19 @@ pub(crate) fn transaction(loaded: &LoadedBatch) -> Transaction {
 pub(crate) fn start_job(
     session: &SessionContext,
     link: &SmtpConnection,
+    batch: &Batch,
     loaded: &LoadedBatch,
 ) -> Option<Job<JobOutput>> {
     let (content, vmta) = (&session.shared.content, &session.queue.vmta);
     let offers_8bit = link.driver.client.extensions().eight_bit;
     let (cost, job) =
         signing_job(&content.signer, current_config(session), vmta, offers_8bit, loaded)?;
+    // Slow jobs have their own threads, and must not hold back the lane's other mail.
+    let counted = (cost == Cost::Quick).then(|| content.pacer.count_job(&batch.lane));
+    let job = move || {
+        let _counted = counted;
+        job()
+    };
     Some(content.workers.run(cost, &Party::of(loaded.stored.envelope.tenant.as_deref()), job))
 }
 
@@ -350,7 +357,7 @@ pub(crate) async fn prepare_ahead(
     {
         return NextMessage::Batch(batch);
     }
-    let output = match start_job(session, link, &loaded) {
+    let output = match start_job(session, link, &batch, &loaded) {
         None => Some(JobOutput::default()),
         Some(mut job) => match tokio::time::timeout(PREFETCH_SIGNING_WAIT, &mut job).await {
             Ok(output) => output.ok(),
