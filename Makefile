@@ -93,8 +93,8 @@ release: setup-release optimised ## make Debian and RPM packages and a tarball, 
 	PATH="$(TOOLS)/bin:$$PATH" RELEASE_QUICK= deploy/release/build $(OPTIMISED) $(CACHE)/release
 	@echo "the release is in $(CACHE)/release"
 
-profile: setup-build ## record the PGO and BOLT profiles for optimised builds
-	@$(call install,llvm-$(LLVM) bolt-$(LLVM))
+profile: setup-build ## record the PGO profile for optimised builds
+	@$(call install,llvm-$(LLVM))
 	deploy/profile/record
 
 man: build ## write the manual pages to ~/.cache/convoy/man

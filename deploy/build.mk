@@ -21,13 +21,9 @@ LLVM = $(shell rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
 
 .PHONY: optimised
 optimised: setup-build
-	@$(call install-if-there,bolt-$(LLVM))
-	@# For llvm-objcopy, which can strip the output of BOLT.
-	@$(call install-if-there,llvm-$(LLVM))
 	deploy/profile/build --workspace --bins
 	mkdir -p $(OPTIMISED)
-	install $(addprefix $(BIN)/,mtactl bench chaos) $(OPTIMISED)
-	deploy/profile/arrange $(BIN)/mtad $(OPTIMISED)/mtad
+	install $(addprefix $(BIN)/,mtad mtactl bench chaos) $(OPTIMISED)
 
 # The stripped programs and the files that are installed with them.
 STAGE := $(CACHE)/stage

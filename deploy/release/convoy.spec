@@ -1,7 +1,7 @@
 # Packages programs that are already built and stripped; deploy/release/rpm defines the convoy_
 # macros. The file uses no distribution's macros, so that Debian's rpmbuild can build it.
 
-# GNU strip, which these steps would run, damages the output of BOLT.
+# The symbols are already apart, so nothing is left to strip.
 %global __os_install_post %{nil}
 %global debug_package %{nil}
 %global _build_id_links none

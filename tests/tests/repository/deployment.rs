@@ -153,38 +153,10 @@ async fn licence_notices_cover_all_libraries() -> Result<()> {
     Ok(())
 }
 
-/// Relocations that only the BOLT optimizer needs make up half of a binary's size, so they are
-/// stripped even if BOLT is skipped. The dynamic relocations must remain.
-#[tokio::test]
-async fn a_binary_that_bolt_skips_keeps_only_its_dynamic_relocations() -> Result<()> {
-    let directory = TempDir::new()?;
-    let at = |name: &str| path_text(&directory.path().join(name));
-    // This program needs a dynamic relocation: `table` holds a function address that is filled in
-    // at program start.
-    let source = "static int zero(void) { return 0; }\nint (*volatile table[])(void) = {zero};\n\
-        int main(void) { return table[0](); }\n";
-    std::fs::write(at("main.c"), source)?;
-    let (source, linked) = (at("main.c"), at("linked"));
-    run("gcc", &["-fPIE", "-pie", "-Wl,--emit-relocs", &source, "-o", &linked]).await?;
-    // Fake a compiler version for which no layout has been recorded, so that the script skips BOLT.
-    write_script(&directory.path().join("rustc"), "#!/bin/sh\necho rustc 1.0.0\n")?;
-    let output = Command::new(deploy().join("profile/arrange"))
-        .args([linked, at("program")])
-        .env("PATH", format!("{}:/usr/bin:/bin", path_text(directory.path())))
-        .output()
-        .await?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let sections = run("readelf", &["--sections", "--wide", &at("program")]).await?;
-    ensure!(sections.contains(".rela.dyn") && !sections.contains(".rela.text"), "{sections}");
-    run(&at("program"), &[]).await?;
-    Ok(())
-}
-
 #[tokio::test]
 async fn scripts_are_executable_and_valid_posix_shell() -> Result<()> {
     for path in [
         "notices",
-        "profile/arrange",
         "profile/record",
         "container/convoy-start",
         "container/convoy-found",
