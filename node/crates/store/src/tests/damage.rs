@@ -221,6 +221,21 @@ async fn a_damaged_manifest_is_refused_and_salvage_loses_nothing() {
     }
 }
 
+/// RocksDB's own error for this names the manifest.
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_in_the_properties_of_a_table_is_reported_for_that_table() {
+    const PROPERTY: &[u8] = b"column.family.id";
+    let spool = Spool::filled(false).await;
+    let table = &spool.files("sst")[0];
+    let mut bytes = fs::read(table).unwrap();
+    let at = bytes.windows(PROPERTY.len()).position(|text| text == PROPERTY).unwrap();
+    bytes[at..at + PROPERTY.len()].fill(0);
+    fs::write(table, bytes).unwrap();
+    spool.is_refused_for(table, FileKind::Table).await;
+    assert!(!spool.dir.with_extension("scratch").exists());
+    assert_eq!(spool.salvaged().await.1, 200);
+}
+
 /// The Raft log still holds every message, so salvage can rebuild any other table from the log, and
 /// needs no log if the other tables are intact.
 #[tokio::test(flavor = "multi_thread")]

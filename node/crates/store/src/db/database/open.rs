@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use rocksdb::{Cache, ColumnFamilyDescriptor, DB, ReadOptions};
 
 use super::options::{database_options, family_options};
+use super::salvage::rejected_tables;
 use super::{Database, Family, Sizes};
 use crate::db::captures::Captures;
 use crate::db::envelopes::EnvelopeCache;
@@ -68,6 +69,34 @@ pub(super) fn failure(
     }
 }
 
+/// Like [`failure`], for an error from opening a database whose manifest has passed its check.
+fn open_failure(
+    dir: &Path,
+    damage: &DamageLog,
+    context: &'static str,
+    error: rocksdb::Error,
+) -> StoreError {
+    // RocksDB loads the tables while it replays the manifest, and blames the manifest for every
+    // error of that step that names no file.
+    if Finding::of(dir, &error).is_some_and(|finding| finding.kind == FileKind::Manifest)
+        && let Some(table) = find_damaged_table(dir)
+    {
+        return mark_damaged(dir, damage, &table);
+    }
+    failure(dir, damage, context, error)
+}
+
+/// Reads all table files to find a damaged one. `None` also if the search fails.
+fn find_damaged_table(dir: &Path) -> Option<Finding> {
+    let view = dir.with_extension("scratch");
+    let _usually_missing = fs::remove_dir_all(&view);
+    let rejected = rejected_tables(dir, &view);
+    if let Err(error) = fs::remove_dir_all(&view) {
+        tracing::warn!("cannot remove {}: {error}", view.display());
+    }
+    Some(Finding::new(FileKind::Table, rejected.ok()?.first()?, "it is corrupt or truncated"))
+}
+
 /// Reads the watermark. A corrupt one is reported; opening the store replaces it.
 fn read_mark(dir: &Path, damage: &DamageLog) -> Result<Option<Mark>, StoreError> {
     match Mark::read(dir) {
@@ -99,7 +128,7 @@ fn check(dir: &Path, sizes: &Sizes, unit: u64, damage: &DamageLog) -> Result<(),
         Logs::EndBefore(synced, finding) => {
             let (options, families) = (database_options(sizes, unit), families(sizes, unit));
             let db = DB::open_cf_descriptors_read_only(&options, dir, families, false)
-                .map_err(|error| failure(dir, damage, "checking the database", error))?;
+                .map_err(|error| open_failure(dir, damage, "checking the database", error))?;
             let is_complete = db.latest_sequence_number() >= synced;
             if is_complete { Ok(()) } else { Err(mark_damaged(dir, damage, &finding)) }
         }
@@ -127,7 +156,7 @@ impl Database {
         let cache = Cache::new_lru_cache(sizes.cache_bytes);
         let families = families_with(sizes, unit, &cache);
         let db = DB::open_cf_descriptors(&database_options(sizes, unit), dir, families)
-            .map_err(|error| failure(dir, damage, "opening the database", error))?;
+            .map_err(|error| open_failure(dir, damage, "opening the database", error))?;
         let watermark = Watermark::create(dir, db.latest_sequence_number());
         let database = Self {
             db,

@@ -155,23 +155,33 @@ fn open_listed(dir: &Path, view: &Path) -> io::Result<Result<DB, String>> {
     Ok(opened.map_err(|error| original(error.into_string())))
 }
 
+/// Options without RocksDB's consistency checks, because its repair leaves all files in level 0, in
+/// any order.
+fn repair_options() -> Options {
+    let mut options = Options::default();
+    options.set_paranoid_checks(false);
+    options
+}
+
+/// Runs RocksDB's repair on hard links to the table files in the new directory `view`. Returns the
+/// files in `dir` that it rejects.
+pub(super) fn rejected_tables(dir: &Path, view: &Path) -> io::Result<Vec<PathBuf>> {
+    link(dir, view, &["sst"])?;
+    DB::repair(&repair_options(), view).map_err(io::Error::other)?;
+    let is_rejected = |number: u64| !integrity::file_path(view, number, "sst").exists();
+    let tables = integrity::numbered(dir, "sst")?.into_iter();
+    Ok(tables.filter(|(number, _)| is_rejected(*number)).map(|(_, path)| path).collect())
+}
+
 /// Opens the table files that RocksDB's repair reads without an error.
 fn open_intact(dir: &Path, view: &Path, unreadable: &mut Vec<String>) -> io::Result<Option<DB>> {
-    let tables = integrity::numbered(dir, "sst")?;
-    if tables.is_empty() {
+    if integrity::numbered(dir, "sst")?.is_empty() {
         return Ok(None);
     }
-    link(dir, view, &["sst"])?;
-    let mut options = Options::default();
-    // Turn off RocksDB's consistency checks, because the repair leaves all files in level 0, in any
-    // order.
-    options.set_paranoid_checks(false);
-    DB::repair(&options, view).map_err(io::Error::other)?;
-    for (number, path) in tables {
-        if !integrity::file_path(view, number, "sst").exists() {
-            unreadable.push(format!("table file {}: it is corrupt or truncated", path.display()));
-        }
+    for path in rejected_tables(dir, view)? {
+        unreadable.push(format!("table file {}: it is corrupt or truncated", path.display()));
     }
+    let options = repair_options();
     let names = DB::list_cf(&options, view).map_err(io::Error::other)?;
     DB::open_cf_for_read_only(&options, view, names, false).map(Some).map_err(io::Error::other)
 }
