@@ -18,13 +18,19 @@ const LARGE_ADAPTED_BYTES: usize = 64 * 1024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cost {
     Quick,
+    /// An ordinary message with a key of more than 2048 bits. It runs with the slow jobs.
+    LargeKey,
     Slow,
 }
 
 impl Cost {
     pub(crate) const fn of(size_bytes: usize, is_adapted: bool, has_large_key: bool) -> Self {
         let max_bytes = if is_adapted { LARGE_ADAPTED_BYTES } else { LARGE_BYTES };
-        if has_large_key || size_bytes > max_bytes { Self::Slow } else { Self::Quick }
+        match (size_bytes > max_bytes, has_large_key) {
+            (true, _) => Self::Slow,
+            (false, true) => Self::LargeKey,
+            (false, false) => Self::Quick,
+        }
     }
 }
 
@@ -53,7 +59,7 @@ impl Workers {
         party: &Party,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Job<T> {
-        let pool = if cost == Cost::Slow { &self.slow } else { &self.quick };
+        let pool = if cost == Cost::Quick { &self.quick } else { &self.slow };
         let (result, receiver) = oneshot::channel();
         let task = move || {
             if !result.is_closed() {
@@ -183,7 +189,8 @@ mod tests {
         assert_eq!(Cost::of(LARGE_ADAPTED_BYTES, true, false), Cost::Quick);
         assert_eq!(Cost::of(LARGE_BYTES + 1, false, false), Cost::Slow);
         assert_eq!(Cost::of(LARGE_ADAPTED_BYTES + 1, true, false), Cost::Slow);
-        assert_eq!(Cost::of(1, false, true), Cost::Slow);
+        assert_eq!(Cost::of(1, false, true), Cost::LargeKey);
+        assert_eq!(Cost::of(LARGE_BYTES + 1, false, true), Cost::Slow);
     }
 
     #[tokio::test]

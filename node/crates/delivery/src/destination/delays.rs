@@ -66,13 +66,12 @@ impl Destination {
             return;
         }
         let now = Timestamp::now();
-        let begun = Wait { since: now, reported: now, obstacle: Obstacle::EarlierMail };
-        let mut wait = self.delays.wait.unwrap_or(begun);
-        wait.obstacle = obstacle.map_or(wait.obstacle, |current| current.max(wait.obstacle));
+        let mut wait = self.delays.wait.unwrap_or_else(|| Wait::new(now));
+        wait.observe(now, obstacle);
         if wait.is_due(now, obstacle.is_none()) {
-            let text = self.describe_obstacle(wait.obstacle);
-            self.report_delay(report::delay(DelayCause::Limit, (wait.reported, now), &text));
-            (wait.reported, wait.obstacle) = (now, obstacle.unwrap_or(Obstacle::EarlierMail));
+            let (from, main) = wait.take_report(now);
+            let text = self.describe_obstacle(main);
+            self.report_delay(report::delay(DelayCause::Limit, (from, now), &text));
         }
         self.delays.wait = obstacle.map(|_| wait);
     }
@@ -88,7 +87,7 @@ impl Destination {
             _ if self.message_hold.is_some() => Obstacle::Rate,
             _ if self.connect_hold.is_some() => Obstacle::NewConnection,
             _ if self.awaits_signers => Obstacle::Signers,
-            0 if matches!(self.pacing, Pacing::Waiting(_)) => Obstacle::Connecting,
+            0 if matches!(self.pacing, Pacing::Waiting(_)) => Obstacle::Signers,
             0 => Obstacle::Slot,
             _ if self.sessions.working() == 0 => Obstacle::Connecting,
             _ => Obstacle::EarlierMail,

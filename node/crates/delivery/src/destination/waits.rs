@@ -23,14 +23,42 @@ pub(super) enum Obstacle {
 /// A time in which the queue has had due mail that no session could take.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Wait {
-    pub(super) since: Timestamp,
+    since: Timestamp,
     /// The wait has been reported up to this time.
-    pub(super) reported: Timestamp,
-    /// The main obstacle since then.
-    pub(super) obstacle: Obstacle,
+    reported: Timestamp,
+    /// The highest obstacle since then.
+    highest: Obstacle,
+    /// The part of that time in which the obstacle was [`Obstacle::Signers`].
+    for_signers: Duration,
+    /// The latest observation.
+    last: (Timestamp, Option<Obstacle>),
 }
 
 impl Wait {
+    pub(super) const fn new(now: Timestamp) -> Self {
+        let (highest, for_signers) = (Obstacle::EarlierMail, Duration::ZERO);
+        Self { since: now, reported: now, highest, for_signers, last: (now, None) }
+    }
+
+    /// Records what the mail waits for from now on, or that the wait has ended.
+    pub(super) fn observe(&mut self, now: Timestamp, obstacle: Option<Obstacle>) {
+        if let (at, Some(Obstacle::Signers)) = self.last {
+            self.for_signers += now.since(at);
+        }
+        self.last = (now, obstacle);
+        self.highest = obstacle.map_or(self.highest, |current| current.max(self.highest));
+    }
+
+    /// Ends the period of a report. Returns its start and its main obstacle.
+    pub(super) fn take_report(&mut self, now: Timestamp) -> (Timestamp, Obstacle) {
+        // A wait for the signers always ends with a moment of getting a slot and connecting.
+        let is_for_signers = self.for_signers * 2 > now.since(self.reported);
+        let report = (self.reported, if is_for_signers { Obstacle::Signers } else { self.highest });
+        (self.reported, self.for_signers) = (now, Duration::ZERO);
+        self.highest = self.last.1.unwrap_or(Obstacle::EarlierMail);
+        report
+    }
+
     /// Whether a report is due. The reports of a long wait become less frequent.
     pub(super) fn is_due(self, now: Timestamp, has_ended: bool) -> bool {
         let lasted = now.since(self.since);
@@ -64,8 +92,21 @@ mod tests {
             (3600, 3660, false, true),
         ] {
             let at = |seconds: u64| Timestamp(seconds * 1000);
-            let wait = Wait { since: at(0), reported: at(reported_s), obstacle: Obstacle::Rate };
+            let wait = Wait { reported: at(reported_s), ..Wait::new(at(0)) };
             assert_eq!(wait.is_due(at(now_s), has_ended), expected, "{reported_s} {now_s}");
+        }
+    }
+
+    #[test]
+    fn a_wait_is_blamed_on_the_signers_only_if_they_took_most_of_it() {
+        for (admitted_ms, expected) in [(9_990, Obstacle::Signers), (100, Obstacle::Slot)] {
+            let mut wait = Wait::new(Timestamp(0));
+            wait.observe(Timestamp(0), Some(Obstacle::Signers));
+            wait.observe(Timestamp(admitted_ms), Some(Obstacle::Slot));
+            wait.observe(Timestamp(10_000), Some(Obstacle::Connecting));
+            assert_eq!(wait.take_report(Timestamp(10_000)), (Timestamp(0), expected));
+            wait.observe(Timestamp(13_000), None);
+            assert_eq!(wait.take_report(Timestamp(13_000)).1, Obstacle::Connecting);
         }
     }
 }

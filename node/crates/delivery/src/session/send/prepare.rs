@@ -230,8 +230,8 @@ pub(crate) fn start_job(
     let offers_8bit = link.driver.client.extensions().eight_bit;
     let (cost, job) =
         signing_job(&content.signer, current_config(session), vmta, offers_8bit, loaded)?;
-    // Slow jobs have their own threads, and must not hold back the lane's other mail.
-    let counted = (cost == Cost::Quick).then(|| content.pacer.count_job(&batch.lane));
+    // A few large messages must not hold back the lane's other mail.
+    let counted = (cost != Cost::Slow).then(|| content.pacer.count_job(&batch.lane));
     let job = move || {
         let _counted = counted;
         job()
