@@ -51,8 +51,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(400);
 const DISK_MIB: u32 = 384;
 /// The receiver of [`FaultKind::Deferrals`].
 const DEFERRING: usize = 0;
-/// The receiver with a low limit of connections.
-const LIMITED: usize = 1;
 
 /// The options of a chaos run.
 #[derive(Clone, Copy, Debug)]
@@ -198,8 +196,6 @@ struct Engine<'a> {
     faults: Vec<(FaultKind, u8)>,
     /// When a fault last began or ended.
     since: At,
-    /// When a node that had lost its spool last rejoined as a new member.
-    rejoined_at: Option<At>,
     /// The nodes that these faults have left without a quorum, and since when.
     minorities: Vec<(u8, At)>,
     throttles: Vec<Throttle>,
@@ -229,7 +225,6 @@ impl<'a> Engine<'a> {
             selected: Vec::new(),
             faults: Vec::new(),
             since: At::ZERO,
-            rejoined_at: None,
             minorities: Vec::new(),
             throttles: Vec::new(),
             bulk: None,

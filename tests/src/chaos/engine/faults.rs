@@ -105,7 +105,6 @@ impl Engine<'_> {
         self.trial.cluster.restart_all(&down).await?;
         if let Some(node) = emptied {
             self.trial.cluster.rejoin(node).await?;
-            self.rejoined_at = Some(self.trial.now());
         }
         if let Some(node) = node_with(FaultKind::Draining) {
             self.administer("undrain", node).await?;

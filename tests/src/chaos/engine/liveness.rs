@@ -5,8 +5,6 @@ use super::*;
 /// How long a healthy majority may take to accept new mail, and to deliver and account for all mail
 /// up to that.
 const FLOW_TIME: Duration = Duration::from_secs(30);
-/// How long the nodes reserve the safe shares of a former member, which may still be using them.
-const SHARES_RESERVED: Duration = Duration::from_secs(70);
 
 impl Engine<'_> {
     pub(super) fn healthy_majority(&self) -> Option<Vec<u8>> {
@@ -85,19 +83,11 @@ impl Engine<'_> {
         }
     }
 
-    /// The accepted recipients, except those whose receiver defers all mail, or has too few
-    /// connections for its mail: a former member and a failed one can reserve four of the five.
+    /// The accepted recipients, except those whose receiver defers all mail.
     fn deliverable(&self, sent: &[Sent]) -> Vec<Recipient> {
         let defers = self.faults.iter().any(|(kind, _)| *kind == FaultKind::Deferrals);
-        let is_recent = |at: At| self.trial.now() < at + SHARES_RESERVED;
-        let lacks_slots = !self.faults.is_empty() && self.rejoined_at.is_some_and(is_recent);
-        let is_due = |to: &Recipient| match self.load.domain_of(*to) {
-            DEFERRING => !defers,
-            LIMITED => !lacks_slots,
-            _ => true,
-        };
         let accepted = sent.iter().filter(|sent| sent.is_accepted()).flat_map(Sent::recipients);
-        accepted.filter(is_due).collect()
+        accepted.filter(|to| !defers || self.load.domain_of(*to) != DEFERRING).collect()
     }
 
     fn missing_rows(&self, due: &[Recipient], nodes: &[u8]) -> Result<Option<String>> {
