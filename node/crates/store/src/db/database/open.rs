@@ -94,6 +94,8 @@ fn find_damaged_table(dir: &Path) -> Option<Finding> {
     if let Err(error) = fs::remove_dir_all(&view) {
         tracing::warn!("cannot remove {}: {error}", view.display());
     }
+    let rejected = rejected
+        .inspect_err(|error| tracing::warn!("cannot search for a damaged table file: {error}"));
     Some(Finding::new(FileKind::Table, rejected.ok()?.first()?, "it is corrupt or truncated"))
 }
 
