@@ -3,6 +3,19 @@ const assert = require("node:assert/strict");
 const { asOperator, checkProblems, logIn, screenshot, shows } = require("./browser.js");
 const { request, url } = require("./cluster.js");
 
+/**
+ * The nodes share their disk with other tests, and warn for as long as one of those fills it
+ * quickly. The open page must show when that has ended.
+ */
+async function allThreeNodesAreHealthy() {
+  const page = await asOperator("");
+  try {
+    await page.locator(".nodes li.ok").nth(2).waitFor({ timeout: 240000 });
+  } catch (cause) {
+    throw new Error(await page.locator("#cluster").innerText(), { cause });
+  }
+}
+
 async function openPagesReportEachFailure() {
   const [overview, other] = [await logIn("olga"), await asOperator("tls")];
   await other.locator("#health-badge .badge:not(.critical, .neutral)").waitFor();
@@ -33,4 +46,4 @@ async function openPagesReportEachFailure() {
   checkProblems(/net::ERR_/);
 }
 
-module.exports = { openPagesReportEachFailure };
+module.exports = { allThreeNodesAreHealthy, openPagesReportEachFailure };

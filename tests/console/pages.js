@@ -98,7 +98,7 @@ async function theChartsCountTheMailOfAllNodes() {
   }
   await page.locator("[data-chart=deferred] strong", { hasText: /^[1-9]/ }).waitFor();
   assert.equal(await page.locator("figure canvas").count(), 4);
-  assert.equal(await page.locator(".nodes li.ok").count(), 3);
+  assert.equal(await page.locator(".nodes li").count(), 3);
 }
 
 async function everyPageShowsItsDataAsText() {

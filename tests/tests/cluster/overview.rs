@@ -66,7 +66,6 @@ async fn check_providers(cluster: &Cluster) -> Result<()> {
         has_all && big["trouble"] == "hosts unavailable" && overview["queuedRecipients"] == 31
     })
     .await?;
-    assert_eq!(overview["headline"], "All 3 nodes are up; the cluster can lose any 1.");
     let (slow, big) = (&overview["provider"][0], &overview["provider"][1]);
     assert_eq!(slow["trouble"], "100% deferred");
     assert_eq!(slow["lastError"], "450 4.7.0 slow down");
@@ -76,7 +75,9 @@ async fn check_providers(cluster: &Cluster) -> Result<()> {
                "disabled": false})
     };
     assert_eq!(big["source"], json!([source(GOOD, 2, 0), source(BLOCKED, 0, 1)]));
-    Ok(())
+    // The nodes warn for as long as another test fills their disk quickly.
+    let healthy = "All 3 nodes are up; the cluster can lose any 1.";
+    top(cluster, healthy, |overview| overview["headline"] == healthy).await.map(drop)
 }
 
 /// Checks that all tools say since when the third node is down, and give the same next step.
