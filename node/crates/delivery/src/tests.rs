@@ -500,9 +500,8 @@ async fn nothing_is_sent_while_the_node_may_not_send() {
     let site = Harness::start(&domain("x.example", &sink, ""));
     *site.queue.may_send.lock() = false;
     site.queue.submit(Message::default());
-    while sink.connections() == 0 {
-        tokio::task::yield_now().await;
-    }
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    assert_eq!(sink.connections(), 0);
     *site.queue.may_send.lock() = true;
     site.queue.until_empty().await;
     assert_eq!(

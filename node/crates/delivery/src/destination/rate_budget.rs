@@ -26,7 +26,11 @@ const REREAD_DELAY: Duration = Duration::from_millis(200);
 
 impl Destination {
     /// Drops the ready batches of partitions for which this node may not send, as after a change of
-    /// leader. A session would refuse them too, but only after each had used up part of the rate.
+    /// leader. A session would refuse them too, but only after each had cost a connection, a
+    /// signature and part of the rate.
+    ///
+    /// A dropped batch keeps its lane's turn, which delays the other lanes. A queue without a rate
+    /// therefore drops batches only while the node may send for no partition at all.
     pub(super) fn drop_unsendable_batches(&mut self) {
         let is_limited = !self.limits.messages.is_empty()
             || !self.settings.source_ip_max_msg_rate.is_empty()
@@ -34,7 +38,9 @@ impl Destination {
             || !self.limits.charged_upfront.is_empty();
         let source = &self.shared.store.source;
         let may_begin = |batch: &Batch| source.may_begin(batch.claim.locator.group, batch.term);
-        if is_limited && self.lanes.peek().is_some_and(|batch| !may_begin(batch)) {
+        let has_lease = || source.led().into_iter().any(|(id, term)| source.may_begin(id, term));
+        if self.lanes.peek().is_some_and(|batch| !may_begin(batch)) && (is_limited || !has_lease())
+        {
             self.drop_unsendable();
         }
     }
