@@ -569,7 +569,7 @@ async fn record_delays(shared: Arc<SharedContext>) {
 async fn pace_connections(shared: Arc<SharedContext>) {
     while !shared.runtime.is_stopping() {
         tokio::time::sleep(content::pacing::TICK).await;
-        shared.content.pacer.tick();
+        shared.content.pacer.tick(shared.config.load().cluster_timing.max_round_trip());
     }
 }
 

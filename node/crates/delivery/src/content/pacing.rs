@@ -1,10 +1,12 @@
 //! Paces new connections for signed mail, so that they are opened only while the others wait for
 //! the network.
 //!
-//! Another connection cannot speed up mail that waits for the CPU. It would cost a handshake and
-//! memory, and the receiver would count it against the sender. Each lane has its own window, so a
-//! campaign does not hold back the connections of another tenant, priority or job.
+//! Another connection cannot speed up mail that waits for the CPU or for an overloaded cluster. It
+//! would cost a handshake and memory, and the receiver would count it against the sender. Each lane
+//! has its own window, so a campaign does not hold back the connections of another tenant, priority
+//! or job.
 
+mod commits;
 mod window;
 
 use std::cmp::Reverse;
@@ -23,6 +25,9 @@ use self::window::Position;
 
 /// How often [`Pacer::tick`] must be called.
 pub(crate) const TICK: Duration = Duration::from_millis(250);
+/// A result is late if its commit takes this many of the longest round trips that the cluster
+/// allows, rounded up to whole ticks.
+const LATE_ROUND_TRIPS: u32 = 3;
 
 type Window = window::Window<oneshot::Sender<()>>;
 
@@ -72,6 +77,12 @@ impl Pacer {
         CountedJob { pacer: Arc::clone(self), lane: lane.clone(), began: monotonic() }
     }
 
+    /// Counts a result of `lane` that is being committed, until the return value is dropped.
+    pub(crate) fn count_commit<'a>(&'a self, lane: &'a Lane) -> Option<CountedCommit<'a>> {
+        let began = self.windows.lock().get_mut(lane)?.commits.begin();
+        Some(CountedCommit { pacer: self, lane, began })
+    }
+
     /// The least loaded of a queue's lanes, or `None` if one of them is not paced.
     pub(crate) fn choose<'a>(
         &self,
@@ -102,6 +113,11 @@ impl Pacer {
         self.windows.lock().get(lane).map_or(0, Window::line_length)
     }
 
+    /// Whether late results hold back the connections of `lane`.
+    pub(crate) fn has_late_commits(&self, lane: &Lane) -> bool {
+        self.windows.lock().get(lane).is_some_and(Window::has_late_commits)
+    }
+
     /// Asks for a connection of a queue with the priority `level`. The receiver resolves when the
     /// request is admitted.
     pub(crate) fn request(
@@ -116,11 +132,12 @@ impl Pacer {
         (Ticket { pacer: Arc::clone(self), lane, need, position }, receiver)
     }
 
-    /// Resizes the windows.
-    pub(crate) fn tick(&self) {
+    /// Resizes the windows. `max_round_trip` is the longest one that the cluster's timeouts allow.
+    pub(crate) fn tick(&self, max_round_trip: Duration) {
+        let commit_ticks = (max_round_trip * LATE_ROUND_TRIPS).div_duration_f64(TICK).ceil() as u64;
         let mut admitted = Vec::new();
         self.windows.lock().retain(|_, window| {
-            let is_used = window.tick();
+            let is_used = window.tick(commit_ticks);
             admitted.extend(std::iter::from_fn(|| window.admit()));
             is_used
         });
@@ -147,6 +164,19 @@ impl Drop for CountedJob {
     fn drop(&mut self) {
         let took = monotonic().saturating_duration_since(self.began);
         self.pacer.update(&self.lane, |window| window.end_job(took));
+    }
+}
+
+/// A result that is being committed.
+pub(crate) struct CountedCommit<'a> {
+    pacer: &'a Pacer,
+    lane: &'a Lane,
+    began: u64,
+}
+
+impl Drop for CountedCommit<'_> {
+    fn drop(&mut self) {
+        self.pacer.update(self.lane, |window| window.commits.end(self.began));
     }
 }
 

@@ -83,10 +83,14 @@ impl Destination {
         if !has_mail || !self.may_work() {
             return None;
         }
+        let pacer = &self.shared.content.pacer;
+        let awaits_commits =
+            || matches!(&self.pacing, Pacing::Waiting(it) if pacer.has_late_commits(&it.lane));
         Some(match self.sessions.len() {
             _ if self.message_hold.is_some() => Obstacle::Rate,
             _ if self.connect_hold.is_some() => Obstacle::NewConnection,
             _ if self.awaits_signers => Obstacle::Signers,
+            0 if awaits_commits() => Obstacle::Commits,
             0 if matches!(self.pacing, Pacing::Waiting(_)) => Obstacle::Signers,
             0 => Obstacle::Slot,
             _ if self.sessions.working() == 0 => Obstacle::Connecting,
@@ -100,6 +104,7 @@ impl Destination {
             Obstacle::EarlierMail => return "mail waited for the queue's busy connections".into(),
             Obstacle::Connecting => return "mail waited for a server to answer".into(),
             Obstacle::Signers => return "mail waited for the CPU to sign earlier mail".into(),
+            Obstacle::Commits => return "mail waited for earlier results to be stored".into(),
             Obstacle::Slot => (limits.connections.iter().collect(), "total-max-smtp-out"),
             Obstacle::NewConnection if limits.charged_upfront.is_empty() => {
                 return "mail waited until a source address or host allowed a connection".into();

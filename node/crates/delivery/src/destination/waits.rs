@@ -14,6 +14,7 @@ pub(super) const RENEWAL: Duration = Duration::from_secs(60);
 pub(super) enum Obstacle {
     EarlierMail,
     Signers,
+    Commits,
     Connecting,
     Slot,
     NewConnection,
@@ -30,20 +31,24 @@ pub(super) struct Wait {
     highest: Obstacle,
     /// The part of that time in which the obstacle was [`Obstacle::Signers`].
     for_signers: Duration,
+    /// The same for [`Obstacle::Commits`].
+    for_commits: Duration,
     /// The latest observation.
     last: (Timestamp, Option<Obstacle>),
 }
 
 impl Wait {
     pub(super) const fn new(now: Timestamp) -> Self {
-        let (highest, for_signers) = (Obstacle::EarlierMail, Duration::ZERO);
-        Self { since: now, reported: now, highest, for_signers, last: (now, None) }
+        let (highest, [for_signers, for_commits]) = (Obstacle::EarlierMail, [Duration::ZERO; 2]);
+        Self { since: now, reported: now, highest, for_signers, for_commits, last: (now, None) }
     }
 
     /// Records what the mail waits for from now on, or that the wait has ended.
     pub(super) fn observe(&mut self, now: Timestamp, obstacle: Option<Obstacle>) {
-        if let (at, Some(Obstacle::Signers)) = self.last {
-            self.for_signers += now.since(at);
+        match self.last {
+            (at, Some(Obstacle::Signers)) => self.for_signers += now.since(at),
+            (at, Some(Obstacle::Commits)) => self.for_commits += now.since(at),
+            _ => {}
         }
         self.last = (now, obstacle);
         self.highest = obstacle.map_or(self.highest, |current| current.max(self.highest));
@@ -51,10 +56,15 @@ impl Wait {
 
     /// Ends the period of a report. Returns its start and its main obstacle.
     pub(super) fn take_report(&mut self, now: Timestamp) -> (Timestamp, Obstacle) {
-        // A wait for the signers always ends with a moment of getting a slot and connecting.
-        let is_for_signers = self.for_signers * 2 > now.since(self.reported);
-        let report = (self.reported, if is_for_signers { Obstacle::Signers } else { self.highest });
-        (self.reported, self.for_signers) = (now, Duration::ZERO);
+        // A wait for the pacer always ends with a moment of getting a slot and connecting.
+        let is_paced = (self.for_signers + self.for_commits) * 2 > now.since(self.reported);
+        let main = match is_paced {
+            true if self.for_commits > self.for_signers => Obstacle::Commits,
+            true => Obstacle::Signers,
+            false => self.highest,
+        };
+        let report = (self.reported, main);
+        (self.reported, self.for_signers, self.for_commits) = (now, Duration::ZERO, Duration::ZERO);
         self.highest = self.last.1.unwrap_or(Obstacle::EarlierMail);
         report
     }
@@ -107,6 +117,17 @@ mod tests {
             assert_eq!(wait.take_report(Timestamp(10_000)), (Timestamp(0), expected));
             wait.observe(Timestamp(13_000), None);
             assert_eq!(wait.take_report(Timestamp(13_000)).1, Obstacle::Connecting);
+        }
+    }
+
+    #[test]
+    fn a_paced_wait_is_blamed_on_its_longer_cause() {
+        for (late_from_ms, expected) in [(6_000, Obstacle::Signers), (4_000, Obstacle::Commits)] {
+            let mut wait = Wait::new(Timestamp(0));
+            wait.observe(Timestamp(0), Some(Obstacle::Signers));
+            wait.observe(Timestamp(late_from_ms), Some(Obstacle::Commits));
+            wait.observe(Timestamp(10_000), Some(Obstacle::Connecting));
+            assert_eq!(wait.take_report(Timestamp(10_000)).1, expected);
         }
     }
 }

@@ -344,9 +344,12 @@ async fn record(
     if delivered > 0 {
         batch.delivered();
     }
+    let is_signed = !loaded.head.is_empty();
+    let counted = is_signed.then(|| session.shared.content.pacer.count_commit(&batch.lane));
     if !commit_results(&session.shared.store, batch.term, results).await {
         return BatchEnd::Lost;
     }
+    drop(counted);
     session.shared.observer.status.counters.count_domains(by_domain);
     if let Some(line) = line {
         tracing::info!("{line}");

@@ -3,12 +3,18 @@
 //! A connection that is being opened will soon submit a job, so both count against one window. The
 //! window grows while the signers have little to do, which means that the connections wait for the
 //! network. It shrinks while jobs queue up.
+//!
+//! The signers also have little to do while the connections wait for an overloaded cluster to
+//! commit their results. More handshakes would add to that load, so the window then shrinks too,
+//! and those results count against it.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A lane has a backlog from this many jobs per signer thread.
+use super::commits::Commits;
+
+/// A lane has a backlog from this many jobs, or late results, per signer thread.
 const BACKLOG_PER_THREAD: usize = 4;
 /// The smallest window, as a multiple of that backlog.
 const MIN_WINDOW_FACTOR: usize = 4;
@@ -58,6 +64,9 @@ pub(super) struct Window<W> {
     /// The jobs that have ended since a first connection was admitted.
     ended: usize,
     idle_ticks: u32,
+    pub(super) commits: Commits,
+    /// Whether the last tick found a backlog of late results.
+    commits_are_late: bool,
 }
 
 impl<W> Window<W> {
@@ -74,11 +83,14 @@ impl<W> Window<W> {
             last: Need::Further,
             ended: 0,
             idle_ticks: 0,
+            commits: Commits::default(),
+            commits_are_late: false,
         }
     }
 
     fn load(&self) -> usize {
-        self.jobs + self.opening.len()
+        let results = if self.commits_are_late { self.commits.len() } else { 0 };
+        self.jobs + self.opening.len() + results
     }
 
     fn has_room(&self) -> bool {
@@ -93,6 +105,10 @@ impl<W> Window<W> {
     /// The time that a job takes, if the lane has a backlog.
     pub(super) fn backlog_latency(&self) -> Option<Duration> {
         (self.jobs >= self.backlog).then_some(self.latency)
+    }
+
+    pub(super) const fn has_late_commits(&self) -> bool {
+        self.commits_are_late
     }
 
     pub(super) fn begin_job(&mut self) {
@@ -139,12 +155,14 @@ impl<W> Window<W> {
         Some(waiter)
     }
 
-    /// Resizes the window. Returns false if the lane can be forgotten.
-    pub(super) fn tick(&mut self) -> bool {
+    /// Resizes the window. A result is late after `commit_ticks`. Returns false if the lane can be
+    /// forgotten.
+    pub(super) fn tick(&mut self, commit_ticks: u64) -> bool {
+        self.commits_are_late = self.commits.tick(commit_ticks) >= self.backlog;
         let next = Period { fewest: self.jobs, ..Period::default() };
         let Period { begun, queued, fewest } = std::mem::replace(&mut self.period, next);
         let shrunk = self.size - self.size / 8;
-        if fewest >= self.backlog {
+        if fewest >= self.backlog || self.commits_are_late {
             self.size = shrunk;
         } else if queued * QUEUED_RATIO <= begun {
             self.size = shrunk.max(self.load() * 3 / 2);
@@ -162,6 +180,7 @@ mod tests {
     use super::*;
 
     const MIN: usize = BACKLOG_PER_THREAD * MIN_WINDOW_FACTOR;
+    const COMMIT_TICKS: u64 = 2;
 
     /// A window for one thread with `jobs` jobs, and with requests numbered from 0 to `waiting`.
     fn window(jobs: usize, waiting: u64) -> Window<u64> {
@@ -192,11 +211,32 @@ mod tests {
         let mut window = window(0, 1000);
         let mut total = admitted(&mut window).len();
         let totals = [(); 3].map(|()| {
-            window.tick();
+            window.tick(COMMIT_TICKS);
             total += admitted(&mut window).len();
             total
         });
         assert_eq!(totals, [24, 36, 54]);
+    }
+
+    /// The admissions after each of ten ticks, while `results` are never committed and each
+    /// admitted request connects just after the next tick.
+    fn admissions_with(results: usize) -> [usize; 10] {
+        let mut window = window(0, 10_000);
+        (0..results).for_each(|_| _ = window.commits.begin());
+        let mut opening = admitted(&mut window);
+        [(); 10].map(|()| {
+            window.tick(COMMIT_TICKS);
+            opening.drain(..).for_each(|n| window.end_request(Need::First, (Reverse(50), n)));
+            opening = admitted(&mut window);
+            opening.len()
+        })
+    }
+
+    #[test]
+    fn a_backlog_of_late_results_fills_the_window_for_a_limited_time() {
+        assert_eq!(admissions_with(100), [24, 36, 0, 0, 0, 0, 0, 0, 16, 24]);
+        assert_eq!(admissions_with(BACKLOG_PER_THREAD)[..5], [24, 36, 28, 24, 21]);
+        assert_eq!(admissions_with(BACKLOG_PER_THREAD - 1), admissions_with(0));
     }
 
     #[test]
@@ -204,7 +244,7 @@ mod tests {
         let mut window = window(MIN - 2, 9);
         let rounds = [(); 5].map(|()| {
             let count = admitted(&mut window).len();
-            window.tick();
+            window.tick(COMMIT_TICKS);
             count
         });
         assert_eq!(rounds, [2, 0, 0, 0, 2]);
@@ -213,11 +253,11 @@ mod tests {
     #[test]
     fn the_window_shrinks_only_while_the_backlog_lasts() {
         let mut window = window(BACKLOG_PER_THREAD, 0);
-        window.tick();
+        window.tick(COMMIT_TICKS);
         window.size = 80;
-        let sizes = [(); 3].map(|()| (window.tick(), window.size).1);
+        let sizes = [(); 3].map(|()| (window.tick(COMMIT_TICKS), window.size).1);
         assert_eq!(sizes, [70, 62, 55]);
-        (0..100).for_each(|_| assert!(window.tick()));
+        (0..100).for_each(|_| assert!(window.tick(COMMIT_TICKS)));
         assert_eq!(window.size, MIN);
     }
 
@@ -248,8 +288,8 @@ mod tests {
     #[test]
     fn only_an_unused_lane_is_forgotten() {
         let mut window = window(1, 0);
-        assert!((0..2 * IDLE_TICKS).all(|_| window.tick()));
+        assert!((0..2 * IDLE_TICKS).all(|_| window.tick(COMMIT_TICKS)));
         window.end_job(Duration::ZERO);
-        assert!(!(0..IDLE_TICKS).all(|_| window.tick()));
+        assert!(!(0..IDLE_TICKS).all(|_| window.tick(COMMIT_TICKS)));
     }
 }
