@@ -65,7 +65,7 @@ pub(super) struct Window<W> {
     ended: usize,
     idle_ticks: u32,
     pub(super) commits: Commits,
-    /// Whether the last tick found a backlog of late results.
+    /// Whether the late results amounted to a backlog at the last tick.
     commits_are_late: bool,
 }
 
