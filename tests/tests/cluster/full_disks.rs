@@ -207,7 +207,7 @@ async fn a_node_whose_disk_hangs_while_the_others_fill_up_catches_up() -> Result
     site.cluster.control(2)?.release()?;
 
     site.deliver(&accepted).await?;
-    site.cluster.wait_redundant().await?;
+    site.cluster.wait_redundant().await.with_context(|| site.cluster.logs())?;
     site.wait_for_free_disks().await?;
     site.check_that_no_write_failed()
 }
