@@ -64,6 +64,18 @@ impl Site {
         Ok(())
     }
 
+    /// Fills the disks of the first two nodes, and returns the accepted messages.
+    async fn fill_while_the_third_disk_hangs(&self) -> Result<Vec<u32>> {
+        self.cluster.control(2)?.hang(Hang::Syncs, "spool")?;
+        let is_stalled =
+            async || self.cluster.log(2).find("the disk of the store does not respond");
+        eventually("the node to notice", is_stalled).await?;
+        let at = |node| fill(&self.cluster, node, TOO_MANY);
+        let accepted = <[_; 2]>::from(tokio::try_join!(at(0), at(1))?).concat();
+        self.cluster.control(2)?.release()?;
+        Ok(accepted)
+    }
+
     async fn wait_for_mail_from_clients(&self, node: u8) -> Result<()> {
         let accepts = async || self.cluster.submit_to(node, "later@other.example").await.ok();
         eventually("the node to accept mail", accepts).await
@@ -199,16 +211,26 @@ async fn a_node_with_a_smaller_disk_falls_behind_and_catches_up() -> Result<()> 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_disk_hangs_while_the_others_fill_up_catches_up() -> Result<()> {
     let mut site = Site::start(3, Some(128)).await?;
-    site.cluster.control(2)?.hang(Hang::Syncs, "spool")?;
-    let is_stalled = async || site.cluster.log(2).find("the disk of the store does not respond");
-    eventually("the node to notice", is_stalled).await?;
-    let at = |node| fill(&site.cluster, node, TOO_MANY);
-    let accepted = <[_; 2]>::from(tokio::try_join!(at(0), at(1))?).concat();
-    site.cluster.control(2)?.release()?;
+    let accepted = site.fill_while_the_third_disk_hangs().await?;
 
     site.deliver(&accepted).await?;
     site.cluster.wait_redundant().await.with_context(|| site.cluster.logs())?;
     site.wait_for_free_disks().await?;
+    site.check_that_no_write_failed()
+}
+
+/// The node has a part of the backlog in its logs, and receives all of it again in snapshots.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_disk_has_hung_has_room_for_the_backlog_that_fills_the_others() -> Result<()> {
+    let mut site = Site::start(3, Some(128)).await?;
+    site.fill_while_the_third_disk_hangs().await?;
+
+    let is_current = async || {
+        let groups = site.cluster.status().await.ok()?.groups;
+        groups.iter().all(|group| group.is_caught_up).then_some(())
+    };
+    eventually("the node to catch up", is_current).await.with_context(|| site.cluster.logs())?;
+    site.cluster.wait_audited().await.with_context(|| site.cluster.logs())?;
     site.check_that_no_write_failed()
 }
 

@@ -55,7 +55,7 @@ pub(crate) struct ApplyEntry {
 
 enum Job {
     Apply(Vec<ApplyEntry>, oneshot::Sender<Result<(), StoreError>>),
-    Install(proto::Applied, Staged, oneshot::Sender<Result<(), StoreError>>),
+    Install(proto::Applied, Box<Staged>, oneshot::Sender<Result<(), StoreError>>),
     Clear(oneshot::Sender<Result<(), StoreError>>),
     /// Flushes the write-back cache.
     Write(oneshot::Sender<Result<(), StoreError>>),
@@ -200,21 +200,21 @@ impl Applier {
         database: &Database,
         source: &SnapshotSource,
     ) -> Result<Staged, StoreError> {
-        let staged = self.begin_staging(database, source.applied.format)?;
+        let staged = self.begin_staging(database, &source.applied)?;
         staged.write_all(database, source)?;
         Ok(staged)
     }
 
-    /// Starts staging a snapshot of a state in `format`, to be written chunk by chunk. This
-    /// function blocks.
+    /// Starts staging the snapshot at `position`, to be written chunk by chunk. This function
+    /// blocks.
     pub(crate) fn begin_staging(
         &self,
         database: &Database,
-        format: u32,
+        position: &proto::Applied,
     ) -> Result<Staged, StoreError> {
         let Shared { group, files, staging, log, .. } = &*self.shared;
         let local = (log.clone(), self.applied_index());
-        Staged::begin(database, *group, local, format, staging, files.as_deref())
+        Staged::begin(database, *group, local, position, staging, files.as_deref())
     }
 
     /// True while a snapshot is being received. The log must not grow meanwhile.
@@ -230,7 +230,8 @@ impl Applier {
     /// Replaces the state by a snapshot.
     pub async fn install(&self, applied: proto::Applied, staged: Staged) -> Result<(), StoreError> {
         let (tx, rx) = oneshot::channel();
-        self.tx.send(Job::Install(applied, staged, tx)).map_err(|_| StoreError::Closed)?;
+        let job = Job::Install(applied, Box::new(staged), tx);
+        self.tx.send(job).map_err(|_| StoreError::Closed)?;
         rx.await.unwrap_or(Err(StoreError::Closed))
     }
 
@@ -310,7 +311,7 @@ impl Worker {
                     let _ = done.send(self.check(result));
                 }
                 Job::Install(applied, staged, done) => {
-                    let result = self.install(applied, staged);
+                    let result = self.install(applied, *staged);
                     let _ = done.send(self.check(result));
                 }
                 Job::Clear(done) => {

@@ -42,9 +42,9 @@ pub(crate) enum Write {
     /// Records the floor (the entry that this replica must have before it may lead), and optionally
     /// a vote.
     Floor(LogId, Option<proto::Vote>),
-    /// Removes these entries with their bodies. Bodies at higher indexes are kept, because they may
-    /// belong to an incoming snapshot.
-    Truncate(std::ops::Range<u64>),
+    /// Removes the entries from an index on, and the bodies in a range of indexes. The other bodies
+    /// may belong to an incoming snapshot.
+    Truncate { from: u64, bodies: std::ops::Range<u64> },
     /// Purges the log records up to this entry. Their bodies are kept, because the state may need
     /// them.
     Purge(LogId),
@@ -56,7 +56,7 @@ impl Write {
         const SMALL: usize = 64;
         match self {
             Self::Append(entries) => entries.iter().map(LogEntry::size_bytes).sum(),
-            Self::Vote(_) | Self::Floor(..) | Self::Truncate(_) | Self::Purge(_) => SMALL,
+            Self::Vote(_) | Self::Floor(..) | Self::Truncate { .. } | Self::Purge(_) => SMALL,
         }
     }
 }
@@ -211,14 +211,10 @@ fn stage(batch: &mut Batch<'_>, group: GroupId, write: &Write) {
                 stage(batch, group, &Write::Vote(*vote));
             }
         }
-        Write::Truncate(range) => {
+        Write::Truncate { from, bodies } => {
             let body = |index| keys::body(group, BodyPart { index, part: 0 });
-            batch.delete_range(
-                Family::Log,
-                &keys::log(group, range.start),
-                &keys::group_end(group),
-            );
-            batch.delete_range(Family::Body, &body(range.start), &body(range.end));
+            batch.delete_range(Family::Log, &keys::log(group, *from), &keys::group_end(group));
+            batch.delete_range(Family::Body, &body(bodies.start), &body(bodies.end));
         }
         Write::Purge(upto) => {
             let (from, to) = (keys::log(group, 0), keys::log(group, upto.index + 1));

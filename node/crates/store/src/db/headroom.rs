@@ -5,6 +5,7 @@
 //! group is never refused; the admin service refuses bulk additions to it instead.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
@@ -38,6 +39,10 @@ struct State {
     admitted: u64,
     /// The bytes admitted before it, which may not have been written in time for it.
     carried: u64,
+    /// The bytes of all [`Reservation`]s.
+    reserved: u64,
+    /// The bytes that a running step of blob garbage collection copies.
+    copying: u64,
     /// Whether some group has no quorum with room, so that it needs this replica despite its disk.
     is_needed: bool,
     exhausted_at: Option<Instant>,
@@ -46,10 +51,18 @@ struct State {
 }
 
 impl State {
+    /// The disk space that the admitted writes and `bytes` more may take. Data is written twice: to
+    /// the WAL, and to a file when its write buffer is flushed.
+    const fn cost(&self, bytes: u64) -> u64 {
+        2 * (self.carried + self.admitted + self.reserved + bytes)
+    }
+
+    fn has_room(&self, cost: u64, step: Step) -> bool {
+        self.usage.as_ref().is_none_or(|usage| step(usage) > cost)
+    }
+
     fn take(&mut self, bytes: u64, step: Step) -> bool {
-        // Data is written twice: to the WAL, and to a file when its write buffer is flushed.
-        let cost = 2 * (self.carried + self.admitted + bytes);
-        let fits = self.usage.as_ref().is_none_or(|usage| step(usage) > cost);
+        let fits = self.has_room(self.cost(bytes), step);
         if fits {
             self.admitted += bytes;
         }
@@ -57,11 +70,64 @@ impl State {
     }
 }
 
+/// The room of a snapshot. What its installation writes stays reserved until this is dropped.
+pub(super) struct Reservation {
+    headroom: Arc<Headroom>,
+    bytes: u64,
+}
+
+impl Reservation {
+    pub(super) fn new(headroom: &Arc<Headroom>) -> Self {
+        Self { headroom: Arc::clone(headroom), bytes: 0 }
+    }
+
+    /// Takes room for the bytes that are written `now`, and reserves room for those that are
+    /// written `later`. Returns false, and takes nothing, unless both fit.
+    pub(super) fn take(&mut self, now: usize, later: usize, step: Step) -> bool {
+        let (now, later, mut state) = (now as u64, later as u64, self.headroom.0.lock());
+        // A snapshot arrives fast enough to use up the room of a running garbage collection.
+        let fits = state.has_room(state.cost(now + later) + state.copying, step);
+        if fits {
+            state.admitted += now;
+            state.reserved += later;
+            self.bytes += later;
+        }
+        fits
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        let mut state = self.headroom.0.lock();
+        state.reserved -= self.bytes;
+        // The last measurement may not include what has just been written.
+        state.admitted += self.bytes;
+    }
+}
+
 impl Headroom {
-    /// The disk space that admitted writes may still take.
+    /// The disk space that admitted writes and garbage collection may still take.
     pub(super) fn promised(&self) -> u64 {
         let state = self.0.lock();
-        2 * (state.carried + state.admitted)
+        state.cost(0) + state.copying
+    }
+
+    /// The disk space that is reserved for the installation of snapshots.
+    pub(super) fn reserved(&self) -> u64 {
+        2 * self.0.lock().reserved
+    }
+
+    /// Keeps snapshots from taking the room for `bytes` while garbage collection runs `copy`.
+    pub(super) fn while_copying<T>(&self, bytes: u64, copy: impl FnOnce() -> T) -> T {
+        self.0.lock().copying += bytes;
+        let result = copy();
+        self.0.lock().copying -= bytes;
+        result
+    }
+
+    /// Whether garbage collection is copying bodies, after which there will be more room.
+    pub(super) fn is_copying(&self) -> bool {
+        self.0.lock().copying > 0
     }
 
     /// Records a measurement. If the committer is busy, `progress` is the bytes written since the
@@ -192,6 +258,35 @@ mod tests {
         };
         assert_eq!([Some(0); 5].map(admits_after), [true, true, true, false, false]);
         assert!(admits_after(Some(2 << 20)));
+    }
+
+    #[test]
+    fn the_room_for_an_installation_stays_deducted_until_it_is_measured() {
+        let headroom = Arc::new(headroom(22, false));
+        let promised_after = |measurements| {
+            for _ in 0..measurements {
+                headroom.measured(Usage { free: 22 << 20, ..Usage::default() }, None, false);
+            }
+            headroom.promised() >> 20
+        };
+        let mut snapshot = Reservation::new(&headroom);
+        assert!(!snapshot.take(4 << 20, 4 << 20, Usage::for_snapshots));
+        assert!(snapshot.take(3 << 20, 3 << 20, Usage::for_snapshots));
+        assert_eq!([0, 5].map(promised_after), [12, 6]);
+        assert!(!headroom.admits(&request(PARTITION, Some(1 << 20), 9)));
+        drop(snapshot);
+        assert_eq!([0, 1, 1].map(promised_after), [6, 6, 0]);
+    }
+
+    #[test]
+    fn garbage_collection_holds_back_snapshots_but_no_entries() {
+        let headroom = Arc::new(headroom(22, false));
+        let mut snapshot = Reservation::new(&headroom);
+        headroom.while_copying(12 << 20, || {
+            assert!(!snapshot.take(1 << 20, 0, Usage::for_snapshots));
+            assert!(headroom.admits(&request(PARTITION, Some(1 << 20), 9)));
+        });
+        assert!(snapshot.take(1 << 20, 0, Usage::for_snapshots));
     }
 
     #[test]

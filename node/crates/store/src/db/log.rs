@@ -50,6 +50,17 @@ pub(crate) struct Extent {
     pub last: Option<LogId>,
 }
 
+/// The keys that a log uses.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Footprint {
+    /// The index up to which the database has the bodies of the log's present entries.
+    pub stored: u64,
+    /// The highest index whose keys the log may use.
+    pub highest: u64,
+    /// A counter that grows with each append.
+    pub changes: u64,
+}
+
 /// The log of one group. It is written by one task at a time and read by many.
 pub struct GroupLog {
     group: GroupId,
@@ -98,12 +109,13 @@ struct Tail {
     /// Whether an earlier replica on this node was lost, and its vote and last entry are not known
     /// yet.
     is_rejoining: bool,
-    /// The highest index that has been in the log since it was opened, including entries that were
-    /// truncated later.
+    /// The highest index in the log, including entries whose truncation is not written yet.
     highest: u64,
     /// A counter that is incremented for each appended entry, and whenever the whole log is
     /// deleted.
     changes: u64,
+    /// A truncation leaves the bodies below this index, because an incoming snapshot may need them.
+    spared_below: u64,
 }
 
 impl GroupLog {
@@ -248,10 +260,11 @@ impl GroupLog {
     pub(crate) async fn truncate_after(&self, after: Option<LogId>) -> Result<(), StoreError> {
         let from = after.map_or(0, |a| a.index + 1);
         let _no_repairs = self.truncating.write().await;
-        let end = self.tail.lock().truncate(from, after);
-        self.committer.write(self.group, Write::Truncate(from..end)).await?;
+        let bodies = self.tail.lock().truncate(from, after);
+        self.committer.write(self.group, Write::Truncate { from, bodies }).await?;
         let mut tail = self.tail.lock();
-        tail.durable = tail.durable.min(from.saturating_sub(1));
+        let last = from.saturating_sub(1);
+        (tail.durable, tail.highest) = (tail.durable.min(last), tail.highest.min(last));
         Ok(())
     }
 
@@ -430,9 +443,8 @@ impl Tail {
         }
     }
 
-    /// Removes the entries from index `from` on, and returns the index after the last entry that
-    /// the log had before.
-    fn truncate(&mut self, from: u64, last: Option<LogId>) -> u64 {
+    /// Removes the entries from `from` on, and returns the indexes whose bodies are to be deleted.
+    fn truncate(&mut self, from: u64, last: Option<LogId>) -> Range<u64> {
         let end = self.extent.last.map_or(0, |l| l.index + 1);
         while self.entries.back().is_some_and(|e| e.id.index >= from) {
             if let Some(entry) = self.entries.pop_back() {
@@ -442,7 +454,7 @@ impl Tail {
         if self.extent.last.is_some_and(|l| l.index >= from) {
             self.extent.last = last.or(self.extent.purged);
         }
-        end
+        from.max(self.spared_below)..end
     }
 
     fn purge(&mut self, upto: LogId) {
@@ -550,8 +562,8 @@ impl GroupLog {
         let done = Box::new(move |result| drop(tx.send(result)));
         // Queue the write under the lock, so that it precedes that of any later entry.
         let tail = self.tail.lock();
-        let beyond = tail.highest.max(applied) + 1..u64::MAX;
-        self.committer.send(self.group, Write::Truncate(beyond), done);
+        let from = tail.highest.max(applied) + 1;
+        self.committer.send(self.group, Write::Truncate { from, bodies: from..u64::MAX }, done);
         drop(tail);
         rx.recv().unwrap_or(Err(StoreError::Closed))
     }
@@ -561,11 +573,18 @@ impl GroupLog {
         self.truncating.read().await
     }
 
-    /// Returns the highest index whose keys the log may use, and a change counter that grows with
-    /// each append.
-    pub(crate) fn footprint(&self) -> (u64, u64) {
+    /// Makes later truncations leave the bodies below `index`; 0 ends that. Such a body is swept
+    /// when the log is purged up to its index.
+    pub(crate) fn spare_bodies_below(&self, index: u64) {
+        self.tail.lock().spared_below = index;
+    }
+
+    /// The keys that the log uses now.
+    pub(crate) fn footprint(&self) -> Footprint {
         let tail = self.tail.lock();
-        (tail.highest, tail.changes)
+        // While a truncation is being written, `durable` still includes its entries.
+        let stored = tail.durable.min(tail.extent.last.map_or(0, |last| last.index));
+        Footprint { stored, highest: tail.highest, changes: tail.changes }
     }
 }
 

@@ -1,5 +1,5 @@
 //! Snapshot staging: an incoming snapshot is written alongside the current state, so that
-//! installing it takes one small write.
+//! installing it takes one write.
 //!
 //! Rows are written under the next epoch. Bodies have no epoch, because their key is the index of
 //! their entry. Where a body is written depends on that index:
@@ -7,8 +7,10 @@
 //! - Up to the applied index, both nodes have the same bodies, so the final key is used.
 //! - Beyond the end of the local log, no key is in use, so the final key is used too.
 //! - In between, the local log may hold entries that were never committed. These bodies are staged
-//!   under other keys, and moved when the snapshot is installed.
+//!   under other keys, and moved when the snapshot is installed, for which room is reserved.
 //!
+//! A body that the state or the stored log already has is not written again. Raft may truncate the
+//! log before the installation, so a truncation spares the bodies that the snapshot covers.
 //! A snapshot that turns out not to fit on the disk is deleted again.
 
 use std::ops::RangeInclusive;
@@ -24,8 +26,8 @@ use parking_lot::Mutex;
 use prost::Message as _;
 
 use super::database::{Batch, Database, Family};
-use super::headroom::Step;
-use super::log::GroupLog;
+use super::headroom::{Reservation, Step};
+use super::log::{Footprint, GroupLog};
 use super::reserve::Usage;
 use super::snapshot::{Chunk, SnapshotSource, of_files, read_applied};
 use super::{StoreError, keys};
@@ -51,11 +53,15 @@ impl StagingLock {
     }
 }
 
-struct StagingGuard(StagingLock);
+struct StagingGuard {
+    lock: StagingLock,
+    log: Arc<GroupLog>,
+}
 
 impl Drop for StagingGuard {
     fn drop(&mut self) {
-        self.0.0.store(false, Ordering::Release);
+        self.log.spare_bodies_below(0);
+        self.lock.0.store(false, Ordering::Release);
     }
 }
 
@@ -70,6 +76,9 @@ pub struct Staged {
     log_changes: u64,
     /// The indexes at which the log's bodies may differ from the snapshot's.
     contested: RangeInclusive<u64>,
+    /// The index up to which the bodies in the database stay as they are until the installation.
+    stable: u64,
+    room: Mutex<Reservation>,
     began: Instant,
     size_bytes: AtomicUsize,
     /// The incoming files of the state machine. They must be dropped before `_guard` releases the
@@ -79,19 +88,20 @@ pub struct Staged {
 }
 
 impl Staged {
-    /// Starts staging into an empty next epoch. Refused while another snapshot is being staged.
+    /// Starts staging the snapshot at `position` into an empty next epoch. Refused while another
+    /// snapshot is being staged.
     pub(crate) fn begin(
         database: &Database,
         group: GroupId,
         (log, applied): (Arc<GroupLog>, u64),
-        format: u32,
+        position: &proto::Applied,
         lock: &StagingLock,
         files: Option<&dyn Files>,
     ) -> Result<Self, StoreError> {
         if lock.0.swap(true, Ordering::AcqRel) {
             return Err(StoreError::Busy);
         }
-        let guard = StagingGuard(lock.clone());
+        let guard = StagingGuard { lock: lock.clone(), log: Arc::clone(&log) };
         let files = files.map(Files::receive).transpose().map_err(of_files)?.map(Mutex::new);
         let epoch = database
             .epoch(group)?
@@ -102,16 +112,18 @@ impl Staged {
         delete_waiting_bodies(&mut batch, group);
         batch.put_number(group, keys::Meta::Staging, epoch.into());
         database.write(batch, false)?;
-        let (highest, log_changes) = log.footprint();
-        let contested = applied + 1..=highest;
+        log.spare_bodies_below(position.log_id.map_or(0, |id| id.index + 1));
+        let Footprint { stored, highest, changes } = log.footprint();
         let (began, size_bytes) = (monotonic(), AtomicUsize::new(0));
         Ok(Self {
             group,
             epoch,
-            format,
+            format: position.format,
             log,
-            log_changes,
-            contested,
+            log_changes: changes,
+            contested: applied + 1..=highest,
+            stable: stored.max(applied),
+            room: Mutex::new(Reservation::new(&database.headroom)),
             began,
             size_bytes,
             files,
@@ -121,7 +133,7 @@ impl Staged {
 
     /// Writes a chunk.
     pub(crate) fn write(&self, database: &Database, chunk: &Chunk) -> Result<(), StoreError> {
-        let mut batch = database.batch();
+        let (mut batch, mut to_move) = (database.batch(), 0);
         match chunk {
             Chunk::Rows(table, rows) => {
                 let prefix = keys::state(self.group, self.epoch);
@@ -133,7 +145,7 @@ impl Staged {
             Chunk::Bodies(bodies) => {
                 for (part, bytes) in bodies {
                     // A second copy of a body would need room until the next compaction.
-                    if part.index < *self.contested.start()
+                    if part.index <= self.stable
                         && database.body(self.group, *part)?.as_ref() == Some(bytes)
                     {
                         continue;
@@ -141,6 +153,7 @@ impl Staged {
                     let waits = self.contested.contains(&part.index);
                     let group = if waits { keys::staging_group(self.group) } else { self.group };
                     batch.put(Family::Body, &keys::body(group, *part), bytes);
+                    to_move += if waits { bytes.len() } else { 0 };
                 }
             }
             Chunk::File(part) => {
@@ -148,22 +161,26 @@ impl Staged {
                     .files
                     .as_ref()
                     .ok_or_else(|| StoreError::Damaged(format!("{} keeps no files", self.group)))?;
-                self.take_room(database, part.bytes.len())?;
+                self.take_room(database, part.bytes.len(), 0)?;
                 return files.lock().write(part).map_err(of_files);
             }
         }
-        self.take_room(database, batch.size_bytes())?;
+        self.take_room(database, batch.size_bytes(), to_move)?;
         database.write(batch, false)
     }
 
-    /// Takes room for a chunk. If there is none, deletes what has been staged, and fails.
-    fn take_room(&self, database: &Database, bytes: usize) -> Result<(), StoreError> {
-        let (group, until) = (self.group, monotonic() + ROOM_TIMEOUT);
+    /// Takes room for a chunk, of which the installation writes `moved` bytes again. If there is
+    /// none, deletes what has been staged, and fails.
+    fn take_room(&self, database: &Database, bytes: usize, moved: usize) -> Result<(), StoreError> {
+        let (group, mut until) = (self.group, monotonic() + ROOM_TIMEOUT);
         let is_small = self.size_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes <= SMALL_BYTES;
         let step: Step = if is_small { Usage::for_finishing } else { Usage::for_snapshots };
         while monotonic() < until {
-            if group == GroupId::META || database.headroom.take(bytes, step) {
+            if group == GroupId::META || self.room.lock().take(bytes, moved, step) {
                 return Ok(());
+            }
+            if database.headroom.is_copying() {
+                until = monotonic() + ROOM_TIMEOUT;
             }
             std::thread::sleep(ROOM_POLL);
         }
@@ -202,7 +219,7 @@ impl Staged {
     /// Fails if entries were appended since staging began, because they may have overwritten
     /// bodies of the snapshot. This method reads only memory.
     pub(crate) fn check_log(&self) -> Result<(), StoreError> {
-        if self.log.footprint().1 == self.log_changes {
+        if self.log.footprint().changes == self.log_changes {
             return Ok(());
         }
         Err(StoreError::Files(format!("the log of {} grew while a snapshot arrived", self.group)))

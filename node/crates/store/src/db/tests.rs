@@ -2,6 +2,7 @@
 
 mod batches;
 mod format;
+mod staging;
 
 use bytes::Bytes;
 use convoy_schema::storage as proto;
@@ -487,52 +488,4 @@ fn a_reused_write_ahead_log_is_read_back_after_a_crash() {
         found.into_iter().map(|row| row.key).collect::<Vec<_>>(),
         expected.collect::<Vec<_>>()
     );
-}
-
-/// The receiver is a former leader whose log has different bodies at the snapshot's indexes.
-///
-/// A snapshot's bodies must not overwrite those of uncommitted entries, and truncating these
-/// entries must not delete the snapshot's bodies. Otherwise a node that stops in between cannot
-/// start again (chaos run `snapshot-former-leader`).
-#[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_and_uncommitted_entries_never_mix_their_bodies() {
-    let (from_dir, to_dir) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-    let (from, to) = (open(&from_dir), open(&to_dir));
-    let committed: Vec<_> = (1..=4).map(|i| entry(2, i, "", &["committed"])).collect();
-    from.append(committed.clone()).await;
-    from.apply(&committed).await;
-    let own: Vec<_> = (1..=2).map(|i| entry(1, i, "", &["never committed"])).collect();
-    to.append(own.clone()).await;
-    let stage = async |to: &TestStore| {
-        let source = from.applier.snapshot(&from.reader).await.unwrap();
-        let (applied, receiver) = (source.applied.clone(), to.applier.clone());
-        (applied, to.reader.read(move |db| receiver.stage(db, &source)).await.unwrap())
-    };
-
-    // The node stops before the snapshot is installed.
-    drop(stage(&to).await);
-    drop(to);
-    let to = open(&to_dir);
-    assert_eq!(to.log.read(1..3, None).await.unwrap(), own);
-
-    // Raft truncates the log between the arrival of a snapshot and its installation.
-    let (applied, staged) = stage(&to).await;
-    to.log.truncate_after(None).await.unwrap();
-    to.applier.install(applied, staged).await.unwrap();
-    for index in 1..=4 {
-        let body = to.read(move |db| db.body(GROUP, BodyPart { index, part: 0 })).await;
-        assert_eq!(body.as_deref(), Some(&b"committed"[..]), "entry {index}");
-    }
-    assert_eq!(bodies(&to).await.len(), 4);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_is_refused_if_the_log_has_grown_since_it_began() {
-    let dir = TempDir::new().unwrap();
-    let store = open(&dir);
-    let receiver = store.applier.clone();
-    let staged = store.read(move |db| receiver.begin_staging(db, 1)).await;
-    staged.complete().unwrap();
-    store.append(vec![entry(1, 1, "", &["body"])]).await;
-    assert!(staged.complete().is_err());
 }

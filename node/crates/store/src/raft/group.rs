@@ -238,10 +238,11 @@ impl Group {
     /// Stages an incoming snapshot: writes it alongside the current state.
     pub(super) async fn stage(
         &self,
-        format: u32,
+        position: convoy_schema::storage::Applied,
         frames: tonic::Streaming<convoy_schema::peer::SnapshotFrame>,
     ) -> Result<Staged, tonic::Status> {
-        if let Err(error) = formats().check(format, || format!("a snapshot of {}", self.id())) {
+        let name = || format!("a snapshot of {}", self.id());
+        if let Err(error) = formats().check(position.format, name) {
             self.parts.fatal.report(&error.to_string());
             return Err(tonic::Status::failed_precondition(error.to_string()));
         }
@@ -255,7 +256,7 @@ impl Group {
         idle.map_err(|_| tonic::Status::unavailable("its disk does not respond"))?
             .map_err(refused)?;
         let (applier, database) = (self.parts.applier.clone(), self.parts.database.clone());
-        let staged = snapshot_recv::stage(frames, format, applier, database).await?;
+        let staged = snapshot_recv::stage(frames, position, applier, database).await?;
         // Raft treats a failed installation as fatal, so refuse now if the log is going to grow.
         let drained = tokio::time::timeout(IDLE_TIMEOUT, self.gate.drained()).await;
         drained.map_err(|_| tonic::Status::unavailable("it is still appending entries"))?;

@@ -244,7 +244,7 @@ impl RaftService {
         let vote = head.vote.as_ref().map(convert::raft_vote);
         let vote = vote.ok_or_else(|| Status::invalid_argument("no vote"))?;
         tracing::info!("{}: a snapshot arrives", group.id());
-        let staged = group.stage(applied.format, frames).await?;
+        let staged = group.stage(applied, frames).await?;
         tracing::info!("{}: a snapshot is received; installing it", group.id());
         let meta = RaftSnapshotMeta { last_log_id, last_membership };
         let snapshot = Snapshot { meta, snapshot: SnapshotData::Staged(staged) };

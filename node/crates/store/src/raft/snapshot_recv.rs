@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use convoy_schema::peer::SnapshotFrame;
 use convoy_schema::peer::snapshot_frame::{Frame, Head};
+use convoy_schema::storage::Applied;
 use futures_util::{Stream, StreamExt as _};
 use tokio::sync::mpsc;
 use tonic::Status;
@@ -29,16 +30,16 @@ pub(super) async fn head(
     }
 }
 
-/// Writes all remaining frames to a staged state in `format`.
+/// Writes all remaining frames to a staged state at `position`.
 pub(super) async fn stage(
     mut frames: impl Stream<Item = Result<SnapshotFrame, Status>> + Unpin,
-    format: u32,
+    position: Applied,
     applier: Applier,
     database: Arc<Database>,
 ) -> Result<Staged, Status> {
     let (tx, mut rx) = mpsc::channel::<Chunk>(CHUNKS);
     let writing = tokio::task::spawn_blocking(move || {
-        let staged = applier.begin_staging(&database, format)?;
+        let staged = applier.begin_staging(&database, &position)?;
         while let Some(chunk) = rx.blocking_recv() {
             staged.write(&database, &chunk)?;
         }

@@ -57,31 +57,40 @@ impl Database {
     /// Runs one step of garbage collection on the files up to number `last`. Returns false if it
     /// copied nothing, because they have no garbage or the disk has no room.
     pub(crate) fn collect_blobs(&self, last: u64) -> Result<bool, StoreError> {
-        let room = step_bytes(self.room_after_flush()?, self.table_bytes(&[Family::Body])?);
-        self.collect_blobs_within(last, room)
+        self.collect_blobs_within(last, || {
+            let room = self.room_after_flush()?.saturating_sub(self.headroom.reserved());
+            Ok(step_bytes(room, self.table_bytes(&[Family::Body])?))
+        })
     }
 
-    fn collect_blobs_within(&self, last: u64, room: u64) -> Result<bool, StoreError> {
+    fn collect_blobs_within(
+        &self,
+        last: u64,
+        room: impl Fn() -> Result<u64, StoreError>,
+    ) -> Result<bool, StoreError> {
         // RocksDB takes the files to collect as a share of all files.
-        let share = || {
+        let step = || {
             let all = self.blob_contents()?;
             let old = all.iter().filter(|(number, _)| *number <= last).map(|(_, file)| *file);
-            let count = files_in_step(&old.collect::<Vec<_>>(), room);
+            let count = files_in_step(&old.collect::<Vec<_>>(), room()?);
             let share = ((count as f64 + 0.5) / all.len() as f64).min(1.0);
-            Ok::<_, StoreError>((count > 0).then_some(share))
+            let bytes: u64 = all[..count].iter().map(|(_, file)| file.live).sum();
+            Ok::<_, StoreError>((count > 0).then_some((share, bytes)))
         };
         let _one_at_a_time = self.collecting.lock();
         // A compaction that reads a damaged body makes the database read-only.
         let is_damaged = self.suspects.count() > 0 || !self.suspects.files().is_empty();
-        if is_damaged || share()?.is_none() {
+        if is_damaged || step()?.is_none() {
             return Ok(false);
         }
         // With all rows in the bottom level, each body is copied only once.
         self.compact_bodies()?;
-        let Some(share) = share()? else { return Ok(false) };
-        self.set_blob_gc(Some(share))?;
-        self.compact(Family::Body, None);
-        self.set_blob_gc(None)?;
+        let Some((share, bytes)) = step()? else { return Ok(false) };
+        self.headroom.while_copying(bytes, || {
+            self.set_blob_gc(Some(share))?;
+            self.compact(Family::Body, None);
+            self.set_blob_gc(None)
+        })?;
         Ok(true)
     }
 
@@ -129,7 +138,7 @@ mod tests {
     /// Runs a compaction and a step of garbage collection, and returns the remaining blob files.
     fn collected(database: &Database, room: u64) -> BTreeSet<OsString> {
         database.compact_bodies().unwrap();
-        database.collect_blobs_within(u64::MAX, room).unwrap();
+        database.collect_blobs_within(u64::MAX, || Ok(room)).unwrap();
         blob_files(database)
     }
 
