@@ -56,7 +56,7 @@ reference: setup-build ## regenerate the generated pages of docs/reference
 # Options go into ARGS: make chaos ARGS='--only kill --seed 7'
 chaos: optimised ## inject faults into clusters and check their guarantees; writes chaos-report.json
 	@$(call install,$(CHAOS_PACKAGES))
-	$(OPTIMISED)/chaos $(ARGS)
+	$(IN_THIS_CLONE) $(OPTIMISED)/chaos $(ARGS)
 
 fuzz: setup-build ## feed parsers with damaged input for FUZZ_SECONDS (600)
 	CONVOY_FUZZ_SECONDS=$(or $(FUZZ_SECONDS),600) CONVOY_FUZZ_SEED=$${CONVOY_FUZZ_SEED:-$$RANDOM} \
@@ -72,7 +72,7 @@ shaping: build-tests ## measure adaptive shaping, in simulation and on three nod
 
 # Options go into ARGS: make bench ARGS='--only campaign'
 bench: optimised peers ## compare throughput with other mail servers; writes bench-report.json and .html
-	$(OPTIMISED)/bench --peers $(PEERS) $(ARGS)
+	$(IN_THIS_CLONE) $(OPTIMISED)/bench --peers $(PEERS) $(ARGS)
 
 PREFIX ?= /usr/local
 install: stage ## install mtad, mtactl, manual pages and completions below PREFIX (/usr/local)

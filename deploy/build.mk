@@ -16,6 +16,9 @@ build: setup-build
 # The workspace crates are built as they are shipped, in the same directory, so that their
 # dependencies are not compiled again.
 OPTIMISED := $(CARGO_TARGET_DIR)/optimised
+# Clones share the build directory, so a test program that Cargo does not start must be told which
+# clone's files to read.
+IN_THIS_CLONE := CARGO_MANIFEST_DIR="$(CURDIR)/tests"
 # The LLVM version of the compiler, which the LLVM tools must match.
 LLVM = $(shell rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
 
