@@ -91,6 +91,8 @@ compile() {
     git -C "$tree" ls-files -z | tar --create --directory "$tree" --null --files-from - |
         tar --extract --directory "$context/tree"
     cp -r "$sysroot"/{bin,lib} "$context/rust/"
+    # deploy/notices needs this file, which is a part of the component rustc.
+    install -D -t "$context/rust/share/doc/rust" "$sysroot/share/doc/rust/COPYRIGHT-library.html"
     cp "${SSL_CERT_FILE:-/etc/ssl/certs/ca-certificates.crt}" "$context/rust/authorities.pem"
     debian "${base##*-}" "$context/debian.tar" --include=build-essential,ca-certificates,git,python3
     online /lab/images.sh compile "$tag" "$base"
