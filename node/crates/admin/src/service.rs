@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use convoy_base::clock::Timestamp;
 use convoy_schema::admin as proto;
 use convoy_schema::admin::admin_server::Admin;
 use convoy_schema::objects::PauseTarget;
@@ -203,11 +204,10 @@ impl Admin for Service {
         mut request: Request<proto::DeleteRequest>,
     ) -> Reply<Self::DeleteStream> {
         read_user(&mut request.get_mut().filter);
+        let (scope, now) = (Scope::of(&request), Timestamp::now());
         let action = self.action("delete", &request).await;
         action
-            .follow(|| {
-                delete::delete(&self.ports, Scope::of(&request), request.into_inner(), Dsn::None)
-            })
+            .follow(|| delete::delete(&self.ports, scope, request.into_inner(), Dsn::None, now))
             .await
     }
 
@@ -218,11 +218,10 @@ impl Admin for Service {
         mut request: Request<proto::DeleteRequest>,
     ) -> Reply<Self::DeleteWithDsnStream> {
         read_user(&mut request.get_mut().filter);
+        let (scope, now) = (Scope::of(&request), Timestamp::now());
         let action = self.action("delete --dsn", &request).await;
         action
-            .follow(|| {
-                delete::delete(&self.ports, Scope::of(&request), request.into_inner(), Dsn::Send)
-            })
+            .follow(|| delete::delete(&self.ports, scope, request.into_inner(), Dsn::Send, now))
             .await
     }
 

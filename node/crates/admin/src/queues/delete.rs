@@ -36,12 +36,14 @@ pub(crate) enum Dsn {
     Send,
 }
 
-/// Deletes the matching recipients.
+/// Deletes the matching recipients. A minimum age counts back from `started`, when the call
+/// arrived, so that a slow deletion does not reach newer mail.
 pub(crate) fn delete(
     ports: &Arc<Ports>,
     scope: Scope,
     mut request: proto::DeleteRequest,
     dsn: Dsn,
+    started: Timestamp,
 ) -> Result<Stream<DeleteProgress>, Status> {
     let filter = Filter::read(request.filter.as_ref()).map_err(refused)?;
     filter.check_format(ports)?;
@@ -59,13 +61,18 @@ pub(crate) fn delete(
             filter: &filter,
             accounted: !request.no_accounting,
             dsn,
-            started: Timestamp::now(),
+            started,
             wait_left: IN_FLIGHT_WAIT,
             progress: DeleteProgress::default(),
         };
         let Some(mut progress) = deletion.run(&items).await? else { return Ok(()) };
         let (others, mut missing) = fan_out::others(&ports, scope);
         for (node, peer) in others {
+            let mut request = request.clone();
+            if let Some(filter) = request.filter.as_mut().filter(|it| it.older_than_ms > 0) {
+                let elapsed_ms = Timestamp::now().0.saturating_sub(started.0);
+                filter.older_than_ms = filter.older_than_ms.saturating_add(elapsed_ms);
+            }
             if let Err(status) = delete_there(peer, &request, dsn, &mut progress, &items).await {
                 missing.push(fan_out::missing(node, &fan_out::reason(&status)));
             }

@@ -235,7 +235,7 @@ async fn pause_and_delete(
     let is_job = matches!(selected.mail, OwnMail::Job(_));
     let _permit = if is_job { quota.scans.acquire().await.ok() } else { None };
     let request = DeleteRequest { filter: Some(selected.filter()), ..DeleteRequest::default() };
-    let mut reports = delete(ports, Scope::Everywhere, request, Dsn::None)?;
+    let mut reports = delete(ports, Scope::Everywhere, request, Dsn::None, Timestamp::now())?;
     let mut incomplete = true;
     while let Some(report) = reports.next().await {
         let report = report?;

@@ -25,7 +25,9 @@ const COUNT_TIMEOUT: Duration = Duration::from_secs(15);
 const MAX_QUEUES: u32 = 1000;
 const ALL_QUEUES: &str = "*/*";
 const DELETION_CONSEQUENCE: &str = "This cannot be undone. It applies to all nodes, and to the \
-                                    mail that was queued when this page was opened.";
+                                    mail that was queued when this page was opened. Mail that \
+                                    arrived at about that time may be deleted without having been \
+                                    counted.";
 
 #[derive(Template)]
 #[template(path = "confirm.html")]

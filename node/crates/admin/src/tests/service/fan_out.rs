@@ -7,6 +7,8 @@ use convoy_state::model::RaftGroupStatus;
 use convoy_state::partition::audit::PartitionAudit;
 
 use super::*;
+use crate::queues::delete::{Dsn, delete};
+use crate::rpc::fan_out::Scope;
 
 /// Starts two nodes that are connected to each other, in a cluster whose third node is unreachable.
 pub(super) async fn two(messages: u64) -> (Fixture, Fixture) {
@@ -462,6 +464,29 @@ async fn a_deletion_with_dsns_spares_generated_mail_and_mail_in_flight() {
     let filter = Some(proto::Filter { submitted: true, ..proto::Filter::default() });
     let (_, done) = one.list(proto::ListRequest { filter, ..Default::default() }).await;
     assert_eq!(done.recipients, 6);
+}
+
+#[tokio::test]
+async fn a_slow_deletion_counts_the_age_from_its_arrival_on_every_node() {
+    const HOUR_MS: u64 = 3_600_000;
+    let (one, two) = two(0).await;
+    let arrived = Timestamp::now().0 - 5 * HOUR_MS;
+    for node in [&one, &two] {
+        node.store.insert(stored(1, arrived - 2 * HOUR_MS));
+        node.store.insert(stored(2, arrived));
+    }
+    let (queue, cluster) = (one.store.clone(), one.others.clone());
+    let ports = Arc::new(Ports { queue, cluster, ..ports(one.runtime.clone()) });
+    let filter = of_queue("*/*").map(|all| proto::Filter { older_than_ms: HOUR_MS, ..all });
+    let request = proto::DeleteRequest { filter, no_accounting: true };
+    let progress = delete(&ports, Scope::Everywhere, request, Dsn::None, Timestamp(arrived));
+    let mut progress = progress.unwrap().into_inner();
+    while !progress.recv().await.unwrap().unwrap().finished {}
+    for node in [&one, &two] {
+        let messages = node.store.messages.lock();
+        let left: Vec<_> = messages.values().map(|it| it.envelope.received_at.0).collect();
+        assert_eq!(left, [arrived]);
+    }
 }
 
 #[tokio::test]
