@@ -68,15 +68,33 @@ fn record(ports: &Arc<Ports>, author: &str, command: &str, result: &str) {
 }
 
 /// Replaces erased addresses by their hashed names. Otherwise, a search that verifies an erasure
-/// would store the address again.
+/// would store the address again. An address that cannot be checked is withheld.
 async fn without_erased(meta: &dyn Meta, command: &str) -> String {
     let mut words = Vec::new();
     for word in command.split(' ') {
         let name = match normalise(&word.trim_matches('\'').replace("'\\''", "'")) {
-            Ok(address) => meta.erased_name(address).await,
+            Ok(address) => meta.erased_name(address).await.unwrap_or_else(|error| {
+                tracing::warn!("the access log withholds an address that may be erased: {error}");
+                Some("(withheld)".to_owned())
+            }),
             Err(_) => None,
         };
         words.push(name.unwrap_or_else(|| word.to_owned()));
     }
     words.join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_state::testing::lists::FakeLists;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_address_is_withheld_if_the_erased_ones_cannot_be_read() {
+        let (lists, command) = (FakeLists::new(), "history --rcpt ann@example.com");
+        assert_eq!(without_erased(&*lists, command).await, command);
+        *lists.fails.lock() = true;
+        assert_eq!(without_erased(&*lists, command).await, "history --rcpt (withheld)");
+    }
 }

@@ -80,8 +80,11 @@ pub trait Meta: Send + Sync + 'static {
     }
 
     /// Returns the hashed name of a normalised address, if it was erased. The default knows none.
-    fn erased_name(&self, _address: String) -> BoxFuture<'_, Option<String>> {
-        Box::pin(std::future::ready(None))
+    fn erased_name(
+        &self,
+        _address: String,
+    ) -> BoxFuture<'_, Result<Option<String>, ListsUnreadable>> {
+        Box::pin(std::future::ready(Ok(None)))
     }
 
     /// Returns up to `limit` unexpired entries of a suppression list, whose addresses follow

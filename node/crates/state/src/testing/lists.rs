@@ -116,6 +116,10 @@ impl Meta for FakeLists {
         Box::pin(ready(None))
     }
 
+    fn erased_name(&self, _: String) -> BoxFuture<'_, Result<Option<String>, ListsUnreadable>> {
+        Box::pin(ready(if *self.fails.lock() { Err(ListsUnreadable) } else { Ok(None) }))
+    }
+
     fn leader(&self, _: GroupId) -> Option<NodeId> {
         Some(self.me())
     }

@@ -181,9 +181,11 @@ impl Meta for Queue {
         Box::pin(self.read_lists(move |view| suppression::entries(view, &tenant, &address, now)))
     }
 
-    fn erased_name(&self, address: String) -> BoxFuture<'_, Option<String>> {
-        let read = self.read_lists(move |view| suppression::hashed::of_erased(view, &address));
-        Box::pin(async move { read.await.ok().flatten() })
+    fn erased_name(
+        &self,
+        address: String,
+    ) -> BoxFuture<'_, Result<Option<String>, ListsUnreadable>> {
+        Box::pin(self.read_lists(move |view| suppression::hashed::of_erased(view, &address)))
     }
 
     fn suppression_page(
