@@ -13,6 +13,7 @@ use convoy_schema::webhooks::{StoredWebhook, WebhookAttempt};
 use convoy_state::format::Feature;
 use convoy_state::history::{EventQuery, EventsError};
 use convoy_state::meta::webhooks::{value, version};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -28,6 +29,8 @@ use crate::ports::Ports;
 const PAGES_PER_ROUND: usize = 50;
 /// Dropped events are logged again only after this long without any.
 const DROP_LOG_QUIET: Duration = Duration::from_secs(600);
+/// The minimum time between two warnings that the history cannot be read.
+const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 /// How long a new collector may take to apply the events that its predecessor has posted.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 const NO_HISTORY: &str = "there are no events, because `history no` is set";
@@ -44,6 +47,8 @@ pub(super) struct Poster {
     pub(super) interval: watch::Receiver<Duration>,
     /// Since when the position has been beyond the end of the history.
     pub(super) ahead_since: Option<Instant>,
+    /// When a failure to read the history was last logged.
+    pub(super) warned_at: Mutex<Option<Instant>>,
 }
 
 pub(super) fn is_collector(ports: &Ports) -> bool {
@@ -229,7 +234,7 @@ impl Poster {
         Some(MessageEventPage { position: end.position, missed: true, ..Default::default() })
     }
 
-    /// Reads from this node's replica.
+    /// Reads from this node's replica, and logs a failure.
     async fn read(
         &self,
         after: &str,
@@ -252,8 +257,19 @@ impl Poster {
             brief,
             ..ReadEventsRequest::default()
         };
-        let history = self.ports.queue.history().ok_or(EventsError::NotStarted)?;
-        history.events(EventQuery::new(request)?).await
+        let page = async {
+            let history = self.ports.queue.history().ok_or(EventsError::NotStarted)?;
+            history.events(EventQuery::new(request)?).await
+        };
+        page.await.inspect_err(|error| {
+            // A new cluster has no history until its first event.
+            let is_new = after.is_empty() && *error == EventsError::NotStarted;
+            let (mut warned_at, now) = (self.warned_at.lock(), monotonic());
+            if !is_new && warned_at.is_none_or(|at| at + WARNING_INTERVAL <= now) {
+                *warned_at = Some(now);
+                warn!("cannot read the events of {}: {error}", self.name());
+            }
+        })
     }
 
     /// Whether this node is still to post this version. The supervisor notices a change later.
@@ -287,5 +303,62 @@ impl Poster {
             "" => format!("the global webhook {}", webhook.name),
             tenant => format!("the webhook {} of tenant {tenant}", webhook.name),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::IpAddr;
+
+    use convoy_config::Config;
+    use futures_util::future::BoxFuture;
+
+    use super::*;
+    use crate::testing::{Runtime, ports};
+    use crate::webhooks::sender::{Post, PostResponse, Transport};
+
+    struct Unused;
+
+    impl Transport for Unused {
+        fn post(&self, _: Post) -> BoxFuture<'_, Result<PostResponse, String>> {
+            unreachable!("no event can be read")
+        }
+
+        fn permits(&self, _: IpAddr) -> bool {
+            false
+        }
+    }
+
+    #[tokio::test]
+    async fn an_unreadable_history_skips_no_event_and_is_logged_once() {
+        // These ports have no history.
+        let ports = Arc::new(ports(Arc::new(Runtime::new(Config::from_text("").unwrap()))));
+        let mut poster = Poster {
+            sender: Arc::new(Sender::new(Arc::clone(&ports), Arc::new(Unused))),
+            ports,
+            stored: Arc::default(),
+            backlog: Backlog::new(Progress::default()),
+            pace: Pace::new(),
+            progress: watch::Sender::new(Progress::default()),
+            interval: watch::channel(Duration::ZERO).1,
+            ahead_since: None,
+            warned_at: Mutex::default(),
+        };
+        assert!(Box::pin(poster.next_page(1)).await.is_none());
+        assert!(poster.warned_at.lock().is_none(), "a new cluster has no history yet");
+
+        let limits = Limits { events: 10, age: Duration::MAX };
+        for (position, events) in [("1", Vec::new()), ("2", vec![MessageEvent::default()])] {
+            let page = MessageEventPage { events, position: position.into(), ..Default::default() };
+            poster.backlog.count(page, limits, Timestamp(1));
+        }
+        assert!(!Box::pin(poster.post()).await.unwrap());
+        let warned_at = *poster.warned_at.lock();
+        assert!(warned_at.is_some());
+        assert!(Box::pin(poster.next_page(1)).await.is_none());
+        assert!(!Box::pin(poster.probe("1", 0)).await);
+        assert_eq!(*poster.warned_at.lock(), warned_at);
+        let Progress { position, status } = poster.backlog.progress();
+        assert_eq!((position.as_str(), status.waiting, status.dropped), ("1", 1, 0));
     }
 }

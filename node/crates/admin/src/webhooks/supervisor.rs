@@ -8,6 +8,7 @@ use convoy_base::clock::{Instant, monotonic};
 use convoy_schema::webhooks::{StoredWebhook, WebhookChange, webhook_change};
 use convoy_state::meta::webhooks::{key_of, value, version};
 use convoy_state::watchdog::Affects;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -95,6 +96,7 @@ impl Supervisor {
             progress: publisher,
             interval: self.interval.subscribe(),
             ahead_since: None,
+            warned_at: Mutex::default(),
         };
         let health = self.ports.meta.health();
         let posting =
