@@ -103,6 +103,8 @@ cluster-join {member} {token_file}
 fn shared_settings(node: &NewNode, domain: &str, password_hash: &str) -> String {
     let host_name = &node.host_name;
     let path = shell_word(&node.layout.file(CONFIG_FILE).to_string_lossy());
+    let submission = submission_settings(password_hash);
+    let (delivery, accounting) = (delivery_settings(domain), accounting_settings(domain));
     format!(
         "\
 # ---- Shared settings. Apply changes with `mtactl reload` or, after `mtactl cluster init`, with:
@@ -116,6 +118,22 @@ http-access 127.0.0.1 monitor
 http-access ::1 monitor
 http-redirect-to-https no
 
+{submission}
+{delivery}
+{PROTECTION_SETTINGS}
+{accounting}
+# To get a certificate from Let's Encrypt, enable these lines and acme-listener. In a cluster, list
+# the names of all nodes.
+#acme-host-name {host_name}
+#acme-contact postmaster@{domain}
+#acme-agree-to-terms yes
+"
+    )
+}
+
+fn submission_settings(password_hash: &str) -> String {
+    format!(
+        "\
 # All clients must start TLS and authenticate, on every port. A message that lacks Message-ID or
 # Date gets one, because large providers reject it otherwise.
 <source 0/0>
@@ -137,7 +155,13 @@ http-redirect-to-https no
 <smtp-user {USER}>
     password-hash {password_hash}
 </smtp-user>
+"
+    )
+}
 
+fn delivery_settings(domain: &str) -> String {
+    format!(
+        "\
 # Sign mail from {domain} and its subdomains. Encrypt if the receiver offers STARTTLS.
 include {DKIM_FILE}
 <domain *>
@@ -160,7 +184,11 @@ include {DKIM_FILE}
 
 # Limits and back-off rules for the large mailbox providers.
 include {PROVIDERS_FILE}
+"
+    )
+}
 
+const PROTECTION_SETTINGS: &str = "\
 # Send no more mail to an address that does not exist. `mtactl suppress` shows and edits the lists.
 suppress-hard-bounces yes
 
@@ -174,7 +202,11 @@ restrict-tenant-delivery yes
     max-hard-bounce-rate 10%
     min-recipients 500
 </circuit-breaker>
+";
 
+fn accounting_settings(domain: &str) -> String {
+    format!(
+        "\
 # One CSV row for each delivery (d), bounce (b) and remote bounce (rb), in acct-directory.
 <acct-file acct.csv>
     records d, b, rb
@@ -196,12 +228,6 @@ restrict-tenant-delivery yes
 #        domain bounces.{domain}
 #    </address-list>
 #</bounce-processor>
-
-# To get a certificate from Let's Encrypt, enable these lines and acme-listener. In a cluster, list
-# the names of all nodes.
-#acme-host-name {host_name}
-#acme-contact postmaster@{domain}
-#acme-agree-to-terms yes
 "
     )
 }

@@ -77,6 +77,16 @@ fn the_commented_bounce_processor_works_as_described() {
 }
 
 #[test]
+fn each_subject_of_the_shared_settings_follows_one_empty_line() {
+    let place = tempfile::tempdir().unwrap();
+    initialize(&first(place.path())).unwrap();
+    let text = fs::read_to_string(place.path().join(CONFIG_FILE)).unwrap();
+    let starts = ["All clients", "Sign mail", "Send no more", "One CSV row", "To get a"]
+        .map(|words| text.find(&format!("\n\n# {words}")).expect(words));
+    assert!(starts.is_sorted() && !text.contains("\n\n\n"), "{text}");
+}
+
+#[test]
 fn a_refusal_writes_nothing() {
     let place = tempfile::tempdir().unwrap();
     let below = |name: &str| place.path().join(name);
