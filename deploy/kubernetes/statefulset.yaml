@@ -121,7 +121,8 @@ spec:
             httpGet:
               path: /health/ready
               port: health
-            periodSeconds: 5
+            # A drained or removed node accepts mail for 5 s more. The services must notice by then.
+            periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 1
           lifecycle:

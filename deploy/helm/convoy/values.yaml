@@ -158,8 +158,9 @@ livenessProbe:
   timeoutSeconds: 5
   failureThreshold: 6
 # A node is not ready while it is draining, stopping, without a quorum or out of disk space.
+# A node that is drained or removed accepts mail for 5 s more. The services must notice by then.
 readinessProbe:
-  periodSeconds: 5
+  periodSeconds: 2
   timeoutSeconds: 5
   failureThreshold: 1
 

@@ -57,6 +57,9 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for the successor to become leader.
 const TAKE_OVER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a member that could be deleted is kept because it still accepts mail. It stops once its
+/// load balancer has noticed, unless it has missed its removal.
+const ACCEPTING_TIMEOUT: Duration = Duration::from_secs(15);
 const HEALTH_POLL: Duration = Duration::from_millis(250);
 const TAKE_OVER_POLL: Duration = Duration::from_millis(10);
 
@@ -148,6 +151,8 @@ struct PassState {
     last_logged: BTreeMap<GroupId, String>,
     quorum_log: QuorumLog,
     probation: Probation,
+    /// Since when each member could have been deleted.
+    removable_since: BTreeMap<NodeId, Instant>,
 }
 
 impl Reconciler {
@@ -207,7 +212,7 @@ impl Reconciler {
             }
         }
         if led.iter().any(|stats| stats.group == GroupId::META) {
-            self.plan(cluster, &groups).await;
+            self.plan(cluster, &groups, state).await;
         }
         for stats in led {
             self.reconcile_group(cluster, stats, state).await;
@@ -267,7 +272,7 @@ impl Reconciler {
 
     /// As leader of the meta group, updates the placement of the groups and deletes members that
     /// have left.
-    async fn plan(&self, cluster: &Cluster, groups: &[RaftGroupStatus]) {
+    async fn plan(&self, cluster: &Cluster, groups: &[RaftGroupStatus], state: &mut PassState) {
         // Handle replacements before placement, so that replicas move to the new node instead of
         // between existing ones.
         if let Some((old, new)) = cluster.replaced().next() {
@@ -289,15 +294,26 @@ impl Reconciler {
         }
         let leaving =
             cluster.members.iter().filter(|(_, m)| m.standing == MemberLifecycle::Removing);
+        state.removable_since.retain(|node, _| cluster.members.contains_key(node));
         for (node, _) in leaving {
             // A former member could not renew the leases of the addresses that it is handing over.
-            if cluster.may_forget(*node)
-                && !self.meta.floating().view().has_leases(*node)
+            if !cluster.may_forget(*node) || self.meta.floating().view().has_leases(*node) {
+                continue;
+            }
+            // Nor could it store the mail of the clients that a load balancer still sends to it.
+            let since = *state.removable_since.entry(*node).or_insert_with(monotonic);
+            if (!self.is_accepting(*node) || monotonic() >= since + ACCEPTING_TIMEOUT)
                 && self.change(Change::forget(*node)).await == Some(ChangeOutcome::Done)
             {
                 info!("{node} has left the cluster");
             }
         }
+    }
+
+    /// Whether another node has recently reported that it accepts mail.
+    fn is_accepting(&self, node: NodeId) -> bool {
+        let answer = self.meta.health().answers().remove(&node);
+        answer.and_then(|answer| answer.report).is_some_and(|report| report.is_accepting)
     }
 
     /// As leader of a group, moves it towards its placement and transfers leadership if
