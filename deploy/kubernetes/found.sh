@@ -55,8 +55,9 @@ step() {
 
 answers() {
     node mtactl status > /dev/null && return 0
-    echo "See kubectl logs $pod. If it waits to be let in, but the cluster's volumes are gone, the"
-    echo "Secret $secret is left from an earlier cluster: uninstall, delete it, and install again."
+    echo "$pod does not answer yet. If this lasts for minutes, see kubectl logs $pod."
+    echo "If it waits to be let in, but the cluster's volumes are gone, the Secret $secret"
+    echo "is left from an earlier cluster: uninstall, delete it, and install again."
     return 1
 }
 
