@@ -3,6 +3,7 @@
 
 mod acct;
 mod config;
+mod help;
 mod queues;
 mod recipients;
 mod show;
@@ -45,11 +46,13 @@ use crate::commands::webhook;
 use crate::output::OutputFormat;
 use crate::unmatched::{Name, names_in};
 
-const ABOUT: &str = "Administers a Convoy node";
+const ABOUT: &str = "Administers a Convoy node or cluster";
 
-const EXIT_CODES: &str = "\
-Queues are named DOMAIN/VMTA. Without /VMTA, the virtual MTA is {default}. In patterns, * matches
-any sequence of characters: yahoo.com/*, */customer1, '*/*' (quote it for the shell).
+/// What `help basics` prints. The manual page and the reference have it too.
+const BASICS: &str = "\
+A queue holds the mail for one recipient domain that one virtual MTA (a set of source addresses and
+settings) sends. It is named DOMAIN/VMTA. Without /VMTA, the virtual MTA is {default}. In patterns,
+* matches any characters: yahoo.com/*, */customer1, '*/*' (quote it for the shell).
 
 Exit codes:
   0  success
@@ -66,7 +69,7 @@ Examples:
   mtactl --node mx1.example.com:2526 --credentials anna.pem status
   mtactl show topqueues --maxitems 5
   mtactl --json show queues '*/customer1'
-  mtactl --dom show status
+  mtactl --dom status
   mtactl --local show queues
 
 Any node answers for the whole cluster. Nodes that do not respond are listed below the output.";
@@ -74,12 +77,14 @@ Any node answers for the whole cluster. Nodes that do not respond are listed bel
 /// Arguments of `mtactl`. In the help of a command, global options are listed after the command's
 /// own.
 #[derive(Debug, Parser)]
-#[command(name = "mtactl", version, about = ABOUT, after_help = EXIT_CODES, max_term_width = 100)]
+#[command(name = "mtactl", version, about = ABOUT, after_help = BASICS, max_term_width = 100)]
 #[command(infer_subcommands = true, infer_long_args = true, disable_help_subcommand = true)]
+#[command(help_template = help::template())]
 pub(crate) struct Cli {
     /// Unix socket of the node (its `admin-socket`); can also be set with MTACTL_SOCKET
+    // The alias `s` keeps that abbreviation, which would otherwise also match `--sender`.
     #[arg(long, global = true, env = "MTACTL_SOCKET", hide_env = true, value_name = "PATH")]
-    #[arg(display_order = 101)]
+    #[arg(display_order = 101, alias = "s")]
     #[arg(default_value = "/run/convoy/mtad.sock")]
     pub(crate) socket: PathBuf,
 
@@ -134,7 +139,8 @@ impl Cli {
     pub(crate) fn read<T: Into<OsString> + Clone>(
         words: impl IntoIterator<Item = T>,
     ) -> Result<Self, clap::Error> {
-        let matches = Self::command().try_get_matches_from(words)?;
+        let words: Vec<OsString> = words.into_iter().map(Into::into).collect();
+        let matches = help::parse(&words)?;
         let mut cli = Self::from_arg_matches(&matches)?;
         cli.names = names_in(&matches);
         let typed = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
@@ -179,7 +185,7 @@ pub(crate) enum Command {
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl show topqueues\n  mtactl show queues --help")]
     Show(Show),
-    /// Explain what mail for a domain, an address, a job or a tenant waits for, and what to do
+    /// Explain why mail for a domain, an address, a job or a tenant is waiting, and what to do
     // The alias `w` keeps that abbreviation, which would otherwise also match `webhook`.
     #[command(alias = "w", after_help = why::EXAMPLES)]
     Why(Why),
@@ -208,15 +214,15 @@ pub(crate) enum Command {
         after_help = "Examples:\n  mtactl resume queue 'yahoo.com/*'\n  mtactl resume job spring"
     )]
     Resume(Resume),
-    /// Switch queues between normal and back-off mode, fix shaped limits, or change priorities
+    /// Set the mode of queues, the sending limits for a provider, or the priority of mail
     // The alias `se` keeps that abbreviation, which would otherwise also match `send-test`.
     #[command(subcommand, infer_subcommands = true, alias = "se")]
     #[command(after_help = "Examples:\n  mtactl set queue --mode=backoff yahoo.com/customer1")]
     Set(Set),
-    /// Disable a source address for queues, or a pool's diversion
+    /// Stop sending from a source address, or stop a pool from routing around blocked members
     #[command(subcommand, infer_subcommands = true, after_help = source::EXAMPLES)]
     Disable(Disable),
-    /// Re-enable a source address for queues, or a pool's diversion
+    /// Send from a source address again, or let a pool route around blocked members again
     // The alias `e` keeps that abbreviation, which would otherwise also match `events`.
     #[command(subcommand, infer_subcommands = true, alias = "e", after_help = source::EXAMPLES)]
     Enable(Enable),
@@ -235,13 +241,13 @@ pub(crate) enum Command {
     /// Show what happened to the mail of a recipient, sender, message, job or tenant
     #[command(after_help = crate::commands::history::EXAMPLES)]
     History(crate::commands::history::History),
-    /// Print the accounting records of the event stream, as JSON lines
+    /// Print deliveries, bounces and other mail events as JSON lines
     #[command(after_help = crate::commands::events::EXAMPLES)]
     Events(crate::commands::events::Events),
     /// Show the SMTP transcript of a queue's next connection
     #[command(after_help = TRACE_EXAMPLES)]
     Trace(Trace),
-    /// Show the hosts that mail for a domain would be delivered to, or how a reply is read
+    /// Show the hosts that mail for a domain would go to, or what an SMTP reply would cause
     #[command(after_help = RESOLVE_EXAMPLES)]
     Resolve(Resolve),
     /// Check SPF, reverse DNS and blocklists of source addresses
@@ -277,25 +283,25 @@ pub(crate) enum Command {
     /// Add, remove, check, import or export addresses that get no mail
     #[command(subcommand, infer_subcommands = true, after_help = suppress::EXAMPLES)]
     Suppress(Suppress),
-    /// Save all replicated state except queued mail to a file
+    /// Save the cluster's data to a file, except queued mail
     Backup(Backup),
-    /// Restore the state in a backup file into this cluster
+    /// Restore the data in a backup file into this cluster
     Restore(Restore),
     /// Queue the mail that `mtad --export-mail` has saved from stopped nodes
     ImportMail(ImportMail),
     /// Manage tenants: customers with their own limits, keys and suppression list
     #[command(subcommand, infer_subcommands = true, after_help = tenant::EXAMPLES)]
     Tenant(Tenant),
-    /// PowerMTA's name for `config check`
+    /// PowerMTA's `test config`; prefer `config check`
     #[command(subcommand, infer_subcommands = true)]
     // The alias `te` keeps that abbreviation, which would otherwise also match `tenant`.
-    #[command(alias = "te", after_help = "Examples:\n  mtactl test config")]
+    #[command(alias = "te", after_help = "Examples:\n  mtactl config check")]
     Test(Test),
     /// Clear the DNS cache
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl clear dnscache")]
     Clear(Clear),
-    /// Reset traffic counters
+    /// Reset the traffic counters, or the sending limits learned for a provider
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl reset counters")]
     Reset(Reset),
@@ -310,17 +316,17 @@ pub(crate) enum Command {
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl cert show\n  mtactl cert reload")]
     Cert(Cert),
-    /// Transfer leadership and floating addresses to other nodes and stop accepting mail
+    /// Prepare this node to stop: hand its work to the other nodes and stop accepting mail
     #[command(
         after_help = "Examples:\n  mtactl drain && systemctl stop mtad\n\nThe node stays drained until \
              mtad exits or you run `mtactl cluster undrain NODE`."
     )]
     Drain,
-    /// Bootstrap a cluster, add nodes, and show or change members and Raft groups
+    /// Create a cluster, show its state, and add, drain, replace or remove nodes
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl cluster status\n  mtactl cluster drain n2")]
     Cluster(Cluster),
-    /// Show the owners of floating addresses, or move them
+    /// Show which node has each floating IP address, or move addresses between nodes
     #[command(subcommand, infer_subcommands = true, after_help = address::EXAMPLES)]
     Address(Address),
     /// List hosts whose TLS is recorded as broken, or clear those records
@@ -390,7 +396,7 @@ pub(crate) enum Rotate {
 pub(crate) struct Trace {
     #[arg(value_name = "DOMAIN[/VMTA]", help = queues::QUEUE_NAME_HELP)]
     pub(crate) queue: String,
-    /// Make the queue's recipients due now, so that there is a delivery to trace
+    /// Retry the queue's deferred recipients now, so that there is a delivery to trace
     #[arg(long)]
     pub(crate) retry_recipients: bool,
 }
@@ -413,7 +419,7 @@ pub(crate) struct Resolve {
     /// Show the cause, scope and action that this SMTP reply would have in the domain's queue
     #[arg(long, value_name = "TEXT", conflicts_with_all = ["connect", "use_dane", "use_mta_sts"])]
     pub(crate) reply: Option<String>,
-    /// An address or the subject of the message, which the reply may repeat; can be repeated
+    /// An address or subject that the reply quotes, so it is not taken as a cause; repeatable
     #[arg(long, value_name = "TEXT", requires = "reply")]
     pub(crate) echo: Vec<String>,
 }
@@ -421,8 +427,8 @@ pub(crate) struct Resolve {
 /// Subcommands of `test`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Test {
-    /// Check the configuration that a reload would read
-    #[command(after_help = "Examples:\n  mtactl test config && mtactl reload")]
+    /// Check the configuration that a reload would read; prefer `config check`
+    #[command(after_help = "Examples:\n  mtactl config check && mtactl reload")]
     Config,
 }
 
@@ -630,6 +636,13 @@ mod tests {
             ("acct stats --by domain,reply -", "acct stats --by domain,answer -"),
             ("acct stats --reply spam -", "acct stats --match spam -"),
             ("acct find --reply spam -", "acct find --match spam -"),
+            ("list --sender a --job j", "list --orig a --jobid j"),
+            ("delete --job j", "delete --jobId j"),
+            ("acct find --sender a --job j -", "acct find --orig a --jobid j -"),
+            ("acct find --sender a --rcpt b -", "acct find --from a --to b -"),
+            ("preflight m --sender a --rcpt b", "preflight m --from a --to b"),
+            ("send-test b --sender a", "send-test b --from a"),
+            ("disable source --for 1h ::1 a", "disable source --reenable-after 1h ::1 a"),
         ]);
     }
 
@@ -638,6 +651,8 @@ mod tests {
         assert_same_meaning(&[
             ("cluster aut replace", "cluster authority replace"),
             ("delete --queue a --d", "delete --queue a --dry-run"),
+            ("delete --queue a --s b", "delete --queue a --socket b"),
+            ("h --job a", "history --job a"),
             ("cluster a", "cluster authority"),
             ("te config", "test config"),
             ("p job a", "pause job a"),

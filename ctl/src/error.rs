@@ -39,7 +39,7 @@ impl From<Status> for Error {
 }
 
 impl Error {
-    /// The exit code, as documented in `mtactl --help`.
+    /// The exit code, as documented in `mtactl help basics`.
     pub(crate) fn exit_code(&self) -> ExitCode {
         match self {
             Self::Unreachable { .. } => ExitCode::from(3),

@@ -8,10 +8,10 @@ use crate::moment::{Moment, moment};
 
 const FIND_EXAMPLES: &str = "Examples:
   mtactl acct find --rcpt ann@yahoo.com /var/log/convoy/acct-*.csv
-  mtactl acct find --type b --match spam --since 1h acct-*.csv
-  mtactl acct find --orig '*@news.example' --since 2026-01-31 --until 2026-02-01 acct-*.csv
+  mtactl acct find --type b --reply spam --since 1h acct-*.csv
+  mtactl acct find --sender '*@news.example' --since 2026-01-31 --until 2026-02-01 acct-*.csv
   mtactl acct find --vmta customer1 --csv acct-*.csv > customer1.csv
-  zcat old/*.csv.gz | mtactl acct find --jobid spring -
+  zcat old/*.csv.gz | mtactl acct find --job spring -
 
 A row must match all the given conditions; * matches any sequence of characters. The files are read
 locally, without contacting a node. `mtactl acct status` shows where they are. Damaged rows and
@@ -92,10 +92,11 @@ pub(crate) struct RowFilter {
     #[arg(long, aliases = ["to", "r"], value_name = "ADDRESS", value_parser = address)]
     pub(crate) rcpt: Option<String>,
     /// Only this sender; a value without @ matches any part of the address
-    #[arg(long, alias = "from", value_name = "ADDRESS", value_parser = address)]
+    #[arg(long = "sender", aliases = ["orig", "from"])]
+    #[arg(value_name = "ADDRESS", value_parser = address)]
     pub(crate) orig: Option<String>,
     /// Only this job
-    #[arg(long, alias = "jobId", value_name = "ID")]
+    #[arg(long = "job", aliases = ["jobid", "jobId"], value_name = "ID")]
     pub(crate) jobid: Option<String>,
     /// Only this virtual MTA
     #[arg(long, value_name = "NAME")]
@@ -104,7 +105,7 @@ pub(crate) struct RowFilter {
     #[arg(long, value_name = "NAME")]
     pub(crate) category: Option<String>,
     /// Only rows whose SMTP reply contains this text: spam
-    #[arg(long = "match", visible_alias = "reply", value_name = "TEXT", value_parser = substring_pattern)]
+    #[arg(long = "reply", alias = "match", value_name = "TEXT", value_parser = substring_pattern)]
     pub(crate) answer: Option<String>,
     /// Only rows logged at or after this time: 1h (an hour ago), 2026-01-31, '2026-01-31 14:30'
     #[arg(long, value_name = "TIME", value_parser = moment)]
@@ -112,7 +113,7 @@ pub(crate) struct RowFilter {
     /// Only rows logged at or before this time; a date or an hour includes that whole day or hour
     #[arg(long, value_name = "TIME", value_parser = moment)]
     pub(crate) until: Option<Moment>,
-    /// How to read dates such as 3/4/2026 in the files; by default, as other dates in the file show
+    /// How to read dates such as 3/4/2026 in the files; by default, inferred from other dates
     #[arg(long, value_name = "ORDER")]
     pub(crate) date_order: Option<DateOrder>,
 }

@@ -15,7 +15,7 @@ pub(super) const QUEUE_PATTERN_HELP: &str =
 pub(super) const QUEUE_NAME_HELP: &str = "Queue name; a bare domain means DOMAIN/{default}";
 
 const PRIORITY_EXAMPLES: &str = "Examples:
-  mtactl set priority 10 --jobid spring
+  mtactl set priority 10 --job spring
   mtactl set priority 90 --queue 'yahoo.com/*' --rcpt ann@yahoo.com
 
 Without a filter, all queued recipients are changed. Mail that arrives later is not affected, and a
@@ -131,13 +131,13 @@ pub(crate) enum Resume {
     Job {
         #[arg(help = JOB_PATTERN_HELP)]
         id: String,
-        /// End only pauses that are confined to this tenant, such as those of circuit breakers; ''
+        /// End only the pauses of this tenant's jobs, such as those set by circuit breakers; ''
         /// stands for mail without a tenant
         #[arg(long, value_name = "NAME")]
         tenant: Option<String>,
     },
-    /// Resume delivery for a paused tenant
-    #[command(after_help = "Examples:\n  mtactl resume tenant acme")]
+    /// Resume delivery for a paused tenant; prefer `tenant resume`, which also ends a suspension
+    #[command(after_help = "Examples:\n  mtactl tenant resume acme")]
     Tenant {
         /// The tenant's name
         name: String,
@@ -153,7 +153,7 @@ pub(crate) enum Resume {
 /// Subcommands of `set`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Set {
-    /// Fix the limits that adaptive shaping applies to a provider
+    /// Set fixed sending limits for a provider, in place of those that adaptive shaping learns
     #[command(after_help = shaping::EXAMPLES)]
     Shaping(shaping::SetShaping),
     /// Switch queues to back-off mode or to normal mode

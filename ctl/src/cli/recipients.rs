@@ -10,8 +10,8 @@ use crate::moment;
 
 pub(super) const LIST_EXAMPLES: &str = "Examples:
   mtactl list --queue 'yahoo.com/*'
-  mtactl list --jobid spring --older-than 1d --maxitems 0
-  mtactl list --orig '<>' --hold
+  mtactl list --job spring --older-than 1d --maxitems 0
+  mtactl list --sender '<>' --hold
   mtactl list --unknown
 
 With --hold, --release or --retry-now, the matching recipients are changed instead of listed.
@@ -19,12 +19,12 @@ With --hold, --release or --retry-now, the matching recipients are changed inste
 
 pub(super) const DELETE_EXAMPLES: &str = "Examples:
   mtactl delete --queue yahoo.com/customer1
-  mtactl delete --jobid spring --rcpt '*@example.com'
+  mtactl delete --job spring --rcpt '*@example.com'
   mtactl delete --queue '*/*' --older-than 3d --dry-run
-  mtactl delete --jobid spring --dsn
+  mtactl delete --job spring --dsn
   mtactl delete --user app --dry-run
 
-There is no confirmation prompt: use --dry-run to see what would be deleted. --queue, --jobid,
+There is no confirmation prompt: use --dry-run to see what would be deleted. --queue, --job,
 --tenant or --user is required. Without --dsn, no DSN is sent to the senders.
 
 With --dsn, the recipients bounce with status 5.0.0, and NOTIFY and the null sender are obeyed. Mail
@@ -33,7 +33,7 @@ generated stay in the queue.";
 
 pub(super) const REROUTE_EXAMPLES: &str = "Examples:
   mtactl reroute --queue yahoo.com/customer1 --to customer2
-  mtactl reroute --queue '*/customer1' --jobid spring --to newsletters
+  mtactl reroute --queue '*/customer1' --job spring --to newsletters
 
 The mail moves immediately to the other virtual MTA, or round-robin to the members of a pool, and
 keeps its age. Mail in flight is not moved; after `pause queue`, none is in flight. New mail still
@@ -45,7 +45,7 @@ pub(crate) struct Filter {
     #[arg(long, value_name = "DOMAIN[/VMTA]", help = QUEUE_PATTERN_HELP)]
     pub(crate) queue: Option<String>,
     /// Only this sender; '<>' for the null sender
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long = "sender", alias = "orig", value_name = "ADDRESS")]
     pub(crate) orig: Option<String>,
     /// Only this recipient
     #[arg(long, value_name = "ADDRESS")]
@@ -57,9 +57,9 @@ pub(crate) struct Filter {
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) user: Option<String>,
     /// Only this job
-    #[arg(long, alias = "jobId", value_name = "ID")]
+    #[arg(long = "job", aliases = ["jobid", "jobId"], value_name = "ID")]
     pub(crate) jobid: Option<String>,
-    /// Only this envelope id
+    /// Only this envelope id (the ENVID that the sender gave)
     #[arg(long, alias = "envId", value_name = "ID")]
     pub(crate) envid: Option<String>,
     /// Only mail queued for at least this long, or since before this date: 30m, 4d, 2026-01-31

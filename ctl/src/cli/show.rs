@@ -75,8 +75,8 @@ content is as it is queued, without the signatures and rewriting that are applie
 /// Subcommands of `show`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Show {
-    /// Traffic, connections and queues
-    #[command(after_help = "Examples:\n  mtactl show status")]
+    /// Traffic, connections and queues; prefer `mtactl status`
+    #[command(after_help = "Examples:\n  mtactl status")]
     Status,
     /// Non-empty queues
     #[command(after_help = QUEUES_EXAMPLES)]
@@ -190,7 +190,7 @@ pub(crate) struct Queues {
     /// Only queues with an error
     #[arg(long)]
     pub(crate) failing: bool,
-    /// Under the name pmta, list the queues' events below the table; mtactl always shows them
+    /// List the queues' events below the table; needed only if the program is run as pmta
     #[arg(long)]
     pub(crate) errors: bool,
     /// Omit events that concern individual recipients

@@ -9,7 +9,7 @@ use super::queues::QUEUE_PATTERN_HELP;
 use crate::format::parse_duration;
 
 pub(super) const EXAMPLES: &str = "Examples:
-  mtactl disable source --reenable-after=1h 192.0.2.7 yahoo.com/customer1
+  mtactl disable source --for 1h 192.0.2.7 yahoo.com/customer1
   mtactl show disabled sources
   mtactl enable source 192.0.2.7 yahoo.com/customer1
 
@@ -42,7 +42,8 @@ pub(crate) enum Disable {
     Source {
         /// Re-enable the address after this time: 30m, 12h, 4d; by default it stays disabled until
         /// `enable source`
-        #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+        #[arg(long = "for", alias = "reenable-after")]
+        #[arg(value_name = "TIME", value_parser = parse_duration)]
         reenable_after: Option<Duration>,
         /// Source address
         ip: IpAddr,

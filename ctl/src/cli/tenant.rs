@@ -129,7 +129,7 @@ pub(crate) struct TenantSettings {
     /// Keep its API keys from removing bounces, complaints and unsubscribes from its list
     #[arg(long, value_name = "CHOICE")]
     pub(crate) protect_learned_entries: Option<YesNo>,
-    /// Addresses up to which its API keys can fill its suppression list, or unlimited
+    /// Size of its suppression list at which its API keys can add no more, or unlimited
     #[arg(long, value_name = "N", value_parser = values::count)]
     pub(crate) max_suppressions: Option<Limit>,
     /// Override the directive dsn-for-suppressed

@@ -25,7 +25,7 @@ use crate::table::{Align, Table};
 
 pub(crate) const EXAMPLES: &str = "Examples:
   mtactl preflight newsletter.eml --vmta news
-  mtactl preflight newsletter.eml --tenant acme --from bounces@example.com --to ann@gmail.com
+  mtactl preflight newsletter.eml --tenant acme --sender bounces@example.com --rcpt ann@gmail.com
 
 Checks SPF, DKIM, DMARC, alignment, reverse DNS, TLS, one-click unsubscribe, the header and the
 sender's domains. Nothing is queued or sent. The exit code is 1 if a rule is broken, and 4 if none
@@ -44,10 +44,12 @@ pub(crate) struct Preflight {
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     vmta: Option<String>,
     /// Envelope sender, or '<>'; by default the address in x-sender, Return-Path or From
-    #[arg(long, value_name = "ADDRESS", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long = "sender", alias = "from")]
+    #[arg(value_name = "ADDRESS", value_parser = NonEmptyStringValueParser::new())]
     from: Option<String>,
     /// Recipient, up to 10 times; by default one each at gmail.com, yahoo.com and outlook.com
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long = "rcpt", alias = "to")]
+    #[arg(value_name = "ADDRESS")]
     to: Vec<String>,
     /// Tenant that submits the message
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
@@ -141,7 +143,7 @@ fn text(reply: &PreflightReply) -> String {
         if !reply.sender_field.is_empty() {
             let field = &reply.sender_field;
             lines.push(format!(
-                "The envelope sender is from the {field} field; --from sets another."
+                "The envelope sender is from the {field} field; --sender sets another."
             ));
         }
         lines.push(String::new());

@@ -20,7 +20,7 @@ use crate::output::{CommandOutput, Output};
 
 pub(crate) const EXAMPLES: &str = "Examples:
   mtactl send-test you@example.net
-  mtactl send-test you@example.net --from news@example.com --vmta news --timeout 5m
+  mtactl send-test you@example.net --sender news@example.com --vmta news --timeout 5m
 
 The message is queued, signed and accounted like any other. Lines received begin with >>>, lines
 sent with <<<. The exit code is 0 if it is delivered, 1 if it bounces, is discarded or is not
@@ -33,7 +33,8 @@ pub(crate) struct SendTest {
     /// The recipient
     address: String,
     /// Envelope sender and From address; by default the postmaster address
-    #[arg(long, value_name = "ADDRESS", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long = "sender", alias = "from")]
+    #[arg(value_name = "ADDRESS", value_parser = NonEmptyStringValueParser::new())]
     from: Option<String>,
     /// Virtual MTA or pool; by default it is chosen as for mail from 127.0.0.1
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]

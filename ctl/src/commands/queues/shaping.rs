@@ -44,11 +44,11 @@ const MAX_REPLY_BYTES: usize = 256 << 20;
 /// The options that select the controllers of domains.
 #[derive(Args, Debug)]
 struct Domains {
-    /// Only the controller of this sender domain; * matches any characters
+    /// Only the limits of this sender domain; * matches any characters
     #[arg(long, value_name = "DOMAIN", group = "subject")]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     sender: Option<String>,
-    /// Only the controller of this recipient domain; * matches any characters
+    /// Only the limits of this recipient domain; * matches any characters
     #[arg(long, value_name = "DOMAIN", group = "subject")]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     recipient: Option<String>,
@@ -61,10 +61,10 @@ pub(crate) struct ShowShaping {
     provider: Option<String>,
     #[command(flatten)]
     domains: Domains,
-    /// List the last 20 adjustments of each controller, with their evidence
+    /// List the last 20 changes of each limit, with their reasons
     #[arg(long)]
     history: bool,
-    /// Maximum number of controllers of each scope, the most recently adjusted first; 0 shows all
+    /// Maximum number of rows in each table, the most recently changed first; 0 shows all
     #[arg(long, value_name = "N", default_value_t = 20)]
     maxitems: u32,
 }
@@ -74,7 +74,7 @@ pub(crate) struct ShowShaping {
 struct Controllers {
     /// A domain, a rollup or a pattern with *
     provider: String,
-    /// Only the controller of this source address
+    /// Only the limits of this source address
     #[arg(long, value_name = "IP", group = "subject")]
     source: Option<IpAddr>,
     #[command(flatten)]
@@ -90,7 +90,7 @@ const FIXED: [&str; 3] = ["msg_rate", "smtp_out", "duration"];
 pub(crate) struct SetShaping {
     #[command(flatten)]
     controllers: Controllers,
-    /// Recipients for each controller: 10/s, 600/m, 5000/h; the current limit by default
+    /// Recipient rate for each address or domain: 10/s, 600/m, 5000/h; by default unchanged
     #[arg(long, value_name = "RATE", value_parser = parse_hourly_rate)]
     msg_rate: Option<u64>,
     /// Connections from each address; the current limit by default

@@ -59,7 +59,7 @@ async fn suggest_other_queues(client: &mut Client, pattern: &str, command: &str)
 fn disable_command(ip: IpAddr, reenable_after: Option<Duration>) -> String {
     match reenable_after {
         None => format!("disable source {ip}"),
-        Some(time) => format!("disable source --reenable-after={} {ip}", duration(time)),
+        Some(time) => format!("disable source --for={} {ip}", duration(time)),
     }
 }
 
@@ -120,10 +120,9 @@ source     queue    since  until    reason
     #[test]
     fn hints_keep_the_options_of_the_command() {
         let ip = IpAddr::from([192, 0, 2, 7]);
-        for (after, expected) in [
-            (None, "disable source 192.0.2.7"),
-            (Some(5400), "disable source --reenable-after=90m 192.0.2.7"),
-        ] {
+        for (after, expected) in
+            [(None, "disable source 192.0.2.7"), (Some(5400), "disable source --for=90m 192.0.2.7")]
+        {
             assert_eq!(disable_command(ip, after.map(Duration::from_secs)), expected);
         }
     }
