@@ -261,6 +261,8 @@ pub(crate) enum Command {
     /// Check DNS records, certificates, port 25, disks, clocks and redundancy, and name the fixes
     #[command(after_help = crate::commands::diagnose::doctor::EXAMPLES)]
     Doctor(crate::commands::diagnose::doctor::Doctor),
+    /// Write the state, configuration and logs of all nodes to a file, without private data
+    SupportBundle(crate::commands::support_bundle::SupportBundle),
     /// Send one message, and show its SMTP transcript and result
     #[command(after_help = crate::commands::diagnose::send_test::EXAMPLES)]
     SendTest(crate::commands::diagnose::send_test::SendTest),

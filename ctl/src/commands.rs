@@ -19,6 +19,7 @@ pub(crate) mod queues;
 pub(crate) mod senders;
 mod shell;
 mod status;
+pub(crate) mod support_bundle;
 pub(crate) mod suppress;
 pub(crate) mod tenant;
 pub(crate) mod tls;
@@ -61,6 +62,9 @@ pub(crate) async fn run(cli: Cli, output: &mut Output) -> CommandStatus {
         Command::Backup(options) => {
             let destination = options.destination(output)?;
             return backup::backup(connect().await?, output, options, destination).await;
+        }
+        Command::SupportBundle(options) => {
+            return support_bundle::run(connect().await?, output, options).await;
         }
         Command::ImportMail(options) => {
             return import_mail::run(connect().await?, output, options).await;
@@ -181,6 +185,7 @@ async fn run_connected(
         Command::Backup(_)
         | Command::Restore(_)
         | Command::ImportMail(_)
+        | Command::SupportBundle(_)
         | Command::Address(_)
         | Command::Erase(_)
         | Command::History(_)

@@ -59,7 +59,7 @@ fn render_version(reply: &VersionReply) -> CommandOutput {
 }
 
 /// Renders the status block, the nodes and the damaged files.
-fn text(reply: &StatusReply) -> String {
+pub(super) fn text(reply: &StatusReply) -> String {
     status_text::sections(reply).concat() + &details(reply)
 }
 

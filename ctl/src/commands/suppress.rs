@@ -58,6 +58,8 @@ With --import, --source, --since or --until, an address keeps its other entries.
 
 /// The `suppress` commands.
 #[derive(Debug, Subcommand)]
+// The aliases keep these abbreviations, which would otherwise also match `support-bundle`.
+#[command(aliases = ["su", "sup", "supp"])]
 pub(crate) enum Suppress {
     /// Suppress addresses, or replace their entries
     #[command(after_help = "Examples:\n  mtactl suppress add ann@example.com bob@example.com\n  \

@@ -7,6 +7,7 @@
 
 mod file;
 mod json;
+mod tail;
 mod text;
 mod writer;
 
@@ -80,6 +81,7 @@ enum Item {
 struct Queue {
     lines: SyncSender<Item>,
     dropped: Arc<AtomicU64>,
+    tail: tail::Tail,
 }
 
 /// The minimum level to log for an event's target. `openraft` is silenced because it logs internal
@@ -112,7 +114,9 @@ impl<S: Subscriber> Layer<S> for LogLayer {
         if *metadata.level() > min_level(metadata.target()) {
             return;
         }
-        let line = Item::Line(Timestamp::now(), *metadata.level(), text::of(event));
+        let (at, level, text) = (Timestamp::now(), *metadata.level(), text::of(event));
+        self.queue.tail.push(at, level, &text);
+        let line = Item::Line(at, level, text);
         if self.queue.lines.try_send(line).is_err() {
             self.queue.dropped.fetch_add(1, Ordering::Relaxed);
         }
@@ -146,7 +150,8 @@ impl Log {
         let (lines, waiting): (_, Receiver<Item>) = sync_channel(capacity);
         let (commands, command_receiver) = sync_channel(COMMAND_CAPACITY);
         let dropped = Arc::new(AtomicU64::new(0));
-        let queue = Arc::new(Queue { lines, dropped: Arc::clone(&dropped) });
+        let queue =
+            Arc::new(Queue { lines, dropped: Arc::clone(&dropped), tail: tail::Tail::default() });
         let target = file::Target::open(settings, Timestamp::now())?;
         let thread = std::thread::Builder::new()
             .name("log".to_owned())
@@ -176,6 +181,11 @@ impl Log {
         let (answer, answered) = oneshot::channel();
         self.command(Command::Reopen(answer))?;
         answered.await.map_err(|_| closed_error())?
+    }
+
+    /// The latest lines other than transcripts, oldest first.
+    pub(crate) fn recent(&self) -> Vec<(Timestamp, Level, String)> {
+        self.queue.tail.lines()
     }
 
     /// Applies new settings.

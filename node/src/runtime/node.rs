@@ -454,6 +454,7 @@ fn admin_ports(components: &Components, controls: &Controls) -> Ports {
             floating: Arc::clone(&components.floating),
             tunnels: Arc::clone(&components.tunnels),
             log: Arc::clone(&controls.log),
+            health: Arc::new(health_adapter(components, &controls.certificates)),
             run_state: Arc::clone(&controls.run_state),
             reloader: Arc::clone(&controls.reloader),
             admission: Arc::clone(&controls.admission),
@@ -474,6 +475,15 @@ fn admin_ports(components: &Components, controls: &Controls) -> Ports {
     }
 }
 
+fn health_adapter(components: &Components, certificates: &Arc<CertificateState>) -> HealthAdapter {
+    HealthAdapter {
+        queue: Arc::clone(&components.queue),
+        ingress: Arc::clone(&components.ingress),
+        credentials: Arc::clone(&components.credentials),
+        certificates: Arc::clone(certificates),
+    }
+}
+
 /// Opens `health-listener`, if there is one.
 async fn start_probes(
     components: &Components,
@@ -481,12 +491,7 @@ async fn start_probes(
     admin_ports: &Arc<Ports>,
 ) -> Result<Option<Probes>> {
     let Some(address) = components.config.load().server.health_listener else { return Ok(None) };
-    let adapter = HealthAdapter {
-        queue: Arc::clone(&components.queue),
-        ingress: Arc::clone(&components.ingress),
-        credentials: Arc::clone(&components.credentials),
-        certificates: Arc::clone(certificates),
-    };
+    let adapter = health_adapter(components, certificates);
     health::start_probes(address, adapter, admin_ports, &components.runtime).await.map(Some)
 }
 

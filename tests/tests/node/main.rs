@@ -51,6 +51,7 @@ mod service_names;
 mod shared_configuration;
 mod small_directives;
 mod sparkpost_client;
+mod support_bundle;
 mod suppression_lists;
 mod tenant_limits;
 mod tls_policy;

@@ -179,10 +179,15 @@ pub(crate) async fn run(mut client: Client, output: &Output, what: Members) -> C
 
 /// Runs `cluster status`.
 pub(crate) async fn status(connection: Connection, output: &Output) -> CommandStatus {
+    Ok(output.answer(&describe(connection).await?)?)
+}
+
+/// Fetches and renders the result of `cluster status`.
+pub(crate) async fn describe(connection: Connection) -> Result<CommandOutput, Error> {
     let reply = fetch_status(&mut admin_client(connection.clone())).await?;
     let machines = machines::fetch(connection.clone()).await?;
     let text = text(&reply, &machines, &address::fetch(connection).await?);
-    Ok(output.answer(&CommandOutput::data(text, data(&reply, &machines)))?)
+    Ok(CommandOutput::data(text, data(&reply, &machines)))
 }
 
 /// Fetches the cluster status from the node.

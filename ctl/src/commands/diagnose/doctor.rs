@@ -35,12 +35,24 @@ pub(crate) struct Doctor {
     vmta: Option<String>,
 }
 
+impl Doctor {
+    fn request(&self) -> DoctorRequest {
+        DoctorRequest {
+            domains: self.domains.clone(),
+            probe: self.probe.clone().unwrap_or_default(),
+            vmta: self.vmta.clone().unwrap_or_default(),
+        }
+    }
+}
+
+/// Runs the checks, and returns the findings as text.
+pub(crate) async fn report(mut client: Client, options: &Doctor) -> Result<String, tonic::Status> {
+    let reply = client.doctor(options.request()).await?.into_inner();
+    Ok(format!("{}{}\n", text(&reply), summary(&reply)))
+}
+
 pub(crate) async fn run(mut client: Client, output: &Output, options: Doctor) -> CommandStatus {
-    let request = DoctorRequest {
-        domains: options.domains,
-        probe: options.probe.unwrap_or_default(),
-        vmta: options.vmta.unwrap_or_default(),
-    };
+    let request = options.request();
     if !output.is_machine_readable() && io::stderr().is_terminal() {
         let _closed = writeln!(io::stderr(), "Checking, for up to 30 seconds.");
     }

@@ -170,6 +170,7 @@ services! {
         Operator: audit(AuditRequest) -> AuditReply;
         Operator: sts_refresh(StsRefreshRequest) -> StsRefreshReply;
         Operator: sts_forget(StsForgetRequest) -> StsForgetReply;
+        Admin: support_bundle(SupportBundleRequest) -> SupportBundleReply;
         Admin: drain(DrainRequest) -> DrainReply;
         Admin: config_push(ConfigPushRequest) -> ConfigPushReply;
         Admin: config_rollback(ConfigRollbackRequest) -> ConfigPushReply;

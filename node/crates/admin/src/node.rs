@@ -10,5 +10,6 @@ mod queue_ages;
 mod queue_states;
 pub mod sampler;
 pub(crate) mod status;
+pub(crate) mod support;
 
 pub use crate::ports::window;

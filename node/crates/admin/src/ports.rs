@@ -589,6 +589,16 @@ pub trait RuntimePort: Send + Sync + 'static {
     /// The version of the shared configuration that the node runs with.
     fn in_force(&self) -> watch::Receiver<ActiveConfigVersion>;
 
+    /// The latest log lines other than transcripts, oldest first. They are not redacted.
+    fn recent_log(&self) -> Vec<(Timestamp, tracing::Level, String)> {
+        Vec::new()
+    }
+
+    /// The additional state that the metrics need.
+    fn health(&self) -> Option<Arc<dyn HealthPort>> {
+        None
+    }
+
     /// Starts a new log file.
     fn rotate_log(&self) -> BoxFuture<'_, Result<(), Refusal>>;
 

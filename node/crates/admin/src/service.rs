@@ -16,7 +16,7 @@ use crate::actions::{self, Action, Arguments, access_log};
 use crate::cluster::{audit, bootstrap, ca, members, upgrade};
 use crate::config::{push, versions};
 use crate::diagnose::{check_sources, dkim, doctor, preflight, resolve, send_test, spf};
-use crate::node::{control, status};
+use crate::node::{control, status, support};
 use crate::objects::signing_keys::sealing;
 use crate::objects::tenants;
 use crate::overview;
@@ -722,6 +722,14 @@ impl Admin for Service {
 
     async fn doctor(&self, request: Request<proto::DoctorRequest>) -> Reply<proto::DoctorReply> {
         reply(doctor::check(&self.ports, Scope::of(&request), request.into_inner())).await
+    }
+
+    async fn support_bundle(
+        &self,
+        request: Request<proto::SupportBundleRequest>,
+    ) -> Reply<proto::SupportBundleReply> {
+        let (scope, request) = (Scope::of(&request), request.into_inner());
+        reply(async move { Ok(support::collect(&self.ports, scope, request).await) }).await
     }
 
     type SendTestStream = Stream<proto::SendTestItem>;

@@ -8,6 +8,7 @@ pub mod access_log;
 pub mod event_formats;
 pub mod feature;
 pub mod readings;
+pub mod redact;
 pub mod released;
 pub mod sections;
 pub mod tenant_lists;

@@ -8,8 +8,8 @@ use arc_swap::ArcSwap;
 use convoy_accounting::{Accounting, FoundRow, RotateError, WebhookStats};
 use convoy_admin::node::window::Tally;
 use convoy_admin::ports::{
-    AccountingPort, AcctRows, CheckSource, ConnectionCounts, IngressPort, LocalAcctStatus,
-    NodeSnapshot, Refusal, RunState, RuntimePort,
+    AccountingPort, AcctRows, CheckSource, ConnectionCounts, HealthPort, IngressPort,
+    LocalAcctStatus, NodeSnapshot, Refusal, RunState, RuntimePort,
 };
 use convoy_base::clock::Timestamp;
 use convoy_base::descriptors;
@@ -215,6 +215,7 @@ pub(crate) struct RuntimeAdapter {
     pub(crate) ingress: Arc<Ingress>,
     pub(crate) tunnels: Arc<Tunnels>,
     pub(crate) log: Arc<Log>,
+    pub(crate) health: Arc<dyn HealthPort>,
     pub(crate) run_state: Arc<RunStateCell>,
     pub(crate) reloader: Arc<Reloader>,
     pub(crate) admission: Arc<Admission>,
@@ -343,6 +344,14 @@ impl RuntimePort for RuntimeAdapter {
 
     fn in_force(&self) -> watch::Receiver<ActiveConfigVersion> {
         self.reloader.in_force.subscribe()
+    }
+
+    fn recent_log(&self) -> Vec<(Timestamp, tracing::Level, String)> {
+        self.log.recent()
+    }
+
+    fn health(&self) -> Option<Arc<dyn HealthPort>> {
+        Some(Arc::clone(&self.health))
     }
 
     fn rotate_log(&self) -> BoxFuture<'_, Result<(), Refusal>> {

@@ -181,7 +181,7 @@ fn dropped_lines_are_counted_in_the_log() {
     let (lines, waiting) = sync_channel(2);
     let (commands, command_receiver) = sync_channel(1);
     let dropped = Arc::new(AtomicU64::new(0));
-    let queue = Arc::new(Queue { lines, dropped: Arc::clone(&dropped) });
+    let queue = Arc::new(Queue { lines, dropped: Arc::clone(&dropped), tail: Default::default() });
     let subscriber = tracing_subscriber::registry().with(LogLayer { queue });
     tracing::subscriber::with_default(subscriber, || {
         for n in 0..5 {

@@ -48,13 +48,7 @@ impl Probes {
         health: Arc<dyn HealthPort>,
     ) -> std::io::Result<Self> {
         let socket = TcpListener::bind(address).await?;
-        let site = HealthSite {
-            ports,
-            health,
-            queue_ages: Mutex::default(),
-            queue_states: StateCache::default(),
-            accounting: Mutex::default(),
-        };
+        let site = HealthSite::new(ports, health);
         Ok(Self(Listener::start(socket, Arc::new(site))?))
     }
 
@@ -63,6 +57,11 @@ impl Probes {
     pub const fn address(&self) -> SocketAddr {
         self.0.address()
     }
+}
+
+/// The text of `/metrics`, whether or not the node has a health listener.
+pub(super) async fn metrics_page(ports: Arc<Ports>, health: Arc<dyn HealthPort>) -> String {
+    HealthSite::new(ports, health).page().await
 }
 
 struct HealthSite {
@@ -95,13 +94,7 @@ impl Site for HealthSite {
                     reply(StatusCode::SERVICE_UNAVAILABLE, PLAIN, text)
                 }
             },
-            "/metrics" => {
-                let text = metrics::text(&self.snapshot().await);
-                let process = tokio::task::spawn_blocking(process_metrics::metrics).await;
-                let text = text + &metrics::senders::metrics(&self.ports).await;
-                let text = text + &process.unwrap_or_default();
-                reply(StatusCode::OK, metrics::CONTENT_TYPE, text)
-            }
+            "/metrics" => reply(StatusCode::OK, metrics::CONTENT_TYPE, self.page().await),
             _ => {
                 let known = "not found; the paths are /health/live, /health/ready and /metrics\n";
                 reply(StatusCode::NOT_FOUND, PLAIN, known.into())
@@ -111,6 +104,23 @@ impl Site for HealthSite {
 }
 
 impl HealthSite {
+    fn new(ports: Arc<Ports>, health: Arc<dyn HealthPort>) -> Self {
+        Self {
+            ports,
+            health,
+            queue_ages: Mutex::default(),
+            queue_states: StateCache::default(),
+            accounting: Mutex::default(),
+        }
+    }
+
+    async fn page(&self) -> String {
+        let text = metrics::text(&self.snapshot().await);
+        let process = tokio::task::spawn_blocking(process_metrics::metrics).await;
+        let text = text + &metrics::senders::metrics(&self.ports).await;
+        text + &process.unwrap_or_default()
+    }
+
     fn checked_readiness(&self) -> Result<(), String> {
         self.readiness().inspect(|()| self.ports.meta.health().note_readiness_check())
     }
