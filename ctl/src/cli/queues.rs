@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::{Filter, Mode};
-use crate::commands::queues::shaping;
+use crate::commands::queues::{shaping, warm_up};
 use crate::format::parse_duration;
 
 /// Help for a queue pattern. It warns that a bare domain does not select all mail for that domain.
@@ -173,6 +173,16 @@ pub(crate) enum Set {
         priority: u32,
         #[command(flatten)]
         filter: Filter,
+    },
+    /// Continue an IP warm-up from another day of its schedule
+    #[command(after_help = warm_up::SET_DAY_EXAMPLES)]
+    WarmUpDay {
+        /// Today's position in the max-cold-virtual-mta-msg schedule, from 1
+        #[arg(value_name = "DAY", value_parser = clap::value_parser!(u32).range(1..))]
+        day: u32,
+        /// Domain and cold virtual MTA, as in `show warmup`, without wildcards
+        #[arg(value_name = "DOMAIN/VMTA")]
+        queue: String,
     },
 }
 

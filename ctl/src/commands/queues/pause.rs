@@ -170,6 +170,9 @@ pub(crate) async fn set(connection: &Connection, output: &Output, what: Set) -> 
     let (chosen, pattern) = match what {
         Set::Queue { mode, pattern } => (mode, pattern),
         Set::Shaping(options) => return super::shaping::set(connection, output, options).await,
+        Set::WarmUpDay { day, queue } => {
+            return super::warm_up::set_day(connection, output, day, queue).await;
+        }
         Set::Priority { priority, filter } => {
             return super::recipients::set_priority(client, output, priority, filter).await;
         }

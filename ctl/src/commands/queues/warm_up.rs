@@ -1,10 +1,10 @@
-//! The `show warmup` command.
+//! The commands `show warmup` and `set warm-up-day`.
 
 use std::collections::HashMap;
 
 use convoy_schema::admin::{WarmUpRow, WarmUpsReply, WarmUpsRequest};
 use convoy_schema::warmup::warm_ups_client::WarmUpsClient;
-use convoy_schema::warmup::{Hold, HoldsRequest};
+use convoy_schema::warmup::{Hold, HoldsRequest, SetDayReply, SetDayRequest};
 use serde_json::{Value, json};
 use tonic::Code;
 
@@ -16,6 +16,45 @@ use crate::error::Error;
 use crate::format::plain;
 use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Table};
+
+pub(crate) const SET_DAY_EXAMPLES: &str = "Examples:
+  mtactl set warm-up-day 4 gmail.com/news-new
+
+Applies to all nodes, and also to a domain that has had no mail yet. Recipients that were counted
+today stay counted. Tomorrow the schedule continues with its next day.";
+
+pub(crate) async fn set_day(
+    connection: &Connection,
+    output: &Output,
+    day: u32,
+    queue: String,
+) -> CommandStatus {
+    let mut client = WarmUpsClient::new(connection.clone());
+    let reply = match client.set_day(SetDayRequest { queue, day }).await {
+        Err(status) if status.code() == Code::Unimplemented => {
+            let text = "this node's release cannot set the day of a warm-up: upgrade all nodes, \
+                        then run `mtactl cluster upgrade --finish`";
+            return Err(Error::Local(text.to_owned()));
+        }
+        reply => reply?.into_inner(),
+    };
+    let SetDayReply { domain, vmta, day, previous_day, limit } = reply;
+    let state = format!("on day {day}, with a quota of {limit}/d");
+    let message = if day == previous_day {
+        format!("Nothing was changed: {domain}/{vmta} is already {state}.")
+    } else {
+        format!("{domain}/{vmta} is now {state}.")
+    };
+    let data = json!({
+        "domain": domain,
+        "vmta": vmta,
+        "day": day,
+        "previousDay": previous_day,
+        "limit": limit,
+        "changed": day != previous_day,
+    });
+    Ok(output.answer(&CommandOutput { data, ..CommandOutput::message(message) })?)
+}
 
 pub(crate) async fn warm_up(
     connection: Connection,

@@ -345,6 +345,7 @@ const GRPC_ONLY: &[Entry] = &[
     ("convoy.backup.v1.Backups", "import_mail", Some(Role::Admin)),
     (Deferrals::NAME, "explain_reply", Some(Role::Monitor)),
     ("convoy.warmup.v1.WarmUps", "holds", Some(Role::Monitor)),
+    ("convoy.warmup.v1.WarmUps", "set_day", Some(Role::Operator)),
     (Admin::NAME, "config_await", None),
     (Admin::NAME, "config_verify", None),
     (Admin::NAME, "objects_await", None),

@@ -102,6 +102,8 @@ pub enum Feature {
     TenantShaping,
     /// Zones and the replication factor.
     Topology,
+    /// Setting the day of a warm-up.
+    WarmUpDays,
     /// Holding a warm-up quota after a day of throttling.
     WarmUpHolds,
     /// The recent attempts in the status of a webhook.
@@ -163,6 +165,7 @@ impl Feature {
             | Self::SubmittedSenders
             | Self::TenantGenerations
             | Self::TenantShaping
+            | Self::WarmUpDays
             | Self::WebhookAttempts => 4,
         }
     }

@@ -14,7 +14,7 @@ use convoy_schema::erasure::EraseRows;
 use convoy_schema::objects::{OptionsChange, SuppressionChange, SuppressionEdit};
 use convoy_schema::shaping::{ScopedUpdate, ScopedUpdates};
 use convoy_schema::storage as proto;
-use convoy_schema::warmup::Hold;
+use convoy_schema::warmup::{DayChange, Hold};
 use convoy_schema::webhooks::WebhookChange;
 use prost::Message;
 
@@ -276,6 +276,14 @@ impl Draft {
         })
     }
 
+    /// A command that sets the day of a warm-up. `None` below the cluster `level` that has it.
+    pub fn set_warm_up_day(change: DayChange, level: u32) -> Option<Self> {
+        Feature::WarmUpDays.is_enabled_at(level).then(|| {
+            let kind = proto::command::Kind::SetWarmUpDay(change);
+            Self { format: Feature::WarmUpDays.level(), ..Self::new(kind, Vec::new(), 0) }
+        })
+    }
+
     /// A command that changes webhooks or records their progress. `None` below the cluster `level`
     /// that has them.
     pub fn change_webhooks(change: WebhookChange, level: u32) -> Option<Self> {
@@ -358,6 +366,7 @@ impl Draft {
                 )
             ),
             Some(Kind::AssignAddresses(_) | Kind::ShapeScoped(_) | Kind::HoldWarmUp(_)) => false,
+            Some(Kind::SetWarmUpDay(_)) => false,
             Some(Kind::ChangeWebhooks(_) | Kind::EditSuppressions(_)) => false,
             Some(Kind::ChangeOptions(_) | Kind::SuppressAsTenant(_)) => false,
             // These commands are not idempotent. A repeated result would count the attempt twice, a
@@ -431,6 +440,7 @@ fn own_bodies(command: &mut proto::Command) -> impl Iterator<Item = &mut proto::
             | Kind::AssignAddresses(_)
             | Kind::ShapeScoped(_)
             | Kind::HoldWarmUp(_)
+            | Kind::SetWarmUpDay(_)
             | Kind::ChangeWebhooks(_)
             | Kind::ChangeOptions(_)
             | Kind::SuppressAsTenant(_)

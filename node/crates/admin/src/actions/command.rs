@@ -164,6 +164,7 @@ macro_rules! arguments {
 
 arguments! {
     admin::QueueRequest: |r, w| w.word(&r.pattern);
+    convoy_schema::warmup::SetDayRequest: |r, w| w.word(r.day).word(&r.queue);
     admin::JobRequest: |r, w| w.word(&r.id).job_tenant(r.tenant.as_deref());
     convoy_schema::jobs::PauseJobRequest: |r, w| w
         .word(&r.id)

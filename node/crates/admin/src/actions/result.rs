@@ -57,6 +57,7 @@ macro_rules! summaries {
 
 summaries! {
     admin::SwitchReply: |r| switched(r);
+    convoy_schema::warmup::SetDayReply: |r| changed(r.day != r.previous_day);
     convoy_schema::erasure::EraseReply: |r| erased(r);
     convoy_schema::jobs::ControlReply: |r| match (r.running, r.incomplete, r.cancelled) {
         (true, _, count) => format!("{count} recipient(s) deleted so far; the deletion continues"),

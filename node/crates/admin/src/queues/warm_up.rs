@@ -1,5 +1,5 @@
-//! The calls of `show warmup`: the warm-up progress of cold virtual MTAs per domain, and why a
-//! quota has stayed. The state is replicated, so no other node is asked.
+//! The calls of `show warmup` and `set warm-up-day`: the warm-up progress of cold virtual MTAs per
+//! domain, and why a quota has stayed. The state is replicated, so no other node is asked.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -9,14 +9,20 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_schema::admin as proto;
 use convoy_schema::warmup::warm_ups_server::WarmUps;
-use convoy_schema::warmup::{HoldsReply, HoldsRequest};
+use convoy_schema::warmup::{DayChange, HoldsReply, HoldsRequest, SetDayReply, SetDayRequest};
+use convoy_state::format::Feature;
+use convoy_state::meta::model::ChangeOutcome;
 use convoy_state::meta::model::warm_up::{Hold, WarmUp, begin_day, given_on, limit_on};
 use tonic::{Request, Response, Status};
 
 use super::filter::queues_or_all;
-use super::selection::Selection;
+use super::selection::{Selection, one_queue};
+use crate::actions::Action;
+use crate::objects::commit::check_feature;
 use crate::ports::Ports;
-use crate::rpc::reply::Reply;
+use crate::rpc::applied::applied_here;
+use crate::rpc::fan_out::Scope;
+use crate::rpc::reply::{Reply, not_recorded, refused};
 
 /// The warm-up service of a node's admin API.
 pub struct Service {
@@ -40,6 +46,58 @@ impl WarmUps for Service {
         holds.retain(|hold| selection.matches(&queue(&hold.domain, &hold.vmta)));
         Ok(Response::new(HoldsReply { holds }))
     }
+
+    async fn set_day(&self, request: Request<SetDayRequest>) -> Reply<SetDayReply> {
+        let action = Action::begin(&self.ports, "set warm-up-day", &request).await;
+        action.run(set_day(&self.ports, Scope::of(&request), request.get_ref())).await
+    }
+}
+
+async fn set_day(
+    ports: &Ports,
+    scope: Scope,
+    request: &SetDayRequest,
+) -> Result<SetDayReply, Status> {
+    if scope == Scope::Here {
+        return Err(refused("all nodes share the day of a warm-up: leave out --local"));
+    }
+    check_feature(ports, Feature::WarmUpDays, "changes of a warm-up's day")?;
+    let (name, schedule) = configured(ports, one_queue(&request.queue)?).await?;
+    let day = request.day;
+    let Some(limit) = day.checked_sub(1).and_then(|at| schedule.get(at as usize)).copied() else {
+        let last = schedule.len();
+        return Err(refused(format!("the schedule of {name} has the days 1 to {last}")));
+    };
+    let (domain, vmta) = (name.domain.clone(), name.vmta.clone());
+    let change = DayChange { domain, vmta, today: Timestamp::now().local_day(), day, schedule };
+    let (outcome, index) = ports.meta.set_warm_up_day(change).await.map_err(not_recorded)?;
+    let ChangeOutcome::Number(previous) = outcome else {
+        return Err(Status::failed_precondition(
+            "the day was not set: too many domains are being counted, or node clocks differ by \
+             a day",
+        ));
+    };
+    applied_here(ports, proto::ObjectsAwaitRequest { index }).await?;
+    let previous_day = u32::try_from(previous).unwrap_or(u32::MAX);
+    Ok(SetDayReply { domain: name.domain, vmta: name.vmta, day, previous_day, limit })
+}
+
+/// The name under which a domain's mail for a cold virtual MTA is counted, and its schedule.
+async fn configured(ports: &Ports, cold: QueueName) -> Result<(QueueName, Vec<u64>), Status> {
+    let config = ports.runtime.config();
+    let warm: Vec<String> = config.warmer_than(&cold.vmta).into_iter().cloned().collect();
+    for vmta in &warm {
+        let home = ports.delivery.home(queue(&cold.domain, vmta)).await;
+        if let Some((_, schedule)) = config.warm_up_by(&home) {
+            return Ok((queue(&home.domain, &cold.vmta), schedule.to_vec()));
+        }
+    }
+    let reason = if warm.is_empty() {
+        format!("no cold-virtual-mta directive names {}", cold.vmta)
+    } else {
+        format!("the domain has no max-cold-virtual-mta-msg in {}", warm.join(", "))
+    };
+    Err(Status::failed_precondition(format!("{cold} is not warming up: {reason}")))
 }
 
 /// The matching warm-ups, with the number of recipients sent today.

@@ -76,6 +76,8 @@ struct DailyQuota {
     /// Whether the warning that the meta group refused to count a domain, which is then not warmed
     /// up, has been logged today.
     has_warned: bool,
+    /// The last `set warm-up-day` that `pairs` reflects, as a log index.
+    set_at: u64,
 }
 
 impl DailyQuota {
@@ -83,6 +85,14 @@ impl DailyQuota {
     fn start_day(&mut self, day: u32) {
         if self.day != day {
             *self = Self { day, backoff_until: self.backoff_until, ..Self::default() };
+        }
+    }
+
+    /// Forgets which quotas are exhausted if an operator has set the day of a warm-up since.
+    fn follow_days(&mut self, set_at: u64) {
+        if self.set_at < set_at {
+            self.set_at = set_at;
+            self.pairs.values_mut().for_each(|pair| pair.spent = None);
         }
     }
 
@@ -192,6 +202,8 @@ impl WarmUp {
     pub(crate) async fn divert(&self, config: &Config, submission: &mut Submission) {
         let day = Timestamp::now().local_day();
         self.quota.lock().start_day(day);
+        let set_at = last_set_at(&*self.deps.meta);
+        self.quota.lock().follow_days(set_at);
         let recipients = &submission.envelope.recipients;
         let mut queues: BTreeMap<&QueueName, Vec<usize>> = BTreeMap::new();
         for (number, recipient) in recipients.iter().enumerate() {
@@ -294,15 +306,23 @@ impl WarmUp {
         let (name, schedule) = (name.clone(), Arc::clone(schedule));
         let claim = Change::claim_warm_up((&name.domain, &name.vmta), day, &schedule, wanted);
         async move {
+            let set_at = last_set_at(&*meta);
             let answer = match tokio::time::timeout(CLAIM_TIMEOUT, meta.change(claim)).await {
                 Ok(answer) => answer.map_err(|error| error.to_string()),
                 Err(_) => Err("the request timed out".to_owned()),
             };
-            purse.lock().record_grant(day, &name, &schedule, answer, monotonic());
+            let mut purse = purse.lock();
+            purse.record_grant(day, &name, &schedule, answer, monotonic());
+            // The answer may be older than a day that was set meanwhile.
+            purse.set_at = purse.set_at.min(set_at);
         }
         .boxed()
         .shared()
     }
+}
+
+fn last_set_at(meta: &dyn Meta) -> u64 {
+    meta.cluster().borrow().directory.warm_up_set_at()
 }
 
 /// The inputs for diverting the recipients of one queue on one day.

@@ -18,7 +18,7 @@ use crate::floating::FloatingAddresses;
 use crate::health::MachineHealth;
 use crate::meta::floating::{AppliedAssignments, Batch};
 use crate::meta::model::tls::TlsDay;
-use crate::meta::model::warm_up::{Hold, WarmUp};
+use crate::meta::model::warm_up::{DayChange, Hold, WarmUp};
 use crate::meta::model::{Change, ChangeOutcome, Cluster, Configuration, Placement};
 use crate::meta::suppression::TenantOutcome;
 use crate::model::{MoveProgress, RaftGroupStatus};
@@ -67,6 +67,15 @@ pub trait Meta: Send + Sync + 'static {
     /// Proposes a hold of a warm-up quota, and returns whether it was stored. The default does not.
     fn hold_warm_up(&self, _hold: Hold) -> BoxFuture<'_, Result<bool, ReportError>> {
         Box::pin(std::future::ready(Ok(false)))
+    }
+
+    /// Like `change_at`, for the day of a warm-up. Yields the previous day, or 0 if the warm-up had
+    /// not begun. Refused below format 4, and by the default.
+    fn set_warm_up_day(
+        &self,
+        _change: DayChange,
+    ) -> BoxFuture<'_, Result<(ChangeOutcome, u64), ReportError>> {
+        Box::pin(std::future::ready(Ok((ChangeOutcome::Refused, 0))))
     }
 
     /// Returns the unexpired suppression entries for an address: the tenant's, then the global one.

@@ -304,6 +304,7 @@ impl StateMachine for MetaMachine {
                 floating::apply(&mut self.assignments, &self.cluster, at, batch, changes)
             }
             Some(Kind::HoldWarmUp(hold)) => warm_up::hold(self.cluster.level, at, hold, changes),
+            Some(Kind::SetWarmUpDay(change)) => self.set_warm_up_day(at, &change, changes),
             Some(Kind::ShapeScoped(updates)) => self.shape_scoped(at, updates, changes),
             Some(Kind::ChangeOptions(change)) => self.change_options(at, change, changes),
             Some(Kind::SuppressAsTenant(change)) => self.suppress_as_tenant(at, change, changes),

@@ -59,6 +59,7 @@ pub struct Contents {
     /// The tenants whose suppression lists have had an entry; the empty name is the global list.
     pub(crate) suppression_lists: BTreeSet<String>,
     pub(crate) webhooks: super::webhooks::Webhooks,
+    pub(crate) warm_up_set_at: u64,
 }
 
 impl Contents {
@@ -128,6 +129,12 @@ impl Directory {
     #[must_use]
     pub fn get<T: Object>(&self, name: &str) -> Option<Arc<Entry<T>>> {
         self.contents.read().get(name).cloned()
+    }
+
+    /// The log index at which the day of a warm-up was last set, or 0.
+    #[must_use]
+    pub fn warm_up_set_at(&self) -> u64 {
+        self.contents.read().warm_up_set_at
     }
 
     /// The number of objects of one kind.

@@ -20,7 +20,7 @@ use convoy_state::machine::{CommandResult, MachineError, Row, Table};
 use convoy_state::meta::apply::{keys, warm_up};
 use convoy_state::meta::floating::{AppliedAssignments, Batch};
 use convoy_state::meta::model::tls::TlsDay;
-use convoy_state::meta::model::warm_up::{Hold, WarmUp};
+use convoy_state::meta::model::warm_up::{DayChange, Hold, WarmUp};
 use convoy_state::meta::model::{Change, ChangeOutcome, Cluster, Configuration, Placement};
 use convoy_state::meta::suppression::TenantOutcome;
 use convoy_state::meta::{actions, suppression};
@@ -169,6 +169,25 @@ impl Meta for Queue {
             let Some(draft) = Draft::hold_warm_up(hold, level) else { return Ok(false) };
             let receipt = self.propose(GroupId::META, draft, AckWhen::Applied).await;
             Ok(matches!(receipt.map_err(report_error)?.answer, Some(CommandResult::Done)))
+        })
+    }
+
+    fn set_warm_up_day(
+        &self,
+        change: DayChange,
+    ) -> BoxFuture<'_, Result<(ChangeOutcome, u64), ReportError>> {
+        Box::pin(async move {
+            let level = self.meta.cluster.borrow().level;
+            let Some(draft) = Draft::set_warm_up_day(change, level) else {
+                return Ok((ChangeOutcome::Refused, 0));
+            };
+            let receipt = self.propose(GroupId::META, draft, AckWhen::Applied).await;
+            let receipt = receipt.map_err(report_error)?;
+            let outcome = match receipt.answer {
+                Some(CommandResult::Number(previous)) => ChangeOutcome::Number(previous),
+                Some(_) | None => ChangeOutcome::Refused,
+            };
+            Ok((outcome, receipt.at.index))
         })
     }
 

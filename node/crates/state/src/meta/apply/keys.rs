@@ -97,6 +97,8 @@ pub(super) const WARM_UPS: &[u8] = b"cluster/warm-up/";
 /// The key of the summary of all warm-up counters: how many there are, and the day on which unused
 /// counters were last deleted.
 pub(super) const WARM_UP_TALLY: &[u8] = b"cluster/warm-up-tally";
+/// The key of the log index at which the day of a warm-up was last set.
+pub(super) const WARM_UP_SET_AT: &[u8] = b"cluster/warm-up-set-at";
 
 /// The key of the warm-up counter for a domain and a cold virtual MTA. A domain contains no slash,
 /// so the key is unambiguous.

@@ -12,7 +12,7 @@ use convoy_schema::objects::{
 };
 use prost::Message as _;
 
-use super::rows::{decode, for_each_row};
+use super::rows::{decode, for_each_row, number};
 use super::{EntryInfo, MetaMachine, keys, options, suppression};
 use crate::format::Feature;
 use crate::machine::{Changes, CommandResult, MachineError, Table, View};
@@ -43,6 +43,7 @@ pub(super) fn open(view: &dyn View, directory: &Directory) -> Result<(), Machine
     options::open(view, &mut contents)?;
     contents.suppression_lists = suppression::open(view)?;
     contents.webhooks = super::webhooks::open(view)?;
+    contents.warm_up_set_at = number(view, keys::WARM_UP_SET_AT)?.unwrap_or(0);
     *directory.contents().write() = contents;
     Ok(())
 }

@@ -9,12 +9,12 @@ use convoy_schema::storage::{WarmUp, WarmUpTally};
 use prost::Message;
 
 use super::rows::{decode, for_each_row};
-use super::{EntryInfo, keys};
+use super::{EntryInfo, MetaMachine, keys};
 use crate::format::Feature;
 use crate::machine::{Changes, CommandResult, MachineError, Table};
 use crate::meta::actions;
 use crate::meta::model::tls::day_of;
-use crate::meta::model::warm_up::{Hold, begin_day, grant, limit_on};
+use crate::meta::model::warm_up::{DayChange, Hold, begin_day, grant, limit_on};
 
 /// The maximum number of (cold virtual MTA, domain) pairs with counters. Mail to further domains
 /// does not use the cold virtual MTA.
@@ -55,26 +55,82 @@ pub(super) fn claim(
     claim: &ClaimWarmUp,
     changes: &mut dyn Changes,
 ) -> Result<CommandResult, MachineError> {
-    let in_time = is_in_time(at, claim.day);
-    let has_schedule = (1..=DAYS_MAX).contains(&claim.schedule.len());
-    if !in_time || !has_schedule || claim.domain.len() + claim.vmta.len() > MAX_NAMES_BYTES {
+    if !is_in_time(at, claim.day) || !(1..=DAYS_MAX).contains(&claim.schedule.len()) {
         return Ok(CommandResult::Refused);
     }
-    let tally = up_to_date(claim.day, changes)?;
-    let key = keys::warm_up(&claim.domain, &claim.vmta);
-    let mut row: WarmUp = match changes.get(Table::State, &key)? {
-        Some(row) => decode(&row)?,
-        None if tally.count >= MAX_PAIRS => return Ok(CommandResult::Refused),
-        None => {
-            put_tally(&WarmUpTally { count: tally.count + 1, ..tally }, changes);
-            let (vmta, domain) = (claim.vmta.clone(), claim.domain.clone());
-            WarmUp { vmta, domain, first_day: claim.day, ..WarmUp::default() }
-        }
+    let Some((mut row, _)) = find_or_begin(&claim.domain, &claim.vmta, claim.day, changes)? else {
+        return Ok(CommandResult::Refused);
     };
     let hold = last_hold(&row, changes)?;
     let part = grant(&mut row, hold.as_ref(), claim);
-    changes.put(Table::State, &key, &row.encode_to_vec());
+    changes.put(Table::State, &keys::warm_up(&claim.domain, &claim.vmta), &row.encode_to_vec());
     Ok(CommandResult::Number(part))
+}
+
+/// Returns the counter of a pair and whether it is new, in which case the caller must store it.
+/// `None` if no counter can be kept for the pair.
+fn find_or_begin(
+    domain: &str,
+    vmta: &str,
+    today: u32,
+    changes: &mut dyn Changes,
+) -> Result<Option<(WarmUp, bool)>, MachineError> {
+    if domain.len() + vmta.len() > MAX_NAMES_BYTES {
+        return Ok(None);
+    }
+    let tally = up_to_date(today, changes)?;
+    Ok(match changes.get(Table::State, &keys::warm_up(domain, vmta))? {
+        Some(row) => Some((decode(&row)?, false)),
+        None if tally.count >= MAX_PAIRS => None,
+        None => {
+            put_tally(&WarmUpTally { count: tally.count + 1, ..tally }, changes);
+            let (vmta, domain) = (vmta.to_owned(), domain.to_owned());
+            Some((WarmUp { vmta, domain, first_day: today, ..WarmUp::default() }, true))
+        }
+    })
+}
+
+impl MetaMachine {
+    /// Sets the day of a warm-up, and tells the nodes that an exhausted quota may have risen.
+    pub(super) fn set_warm_up_day(
+        &mut self,
+        at: EntryInfo,
+        change: &DayChange,
+        changes: &mut dyn Changes,
+    ) -> Result<CommandResult, MachineError> {
+        if !Feature::WarmUpDays.is_enabled_at(self.cluster.level) {
+            return Ok(CommandResult::Refused);
+        }
+        self.note_object_command(at, changes);
+        changes.put(Table::State, keys::WARM_UP_SET_AT, &at.index.to_be_bytes());
+        self.cluster.directory.contents().write().warm_up_set_at = at.index;
+        set_day(at, change, changes)
+    }
+}
+
+/// Moves a warm-up to a day of its schedule. Today's count and hold stay.
+fn set_day(
+    at: EntryInfo,
+    change: &DayChange,
+    changes: &mut dyn Changes,
+) -> Result<CommandResult, MachineError> {
+    let DayChange { domain, vmta, today, day, schedule } = change;
+    let is_in_schedule = (1..=schedule.len()).contains(&(*day as usize));
+    if !is_in_time(at, *today) || !is_in_schedule || schedule.len() > DAYS_MAX {
+        return Ok(CommandResult::Refused);
+    }
+    let Some((mut row, is_new)) = find_or_begin(domain, vmta, *today, changes)? else {
+        return Ok(CommandResult::Refused);
+    };
+    let hold = last_hold(&row, changes)?;
+    begin_day(&mut row, hold.as_ref(), *today);
+    let previous = if is_new { 0 } else { row.day.saturating_sub(row.first_day).saturating_add(1) };
+    if previous != *day {
+        row.first_day = row.day.saturating_sub(*day - 1);
+        row.schedule.clone_from(schedule);
+        changes.put(Table::State, &keys::warm_up(domain, vmta), &row.encode_to_vec());
+    }
+    Ok(CommandResult::Number(previous.into()))
 }
 
 /// Stores a hold and its action. Refused if the pair has no warm-up, if its quota is the last of
@@ -253,6 +309,30 @@ mod tests {
         let lines: Vec<_> =
             found.iter().map(|it| format!("{}: {}", it.command, it.result)).collect();
         assert_eq!(lines, ["hold the quota of a.example/cold at 10/d: slow down"]);
+    }
+
+    #[test]
+    fn a_warm_up_continues_from_the_day_that_is_set() {
+        use CommandResult::{Number, Refused};
+        let set = |state: &mut Memory, today, day| {
+            let (vmta, domain, schedule) =
+                ("cold".into(), "a.example".into(), vec![10, 20, 40, 80]);
+            set_day(on(today), &DayChange { domain, vmta, today, day, schedule }, state).unwrap()
+        };
+        let mut state = Memory::default();
+        assert_eq!([0, 5].map(|day| set(&mut state, 100, day)), [Refused, Refused]);
+        assert_eq!([2, 2].map(|day| set(&mut state, 100, day)), [Number(0), Number(2)]);
+        assert_eq!(quota(&mut state, "a.example", 100), Number(20));
+        assert_eq!(quota(&mut state, "a.example", 101), Number(40));
+        // What was granted today still counts.
+        assert_eq!(set(&mut state, 101, 4), Number(3));
+        assert_eq!(quota(&mut state, "a.example", 101), Number(40));
+        assert_eq!(set(&mut state, 101, 1), Number(4));
+        assert_eq!(quota(&mut state, "a.example", 101), Number(0));
+        // Yesterday's hold does not move the day again.
+        assert!(throttle(&mut state, LEVEL, 101));
+        assert_eq!(set(&mut state, 102, 3), Number(1));
+        assert_eq!(quota(&mut state, "a.example", 102), Number(40));
     }
 
     #[test]

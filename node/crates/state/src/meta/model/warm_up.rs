@@ -9,7 +9,7 @@
 //! begins, and keeps the real first day itself.
 
 pub use convoy_schema::storage::WarmUp;
-pub use convoy_schema::warmup::Hold;
+pub use convoy_schema::warmup::{DayChange, Hold};
 
 use super::{Change, change, proto};
 use proto::cluster_change::{ClaimWarmUp, Kind};

@@ -265,6 +265,7 @@ impl ApplyContext<'_> {
             | Kind::ChangeOptions(_)
             | Kind::SuppressAsTenant(_)
             | Kind::EditSuppressions(_)
+            | Kind::SetWarmUpDay(_)
             | Kind::HoldWarmUp(_) => {
                 let what = "a partition received a command for the meta group";
                 Err(MachineError::Inconsistent(what.to_owned()))
