@@ -46,7 +46,7 @@ BUILD_PACKAGES := build-essential libclang-dev xz-utils
 CHECK_PACKAGES := valgrind openssl python3 python3-venv python3-yaml bsdextrautils procps curl \
   iproute2 util-linux protobuf-compiler git
 TEST_PACKAGES := $(CHECK_PACKAGES) swaks libnet-ssleay-perl libdigest-hmac-perl libmail-dmarc-perl \
-  postfix opendkim rspamd haproxy bind9 bind9-utils bind9-dnsutils nftables pebble chromium
+  postfix opendkim rspamd haproxy bind9 bind9-utils bind9-dnsutils nftables pebble chromium msmtp
 # For network partitions, per-node disks, moving addresses and the load balancer.
 CHAOS_PACKAGES := iproute2 nftables mount util-linux keepalived haproxy
 export DEBIAN_FRONTEND := noninteractive

@@ -31,6 +31,7 @@ mod interoperation;
 mod load;
 mod logging;
 mod mail_merge;
+mod migration;
 mod milters;
 mod monitor;
 mod mta_sts;

@@ -1,0 +1,153 @@
+//! Runs the configuration and commands of the guides for leaving Postfix and for moving one pool
+//! from PowerMTA, with the real msmtp.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use convoy_base::clock::Timestamp;
+use convoy_tests::client::Client;
+use convoy_tests::dns;
+use convoy_tests::node::{Node, eventually, program};
+use convoy_tests::programs::run;
+use convoy_tests::sink::{Behaviour, Received, Sink, Tls};
+use tempfile::TempDir;
+
+const POSTFIX: &str = include_str!("../../../docs/how-to/migrate-from-postfix.md");
+const POOL: &str = include_str!("../../../docs/how-to/move-one-pool.md");
+/// The programs of which the pages say that they are not run.
+const NOT_RUN: [&str; 5] = ["apt-get", "pmta", "postconf", "postqueue", "systemctl"];
+
+/// The code block that begins with `start`.
+fn block<'a>(page: &'a str, start: &str) -> Result<&'a str> {
+    let mut blocks = page.split("```\n").skip(1).step_by(2);
+    blocks.find(|text| text.starts_with(start)).with_context(|| format!("no block {start}"))
+}
+
+/// Starts a node that, like one from `mtad init`, requires authentication unless `lines` waive it.
+async fn start(directory: &Path, sink: &Sink, lines: &str) -> Result<Node> {
+    let name_server = dns::serve([].into()).await?;
+    let config = format!(
+        "smtp-listener 127.0.0.1:0\nname-server {name_server}\n\
+         <source 0/0>\n require-auth yes\n</source>\n\
+         <domain *>\n smtp-hosts [127.0.0.1]:{}\n</domain>\n\
+         <acct-file acct.csv>\n records d\n</acct-file>\n{lines}",
+        sink.address.port()
+    );
+    Node::start(directory, &config).await
+}
+
+/// Runs a command line, in which `sendmail` is msmtp with the `msmtprc` in the node's directory.
+async fn shell(node: &Node, line: &str) -> Result<String> {
+    let script = format!(
+        "mtactl() {{ '{mtactl}' --socket '{directory}/mtad.sock' \"$@\"; }}\n\
+         sendmail() {{ msmtp -C '{directory}/msmtprc' \"$@\"; }}\n{line}",
+        mtactl = program("mtactl").display(),
+        directory = node.directory.display(),
+    );
+    run("sh", &["-c", &script]).await
+}
+
+/// Runs the lines of a page that begin with a prompt.
+async fn follow(node: &Node, page: &str) -> Result<String> {
+    let mut output = String::new();
+    for line in page.lines().filter_map(|line| line.strip_prefix("$ ")) {
+        if !NOT_RUN.iter().any(|name| line.starts_with(name)) {
+            output += &shell(node, line).await?;
+        }
+    }
+    Ok(output)
+}
+
+async fn delivered(sink: &Sink, to: &str) -> Result<Received> {
+    let is_for = |message: &Received| message.recipients.iter().any(|one| one.contains(to));
+    eventually(to, async || sink.messages().into_iter().find(is_for)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cron_and_php_send_through_msmtp_as_the_postfix_guide_says() -> Result<()> {
+    let (sink, directory) = (Sink::start(Behaviour::new(Tls::NotOffered)).await?, TempDir::new()?);
+    let node = start(directory.path(), &sink, block(POSTFIX, "<source")?).await?;
+    let aliases = directory.path().join("aliases");
+    std::fs::write(&aliases, block(POSTFIX, "default:")?)?;
+    let settings = block(POSTFIX, "account")?
+        .replace("port 25", &format!("port {}", node.listeners[0].port()))
+        .replace("/etc/msmtp-aliases", &aliases.to_string_lossy());
+    std::fs::write(directory.path().join("msmtprc"), settings)?;
+
+    // The table of commands comes first, because one of them deletes the queue.
+    let rows = POSTFIX.lines().filter(|line| line.starts_with('|'));
+    let spans = rows.flat_map(|row| row.split('`'));
+    let commands: Vec<&str> = spans.filter(|span| span.starts_with("mtactl ")).collect();
+    assert!(commands.len() >= 8, "{commands:?}");
+    for command in commands {
+        shell(&node, command).await?;
+    }
+    follow(&node, POSTFIX).await?;
+    for (to, from, subject) in [
+        ("ops@example.com", "cron@example.com", "Subject: From cron"),
+        ("ann@example.org", "shop@example.com", "Subject: From PHP"),
+    ] {
+        let message = delivered(&sink, to).await?;
+        let text = String::from_utf8_lossy(&message.data);
+        assert!(message.mail.contains(from), "{}", message.mail);
+        assert!(text.contains(subject) && text.contains(&format!("From: {from}")), "{text}");
+    }
+    node.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_moved_pool_continues_its_warm_up_from_the_day_that_is_set() -> Result<()> {
+    let today = Timestamp::now().local_day();
+    let result = move_pool().await;
+    // Midnight moves the warm-up on.
+    if Timestamp::now().local_day() == today { result } else { Ok(()) }
+}
+
+async fn move_pool() -> Result<()> {
+    let (sink, directory) = (Sink::start(Behaviour::new(Tls::NotOffered)).await?, TempDir::new()?);
+    let lines = block(POOL, "<virtual-mta")?
+        .replace("192.0.2.", "127.0.0.")
+        .replace("198.51.100.20", "127.0.0.1");
+    let node = start(directory.path(), &sink, &lines).await?;
+    let output = follow(&node, POOL).await?;
+    let confirmation = block(POOL, "$ mtactl set")?.lines().nth(1).context("no output")?;
+    ensure!(output.contains(confirmation), "{output}");
+
+    node.submit("first@example.org", "").await?;
+    let peer = delivered(&sink, "first@").await?.peer;
+    ensure!(peer.ip().to_string() == "127.0.0.11", "{peer}");
+    let shown = node.json(&["show", "warmup"]).await?;
+    ensure!(shown["warmUp"][0]["day"] == 4 && shown["warmUp"][0]["limit"] == 400, "{shown}");
+
+    // Day 1 has room for 49 more recipients. The node then takes the quota for exhausted.
+    shell(&node, "mtactl set warm-up-day 1 example.org/news-new").await?;
+    let addresses: Vec<String> = (1..=50).map(|n| format!("r{n}@example.org")).collect();
+    let to: Vec<&str> = addresses.iter().map(String::as_str).collect();
+    let mut client = Client::connect(node.listeners[0]).await?;
+    client.ehlo().await?;
+    let reply = client.message("news@example.com", &to, "Subject: x\n\nhello").await?;
+    ensure!(reply.code == 250, "{reply:?}");
+    drop(client);
+    shell(&node, "mtactl set warm-up-day 2 example.org/news-new").await?;
+    node.submit("last@example.org", "").await?;
+    for (name, vmta) in [("r49", "news-new"), ("r50", "news-1"), ("last", "news-new")] {
+        let row = node.row("d", &format!("{name}@example.org")).await?;
+        ensure!(row["vmta"] == vmta, "{name} was sent through {}", row["vmta"]);
+    }
+
+    for (arguments, expected) in [
+        ("2 example.org/news-new", "Nothing was changed"),
+        ("6 example.org/news-new", "has the days 1 to 5"),
+        ("2 example.org/news-1", "is not warming up"),
+        ("2 '*/news-new'", "name one queue"),
+        ("2 example.org/news-new --local", "leave out --local"),
+    ] {
+        let result = shell(&node, &format!("mtactl set warm-up-day {arguments}")).await;
+        ensure!(result.is_ok() == expected.starts_with("Nothing"), "{result:?}");
+        let text = result.unwrap_or_else(|error| error.to_string());
+        ensure!(text.contains(expected), "{text}");
+    }
+    let actions = node.mtactl(&["show", "actions"]).await?;
+    ensure!(actions.contains("set warm-up-day 4 example.org/news-new"), "{actions}");
+    node.stop().await
+}
