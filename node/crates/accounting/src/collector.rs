@@ -1,5 +1,9 @@
 //! The collector: the replicated state machine that turns batches of records into rows exactly
 //! once.
+//!
+//! Each partition numbers its rows. The collector drops rows at or below the last number that it
+//! has stored (the high-water mark), and refuses rows that would leave a gap. Webhooks get rows at
+//! least once: every replica keeps a batch until a log entry marks it as posted.
 
 mod event_stream;
 pub(crate) mod layout;

@@ -7,6 +7,8 @@
 //!
 //! Submodules cover the detection of local addresses, the address-to-node map with node liveness,
 //! the two ends of a tunnel, and the flow control between them.
+//!
+//! The owner only forwards bytes, and resets the connection when the leader is gone.
 
 mod address_map;
 mod admission;

@@ -1,5 +1,7 @@
 //! DNS resolution: the resolver trait that delivery uses, its hickory implementation, the ordering
 //! of MX hosts (RFC 5321 5.1, RFC 7505), and the way from a service's name to a connection.
+//!
+//! Only the names of services are resolved with search domains.
 
 pub mod dmarc;
 pub mod dnssec;

@@ -1,5 +1,8 @@
 //! MX routing: the candidate addresses for a domain's mail, in the order in which they should be
 //! tried (RFC 5321 5.1, RFC 7505).
+//!
+//! A denial of a domain or record may bounce mail. A failed lookup, or a server that denies
+//! everything, must not.
 
 mod gather;
 mod planner;

@@ -3,6 +3,8 @@
 //!
 //! [`post::HttpPoster`] and [`client::HttpsClient`] connect and exchange messages with the same
 //! code. Each has its own TLS settings, timeouts and error texts.
+//!
+//! Neither follows redirects or uses a proxy. Only webhooks and filter hooks reuse connections.
 
 pub mod client;
 pub mod config_check;

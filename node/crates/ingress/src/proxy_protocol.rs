@@ -3,6 +3,9 @@
 //!
 //! This module reads exactly the header and no byte beyond it. The caller has already checked that
 //! the peer is a trusted proxy.
+//!
+//! A client's address thus comes from its socket or from a trusted proxy: a PROXY protocol listener
+//! rejects all other peers.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

@@ -4,6 +4,8 @@
 //! [`watch`] follows the kernel's state. [`control`] returns the [`AddressControl`] that changes
 //! it, either directly or through the privileged [`service`]. [`command`] runs the operator's
 //! program that moves addresses in a cloud.
+//!
+//! The crate never changes a static address.
 
 pub mod command;
 mod control;

@@ -12,6 +12,8 @@
 //!    `Submit` action through the corresponding method.
 //! 3. Pass input to [`Server::receive`] repeatedly until it consumes nothing, then send the pending
 //!    output and read more input, waiting no longer than [`Server::deadline`].
+//!
+//! Only CRLF.CRLF ends a message, and plaintext sent after `STARTTLS` is never interpreted.
 
 mod action;
 mod auth;

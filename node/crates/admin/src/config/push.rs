@@ -1,6 +1,9 @@
 //! Two-phase configuration rollout for `config push` and `config rollback`. Every member first
 //! checks the configuration together with its local file. It is then committed as one log entry,
 //! but only if no other version became active meanwhile.
+//!
+//! Each member switches when it applies the entry. A node that cannot use a version keeps its
+//! configuration and reports the error.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,6 +3,9 @@
 //! The node's time advances with a steady clock, which counts from boot and cannot be set. Only a
 //! majority of the members can step it. A single node steps it once a jump of its system clock has
 //! lasted for [`HOLD`], and so does a majority whose clocks have booted before the saved time.
+//!
+//! `Timestamp::now()` checks the system clock against this time. A member proposes nothing until
+//! its time is confirmed.
 
 use std::time::Duration;
 

@@ -1,6 +1,9 @@
 //! A holder: claims addresses from the witnesses, and decides what may be written to the kernel.
 //!
 //! The caller sends the rounds and carries out the kernel calls, one call at a time.
+//!
+//! An address has at most one owner: a node writes it to the kernel only right after a majority has
+//! granted it, and their promises outlast the address's lifetime in the kernel.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;

@@ -1,5 +1,7 @@
 //! The terms on which a connection was opened. A queue may take over another queue's connection
 //! only if it would have opened one on the same terms.
+//!
+//! That means to the same host, from the same source, and with the same credentials and TLS policy.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

@@ -3,6 +3,8 @@
 //! An entry that a peer refuses to receive never commits, and blocks every later entry of its
 //! group. Commands that can be split are split where they are built. The others are refused
 //! before they reach the log.
+//!
+//! A recipient whose result cannot be recorded is put on hold.
 
 use convoy_message::{Outcome, Record};
 

@@ -4,6 +4,9 @@
 //! first record that it cannot read, and drops the rest. The [`watermark`] says how far the WAL and
 //! the manifest were on stable storage, so anything unreadable before that point is damage. The
 //! checks run before RocksDB opens the store, because opening it deletes the WAL.
+//!
+//! Only unsynced writes can therefore vanish unnoticed. A replica that has lost data does not vote
+//! on the basis of its remaining log (ADR 8), and a damaged body is never replicated.
 
 pub(crate) mod blob;
 pub(crate) mod finding;

@@ -1,4 +1,9 @@
 //! Applying delivery results: each recipient is either finished or rescheduled for another attempt.
+//!
+//! A recipient's outcome, DSN and accounting row are one entry. An entry has room for one generated
+//! message: if there is both a DSN and a `bcc-upon-delivery` copy, the copy goes into the entry and
+//! the DSN is stored before it. A repeated result changes nothing, because a finished recipient is
+//! skipped.
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
