@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-const ARCHITECTURE_MAX_BYTES: u64 = 20_000;
+const ARCHITECTURE_MAX_WORDS: usize = 2_000;
 
 /// Discouraged words, as regular expressions, with what to write instead.
 const DISCOURAGED: &[(&str, &str)] = &[
@@ -64,9 +64,9 @@ fn named_files(text: &str) -> Vec<&str> {
 
 #[test]
 fn the_architecture_is_short_and_names_files_that_exist() {
-    let path = root().join("ARCHITECTURE.md");
-    assert!(path.metadata().unwrap().len() <= ARCHITECTURE_MAX_BYTES);
-    let text = std::fs::read_to_string(path).unwrap();
+    let text = std::fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
+    let words = text.split_whitespace().count();
+    assert!(words <= ARCHITECTURE_MAX_WORDS, "the text has {words} words");
     let named = named_files(&text);
     assert!(named.len() > 15, "only {} files were found in the text", named.len());
     // Directories of the spool, and examples of the module style.
