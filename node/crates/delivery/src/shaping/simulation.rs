@@ -1,7 +1,7 @@
 //! Runs the coordinator against simulated receivers that throttle only some of the mail, or whose
 //! throttling only looks that way. `controller::simulation` tests a single controller.
 //!
-//! `make shaping` prints the tables of `docs/how-to/adaptive-shaping.md`.
+//! `make shaping` prints the tables of `docs/development/shaping.md`.
 
 mod held_out;
 mod world;

@@ -2,7 +2,7 @@
 //! whose limits are hidden and change. The sender always has mail.
 //!
 //! `cargo test -p convoy-delivery --lib simulation -- --nocapture` prints the table of
-//! `docs/how-to/adaptive-shaping.md`.
+//! `docs/development/shaping.md`.
 
 use super::*;
 use crate::shaping::baseline::Baseline;
