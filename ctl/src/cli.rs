@@ -59,7 +59,7 @@ Exit codes:
   1  the command was rejected or failed; the message says why
   2  usage error
   3  the node cannot be reached
-  4  preflight or doctor could not check everything, or the message of send-test is still queued
+  4  preflight, doctor or support-bundle is incomplete, or the message of send-test is still queued
 
 From another machine, use --node and --credentials (or MTACTL_NODE and MTACTL_CREDENTIALS) to
 connect to the cluster listener of any node. `mtactl cluster operator` issues the credentials.
@@ -241,6 +241,9 @@ pub(crate) enum Command {
     /// Show what happened to the mail of a recipient, sender, message, job or tenant
     #[command(after_help = crate::commands::history::EXAMPLES)]
     History(crate::commands::history::History),
+    /// Count deliveries, deferrals, bounces and complaints, by provider, tenant, day and more
+    #[command(after_help = crate::commands::report::EXAMPLES)]
+    Report(crate::commands::report::Report),
     /// Print deliveries, bounces and other mail events as JSON lines
     #[command(after_help = crate::commands::events::EXAMPLES)]
     Events(crate::commands::events::Events),
@@ -506,7 +509,7 @@ mod tests {
             ("acct find --to *@a.com --type d,b --since 2026-01-31 a.csv b.csv", true),
             ("acct find --type x a.csv", false),
             ("acct find --since 1h --until 10m a.csv", true),
-            ("acct find --since yesterday a.csv", false),
+            ("acct find --since yesterday a.csv", true),
             ("acct stats --by hour -", true),
             ("acct stats --by domain,answer -", true),
             ("acct stats --by moon -", false),

@@ -8,7 +8,8 @@ use jiff::tz::TimeZone;
 
 use crate::format::parse_duration;
 
-const SYNTAX_HINT: &str = "write 1h for an hour ago, or a date: 2026-01-31, '2026-01-31 14:30'";
+const SYNTAX_HINT: &str =
+    "write 1h for an hour ago, today, yesterday, or a date: 2026-01-31, '2026-01-31 14:30'";
 
 /// A point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,9 +21,20 @@ pub(crate) enum Moment {
     Date(String),
 }
 
-/// Parses an age (`1h` is an hour ago), a date prefix, an RFC 3339 time in UTC or a Unix timestamp.
+/// Parses an age (`1h` is an hour ago), `today`, `yesterday`, a date prefix, an RFC 3339 time in
+/// UTC or a Unix timestamp.
 pub(crate) fn moment(text: &str) -> Result<Moment, String> {
+    moment_in(text, TimeZone::system())
+}
+
+/// Like [`moment`], where `zone` decides which day is today.
+fn moment_in(text: &str, zone: TimeZone) -> Result<Moment, String> {
     let wrong = || SYNTAX_HINT.to_owned();
+    if matches!(text, "today" | "yesterday") {
+        let today = Timestamp::now().to_zoned_datetime(zone).date();
+        let day = if text == "today" { today } else { today.yesterday().map_err(|_| wrong())? };
+        return Ok(Moment::Date(day.to_string()));
+    }
     if let Some(time) = text.parse::<Timestamp>().ok().filter(|_| text.ends_with('Z')) {
         return Ok(Moment::Second(time.as_second()));
     }
@@ -75,15 +87,35 @@ pub(crate) fn age(text: &str) -> Result<Duration, String> {
     }
     let first = match moment(text)? {
         Moment::Second(second) => Some(second),
-        Moment::Date(date) => first_second(&date),
+        Moment::Date(date) => first_second(&date, TimeZone::system()),
     };
     let ago = Timestamp::now().as_second().saturating_sub(first.ok_or(SYNTAX_HINT)?);
     u64::try_from(ago).map(Duration::from_secs).map_err(|_| "this time is in the future".to_owned())
 }
 
+/// Parses a point in time, with dates in UTC, into its start and end in milliseconds since 1970.
+/// They differ for a month, a day and an hour, and are never 0.
+pub(crate) fn utc_period(text: &str) -> Result<(u64, u64), String> {
+    let (first, length) = match moment_in(text, TimeZone::UTC)? {
+        Moment::Second(second) => (second, 0),
+        Moment::Date(date) => {
+            let days = |first: Date| i64::from(first.days_in_month());
+            let length = match date.len() {
+                7 => format!("{date}-01").parse::<Date>().map_or(0, days) * 86_400,
+                10 => 86_400,
+                13 => 3600,
+                _ => 0,
+            };
+            (first_second(&date, TimeZone::UTC).ok_or(SYNTAX_HINT)?, length)
+        }
+    };
+    let millis = |second: i64| u64::try_from(second).unwrap_or(0).saturating_mul(1000).max(1);
+    Ok((millis(first), millis(first + length)))
+}
+
 /// Parses a point in time and returns its UTC day.
 pub(crate) fn day(text: &str) -> Result<Date, String> {
-    let day = match moment(text)? {
+    let day = match moment_in(text, TimeZone::UTC)? {
         Moment::Second(second) => {
             Timestamp::from_second(second).map(|at| at.to_zoned_datetime(TimeZone::UTC).date())
         }
@@ -101,8 +133,8 @@ pub(crate) fn second(text: &str) -> Option<i64> {
     Timestamp::strptime("%Y-%m-%d %H:%M:%S%z", text).ok().map(Timestamp::as_second)
 }
 
-/// The first second covered by a date prefix, in the local time zone unless the text has one.
-fn first_second(date: &str) -> Option<i64> {
+/// The first second covered by a date prefix, in `zone` unless the text has a time zone.
+fn first_second(date: &str, zone: TimeZone) -> Option<i64> {
     const FIRST: &str = "0000-01-01 00:00:00";
     let rest = match date.len() {
         7 | 10 | 13 | 16 | 19 => &FIRST[date.len()..],
@@ -113,7 +145,7 @@ fn first_second(date: &str) -> Option<i64> {
         _ => return None,
     };
     let civil = DateTime::strptime("%Y-%m-%d %H:%M:%S", format!("{date}{rest}")).ok()?;
-    let zoned = civil.to_zoned_datetime(TimeZone::system()).ok()?;
+    let zoned = civil.to_zoned_datetime(zone).ok()?;
     Some(zoned.timestamp().as_second())
 }
 
@@ -134,7 +166,7 @@ mod tests {
             ("1768046400", Some(Moment::Second(1_768_046_400))),
             ("31.01.2026", None),
             ("2026-01-10T12:00:00Z", Some(Moment::Second(1_768_046_400))),
-            ("yesterday", None),
+            ("tomorrow", None),
             ("1h30", None),
             ("h", None),
             ("", None),
@@ -155,10 +187,20 @@ mod tests {
         }
         let [later, earlier] = ["2020-02", "2020-01-31"].map(|date| age(date).unwrap().as_secs());
         assert!((86_400..86_460).contains(&(earlier - later)), "{earlier} {later}");
-        assert_eq!(first_second("2020-01-31 14:30:00+0100"), Some(1_580_477_400));
+        assert_eq!(first_second("2020-01-31 14:30:00+0100", TimeZone::UTC), Some(1_580_477_400));
         for vague in ["2020-1", "2020-01-3", "2020-01-31 1", "2999-01-31"] {
             assert!(age(vague).is_err(), "{vague}");
         }
+    }
+
+    #[test]
+    fn a_date_is_a_whole_period_and_an_age_is_not() {
+        assert_eq!(utc_period("1970-01-02"), Ok((86_400_000, 172_800_000)));
+        for (text, hours) in [("yesterday", 24), ("today", 24), ("2024-02", 29 * 24), ("1h", 0)] {
+            let (start, end) = utc_period(text).unwrap();
+            assert_eq!(end - start, hours * 3_600_000, "{text}");
+        }
+        assert!(age("yesterday").unwrap() > age("today").unwrap());
     }
 
     #[test]

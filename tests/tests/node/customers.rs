@@ -276,6 +276,26 @@ async fn a_new_customer_keeps_its_rate_and_its_events_beside_a_careless_one() ->
     site.node.stop().await
 }
 
+/// Checks the report on two tenants, each with one deferred recipient at `a.example`.
+async fn check_report(site: &Site, tenant_key: &str) -> Result<()> {
+    eventually("the report", async || {
+        let asked = ["report", "--provider", "A.example", "--since", "yesterday"];
+        let total = site.node.json(&asked).await.ok()?["total"].take();
+        (total["deferred"].as_u64()? >= 2 && total["queued"] == 2).then_some(())
+    })
+    .await?;
+    let unknown = site.node.mtactl(&["report", "--tenant", "acne"]).await?;
+    ensure!(unknown.contains("No tenant named acne") && !unknown.contains("total"), "{unknown}");
+    let csv = site.node.mtactl(&["report", "--by", "tenant", "--csv"]).await?;
+    ensure!(csv.contains("name,tenant,since,") && csv.contains("\nloud,,"), "{csv}");
+    let report = site.rest(&site.admin, "GET /report", Value::Null, 200).await?;
+    let item = &report["items"][0];
+    ensure!(item["name"] == "a.example" && item["queued"] == 2, "{report}");
+    site.rest(&site.admin, "GET /report?tenant=acme&by=job", Value::Null, 400).await?;
+    site.rest(tenant_key, "GET /report", Value::Null, 403).await?;
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_customer_erases_a_person_only_from_its_own_data() -> Result<()> {
     const PERSON: &str = "full.ann@a.example";
@@ -301,6 +321,7 @@ async fn a_customer_erases_a_person_only_from_its_own_data() -> Result<()> {
         tokens.push(token);
     }
     let (acme, loud) = (&tokens[0], &tokens[1]);
+    check_report(&site, acme).await?;
     site.rest(acme, "POST /erasures", json!({"address": PERSON, "tenant": "loud"}), 403).await?;
     site.rest(acme, "POST /erasures", json!({"address": "*@a.example"}), 400).await?;
 

@@ -2,6 +2,7 @@
 //! one tenant may see them.
 
 mod message;
+mod report;
 mod search;
 
 use std::sync::Arc;
@@ -61,7 +62,7 @@ impl Lookups for Service {
 
     async fn report(&self, request: Request<ReportRequest>) -> Reply<ReportReply> {
         let scope = Scope::of(&request);
-        let read = Box::pin(history::report(&self.ports, scope, request.into_inner()));
+        let read = Box::pin(report::read(&self.ports, scope, request.into_inner()));
         reply(in_time(read)).await
     }
 }

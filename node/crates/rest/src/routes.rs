@@ -22,6 +22,7 @@ mod preflight;
 mod queue_states;
 mod queues;
 mod recipients;
+mod report;
 mod scan;
 mod self_service;
 mod senders;
@@ -108,6 +109,7 @@ pub(crate) fn all() -> Routes {
         messages::routes(),
         history::routes(),
         statistics::routes(),
+        report::routes(),
         self_service::routes(),
         erasures::routes(),
         transmissions::routes(),

@@ -10,6 +10,7 @@ pub mod feature;
 pub mod readings;
 pub mod redact;
 pub mod released;
+pub mod report;
 pub mod sections;
 pub mod tenant_lists;
 pub mod timeline_delays;

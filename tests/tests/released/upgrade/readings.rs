@@ -13,8 +13,8 @@ use crate::{items, words};
 #[derive(Debug)]
 pub(super) struct Reading {
     pub(super) line: String,
-    /// Whether the `mtactl` of release 0.2.0 lacks the command or one of its options.
-    pub(super) is_new: bool,
+    /// The format of the first release whose `mtactl` has the command and its options.
+    pub(super) since: u32,
     checks: Vec<(Condition, Check)>,
 }
 
@@ -60,9 +60,13 @@ pub(super) fn load() -> Result<(Vec<Reading>, Vec<String>)> {
         match line.split_once(' ') {
             _ if line.is_empty() || line.starts_with('#') => {}
             Some(("changes", commands)) => changes.extend(commands.split(", ").map(str::to_owned)),
-            Some((kind @ ("reads" | "reads-since-0.3.0"), line)) => {
-                let (line, is_new) = (line.to_owned(), kind != "reads");
-                readings.push(Reading { line, is_new, checks: Vec::new() });
+            Some((kind @ ("reads" | "reads-since-0.3.0" | "reads-since-0.4.0"), line)) => {
+                let since = match kind {
+                    "reads" => 0,
+                    "reads-since-0.3.0" => 3,
+                    _ => 4,
+                };
+                readings.push(Reading { line: line.to_owned(), since, checks: Vec::new() });
             }
             Some(("", check)) => {
                 let check = parse_check(check.trim()).with_context(|| line.to_owned())?;

@@ -132,7 +132,7 @@ impl Sweep<'_> {
 
     async fn check_route(&self, reading: &Reading, route: Route) -> Result<Verdict> {
         let text = self.ask(reading, route, &[]).await?;
-        if reading.is_new && self.format < 3 && route.mtactl == Old {
+        if self.format < reading.since && route.mtactl == Old {
             let is_unknown = text.status == Some(USAGE_ERROR);
             return Ok(is_unknown
                 .then(Vec::new)

@@ -6,6 +6,8 @@ mod view;
 use askama::Template;
 use convoy_admin::calls::Lookups;
 use convoy_schema::lookups::{Dimension, ReportRequest, ReportSpan, Subject};
+use convoy_schema::report;
+use tonic::Status;
 
 use self::view::{DIMENSIONS, OUTCOMES, Report, Selection};
 pub(super) use self::view::{dimension_named, outcome_named};
@@ -41,6 +43,10 @@ struct ReportsPage {
     all_url: String,
     /// The heading of the column of subjects.
     dimension: &'static str,
+    /// The times in the form for a range, and the parameters that the form keeps.
+    since: String,
+    until: String,
+    kept: Vec<(&'static str, String)>,
     spans: Vec<Choice>,
     dimensions: Vec<Choice>,
     orders: Vec<Choice>,
@@ -65,24 +71,35 @@ pub(crate) async fn page(context: &Context) -> Response {
         subject: subject.clone(),
         sort: sort.map(|it| it.0).unwrap_or_default().into(),
         max_items: MAX_ROWS,
+        with_queued: true,
+        ..ReportRequest::default()
     };
-    let reply = context.read(Lookups::report, request).await.map_err(Notice::from);
+    let (since, until) = (given("since"), given("until"));
+    let range = [since, until].map(str::to_owned);
+    let selection = Selection { by, span: span_key, range, subject };
+    let report = Box::pin(load(context, request, &selection)).await.map_err(Notice::from);
 
-    let selection = Selection { by, span: span_key, subject };
     let table = |by: &str, sort: &str| {
-        links::page("reports", &[("by", by), ("span", span_key), ("sort", sort)])
+        links::page(
+            "reports",
+            &[("by", by), ("span", span_key), ("since", since), ("until", until), ("sort", sort)],
+        )
     };
     let choice = |label, url, is_current| Choice { label, url, is_current };
     let spans = SPANS.map(|(_, key, label)| {
-        let other = Selection { span: key, ..selection.clone() };
-        choice(label, other.url(sort_key), key == span_key)
+        let other = Selection { span: key, range: Default::default(), ..selection.clone() };
+        choice(label, other.url(sort_key), key == span_key && since.is_empty() && until.is_empty())
     });
     let orders = [("", "All")].into_iter().chain(OUTCOMES.map(|(_, key, label)| (key, label)));
+    let kept = ["by", "sort", "name", "tenant", "none"].map(|name| (name, context.text(name)));
     response::html(&ReportsPage {
         frame: Frame::new(context, "reports"),
         subject: selection.subject.as_ref().map(|it| view::title(by, it)),
         all_url: table(by_key, ""),
         dimension,
+        since: since.to_owned(),
+        until: until.to_owned(),
+        kept: kept.into_iter().filter(|it| !it.1.is_empty()).collect(),
         spans: spans.into(),
         dimensions: DIMENSIONS
             .map(|(_, key, label)| choice(label, table(key, sort_key), key == by_key))
@@ -90,6 +107,24 @@ pub(crate) async fn page(context: &Context) -> Response {
         orders: orders
             .map(|(key, label)| choice(label, table(by_key, key), key == sort_key))
             .collect(),
-        report: reply.map(|reply| Report::new(&reply, &selection)),
+        report,
     })
+}
+
+/// Reads the report for the range of `selection`.
+async fn load(
+    context: &Context,
+    request: ReportRequest,
+    selection: &Selection,
+) -> Result<Report, Status> {
+    let time = |text: &str| match text {
+        "" => Ok(0),
+        text => report::parse_utc(text)
+            .ok_or_else(|| Status::invalid_argument("write a time such as 2026-01-31T14:00")),
+    };
+    let [since, until] = &selection.range;
+    let request = ReportRequest { since_ms: time(since)?, until_ms: time(until)?, ..request };
+    let reply = context.read(Lookups::report, request.clone()).await?;
+    let notes = report::notes(&request, &reply).map_err(Status::invalid_argument)?;
+    Ok(Report { notes, ..Report::new(&reply, selection) })
 }

@@ -11,13 +11,14 @@ mod tests;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use convoy_base::clock::Timestamp;
 use convoy_message::{Status, status};
 use convoy_schema::accounting::RecipientEvent;
 use convoy_schema::lookups::{
-    Dimension, Figures, Outcome, ReportReply, ReportRequest, ReportRow, ReportSpan, StoredFigures,
-    Subject,
+    Dimension, Figures, Outcome, ReportReply, ReportRequest, ReportRow, ReportSpan, ReportStep,
+    StoredFigures, Subject,
 };
 use prost::Message as _;
 
@@ -167,6 +168,31 @@ fn sweep(now: Timestamp, changes: &mut dyn Changes) -> Result<(), MachineError> 
     Ok(())
 }
 
+/// The step of a report, the numbers of its steps, and whether earlier ones are no longer kept.
+fn range(request: &ReportRequest, now: Timestamp) -> (Step, Range<u32>, bool) {
+    let (usual, count) = match request.span() {
+        ReportSpan::Day => (HOUR, HOUR.kept),
+        ReportSpan::Week => (DAY, 7),
+        ReportSpan::Month => (DAY, DAY.kept),
+    };
+    let since_ms = match (request.since_ms, request.until_ms) {
+        (0, 0) => u64::from(usual.first_of(count, now)) * usual.length_ms,
+        (0, until_ms) => until_ms.saturating_sub(u64::from(count) * usual.length_ms),
+        (since_ms, _) => since_ms,
+    };
+    // "24 hours ago" is just before the oldest hour. Two whole days would be a worse answer.
+    let grace_ms = if since_ms.is_multiple_of(DAY_MS) { 0 } else { HOUR_MS };
+    let has_hours = HOUR.number(since_ms.saturating_add(grace_ms)) >= HOUR.first_of(HOUR.kept, now);
+    let step = match request.step() {
+        ReportStep::Hour => HOUR,
+        ReportStep::Unspecified if has_hours => HOUR,
+        ReportStep::Unspecified | ReportStep::Day => DAY,
+    };
+    let last_ms = request.until_ms.checked_sub(1).map_or(now.0, |ms| ms.min(now.0));
+    let (first, oldest) = (step.number(since_ms), step.first_of(step.kept, now));
+    (step, first.max(oldest)..step.number(last_ms).saturating_add(1), first < oldest)
+}
+
 /// Builds a report. It reads at most [`MAX_SUBJECTS`] rows for each step.
 ///
 /// # Errors
@@ -177,33 +203,38 @@ pub fn read(
     request: &ReportRequest,
     now: Timestamp,
 ) -> Result<ReportReply, MachineError> {
-    let (step, count) = match request.span() {
-        ReportSpan::Day => (HOUR, HOUR.kept),
-        ReportSpan::Week => (DAY, 7),
-        ReportSpan::Month => (DAY, DAY.kept),
-    };
-    let (first, all) = (step.first_of(count, now), Subject::default());
+    let (step, numbers, starts_late) = range(request, now);
+    let (all, mut may_lack_events) = (Subject::default(), false);
     let (dimension, subject) = match &request.subject {
         Some(subject) => (request.by(), subject),
         None => (Dimension::Unspecified, &all),
     };
     let (mut total, mut steps, mut sums) = (StoredFigures::default(), Vec::new(), BTreeMap::new());
-    for number in first..first + count {
-        let key =
-            subject_key(&step.key(number, dimension), dimension, &subject.tenant, &subject.name);
-        let row = get(view, &key)?.unwrap_or_default();
+    for number in numbers.clone() {
+        let rest_key = step.key(number, request.by());
+        let row = if request.names.is_empty() {
+            if dimension != request.by() {
+                add_subjects(view, &rest_key, &mut sums)?;
+            }
+            let start = step.key(number, dimension);
+            get(view, &subject_key(&start, dimension, &subject.tenant, &subject.name))?
+                .unwrap_or_default()
+        } else {
+            may_lack_events |= get(view, &rest_key)?.is_some_and(|rest| rest.figures.is_some());
+            add_named(view, &rest_key, request, &mut sums)?
+        };
         add_row(&mut total, &row, SHOWN_CAUSES);
         steps.push(row.figures.unwrap_or_default());
-        if dimension != request.by() {
-            add_subjects(view, &step.key(number, request.by()), &mut sums)?;
-        }
     }
     total.causes.sort_by_key(|cause| Reverse(cause.count));
     for cause in &mut total.causes {
         description(&cause.status).unwrap_or_default().clone_into(&mut cause.description);
     }
     Ok(ReportReply {
-        start_ms: u64::from(first) * step.length_ms,
+        start_ms: u64::from(numbers.start) * step.length_ms,
+        end_ms: (u64::from(numbers.end) * step.length_ms).min(now.0),
+        starts_late,
+        may_lack_events,
         step_ms: step.length_ms,
         steps,
         total: Some(total.figures.unwrap_or_default()),
@@ -211,7 +242,7 @@ pub fn read(
         total_rows: sums.len() as u64,
         rows: rows(sums, request),
         delay_bounds_ms: DELAY_BOUNDS_S.map(|bound| bound * 1000).into(),
-        warning: String::new(),
+        ..ReportReply::default()
     })
 }
 
@@ -229,6 +260,29 @@ fn add_subjects(
         }
     }
     Ok(())
+}
+
+/// Like [`add_subjects`], for the subjects that have one of the request's names. Returns their sum.
+fn add_named(
+    view: &dyn View,
+    rest_key: &[u8],
+    request: &ReportRequest,
+    sums: &mut BTreeMap<Vec<u8>, Figures>,
+) -> Result<StoredFigures, MachineError> {
+    let (end, mut sum) = ([rest_key, &[QUOTA]].concat(), StoredFigures::default());
+    let is_named = |subject: Subject| match request.by() {
+        Dimension::Job => request.names.contains(&subject.name),
+        _ => request.names.iter().any(|name| name.eq_ignore_ascii_case(&subject.name)),
+    };
+    for row in view.scan(Table::State, rest_key, &end, MAX_SUBJECTS as usize + 1)? {
+        let key = &row.key[rest_key.len()..];
+        if subject_of(key).is_some_and(is_named) {
+            let stored = StoredFigures::decode(row.value.as_slice()).unwrap_or_default();
+            add_row(&mut sum, &stored, SHOWN_CAUSES);
+            add_figures(sums.entry(key.to_vec()).or_default(), &stored.figures.unwrap_or_default());
+        }
+    }
+    Ok(sum)
 }
 
 fn rows(sums: BTreeMap<Vec<u8>, Figures>, request: &ReportRequest) -> Vec<ReportRow> {
@@ -250,6 +304,7 @@ fn rows(sums: BTreeMap<Vec<u8>, Figures>, request: &ReportRequest) -> Vec<Report
     let row = |(key, figures): (Vec<u8>, Figures)| ReportRow {
         subject: subject_of(&key),
         figures: Some(figures),
+        queued: None,
     };
     sums.into_iter().map(row).collect()
 }

@@ -61,6 +61,8 @@ pub(super) struct Selection {
     pub(super) by: Dimension,
     /// The span's value in a URL.
     pub(super) span: &'static str,
+    /// The start and the end of a free range as in a URL, each empty if it is not given.
+    pub(super) range: [String; 2],
     pub(super) subject: Option<Subject>,
 }
 
@@ -68,6 +70,7 @@ impl Selection {
     /// The URL of the report.
     pub(super) fn url(&self, sort: &str) -> String {
         let mut parameters = vec![("by", names_of(self.by).0), ("span", self.span), ("sort", sort)];
+        parameters.extend([("since", self.range[0].as_str()), ("until", self.range[1].as_str())]);
         if let Some(Subject { name, tenant }) = &self.subject {
             let none = if name.is_empty() { "1" } else { "" };
             parameters.extend([
@@ -145,6 +148,8 @@ pub(super) struct Chart {
 
 pub(super) struct Report {
     pub(super) warning: String,
+    /// What the report covers.
+    pub(super) notes: Vec<String>,
     /// The width of the charts' `viewBox`, and the names of their first and last steps.
     pub(super) width: usize,
     pub(super) first: String,
@@ -163,7 +168,8 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn new(reply: &ReportReply, selection: &Selection) -> Self {
-        let (bounds, whole) = (reply.delay_bounds_ms.as_slice(), (reply.start_ms, None));
+        let until_ms = (!selection.range[1].is_empty()).then_some(reply.end_ms);
+        let (bounds, whole) = (reply.delay_bounds_ms.as_slice(), (reply.start_ms, until_ms));
         let is_hourly = reply.step_ms < 86_400_000;
         let step = |(number, figures): (u64, &Figures)| {
             let start_ms = reply.start_ms + number * reply.step_ms;
@@ -178,7 +184,9 @@ impl Report {
         };
         let mut steps: Vec<Line> = (0..).zip(&reply.steps).map(step).collect();
         let all = reply.total.clone().unwrap_or_default();
+        let is_own = selection.subject.is_none() || selection.by == Dimension::Provider;
         let total = cells(&all, bounds, Some(selection), whole);
+        let total = with_queued(total, reply.queued.filter(|_| is_own));
         let keys = OUTCOMES.map(|it| it.1).into_iter().enumerate();
         let charts = keys.chain([(total.len() - 1, "time")]);
         let charts = charts.map(|(column, key)| chart(key, column, &total, &steps)).collect();
@@ -188,6 +196,7 @@ impl Report {
         steps.reverse();
         Self {
             warning: reply.warning.clone(),
+            notes: Vec::new(),
             width: reply.steps.len() * STEP_WIDTH,
             first,
             last,
@@ -248,6 +257,16 @@ fn cells(
     counts.into_iter().chain(times).collect()
 }
 
+/// Puts the number of queued recipients beside the share of deliveries, which leaves them out.
+fn with_queued(mut cells: Vec<Cell>, queued: Option<u64>) -> Vec<Cell> {
+    if let Some(count) = queued.filter(|count| *count > 0) {
+        let share = &mut cells[0].share;
+        let comma = if share.is_empty() { "" } else { ", " };
+        *share = format!("{share}{comma}{} still queued", count.grouped());
+    }
+    cells
+}
+
 fn percent(part: u64, whole: u64) -> String {
     format!("{}%", format::percent(part, whole))
 }
@@ -280,11 +299,13 @@ fn chart(key: &'static str, column: usize, total: &[Cell], steps: &[Line]) -> Ch
 }
 
 fn line(row: &ReportRow, bounds_ms: &[u64], all: &Selection, period: Period) -> Line {
-    let own = row.subject.is_some().then(|| Selection { subject: row.subject.clone(), ..*all });
+    let own =
+        row.subject.is_some().then(|| Selection { subject: row.subject.clone(), ..all.clone() });
+    let figures = row.figures.clone().unwrap_or_default();
     Line {
         name: row.subject.as_ref().map_or_else(|| "All others".into(), |it| name(all.by, it)),
         url: own.as_ref().map(|own| own.url("")).unwrap_or_default(),
-        cells: cells(&row.figures.clone().unwrap_or_default(), bounds_ms, own.as_ref(), period),
+        cells: with_queued(cells(&figures, bounds_ms, own.as_ref(), period), row.queued),
     }
 }
 
@@ -332,7 +353,8 @@ mod tests {
     fn a_figure_links_to_exactly_its_messages() {
         let figures =
             Figures { delivered: 3, bounced: 1, delays: vec![2, 0, 1], ..Figures::default() };
-        let row = |subject| ReportRow { subject, figures: Some(figures.clone()) };
+        let row =
+            |subject| ReportRow { subject, figures: Some(figures.clone()), queued: Some(400) };
         let job = Subject { name: "a&b".into(), tenant: String::new() };
         let reply = ReportReply {
             start_ms: 3_600_000,
@@ -343,8 +365,10 @@ mod tests {
             delay_bounds_ms: vec![1000, 2000],
             ..ReportReply::default()
         };
-        let report =
-            Report::new(&reply, &Selection { by: Dimension::Job, span: "", subject: None });
+        let range = Default::default();
+        let all = Selection { by: Dimension::Job, span: "", range, subject: None };
+        let report = Report::new(&reply, &all);
+        assert_eq!(report.rows[0].cells[0].share, "75.0%, 400 still queued");
         let texts: Vec<_> = report.total.iter().map(|cell| cell.text.as_str()).collect();
         assert_eq!(texts, ["3", "0", "1", "0", "0", "≤ 1s", "> 2s"]);
         assert_eq!((report.total[2].share.as_str(), report.steps.len()), ("25.0%", 1));

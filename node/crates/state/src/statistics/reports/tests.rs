@@ -114,6 +114,53 @@ fn an_event_counts_in_its_own_step_until_that_is_removed() {
 }
 
 #[test]
+fn a_range_is_widened_to_the_finest_steps_that_are_kept() {
+    let mut state = Memory::default();
+    count(&[0, 2 * HOUR_MS, DAY_MS, 2 * DAY_MS].map(|age| delivery(age, 0)), NOW, &mut state)
+        .unwrap();
+    let today = 20_000 * DAY_MS;
+    for (since_ms, until_ms, step, expected) in [
+        (today - DAY_MS, today, ReportStep::Unspecified, (DAY_MS, 1, 1, false)),
+        (0, today, ReportStep::Unspecified, (DAY_MS, 1, 1, false)),
+        (today, 0, ReportStep::Unspecified, (HOUR_MS, 13, 2, false)),
+        (today, u64::MAX, ReportStep::Day, (DAY_MS, 1, 2, false)),
+        (NOW.0 - 2 * HOUR_MS, NOW.0 - HOUR_MS, ReportStep::Unspecified, (HOUR_MS, 2, 1, false)),
+        (NOW.0 - DAY_MS, 0, ReportStep::Unspecified, (HOUR_MS, 24, 2, true)),
+        (1, 0, ReportStep::Unspecified, (DAY_MS, 30, 4, true)),
+        (1, 2, ReportStep::Unspecified, (DAY_MS, 0, 0, true)),
+        (u64::MAX, 0, ReportStep::Unspecified, (HOUR_MS, 0, 0, false)),
+    ] {
+        let reply = report(&state, |it| {
+            (it.since_ms, it.until_ms, it.step) = (since_ms, until_ms, step.into());
+        });
+        let delivered = reply.total.unwrap().delivered;
+        let found = (reply.step_ms, reply.steps.len(), delivered, reply.starts_late);
+        assert_eq!(found, expected, "{since_ms}..{until_ms}");
+    }
+}
+
+#[test]
+fn names_select_a_rollup_with_its_domain_and_the_job_of_every_tenant() {
+    let mut state = Memory::default();
+    let events = [
+        event("a", "j", EventType::Delivery, "2.0.0"),
+        event("b", "j", EventType::OutOfBand, "5.2.2"),
+        event("b", "k", EventType::Delivery, "2.0.0"),
+    ];
+    count(&events, NOW, &mut state).unwrap();
+    for (by, names, expected) in [
+        (Dimension::Provider, "Own.example big.rollup", (2, 2, 1)),
+        (Dimension::Job, "j", (2, 1, 1)),
+        (Dimension::Tenant, "c", (0, 0, 0)),
+    ] {
+        let names: Vec<String> = names.split(' ').map(str::to_owned).collect();
+        let reply = report(&state, |it| (it.by, it.names) = (by.into(), names));
+        let total = reply.total.unwrap();
+        assert_eq!((reply.rows.len(), total.delivered, total.remote_bounces), expected, "{by:?}");
+    }
+}
+
+#[test]
 fn a_delay_is_in_the_first_bucket_that_it_does_not_exceed() {
     let mut state = Memory::default();
     for delay_ms in [0, 1000, 1001, 10 * DAY_MS] {

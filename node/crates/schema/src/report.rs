@@ -1,0 +1,340 @@
+//! The report as `mtactl`, the REST API and the console present it: the request for a question, the
+//! rows of the answer, and the notes on what it covers.
+
+use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+
+use crate::csv_cell;
+use crate::lookups::{
+    Dimension, Figures, ReportReply, ReportRequest, ReportRow, ReportSpan, ReportStep, Subject,
+};
+
+const DAY_MS: u64 = 86_400_000;
+const CSV_COLUMNS: &str =
+    "name,tenant,since,until,delivered,deferred,bounced,remote_bounces,complaints,queued";
+
+/// What the rows of a report stand for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rows {
+    /// Providers, source addresses, tenants or jobs.
+    Subjects(Dimension),
+    /// Hours or days.
+    Steps(ReportStep),
+}
+
+/// What an operator asks for. A time of 0 is not given.
+#[derive(Debug, Default)]
+pub struct Question {
+    pub since_ms: u64,
+    pub until_ms: u64,
+    /// By default, providers; with a name, steps.
+    pub by: Option<Rows>,
+    /// The provider, source address, tenant and job to select, of which at most one may be given.
+    pub names: [Option<String>; 4],
+    /// The most subjects; 0 means all.
+    pub max_items: u32,
+}
+
+/// The figures of a subject or a step.
+pub struct Line {
+    /// Empty for mail that has none, and unset for the sum of the subjects without their own row.
+    pub name: Option<String>,
+    /// The tenant of a job.
+    pub tenant: String,
+    pub since_ms: u64,
+    pub until_ms: u64,
+    pub figures: Figures,
+    /// For a provider: its recipients that are queued now.
+    pub queued: Option<u64>,
+}
+
+/// A report as a table.
+pub struct Answer {
+    /// What a line stands for, such as `provider` or `day`.
+    pub by: &'static str,
+    pub lines: Vec<Line>,
+    pub total: Line,
+    /// See [`notes`].
+    pub notes: Vec<String>,
+}
+
+impl Question {
+    /// The request that answers the question.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the question combines two dimensions, which are not stored together.
+    pub fn request(&self) -> Result<ReportRequest, String> {
+        let all = [Dimension::Provider, Dimension::Source, Dimension::Tenant, Dimension::Job];
+        let named = all.into_iter().zip(&self.names);
+        let mut named = named.filter_map(|(by, name)| Some((by, name.clone()?)));
+        let (by, name) = match (named.next(), named.next(), self.by) {
+            (None, _, Some(Rows::Subjects(by))) => (by, String::new()),
+            (None, _, Some(Rows::Steps(_))) => (Dimension::Unspecified, String::new()),
+            (None, _, None) => (Dimension::Provider, String::new()),
+            (Some(only), None, None | Some(Rows::Steps(_))) => only,
+            (Some(only), None, Some(Rows::Subjects(by))) if by == only.0 => only,
+            (Some(_), ..) => {
+                return Err("providers, source addresses, tenants and jobs are counted \
+                            separately: select one of them, and group it by hour or day"
+                    .to_owned());
+            }
+        };
+        let step = match self.by {
+            Some(Rows::Steps(step)) => step,
+            Some(Rows::Subjects(_)) | None => ReportStep::Unspecified,
+        };
+        let span = if step == ReportStep::Day { ReportSpan::Month } else { ReportSpan::Day };
+        Ok(ReportRequest {
+            span: span.into(),
+            by: by.into(),
+            max_items: self.max_items,
+            since_ms: self.since_ms,
+            until_ms: self.until_ms,
+            step: step.into(),
+            name,
+            with_queued: true,
+            ..ReportRequest::default()
+        })
+    }
+
+    /// Arranges the reply to [`Self::request`].
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`notes`].
+    pub fn answer(&self, request: &ReportRequest, reply: &ReportReply) -> Result<Answer, String> {
+        let (since_ms, until_ms) = (reply.start_ms, end_ms(reply));
+        let line = |figures: Option<&Figures>| Line {
+            name: None,
+            tenant: String::new(),
+            since_ms,
+            until_ms,
+            figures: figures.cloned().unwrap_or_default(),
+            queued: None,
+        };
+        let subject = |row: &ReportRow| Line {
+            name: row.subject.as_ref().map(|it| it.name.clone()),
+            tenant: row.subject.as_ref().map(|it| it.tenant.clone()).unwrap_or_default(),
+            queued: row.queued,
+            ..line(row.figures.as_ref())
+        };
+        let step = |(number, figures): (u64, &Figures)| {
+            let start_ms = since_ms + number * reply.step_ms;
+            let form = if reply.step_ms < DAY_MS { "%Y-%m-%d %H:%M" } else { "%Y-%m-%d" };
+            Line {
+                name: Some(utc(start_ms, form)),
+                since_ms: start_ms,
+                until_ms: until_ms.min(start_ms + reply.step_ms),
+                ..line(Some(figures))
+            }
+        };
+        let has_steps = self.by.map_or(!request.name.is_empty(), |by| matches!(by, Rows::Steps(_)));
+        let (by, lines): (_, Vec<Line>) = match has_steps {
+            true => (step_name(reply), (0_u64..).zip(&reply.steps).map(step).collect()),
+            false => (dimension_name(request.by()), reply.rows.iter().map(subject).collect()),
+        };
+        let mut notes = notes(request, reply)?;
+        if !has_steps && reply.total_rows > lines.len() as u64 {
+            notes.push(format!("Only {} of {} rows are shown.", lines.len(), reply.total_rows));
+        }
+        if !reply.warning.is_empty() {
+            notes.push(format!("Warning: {}.", reply.warning));
+        }
+        let queued = reply.queued.filter(|_| has_own_queues(request));
+        Ok(Answer { by, lines, total: Line { queued, ..line(reply.total.as_ref()) }, notes })
+    }
+}
+
+impl Answer {
+    /// The lines as CSV with a heading, without the total.
+    #[must_use]
+    pub fn csv(&self) -> String {
+        let cell = |text: &str| {
+            let text = csv_cell::escape(text.into());
+            let needs_quotes = text.contains([',', ';', '"']);
+            if needs_quotes {
+                format!("\"{}\"", text.replace('"', "\"\""))
+            } else {
+                text.into_owned()
+            }
+        };
+        let mut rows = vec![CSV_COLUMNS.to_owned()];
+        for line in &self.lines {
+            let mut cells = vec![cell(line.name.as_deref().unwrap_or(OTHERS)), cell(&line.tenant)];
+            cells.extend([line.since_ms, line.until_ms].map(|ms| utc(ms, "%Y-%m-%dT%H:%M:%SZ")));
+            cells.extend(line.counts().map(|count| count.to_string()));
+            cells.push(line.queued.map(|count| count.to_string()).unwrap_or_default());
+            rows.push(cells.join(","));
+        }
+        rows.join("\n") + "\n"
+    }
+}
+
+/// Stands for the name of the line that sums the subjects without their own row.
+pub const OTHERS: &str = "(all others)";
+
+impl Line {
+    /// Deliveries, deferrals, bounces, remote bounces and complaints.
+    #[must_use]
+    pub const fn counts(&self) -> [u64; 5] {
+        let it = &self.figures;
+        [it.delivered, it.deferred, it.bounced, it.remote_bounces, it.complaints]
+    }
+}
+
+/// Whether the reply's count of queued recipients is that of the mail which the report covers.
+fn has_own_queues(request: &ReportRequest) -> bool {
+    request.by() == Dimension::Provider || (request.name.is_empty() && request.subject.is_none())
+}
+
+/// Sentences that state the range of a report, and then how it differs from what was asked for.
+///
+/// # Errors
+///
+/// Fails if the reply does not answer the request at all.
+pub fn notes(request: &ReportRequest, reply: &ReportReply) -> Result<Vec<String>, String> {
+    let is_plain = request.since_ms == 0 && request.until_ms == 0 && request.name.is_empty();
+    if reply.end_ms == 0 && !is_plain {
+        return Err(
+            "an older node has answered: upgrade all nodes to select a range or name".into()
+        );
+    }
+    let kept = "hours are kept for 24 hours, and days for 30 days";
+    if reply.end_ms > 0 && reply.steps.is_empty() {
+        return Err(format!("no figures exist for this range: {kept}"));
+    }
+    let [start, end] = [reply.start_ms, end_ms(reply)].map(|ms| utc(ms, "%Y-%m-%d %H:%M"));
+    let mut notes = vec![format!("Counted from {start} to {end} UTC.")];
+    if request.since_ms > reply.start_ms || (1..reply.end_ms).contains(&request.until_ms) {
+        notes.push(format!("The range was widened to whole UTC {}s.", step_name(reply)));
+    }
+    if reply.starts_late {
+        notes.push(format!("The range asked for begins before the kept data: {kept}."));
+    }
+    if !request.name.is_empty() {
+        notes.push(name_note(request, reply));
+    }
+    if reply.may_lack_events {
+        notes.push("Some of this mail may be missing: there were too many names to count.".into());
+    }
+    let whose = if has_own_queues(request) { "" } else { " of all mail" };
+    match reply.queued {
+        Some(0) => {}
+        Some(count) => notes.push(format!(
+            "{count} recipient(s){whose} are still queued, and are in no percentage."
+        )),
+        None => notes.push("Recipients that are still queued are in no percentage.".into()),
+    }
+    if reply.lacks_queues {
+        notes.push("The queued recipients of some nodes are missing.".into());
+    }
+    Ok(notes)
+}
+
+fn name_note(request: &ReportRequest, reply: &ReportReply) -> String {
+    let (kind, name) = (dimension_name(request.by()), &request.name);
+    let shown = |it: &Subject| match it.tenant.as_str() {
+        "" => it.name.clone(),
+        tenant => format!("{} ({tenant})", it.name),
+    };
+    let found: Vec<_> =
+        reply.rows.iter().filter_map(|row| row.subject.as_ref()).map(shown).collect();
+    if found.is_empty() {
+        let advice = format!("A report by {kind} lists the names.");
+        return format!("No {kind} named {name} has mail in this range. {advice}");
+    }
+    let more = if reply.total_rows > found.len() as u64 { " and more" } else { "" };
+    format!("Covers all mail of the {kind} {}{more}.", found.join(", "))
+}
+
+fn end_ms(reply: &ReportReply) -> u64 {
+    match reply.end_ms {
+        0 => reply.start_ms + reply.step_ms * reply.steps.len() as u64,
+        end_ms => end_ms,
+    }
+}
+
+const fn step_name(reply: &ReportReply) -> &'static str {
+    if reply.step_ms < DAY_MS { "hour" } else { "day" }
+}
+
+const fn dimension_name(by: Dimension) -> &'static str {
+    match by {
+        Dimension::Unspecified | Dimension::Provider => "provider",
+        Dimension::Source => "source",
+        Dimension::Tenant => "tenant",
+        Dimension::Job => "job",
+    }
+}
+
+/// Formats a time in UTC, with a format of `strftime`.
+#[must_use]
+pub fn utc(at_ms: u64, form: &str) -> String {
+    let at = i64::try_from(at_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    at.map(|at| at.to_zoned_datetime(TimeZone::UTC).strftime(form).to_string()).unwrap_or_default()
+}
+
+/// Parses a UTC time after 1970, such as `2026-01-31T14:30`, into milliseconds.
+#[must_use]
+pub fn parse_utc(text: &str) -> Option<u64> {
+    let time = text.parse::<DateTime>().ok()?.to_zoned_datetime(TimeZone::UTC).ok()?;
+    u64::try_from(time.timestamp().as_millisecond()).ok().filter(|ms| *ms > 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reply(name: &str) -> ReportReply {
+        let figures = Figures { delivered: 3, ..Figures::default() };
+        let subject = Some(Subject { name: name.into(), tenant: String::new() });
+        ReportReply {
+            start_ms: DAY_MS,
+            end_ms: 2 * DAY_MS,
+            step_ms: DAY_MS,
+            steps: vec![figures.clone()],
+            rows: vec![ReportRow { subject, figures: Some(figures), queued: Some(400) }],
+            total_rows: 1,
+            queued: Some(400),
+            ..ReportReply::default()
+        }
+    }
+
+    fn answer(question: &Question, reply: &ReportReply) -> Result<Answer, String> {
+        question.answer(&question.request()?, reply)
+    }
+
+    #[test]
+    fn an_answer_says_how_it_differs_from_the_question() {
+        let question = Question { since_ms: DAY_MS + 1, ..Question::default() };
+        let cut = ReportReply { total_rows: 7, ..reply("=a,\"b") };
+        let shown = answer(&question, &cut).unwrap();
+        let expected = [
+            "Counted from 1970-01-02 00:00 to 1970-01-03 00:00 UTC.",
+            "The range was widened to whole UTC days.",
+            "400 recipient(s) are still queued, and are in no percentage.",
+            "Only 1 of 7 rows are shown.",
+        ];
+        assert_eq!(shown.notes, expected);
+        let row = r#""'=a,""b",,1970-01-02T00:00:00Z,1970-01-03T00:00:00Z,3,0,0,0,0,400"#;
+        assert_eq!(shown.csv().lines().nth(1), Some(row));
+        assert!(answer(&question, &ReportReply { end_ms: 0, ..reply("a") }).is_err());
+        assert!(answer(&question, &ReportReply { steps: Vec::new(), ..reply("a") }).is_err());
+        assert_eq!(parse_utc("1970-01-02T00:01"), Some(DAY_MS + 60_000));
+    }
+
+    #[test]
+    fn a_name_is_shown_over_time_and_with_the_rows_that_it_has_found() {
+        let names = [Some("gmail.com".to_owned()), None, None, None];
+        let mut question = Question { names, ..Question::default() };
+        let found = answer(&question, &reply("google.rollup")).unwrap();
+        assert_eq!((found.by, found.lines[0].name.as_deref()), ("day", Some("1970-01-02")));
+        assert_eq!(found.notes[1], "Covers all mail of the provider google.rollup.");
+        let unknown = answer(&question, &ReportReply { rows: Vec::new(), ..reply("") }).unwrap();
+        assert!(unknown.notes[1].starts_with("No provider named gmail.com"));
+        question.by = Some(Rows::Subjects(Dimension::Job));
+        assert!(question.request().is_err());
+    }
+}
