@@ -137,8 +137,7 @@ mod tests {
             assert_eq!(listed.iter().filter(|it| **it == name).count(), 1, "{name}");
         }
         for name in listed {
-            let is_pending = ["report", "support-bundle"].contains(&name);
-            assert!(is_pending || root.find_subcommand(name).is_some(), "{name}");
+            assert!(root.find_subcommand(name).is_some(), "{name}");
         }
     }
 

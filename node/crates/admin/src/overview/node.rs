@@ -24,7 +24,7 @@ pub(super) fn assess(
     let damage = [(Repair::Impossible, "cannot repair"), (Repair::Pending, "is repairing")];
     let damage = damage.into_iter().filter_map(|(repair, verb)| {
         let count = node.damage.iter().filter(|file| file.repair == repair).count();
-        let text = || format!("{id} {verb} {count} damaged file(s): see mtactl show status");
+        let text = || format!("{id} {verb} {count} damaged file(s): see mtactl status");
         (count > 0).then(|| finding(HealthLevel::Warning, text()))
     });
     let mut findings: Vec<_> = refusal.into_iter().chain(of_machine).chain(damage).collect();

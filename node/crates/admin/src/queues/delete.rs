@@ -49,7 +49,7 @@ pub(crate) fn delete(
     filter.check_format(ports)?;
     if !filter.is_specific() {
         return Err(Status::invalid_argument(
-            "delete needs --tenant, --queue or --jobid; use --queue=*/* to select everything",
+            "delete needs --tenant, --queue or --job; use --queue=*/* to select everything",
         ));
     }
     filter.normalise(&mut request.filter);

@@ -25,7 +25,7 @@ pub(crate) fn target_vmtas(
     }
     if !filter.is_specific() {
         return Err(Status::invalid_argument(
-            "reroute needs --tenant, --queue or --jobid; use --queue=*/* to select everything",
+            "reroute needs --tenant, --queue or --job; use --queue=*/* to select everything",
         ));
     }
     let (config, name) = (ports.runtime.config(), &request.vmta);

@@ -55,7 +55,7 @@ fn field_problem(
     Some(match (headers.count(LINK_FIELD), headers.count(POST_FIELD)) {
         (0, 0) if has_null_sender => (
             "the message has no List-Unsubscribe field, and the node adds none for the null sender",
-            "use another envelope sender (--from), or write List-Unsubscribe and \
+            "use another envelope sender (--sender), or write List-Unsubscribe and \
              List-Unsubscribe-Post; transactional mail (--transactional) needs neither",
         ),
         (0, 0) => (

@@ -67,7 +67,8 @@ fn describe_labels(page: &mut Page) {
     page.heading(2, "Providers, virtual MTAs and tenants");
     page.paragraph(
         "`provider` is the domain of a queue: a recipient domain, or an [MX \
-         rollup](../how-to/mx-rollup.md) such as `google.rollup`. `vmta` is the queue's virtual \
+         rollup](../how-to/rate-limits.md#group-the-domains-of-a-provider) such as \
+         `google.rollup`. `vmta` is the queue's virtual \
          MTA. `tenant` is empty for mail without a tenant. Each node names only the largest of \
          each, and reports the rest as `other`, together with anything that is called `other`.",
     );

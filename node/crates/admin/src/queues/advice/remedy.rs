@@ -151,7 +151,7 @@ fn steps(
             ),
             step(
                 "meanwhile, reroute only mail that did not cause the block",
-                &format!("mtactl reroute --queue {queue} --jobid JOB --to VMTA"),
+                &format!("mtactl reroute --queue {queue} --job JOB --to VMTA"),
             ),
         ],
     }

@@ -65,7 +65,7 @@ async fn reroute_skips_recipients_in_flight_or_already_on_the_target() {
     assert_eq!(of_first(0), (&[0, 1][..], "vm1".to_owned()));
     assert_eq!(of_first(99), (&[2][..], "vm1 vm2".to_owned()));
 
-    for (queue, to, expected_text) in [("*/*", "vm3", "vm3"), ("", "vm1", "--queue or --jobid")] {
+    for (queue, to, expected_text) in [("*/*", "vm3", "vm3"), ("", "vm1", "--queue or --job;")] {
         let refused = node.client.list(request(queue, to)).await.unwrap_err();
         assert_eq!(refused.code(), Code::InvalidArgument);
         assert!(refused.message().contains(expected_text), "{}", refused.message());
@@ -143,7 +143,7 @@ async fn deletion_without_queue_or_job_is_refused() {
     let request = proto::DeleteRequest { filter, no_accounting: false };
     let refused = node.client.delete(request).await.unwrap_err();
     assert_eq!(refused.code(), Code::InvalidArgument);
-    assert!(refused.message().contains("--queue or --jobid"), "{}", refused.message());
+    assert!(refused.message().contains("--queue or --job;"), "{}", refused.message());
 }
 
 #[tokio::test]

@@ -55,7 +55,8 @@ const MEANINGS: &[(&str, &str)] = &[
     ("dlvTlsPolicy", "The [TLS policy](tls-decisions.md) that applied, such as `may` or `dane`."),
     ("dlvTlsGroup", "The key exchange group of the outbound connection, such as `X25519`."),
     ("dmarcAlignment", "Which domains of the message that was sent are \
-        [aligned](../how-to/preflight.md#track-alignment) with its `From` domain: `dkim`, `spf`, \
+        [aligned](../reference/checks.md#dmarc-alignment) with its `From` domain: \
+        `dkim`, `spf`, \
         `both`, `none` or `unknown`. Empty if there was no SMTP transaction."),
     ("messageId", "Convoy's id of the message, not its `Message-ID` header. `mtactl show message` \
         needs this column to find the records of a message that has left the queue."),
