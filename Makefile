@@ -14,7 +14,7 @@ BIN := $(CARGO_TARGET_DIR)/debug
 include tests/tools.mk deploy/build.mk tests/checks.mk tests/released.mk tests/containers/containers.mk
 
 .PHONY: help demo playground cluster run quick check-staged check test test-only durations fix \
-  reference chaos fuzz model shaping bench install install-debug package release profile man
+  reference chaos fuzz model shaping bench install install-debug package release profile man docs
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -89,7 +89,7 @@ bench: optimised peers ## compare throughput with other mail servers; writes ben
 	$(IN_THIS_CLONE) $(OPTIMISED)/bench --peers $(PEERS) $(ARGS)
 
 PREFIX ?= /usr/local
-install: stage ## install mtad, mtactl, manual pages and completions below PREFIX (/usr/local)
+install: stage ## install mtad, mtactl, the documentation and completions below PREFIX (/usr/local)
 	@$(call install-tree,$(STAGE)/prefix,$(DESTDIR)$(PREFIX))
 	@echo "installed below $(DESTDIR)$(PREFIX); make install-debug adds the symbols"
 
@@ -114,3 +114,8 @@ profile: setup-build ## record the PGO profile for optimised builds
 man: build ## write the manual pages to ~/.cache/convoy/man
 	$(call manual,$(BIN))
 	@echo "read them with: man $(CACHE)/man/mtad.conf.5"
+
+docs: $(MKDOCS_STAMP) ## build the manual as a web site in ~/.cache/convoy/site, and check its links
+	NO_MKDOCS_2_WARNING=1 $(MKDOCS)/bin/python -B -m mkdocs build \
+	  --config-file deploy/site/mkdocs.yml --site-dir $(CACHE)/site
+	@echo "open file://$(CACHE)/site/index.html"

@@ -47,11 +47,13 @@ SHELL_SCRIPTS = $(filter-out $(RELEASED_SCRIPTS),$(shell \
   grep -r -l -E '^.!/(usr/)?bin/(env )?(ba)?sh$$' --exclude='*.rs' --exclude='*.md' deploy tests))
 
 .PHONY: lint
-lint: setup-lint check-scripts ## run the formatter's check and the linters
+lint: setup-lint check-scripts docs ## run the formatter's check and the linters
 	cargo fmt --all -- --check
 	$(VENV)/bin/codespell
 	$(VENV)/bin/ruff check --quiet --no-cache
 	$(VENV)/bin/mypy --strict --no-error-summary --cache-dir $(CACHE)/mypy tests/containers
+	$(VENV)/bin/mypy --strict --no-error-summary --cache-dir $(CACHE)/mypy-site \
+	  --python-executable $(MKDOCS)/bin/python deploy/site
 	shellcheck $(SHELL_SCRIPTS)
 	$(PROGRESS) cargo clippy --quiet $(TEST_BUILD) --all-targets -- -D warnings
 	$(TOOLS)/bin/cargo-deny --log-level error check bans licenses sources

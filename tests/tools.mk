@@ -31,6 +31,12 @@ STANDARDWEBHOOKS_VERSION := 1.4.2
 CODESPELL_VERSION := 2.4.1
 RUFF_VERSION := 0.17.8
 MYPY_VERSION := 2.5.0
+MKDOCS_VERSION := 1.6.1
+MKDOCS_MATERIAL_VERSION := 9.8.3
+MARKDOWN_VERSION := 3.11.5
+PYMDOWN_VERSION := 14.1
+MKDOCS := $(TOOLS)/mkdocs
+MKDOCS_STAMP := $(MKDOCS)/$(MKDOCS_VERSION)-$(MKDOCS_MATERIAL_VERSION)-$(MARKDOWN_VERSION)-$(PYMDOWN_VERSION)
 GRPCIO_VERSION := 1.86.0
 SCHEMATHESIS_VERSION := 4.32.5
 OPENAPI_CLIENT_VERSION := 0.29.1
@@ -81,7 +87,7 @@ setup-build:
 	@$(call install,$(BUILD_PACKAGES))
 
 .PHONY: setup-lint
-setup-lint: setup-build $(TOOLS)/cargo-deny-$(CARGO_DENY_VERSION) $(BROWSER_STAMP) \
+setup-lint: setup-build $(TOOLS)/cargo-deny-$(CARGO_DENY_VERSION) $(BROWSER_STAMP) $(MKDOCS_STAMP) \
   $(VENV)/codespell-$(CODESPELL_VERSION) $(VENV)/ruff-$(RUFF_VERSION) $(VENV)/mypy-$(MYPY_VERSION)
 	@$(call install,shellcheck)
 
@@ -247,6 +253,14 @@ $(VENV)/mypy-$(MYPY_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
 
 $(VENV)/codespell-$(CODESPELL_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
 	$(VENV)/bin/pip install --quiet codespell==$(CODESPELL_VERSION)
+	touch $@
+
+# In an environment of its own, so that `make docs` needs none of the tools of the tests.
+$(MKDOCS_STAMP):
+	@$(call install,python3 python3-venv)
+	python3 -m venv $(@D)
+	$(@D)/bin/pip install --quiet mkdocs==$(MKDOCS_VERSION) mkdocs-material==$(MKDOCS_MATERIAL_VERSION) \
+	  Markdown==$(MARKDOWN_VERSION) pymdown-extensions==$(PYMDOWN_VERSION)
 	touch $@
 
 # A server that cannot be installed is not measured; the report says so.
