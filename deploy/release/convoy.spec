@@ -77,7 +77,11 @@ fi
 /usr/share/zsh/site-functions/_mtactl
 %doc /usr/share/man/man?/*
 %dir /usr/share/doc/convoy
-%license /usr/share/doc/convoy/*
+%license /usr/share/doc/convoy/copyright
+%license /usr/share/doc/convoy/rust-library.html
+%doc /usr/share/doc/convoy/*.md
+%doc /usr/share/doc/convoy/deploy
+%doc /usr/share/doc/convoy/docs
 # A configuration can contain passwords.
 %dir %attr(750, root, convoy) /etc/convoy
 %config(noreplace) %attr(640, root, convoy) /etc/convoy/config

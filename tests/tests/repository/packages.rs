@@ -93,6 +93,25 @@ async fn check_address_service(directory: &Path) -> Result<()> {
     ensure_has(&postinst, &["debian-installed 'mtad-addresses.service'"])
 }
 
+/// Every format has the pages that the alerts name, under those names and uncompressed.
+fn check_runbooks(directory: &Path) -> Result<()> {
+    let root = convoy_tests::package_directory().join("..");
+    let alerts = std::fs::read_to_string(root.join("deploy/prometheus/alerts.yaml"))?;
+    let pages: BTreeSet<&str> =
+        alerts.lines().filter_map(|line| line.trim().strip_prefix("runbook: ")).collect();
+    ensure!(pages.contains("docs/runbooks/node-down.md"), "the alerts name only {pages:?}");
+    // debhelper would rename the changelog, to which the manual links.
+    for page in pages.into_iter().chain(["CHANGELOG.md"]) {
+        let source = std::fs::read(root.join(page))?;
+        for prefix in ["deb/usr", "rpm/usr", "tar"] {
+            let file = directory.join(prefix).join("share/doc/convoy").join(page);
+            let installed = std::fs::read(&file).with_context(|| text(&file))?;
+            ensure!(installed == source, "{} differs from its source", text(&file));
+        }
+    }
+    Ok(())
+}
+
 /// Runs the commands of the installation page in `out`, whose parent has the keys.
 async fn check_signature(out: &Path) -> Result<()> {
     let page = convoy_tests::package_directory().join("../deploy/systemd/README.md");
@@ -134,6 +153,7 @@ async fn a_release_has_packages_symbols_and_signed_checksums() -> Result<()> {
     ensure!(directory.join("tar/share/convoy/mtad.service").exists());
     check_address_service(directory).await?;
     check_rpm(directory).await?;
+    check_runbooks(directory)?;
     check_signature(&out).await
 }
 
