@@ -79,7 +79,8 @@ fn help_for(words: &[OsString]) -> Option<clap::Error> {
 
 /// Removes the suggestions that name an alias such as `p`, which only keeps an abbreviation.
 fn without_abbreviations(mut error: clap::Error) -> clap::Error {
-    let is_word = |name: &str| name.trim_start_matches('-').len() > 2;
+    let is_word =
+        |name: &str| name.trim_start_matches('-').len() > 2 && !["sup", "supp"].contains(&name);
     for kind in
         [ContextKind::SuggestedSubcommand, ContextKind::SuggestedArg, ContextKind::Suggested]
     {
@@ -167,6 +168,7 @@ mod tests {
             assert!(!printed(line).contains(alias), "{}", printed(line));
         }
         assert!(printed("pasue").contains("'pause'"));
+        assert!(!printed("suport-bundle").contains("'sup'"));
         assert!(printed("status --jsno").contains("'--json'"));
     }
 

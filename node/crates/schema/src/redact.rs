@@ -27,7 +27,21 @@ pub fn values(line: &str) -> String {
 /// Redacts a sentence, which may repeat what a server, a client or a program has said.
 #[must_use]
 pub fn sentence(line: &str) -> String {
+    if let Some(shown) = logged_command(line) {
+        return shown;
+    }
     redact(line, |word, rest| reply_codes(word, rest).or_else(|| keyword(word)))
+}
+
+/// The author and the name of a command in a line `command by AUTHOR: COMMAND: RESULT`.
+fn logged_command(line: &str) -> Option<String> {
+    let (author, rest) = line.strip_prefix("command by ")?.split_once(": ")?;
+    let is_name = |word: &&str| {
+        word.starts_with(|c: char| c.is_ascii_lowercase())
+            && word.chars().all(|c| c.is_ascii_lowercase() || c == '-')
+    };
+    let name: Vec<_> = rest.split(": ").next()?.split(' ').take(2).take_while(is_name).collect();
+    Some(format!("command by {}: {} {CUT}", values(author), name.join(" ")))
 }
 
 /// Given a word and the rest of the line, `last` returns what to show if the line must end there.
@@ -162,6 +176,9 @@ mod tests {
             ("got AUTH PLAIN abc", "got AUTH"),
             ("held Subject: Your results", "held subject"),
             ("the command said: hello", "the command"),
+            ("command by root: dkim rotate a.example: done", "command by root: dkim rotate"),
+            ("command by root: erase ann@example.org: done", "command by root: erase"),
+            ("command by ann@example.org: reload: done", "command by ***: reload"),
         ] {
             assert_eq!(sentence(line), format!("{kept} {CUT}"));
         }
@@ -169,7 +186,7 @@ mod tests {
 
     #[test]
     fn transcripts_are_recognised() {
-        for line in ["(  7) 48 65 6c  Hel", "(7) >>> hello", "web monitor: ::1 <<< hello"] {
+        for line in ["(  7) 41 6e 6e  Ann", "(7) >>> hello", "web monitor: ::1 <<< hello"] {
             assert!(is_transcript(line), "{line}");
         }
         assert!(!is_transcript("listening on 127.0.0.1:25"));
