@@ -57,7 +57,7 @@ pub(crate) struct History {
     /// Mail of this tenant
     #[arg(long, group = "search", value_name = "NAME", value_parser = NonEmpty::new())]
     tenant: Option<String>,
-    /// Mail that this SMTP user has submitted; needs cluster level 3
+    /// Mail that this SMTP user has submitted
     #[arg(long, group = "search", value_name = "NAME", value_parser = NonEmpty::new())]
     user: Option<String>,
     /// Only recipients with an event since this time: 1h, 2026-01-31, '2026-01-31 14:30'

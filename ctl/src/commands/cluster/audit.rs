@@ -41,8 +41,8 @@ The table of tenants has the 20 with the most mail. --json, --xml and --dom list
 The bodies column counts the stored parts that were read. It includes the shared texts of
 campaigns, which outlive their messages by up to two minutes.
 
-Possible duplicates are recipients that have ever had an attempt with an unknown result. They are
-counted from cluster level 2 on, and do not affect the exit code.";
+Possible duplicates are recipients that have ever had an attempt with an unknown result. They do
+not affect the exit code.";
 
 /// Options of `audit`.
 #[derive(Args, Debug)]

@@ -38,7 +38,7 @@ pub(super) struct Timeline {
     tenant: Option<String>,
     /// Oldest first.
     events: Vec<TimelineEvent>,
-    /// What the recipient waited for between the events, oldest first. Empty below cluster level 3.
+    /// What the recipient waited for between the events, oldest first.
     delays: Vec<Delay>,
     /// The number of events that are left out of the middle of a very long timeline.
     omitted_events: u64,

@@ -37,7 +37,7 @@ struct DownNode {
     exact: bool,
 }
 
-/// A node's machine. A figure is null until it is measured, and on a node of release 0.2.0.
+/// A node's machine. A figure is null until it is measured.
 #[derive(Serialize, ToSchema)]
 struct Machine {
     node: u64,

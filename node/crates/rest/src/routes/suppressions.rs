@@ -79,7 +79,7 @@ struct SuppressionsAdded {
     unchanged: u64,
     /// The invalid entries. The others are stored nevertheless.
     skipped: Vec<SkippedEntry>,
-    /// The id of an import. Absent in a dry run and below cluster level 3.
+    /// The id of an import. Absent in a dry run.
     #[serde(skip_serializing_if = "Option::is_none")]
     import_id: Option<String>,
 }
@@ -297,7 +297,7 @@ async fn remove_suppressions(
 
 /// Remove entries by import, source and time
 ///
-/// The other entries of each address stay, so this undoes an import. Needs cluster level 3.
+/// The other entries of each address stay, so this undoes an import.
 #[utoipa::path(
     post,
     path = "/suppressions/remove-matching",

@@ -99,7 +99,7 @@ struct TenantSettings {
     one_click_unsubscribe: Option<bool>,
 }
 
-/// Further settings of a tenant. Values other than the defaults need cluster level 3.
+/// Further settings of a tenant.
 #[derive(Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct TenantOptions {
@@ -117,7 +117,7 @@ struct TenantOptions {
     /// Overrides the directive `dsn-for-suppressed`.
     dsn_for_suppressed: Option<bool>,
     /// The tenant's mail leaves with the envelope sender `TENANT@DOMAIN`, at which the cluster
-    /// accepts bounces and complaints. Needs cluster level 4.
+    /// accepts bounces and complaints.
     return_path_domain: Option<String>,
 }
 

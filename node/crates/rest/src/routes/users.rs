@@ -55,7 +55,7 @@ struct User {
     password: Option<String>,
 }
 
-/// Further settings of a user. Values other than the defaults need cluster level 3.
+/// Further settings of a user.
 #[derive(Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct UserOptions {

@@ -48,7 +48,7 @@ pub(super) const TABLE: &[Directive] = &[
         .doc(
             "Trip if servers defer more than this share of the recipients at their first attempt \
              because of the sender, its message or its list. Greylisting, full mailboxes and \
-             limits of a connection or a source address do not count. It needs cluster level 3.",
+             limits of a connection or a source address do not count.",
         ),
     Directive::new("window", BREAKER, TIME)
         .default("1h")

@@ -178,7 +178,7 @@ pub(super) const TABLE: &[Directive] = &[
              each source address: cut them after throttling replies, and raise them slowly. The \
              configured limits still apply. A 4xx reply that matches mode=backoff counts as \
              throttling and does not start backoff mode, unless backoff-reroute-to-virtual-mta is \
-             set. Needs cluster level 2.",
+             set.",
         ),
     Directive::new("adaptive-interval", DOMAIN, TIME)
         .default("1m")
@@ -213,7 +213,7 @@ pub(super) const TABLE: &[Directive] = &[
         .since("convoy 0.2")
         .example("domain-affinity no")
         .doc(
-            "In a cluster at level 2, let one node send the queue's mail while the queue and its \
+            "In a cluster, let one node send the queue's mail while the queue and its \
              next hop get little mail, so that the other nodes open no connections. Without \
              smtp-source-host, the mail leaves with that node's address and host name. If set to \
              no, the receiving node stores the mail in a partition that it leads.",
@@ -240,7 +240,7 @@ pub(super) const TABLE: &[Directive] = &[
         .doc(
             "Do not raise the quota of max-cold-virtual-mta-msg after a day on which this domain's \
              servers throttled or blocked the address of the cold virtual MTA. Set it for the same \
-             queues as that quota. It needs cluster level 3.",
+             queues as that quota.",
         ),
     Directive::new(
         "queue-priority",
