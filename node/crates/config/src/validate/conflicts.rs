@@ -1,8 +1,8 @@
-//! Warnings about settings that defeat each other: each is valid, but together they do not do what
-//! one of them asks for.
+//! Warnings about conflicting settings: each is valid, but one of them keeps the other from taking
+//! effect.
 //!
-//! A general setting is often overridden on purpose for some clients or queues. A line is therefore
-//! reported only if it is defeated wherever it applies, or for a whole listener or all ordinary
+//! A general setting is often overridden on purpose for some clients or queues. A directive therefore
+//! gets a warning only if it has no effect anywhere, on a whole listener, or for all ordinary
 //! domains. Replicated users and DKIM keys are not in the configuration, so the checks assume that
 //! they exist.
 

@@ -45,7 +45,7 @@ struct Survey<'a> {
 }
 
 impl Survey<'_> {
-    /// Whether any line is certain to be defeated in all of its queues.
+    /// Whether any line is certain to have no effect in any of its queues.
     fn finds_conflicts(&mut self) -> bool {
         let global = &self.config.rules.domains.global;
         let names: Vec<&str> = [self.rule.directives, self.rule.inputs].concat();
@@ -62,7 +62,7 @@ impl Survey<'_> {
         if !self.verdicts.has_warnings() {
             return false;
         }
-        // A line that has been defeated so far may yet take effect in one of the other queues.
+        // A line that has had no effect so far may yet take effect in one of the other queues.
         // Domains with the same top-level sections can differ there only through a wildcard.
         let mut seen = HashSet::new();
         let distinct: Vec<String> =

@@ -15,13 +15,13 @@ const INTERVALS: [&str; 2] = ["retry-after", "retry-recipients-after"];
 
 /// One kind of conflict.
 pub(super) struct Rule {
-    /// The directives that the conflict defeats.
+    /// The directives that the conflict keeps from taking effect.
     pub(super) directives: &'static [&'static str],
     /// The other directives that the verdict depends on.
     pub(super) inputs: &'static [&'static str],
     /// Judges an effective line of one of the directives.
     pub(super) judge: fn(&Queue<'_>, &Setting) -> Verdict,
-    /// The message and the help for a line that is defeated.
+    /// The message and the help for a line that has no effect.
     pub(super) explain: fn(&Queue<'_>, &Setting) -> (String, String),
     /// Whether the conflict usually affects many lines, which one change repairs.
     pub(super) is_reported_once: bool,
