@@ -1,7 +1,9 @@
 #!/bin/bash
 # Builds mtad and mtactl of a released commit, and installs them into a directory.
 #
-#   tests/build-release.sh COMMIT DIRECTORY
+#   tests/build-release.sh [--optimised] COMMIT DIRECTORY
+#
+# With --optimised, the programs are built as they were shipped, with the release's own PGO profile.
 #
 # The release keeps its source and the dependency versions of its Cargo.lock. It is built in this
 # tree's build directory, with this tree's toolchain, profile and dependency features, so that Cargo
@@ -82,7 +84,9 @@ separate_patches() {
     fi
 }
 
-[ $# = 2 ] || fail "usage: $0 COMMIT DIRECTORY"
+optimised=
+[ "${1-}" != --optimised ] || { optimised=yes && shift; }
+[ $# = 2 ] || fail "usage: $0 [--optimised] COMMIT DIRECTORY"
 command -v jq > /dev/null || fail "jq is missing"
 destination=$(realpath -m "$2")
 build=$(realpath -m "${CARGO_TARGET_DIR:-$(dirname "$0")/../target}")
@@ -117,8 +121,16 @@ separate_patches
 # keep that setting, because they would otherwise differ from this tree's.
 printf '#!/bin/sh\nexec "$@"\n' > "$work/wrapper"
 chmod +x "$work/wrapper"
+if [ -n "$optimised" ]; then
+    # The release's script sets its own wrapper, so here the version keeps the crates apart. Its
+    # optimisation level is repeated because a --config file overrides the environment.
+    compile=("$source/deploy/profile/build")
+    settings=(--config profile.dev.opt-level=3 --config profile.dev.debug=false)
+else
+    compile=(cargo build)
+    settings=(--config profile.dev.incremental=false --config 'profile.dev.package."*".incremental=true')
+fi
 CARGO_BUILD_BUILD_DIR=$build CARGO_TARGET_DIR=$work/target RUSTC_WORKSPACE_WRAPPER=$work/wrapper \
-    cargo build --manifest-path "$source/Cargo.toml" --config "$work/config.toml" \
-    --config profile.dev.incremental=false --config 'profile.dev.package."*".incremental=true' \
+    "${compile[@]}" --manifest-path "$source/Cargo.toml" --config "$work/config.toml" "${settings[@]}" \
     --offline --workspace --bin mtad --bin mtactl
 install -D -t "$destination" "$work/target/debug/mtactl" "$work/target/debug/mtad"
