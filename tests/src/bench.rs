@@ -9,6 +9,7 @@
 pub mod backlog;
 pub mod campaign;
 pub mod counters;
+mod features;
 pub mod floor;
 pub mod flow;
 pub mod goals;
@@ -24,6 +25,7 @@ pub mod report;
 pub mod results;
 pub mod scaling;
 pub mod scenarios;
+pub mod serial;
 pub mod slow_disk;
 pub mod source;
 pub mod statistics;

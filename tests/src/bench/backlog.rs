@@ -110,7 +110,8 @@ pub async fn restart(stage: &mut Testbed<'_>, workload: &Workload) -> Result<Sam
         (Metric::PeakMemory, peak_memory(&stage.running.processes) as f64 / MIB),
         (Metric::Recovered, recovered),
     ];
-    Ok(Sample { metrics: metrics.into(), curves: [(Curve::Memory, full)].into() })
+    let curves = [(Curve::Memory, full)].into();
+    Ok(Sample { metrics: metrics.into(), curves, ..Sample::default() })
 }
 
 /// Measures how much a large backlog slows the server down. Sends the last tenth of the backlog to

@@ -9,6 +9,7 @@ use super::campaign::Form;
 use super::counters::RecipientCounters;
 use super::floor::floor;
 use super::results::{Curve, Metric, Sample};
+use super::serial::{self, NodeTimes};
 use super::source::{Amount, Load, Sent, send};
 use super::statistics::quantile;
 use super::systems::Running;
@@ -52,6 +53,12 @@ pub struct Workload {
     pub has_noisy_tenant: bool,
     /// The round-trip time between Convoy's nodes. If it is set, they connect through proxies.
     pub round_trip: Option<Duration>,
+    /// The time that is added to each fsync of Convoy's nodes.
+    pub sync_delay: Option<Duration>,
+    /// Whether Convoy needs the settings of `mtad init` and an endpoint for a webhook.
+    pub has_features: bool,
+    /// Whether the costs of Convoy's serial parts are read from its metrics.
+    pub reads_serial_parts: bool,
 }
 
 /// What the messages of a workload contain.
@@ -210,14 +217,18 @@ pub async fn crowd(stage: &Testbed<'_>, workload: &Workload) -> Result<Sample> {
 /// As [`flow`].
 pub async fn measure(stage: &Testbed<'_>, load: Load) -> Result<Sample> {
     let Testbed { running, counters: tally, .. } = stage;
+    let earlier = stage.node_times().await?;
     let (traffic, connections) = (exchanged(&running.peers).await, stage.target.connections());
     let before = Costs::now(running);
     let sent = send(load, tally).await?;
     let memory = memory(&running.processes);
-    tally.wait_delivered().await?;
+    stage.wait_delivered().await?;
     let costs = Costs::now(running);
     let connections = stage.target.connections() - connections;
+    let nodes = stage.node_times().await?.into_iter().zip(&earlier);
+    let nodes: Vec<NodeTimes> = nodes.map(|(now, earlier)| now.since(earlier)).collect();
     let mut sample = sample(&sent, tally, &costs.since(&before), memory);
+    serial::record(&mut sample, &nodes, sent.messages, stage.workload.domains == 1);
     if let Some(&written) = sample.metrics.get(&Metric::Written) {
         sample.metrics.insert(Metric::Connections, f64::from(connections));
         let replicas = f64::from(stage.system.nodes().unwrap_or(1).min(REPLICAS));

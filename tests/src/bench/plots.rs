@@ -34,8 +34,12 @@ pub fn page(report: &Report) -> String {
         let _infallible = write!(page, "<h2>goals</h2>{}", table(&goals));
     }
     for scenario in &report.scenarios {
-        let _infallible = write!(page, "<h2>{}</h2><p>{}</p>", scenario.name, scenario.about);
+        let (name, about) = (scenario.name, scenario.description());
+        let _infallible = write!(page, "<h2>{name}</h2><p>{about}</p>");
         page += &table(&report.rows(scenario));
+        for (title, rows) in report.serial_tables(name) {
+            let _infallible = write!(page, "<h3>{title}</h3>{}", table(&rows));
+        }
         page += &bars(report, scenario);
         for curve in Curve::ALL {
             page += &lines(report, scenario, *curve);
@@ -46,7 +50,8 @@ pub fn page(report: &Report) -> String {
 
 fn table(rows: &[Vec<String>]) -> String {
     let row = |row: &Vec<String>| {
-        let cells = row.iter().map(|cell| format!("<td>{}</td>", cell.replace('<', "&lt;")));
+        let cells = row.iter().map(|cell| cell.replace('&', "&amp;").replace('<', "&lt;"));
+        let cells = cells.map(|cell| format!("<td>{cell}</td>"));
         format!("<tr>{}</tr>", cells.collect::<String>())
     };
     format!("<table>{}</table>\n", rows.iter().map(row).collect::<String>())

@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 use super::goals::{self, Goal};
 use super::results::{Metric, Sample};
 use super::scenarios::Scenario;
+use super::serial::{self, Cost, Part};
 use super::statistics::Spread;
 use super::systems::System;
 
@@ -115,12 +116,15 @@ impl Report {
     pub fn table(&self) -> String {
         let mut text = format!("\n{}\n", self.machine());
         for scenario in &self.scenarios {
-            let Scenario { name, about, .. } = scenario;
+            let (name, about) = (scenario.name, scenario.description());
             text += &format!("\n{name}: {about}\n{}", aligned(&self.rows(scenario)));
-            for run in self.runs.iter().filter(|run| run.scenario == *name) {
+            for run in self.runs.iter().filter(|run| run.scenario == name) {
                 if let Err(why) = &run.result {
                     text += &format!("{}, round {}: {why}\n", run.system.name(), run.round);
                 }
+            }
+            for (title, rows) in self.serial_tables(name) {
+                text += &format!("\n{name}: {title}\n{}", aligned(&rows));
             }
         }
         for (system, why) in &self.skipped {
@@ -182,11 +186,32 @@ impl Report {
         std::iter::once(head).chain(systems.iter().map(row)).collect()
     }
 
+    fn serial_parts(&self, scenario: &str, system: System) -> Vec<(Part, Cost)> {
+        let rounds = self.of(scenario, system).filter_map(|run| run.result.as_ref().ok());
+        serial::busiest(&rounds.collect::<Vec<_>>())
+    }
+
+    /// The title and the table of the serial parts of each system that reports any.
+    #[must_use]
+    pub fn serial_tables(&self, scenario: &str) -> Vec<(String, Vec<Vec<String>>)> {
+        let head = ["part", "scope", "kind", "CPU us/message", "share %", "ceiling, cores"];
+        let row = |(Part { name, scope, kind }, cost): (Part, Cost)| {
+            let (micros, share) = (format!("{:.1}", cost.micros), format!("{:.2}", cost.share));
+            vec![name, scope, kind, micros, share, format!("{:.0}", cost.ceiling())]
+        };
+        let table = |system: System| {
+            let mut rows = vec![head.map(str::to_owned).to_vec()];
+            rows.extend(self.serial_parts(scenario, system).into_iter().map(row));
+            (rows.len() > 1).then(|| (format!("serial parts of {}", system.name()), rows))
+        };
+        self.systems(scenario).into_iter().filter_map(table).collect()
+    }
+
     /// The whole report as JSON.
     #[must_use]
     pub fn json(&self) -> Value {
         let scenarios = self.scenarios.iter().map(|scenario| {
-            let Scenario { name, about, .. } = scenario;
+            let (name, about) = (scenario.name, scenario.description());
             let systems = self.systems(name).into_iter();
             let systems = systems.map(|system| self.system(scenario, system));
             json!({"name": name, "about": about, "systems": systems.collect::<Vec<_>>()})
@@ -242,11 +267,22 @@ impl Report {
             }
             Err(why) => json!({"round": run.round, "failed": why}),
         });
+        let parts = self.serial_parts(scenario.name, system).into_iter().map(|(part, cost)| {
+            json!({
+                "part": part.name,
+                "scope": part.scope,
+                "kind": part.kind,
+                "cpu_us_per_message": cost.micros,
+                "share_percent": cost.share,
+                "ceiling_cores": cost.ceiling(),
+            })
+        });
         json!({
             "name": system.name(),
             "ratio_to_postfix": spread(self.ratio(scenario, system, PEER)),
             "ratio_to_limit": spread(self.ratio(scenario, system, LIMIT)),
             "figures": figures,
+            "serial_parts": parts.collect::<Vec<_>>(),
             "runs": runs.collect::<Vec<_>>(),
         })
     }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use super::serial::{Cost, Part};
+
 /// A scalar result of a benchmark run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Metric {
@@ -30,6 +32,12 @@ pub enum Metric {
     Floor,
     /// CPU time per message as a multiple of the floor.
     CpuOverFloor,
+    /// The largest share of the CPU time that a serial part of a node has, in percent.
+    NodePart,
+    /// The same for the parts that serve the whole cluster.
+    ClusterPart,
+    /// The same for the parts of a partition, summed over all partitions.
+    PartitionPart,
     /// CPU time of the source and the target per message.
     BenchCpu,
     /// Percentage of CPU time used by processes other than the system under test and the benchmark.
@@ -139,6 +147,8 @@ pub struct Sample {
     pub metrics: BTreeMap<Metric, f64>,
     /// The series to plot, as (x, y) points.
     pub curves: BTreeMap<Curve, Vec<(f64, f64)>>,
+    /// The costs of the serial parts.
+    pub parts: BTreeMap<Part, Cost>,
 }
 
 impl Curve {
@@ -191,6 +201,9 @@ impl Metric {
         Self::Cpu,
         Self::Floor,
         Self::CpuOverFloor,
+        Self::NodePart,
+        Self::ClusterPart,
+        Self::PartitionPart,
         Self::BenchCpu,
         Self::Others,
         Self::Idle,
@@ -248,6 +261,9 @@ impl Metric {
             Self::Cpu => ("cpu_us_per_message", "CPU us/message", 0),
             Self::Floor => ("floor_us_per_message", "floor us", 0),
             Self::CpuOverFloor => ("cpu_to_floor", "x floor", 2),
+            Self::NodePart => ("node_part_percent", "node's busiest part %", 2),
+            Self::ClusterPart => ("cluster_part_percent", "cluster's busiest part %", 2),
+            Self::PartitionPart => ("partition_part_percent", "partition's busiest part %", 2),
             Self::BenchCpu => ("bench_cpu_us_per_message", "of bench", 0),
             Self::Others => ("others_percent", "others %", 0),
             Self::Idle => ("idle_percent", "idle %", 0),

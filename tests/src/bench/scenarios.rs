@@ -6,6 +6,7 @@ use anyhow::Result;
 
 use super::backlog::{backlog, restart};
 use super::campaign::Form;
+use super::features::features;
 use super::flow::{Content, Receivers, Workload, campaign, crowd, distance, domains, flow, nodes};
 use super::handshakes::{connections, handshakes};
 use super::latency::latency;
@@ -49,6 +50,8 @@ pub enum Method {
     Flow,
     /// Maximum throughput, with the CPU floor of signed mail.
     Campaign,
+    /// Maximum throughput of a tenant's mail, with the settings of `mtad init` and a webhook.
+    Features,
     /// Maximum throughput, alternating with a single-domain baseline.
     Domains,
     /// Maximum throughput with a delay between the nodes, alternating with none.
@@ -92,7 +95,9 @@ impl Method {
     #[must_use]
     pub const fn headline(self) -> Option<Metric> {
         match self {
-            Self::Flow | Self::Campaign | Self::Domains | Self::Connections => Some(Metric::Rate),
+            Self::Flow | Self::Campaign | Self::Features | Self::Domains | Self::Connections => {
+                Some(Metric::Rate)
+            }
             Self::Handshakes => Some(Metric::Handshakes),
             Self::Nodes
             | Self::Distance
@@ -121,6 +126,7 @@ impl Method {
         let method = async |stage: &mut Testbed<'_>| match self {
             Self::Flow => flow(stage, workload).await,
             Self::Campaign => campaign(stage, workload).await,
+            Self::Features => features(stage, workload).await,
             Self::Restart => restart(stage, workload).await,
             Self::FanOut => fan_out(stage, workload).await,
             Self::RateLimit => rate_limit(stage, workload).await,
@@ -184,6 +190,9 @@ fn default_workload() -> Workload {
         has_tenant_keys: false,
         has_noisy_tenant: false,
         round_trip: None,
+        sync_delay: None,
+        has_features: false,
+        reads_serial_parts: false,
     }
 }
 
@@ -207,6 +216,15 @@ impl Scenario {
         self
     }
 
+    /// The description for the report, which also names the scenario's own fsync delay.
+    #[must_use]
+    pub fn description(&self) -> String {
+        match self.workload.sync_delay {
+            Some(delay) => format!("{}; each fsync delayed by {delay:?}", self.about),
+            None => self.about.to_owned(),
+        }
+    }
+
     /// Whether the workload is still the one defined in [`scenarios`], ignoring its duration.
     #[must_use]
     pub fn has_default_workload(&self) -> bool {
@@ -226,6 +244,7 @@ impl Scenario {
 pub fn scenarios() -> Vec<Scenario> {
     let groups = [
         campaign_scenarios,
+        serial_scenarios,
         distance_scenarios,
         mail_scenarios,
         domain_scenarios,
@@ -264,14 +283,16 @@ fn campaign_scenarios() -> Vec<Scenario> {
     slow.target.policy.defer_messages = 0.05;
     let merge = Workload { sessions: 4, recipients: 500, ..form(Form::Merge) };
     let hops = Workload { receivers: Receivers::EachWithRsa, ..campaign_workload() };
+    // The first seconds go to opening connections, which must not dominate the run.
+    let headline =
+        Workload { amount: seconds(20), reads_serial_parts: true, ..campaign_workload() };
     let about = "a signed 60 KB newsletter with personal links, 50 sessions, 2,000 domains";
     vec![
         Scenario {
             systems: ALL,
             rounds: 3,
             quick: Some(seconds(2)),
-            // The first seconds go to opening connections, which must not dominate the run.
-            ..one("campaign", about, Workload { amount: seconds(20), ..campaign_workload() })
+            ..one("campaign", about, headline)
         },
         one("campaign-qp", "the campaign in quoted-printable", form(Form::QuotedPrintable)),
         one("campaign-slow", "the campaign, with replies after 200 ms and 5 % deferrals", slow),
@@ -280,6 +301,32 @@ fn campaign_scenarios() -> Vec<Scenario> {
             ..one("campaign-merge", "the campaign by XMRG, 500 recipients each", merge)
         },
         one("campaign-hops", "the campaign, with a next hop for each domain", hops),
+    ]
+}
+
+fn serial_scenarios() -> Vec<Scenario> {
+    // A machine with 20 times the cores gets 20 times the messages during one sync. Slower syncs
+    // and more sessions give batches of that size here.
+    let large = Workload {
+        sessions: 400,
+        amount: seconds(20),
+        sync_delay: Some(Duration::from_millis(6)),
+        reads_serial_parts: true,
+        ..campaign_workload()
+    };
+    let lines = "<domain *>\n max-smtp-out 400\n</domain>";
+    let provider = Workload { domains: 1, lines, ..large.clone() };
+    let typical = Workload { has_features: true, has_tenant_keys: true, ..large.clone() };
+    let one = |method, name, about, workload| Scenario {
+        method,
+        systems: CONVOY,
+        ..Scenario::new(name, about, workload)
+    };
+    let about = "the campaign, 400 sessions, the settings of mtad init, a tenant and a webhook";
+    vec![
+        one(Method::Flow, "serial", "the serial parts in the campaign, 400 sessions", large),
+        one(Method::Flow, "serial-provider", "the campaign, 400 sessions, one domain", provider),
+        one(Method::Features, "serial-features", about, typical),
     ]
 }
 

@@ -73,8 +73,12 @@ pub struct SystemSetup {
     pub rate_limit: Option<u32>,
     /// Whether Convoy's nodes connect to each other through proxies.
     pub has_proxies: bool,
+    /// The time that is added to each fsync of Convoy's nodes.
+    pub sync_delay: Option<Duration>,
     /// The directory in which Haraka and Exim are installed.
     pub peers: PathBuf,
+    /// The settings of `mtad init`, if Convoy's configuration builds on them.
+    pub init_settings: Option<String>,
     /// Extra lines for Convoy's configuration.
     pub lines: Vec<String>,
 }
@@ -156,6 +160,8 @@ impl System {
             Some("it has no mail merge".to_owned())
         } else if workload.rate_limit.is_some() && !is_convoy {
             Some("the benchmark sets no rate limit for it".to_owned())
+        } else if (workload.sync_delay.is_some() || workload.has_features) && !is_convoy {
+            Some("it does not report its serial parts".to_owned())
         } else if workload.round_trip.is_some() && self.nodes() < Some(2) {
             Some("it has no links between nodes to delay".to_owned())
         } else if workload.receivers == Receivers::EachWithRsa && !has_routes {
@@ -281,6 +287,18 @@ impl Running {
     pub async fn queued(&self) -> Result<u32> {
         let Kind::Convoy(cluster) = &self.kind else { bail!("only Convoy's queue can be counted") };
         Ok(u32::try_from(cluster.queued().await?)?)
+    }
+
+    /// The metrics of each node in the Prometheus text format; none if the system is not Convoy.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a node does not respond.
+    pub async fn metrics(&self) -> Result<Vec<String>> {
+        match &self.kind {
+            Kind::Convoy(cluster) => convoy::metrics(cluster).await,
+            Kind::Straight | Kind::Postfix(..) | Kind::Program(_) => Ok(Vec::new()),
+        }
     }
 
     /// The last lines of the system's logs, for failure reports.

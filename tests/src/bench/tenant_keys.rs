@@ -2,6 +2,7 @@
 //! target can verify their signatures.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::LazyLock;
@@ -22,13 +23,18 @@ static RECORD: LazyLock<String> = LazyLock::new(|| {
     format!("v=DKIM1; k=rsa; p={}", BASE64_STANDARD.encode(KEY.subject_public_key_info()))
 });
 
-/// Publishes the key under every selector and writes a sealing key. Returns the directives for both.
-pub(super) async fn prepare(directory: &Path) -> Result<String> {
+/// Starts a name server that publishes the key under every selector, and returns its directive.
+pub(super) async fn publish(address: IpAddr) -> Result<String> {
     let zone = HashMap::from([(ANY_SELECTOR.as_str(), Entry::Text(RECORD.as_str()))]);
-    let (server, path) = (dns::serve(zone).await?, directory.join("sealing.key"));
+    Ok(format!("name-server {}", dns::serve_on(address, zone).await?))
+}
+
+/// Writes a sealing key, and returns its directive.
+pub(super) fn write_sealing_key(directory: &Path) -> Result<String> {
+    let path = directory.join("sealing.key");
     std::fs::write(&path, BASE64_STANDARD.encode(b"the sealing key of the benchmark"))?;
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600))?;
-    Ok(format!("name-server {server}\nsealing-key-file {}", path.display()))
+    Ok(format!("sealing-key-file {}", path.display()))
 }
 
 /// Gives a tenant one more active key.

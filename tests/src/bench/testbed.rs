@@ -1,6 +1,7 @@
 //! The environment of a benchmark run: a freshly started system, the target server behind it, and
 //! the delivery counters.
 
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,12 +14,14 @@ use super::flow::{Content, Receivers, Workload};
 use super::message::MessageGenerator;
 use super::noisy::Endpoints;
 use super::results::Sample;
+use super::serial::NodeTimes;
 use super::source::{Amount, Generator, Load, send};
 use super::systems::{Running, System, SystemSetup};
 use super::target::Target;
-use super::tenant_keys;
+use super::{features, tenant_keys};
 use crate::certificates::{TestCa, client_config};
 use crate::cluster::fresh_directory;
+use crate::endpoint::Endpoint;
 use crate::signature;
 
 /// The settings and certificates that all runs share.
@@ -48,6 +51,8 @@ pub struct Testbed<'a> {
     pub bench: &'a Bench,
     /// The system under test.
     pub system: System,
+    /// The workload for which the system was started.
+    pub(super) workload: &'a Workload,
     /// The system's working directory.
     pub directory: PathBuf,
     /// The system's processes and listeners.
@@ -58,6 +63,8 @@ pub struct Testbed<'a> {
     pub counters: Arc<RecipientCounters>,
     /// The addresses for the noisy tenant, if the workload has one.
     pub(super) noisy: Option<Endpoints>,
+    /// The endpoint for all events, if the workload has the features.
+    pub(super) webhook: Option<Arc<Endpoint>>,
     campaign: Option<Arc<Campaign>>,
 }
 
@@ -123,8 +130,17 @@ impl Bench {
         let hops = if workload.receivers == Receivers::EachWithRsa { workload.domains } else { 0 };
         let directory = fresh_directory(&self.directory.join(directory).display().to_string())?;
         let mut lines = [vec![workload.lines.to_owned()], self.lines.clone()].concat();
+        // A node looks up its DKIM keys, and must not ask a real name server.
+        if campaign.is_some() {
+            lines.push(tenant_keys::publish(Ipv4Addr::LOCALHOST.into()).await?);
+        }
         if workload.has_tenant_keys {
-            lines.push(tenant_keys::prepare(&directory).await?);
+            lines.push(tenant_keys::write_sealing_key(&directory)?);
+        }
+        let (mut init_settings, mut webhook) = (None, None);
+        if workload.has_features {
+            init_settings = Some(features::init_settings(&directory).await?);
+            webhook = Some(Endpoint::start(200).await?);
         }
         let noisy = workload.has_noisy_tenant.then(Endpoints::open).transpose()?;
         if let Some(endpoints) = &noisy {
@@ -140,12 +156,24 @@ impl Bench {
             reply_delay: *workload.target.policy.delay.end(),
             rate_limit: workload.rate_limit,
             has_proxies: workload.round_trip.is_some(),
+            sync_delay: workload.sync_delay,
             peers: self.peers.clone(),
+            init_settings,
             lines,
         };
-        let running = system.start(&setting).await?;
-        let mut stage =
-            Testbed { bench: self, system, directory, running, target, counters, noisy, campaign };
+        let running = Box::pin(system.start(&setting)).await?;
+        let mut stage = Testbed {
+            bench: self,
+            system,
+            workload,
+            directory,
+            running,
+            target,
+            counters,
+            noisy,
+            webhook,
+            campaign,
+        };
         let played = tokio::time::timeout(RUN_TIMEOUT, play(&mut stage)).await;
         let played = played.context("the run timed out").flatten();
         if played.is_err() {
@@ -238,6 +266,21 @@ impl Testbed<'_> {
         });
         let load = Load { amount, rate: None, recipients: 1, ..load.clone() };
         send(load, &self.counters).await.context("warming up")?;
-        self.counters.wait_delivered().await.context("warming up")
+        self.wait_delivered().await.context("warming up")
+    }
+
+    /// Waits until the target has all mail so far, and the webhook, if there is one, its events.
+    pub(super) async fn wait_delivered(&self) -> Result<()> {
+        self.counters.wait_delivered().await?;
+        let Some(webhook) = &self.webhook else { return Ok(()) };
+        features::wait_for_events(webhook, self.counters.allocated()).await
+    }
+
+    /// The times that each node reports in its metrics; none if the run does not need them.
+    pub(super) async fn node_times(&self) -> Result<Vec<NodeTimes>> {
+        if !self.workload.reads_serial_parts {
+            return Ok(Vec::new());
+        }
+        self.running.metrics().await?.iter().map(String::as_str).map(NodeTimes::parse).collect()
     }
 }

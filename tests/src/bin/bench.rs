@@ -92,7 +92,8 @@ struct Arguments {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     target_connections: Option<u32>,
 
-    /// Add this many milliseconds to every fsync of every server, to emulate a slower disk.
+    /// Add this many milliseconds to every fsync of every server, to emulate a slower disk. It
+    /// replaces a scenario's own delay.
     #[arg(long, value_name = "MS", value_parser = milliseconds)]
     sync_delay: Option<Duration>,
 
@@ -192,6 +193,7 @@ fn apply_overrides(arguments: &Arguments, workload: Workload) -> Workload {
         amount: arguments.messages.map(Amount::Messages).or(seconds).unwrap_or(workload.amount),
         implicit: arguments.implicit || workload.implicit,
         target: behaviour(arguments, workload.target),
+        sync_delay: workload.sync_delay.filter(|_| arguments.sync_delay.is_none()),
         ..workload
     }
 }

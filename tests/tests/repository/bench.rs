@@ -8,6 +8,11 @@ use tempfile::TempDir;
 
 /// Runs the benchmark and returns the metrics of the first system in the first scenario.
 fn figures(options: &str) -> Result<Value> {
+    Ok(systems(options)?[0]["figures"].take())
+}
+
+/// Runs the benchmark and returns the results of the systems in the first scenario.
+fn systems(options: &str) -> Result<Value> {
     let directory = TempDir::new()?;
     let mut bench = Command::new(env!("CARGO_BIN_EXE_bench"));
     bench.args(["--json", "--repeat", "1", "--directory"]).arg(directory.path().join("bench"));
@@ -15,7 +20,7 @@ fn figures(options: &str) -> Result<Value> {
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     ensure!(directory.path().join("bench-report.html").exists(), "the HTML report was not written");
     let mut report: Value = serde_json::from_slice(&output.stdout)?;
-    Ok(report["scenarios"][0]["systems"][0]["figures"].take())
+    Ok(report["scenarios"][0]["systems"].take())
 }
 
 #[test]
@@ -59,6 +64,17 @@ fn a_campaign_arrives_signed_and_unchanged() -> Result<()> {
         ensure!(figures["floor_us_per_message"]["median"].as_f64() > Some(0.0), "{figures}");
         ensure!(figures["outbound_connections"]["median"].is_number(), "{figures}");
     }
+    Ok(())
+}
+
+#[test]
+fn serial_parts_are_measured_with_a_tenant_a_webhook_and_slow_syncs() -> Result<()> {
+    let little = "--messages 70 --sessions 20 --domains 5 --size 4k";
+    let systems = systems(&format!("--only serial-features --system convoy {little}"))?;
+    let (figures, parts) = (&systems[0]["figures"], &systems[0]["serial_parts"]);
+    ensure!(figures["accept_ms_p50"]["median"].as_f64() >= Some(6.0), "{figures}");
+    ensure!(figures["node_part_percent"]["median"].as_f64() > Some(0.0), "{figures}");
+    ensure!(parts[0]["ceiling_cores"].as_f64() > Some(0.0), "{parts}");
     Ok(())
 }
 

@@ -9,6 +9,7 @@ use super::{Kind, Running, Shutdown, SystemSetup};
 use crate::bench::campaign::SENDER_DOMAIN;
 use crate::cluster::{Cluster, ClusterSpec};
 use crate::programs::free_port;
+use crate::shim::Shim;
 use crate::signature::SELECTOR;
 
 pub(super) async fn start(setting: &SystemSetup, nodes: u8) -> Result<Running> {
@@ -25,7 +26,14 @@ pub(super) async fn start(setting: &SystemSetup, nodes: u8) -> Result<Running> {
         shared += &format!("queue-partitions {}\n", 2 * nodes);
     }
     let spec = ClusterSpec::new(nodes, &setting.directory, shared);
-    let cluster = Cluster::bootstrap(ClusterSpec { proxies: setting.has_proxies, ..spec }).await?;
+    let shim = setting.sync_delay.map(|_| Shim::build(&setting.directory)).transpose()?;
+    let spec = ClusterSpec { proxies: setting.has_proxies, shim, ..spec };
+    let cluster = Cluster::bootstrap(spec).await?;
+    if let Some(delay) = setting.sync_delay {
+        for number in cluster.all() {
+            cluster.control(number)?.slow(delay)?;
+        }
+    }
     let members = cluster.all().into_iter().filter(|_| nodes > 1);
     Ok(Running {
         peers: members.map(|number| cluster.member(number).peer).collect(),
@@ -39,6 +47,14 @@ pub(super) async fn start(setting: &SystemSetup, nodes: u8) -> Result<Running> {
 fn processes(cluster: &Cluster) -> Result<Vec<u32>> {
     let processes = cluster.all().into_iter().map(|number| cluster.pid(number));
     processes.collect::<Option<_>>().context("a node has exited")
+}
+
+pub(super) async fn metrics(cluster: &Cluster) -> Result<Vec<String>> {
+    let mut pages = Vec::new();
+    for number in cluster.all() {
+        pages.push(cluster.node(number)?.get_health("/metrics").await?);
+    }
+    Ok(pages)
 }
 
 pub(super) async fn stop(mut cluster: Cluster) -> Result<()> {
@@ -68,7 +84,9 @@ pub(super) async fn restart(cluster: &mut Cluster, end: Shutdown) -> Result<(Ins
 /// the benchmark waits for every message. Each node gets as many concurrent deliveries as the other
 /// servers.
 fn configuration(setting: &SystemSetup, nodes: u8) -> String {
-    let mut text = String::new();
+    let accounting = "<acct-file acct.csv>\n records d, b\n</acct-file>\n";
+    // The settings of `mtad init` have their own accounting. Later lines override their values.
+    let mut text = setting.init_settings.as_deref().unwrap_or(accounting).to_owned();
     for (number, hop) in setting.hops.iter().enumerate() {
         let (ip, port) = (hop.ip(), hop.port());
         text +=
@@ -88,7 +106,7 @@ fn configuration(setting: &SystemSetup, nodes: u8) -> String {
          \x20allow-mailmerge yes\n</source>\n\
          <domain *>\n{domain} smtp-hosts [{}]:{}\n use-starttls yes\n require-starttls yes\n\
          \x20retry-after 1s\n retry-recipients-after 1s\n max-smtp-out {}\n</domain>\n\
-         <acct-file acct.csv>\n records d, b\n</acct-file>\n{}\n",
+         health-listener 127.0.0.1:0\n{}\n",
         setting.certificate.display(),
         setting.target.ip(),
         setting.target.port(),
