@@ -85,8 +85,10 @@ shaping: build-tests ## measure adaptive shaping, in simulation and on three nod
 	cargo test $(TEST_BUILD) --test cluster shaping:: -- --ignored --nocapture --test-threads 1
 
 # Options go into ARGS: make bench ARGS='--only campaign'
-bench: optimised peers ## compare throughput with other mail servers; writes bench-report.json and .html
-	$(IN_THIS_CLONE) $(OPTIMISED)/bench --peers $(PEERS) $(ARGS)
+# COMPARE=COMMIT also measures that release.
+COMPARED := $(if $(COMPARE),$(RELEASED)/$(COMPARE)-optimised)
+bench: optimised peers $(COMPARED:%=%/mtad) ## compare throughput with other mail servers; writes bench-report.json and .html
+	$(IN_THIS_CLONE) $(OPTIMISED)/bench --peers $(PEERS) $(COMPARED:%=--release %) $(ARGS)
 
 PREFIX ?= /usr/local
 install: stage ## install mtad, mtactl, the documentation and completions below PREFIX (/usr/local)

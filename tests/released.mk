@@ -47,3 +47,8 @@ released-schemas: ## rewrite the descriptors of the schemas of release 0.3.0
 $(RELEASED)/%/mtad: | setup-build build-tests
 	@$(call install,git jq)
 	tests/build-release.sh $* $(@D)
+
+# For make bench COMPARE=COMMIT. Make prefers this rule to the one above, because its stem is shorter.
+$(RELEASED)/%-optimised/mtad: | optimised
+	@$(call install,git jq)
+	tests/build-release.sh --optimised $* $(@D)

@@ -12,8 +12,10 @@ const HEIGHT: f64 = 260.0;
 const LEFT: f64 = 70.0;
 const BOTTOM: f64 = 40.0;
 /// A palette that colour-blind readers can distinguish.
-const COLOURS: &[&str] =
-    &["#888888", "#0072b2", "#56b4e9", "#e69f00", "#000000", "#d55e00", "#009e73", "#cc79a7"];
+const COLOURS: &[&str] = &[
+    "#888888", "#0072b2", "#56b4e9", "#e69f00", "#000000", "#d55e00", "#009e73", "#cc79a7",
+    "#999933", "#882255", "#332288",
+];
 
 const STYLE: &str = "body{font:15px sans-serif;max-width:1200px;margin:2em auto;padding:0 1em}\
     table{border-collapse:collapse;font-size:13px}td,th{padding:.3em .6em;text-align:right;\

@@ -82,13 +82,30 @@ impl Report {
     /// The headline metric of `system` divided by that of `to`, computed within each round.
     #[must_use]
     pub fn ratio(&self, scenario: &Scenario, system: System, to: System) -> Option<Spread> {
-        let figure = scenario.method.headline()?;
-        let rate = |run: &Run| run.result.as_ref().ok()?.metrics.get(&figure).copied();
+        self.ratio_of(scenario.method.headline()?, scenario.name, system, to)
+    }
+
+    /// A metric of `system` divided by that of `to`, computed within each round.
+    #[must_use]
+    pub fn ratio_of(
+        &self,
+        figure: Metric,
+        scenario: &str,
+        system: System,
+        to: System,
+    ) -> Option<Spread> {
+        let value = |run: &Run| run.result.as_ref().ok()?.metrics.get(&figure).copied();
         let pair = |run: &Run| {
-            let other = self.of(scenario.name, to).find(|other| other.round == run.round)?;
-            Some(rate(run)? / rate(other)?)
+            let other = self.of(scenario, to).find(|other| other.round == run.round)?;
+            Some(value(run)? / value(other)?)
         };
-        Spread::of(&self.of(scenario.name, system).filter_map(pair).collect::<Vec<_>>())
+        Spread::of(&self.of(scenario, system).filter_map(pair).collect::<Vec<_>>())
+    }
+
+    /// The CPU time per message as a multiple of the earlier release's, for one node of Convoy.
+    fn cpu_to_release(&self, scenario: &str, system: System) -> Option<Spread> {
+        let ratio = self.ratio_of(Metric::Cpu, scenario, system, System::Release);
+        ratio.filter(|_| system == System::Convoy)
     }
 
     /// Whether every run produced a result.
@@ -163,6 +180,10 @@ impl Report {
         if headline.is_some() {
             head.extend(["x postfix", "% of limit"].map(str::to_owned));
         }
+        let has_release = systems.contains(&System::Release);
+        if has_release {
+            head.push("CPU x release".to_owned());
+        }
         head.extend(columns.iter().map(|figure| figure.title().to_owned()));
         let row = |system: &System| {
             let mut row = vec![system.name().to_owned()];
@@ -172,6 +193,9 @@ impl Report {
                     format_spread(self.ratio(scenario, *system, PEER), 1),
                     format_spread(percent, 0),
                 ]);
+            }
+            if has_release {
+                row.push(format_spread(self.cpu_to_release(name, *system), 2));
             }
             row.extend(columns.iter().map(|figure| {
                 let spread = self.spread(name, *system, *figure);
@@ -281,6 +305,7 @@ impl Report {
             "name": system.name(),
             "ratio_to_postfix": spread(self.ratio(scenario, system, PEER)),
             "ratio_to_limit": spread(self.ratio(scenario, system, LIMIT)),
+            "cpu_to_release": spread(self.cpu_to_release(scenario.name, system)),
             "figures": figures,
             "serial_parts": parts.collect::<Vec<_>>(),
             "runs": runs.collect::<Vec<_>>(),
@@ -345,6 +370,26 @@ mod tests {
         let table = report.table();
         assert!(table.contains("7.5 (5.0-10.0)"), "{table}");
         assert!(table.contains("postfix, round 3: lost 1"), "{table}");
+    }
+
+    /// A report on one round of `flow`, with these CPU times per message.
+    fn report_of_cpu(times: &[(System, f64)]) -> Report {
+        let measured = |&(system, cpu): &(System, f64)| {
+            let sample = Sample { metrics: [(Metric::Cpu, cpu)].into(), ..Sample::default() };
+            Run { result: Ok(sample), ..run(system, 1, 0.0) }
+        };
+        let scenarios = scenarios().into_iter().filter(|one| one.name == "flow").collect();
+        Report { scenarios, runs: times.iter().map(measured).collect(), ..Report::default() }
+    }
+
+    #[test]
+    fn one_node_is_compared_with_an_earlier_release() {
+        let times = [(System::Convoy, 400.0), (System::Convoy3, 900.0), (System::Release, 500.0)];
+        let report = report_of_cpu(&times);
+        let rows = report.rows(&report.scenarios[0]);
+        let column: Vec<&str> = rows.iter().map(|row| row[3].as_str()).collect();
+        assert_eq!(column, ["CPU x release", "0.80", "-", "-"]);
+        assert!(!report_of_cpu(&times[..2]).table().contains("x release"));
     }
 
     #[test]

@@ -41,6 +41,8 @@ pub struct Scenario {
     pub quick: Option<Amount>,
     /// Whether it runs without `--only`.
     pub by_default: bool,
+    /// Whether `--release` adds an earlier release to its systems.
+    pub compares_release: bool,
 }
 
 /// A measurement method.
@@ -207,6 +209,7 @@ impl Scenario {
             rounds: 1,
             quick: None,
             by_default: true,
+            compares_release: false,
         }
     }
 
@@ -292,6 +295,7 @@ fn campaign_scenarios() -> Vec<Scenario> {
             systems: ALL,
             rounds: 3,
             quick: Some(seconds(2)),
+            compares_release: true,
             ..one("campaign", about, headline)
         },
         one("campaign-qp", "the campaign in quoted-printable", form(Form::QuotedPrintable)),
@@ -477,6 +481,7 @@ fn mail_scenarios() -> Vec<Scenario> {
             systems: CLUSTER_TOO,
             rounds: 3,
             quick: Some(seconds(3)),
+            compares_release: true,
             ..Scenario::new("flow", "4 KiB, 20 sessions, one domain", longer())
         },
         Scenario {

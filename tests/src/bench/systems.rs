@@ -47,6 +47,8 @@ pub enum System {
     Exim,
     /// KumoMTA, if its package is installed.
     Kumomta,
+    /// A single node of the earlier release that --release names.
+    Release,
 }
 
 /// The path of the server binary in KumoMTA's packages.
@@ -77,6 +79,8 @@ pub struct SystemSetup {
     pub sync_delay: Option<Duration>,
     /// The directory in which Haraka and Exim are installed.
     pub peers: PathBuf,
+    /// The directory with the programs of an earlier release.
+    pub release: Option<PathBuf>,
     /// The settings of `mtad init`, if Convoy's configuration builds on them.
     pub init_settings: Option<String>,
     /// Extra lines for Convoy's configuration.
@@ -127,6 +131,7 @@ impl System {
             Self::Haraka => "haraka",
             Self::Exim => "exim",
             Self::Kumomta => "kumomta",
+            Self::Release => "release",
         }
     }
 
@@ -134,7 +139,7 @@ impl System {
     #[must_use]
     pub const fn nodes(self) -> Option<u8> {
         match self {
-            Self::Convoy => Some(1),
+            Self::Convoy | Self::Release => Some(1),
             Self::Convoy3 => Some(3),
             Self::Convoy5 => Some(5),
             Self::Convoy9 => Some(9),
@@ -175,7 +180,12 @@ impl System {
     /// The path of the system's binary, if that is missing.
     fn missing(self, peers: &Path) -> Option<PathBuf> {
         let file = match self {
-            Self::Straight | Self::Convoy | Self::Convoy3 | Self::Convoy5 | Self::Convoy9 => {
+            Self::Straight
+            | Self::Convoy
+            | Self::Convoy3
+            | Self::Convoy5
+            | Self::Convoy9
+            | Self::Release => {
                 return None;
             }
             Self::Postfix => "/usr/sbin/postfix",
@@ -205,10 +215,14 @@ impl System {
                     kind: Kind::Straight,
                 })
             }
-            Self::Convoy => convoy::start(setting, 1).await,
-            Self::Convoy3 => convoy::start(setting, 3).await,
-            Self::Convoy5 => convoy::start(setting, 5).await,
-            Self::Convoy9 => convoy::start(setting, 9).await,
+            Self::Convoy => convoy::start(setting, 1, None).await,
+            Self::Convoy3 => convoy::start(setting, 3, None).await,
+            Self::Convoy5 => convoy::start(setting, 5, None).await,
+            Self::Convoy9 => convoy::start(setting, 9, None).await,
+            Self::Release => {
+                let programs = setting.release.as_ref().context("--release was not given")?;
+                convoy::start(setting, 1, Some(programs.join("mtad"))).await
+            }
             Self::Postfix => postfix::start(setting).await,
             Self::Haraka => haraka::start(setting, &setting.peers.join("haraka")).await,
             Self::Exim => exim::start(setting, &setting.peers.join("exim")).await,

@@ -37,6 +37,8 @@ pub struct Bench {
     rsa_server: Arc<rustls::ServerConfig>,
     /// The directory in which Haraka and Exim are installed.
     pub peers: PathBuf,
+    /// The directory with the programs of an earlier release.
+    pub release: Option<PathBuf>,
     /// Extra lines for Convoy's configuration.
     pub lines: Vec<String>,
     /// Whether to keep the systems' directories after a run.
@@ -93,6 +95,7 @@ impl Bench {
             dkim_key: signature::write_key(&directory)?,
             directory,
             peers: PathBuf::new(),
+            release: None,
             lines: Vec::new(),
             keep: false,
             seed: 1,
@@ -158,6 +161,7 @@ impl Bench {
             has_proxies: workload.round_trip.is_some(),
             sync_delay: workload.sync_delay,
             peers: self.peers.clone(),
+            release: self.release.clone(),
             init_settings,
             lines,
         };
@@ -278,7 +282,7 @@ impl Testbed<'_> {
 
     /// The times that each node reports in its metrics; none if the run does not need them.
     pub(super) async fn node_times(&self) -> Result<Vec<NodeTimes>> {
-        if !self.workload.reads_serial_parts {
+        if !self.workload.reads_serial_parts || self.system == System::Release {
             return Ok(Vec::new());
         }
         self.running.metrics().await?.iter().map(String::as_str).map(NodeTimes::parse).collect()

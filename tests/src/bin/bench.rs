@@ -29,6 +29,11 @@ struct Arguments {
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     system: Vec<System>,
 
+    /// Directory with the optimised mtad and mtactl of an earlier release. Adds the system release
+    /// to the scenarios campaign and flow.
+    #[arg(long, value_name = "DIR", value_parser = programs)]
+    release: Option<PathBuf>,
+
     /// Number of rounds; each round measures every system once. The default depends on the
     /// scenario.
     #[arg(long, value_name = "N")]
@@ -156,6 +161,14 @@ fn milliseconds(text: &str) -> Result<Duration> {
     Ok(Duration::try_from_secs_f64(text.parse::<f64>()? / 1e3)?)
 }
 
+fn programs(text: &str) -> Result<PathBuf> {
+    let directory = std::path::absolute(text)?;
+    for name in ["mtad", "mtactl"] {
+        ensure!(directory.join(name).is_file(), "the directory has no {name}");
+    }
+    Ok(directory)
+}
+
 #[tokio::main]
 async fn main() -> ExitCode {
     let arguments = Arguments::parse();
@@ -218,8 +231,11 @@ async fn run_all(arguments: &Arguments) -> Result<bool> {
     if let Some(delay) = arguments.sync_delay.filter(|_| !slow_disk::is_slowed()) {
         return Ok(slow_disk::run_slowed(delay).await?.success());
     }
+    let lacks_release = arguments.system.contains(&System::Release) && arguments.release.is_none();
+    ensure!(!lacks_release, "the system release needs --release");
     let mut bench = Bench::new(&arguments.directory)?;
     bench.lines.clone_from(&arguments.line);
+    bench.release.clone_from(&arguments.release);
     bench.seed = arguments.seed;
     bench.keep = arguments.keep;
     bench.peers = std::path::absolute(&arguments.peers)?;
@@ -254,6 +270,17 @@ fn write(path: &Path, text: &str) -> Result<()> {
     std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
 }
 
+/// The systems that the command line selects for a scenario.
+fn systems(arguments: &Arguments, scenario: &Scenario) -> Vec<System> {
+    let systems = if arguments.system.is_empty() { scenario.systems } else { &arguments.system };
+    let mut systems = systems.to_vec();
+    let adds_release = scenario.compares_release && arguments.release.is_some();
+    if adds_release && !systems.contains(&System::Release) {
+        systems.push(System::Release);
+    }
+    systems
+}
+
 /// Runs all rounds of one scenario.
 async fn run_scenario(
     arguments: &Arguments,
@@ -266,8 +293,7 @@ async fn run_scenario(
         Workload { amount: quick.unwrap_or(scenario.workload.amount), ..scenario.workload.clone() };
     let workload = apply_overrides(arguments, workload);
     let rounds = arguments.repeat.unwrap_or(if arguments.quick { 1 } else { scenario.rounds });
-    let systems = if arguments.system.is_empty() { scenario.systems } else { &arguments.system };
-    let mut systems = systems.to_vec();
+    let mut systems = systems(arguments, &scenario);
     systems.retain(|&system| {
         let obstacle = system.obstacle(&workload, &bench.peers);
         obstacle.map(|why| report.skip(system, why)).is_none()

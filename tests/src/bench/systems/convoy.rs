@@ -1,6 +1,7 @@
 //! Convoy as the system under test: one node, or a cluster on this machine.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 use tokio::time::Instant;
@@ -12,7 +13,12 @@ use crate::programs::free_port;
 use crate::shim::Shim;
 use crate::signature::SELECTOR;
 
-pub(super) async fn start(setting: &SystemSetup, nodes: u8) -> Result<Running> {
+/// Starts nodes of this build, or of another `program`.
+pub(super) async fn start(
+    setting: &SystemSetup,
+    nodes: u8,
+    program: Option<PathBuf>,
+) -> Result<Running> {
     // Only a single node gets an implicit TLS listener: cluster nodes share their configuration and
     // cannot all bind the same port.
     let encrypted: Option<SocketAddr> =
@@ -27,7 +33,7 @@ pub(super) async fn start(setting: &SystemSetup, nodes: u8) -> Result<Running> {
     }
     let spec = ClusterSpec::new(nodes, &setting.directory, shared);
     let shim = setting.sync_delay.map(|_| Shim::build(&setting.directory)).transpose()?;
-    let spec = ClusterSpec { proxies: setting.has_proxies, shim, ..spec };
+    let spec = ClusterSpec { proxies: setting.has_proxies, shim, program, ..spec };
     let cluster = Cluster::bootstrap(spec).await?;
     if let Some(delay) = setting.sync_delay {
         for number in cluster.all() {
