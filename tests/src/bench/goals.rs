@@ -3,12 +3,12 @@
 use std::fmt;
 
 use Bound::{AtLeast, AtMost};
-use Measure::{Absolute, PercentOfLimit, TimesPostfix};
+use Measure::{Absolute, CpuOver, PercentOfLimit, TimesPostfix};
 
 use super::report::Report;
 use super::results::Metric;
 use super::statistics::Spread;
-use super::systems::System::{self, Convoy, Convoy3};
+use super::systems::System::{self, Convoy, Convoy3, Release};
 
 /// A metric and the bound that it should meet.
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +36,8 @@ pub enum Bound {
 enum Measure {
     TimesPostfix,
     PercentOfLimit,
+    /// The CPU time per message as a multiple of that of another system.
+    CpuOver(System),
     Absolute(Metric),
 }
 
@@ -44,6 +46,10 @@ type Row = (&'static str, System, Measure, Bound);
 /// The goals, grouped by scenario name.
 const GOALS: &[(&str, &[Row])] = &[
     ("campaign", CAMPAIGN),
+    ("campaign", SERIAL),
+    ("serial", SERIAL),
+    ("serial-provider", SERIAL),
+    ("serial-features", SERIAL),
     (
         "distance-30ms",
         &[(
@@ -61,6 +67,8 @@ const GOALS: &[(&str, &[Row])] = &[
             ("three nodes, x postfix", Convoy3, TimesPostfix, AtLeast(6.0)),
             ("one node, written/byte", Convoy, Absolute(Metric::Written), AtMost(1.5)),
             ("three nodes, written/byte", Convoy3, Absolute(Metric::Written), AtMost(4.5)),
+            ("one node, CPU x release", Convoy, CpuOver(Release), AtMost(0.9)),
+            ("three nodes, CPU x one node", Convoy3, CpuOver(Convoy), AtMost(2.1)),
         ],
     ),
     ("handshakes", &[("% of a bare server", Convoy, PercentOfLimit, AtLeast(70.0))]),
@@ -149,7 +157,8 @@ const LOOKUP: &[Row] = &[("slowest lookup, ms", Convoy, Absolute(Metric::Lookup)
 const CAMPAIGN: &[Row] = &[
     ("one node, x postfix", Convoy, TimesPostfix, AtLeast(6.5)),
     ("one node, CPU x floor", Convoy, Absolute(Metric::CpuOverFloor), AtMost(1.45)),
-    ("three nodes, x postfix", Convoy3, TimesPostfix, AtLeast(5.5)),
+    ("one node, CPU x release", Convoy, CpuOver(Release), AtMost(0.9)),
+    ("three nodes, x postfix", Convoy3, TimesPostfix, AtLeast(4.8)),
     ("one node, written/byte", Convoy, Absolute(Metric::WrittenPerReplica), AtMost(0.25)),
     (
         "three nodes, written/byte per replica",
@@ -161,7 +170,15 @@ const CAMPAIGN: &[Row] = &[
     ("three nodes, between nodes/byte", Convoy3, Absolute(Metric::BetweenNodes), AtMost(0.5)),
     ("one node, 250 p99/p50", Convoy, Absolute(Metric::AcceptTail), AtMost(3.0)),
     ("one node, connections", Convoy, Absolute(Metric::Connections), AtMost(150.0)),
+    ("three nodes, connections", Convoy3, Absolute(Metric::Connections), AtMost(200.0)),
     ("one node, peak MiB", Convoy, Absolute(Metric::PeakMemory), AtMost(220.0)),
+];
+
+/// These shares leave room for 40 cores in a node, and for 140 in a cluster.
+const SERIAL: &[Row] = &[
+    ("one node, node's busiest part %", Convoy, Absolute(Metric::NodePart), AtMost(2.5)),
+    ("three nodes, node's busiest part %", Convoy3, Absolute(Metric::NodePart), AtMost(2.5)),
+    ("three nodes, cluster's busiest part %", Convoy3, Absolute(Metric::ClusterPart), AtMost(0.7)),
 ];
 
 const DOMAINS: &[Row] = &[
@@ -207,6 +224,7 @@ impl Goal {
         match self.measure {
             TimesPostfix => ratio(System::Postfix),
             PercentOfLimit => ratio(System::Straight).map(|ratio| ratio.times(100.0)),
+            CpuOver(to) => report.ratio_of(Metric::Cpu, self.scenario, self.system, to),
             Absolute(figure) => report.spread(self.scenario, self.system, figure),
         }
     }

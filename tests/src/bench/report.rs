@@ -393,6 +393,16 @@ mod tests {
     }
 
     #[test]
+    fn goals_compare_cpu_times() {
+        let times = [(System::Convoy, 400.0), (System::Convoy3, 900.0), (System::Release, 500.0)];
+        let expected = [
+            ["flow: one node, CPU x release", "0.80", "<= 0.9", "reached"],
+            ["flow: three nodes, CPU x one node", "2.25", "<= 2.1", "MISSED"],
+        ];
+        assert_eq!(report_of_cpu(&times).goals().expect("two goals were measured")[1..], expected);
+    }
+
+    #[test]
     fn high_cpu_steal_time_is_reported() {
         for (stolen, is_named) in [(1.0, false), (12.0, true)] {
             let figures = [(Metric::Stolen, stolen)].into();
