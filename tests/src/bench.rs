@@ -14,6 +14,7 @@ pub mod floor;
 pub mod flow;
 pub mod goals;
 pub mod handshakes;
+pub mod hosts;
 pub mod latency;
 mod lookups;
 pub mod message;

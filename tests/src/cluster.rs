@@ -161,20 +161,9 @@ impl Cluster {
         let end = Instant::now() + HEALTH_TIMEOUT;
         loop {
             let status = self.status().await?;
-            let leads = |number: &u8| {
-                let led = status.led_by(&self.member(*number).id);
-                led.iter().any(|group| group.starts_with('p'))
-            };
-            let running = self.all_running();
-            let partitions = status.groups.iter().filter(|group| group.name.starts_with('p'));
-            // Expect every node to lead a partition only if there are at least two partitions per
-            // node. With fewer, some nodes may lead none.
-            let enough = partitions.count() >= 2 * running.len();
-            let idle: Vec<u8> = running.into_iter().filter(|n| enough && !leads(n)).collect();
-            if idle.is_empty() {
-                return self.wait_healthy().await;
-            }
-            ensure!(Instant::now() < end, "nodes {idle:?} lead no partition");
+            let imbalance = status.imbalance(&self.running_ids());
+            let Some(why) = imbalance else { return self.wait_healthy().await };
+            ensure!(Instant::now() < end, "{why}");
             sleep(POLL_INTERVAL).await;
         }
     }

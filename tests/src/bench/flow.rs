@@ -12,7 +12,7 @@ use super::results::{Curve, Metric, Sample};
 use super::serial::{self, NodeTimes};
 use super::source::{Amount, Load, Sent, send};
 use super::statistics::quantile;
-use super::systems::Running;
+use super::systems::{Running, System};
 use super::target::Behaviour;
 use super::testbed::Testbed;
 use super::traffic::exchanged;
@@ -87,6 +87,15 @@ pub enum Receivers {
 const REPLICAS: u8 = 3;
 /// How long the nodes take to notice another round-trip time.
 const ADAPTATION_TIME: Duration = Duration::from_secs(3);
+/// The metrics that say nothing about nodes on other machines.
+const OF_THIS_MACHINE: &[Metric] = &[
+    Metric::Others,
+    Metric::Idle,
+    Metric::Stolen,
+    Metric::Written,
+    Metric::WrittenPerReplica,
+    Metric::Memory,
+];
 /// Bytes in a MiB.
 pub(super) const MIB: f64 = (1 << 20) as f64;
 
@@ -113,7 +122,9 @@ pub async fn campaign(stage: &Testbed<'_>, workload: &Workload) -> Result<Sample
     let mut sample = flow(stage, workload).await?;
     let floor = before.midpoint(spawn_blocking(move || floor(size)).await??);
     if let Some(&cpu) = sample.metrics.get(&Metric::Cpu) {
-        sample.metrics.extend([(Metric::Floor, floor), (Metric::CpuOverFloor, cpu / floor)]);
+        if stage.system != System::Remote {
+            sample.metrics.extend([(Metric::Floor, floor), (Metric::CpuOverFloor, cpu / floor)]);
+        }
         // A server that opens its connections during the warm-up has opened them all the same.
         sample.metrics.insert(Metric::Connections, f64::from(stage.target.connections()));
     }
@@ -221,7 +232,7 @@ pub async fn measure(stage: &Testbed<'_>, load: Load) -> Result<Sample> {
     let (traffic, connections) = (exchanged(&running.peers).await, stage.target.connections());
     let before = Costs::now(running);
     let sent = send(load, tally).await?;
-    let memory = memory(&running.processes);
+    let memory = (!running.processes.is_empty()).then(|| memory(&running.processes));
     stage.wait_delivered().await?;
     let costs = Costs::now(running);
     let connections = stage.target.connections() - connections;
@@ -237,6 +248,10 @@ pub async fn measure(stage: &Testbed<'_>, load: Load) -> Result<Sample> {
     if let Some((before, after)) = traffic.zip(exchanged(&running.peers).await) {
         let per_byte = after.saturating_sub(before) as f64 / sent.bytes as f64;
         sample.metrics.insert(Metric::BetweenNodes, per_byte);
+    }
+    if stage.system == System::Remote {
+        sample.metrics.retain(|metric, _| !OF_THIS_MACHINE.contains(metric));
+        sample.metrics.insert(Metric::Cpu, serial::cpu(&nodes) * 1e6 / f64::from(sent.messages));
     }
     Ok(sample)
 }
@@ -266,7 +281,7 @@ impl Costs {
     }
 }
 
-fn sample(sent: &Sent, tally: &RecipientCounters, costs: &Costs, memory: u64) -> Sample {
+fn sample(sent: &Sent, tally: &RecipientCounters, costs: &Costs, memory: Option<u64>) -> Sample {
     let times = tally.times(sent.recipients.clone());
     let until = |end: u32| f64::from(end - tally.micros_since_start(sent.began)) / 1e6;
     let messages = f64::from(sent.messages);
@@ -288,7 +303,7 @@ fn sample(sent: &Sent, tally: &RecipientCounters, costs: &Costs, memory: u64) ->
     sample.curves.insert(Curve::Accept, curve(&times.accept));
     // When the source sends directly to the target, there are no server processes and no second
     // hop.
-    if memory > 0 {
+    if let Some(memory) = memory {
         sample.metrics.extend([
             (Metric::DeliverMedian, ms(&times.deliver, 0.5)),
             (Metric::DeliverP99, ms(&times.deliver, 0.99)),

@@ -29,6 +29,8 @@ pub struct Run {
 pub struct Report {
     /// The number of CPUs.
     pub cores: usize,
+    /// The other machines on which the nodes ran.
+    pub hosts: Vec<String>,
     /// The delay that was added to each fsync.
     pub sync_delay: Option<Duration>,
     /// The scenarios, in the order in which they ran.
@@ -117,6 +119,9 @@ impl Report {
     /// Describes the machine that the benchmark ran on.
     #[must_use]
     pub fn machine(&self) -> String {
+        if !self.hosts.is_empty() {
+            return format!("Nodes on {}; {} CPUs for the load", self.hosts.join(", "), self.cores);
+        }
         let slowed = self.sync_delay.map(|delay| format!(", each fsync delayed by {delay:?}"));
         let samples = self.runs.iter().filter_map(|run| run.result.as_ref().ok());
         let stolen = samples.filter_map(|sample| sample.metrics.get(&Metric::Stolen).copied());
@@ -253,6 +258,7 @@ impl Report {
         });
         json!({
             "cores": self.cores,
+            "hosts": self.hosts,
             "sync_delay_ms": self.sync_delay.map(|delay| delay.as_secs_f64() * 1e3),
             "goals": goals.collect::<Vec<_>>(),
             "scenarios": scenarios.collect::<Vec<_>>(),

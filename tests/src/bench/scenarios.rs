@@ -1,5 +1,6 @@
 //! The benchmark scenarios.
 
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -226,6 +227,18 @@ impl Scenario {
             Some(delay) => format!("{}; each fsync delayed by {delay:?}", self.about),
             None => self.about.to_owned(),
         }
+    }
+
+    /// Why a system cannot be measured in this scenario; `None` if it can. `peers` is as for
+    /// [`System::obstacle`].
+    #[must_use]
+    pub fn obstacle(&self, system: System, peers: &Path) -> Option<String> {
+        if system != System::Remote {
+            return system.obstacle(&self.workload, peers);
+        }
+        let is_supported = matches!(self.method, Method::Flow | Method::Campaign)
+            && self.workload.receivers != Receivers::EachWithRsa;
+        (!is_supported).then(|| format!("{} needs the nodes on this machine", self.name))
     }
 
     /// Whether the workload is still the one defined in [`scenarios`], ignoring its duration.

@@ -8,9 +8,11 @@ mod kumomta;
 mod opendkim;
 mod postfix;
 mod process;
+mod remote;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -20,6 +22,7 @@ use tokio::time::Instant;
 use self::process::ServerProcess;
 use super::campaign::Form;
 use super::flow::{Content, Receivers, Workload};
+use super::hosts::Hosts;
 use crate::cluster::Cluster;
 use crate::programs::Postfix;
 
@@ -49,6 +52,9 @@ pub enum System {
     Kumomta,
     /// A single node of the earlier release that --release names.
     Release,
+    /// One node on each machine that --host names.
+    #[value(skip)]
+    Remote,
 }
 
 /// The path of the server binary in KumoMTA's packages.
@@ -81,6 +87,8 @@ pub struct SystemSetup {
     pub peers: PathBuf,
     /// The directory with the programs of an earlier release.
     pub release: Option<PathBuf>,
+    /// The other machines on which Convoy runs.
+    pub hosts: Option<Arc<Hosts>>,
     /// The settings of `mtad init`, if Convoy's configuration builds on them.
     pub init_settings: Option<String>,
     /// Extra lines for Convoy's configuration.
@@ -93,7 +101,8 @@ pub struct Running {
     pub listeners: Vec<SocketAddr>,
     /// The addresses on which it accepts mail with implicit TLS; empty for some systems.
     pub encrypted: Vec<SocketAddr>,
-    /// Its process ids. Their child processes also count as part of the system.
+    /// Its process ids. Their child processes also count as part of the system. For nodes on other
+    /// machines, these are the remote shells.
     pub processes: Vec<u32>,
     /// The cluster listeners, if it has several nodes.
     pub peers: Vec<SocketAddr>,
@@ -112,6 +121,7 @@ pub enum Shutdown {
 enum Kind {
     Straight,
     Convoy(Box<Cluster>),
+    Remote(Arc<Hosts>),
     /// Postfix, with OpenDKIM if it signs.
     Postfix(Postfix, Option<Box<ServerProcess>>),
     Program(ServerProcess),
@@ -132,10 +142,11 @@ impl System {
             Self::Exim => "exim",
             Self::Kumomta => "kumomta",
             Self::Release => "release",
+            Self::Remote => "convoy, remote",
         }
     }
 
-    /// The number of nodes, if the system is Convoy.
+    /// The number of nodes, if the system is Convoy on this machine.
     #[must_use]
     pub const fn nodes(self) -> Option<u8> {
         match self {
@@ -143,7 +154,12 @@ impl System {
             Self::Convoy3 => Some(3),
             Self::Convoy5 => Some(5),
             Self::Convoy9 => Some(9),
-            Self::Straight | Self::Postfix | Self::Haraka | Self::Exim | Self::Kumomta => None,
+            Self::Straight
+            | Self::Postfix
+            | Self::Haraka
+            | Self::Exim
+            | Self::Kumomta
+            | Self::Remote => None,
         }
     }
 
@@ -185,7 +201,8 @@ impl System {
             | Self::Convoy3
             | Self::Convoy5
             | Self::Convoy9
-            | Self::Release => {
+            | Self::Release
+            | Self::Remote => {
                 return None;
             }
             Self::Postfix => "/usr/sbin/postfix",
@@ -223,6 +240,7 @@ impl System {
                 let programs = setting.release.as_ref().context("--release was not given")?;
                 convoy::start(setting, 1, Some(programs.join("mtad"))).await
             }
+            Self::Remote => remote::start(setting).await,
             Self::Postfix => postfix::start(setting).await,
             Self::Haraka => haraka::start(setting, &setting.peers.join("haraka")).await,
             Self::Exim => exim::start(setting, &setting.peers.join("exim")).await,
@@ -261,6 +279,7 @@ impl Running {
         match self.kind {
             Kind::Straight => Ok(()),
             Kind::Convoy(cluster) => convoy::stop(*cluster).await,
+            Kind::Remote(hosts) => remote::on_all(&hosts, "stop_node").await.map(drop),
             Kind::Postfix(postfix, milter) => {
                 let stopped = postfix.stop().await;
                 // OpenDKIM holds no mail, and would take five seconds to notice SIGTERM.
@@ -311,16 +330,19 @@ impl Running {
     pub async fn metrics(&self) -> Result<Vec<String>> {
         match &self.kind {
             Kind::Convoy(cluster) => convoy::metrics(cluster).await,
+            Kind::Remote(hosts) => remote::on_all(hosts, "metrics").await,
             Kind::Straight | Kind::Postfix(..) | Kind::Program(_) => Ok(Vec::new()),
         }
     }
 
     /// The last lines of the system's logs, for failure reports.
-    #[must_use]
-    pub fn log(&self) -> String {
+    pub async fn log(&self) -> String {
         match &self.kind {
             Kind::Straight => String::new(),
             Kind::Convoy(cluster) => cluster.logs(),
+            Kind::Remote(hosts) => {
+                remote::on_all(hosts, "show_logs").await.unwrap_or_default().concat()
+            }
             Kind::Postfix(postfix, _) => log_tail(&postfix.log()),
             Kind::Program(program) => log_tail(&program.output_text()),
         }

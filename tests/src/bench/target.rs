@@ -2,7 +2,7 @@
 //! counters. It checks the last line of a random message, and the whole body of a campaign message.
 
 use std::io::{Error, Result};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -65,12 +65,13 @@ const MAX_HOPS: u32 = 10_000;
 const OPEN_FILES: u64 = 16_384;
 
 impl Target {
-    /// Starts a server on free ports of 127.0.0.1. With a campaign, it expects only that mail.
+    /// Starts a server on free ports of `host`. With a campaign, it expects only that mail.
     ///
     /// # Errors
     ///
     /// Fails if no port can be bound.
     pub async fn start(
+        host: IpAddr,
         tally: &Arc<RecipientCounters>,
         tls: Arc<rustls::ServerConfig>,
         behaviour: Behaviour,
@@ -90,7 +91,7 @@ impl Target {
         let (Rlimit { current, maximum }, files) = (getrlimit(Resource::Nofile), Resource::Nofile);
         let wanted = OPEN_FILES.min(maximum.unwrap_or(u64::MAX));
         setrlimit(files, Rlimit { current: current.map(|now| now.max(wanted)), maximum })?;
-        let (stop, any_port) = (watch::Sender::new(()), (Ipv4Addr::LOCALHOST, 0).into());
+        let (stop, any_port) = (watch::Sender::new(()), SocketAddr::new(host, 0));
         let address = open(any_port, false, &state, &stop)?;
         let encrypted = open(any_port, true, &state, &stop)?;
         Ok(Self { address, encrypted, state, stop })
@@ -420,7 +421,8 @@ mod tests {
         let tally = Arc::new(RecipientCounters::new(1));
         let data = edit(campaign.data(tally.allocate(1).unwrap()));
         let tls = TestCa::new("ca")?.issue(&["localhost"])?.server_config(None)?;
-        let target = Target::start(&tally, tls, Behaviour::default(), Some(campaign)).await?;
+        let host = Ipv4Addr::LOCALHOST.into();
+        let target = Target::start(host, &tally, tls, Behaviour::default(), Some(campaign)).await?;
         let mut wire = Wire::new(tokio::io::join(data.as_bytes(), tokio::io::sink()));
         let reply = receive_data(&mut wire, &target.state, &ReceiverPolicy::default(), &[0]).await;
         assert_eq!(reply.is_ok(), tally.wait_delivered().await.is_ok());

@@ -1,7 +1,7 @@
 //! The environment of a benchmark run: a freshly started system, the target server behind it, and
 //! the delivery counters.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use anyhow::{Context, Result, ensure};
 use super::campaign::Campaign;
 use super::counters::RecipientCounters;
 use super::flow::{Content, Receivers, Workload};
+use super::hosts::Hosts;
 use super::message::MessageGenerator;
 use super::noisy::Endpoints;
 use super::results::Sample;
@@ -39,6 +40,8 @@ pub struct Bench {
     pub peers: PathBuf,
     /// The directory with the programs of an earlier release.
     pub release: Option<PathBuf>,
+    /// The other machines on which Convoy runs.
+    pub hosts: Option<Arc<Hosts>>,
     /// Extra lines for Convoy's configuration.
     pub lines: Vec<String>,
     /// Whether to keep the systems' directories after a run.
@@ -96,6 +99,7 @@ impl Bench {
             directory,
             peers: PathBuf::new(),
             release: None,
+            hosts: None,
             lines: Vec::new(),
             keep: false,
             seed: 1,
@@ -128,14 +132,14 @@ impl Bench {
         let campaign = self.campaign(system, workload);
         let is_rsa = workload.receivers != Receivers::OneWithEcdsa;
         let tls = Arc::clone(if is_rsa { &self.rsa_server } else { &self.server });
-        let target =
-            Target::start(&counters, tls, workload.target.clone(), campaign.clone()).await?;
+        let (host, behaviour) = (self.address(), workload.target.clone());
+        let target = Target::start(host, &counters, tls, behaviour, campaign.clone()).await?;
         let hops = if workload.receivers == Receivers::EachWithRsa { workload.domains } else { 0 };
         let directory = fresh_directory(&self.directory.join(directory).display().to_string())?;
         let mut lines = [vec![workload.lines.to_owned()], self.lines.clone()].concat();
         // A node looks up its DKIM keys, and must not ask a real name server.
         if campaign.is_some() {
-            lines.push(tenant_keys::publish(Ipv4Addr::LOCALHOST.into()).await?);
+            lines.push(tenant_keys::publish(host).await?);
         }
         if workload.has_tenant_keys {
             lines.push(tenant_keys::write_sealing_key(&directory)?);
@@ -162,6 +166,7 @@ impl Bench {
             sync_delay: workload.sync_delay,
             peers: self.peers.clone(),
             release: self.release.clone(),
+            hosts: self.hosts.clone(),
             init_settings,
             lines,
         };
@@ -181,7 +186,7 @@ impl Bench {
         let played = tokio::time::timeout(RUN_TIMEOUT, play(&mut stage)).await;
         let played = played.context("the run timed out").flatten();
         if played.is_err() {
-            eprintln!("{}", stage.running.log());
+            eprintln!("{}", stage.running.log().await);
         }
         stage.running.stop().await?;
         let sample = played?;
@@ -190,6 +195,11 @@ impl Bench {
             std::fs::remove_dir_all(stage.directory)?;
         }
         Ok(sample)
+    }
+
+    /// The address on which the servers in this process listen.
+    fn address(&self) -> IpAddr {
+        self.hosts.as_ref().map_or(IpAddr::V4(Ipv4Addr::LOCALHOST), |hosts| hosts.local)
     }
 
     fn campaign(&self, system: System, workload: &Workload) -> Option<Arc<Campaign>> {
@@ -282,7 +292,8 @@ impl Testbed<'_> {
 
     /// The times that each node reports in its metrics; none if the run does not need them.
     pub(super) async fn node_times(&self) -> Result<Vec<NodeTimes>> {
-        if !self.workload.reads_serial_parts || self.system == System::Release {
+        let has_parts = self.workload.reads_serial_parts && self.system != System::Release;
+        if !has_parts && self.system != System::Remote {
             return Ok(Vec::new());
         }
         self.running.metrics().await?.iter().map(String::as_str).map(NodeTimes::parse).collect()

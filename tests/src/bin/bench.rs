@@ -3,11 +3,13 @@
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use convoy_tests::bench::flow::Workload;
+use convoy_tests::bench::hosts::{Host, Hosts};
 use convoy_tests::bench::report::{Report, Run};
 use convoy_tests::bench::results::{Metric, Sample};
 use convoy_tests::bench::scenarios::{Scenario, scenarios};
@@ -33,6 +35,20 @@ struct Arguments {
     /// to the scenarios campaign and flow.
     #[arg(long, value_name = "DIR", value_parser = programs)]
     release: Option<PathBuf>,
+
+    /// Measure a cluster with a node on this machine instead, given as [USER@]NAME[=ADDRESS]; may
+    /// be given up to 16 times. The node listens on the name's IPv4 address, or on ADDRESS.
+    #[arg(long, value_name = "HOST")]
+    #[arg(conflicts_with_all = ["system", "release", "sync_delay", "implicit", "keep"])]
+    host: Vec<Host>,
+
+    /// The command that reaches a host. It gets [USER@]NAME and sh as further arguments.
+    #[arg(long, value_name = "COMMAND", default_value = "ssh", requires = "host")]
+    remote_shell: String,
+
+    /// Directory on the hosts in which the benchmark creates its own. It should be on a disk.
+    #[arg(long, value_name = "DIR", default_value = "/var/tmp", requires = "host")]
+    remote_directory: String,
 
     /// Number of rounds; each round measures every system once. The default depends on the
     /// scenario.
@@ -138,6 +154,7 @@ struct Arguments {
 
 const EXAMPLES: &str = "Examples:
   bench --only campaign
+  bench --only campaign --host mx1 --host mx2 --host mx3 --sessions 600
   bench --only flow --only latency --sync-delay 4
   bench --only flow --system convoy --repeat 1 --messages 20000 --keep
   bench --only flow --system convoy,postfix --size 20k --sessions 50 --line 'queue-partitions 2'
@@ -196,6 +213,7 @@ async fn main() -> ExitCode {
 fn apply_overrides(arguments: &Arguments, workload: Workload) -> Workload {
     let seconds = arguments.seconds.map(|seconds| Amount::Time(Duration::from_secs_f64(seconds)));
     let sizes = if arguments.size.is_empty() { workload.sizes } else { arguments.size.clone() };
+    let keeps_delay = arguments.sync_delay.is_none() && arguments.host.is_empty();
     Workload {
         sizes,
         domains: arguments.domains.unwrap_or(workload.domains),
@@ -206,7 +224,7 @@ fn apply_overrides(arguments: &Arguments, workload: Workload) -> Workload {
         amount: arguments.messages.map(Amount::Messages).or(seconds).unwrap_or(workload.amount),
         implicit: arguments.implicit || workload.implicit,
         target: behaviour(arguments, workload.target),
-        sync_delay: workload.sync_delay.filter(|_| arguments.sync_delay.is_none()),
+        sync_delay: workload.sync_delay.filter(|_| keeps_delay),
         ..workload
     }
 }
@@ -241,6 +259,7 @@ async fn run_all(arguments: &Arguments) -> Result<bool> {
     bench.peers = std::path::absolute(&arguments.peers)?;
     let mut report = Report {
         cores: std::thread::available_parallelism().map_or(1, usize::from),
+        hosts: arguments.host.iter().map(|host| host.login.clone()).collect(),
         sync_delay: arguments.sync_delay,
         ..Report::default()
     };
@@ -251,10 +270,17 @@ async fn run_all(arguments: &Arguments) -> Result<bool> {
     };
     let chosen: Vec<Scenario> = scenarios().into_iter().filter(wanted).collect();
     ensure!(!chosen.is_empty(), "no scenario has that name; --list shows the names");
+    if !arguments.host.is_empty() {
+        let Arguments { host, remote_shell, remote_directory, .. } = arguments;
+        bench.hosts = Some(Arc::new(Hosts::connect(host, remote_shell, remote_directory).await?));
+    }
     for scenario in chosen {
         run_scenario(arguments, &bench, &mut report, scenario).await?;
         write(&arguments.report, &format!("{:#}\n", report.json()))?;
         write(&arguments.report.with_extension("html"), &plots::page(&report))?;
+    }
+    if let Some(hosts) = &bench.hosts {
+        hosts.close().await;
     }
     if arguments.json {
         println!("{:#}", report.json());
@@ -272,6 +298,9 @@ fn write(path: &Path, text: &str) -> Result<()> {
 
 /// The systems that the command line selects for a scenario.
 fn systems(arguments: &Arguments, scenario: &Scenario) -> Vec<System> {
+    if !arguments.host.is_empty() {
+        return vec![System::Remote];
+    }
     let systems = if arguments.system.is_empty() { scenario.systems } else { &arguments.system };
     let mut systems = systems.to_vec();
     let adds_release = scenario.compares_release && arguments.release.is_some();
@@ -293,13 +322,16 @@ async fn run_scenario(
         Workload { amount: quick.unwrap_or(scenario.workload.amount), ..scenario.workload.clone() };
     let workload = apply_overrides(arguments, workload);
     let rounds = arguments.repeat.unwrap_or(if arguments.quick { 1 } else { scenario.rounds });
+    let scenario = Scenario { workload: workload.clone(), ..scenario };
     let mut systems = systems(arguments, &scenario);
     systems.retain(|&system| {
-        let obstacle = system.obstacle(&workload, &bench.peers);
+        let obstacle = scenario.obstacle(system, &bench.peers);
         obstacle.map(|why| report.skip(system, why)).is_none()
     });
     let (name, play) = (scenario.name, scenario.method);
-    report.scenarios.push(Scenario { workload: workload.clone(), ..scenario });
+    if !systems.is_empty() {
+        report.scenarios.push(scenario);
+    }
     for round in 1..=rounds {
         for at in 0..systems.len() {
             // Rotate the order in each round, so that no system always runs last.

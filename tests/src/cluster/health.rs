@@ -14,27 +14,14 @@ impl Cluster {
         if !self.plan.clustered {
             return None;
         }
-        let status = match self.status().await {
-            Ok(status) => status,
-            Err(error) => return Some(format!("{error:#}")),
-        };
-        let running: Vec<&str> =
-            self.all_running().iter().map(|n| self.member(*n).id.as_str()).collect();
-        for id in &running {
-            match status.members.iter().find(|member| member.id == **id) {
-                None => return Some(format!("{id} is not a member")),
-                Some(member) if !member.reachable => return Some(format!("{id} is unreachable")),
-                Some(_) => {}
-            }
+        match self.status().await {
+            Ok(status) => status.health_problem(&self.running_ids()),
+            Err(error) => Some(format!("{error:#}")),
         }
-        let runs = |member: &&MemberStatus| running.contains(&member.id.as_str());
-        let mut versions = status.members.iter().filter(runs).map(|m| (m.configuration, &m.id));
-        let newest = versions.clone().max().map_or(0, |(version, _)| version);
-        if let Some((version, id)) = versions.find(|(version, _)| *version != newest) {
-            return Some(format!("{id} runs with configuration {version}, not {newest}"));
-        }
-        let wanted = running.len().min(3);
-        status.groups.iter().find_map(|group| group_problem(group, &running, wanted))
+    }
+
+    pub(super) fn running_ids(&self) -> Vec<&str> {
+        self.all_running().into_iter().map(|number| self.member(number).id.as_str()).collect()
     }
 
     /// Waits until the cluster is healthy.
@@ -122,6 +109,38 @@ impl Cluster {
             self.mtactl_any(&["audit"]).await.context("the audit failed")?;
         }
         Ok(())
+    }
+}
+
+impl Status {
+    /// As [`Cluster::health_problem`], given the ids of the running nodes.
+    #[must_use]
+    pub fn health_problem(&self, running: &[&str]) -> Option<String> {
+        for id in running {
+            match self.members.iter().find(|member| member.id == **id) {
+                None => return Some(format!("{id} is not a member")),
+                Some(member) if !member.reachable => return Some(format!("{id} is unreachable")),
+                Some(_) => {}
+            }
+        }
+        let runs = |member: &&MemberStatus| running.contains(&member.id.as_str());
+        let mut versions = self.members.iter().filter(runs).map(|m| (m.configuration, &m.id));
+        let newest = versions.clone().max().map_or(0, |(version, _)| version);
+        if let Some((version, id)) = versions.find(|(version, _)| *version != newest) {
+            return Some(format!("{id} runs with configuration {version}, not {newest}"));
+        }
+        let wanted = running.len().min(3);
+        self.groups.iter().find_map(|group| group_problem(group, running, wanted))
+    }
+
+    /// Names a running node that leads no partition although it should. With fewer than two
+    /// partitions per node, some nodes may lead none.
+    #[must_use]
+    pub fn imbalance(&self, running: &[&str]) -> Option<String> {
+        let partitions = self.groups.iter().filter(|group| group.name.starts_with('p')).count();
+        let leads = |id: &str| self.led_by(id).iter().any(|group| group.starts_with('p'));
+        let idle = running.iter().copied().find(|&id| !leads(id))?;
+        (partitions >= 2 * running.len()).then(|| format!("{idle} leads no partition"))
     }
 }
 

@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use anyhow::{Result, ensure};
+use convoy_tests::network::Network;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -16,6 +17,9 @@ fn systems(options: &str) -> Result<Value> {
     let directory = TempDir::new()?;
     let mut bench = Command::new(env!("CARGO_BIN_EXE_bench"));
     bench.args(["--json", "--repeat", "1", "--directory"]).arg(directory.path().join("bench"));
+    if options.contains("--host") {
+        bench.args(["--remote-shell", "ip netns exec"]);
+    }
     let output = bench.args(options.split(' ')).current_dir(&directory).output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     ensure!(directory.path().join("bench-report.html").exists(), "the HTML report was not written");
@@ -99,5 +103,29 @@ fn the_mail_of_other_tenants_arrives_beside_a_noisy_one() -> Result<()> {
 fn a_queue_is_counted_after_a_kill() -> Result<()> {
     let figures = figures("--only restart-10m --messages 30")?;
     ensure!(figures["queued"]["median"] == 3000.0, "{figures}");
+    Ok(())
+}
+
+#[test]
+fn nodes_on_other_machines_are_measured_and_removed() -> Result<()> {
+    let (mut network, disk) = (Network::new()?, TempDir::new()?);
+    network.grow(2)?;
+    let mut options = "--only serial --messages 70 --sessions 12 --domains 5 --size 4k".to_owned();
+    options += &format!(" --remote-directory {}", disk.path().display());
+    for node in 0..3 {
+        options += &format!(" --host {}={}", network.namespace(node), network.address(node));
+    }
+    let figures = figures(&options)?;
+    for figure in ["messages_per_second", "cpu_us_per_message", "node_part_percent"] {
+        ensure!(figures[figure]["median"].as_f64() > Some(0.0), "{figure}: {figures}");
+    }
+    for figure in ["idle_percent", "written_per_byte", "memory_mib"] {
+        ensure!(figures[figure].is_null(), "{figure}: {figures}");
+    }
+    ensure!(std::fs::read_dir(&disk)?.next().is_none(), "the hosts have kept files");
+    for node in 0..3 {
+        let left = Command::new("ip").args(["netns", "pids", &network.namespace(node)]).output()?;
+        ensure!(left.status.success() && left.stdout.is_empty(), "host {node}: {left:?}");
+    }
     Ok(())
 }

@@ -27,10 +27,6 @@ pub(super) async fn start(
     if let Some(address) = encrypted {
         shared += &format!("smtp-listener {address} tls=yes\n");
     }
-    if nodes > 3 {
-        // Two partitions per node, so that every node leads the same number.
-        shared += &format!("queue-partitions {}\n", 2 * nodes);
-    }
     let spec = ClusterSpec::new(nodes, &setting.directory, shared);
     let shim = setting.sync_delay.map(|_| Shim::build(&setting.directory)).transpose()?;
     let spec = ClusterSpec { proxies: setting.has_proxies, shim, program, ..spec };
@@ -89,7 +85,7 @@ pub(super) async fn restart(cluster: &mut Cluster, end: Shutdown) -> Result<(Ins
 /// Convoy's configuration. Accounting is on, as in any real deployment. Retries are quick, because
 /// the benchmark waits for every message. Each node gets as many concurrent deliveries as the other
 /// servers.
-fn configuration(setting: &SystemSetup, nodes: u8) -> String {
+pub(super) fn configuration(setting: &SystemSetup, nodes: u8) -> String {
     let accounting = "<acct-file acct.csv>\n records d, b\n</acct-file>\n";
     // The settings of `mtad init` have their own accounting. Later lines override their values.
     let mut text = setting.init_settings.as_deref().unwrap_or(accounting).to_owned();
@@ -98,6 +94,16 @@ fn configuration(setting: &SystemSetup, nodes: u8) -> String {
         text +=
             &format!("<domain d{number}.bench.example>\n smtp-hosts [{ip}]:{port}\n</domain>\n");
     }
+    if nodes > 3 {
+        // Two partitions per node, so that every node leads the same number.
+        text += &format!("queue-partitions {}\n", 2 * nodes);
+    }
+    // Nodes on other machines serve only the benchmark.
+    let clients = setting.hosts.as_ref().map(|hosts| hosts.local.to_string());
+    if clients.is_some() {
+        text += "<source 0/0>\n smtp-service no\n</source>\n";
+    }
+    let clients = clients.as_deref().unwrap_or("0/0");
     let mut domain = String::new();
     if let Some(key) = &setting.dkim_key {
         text += &format!("domain-key {SELECTOR}, {SENDER_DOMAIN}, {}\n", key.display());
@@ -108,7 +114,7 @@ fn configuration(setting: &SystemSetup, nodes: u8) -> String {
     }
     text + &format!(
         "smtp-server-tls-certificate {}\ntotal-max-smtp-in 2000\n\
-         <source 0/0>\n always-allow-relaying yes\n allow-starttls yes\n\
+         <source {clients}>\n smtp-service yes\n always-allow-relaying yes\n allow-starttls yes\n\
          \x20allow-mailmerge yes\n</source>\n\
          <domain *>\n{domain} smtp-hosts [{}]:{}\n use-starttls yes\n require-starttls yes\n\
          \x20retry-after 1s\n retry-recipients-after 1s\n max-smtp-out {}\n</domain>\n\
