@@ -7,6 +7,7 @@ mod status;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -26,6 +27,10 @@ use crate::topology::Topology;
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(120);
 /// The interval between status polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// If set, the `worker-threads` of every node that this process starts. The directive is
+/// node-local, so it cannot be part of the shared configuration, which tests push.
+pub static WORKER_THREADS: OnceLock<u16> = OnceLock::new();
 
 /// The specification of a cluster to start.
 pub struct ClusterSpec {
@@ -214,10 +219,12 @@ impl Cluster {
         } else {
             String::new()
         };
+        let threads = WORKER_THREADS.get().map(|count| format!("worker-threads {count}\n"));
+        let threads = threads.unwrap_or_default();
         format!(
             "spool {directory}/spool\nlog-file {directory}/mtad.log\n\
              admin-socket {directory}/mtad.sock\nhost-name {}\nsmtp-listener {smtp}\n\
-             {cluster}{}",
+             {threads}{cluster}{}",
             host_name(number),
             self.plan.shared
         )

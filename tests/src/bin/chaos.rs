@@ -12,6 +12,7 @@ use clap::Parser;
 use convoy_tests::chaos::soak::{self, Soak};
 use convoy_tests::chaos::storage::Cell;
 use convoy_tests::chaos::{Options, Outcome, Report, SCENARIOS, Scenario, floating, run};
+use convoy_tests::cluster::WORKER_THREADS;
 use convoy_tests::network;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
@@ -61,6 +62,10 @@ struct Arguments {
     #[arg(long, value_name = "FILE")]
     mtad: Option<PathBuf>,
 
+    /// Give every node this value of worker-threads, as on a machine with that many cores.
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..=1024))]
+    threads: Option<u16>,
+
     /// Where to write the report.
     #[arg(long, value_name = "FILE", default_value = "chaos-report.json")]
     report: PathBuf,
@@ -80,6 +85,7 @@ const EXAMPLES: &str = "Examples:
   chaos --only storage-blob --only snapshot-sender
   chaos --only two-faults --draw-minutes 60
   chaos --skip two-faults --minutes 60
+  chaos --only kill --threads 32
 
 Exit status: 0 if all invariants held, 1 if one was violated or a run failed.";
 
@@ -149,6 +155,9 @@ async fn main() -> ExitCode {
             println!("{:40} {}", run.name(), run.about());
         }
         return ExitCode::SUCCESS;
+    }
+    if let Some(count) = arguments.threads {
+        WORKER_THREADS.get_or_init(|| count);
     }
     let done = if let Some(job) = &arguments.isolated {
         Box::pin(floating::run_isolated(job)).await.map(|()| true)

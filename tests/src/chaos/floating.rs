@@ -26,6 +26,7 @@ pub use self::scenarios::SCENARIOS;
 use self::site::Site;
 pub use self::watcher::Watcher;
 use super::Outcome;
+use crate::cluster::WORKER_THREADS;
 use crate::invariants::CheckResult;
 use crate::network::Network;
 use crate::node::program;
@@ -206,6 +207,7 @@ impl Scenario {
         let job = Job { name, setup: self.setup, steps, machine, directory };
         let child = isolation::command(&program("chaos"))
             .args(["--isolated", &serde_json::to_string(&job)?])
+            .args(WORKER_THREADS.get().map(|count| format!("--threads={count}")))
             .stdout(Stdio::piped())
             .spawn()?;
         let see = || format!("see {}", job.directory.display());
