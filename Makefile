@@ -84,9 +84,6 @@ shaping: build-tests ## measure adaptive shaping, in simulation and on three nod
 	  shaping::controller::simulation shaping::simulation | grep -o '|.*'
 	cargo test $(TEST_BUILD) --test cluster shaping:: -- --ignored --nocapture --test-threads 1
 
-# The test of bench --host has network namespaces for hosts.
-NEED_NAMESPACES += | test(/^bench::nodes_on_other_machines_/)
-
 # Options go into ARGS: make bench ARGS='--only campaign'
 # COMPARE=COMMIT also measures that release.
 COMPARED := $(if $(COMPARE),$(RELEASED)/$(COMPARE)-optimised)

@@ -31,7 +31,7 @@ IN_MEMORY = $(shell findmnt --bytes --noheadings --output AVAIL,OPTIONS /dev/shm
 NEED_NAMESPACES := test(/^(egress|dane_postfix|kubernetes::listeners)::/) | test(a_leader_without_a_majority_accepts) \
   | (binary(cluster) & test(/^(floating|half_broken|maintenance)::/)) | test(/^address_service::the_service_/) \
   | (package(convoy-interfaces) & test(/^namespace_tests::/)) \
-  | test(/^interoperation::(exim|opensmtpd)_/)
+  | test(/^interoperation::(exim|opensmtpd)_/) | test(/^bench::nodes_on_other_machines_/)
 NEED_NODE := binary(cluster) & test(/^console::/) | test(/^interoperation::nodemailer_/)
 NEED_HELM := test(/^kubernetes::helm_/)
 NEED_MACHINES := binary(tutorial) & test(/^clean_machines_/)

@@ -18,8 +18,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use convoy_base::clock::Timestamp;
+use convoy_base::serial::Mutex;
 use convoy_config::settings::{LogFormat, Server};
-use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Level, Subscriber};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use convoy_admin::ports::RunState;
+use convoy_base::serial::Mutex;
 use convoy_config::Config;
-use parking_lot::Mutex;
 
 /// Holds the node's run state, which the admin service and shutdown change.
 pub(crate) struct RunStateCell {

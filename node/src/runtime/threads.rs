@@ -1,5 +1,5 @@
-//! The threads of a node: one multi-thread runtime for gRPC, Raft and timers, and one
-//! current-thread arbiter per core for SMTP sockets and delivery actors.
+//! The threads of a node: one multi-thread runtime for gRPC, Raft and timers, one current-thread
+//! arbiter per core for SMTP sockets and delivery actors, and a pool for accounting rows.
 
 use std::future::Future;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use actix_rt::{Arbiter, ArbiterHandle, System, SystemRunner};
 use anyhow::{Context, Result};
 use convoy_base::resources;
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
 use tokio::runtime::{Handle, Runtime};
 
 /// How long shutdown waits for tasks to reach a point where they can be dropped.
@@ -17,6 +17,10 @@ const TASKS_GRACE: Duration = Duration::from_secs(5);
 /// small tasks, so with one thread per core, most of its CPU time would go into threads waking each
 /// other.
 const CORES_PER_WORKER: usize = 2;
+
+/// The most threads that decode, index and format accounting rows for the applier of that group.
+/// With more, the applier's own work would take nearly all of the time.
+const MAX_ROW_THREADS: usize = 8;
 
 /// Period of a dummy timer on each arbiter, which saves system calls. Setting a timer that expires
 /// before all others costs a system call to wake the thread, even if it is already awake. With this
@@ -47,6 +51,11 @@ impl Threads {
             .enable_all()
             .build()
             .context("cannot start the runtime")?;
+        let pool = rayon::ThreadPoolBuilder::new().num_threads(cores.min(MAX_ROW_THREADS));
+        // The pool belongs to the process, and exists already if that has run a node before.
+        if let Err(error) = pool.thread_name(|number| format!("rows-{number}")).build_global() {
+            tracing::debug!("no new threads for accounting rows: {error}");
+        }
         let system = System::new();
         let arbiters: Vec<_> = (0..cores).map(|_| Arbiter::new()).collect();
         arbiters.iter().for_each(|arbiter| _ = arbiter.spawn(tick()));

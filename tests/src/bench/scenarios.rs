@@ -224,7 +224,7 @@ impl Scenario {
     #[must_use]
     pub fn description(&self) -> String {
         match self.workload.sync_delay {
-            Some(delay) => format!("{}; each fsync delayed by {delay:?}", self.about),
+            Some(delay) => format!("{}; each fsync delayed by {delay:?} per node", self.about),
             None => self.about.to_owned(),
         }
     }

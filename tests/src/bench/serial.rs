@@ -103,10 +103,13 @@ pub(super) fn record(sample: &mut Sample, nodes: &[NodeTimes], messages: u32, is
     }
     let mut all: BTreeMap<&Part, f64> = BTreeMap::new();
     for (part, seconds) in nodes.iter().flat_map(|node| &node.parts) {
+        // A node reports the sum over its connections, which run in parallel.
+        let instances = if part.scope == "peer" { nodes.len().max(2) - 1 } else { 1 };
+        let seconds = seconds / instances as f64;
         let so_far = all.entry(part).or_default();
         // Replicas may repeat the work of a cluster's part, but they do so in parallel.
         *so_far =
-            if part.scope == "cluster" { f64::max(*so_far, *seconds) } else { *so_far + *seconds };
+            if part.scope == "cluster" { f64::max(*so_far, seconds) } else { *so_far + seconds };
     }
     for (part, seconds) in all {
         let (micros, share) = (seconds * 1e6 / f64::from(messages), 100.0 * seconds / total);

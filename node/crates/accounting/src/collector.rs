@@ -5,6 +5,7 @@
 //! has stored (the high-water mark), and refuses rows that would leave a gap. Webhooks get rows at
 //! least once: every replica keeps a batch until a log entry marks it as posted.
 
+mod decode;
 mod event_stream;
 pub(crate) mod layout;
 pub(crate) mod rewind;

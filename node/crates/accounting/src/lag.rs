@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
+use convoy_base::serial::Mutex;
 use convoy_state::api::Outbox;
 use convoy_state::codec::{self, CollectedRow};
-use parking_lot::Mutex;
 
 use crate::collector::status::SharedState;
 use crate::streamer::Progress;

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
+use convoy_base::serial::Mutex;
 use convoy_schema::admin::Missing;
-use parking_lot::Mutex;
 use tonic::{Code, Status};
 
 /// The maximum number of results that wait for a browser to follow its redirect.

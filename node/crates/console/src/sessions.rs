@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
+use convoy_base::serial::Mutex;
 use convoy_state::meta::directory::token_hash;
-use parking_lot::Mutex;
 
 const MAX_SESSIONS: usize = 1000;
 /// One key cannot displace the sessions of all others.

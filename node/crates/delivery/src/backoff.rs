@@ -18,12 +18,12 @@ use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
+use convoy_base::serial::Mutex;
 use convoy_config::model::smtp_patterns::ActionDuration;
 use convoy_config::{Config, DomainSettings};
 use convoy_message::reply_urls::MAX_URL_BYTES;
 use convoy_state::meta::model::Cluster;
 use convoy_state::meta::throttle::{ThrottleExpiry, ThrottleSetting, ThrottleTarget, Throttles};
-use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use self::culprits::{Culprit, Culprits};

@@ -44,11 +44,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor as _, Addr};
+use actix::Addr;
 use actix_rt::ArbiterHandle;
 use arc_swap::ArcSwap;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, MessageId, QueueName};
+use convoy_base::serial::{Mutex, Part, Scope};
 use convoy_config::Config;
 use convoy_dns::mx_route::Candidate;
 use convoy_message::{Envelope, RecentTlsStats, TlsStats};
@@ -62,7 +63,6 @@ use convoy_state::meta::model::BrokenHost;
 use convoy_state::meta::throttle::ThrottleTarget;
 use convoy_state::model::{BounceResult, Composed, Target, Wake};
 use convoy_state::preview::Preview;
-use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 pub use self::backoff::notify::operator_mails;
@@ -520,7 +520,8 @@ impl Delivery {
 
 fn start_scheduler(shared: &Arc<SharedContext>, arbiter: &ArbiterHandle) -> Addr<Scheduler> {
     let shared = Arc::clone(shared);
-    Scheduler::start_in_arbiter(arbiter, move |_| Scheduler::new(shared))
+    let part = Part::task("scheduler", Scope::Node).frequent();
+    runtime::start_actor(arbiter, part, move || Scheduler::new(shared))
 }
 
 /// The messages that [`supervise`] has yet to send to the scheduler.
@@ -627,6 +628,7 @@ async fn record_delays(shared: Arc<SharedContext>) {
 
 /// Resizes the windows that pace new connections.
 async fn pace_connections(shared: Arc<SharedContext>) {
+    shared.content.pacer.report_to(Arc::clone(&shared.store.source));
     while !shared.runtime.is_stopping() {
         tokio::time::sleep(content::pacing::TICK).await;
         shared.content.pacer.tick(shared.config.load().cluster_timing.max_round_trip());

@@ -22,9 +22,9 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::descriptors::{self, Consumer, Lease};
+use convoy_base::serial::Mutex;
 use convoy_config::Config;
 use convoy_config::settings::Interruption;
-use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 pub(crate) use self::accounts::Owner;

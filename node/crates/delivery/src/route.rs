@@ -14,6 +14,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use convoy_base::serial::Mutex;
 use convoy_config::Config;
 use convoy_dns::Resolve;
 use convoy_dns::happy_eyeballs::SilentAddresses;
@@ -21,7 +22,6 @@ use convoy_dns::mx_cache::MxCache;
 use convoy_http::oauth::AccessTokens;
 use convoy_http::post::HttpPoster;
 use convoy_state::dependencies::{self, Dependencies, Target, Trouble};
-use parking_lot::Mutex;
 
 use self::address_waits::AddressWaits;
 use self::egress::Egress;

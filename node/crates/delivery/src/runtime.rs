@@ -2,8 +2,10 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use actix::{Actor, Addr, Context};
 use actix_rt::ArbiterHandle;
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
+use convoy_base::serial::Part;
 use tokio::sync::{mpsc, watch};
 
 /// The delivery threads and the shutdown signal.
@@ -56,4 +58,18 @@ impl Runtime {
         // Never fails: `self` owns the sender.
         drop(stopping.wait_for(|stopping| *stopping).await);
     }
+}
+
+/// Starts an actor as `Actor::start_in_arbiter` does, and measures it as a serial part.
+pub(crate) fn start_actor<A: Actor<Context = Context<A>>>(
+    arbiter: &ArbiterHandle,
+    part: Part,
+    create: impl FnOnce() -> A + Send + 'static,
+) -> Addr<A> {
+    // Each actor sets its own capacity when it starts.
+    let (sender, receiver) = actix::dev::channel::channel(16);
+    arbiter.spawn_fn(move || {
+        actix_rt::spawn(part.polls(Context::with_receiver(receiver).into_future(create())));
+    });
+    Addr::new(sender)
 }

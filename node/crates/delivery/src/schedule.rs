@@ -16,7 +16,7 @@ use std::collections::HashMap;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, QueueName};
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
 
 use self::due_queues::DueQueues;
 use self::last_failures::LastFailures;

@@ -15,6 +15,7 @@ use std::time::Duration;
 use actix::{Actor, Addr, AsyncContext as _, Context, Handler, SpawnHandle};
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::{GroupId, QueueName};
+use convoy_base::serial::{Part, Scope};
 use convoy_state::meta::queue_pattern::{PauseMatcher, QueuePattern};
 use convoy_state::meta::throttle::ThrottleTarget;
 use convoy_state::model::{Arrivals, Wake};
@@ -24,6 +25,7 @@ use crate::destination::Destination;
 use crate::messages::{
     BackoffChanged, Idle, NewWork, Refresh, RetryNow, SettingsChanged, TryNow, WorkAvailable,
 };
+use crate::runtime::start_actor;
 use crate::schedule::due_queues::QueueSchedule;
 
 /// Maximum number of queues started in one pass.
@@ -206,7 +208,8 @@ impl Scheduler {
         self.started += 1;
         let (shared, name) = (Arc::clone(&self.shared), queue.clone());
         let (scheduler, number) = (ctx.address().recipient(), self.started);
-        let address = Destination::start_in_arbiter(self.shared.runtime.arbiter(), move |_| {
+        let part = Part::task("destination", Scope::Queue).frequent();
+        let address = start_actor(self.shared.runtime.arbiter(), part, move || {
             Destination::new(shared, scheduler, number, name, &rest)
         });
         self.live.insert(queue.clone(), ActiveDestination { address, number, wakes_sent: 0 });

@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use convoy_base::serial::Mutex;
 use convoy_config::DomainSettings;
 use convoy_config::settings::{DeliveryType, Rate};
 use convoy_schema::shaping::controller::Phase;
@@ -35,7 +36,6 @@ use convoy_state::erasure::Person;
 use convoy_state::format::Feature;
 use convoy_state::meta::model::Cluster;
 use convoy_state::meta::shaping::Controllers;
-use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use self::coordinator::Coordinator;

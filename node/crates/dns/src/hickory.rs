@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use convoy_base::descriptors::{self, Consumer};
 use convoy_base::fair_share::{Permit, Policy, Pool};
+use convoy_base::serial::Mutex;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Either, Shared, select};
 use hickory_resolver::config::{ResolverConfig, ResolverOpts};
@@ -31,7 +32,6 @@ use hickory_resolver::proto::dnssec::Proof;
 use hickory_resolver::proto::op::{Query, ResponseCode};
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
 use hickory_resolver::{Hosts, Resolver, system_conf};
-use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::timeout;

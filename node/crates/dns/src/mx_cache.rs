@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
+use convoy_base::serial::Mutex;
 use convoy_config::Config;
 use convoy_config::model::rollups::{Rollup, is_rollup};
 use futures_util::{StreamExt as _, stream};
-use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use crate::{DnsError, Mx, Resolve};

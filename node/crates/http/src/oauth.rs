@@ -15,10 +15,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
+use convoy_base::serial::Mutex;
 use convoy_config::model::smart_host::OAuth;
 use convoy_config::settings::Server;
 use convoy_dns::Resolve;
-use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::OwnedMutexGuard;
 use zeroize::Zeroizing;

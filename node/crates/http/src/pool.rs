@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::descriptors::{self, Budget};
+use convoy_base::serial::Mutex;
 use convoy_config::settings::{ClientTls, Endpoint};
 use convoy_dns::Resolve;
-use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{timeout, timeout_at};
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
 
 /// TLS configurations of type `C`, by the settings `S` that they were built from.
 pub(crate) struct TlsCache<S, C> {

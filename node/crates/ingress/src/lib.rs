@@ -50,6 +50,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use convoy_base::clock::monotonic;
 use convoy_base::id::MessageId;
+use convoy_base::serial::Mutex;
 use convoy_config::model::api::{API_SOURCE, ApiListener};
 use convoy_config::model::http_proxy::HttpProxy;
 use convoy_config::settings::{Config, ServerTls, SmtpListener};
@@ -66,7 +67,6 @@ use convoy_tls::acceptor::tickets::TicketSecrets;
 use convoy_tls::acceptor::{self, ListenerTlsConfig};
 use convoy_tls::cert::inventory::CertInfo;
 use hyper::body::Body;
-use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tracing::{info, warn};
 

@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use convoy_base::clock::Timestamp;
+use convoy_base::serial::Mutex;
 use convoy_message::TlsStats;
-use parking_lot::Mutex;
 
 /// Inbound counters since the node started. The admin service reads them through the runtime.
 #[derive(Debug, Default)]

@@ -5,13 +5,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use convoy_base::id::{DEFAULT_VMTA, QueueName};
+use convoy_base::serial::Mutex;
 use convoy_config::settings::{BY_SOURCE_IP, Config, SourceSettings};
 use convoy_message::sender_domains::SenderDomains;
 use convoy_message::{Envelope, RecordType};
 use convoy_smtp::reply::Reply;
 use convoy_state::meta::model::Cluster;
 use convoy_state::model::Submission;
-use parking_lot::Mutex;
 
 /// The virtual MTA or pool selected for a message.
 #[derive(Clone, Debug, PartialEq, Eq)]

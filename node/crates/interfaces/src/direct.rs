@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use convoy_base::clock::{self, Instant};
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
 
 use self::plan::{Holdings, Write};
 use crate::control::{

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
 use tokio::sync::watch::{Receiver, Sender, channel};
 
 use crate::netlink::{Netlink, messages};

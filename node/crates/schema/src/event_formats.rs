@@ -5,10 +5,14 @@ mod failure;
 mod listmonk;
 mod sparkpost;
 
+use rayon::prelude::*;
 use serde_json::{Map, Value, json};
 
 use self::failure::Failure;
 use crate::events::{EventType, MessageEvent};
+
+/// The fewest events that a thread renders at a time. One task posts all events of a webhook.
+const MIN_PARALLEL_EVENTS: usize = 32;
 
 impl EventType {
     /// The types that an event can have.
@@ -121,7 +125,8 @@ pub fn render(format: EventFormat, events: &[MessageEvent]) -> Vec<u8> {
     if events.is_empty() && format == EventFormat::SparkPost {
         return br#"[{"msys":{}}]"#.to_vec();
     }
-    let items: Vec<String> = events.iter().map(|it| format.value(it).to_string()).collect();
+    let events = events.par_iter().with_min_len(MIN_PARALLEL_EVENTS);
+    let items: Vec<String> = events.map(|it| format.value(it).to_string()).collect();
     format!("[{}]", items.join(",")).into_bytes()
 }
 

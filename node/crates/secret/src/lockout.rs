@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Instant;
 use convoy_base::fair_share::network_of;
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
 
 /// Maximum number of clients whose failures are tracked.
 const MAX_CLIENTS: usize = 10_000;

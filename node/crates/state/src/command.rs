@@ -50,13 +50,15 @@ pub struct Draft {
     pub term: Option<u64>,
     /// The format version that the command needs, or in which another node encoded it; otherwise 0.
     pub format: u32,
+    /// Whether the command may wait briefly for others to share its entry.
+    pub can_wait: bool,
 }
 
 impl Draft {
     fn new(kind: proto::command::Kind, bodies: Vec<Bytes>, rows: usize) -> Self {
         let command = proto::Command { kind: Some(kind) };
         let size = command.encoded_len() + bodies.iter().map(Bytes::len).sum::<usize>();
-        Self { command, bodies, size_bytes: size, rows, term: None, format: 0 }
+        Self { command, bodies, size_bytes: size, rows, term: None, format: 0, can_wait: false }
     }
 
     /// Rebuilds a draft that another node has forwarded.
@@ -68,7 +70,7 @@ impl Draft {
         format: u32,
     ) -> Self {
         let size = command.encoded_len() + bodies.iter().map(Bytes::len).sum::<usize>();
-        Self { command, bodies, size_bytes: size, rows, term, format }
+        Self { command, bodies, size_bytes: size, rows, term, format, can_wait: false }
     }
 
     /// Returns the command and its bodies, for forwarding to another node.

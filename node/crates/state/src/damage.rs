@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
 
 /// The maximum number of records. Beyond it, the oldest record of a repaired file is dropped first.
 const MAX_RECORDS: usize = 100;

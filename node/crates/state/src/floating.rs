@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, Timestamp};
 use convoy_base::id::NodeId;
+use convoy_base::serial::Mutex;
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::planned::{BusyTime, SLOW_CLIENT, SLOW_SERVER};

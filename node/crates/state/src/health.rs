@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::{GroupId, NodeId};
+use convoy_base::serial::Mutex;
 use convoy_schema::machine::{Cause, Dependency, Impairment, Link, MachineReport, Outage, Silence};
-use parking_lot::Mutex;
 
 pub use self::judgement::{Fitness, Hindrance, Job, Judgement};
 use self::judgement::{Pair, Reports};

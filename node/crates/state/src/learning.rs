@@ -10,10 +10,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use convoy_base::id::GroupId;
+use convoy_base::serial::Mutex;
 use convoy_schema::objects::{LearnedFrom, RowPosition, Suppression, SuppressionChange};
 use convoy_schema::storage::LearnedPart;
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
 use prost::Message as _;
 use tracing::warn;
 

@@ -276,13 +276,16 @@ pub struct AttemptReport {
     /// there is a copy, the DSN is submitted separately beforehand. A DSN that is submitted twice
     /// is deduplicated by its id.
     pub copy: Option<Submission>,
+    /// Whether no connection waits for the commit, so that it can be delayed by a few milliseconds
+    /// to share a log entry.
+    pub can_wait: bool,
 }
 
 impl AttemptReport {
     /// Creates results without a DSN or copy.
     #[must_use]
     pub const fn of(locator: Locator, results: Vec<RecipientResult>) -> Self {
-        Self { locator, results, notice: None, copy: None }
+        Self { locator, results, notice: None, copy: None, can_wait: false }
     }
 
     /// Counts the recipients by outcome. A recipient that was only moved or rescheduled, without an

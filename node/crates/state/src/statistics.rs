@@ -43,6 +43,9 @@ const MAX_NAME_BYTES: usize = 255;
 /// The most rows that one request reads. A single tenant has fewer.
 const MAX_READ_ROWS: usize = 100_000;
 
+/// From this many events on, their sums are worth handing to other threads.
+const MIN_PARALLEL_EVENTS: usize = 64;
+
 /// The domains of the queues in which recipients wait without being sent.
 const PSEUDO_QUEUES: [&str; 3] = ["{suppressed:", "{malformed}", "{scheduled}"];
 
@@ -146,7 +149,31 @@ pub(crate) fn count(
     changes: &mut dyn Changes,
 ) -> Result<(), MachineError> {
     let first_day = first_kept_day(now);
-    let mut sums: BTreeMap<(u32, Grouping, &str, &str), StoredCounts> = BTreeMap::new();
+    let (daily, hourly) = (|| sums(events, now, has_oldest), || reports::sums(events, now));
+    let (daily, hourly) = if events.len() < MIN_PARALLEL_EVENTS {
+        (daily(), hourly())
+    } else {
+        rayon::join(daily, hourly)
+    };
+    for ((day, by, tenant, name), sum) in daily {
+        if day >= first_day {
+            // A queue's domain is in lower case, but a recipient's need not be.
+            let name =
+                if by == Grouping::Provider { name.to_ascii_lowercase() } else { name.to_owned() };
+            store(&tenant_key(day, by, tenant), &name, sum, changes)?;
+        }
+    }
+    remove_before(first_day, changes)?;
+    reports::add(hourly, now, changes)
+}
+
+/// What the events add, by day, grouping, tenant and name.
+fn sums(
+    events: &[RecipientEvent],
+    now: Timestamp,
+    has_oldest: bool,
+) -> BTreeMap<(u32, Grouping, &str, &str), StoredCounts> {
+    let mut sums: BTreeMap<_, StoredCounts> = BTreeMap::new();
     for event in events {
         let Some(details) = &event.details else { continue };
         let Some(counts) = counts_of(event, details) else { continue };
@@ -163,16 +190,7 @@ pub(crate) fn count(
             add_row(sum, StoredCounts { counts: Some(counts), newest_ms, names: 0, oldest_ms });
         }
     }
-    for ((day, by, tenant, name), sum) in sums {
-        if day >= first_day {
-            // A queue's domain is in lower case, but a recipient's need not be.
-            let name =
-                if by == Grouping::Provider { name.to_ascii_lowercase() } else { name.to_owned() };
-            store(&tenant_key(day, by, tenant), &name, sum, changes)?;
-        }
-    }
-    remove_before(first_day, changes)?;
-    reports::count(events, now, changes)
+    sums
 }
 
 /// Adds to the row of a name, or, if it can have none, to the row `rest_key`.

@@ -8,7 +8,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 
 use convoy_base::id::GroupId;
-use parking_lot::Mutex;
+use convoy_base::serial::{Mutex, Part, Scope};
 
 /// The groups that a node cannot lead without a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +75,7 @@ impl Watchdog {
         StepGuard(self, number)
     }
 
-    /// Makes every poll of `future` a step of `task`.
+    /// Makes every poll of `future` a step of `task`, and measures the task as a serial part.
     pub fn watch<F: Future>(
         &self,
         task: &'static str,
@@ -83,8 +83,15 @@ impl Watchdog {
         future: F,
     ) -> impl Future<Output = F::Output> + use<F> {
         let (watchdog, mut future) = (self.clone(), Box::pin(future));
+        let part = match affects {
+            Affects::Group(group) if group.is_partition() => {
+                Part::task(task, Scope::Partition).frequent()
+            }
+            Affects::Group(_) => Part::task(task, Scope::Cluster),
+            Affects::Partitions | Affects::All => Part::task(task, Scope::Node),
+        };
         poll_fn(move |context| {
-            let _step = watchdog.step(task, affects);
+            let _steps = (watchdog.step(task, affects), part.step());
             future.as_mut().poll(context)
         })
     }

@@ -34,7 +34,7 @@ pub(crate) mod write_timer;
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
 
 /// An error of the store.
 #[derive(Clone, Debug, thiserror::Error)]

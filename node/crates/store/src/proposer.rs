@@ -5,11 +5,13 @@
 //! form one entry. Normally only one entry is in flight at a time, but a few additional entries are
 //! allowed if they are full. An entry counts as in flight until it is applied, so a lagging state
 //! machine exerts backpressure. The waiting commands are bounded in number and in bytes. If commits
-//! are slow, an entry may [`linger`] to wait for clients.
+//! are slow, an entry may [`linger`] to wait for clients, and commands that are not urgent wait for
+//! others ([`batch_wait`]).
 //!
 //! If the quorum is far away, a command would wait up to a round trip for the entry in flight, and
 //! another for its own. Several entries are then sent per round trip.
 
+mod batch_wait;
 mod linger;
 
 use std::sync::Arc;
@@ -24,6 +26,7 @@ use convoy_state::meta::model::Cluster;
 use convoy_state::watchdog::{Affects, Watchdog};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
+use self::batch_wait::BatchWait;
 use self::linger::Linger;
 use crate::raft::group::{Group, ProposeError, Proposed};
 
@@ -89,12 +92,13 @@ pub(crate) struct ProposalReceipt {
 /// A watch on the cluster metadata, which determines the format in which entries are written.
 pub(crate) type ClusterWatch = watch::Receiver<Arc<Cluster>>;
 
-/// The state that proposing needs: the target group, the cluster format and the linger policy.
+/// The state that proposing needs: the target group, the cluster format and the delays.
 #[derive(Clone)]
 struct ProposerContext {
     group: Arc<Group>,
     level: ClusterWatch,
     linger: Arc<Linger>,
+    batch_wait: Arc<BatchWait>,
 }
 
 struct PendingCommand {
@@ -115,6 +119,7 @@ pub(crate) struct Proposer {
     /// The remaining capacity for commands, one permit per KiB.
     pub(crate) bytes: Arc<Semaphore>,
     linger: Arc<Linger>,
+    batch_wait: Arc<BatchWait>,
     stop: watch::Sender<bool>,
     idle: Arc<Semaphore>,
 }
@@ -126,15 +131,21 @@ impl Proposer {
         let (tx, rx) = mpsc::channel(MAX_WAITING);
         let (stop, stopped) = watch::channel(false);
         let idle = Arc::new(Semaphore::new(0));
-        let linger = Arc::<Linger>::default();
+        let (linger, batch_wait) = (Arc::<Linger>::default(), Arc::<BatchWait>::default());
         let running = run(
-            ProposerContext { group, level, linger: linger.clone() },
+            ProposerContext {
+                group,
+                level,
+                linger: linger.clone(),
+                batch_wait: batch_wait.clone(),
+            },
             rx,
             stopped,
             idle.clone(),
         );
         tokio::spawn(watchdog.watch("proposer", affects, running));
-        Self { tx, bytes: Arc::new(Semaphore::new(MAX_WAITING_KIB as usize)), linger, stop, idle }
+        let bytes = Arc::new(Semaphore::new(MAX_WAITING_KIB as usize));
+        Self { tx, bytes, linger, batch_wait, stop, idle }
     }
 
     /// Queues a command without waiting; fails with `Busy` if there is no room.
@@ -147,11 +158,13 @@ impl Proposer {
         let bytes = self.bytes.clone().try_acquire_many_owned(kib(&draft));
         let bytes = bytes.map_err(|_| ProposalFailure::Busy)?;
         let (tx, rx) = oneshot::channel();
+        let can_wait = draft.can_wait;
         let item =
             PendingCommand { draft, is_offered: true, when, in_doubt: false, tx, _bytes: bytes };
         match self.tx.try_send(item) {
             Ok(()) => {
                 self.linger.record_arrival();
+                self.queued(can_wait);
                 Ok(rx)
             }
             Err(mpsc::error::TrySendError::Full(_)) => Err(ProposalFailure::Busy),
@@ -169,10 +182,25 @@ impl Proposer {
         let bytes = self.bytes.clone().acquire_many_owned(kib(&draft)).await;
         let bytes = bytes.map_err(|_| ProposalFailure::Stopping)?;
         let (tx, rx) = oneshot::channel();
+        let can_wait = draft.can_wait;
         let item =
             PendingCommand { draft, is_offered: false, when, in_doubt: false, tx, _bytes: bytes };
         self.tx.send(item).await.map_err(|_| ProposalFailure::Stopping)?;
+        self.queued(can_wait);
         rx.await.unwrap_or(Err(ProposalFailure::Unknown))
+    }
+
+    /// Ends the wait for more commands if the command that was just queued cannot wait or fills an entry.
+    fn queued(&self, can_wait: bool) {
+        // The proposer has already taken the entry's first command.
+        if !can_wait || 1 + MAX_WAITING - self.tx.capacity() >= ENTRY_COMMANDS {
+            self.hurry();
+        }
+    }
+
+    /// Proposes the queued commands without waiting for more.
+    pub(crate) fn hurry(&self) {
+        self.batch_wait.hurry();
     }
 
     /// Stops accepting commands and waits until the pending ones have completed.
@@ -210,7 +238,7 @@ async fn run(
     let flights = Arc::new(Semaphore::new(IN_FLIGHT as usize));
     let full_flights = Arc::new(Semaphore::new(FULL_IN_FLIGHT as usize));
     let distant_flights = Arc::new(Semaphore::new(DISTANT_IN_FLIGHT as usize));
-    let mut carried = None;
+    let (mut carried, mut last) = (None, clock::monotonic());
     loop {
         // Acquire the permit before receiving a command, so that commands that arrive while an
         // entry is in flight do not wake this task.
@@ -221,11 +249,19 @@ async fn run(
             None => {
                 context.linger.wait(ENTRY_COMMANDS.saturating_sub(rx.len())).await;
                 let Some(item) = next(&mut rx, &mut stopped).await else { break };
+                if item.draft.can_wait {
+                    context.batch_wait.wait(last).await;
+                }
                 item
             }
         };
         let batch;
+        context.batch_wait.begin_entry();
         (batch, carried) = gather(first, &mut rx);
+        if !rx.is_empty() {
+            context.batch_wait.hurry();
+        }
+        last = clock::monotonic();
         if let Some(spacing) = spacing(context.group.round_trip()) {
             let is_full = is_full(&batch) || carried.is_some();
             propose(&context, batch, distant_flight).await;

@@ -1,6 +1,6 @@
 //! A node's queue: all Raft groups on one store, with their startup, shutdown and proposal routing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use convoy_base::id::{GroupId, NodeId};
+use convoy_base::serial::Mutex;
 use convoy_base::{clock, resources};
 use convoy_state::api::Peers;
 use convoy_state::command::Draft;
@@ -15,13 +16,13 @@ use convoy_state::damage::DamageLog;
 use convoy_state::floating::FloatingAddresses;
 use convoy_state::format::{Feature, formats};
 use convoy_state::health::MachineHealth;
+use convoy_state::lane::Lane;
 use convoy_state::machine::{MachineError, StateMachine};
 use convoy_state::meta::apply::MetaView;
 use convoy_state::model::Pressure;
 use convoy_state::partition::index::Index;
 use convoy_state::partition::recent_cache::RecentCache;
 use futures_util::future::join_all;
-use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 
@@ -199,6 +200,8 @@ pub struct Queue {
     pub(crate) commit_timeout: Duration,
     /// The number of partitions that receive new messages concurrently.
     pub(crate) concurrent_partitions: u64,
+    /// The lanes whose mail queues up for this node's signers.
+    pub(crate) signing_backlogs: Mutex<BTreeSet<Lane>>,
     pub(crate) stopping: AtomicBool,
     pub(crate) fatal: FatalHook,
     pub(crate) faults: bodies::Faults,
@@ -267,6 +270,7 @@ impl Queue {
             ledgers: Ledgers::default(),
             commit_timeout,
             concurrent_partitions: cores.div_ceil(CORES_PER_PARTITION) as u64,
+            signing_backlogs: Mutex::default(),
             stopping: AtomicBool::new(false),
             fatal: opened.fatal,
             faults: bodies::Faults::default(),

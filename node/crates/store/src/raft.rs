@@ -22,6 +22,7 @@ pub(crate) mod membership;
 pub mod network;
 pub(crate) mod progress;
 mod rejoin;
+mod runtime;
 mod service;
 mod snapshot_recv;
 mod snapshot_send;
@@ -47,6 +48,7 @@ openraft::declare_raft_types!(
         Node = openraft::impls::BasicNode,
         Term = u64,
         LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>,
+        AsyncRuntime = runtime::MeasuredRuntime,
 );
 
 /// A proposal as the application data of a Raft entry.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use convoy_admin::ports::RunState;
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::NodeId;
+use convoy_base::serial::Mutex;
 use convoy_cluster::floating;
 use convoy_config::ActiveConfigVersion;
 use convoy_ingress::Ingress;
@@ -16,7 +17,6 @@ use convoy_state::api::Meta as _;
 use convoy_state::meta::model::{Cluster, MemberLifecycle};
 use convoy_state::planned::MAX_WAIT;
 use convoy_store::Queue;
-use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::runtime::run_state::RunStateCell;

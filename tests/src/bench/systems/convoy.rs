@@ -33,7 +33,8 @@ pub(super) async fn start(
     let cluster = Cluster::bootstrap(spec).await?;
     if let Some(delay) = setting.sync_delay {
         for number in cluster.all() {
-            cluster.control(number)?.slow(delay)?;
+            // Nodes that share the machine have only a part of its cores each.
+            cluster.control(number)?.slow(delay * u32::from(nodes))?;
         }
     }
     let members = cluster.all().into_iter().filter(|_| nodes > 1);

@@ -46,7 +46,8 @@ impl EventStream {
     ) -> Result<(), MachineError> {
         let Some((format, retention)) = &self.settings else { return Ok(()) };
         self.bounds.log_id = log_id;
-        let lines = rows.filter_map(|row| format.row(row, entry.utc_offset_s));
+        let rows: Vec<&Record> = rows.collect();
+        let lines = format.rows(&rows, entry.utc_offset_s).map(|(_, line)| line);
         let records = lines.map(|line| String::from_utf8_lossy(line.trim_ascii_end()).into_owned());
         events::append(&mut self.bounds, records, (Timestamp(entry.now_ms), *retention), changes)
     }

@@ -3,20 +3,19 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
 use convoy_message::Record;
-use convoy_state::codec::{self, CollectedRow};
 use convoy_state::erasure;
-use convoy_state::history::{self, LAYOUT_KEY, NewEvents};
+use convoy_state::history::{self, LAYOUT_KEY};
 use convoy_state::machine::{
     Changes, CommandResult, CommittedEntry, Files, LiveBodies, MachineError, StateMachine, Table,
     View, no_bodies,
 };
-use convoy_state::model::OutboxPosition;
 use prost::Message as _;
-use tracing::error;
 
+use super::decode::{Placed, decode};
 use super::event_stream::EventStream;
 use super::status::{AppliedState, RetryUntilStopped, SharedState};
 use crate::files::disk::{Disk, SystemDisk};
@@ -174,25 +173,26 @@ impl<D: Disk> CollectorCore<D> {
             self.history.set(layout.history.clone(), changes);
         }
         self.writer.prepare_entry(&entry, log_id, committed.index, &self.marks);
-        let (mut accepted, mut events) = (Vec::new(), self.history.begin(committed.format));
+        let (mut accepted, now) = (Vec::new(), Timestamp(entry.now_ms));
         for batch in &entry.batches {
-            self.accept_batch(
-                (batch, Timestamp(entry.now_ms)),
-                &mut accepted,
-                events.as_mut(),
-                changes,
-            );
+            self.accept_batch(batch, &mut accepted, changes);
+        }
+        let (records, events) = decode(&accepted, &self.history, committed.format);
+        for (_, _, record) in records.iter().filter(|(_, _, record)| record.signal.is_some()) {
+            self.shared.breakers.lock().count(record, now);
         }
         if let Some(events) = events {
-            self.history.append(events, (Timestamp(entry.now_ms), log_id), changes)?;
+            self.history.append(events, (now, log_id), changes)?;
         }
-        self.events.apply((log_id, &entry), accepted.iter().map(|(_, _, row)| row), changes)?;
+        let logged = || records.iter().filter(|(_, _, record)| !record.is_unlogged);
+        self.events.apply((log_id, &entry), logged().map(|(_, _, row)| row), changes)?;
         // Only the files can be ahead of the state, and they may differ in that between replicas.
-        accepted.retain(|(partition, at, row)| !self.writer.has_row(*partition, *at, row));
-        let rows: Vec<Record> = accepted.into_iter().map(|(_, _, row)| row).collect();
+        let rows =
+            logged().filter(|(partition, at, row)| !self.writer.has_row(*partition, *at, row));
+        let rows: Vec<&Record> = rows.map(|(_, _, row)| row).collect();
         self.writer.apply(&Job {
             index: committed.index,
-            now: Timestamp(entry.now_ms),
+            now,
             utc_offset_s: entry.utc_offset_s,
             log_id,
             layout: layout.as_ref(),
@@ -207,14 +207,13 @@ impl<D: Disk> CollectorCore<D> {
         Ok(Vec::new())
     }
 
-    /// Appends the new rows of a batch to `rows` and `events`. A batch that starts beyond its
+    /// Appends the new rows of a batch to `rows`. A batch that starts beyond its
     /// partition's high-water mark would leave a gap in the rows, so it is ignored entirely and the
     /// sender resends from the mark.
-    fn accept_batch(
+    fn accept_batch<'a>(
         &mut self,
-        (batch, now): (&wire::Batch, Timestamp),
-        rows: &mut Vec<(GroupId, OutboxPosition, Record)>,
-        mut events: Option<&mut NewEvents>,
+        batch: &'a wire::Batch,
+        rows: &mut Vec<Placed<&'a Bytes>>,
         changes: &mut dyn Changes,
     ) {
         let partition = wire::partition(batch.partition);
@@ -229,31 +228,7 @@ impl<D: Disk> CollectorCore<D> {
                 continue;
             }
             mark = at;
-            match codec::read_row(&row.record) {
-                Ok(CollectedRow::Acceptance(message)) => {
-                    events
-                        .iter_mut()
-                        .for_each(|it| it.add_acceptance(partition, at.index, &message));
-                }
-                Ok(CollectedRow::Delay(report)) => {
-                    if let Some(events) = events.as_mut() {
-                        events.add_delay(report);
-                    }
-                }
-                Ok(CollectedRow::Record(record)) => {
-                    events.iter_mut().for_each(|it| it.add_record(&record));
-                    if record.signal.is_some() {
-                        self.shared.breakers.lock().count(&record, now);
-                    }
-                    if !record.is_unlogged {
-                        rows.push((partition, at, record));
-                    }
-                }
-                Err(error) => error!(
-                    "cannot decode accounting row {partition}:{}.{}, skipping it: {error}",
-                    at.index, at.n
-                ),
-            }
+            rows.push((partition, at, &row.record));
         }
         if mark > before {
             self.marks.insert(partition, mark);
@@ -265,10 +240,10 @@ impl<D: Disk> CollectorCore<D> {
         }
     }
 
-    fn keep_for_pipes(&mut self, rows: &[Record], utc_offset_s: i32) {
+    fn keep_for_pipes(&mut self, rows: &[&Record], utc_offset_s: i32) {
         for (command, format) in &self.pipes {
-            let lines = rows.iter().filter_map(|record| format.row(record, utc_offset_s));
-            self.pipe_rows.extend(lines.map(|line| (command.clone(), line)));
+            let lines = format.rows(rows, utc_offset_s);
+            self.pipe_rows.extend(lines.map(|(_, line)| (command.clone(), line)));
         }
     }
 

@@ -2,8 +2,7 @@
 //! the group's leader.
 //!
 //! Only one entry is in flight at a time, and all requests that arrive in the meantime go into the
-//! next one. Batching thus adds no delay beyond the commit time, and an idle collector responds
-//! immediately.
+//! next one. Entries with few rows are also spaced out, but an idle collector responds immediately.
 //!
 //! The leader makes no decisions from its local state, because another node may already have
 //! replaced it. It only puts its clock and time zone into the entry. The replicated state machine
@@ -19,7 +18,7 @@ use convoy_state::api::Propose;
 use convoy_state::model::OutboxPosition;
 use prost::Message as _;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout_at};
 use tonic::Status;
 
 use super::status::{AppliedState, SharedState};
@@ -32,6 +31,11 @@ pub(crate) const MAX_PENDING_REQUESTS: usize = 256;
 /// Row and byte limits of one entry. An entry may exceed them by one batch.
 const MAX_ENTRY_ROWS: usize = 4096;
 const ENTRY_BYTES: usize = 1 << 20;
+/// The interval between entries with few rows. The statistics update a row of the state for each
+/// provider and job in an entry, so larger entries cost less per row.
+const ROWS_SPACING: Duration = Duration::from_millis(250);
+/// An entry with this many rows does not wait for more.
+const AMPLE_ROWS: usize = 1024;
 /// How often the collector checks for time-based rotation and configuration changes.
 const TICK: Duration = Duration::from_secs(1);
 /// The shortest wait for a webhook batch, so that the task cannot spin on one that is overdue.
@@ -89,6 +93,11 @@ impl EntryRequests {
         self.rotate.is_some() || self.rows >= MAX_ENTRY_ROWS || self.bytes >= ENTRY_BYTES
     }
 
+    /// Whether the entry has only a few rows, and no request of an operator or a webhook.
+    const fn can_wait(&self) -> bool {
+        !self.is_full() && self.posted.is_empty() && 0 < self.rows && self.rows < AMPLE_ROWS
+    }
+
     const fn is_empty(&self) -> bool {
         self.rotate.is_none() && self.batches.is_empty() && self.posted.is_empty()
     }
@@ -117,6 +126,7 @@ impl Collector {
     pub(crate) async fn run(mut self, mut requests: mpsc::Receiver<CollectorRequest>) {
         let mut tick = interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut next_entry = Instant::now();
         loop {
             let mut gathered = EntryRequests::default();
             let batch_wait = self.batch_wait();
@@ -133,6 +143,14 @@ impl Collector {
                 && let Ok(request) = requests.try_recv()
             {
                 gathered.add(request);
+            }
+            while gathered.can_wait()
+                && let Ok(Some(request)) = timeout_at(next_entry, requests.recv()).await
+            {
+                gathered.add(request);
+            }
+            if gathered.rows > 0 {
+                next_entry = Instant::now() + ROWS_SPACING;
             }
             self.step(gathered).await;
         }

@@ -9,8 +9,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use convoy_base::serial::Mutex;
 use convoy_state::damage::{DamageLog, FileKind, Repair};
-use parking_lot::Mutex;
 
 use super::checkpoint::CheckpointSlots;
 use super::disk::{Disk, ReadHandle};

@@ -64,7 +64,7 @@ pub(crate) struct Job<'a> {
     pub rotate: Option<&'a wire::Rotate>,
     /// Webhook batches that their web servers have accepted.
     pub posted: &'a [wire::Posted],
-    pub rows: &'a [Record],
+    pub rows: &'a [&'a Record],
     /// The high-water marks after these rows.
     pub marks: &'a Marks,
 }
@@ -302,8 +302,7 @@ impl<D: Disk> FileWriter<D> {
         next: &mut wire::Ledger,
         job: &Job<'_>,
     ) -> Result<(), MachineError> {
-        let row = |r: &Record| Some((r.kind, file.format.row(r, job.utc_offset_s)?));
-        let mut rows = job.rows.iter().filter_map(row).peekable();
+        let mut rows = file.format.rows(job.rows, job.utc_offset_s).peekable();
         if rows.peek().is_none() {
             return Ok(());
         }
@@ -350,7 +349,7 @@ impl<D: Disk> FileWriter<D> {
                     output::count(&mut open.counts, &of_type.r#type, of_type.rows);
                 }
                 open.last_row_ms = writer.now.as_millis();
-                let (_, unsynced) = self.unsynced.entry(path).or_insert((at, Vec::new()));
+                let (_, unsynced) = self.unsynced.entry(path).or_insert_with(|| sync::begin(at));
                 unsynced.extend_from_slice(&waiting.bytes);
                 return Ok(());
             }

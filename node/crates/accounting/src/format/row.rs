@@ -6,11 +6,15 @@ use std::borrow::Cow;
 use convoy_message::{Record, RecordType};
 use convoy_schema::csv_cell;
 use convoy_state::privacy::Privacy;
+use rayon::prelude::*;
 
 use super::columns::{self, HEADER_PREFIX, REPORT_PREFIX};
 use super::fields::{self, DateCache, Field, ValueOptions};
 use super::filter::QueueFilter;
 use crate::wire;
+
+/// The fewest rows that a thread takes at a time.
+const MIN_PARALLEL_ROWS: usize = 32;
 
 /// How records are written to one file or pipe.
 #[derive(Debug)]
@@ -18,7 +22,6 @@ pub(crate) struct Format {
     columns: Vec<String>,
     /// For each record type in the file, the source of each column.
     types: Vec<(RecordType, Vec<Cell>)>,
-    date_cache: DateCache,
     filter: QueueFilter,
     iso_times: bool,
     user_string: String,
@@ -80,7 +83,6 @@ impl Format {
         Self {
             columns,
             types,
-            date_cache: DateCache::default(),
             filter: QueueFilter::new(&file.queue_filter),
             iso_times: file.iso_times,
             user_string: file.user_string.clone(),
@@ -98,9 +100,26 @@ impl Format {
         }
     }
 
-    /// Formats the record as a line. Returns `None` if the file's record types or queue filter
-    /// exclude it.
+    /// Formats records as lines, in parallel if they are many. Leaves out those that the file's
+    /// record types or queue filter exclude.
+    pub(crate) fn rows(
+        &self,
+        records: &[&Record],
+        utc_offset_s: i32,
+    ) -> impl Iterator<Item = (RecordType, Vec<u8>)> + use<> {
+        let line = |dates: &mut DateCache, record: &&Record| {
+            Some((record.kind, self.row_with(record, utc_offset_s, dates)?))
+        };
+        let records = records.par_iter().with_min_len(MIN_PARALLEL_ROWS);
+        records.map_init(DateCache::default, line).collect::<Vec<_>>().into_iter().flatten()
+    }
+
+    #[cfg(test)]
     pub(crate) fn row(&self, record: &Record, utc_offset_s: i32) -> Option<Vec<u8>> {
+        self.rows(&[record], utc_offset_s).next().map(|(_, line)| line)
+    }
+
+    fn row_with(&self, record: &Record, utc_offset_s: i32, dates: &DateCache) -> Option<Vec<u8>> {
         let (_, cells) = self.types.iter().find(|(kind, _)| *kind == record.kind)?;
         if !self.filter.passes(record.kind, &record.queue) {
             return None;
@@ -109,7 +128,7 @@ impl Format {
             iso_times: self.iso_times,
             utc_offset_s,
             user_string: &self.user_string,
-            last_date: &self.date_cache,
+            last_date: dates,
         };
         let values = cells.iter().map(|cell| cell.value(record, &style));
         let Some(privacy) = &self.privacy else { return Some(self.line(cells, values)) };

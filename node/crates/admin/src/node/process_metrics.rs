@@ -1,14 +1,19 @@
 //! The standard Prometheus process metrics, read from `/proc`, and the metrics of the file
-//! descriptor budget.
+//! descriptor budget and of the serial parts.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::fs;
+use std::time::Duration;
 
 use convoy_base::descriptors::{self, Consumer};
+use convoy_base::serial;
 use rustix::process::{Resource, getrlimit};
 
 /// `USER_HZ`, the unit of times in `/proc`. It is part of the Linux ABI.
 const TICKS_PER_SECOND: f64 = 100.0;
+/// A lock has a series once it has been held for this long, which most never are.
+const MIN_LOCK_TIME: Duration = Duration::from_millis(1);
 
 /// The number of descriptors that this process has open.
 #[must_use]
@@ -42,6 +47,7 @@ pub(crate) fn metrics() -> String {
         ),
         metric("process_threads", "Operating system threads.", keyed(&status, "Threads:")),
         shortages(),
+        serial_parts(),
     ]
     .concat()
 }
@@ -53,6 +59,31 @@ fn shortages() -> String {
     };
     let help = "Operations that were refused or delayed for lack of file descriptors, by consumer.";
     head(name, help) + &Consumer::ALL.map(line).concat()
+}
+
+fn serial_parts() -> String {
+    let name = "convoy_serial_seconds_total";
+    let mut parts: BTreeMap<_, Duration> = BTreeMap::new();
+    for (part, time) in serial::totals() {
+        *parts.entry((without_paths(part.name), part.scope.name(), part.kind)).or_default() += time;
+    }
+    parts.retain(|(_, _, kind), time| *kind != "lock" || *time >= MIN_LOCK_TIME);
+    let lines = parts.into_iter().map(|((part, scope, kind), time)| {
+        let labels = format!("part=\"{part}\",scope=\"{scope}\",kind=\"{kind}\"");
+        format!("{name}{{{labels}}} {:.6}\n", time.as_secs_f64())
+    });
+    let help = "CPU time of the threads, tasks and locks that can use only one core each. The \
+                names of the parts may change between releases.";
+    head(name, help) + &lines.collect::<String>()
+}
+
+/// Shortens the name of a Rust type: Convoy's own types keep their module, and others none.
+fn without_paths(name: &str) -> String {
+    let shorten = |path: &str| {
+        let kept = usize::from(path.starts_with("convoy"));
+        path.rmatch_indices("::").nth(kept).map_or(path, |(at, _)| &path[at + 2..]).to_owned()
+    };
+    name.split_inclusive(['<', '(', '[', '&', ' ']).map(shorten).collect()
 }
 
 fn metric(name: &str, help: &str, value: Option<impl Display>) -> String {
@@ -80,6 +111,13 @@ fn keyed(text: &str, key: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lock_is_named_by_its_type_without_paths() {
+        let name = "std::collections::HashMap<convoy_state::lane::Lane, alloc::vec::Vec<(u8, u8)>>";
+        assert_eq!(without_paths(name), "HashMap<lane::Lane, Vec<(u8, u8)>>");
+        assert_eq!(without_paths("accounting applier"), "accounting applier");
+    }
 
     #[test]
     fn stat_fields_are_counted_after_the_process_name() {

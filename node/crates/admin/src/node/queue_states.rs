@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
+use convoy_base::serial::Mutex;
 use convoy_schema::backlog::QueueState;
-use parking_lot::Mutex;
 
 use crate::ports::Ports;
 use crate::queues::state;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
 
 use super::recurrence::Recurrence;
 use super::window::{Meter, Tally, Windows};

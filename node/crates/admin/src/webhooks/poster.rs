@@ -1,11 +1,13 @@
 //! The task that posts the events of one webhook, in order and at least once.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::fair_share::Permit;
 use convoy_base::id::GroupId;
+use convoy_base::serial::Mutex;
 use convoy_schema::event_formats::EventFormat;
 use convoy_schema::events::{MessageEvent, MessageEventPage, ReadEventsRequest};
 use convoy_schema::objects::Tenant;
@@ -13,7 +15,6 @@ use convoy_schema::webhooks::{StoredWebhook, WebhookAttempt};
 use convoy_state::format::Feature;
 use convoy_state::history::{EventQuery, EventsError};
 use convoy_state::meta::webhooks::{value, version};
-use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -115,7 +116,11 @@ impl Poster {
         let is_witness = |it: &MessageEvent| self.pace.witness.as_ref() == Some(&it.id);
         let has_witness = page.events.iter().any(is_witness);
         let due = page.events.iter().filter(|it| format.includes(it) && !is_witness(it));
-        let due: Vec<MessageEvent> = due.cloned().collect();
+        let due: Cow<'_, [MessageEvent]> = if due.clone().count() == page.events.len() {
+            Cow::Borrowed(&page.events)
+        } else {
+            due.cloned().collect()
+        };
         if !due.is_empty() {
             match Box::pin(self.send(slot, &due)).await {
                 Ok(took) => self.pace.accepted(due.len() as u64, took),

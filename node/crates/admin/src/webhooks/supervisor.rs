@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
+use convoy_base::serial::Mutex;
 use convoy_schema::webhooks::{StoredWebhook, WebhookChange, webhook_change};
 use convoy_state::meta::webhooks::{key_of, value, version};
 use convoy_state::watchdog::Affects;
-use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 

@@ -229,8 +229,19 @@ impl Ledger {
 
     /// Records what a holding is doing.
     pub fn set_use(&mut self, ticket: Ticket, usage: Use) {
-        let was_pinned = self.claims.get(&ticket).is_some_and(|claim| claim.usage == Use::Pinned);
         let now = self.tick();
+        let Some(claim) = self.claims.get_mut(&ticket) else { return };
+        let was_pinned = claim.usage == Use::Pinned;
+        // A connection does this several times per message, and changes only the order of its
+        // party's revocable holdings.
+        if usage != Use::Pinned
+            && let Some(account) = self.accounts.get_mut(&claim.party)
+            && account.revocable.remove(&(claim.usage, Reverse(claim.since), ticket))
+        {
+            (claim.usage, claim.since) = (usage, now);
+            account.revocable.insert((usage, Reverse(now), ticket));
+            return;
+        }
         self.change(ticket, |claim| (claim.usage, claim.since) = (usage, now));
         if was_pinned {
             self.settle();

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::Notify;
 
 use super::{Decision, Ledger, Party, Policy, Ticket, Use};
 use crate::clock::Instant;
+use crate::serial::Mutex;
 
 /// A resource that parties share. Clones refer to the same pool. It needs no runtime.
 #[derive(Clone, Debug)]
@@ -146,7 +147,7 @@ impl Pool {
 
     /// Changes the ledger, and passes its decisions on.
     fn update<T>(&self, change: impl FnOnce(&mut Books) -> T) -> T {
-        let mut books = self.0.books.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut books = self.0.books.lock();
         let result = change(&mut books);
         self.0.used.store(books.ledger.used(), Ordering::Release);
         self.0.is_contended.store(books.ledger.is_contended(), Ordering::Release);

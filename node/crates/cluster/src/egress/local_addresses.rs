@@ -6,12 +6,12 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use convoy_base::serial::Mutex;
 use convoy_config::Config;
 use convoy_delivery::route::connection::is_local;
 use convoy_interfaces::Snapshots;
 use convoy_state::local_address::{Loss, Losses};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
-use parking_lot::Mutex;
 use rustix::io::Errno;
 
 /// How often a check is repeated that cannot report changes.

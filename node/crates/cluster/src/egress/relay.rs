@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use convoy_base::clock::{Instant, monotonic};
+use convoy_base::serial::Mutex;
 use convoy_delivery::route::connection::describe_io_error;
 use convoy_schema::egress as proto;
 use convoy_schema::egress::failed::Reason;
 use convoy_schema::egress::frame::Frame as Kind;
 use convoy_state::local_address::LocalAddress;
 use convoy_state::planned::BusyTime;
-use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};

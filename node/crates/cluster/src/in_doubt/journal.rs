@@ -18,10 +18,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use convoy_base::id::{GroupId, Locator};
+use convoy_base::serial::{Mutex, Part};
 use convoy_state::api::{InDoubtHandle, TrackInDoubt};
 use convoy_state::damage::{DamageLog, FileKind};
 use convoy_state::model::FinalDot;
-use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::record;
@@ -41,7 +41,7 @@ const UNTRACKED: InDoubtHandle = InDoubtHandle(0);
 /// The journal of this node's open transactions.
 pub struct Journal {
     /// Locked before `state`.
-    file: Mutex<JournalFile>,
+    file: parking_lot::Mutex<JournalFile>,
     state: Mutex<State>,
     changed: Notify,
     doubted: Notify,
@@ -146,13 +146,14 @@ impl Journal {
             changes: Changes::default(),
             taken_over: BTreeMap::new(),
         };
-        let (file, state) = (Mutex::new(file), Mutex::new(state));
+        let (file, state) = (file.into(), Mutex::new(state));
         Ok(Self { file, state, changed: Notify::new(), doubted: Notify::new() })
     }
 
     /// Writes the unwritten records, and compacts the file if it has grown too large.
     fn write(&self) {
         let Some(mut file) = self.file.try_lock_for(MAX_WRITE_WAIT) else { return };
+        let _step = Part::lock("in-doubt journal").frequent().step();
         let mut state = self.state.lock();
         std::mem::swap(&mut state.unwritten, &mut file.buffer);
         let live = (state.recipients + state.open.len()) as u64 * record::RECORD_BYTES as u64;
@@ -254,7 +255,7 @@ impl TrackInDoubt for Journal {
 
 impl Drop for Journal {
     fn drop(&mut self) {
-        let (file, state) = (&mut self.file.get_mut().file, self.state.get_mut());
+        let (file, state) = (&mut self.file.get_mut().file, self.state.lock());
         // A failure is harmless: the results of ended transactions are already committed.
         let _written = file.write_all(&state.unwritten);
         if state.open.is_empty() {

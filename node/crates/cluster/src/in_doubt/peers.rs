@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, HashMap};
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, NodeId};
+use convoy_base::serial::Mutex;
 use convoy_schema::indoubt as proto;
 use convoy_state::model::FinalDot;
-use parking_lot::Mutex;
 
 /// Maximum number of recipients tracked per node; further ones are dropped.
 const MAX_OPEN_RECIPIENTS: usize = 1 << 18;

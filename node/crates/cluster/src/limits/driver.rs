@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
+use convoy_base::serial::Mutex;
 use convoy_delivery::limits::{LimitAllocator, LimitKey, LimitSpec, Share, Usage};
 use convoy_schema::limits as proto;
 use convoy_schema::limits::limits_client::LimitsClient;
@@ -19,7 +20,6 @@ use convoy_state::api::{DeliverySource, Meta, Peers};
 use convoy_state::meta::model::Cluster;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tonic::{Request, Response, Status};
 

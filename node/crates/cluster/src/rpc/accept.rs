@@ -16,10 +16,10 @@ use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::descriptors::{self, Consumer, Lease};
 use convoy_base::fair_share::{GRACE, Party, Slots};
 use convoy_base::id::{NodeId, Peer};
+use convoy_base::serial::{Mutex, Part, Scope};
 use convoy_state::meta::model::Cluster;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
 use rustls::server::Acceptor;
 use rustls_pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -322,12 +322,16 @@ async fn tls_handshake(
     Ok((start.into_stream(Arc::clone(config)).await?, joins))
 }
 
+/// One task encrypts and transfers all that a connection carries.
+const PART: Part = Part::task("connection from a node", Scope::Peer).frequent();
+
 impl AsyncRead for Connection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        let _step = PART.step();
         if self.must_close.poll_unpin(cx).is_ready() {
             self.must_close = std::future::ready(()).boxed();
             let error = io::Error::new(
@@ -346,6 +350,7 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        let _step = PART.step();
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
@@ -354,6 +359,7 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        let _step = PART.step();
         Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
     }
 

@@ -13,10 +13,10 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use convoy_base::id::NodeId;
+use convoy_base::serial::{Mutex, Part, Scope};
 use convoy_state::api::{DEFAULT_ELECTION_TIMEOUT, Peers};
 use futures_util::future::BoxFuture;
 use hyper_util::rt::TokioIo;
-use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::{Channel, Endpoint, Uri};
 use tracing::{info, warn};
@@ -154,12 +154,16 @@ struct MonitoredIo {
     lost: Weak<Lost>,
 }
 
+/// One task encrypts and transfers all that a connection carries.
+const PART: Part = Part::task("connection to a node", Scope::Peer).frequent();
+
 impl AsyncRead for MonitoredIo {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        let _step = PART.step();
         let before = buffer.filled().len();
         let read = Pin::new(&mut *self.io).poll_read(cx, buffer);
         let ended = match &read {
@@ -180,6 +184,7 @@ impl AsyncWrite for MonitoredIo {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        let _step = PART.step();
         Pin::new(&mut *self.io).poll_write(cx, bytes)
     }
 
@@ -188,6 +193,7 @@ impl AsyncWrite for MonitoredIo {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        let _step = PART.step();
         Pin::new(&mut *self.io).poll_write_vectored(cx, slices)
     }
 

@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
 use convoy_base::id::{GroupId, NodeId};
+use convoy_base::serial::Mutex;
 use convoy_config::{ActiveConfigVersion, Config};
 use convoy_dns::Resolve;
 use convoy_schema::admin::AcmeStatus;
@@ -27,7 +28,6 @@ use convoy_schema::storage::{self, AcmeState};
 use convoy_state::api::Meta;
 use convoy_state::format::Feature;
 use convoy_tls::acceptor::acme::{AcmeCertificate, AcmeSlot};
-use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 

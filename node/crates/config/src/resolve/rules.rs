@@ -6,9 +6,9 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use convoy_base::serial::Mutex;
 use convoy_message::RecordType;
 use ipnet::IpNet;
-use parking_lot::Mutex;
 
 use super::domain_precedence::DomainTable;
 use super::layers::{Settings, View};

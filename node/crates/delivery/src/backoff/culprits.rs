@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use convoy_base::id::MessageId;
+use convoy_base::serial::Mutex;
 use convoy_state::meta::throttle::Throttles;
 use convoy_state::model::OpenRecipient;
-use parking_lot::Mutex;
 
 /// Maximum number of messages remembered. The oldest one is forgotten first.
 const MESSAGES_MAX: usize = 10_000;

@@ -127,7 +127,7 @@ impl Bouncer<'_> {
             _ => self.store.source.body(stored.locator).await.unwrap_or_default(),
         };
         let results = AttemptResults::new(&Attempt { body: &body, ..attempt }, pending);
-        match commit_results(self.store, term, results).await {
+        match commit_results(self.store, term, results, false).await {
             true => Ok(notified),
             false if self.store.is_stopping() => Err(ReportError::Stopping),
             false => Err(ReportError::LostLeadership),

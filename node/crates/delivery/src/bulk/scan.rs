@@ -396,7 +396,7 @@ impl Bouncer<'_> {
         let results = bounces(&attempt, recipients, outcome, is_lost);
         let outcomes: Outcomes = results.remaining().map(RecipientResult::outcomes).sum();
         let by_domain = results.of_other_domains(self.queue);
-        if !commit_results(self.store, term, results).await {
+        if !commit_results(self.store, term, results, false).await {
             return false;
         }
         self.store.counters().count_domains(by_domain);

@@ -118,7 +118,7 @@ impl DelayNotifier {
         } else {
             results::delay_dsns(&attempt, &claim.recipients, &self.outcome)
         };
-        commit_results(&self.store, term, results).await
+        commit_results(&self.store, term, results, false).await
     }
 }
 

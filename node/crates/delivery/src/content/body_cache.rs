@@ -14,7 +14,7 @@ use bytes::Bytes;
 use convoy_base::clock::monotonic;
 use convoy_base::fair_share::{self, Party, Policy, Pool};
 use convoy_base::id::Locator;
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 

@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::Locator;
+use convoy_base::serial::Mutex;
 use convoy_config::settings::{Sign, SignatureSettings};
 use convoy_config::{Config, DomainSettings};
 use convoy_mailauth::dkim::{self, BodyHash, Canon, Draft, Key, SignError, SignatureOptions};
@@ -26,7 +27,6 @@ use convoy_message::Origin;
 use convoy_message::headers::Headers;
 use convoy_state::meta::directory::Directory;
 use convoy_state::model::Excerpt;
-use parking_lot::Mutex;
 
 use self::choice::{KeySelector, PrivateKey, SelectedKey, SigningInput};
 use self::failure::CAUSES;

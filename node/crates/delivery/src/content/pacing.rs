@@ -11,13 +11,14 @@ mod window;
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
+use convoy_base::serial::Mutex;
+use convoy_state::api::DeliverySource;
 use convoy_state::lane::Lane;
-use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 pub(crate) use self::window::Need;
@@ -36,6 +37,8 @@ pub(crate) struct Pacer {
     threads: usize,
     requests: AtomicU64,
     windows: Mutex<HashMap<Lane, Window>>,
+    /// Is told when a lane's backlog begins and ends.
+    store: OnceLock<Arc<dyn DeliverySource>>,
 }
 
 /// Whether a queue's settings ask for signatures.
@@ -58,14 +61,36 @@ pub(crate) struct Choice {
 impl Pacer {
     /// Creates the pacer for this number of signer threads.
     pub(crate) fn new(threads: usize) -> Self {
-        Self { threads, requests: AtomicU64::new(0), windows: Mutex::default() }
+        let (windows, store) = Default::default();
+        Self { threads, requests: AtomicU64::new(0), windows, store }
+    }
+
+    /// Reports the lanes that have a lasting backlog to `store`.
+    pub(crate) fn report_to(&self, store: Arc<dyn DeliverySource>) {
+        self.store.get_or_init(|| store);
+    }
+
+    /// Changes a window. The caller holds the lock, which keeps the reports in order.
+    fn change<T>(
+        &self,
+        lane: &Lane,
+        window: &mut Window,
+        change: impl FnOnce(&mut Window) -> T,
+    ) -> T {
+        let (had_backlog, result) = (window.has_lasting_backlog(), change(window));
+        if let Some(store) =
+            self.store.get().filter(|_| window.has_lasting_backlog() != had_backlog)
+        {
+            store.set_signing_backlog(lane, !had_backlog);
+        }
+        result
     }
 
     /// Changes the window of a lane, and notifies the queues that it then admits.
     fn update(&self, lane: &Lane, change: impl FnOnce(&mut Window)) {
         let mut windows = self.windows.lock();
         let window = windows.entry(lane.clone()).or_insert_with(|| Window::new(self.threads));
-        change(window);
+        self.change(lane, window, change);
         let admitted: Vec<_> = std::iter::from_fn(|| window.admit()).collect();
         drop(windows);
         notify(admitted);
@@ -136,8 +161,8 @@ impl Pacer {
     pub(crate) fn tick(&self, max_round_trip: Duration) {
         let commit_ticks = (max_round_trip * LATE_ROUND_TRIPS).div_duration_f64(TICK).ceil() as u64;
         let mut admitted = Vec::new();
-        self.windows.lock().retain(|_, window| {
-            let is_used = window.tick(commit_ticks);
+        self.windows.lock().retain(|lane, window| {
+            let is_used = self.change(lane, window, |window| window.tick(commit_ticks));
             admitted.extend(std::iter::from_fn(|| window.admit()));
             is_used
         });
@@ -206,7 +231,7 @@ mod tests {
 
     #[test]
     fn a_campaign_holds_back_only_queues_that_have_no_other_mail() {
-        let pacer = Arc::new(Pacer::new(1));
+        let pacer = Arc::new(Pacer::new(2));
         let [campaign, other] = ["campaign", "receipts"].map(|job| Lane::new(50, "acme", job));
         let mut jobs: Vec<_> = (0..16).map(|_| pacer.count_job(&campaign)).collect();
         let line_length = |lanes: &[&Lane], signing| {

@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 
 use convoy_base::id::Locator;
+use convoy_base::serial::Mutex;
 use convoy_message::sender_domains::SenderDomains;
 use convoy_state::api::DeliverySource;
 use convoy_state::model::Excerpt;
-use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::body_cache::SMALL_BODY_BYTES;

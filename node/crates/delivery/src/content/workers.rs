@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use convoy_base::fair_share::{Decision, Ledger, Party, Policy, Ticket};
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
 

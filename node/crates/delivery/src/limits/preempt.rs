@@ -4,8 +4,8 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
+use convoy_base::serial::Mutex;
 use convoy_config::settings::Priority;
-use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use super::accounts::Owner;

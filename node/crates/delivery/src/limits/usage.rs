@@ -7,8 +7,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use convoy_base::clock::Instant;
+use convoy_base::serial::Mutex;
 use convoy_config::settings::Priority;
-use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::accounts::Owner;

@@ -11,10 +11,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
+use convoy_base::serial::Mutex;
 use convoy_dns::Resolve;
 use convoy_dns::dmarc::DmarcDns;
 use convoy_mailauth::dmarc::{self, LookupError, Mechanism, Mode};
-use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 /// Maximum number of pairs of domains whose alignment is remembered.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::{Timestamp, monotonic};
+use convoy_base::serial::Mutex;
 use convoy_schema::delays::DelayReport;
 use convoy_schema::objects::{Pause, PauseTarget, Tenant};
 use convoy_schema::senders::UserTarget;
@@ -14,7 +15,6 @@ use convoy_state::erasure::Person;
 use convoy_state::history::delays::report;
 use convoy_state::meta::pause::PauseKind;
 use convoy_state::model::PauseRules;
-use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{sleep, sleep_until};
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::QueueName;
+use convoy_base::serial::Mutex;
 use convoy_config::Config;
 use convoy_config::model::reply_table::Reading;
 use convoy_config::settings::RecordedEvents;
@@ -20,7 +21,6 @@ use convoy_schema::deferrals::{CauseCount, Row};
 use convoy_state::activity::{Activity, Event, EventKind};
 use convoy_state::erasure::Person;
 use convoy_state::model::{AttemptReport, Excerpt};
-use parking_lot::Mutex;
 
 use super::by_source::SourceOutcomes;
 use super::causes::{CauseCounters, Counts};

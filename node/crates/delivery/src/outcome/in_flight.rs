@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{GroupId, QueueName};
+use convoy_base::serial::Mutex;
 use convoy_state::planned::{MAX_WAIT, SLOW_SERVER};
-use parking_lot::Mutex;
 
 /// A planned change that waits for transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -167,7 +167,7 @@ impl Drop for InFlightGuard {
     fn drop(&mut self) {
         let mut state = self.all.state.lock();
         if let Some((_, Stage::Finishing(since))) = state.transactions.remove(&self.number)
-            && let Some(queue) = self.watched.get_mut()
+            && let Some(queue) = &*self.watched.lock()
             && let Some(watch) = state.watched.get_mut(queue)
         {
             watch.is_quick |= monotonic() < since + SLOW_SERVER;

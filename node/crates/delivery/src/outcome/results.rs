@@ -218,7 +218,7 @@ impl Iterator for AttemptResults<'_> {
         let notice = dsn.and_then(|kind| dsns::build_dsn(&self.attempt, kind, &results));
         let copy = self.lacks_copy.then(|| dsns::bcc_copy(&self.attempt, &results)).flatten();
         self.lacks_copy &= copy.is_none();
-        Some(AttemptReport { locator: self.locator(), results, notice, copy })
+        Some(AttemptReport { locator: self.locator(), results, notice, copy, can_wait: false })
     }
 }
 

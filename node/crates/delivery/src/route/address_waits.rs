@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
+use convoy_base::serial::Mutex;
 use convoy_config::Config;
-use parking_lot::Mutex;
 
 /// How long connections wait although another address could be used. A failover takes less, while
 /// a cloud's API may take minutes.

@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
+use convoy_base::serial::Mutex;
 use convoy_config::settings::{ProxyRoute, ProxyServer, SourceHost};
-use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// Maximum number of proxies named in an error text.

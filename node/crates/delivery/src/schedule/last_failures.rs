@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
 
 use super::eviction::evict_half;
 

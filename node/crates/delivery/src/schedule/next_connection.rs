@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 
 use convoy_base::id::QueueName;
-use parking_lot::{Mutex, MutexGuard};
+use convoy_base::serial::{Mutex, MutexGuard};
 
 /// Maximum number of queues tracked. A full table is emptied, which costs each queue one attempt.
 const QUEUES_MAX: usize = 10_000;

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::{GroupId, QueueName};
+use convoy_base::serial::Mutex;
 use convoy_message::Outcome;
-use parking_lot::Mutex;
 
 /// Maximum number of queues tracked as waiting for a source address. Any others wait for their
 /// normal retry time.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Instant;
 use convoy_base::id::QueueName;
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
 
 /// A queue that needs a first connection twice within this time keeps idle ones for as long.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(10);

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, Timestamp};
 use convoy_base::id::QueueName;
+use convoy_base::serial::Mutex;
 use convoy_state::model::Wake;
-use parking_lot::Mutex;
 
 /// Maximum number of queues tracked. An evicted queue waits for its normal retry time.
 const QUEUES_MAX: usize = 10_000;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Instant;
 use convoy_base::id::MessageId;
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
 
 use super::eviction::evict_half;
 

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{MessageId, QueueName};
+use convoy_base::serial::Mutex;
 use convoy_message::Outcome;
-use parking_lot::Mutex;
 
 use super::eviction::evict_half;
 use crate::outcome::attempt::DeliveryPath;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, HashMap};
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, QueueName};
+use convoy_base::serial::Mutex;
 use convoy_state::model::Wake;
-use parking_lot::Mutex;
 
 /// Maximum number of queues tracked. An evicted queue is searched from its beginning again.
 const QUEUES_MAX: usize = 10_000;

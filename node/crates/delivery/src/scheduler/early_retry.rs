@@ -7,8 +7,8 @@ use std::time::Duration;
 use actix::Addr;
 use convoy_base::clock::{Instant, Timestamp};
 use convoy_base::id::QueueName;
+use convoy_base::serial::Mutex;
 use convoy_state::model::Wake;
-use parking_lot::Mutex;
 
 use super::Scheduler;
 use crate::context::SharedContext;

@@ -49,6 +49,8 @@ pub(crate) struct LoadedBatch {
     pub(crate) situation: Option<PolicyInput>,
     /// The reaction for each of `waiting`, after a transaction with a negative reply or a failure.
     pub(crate) reactions: Vec<Reaction>,
+    /// Whether the connection does not need the result to be committed at once.
+    pub(crate) can_wait: bool,
     /// The envelope sender as it is stored, if it may have been rewritten.
     original_sender: Option<Box<ReversePath>>,
 }
@@ -82,6 +84,7 @@ impl LoadedBatch {
             is_split: false,
             situation: None,
             reactions: Vec::new(),
+            can_wait: false,
             original_sender,
         }
     }

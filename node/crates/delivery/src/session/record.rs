@@ -81,13 +81,14 @@ pub(super) async fn commit<'a>(
 ) -> ControlFlow<TransferResult, Batch> {
     let apart = ended.closing_recipient();
     let EndedTransaction { prepared, outcomes, some_left, failure, doubt, .. } = ended;
-    let PreparedMessage { batch, in_flight, loaded, .. } = prepared;
+    let PreparedMessage { batch, in_flight, mut loaded, .. } = prepared;
     // Only small results are committed in the background. A large result holds a permit that other
     // tasks wait for, and a background commit is not polled continuously, so it could hold that
     // permit for too long.
     let is_small = || !is_large(&session.config, &loaded.body, outcomes.len());
     if failure.is_none() && !some_left && is_clean_success(session, link, &outcomes) && is_small() {
         let path = Arc::clone(&link.path);
+        loaded.can_wait = commits.are_done();
         let delivered = DeliveredBatch { batch, in_flight, loaded, path, outcomes, doubt };
         commits.begin(Box::pin(delivered.record(session))).await;
         let result = BatchEnd::Reported { later: None };
@@ -350,7 +351,7 @@ async fn record(
     }
     let is_signed = !loaded.head.is_empty();
     let counted = is_signed.then(|| session.shared.content.pacer.count_commit(&batch.lane));
-    if !commit_results(&session.shared.store, batch.term, results).await {
+    if !commit_results(&session.shared.store, batch.term, results, loaded.can_wait).await {
         return BatchEnd::Lost;
     }
     drop(counted);

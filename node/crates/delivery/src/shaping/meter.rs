@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::id::{MessageId, QueueName};
+use convoy_base::serial::Mutex;
 use convoy_config::DomainSettings;
 use convoy_config::model::reply_table::{Scope, Throttle};
 use convoy_config::settings::Rate;
@@ -17,7 +18,6 @@ use convoy_schema::format::plain;
 use convoy_schema::shaping::{Flow, Limits, Sample};
 use convoy_smtp::client::Phase;
 use convoy_state::erasure::Person;
-use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::row::millis;

@@ -8,7 +8,7 @@ use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
 use tokio::sync::oneshot;
 
 use super::SmtpConnection;

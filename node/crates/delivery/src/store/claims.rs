@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use convoy_base::id::Locator;
+use convoy_base::serial::Mutex;
 use convoy_state::lane::Lane;
-use parking_lot::Mutex;
 
 /// A recipient of a stored message.
 pub(crate) type Key = (Locator, u16);

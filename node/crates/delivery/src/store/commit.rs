@@ -37,12 +37,15 @@ pub(crate) async fn commit_results(
     store: &QueueStore,
     term: u64,
     results: AttemptResults<'_>,
+    can_wait: bool,
 ) -> bool {
     let group = results.locator().group;
     let _permit = if results.is_large() { store.large_reports.permit(group).await } else { None };
     let watch = store.watches.of_message(results.message().envelope.id);
     let watched = watch.and_then(|watch| Some(Box::new((watch, results.for_watch()?))));
-    let is_committed = record_all(store, term, Some(results.message()), results).await;
+    let message = results.message();
+    let reports = results.map(|report| AttemptReport { can_wait, ..report });
+    let is_committed = record_all(store, term, Some(message), reports).await;
     if let Some(watched) = watched.filter(|_| is_committed) {
         let (watch, result) = *watched;
         watch.send(0, Event::Result(result));

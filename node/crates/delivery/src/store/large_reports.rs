@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use convoy_base::id::GroupId;
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// How many large attempts per partition may build and commit their accounting records

@@ -4,8 +4,8 @@
 use std::collections::HashMap;
 
 use convoy_base::id::Locator;
+use convoy_base::serial::Mutex;
 use convoy_state::model::{OpenRecipient, UnknownAttempt};
-use parking_lot::Mutex;
 
 use super::claims::Key;
 

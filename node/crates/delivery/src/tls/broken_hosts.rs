@@ -11,9 +11,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
+use convoy_base::serial::Mutex;
 use convoy_state::api::Meta;
 use convoy_state::meta::model::{BrokenHost, Change, Cluster};
-use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 

@@ -9,9 +9,9 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
+use convoy_base::serial::Mutex;
 use convoy_config::model::tls_groups::KeyGroup;
 use convoy_config::settings::ClientTls;
-use parking_lot::Mutex;
 
 /// The domains of the mail hosts of Google and Yahoo.
 const PROVIDERS: [&str; 5] =

@@ -6,10 +6,10 @@
 mod window;
 
 use convoy_base::clock::{Timestamp, monotonic};
+use convoy_base::serial::Mutex;
 use convoy_message::{RecentTlsStats, TlsIncompatibility, TlsStats};
 use convoy_tls::connector::Established;
 use convoy_tls::policy::{Event, Step};
-use parking_lot::Mutex;
 
 use self::window::Window;
 

@@ -14,13 +14,13 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
+use convoy_base::serial::Mutex;
 use data_encoding::BASE32_DNSSEC;
 use hickory_resolver::net::NetError;
 use hickory_resolver::proto::dnssec::rdata::{DNSSECRData, NSEC3};
 use hickory_resolver::proto::op::{Message, Query, ResponseCode};
 use hickory_resolver::proto::rr::rdata::NS;
 use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
-use parking_lot::Mutex;
 
 use super::name_servers::NameServers;
 use super::validating::alias_chain;

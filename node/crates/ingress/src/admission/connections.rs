@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use convoy_base::descriptors::Lease;
 use convoy_base::fair_share::{Newcomer, Party, Slot, Slots};
+use convoy_base::serial::Mutex;
 use convoy_config::settings::Config;
-use parking_lot::Mutex;
 
 use crate::metrics::Counters;
 

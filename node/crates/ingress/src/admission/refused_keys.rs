@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Instant;
 use convoy_base::fair_share::Party;
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
 
 /// Maximum number of a tenant's refused requests with a key, per `WINDOW`.
 const MAX_REFUSED: u32 = 100;

@@ -7,13 +7,13 @@ use convoy_base::clock::Timestamp;
 use convoy_base::descriptors::{self, Consumer};
 use convoy_base::fair_share::{Party, Policy, Pool};
 use convoy_base::id::{DEFAULT_VMTA, MessageId, QueueName};
+use convoy_base::serial::Mutex;
 use convoy_config::model::content_filter::{ContentFilter, FilterServer};
 use convoy_config::settings::Config;
 use convoy_dns::Resolve;
 use convoy_message::address::{Address, ReversePath};
 use convoy_message::{Envelope, Notify, Recipient};
 use convoy_state::dependencies::{Dependencies, Target, Trouble};
-use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::failure::Failure;

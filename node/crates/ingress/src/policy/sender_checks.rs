@@ -14,6 +14,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::fair_share::{Party, Policy, Pool};
+use convoy_base::serial::Mutex;
 use convoy_config::settings::DnsCheck;
 use convoy_dns::{DnsError, Resolve};
 use convoy_mailauth::auth_results::{self, AuthCheckResult, MethodResult, Verdict};
@@ -23,7 +24,6 @@ use convoy_message::address::Address;
 use convoy_message::headers::Headers;
 use convoy_smtp::reply::Reply;
 use convoy_smtp::server::{HEADROOM_BYTES, MAX_HEADER_BYTES, SenderClaim};
-use parking_lot::Mutex;
 
 pub(crate) use self::client_name::ClientName;
 use self::client_name::SilentAddresses;

@@ -12,11 +12,11 @@ use std::time::Duration;
 use convoy_base::clock::Instant;
 use convoy_base::fair_share::{Decision, Ledger, Party, Policy, Ticket, Use};
 use convoy_base::id::MessageId;
+use convoy_base::serial::Mutex;
 use convoy_message::headers::Headers;
 use convoy_message::schedule::Timing;
 use convoy_smtp::merge::{Batch, MergeRecipient};
 use convoy_smtp::server::{HEADROOM_BYTES, Incoming, MAX_HEADER_BYTES};
-use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
 /// How long a submission is remembered. The queue must remember message ids for longer than this.

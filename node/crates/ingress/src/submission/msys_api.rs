@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
+use convoy_base::serial::Mutex;
 use convoy_message::annotation::Annotation;
 use convoy_message::dsn::decode_subject;
 use convoy_message::headers::Headers;
-use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use tracing::warn;

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::QueueName;
+use convoy_base::serial::Mutex;
 use convoy_config::settings::Config;
 use convoy_dns::mx_cache::MxCache;
 use convoy_message::Recipient;
@@ -23,7 +24,6 @@ use convoy_state::meta::model::{Change, ChangeOutcome};
 use convoy_state::model::Submission;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared, join_all};
-use parking_lot::Mutex;
 use tracing::{debug, warn};
 
 use crate::vmta::reassign;

@@ -15,13 +15,13 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::Locator;
+use convoy_base::serial::Mutex;
 use convoy_schema::objects::Tenant;
 use convoy_schema::peer::{TenantLedgerReply, TenantLedgerRequest};
 use convoy_state::api::TenantLedger;
 use convoy_state::meta::directory::Directory;
 use convoy_state::model::{Accepted, SubmitError};
 use convoy_state::partition::tenants::{TenantIndex, Volume};
-use parking_lot::Mutex;
 
 use super::account::Account;
 use super::refusal::Refusal;
@@ -249,7 +249,7 @@ impl Room {
 
 impl Drop for Room {
     fn drop(&mut self) {
-        let left = *self.left.get_mut();
+        let left = *self.left.lock();
         if left != Volume::default() {
             self.ledger.update(&self.tenant, |account| {
                 account.reserved = account.reserved.minus(left);

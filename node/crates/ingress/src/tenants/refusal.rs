@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use convoy_base::clock::{Instant, monotonic};
+use convoy_base::serial::Mutex;
 use convoy_smtp::reply::Reply;
-use parking_lot::Mutex;
 use tracing::{info, warn};
 
 /// The minimum time between two log lines for the same reason.

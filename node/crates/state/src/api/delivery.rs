@@ -9,7 +9,7 @@ use convoy_message::Record;
 use convoy_schema::delays::DelayReport;
 use futures_util::future::BoxFuture;
 
-use crate::lane::{DueLanes, LaneRead};
+use crate::lane::{DueLanes, Lane, LaneRead};
 use crate::meta::model::Cluster;
 use crate::model::{
     AttemptReport, BodyFault, Due, DueCursor, Excerpt, FinalDot, LoadedMessage, PauseRules, Stored,
@@ -167,6 +167,10 @@ pub trait DeliverySource: Send + Sync + 'static {
     fn is_responsible(&self, group: GroupId, term: u64) -> bool {
         self.led().contains(&(group, term))
     }
+
+    /// Says whether the mail of `lane` queues up for this node's signers. New mail of such a lane
+    /// loses nothing by waiting a few milliseconds, and so can share log entries.
+    fn set_signing_backlog(&self, _lane: &Lane, _has_backlog: bool) {}
 
     /// Records the results of an attempt. Resolves when they are committed and applied, so that
     /// later calls to `due` and `load_message` reflect them. `term` acts as a fence: results from a

@@ -101,7 +101,8 @@ fn reindex(
     let segment = key.get(1..).and_then(<[u8]>::first_chunk::<8>).copied().map(u64::from_be_bytes);
     let Some((bounds, segment)) = bounds.zip(segment) else { return Ok(()) };
     let chunk = key.last_chunk().copied().map_or(0, u16::from_be_bytes);
-    let [old, new] = [old, new].map(|events| term::postings(bounds.hash_key, chunk, events));
+    let [old, new] =
+        [old, new].map(|events| term::postings(chunk, &term::hashes(bounds.hash_key, events)));
     if segment == bounds.open {
         changes.put(TABLE, &Kind::OpenPostings.key(segment, chunk), new.as_flattened());
         return Ok(());

@@ -55,6 +55,21 @@ impl NewEvents {
         }
     }
 
+    /// Adds the events of the entry's later rows, which were made separately.
+    pub fn extend(&mut self, later: Vec<Self>) {
+        self.events.reserve(later.iter().map(|it| it.events.len()).sum());
+        for mut it in later {
+            self.events.append(&mut it.events);
+            self.delays.append(&mut it.delays);
+            self.accepted.append(&mut it.accepted);
+        }
+    }
+
+    /// Reserves room for this many events.
+    pub fn reserve(&mut self, events: usize) {
+        self.events.reserve(events);
+    }
+
     /// Adds an event for each recipient of the message at `index` of the log of `partition`.
     pub fn add_acceptance(&mut self, partition: GroupId, index: u64, acceptance: &Acceptance) {
         let Acceptance { envelope, message_id, number, annotation } = acceptance;

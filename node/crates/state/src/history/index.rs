@@ -23,6 +23,17 @@ const BYTES_PER_COST: u64 = 4096;
 /// An acceptance that its tenant may have lost is looked for in this many further segments.
 const THINNED_SEGMENTS: u64 = 64;
 
+/// The events in the row of a chunk. A damaged row has none, because an error would stop every
+/// reader at that chunk.
+pub(super) fn decode_chunk((segment, chunk): (u64, u16), row: &[u8]) -> Vec<RecipientEvent> {
+    let decoded = HistoryChunk::decode(row).inspect_err(|error| {
+        tracing::error!(
+            "cannot decode chunk {segment}.{chunk} of the history, skipping its events: {error}"
+        );
+    });
+    decoded.unwrap_or_default().events
+}
+
 /// One reader's view of the index.
 pub(super) struct Index<'a> {
     view: &'a dyn View,
@@ -52,9 +63,14 @@ impl<'a> Index<'a> {
         segment: u64,
         chunk: u16,
     ) -> Result<Vec<RecipientEvent>, MachineError> {
+        self.row(segment, chunk).map(|row| decode_chunk((segment, chunk), &row))
+    }
+
+    /// A chunk as it is stored, for [`decode_chunk`].
+    pub(super) fn row(&mut self, segment: u64, chunk: u16) -> Result<Vec<u8>, MachineError> {
         let row = self.view.get(TABLE, &Kind::Chunk.key(segment, chunk))?.unwrap_or_default();
         self.cost += READ_COST + row.len() as u64 / BYTES_PER_COST;
-        Ok(HistoryChunk::decode(row.as_slice()).unwrap_or_default().events)
+        Ok(row)
     }
 
     /// The chunks of a segment, from `first` on and in order, that may have `term`; without a term,

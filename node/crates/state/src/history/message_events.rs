@@ -3,6 +3,7 @@
 //! An event has the same position on every replica, and its id is made from that. What the
 //! submitter attached to a message is stored once, with its acceptance, and is looked up here.
 
+use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
 use std::hash::Hasher as _;
 
@@ -11,11 +12,12 @@ use convoy_schema::accounting::{HistoryBounds, RecipientEvent};
 use convoy_schema::event_formats::merge_metadata;
 use convoy_schema::events::{EventType, MessageEvent, MessageEventPage, ReadEventsRequest};
 use prost::Message as _;
+use rayon::prelude::*;
 use siphasher::sip::SipHasher13;
 
 use super::details::{annotation, with_metadata};
 use super::event::time;
-use super::index::Index;
+use super::index::{Index, decode_chunk};
 use super::keys::{CHUNK_EVENTS, Position, SEGMENT_CHUNKS};
 use super::open;
 use super::search::CLOCK_SKEW_MS;
@@ -159,6 +161,7 @@ pub fn read_events(
     if events.len() < count {
         next = after(found[events.len() - 1].0);
     }
+    found.into_par_iter().with_min_len(CHUNK_EVENTS.into()).for_each(drop);
     // The rows are not read at the same instant, so some may have been removed meanwhile.
     let Some((_, now)) = open(view)? else { return Ok(Err(EventsError::NotStarted)) };
     if tag(&now) != own_tag || lost_until(view, &now, query.tenant(), start.segment)?.is_some() {
@@ -180,7 +183,7 @@ fn missed(
     Ok(MessageEventPage { events: Vec::new(), position, more: true, missed: true })
 }
 
-type Found = (Position, RecipientEvent);
+type Found = (Position, Box<RecipientEvent>);
 
 /// The matching events from `start` on, and the position at which the scan has stopped.
 fn find(
@@ -188,30 +191,46 @@ fn find(
     query: &EventQuery,
     start: Position,
 ) -> Result<(Vec<Found>, Position), MachineError> {
-    let (term, mut found) = (Term::tenant(query.tenant()), Vec::new());
+    let (term, size) = (Term::tenant(query.tenant()), query.request.page_size as usize);
+    let mut found: Vec<Found> = Vec::new();
     for segment in start.segment..=index.bounds.open {
         let from = start.max(start_of(segment));
         if index.cost >= PAGE_COST {
             return Ok((found, from));
         }
-        for chunk in index.chunks_from((segment, from.chunk), term.as_ref())? {
-            let first = Position { segment, chunk, event: 0 };
+        let chunks = index.chunks_from((segment, from.chunk), term.as_ref())?;
+        let mut chunks =
+            chunks.into_iter().map(|chunk| Position { segment, chunk, event: 0 }).peekable();
+        while let Some(first) = chunks.peek().copied() {
             if index.cost >= PAGE_COST {
                 return Ok((found, first.max(start)));
             }
-            for (event, it) in (0..).zip(index.events(segment, chunk)?) {
-                let at = Position { event, ..first };
-                if at < start || !query.matches(&it) {
-                    continue;
-                }
-                if found.len() == query.request.page_size as usize {
-                    return Ok((found, at));
-                }
-                found.push((at, it));
+            // Read only as many chunks as are sure to be needed, and decode them in parallel.
+            let (needed, mut rows) =
+                (1 + (size - found.len()) / usize::from(CHUNK_EVENTS), Vec::new());
+            while let Some(first) =
+                chunks.next_if(|_| rows.len() < needed && index.cost < PAGE_COST)
+            {
+                rows.push((first, index.row(segment, first.chunk)?));
+            }
+            let matching =
+                rows.into_par_iter().map(|(first, row)| matching(query, start, first, &row));
+            found.extend(matching.collect::<Vec<_>>().into_iter().flatten());
+            if let Some(&(next, _)) = found.get(size) {
+                found.truncate(size);
+                return Ok((found, next));
             }
         }
     }
     Ok((found, index.end()))
+}
+
+/// The matching events from `start` on in the chunk that begins at `first`.
+fn matching(query: &EventQuery, start: Position, first: Position, row: &[u8]) -> Vec<Found> {
+    let events = (0..).zip(decode_chunk((first.segment, first.chunk), row));
+    let events = events.map(|(event, it)| (Position { event, ..first }, it));
+    let events = events.filter(|(at, it)| *at >= start && query.matches(it));
+    events.map(|(at, it)| (at, Box::new(it))).collect()
 }
 
 /// The message events of `found`, or as many of the first as fit into a page; at least one.
@@ -243,16 +262,21 @@ fn message_of(event: &RecipientEvent) -> &Bytes {
 }
 
 /// The annotated acceptances of the messages of a page.
-struct Acceptances {
+struct Acceptances<'a> {
     /// The messages that have not been looked up yet.
-    wanted: HashSet<Bytes>,
-    known: HashMap<Bytes, RecipientEvent>,
+    wanted: HashSet<&'a [u8]>,
+    known: HashMap<Bytes, Cow<'a, RecipientEvent>>,
 }
 
-impl Acceptances {
-    fn of(page: &[Found]) -> Self {
-        let ids = page.iter().map(|(_, event)| message_of(event)).filter(|id| !id.is_empty());
-        Self { wanted: ids.cloned().collect(), known: HashMap::new() }
+impl<'a> Acceptances<'a> {
+    fn of(page: &'a [Found]) -> Self {
+        let events =
+            || page.iter().map(|(_, event)| &**event).filter(|it| !message_of(it).is_empty());
+        // An acceptance in the page needs no lookup, unless another event has its metadata.
+        let whole = events().filter(|it| annotation(it).is_some_and(|it| it.metadata_of.is_none()));
+        let known: HashMap<_, _> = whole.map(|it| (it.id.clone(), Cow::Borrowed(it))).collect();
+        let ids = events().map(message_of).filter(|id| !known.contains_key(*id));
+        Self { wanted: ids.map(|id| &id[..]).collect(), known }
     }
 
     fn find(
@@ -261,7 +285,7 @@ impl Acceptances {
         (at, event): &Found,
     ) -> Result<Option<&RecipientEvent>, MachineError> {
         let id = message_of(event);
-        if self.wanted.contains(id) {
+        if self.wanted.contains(&id[..]) {
             let accepted_ms = event.details.as_ref().map_or(0, |it| it.accepted_ms);
             let (since_ms, last) = match codec::read_message_id(id) {
                 // A late event comes from another partition, and so can precede the acceptance.
@@ -270,13 +294,17 @@ impl Acceptances {
             };
             let chunk = index.annotated_chunk(id, since_ms, last)?;
             for other in chunk.iter().filter(|other| annotation(other).is_some()) {
-                if self.wanted.remove(&other.id) {
-                    self.known.insert(other.id.clone(), with_metadata(other, &chunk));
+                if self.wanted.remove(&other.id[..]) {
+                    self.known.insert(other.id.clone(), Cow::Owned(with_metadata(other, &chunk)));
                 }
             }
-            self.wanted.remove(id);
+            self.wanted.remove(&id[..]);
         }
-        Ok(self.known.get(id).filter(|acceptance| acceptance.tenant == event.tenant))
+        Ok(self
+            .known
+            .get(id)
+            .map(|it| &**it)
+            .filter(|acceptance| acceptance.tenant == event.tenant))
     }
 }
 

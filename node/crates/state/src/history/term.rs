@@ -158,21 +158,24 @@ impl Term {
     }
 }
 
-/// The postings of one chunk, each once.
-pub(super) fn postings(key: u64, chunk: u16, events: &[RecipientEvent]) -> Vec<Posting> {
-    let [high, low] = chunk.to_be_bytes();
-    let mut postings = Vec::with_capacity(events.len() * Field::ALL.len());
+/// The hashes of the terms of one chunk, sorted and each once.
+pub(super) fn hashes(key: u64, events: &[RecipientEvent]) -> Vec<u32> {
+    let mut hashes = Vec::with_capacity(events.len() * Field::ALL.len());
     for event in events {
         for field in Field::ALL {
-            for value in field.values(event) {
-                let [a, b, c, d] = field.hash(key, &value).to_be_bytes();
-                postings.push([a, b, c, d, high, low]);
-            }
+            hashes.extend(field.values(event).map(|value| field.hash(key, &value)));
         }
     }
-    postings.sort_unstable();
-    postings.dedup();
-    postings
+    hashes.sort_unstable();
+    hashes.dedup();
+    hashes
+}
+
+/// The postings of the chunk with this number and these hashes.
+pub(super) fn postings(chunk: u16, hashes: &[u32]) -> Vec<Posting> {
+    let [high, low] = chunk.to_be_bytes();
+    let posting = |[a, b, c, d]: [u8; 4]| [a, b, c, d, high, low];
+    hashes.iter().map(|hash| posting(hash.to_be_bytes())).collect()
 }
 
 /// The chunks that the postings of a row name for `hash`.

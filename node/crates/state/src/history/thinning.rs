@@ -72,7 +72,7 @@ pub(super) fn thin(
         if let Some(postings) = &mut postings {
             let chunk = key.last_chunk().copied().map_or(0, u16::from_be_bytes);
             let events = HistoryChunk::decode(kept.as_slice()).unwrap_or_default().events;
-            postings.extend(term::postings(hash_key, chunk, &events));
+            postings.extend(term::postings(chunk, &term::hashes(hash_key, &events)));
         }
     }
     if let Some(mut postings) = postings {

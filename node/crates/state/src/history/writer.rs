@@ -6,6 +6,7 @@ use convoy_schema::accounting::{
     HistoryBounds, HistoryChunk, HistorySegment, HistorySettings, PartitionCoverage, RecipientEvent,
 };
 use prost::Message as _;
+use rayon::prelude::*;
 
 use super::attribution::attribute;
 use super::details::{self, is_late_kind};
@@ -143,6 +144,12 @@ fn cover(coverage: &mut Vec<PartitionCoverage>, partition: GroupId, index: u64, 
     }
 }
 
+/// What is stored of a chunk. It does not depend on the state, so chunks are encoded in parallel.
+struct EncodedChunk {
+    row: Vec<u8>,
+    hashes: Vec<u32>,
+}
+
 /// Adds events in chunks, and closes the open segment whenever that is due.
 fn add_events(
     bounds: &mut HistoryBounds,
@@ -151,24 +158,29 @@ fn add_events(
     (now, has_shares): (Timestamp, bool),
     changes: &mut dyn Changes,
 ) -> Result<(), MachineError> {
-    let mut events = events.into_iter();
+    let (mut events, key) = (events.into_iter(), bounds.hash_key);
+    let next = || Some(next_chunk(&mut events, has_shares)).filter(|chunk| !chunk.is_empty());
+    let chunks: Vec<_> = std::iter::from_fn(next).collect();
+    let encoded = chunks.into_par_iter().map(|events| EncodedChunk {
+        hashes: term::hashes(key, &events),
+        row: HistoryChunk { events }.encode_to_vec(),
+    });
+    let mut encoded = encoded.collect::<Vec<_>>().into_iter();
     loop {
         if closes_at(bounds, settings).is_some_and(|at| at <= now) {
             close_segment(bounds, (now, has_shares), changes)?;
         }
-        let chunk = next_chunk(&mut events, has_shares);
-        if chunk.is_empty() {
-            return Ok(());
-        }
+        let Some(chunk) = encoded.next() else { return Ok(()) };
         add_chunk(bounds, chunk, now, changes);
     }
 }
 
 fn next_chunk(
-    events: &mut impl Iterator<Item = RecipientEvent>,
+    events: &mut impl ExactSizeIterator<Item = RecipientEvent>,
     has_shares: bool,
 ) -> Vec<RecipientEvent> {
-    let (mut chunk, mut annotation_bytes) = (Vec::new(), 0);
+    let mut chunk = Vec::with_capacity(events.len().min(CHUNK_EVENTS.into()));
+    let mut annotation_bytes = 0;
     while chunk.len() < usize::from(CHUNK_EVENTS)
         && annotation_bytes < CHUNK_ANNOTATION_BYTES
         && let Some(mut event) = events.next()
@@ -182,20 +194,19 @@ fn next_chunk(
 
 fn add_chunk(
     bounds: &mut HistoryBounds,
-    events: Vec<RecipientEvent>,
+    EncodedChunk { row, hashes }: EncodedChunk,
     now: Timestamp,
     changes: &mut dyn Changes,
 ) {
     let opened = || HistorySegment { opened_ms: now.0, ..HistorySegment::default() };
     let segment = bounds.open_segment.get_or_insert_with(opened);
     let number = u16::try_from(segment.chunks).unwrap_or(u16::MAX);
-    let postings = term::postings(bounds.hash_key, number, &events);
-    let chunk = HistoryChunk { events }.encode_to_vec();
-    changes.put(TABLE, &Kind::Chunk.key(bounds.open, number), &chunk);
+    let postings = term::postings(number, &hashes);
+    changes.put(TABLE, &Kind::Chunk.key(bounds.open, number), &row);
     changes.put(TABLE, &Kind::OpenPostings.key(bounds.open, number), postings.as_flattened());
     segment.chunks += 1;
     segment.terms += postings.len() as u64;
-    segment.bytes += (chunk.len() + postings.as_flattened().len()) as u64;
+    segment.bytes += (row.len() + postings.as_flattened().len()) as u64;
 }
 
 /// When the open segment must be closed.

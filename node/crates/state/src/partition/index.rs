@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, QueueName};
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
 use tokio::sync::Notify;
 
 use crate::command::ENTRY_COMMANDS;

@@ -12,9 +12,9 @@ use bytes::Bytes;
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::{GroupId, Locator};
 use convoy_base::resources::scaled;
+use convoy_base::serial::Mutex;
 use convoy_message::{Recipient, priority};
 use convoy_schema::storage as proto;
-use parking_lot::Mutex;
 
 use crate::codec::{self, Unreadable};
 use crate::model::{OpenRecipient, Stored};

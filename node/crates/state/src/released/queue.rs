@@ -56,7 +56,7 @@ frozen! {
         results: Vec<RecipientResult> [all, all],
         notice: Option<Submission> [some, some],
         copy: Option<Submission> [some, some],
-    }
+    } + added { can_wait }
 
     #[derive(Clone, Debug)]
     RecipientResult for model::RecipientResult {

@@ -88,13 +88,12 @@ fn get(view: &dyn View, key: &[u8]) -> Result<Option<StoredFigures>, MachineErro
     Ok(view.get(Table::State, key)?.and_then(|row| StoredFigures::decode(row.as_slice()).ok()))
 }
 
-/// Counts each event in the hour and on the day in which it happened, and removes old rows.
-pub(super) fn count(
-    events: &[RecipientEvent],
-    now: Timestamp,
-    changes: &mut dyn Changes,
-) -> Result<(), MachineError> {
-    let mut sums: BTreeMap<(u32, Dimension, &str, &str), StoredFigures> = BTreeMap::new();
+/// What events add, by hour, dimension, tenant and name.
+pub(super) type Sums<'a> = BTreeMap<(u32, Dimension, &'a str, &'a str), StoredFigures>;
+
+/// Sums each event in the hour in which it happened.
+pub(super) fn sums(events: &[RecipientEvent], now: Timestamp) -> Sums<'_> {
+    let mut sums = Sums::new();
     for facts in events.iter().filter_map(Facts::of) {
         let hour = HOUR.number(facts.at_ms.min(now.0));
         for dimension in DIMENSIONS {
@@ -102,6 +101,15 @@ pub(super) fn count(
             add_event(sums.entry(key).or_default(), &facts);
         }
     }
+    sums
+}
+
+/// Adds the sums to the rows of their hours and days, and removes old rows.
+pub(super) fn add(
+    sums: Sums<'_>,
+    now: Timestamp,
+    changes: &mut dyn Changes,
+) -> Result<(), MachineError> {
     for ((hour, dimension, tenant, name), sum) in sums {
         for step in [HOUR, DAY] {
             let number = step.number(u64::from(hour) * HOUR_MS);

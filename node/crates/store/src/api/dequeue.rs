@@ -241,6 +241,16 @@ impl DeliverySource for Queue {
         self.index.term(group) == Some(term)
     }
 
+    fn set_signing_backlog(&self, lane: &Lane, has_backlog: bool) {
+        if has_backlog {
+            self.signing_backlogs.lock().insert(lane.clone());
+        } else {
+            self.signing_backlogs.lock().remove(lane);
+            // The signers must not run out of work while mail waits for its entry.
+            self.members.values().for_each(|member| member.proposer.hurry());
+        }
+    }
+
     fn commit_report<'a>(
         &'a self,
         term: u64,
@@ -266,7 +276,8 @@ impl DeliverySource for Queue {
                 Some(mail) => self.with_history(Draft::report(report, pieces(mail).await?), mail),
                 None => Draft::report(report, None),
             };
-            let draft = draft.in_term(term);
+            let mut draft = draft.in_term(term);
+            draft.can_wait = report.can_wait;
             // Wait until the result is applied, not just committed, so that a later read cannot
             // find the recipient still due.
             let result = self.propose(group, draft, AckWhen::Applied).await;

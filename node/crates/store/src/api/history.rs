@@ -3,6 +3,7 @@
 use convoy_base::clock::Timestamp;
 use convoy_base::fair_share::{Party, Policy, Pool};
 use convoy_base::id::GroupId;
+use convoy_base::serial::{Part, Scope};
 use convoy_schema::admin::{
     HistoryReply, RecipientIndexReply, Timeline, TrafficReply, TrafficSpan,
 };
@@ -104,7 +105,11 @@ impl History for Queue {
 
     fn events(&self, query: EventQuery) -> BoxFuture<'_, Result<MessageEventPage, EventsError>> {
         let party = Party::of(Some(query.tenant()));
-        let found = self.search_replica(party, move |view| history::read_events(view, &query));
+        let found = self.search_replica(party, move |view| {
+            // A webhook's poster waits for each page, so the two are one serial part.
+            let _step = Part::task("poster of events", Scope::Cluster).step();
+            history::read_events(view, &query)
+        });
         Box::pin(async move { found.await.unwrap_or(Err(EventsError::NotStarted)) })
     }
 

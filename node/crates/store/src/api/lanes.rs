@@ -35,6 +35,20 @@ impl Queue {
         }
     }
 
+    /// Whether a new message will queue up behind a signing backlog.
+    pub(crate) fn joins_signing_backlog(&self, envelope: &Envelope) -> bool {
+        if self.signing_backlogs.lock().is_empty() {
+            return false;
+        }
+        let (format, is_transactional) = (self.format(), envelope.transactional);
+        let [tenant, job] = [&envelope.tenant, &envelope.job].map(|it| it.as_deref().unwrap_or(""));
+        envelope.recipients.iter().all(|recipient| {
+            let lane =
+                Lane::of_new_recipient(format, recipient.priority, is_transactional, tenant, job);
+            self.signing_backlogs.lock().contains(&lane)
+        })
+    }
+
     /// Warns, once per process, if a message has a priority that the cluster's format cannot store.
     pub(super) fn warn_of_ignored_priority(&self, envelope: &Envelope) {
         static WARNING: Once = Once::new();

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use convoy_base::clock::{self, Timestamp};
 use convoy_base::id::{GroupId, MessageId};
+use convoy_base::serial::Mutex;
 use convoy_message::Record;
 use convoy_schema::peer::{TenantLedgerReply, TenantLedgerRequest};
 use convoy_schema::storage as proto;
@@ -24,7 +25,6 @@ use convoy_state::released;
 use convoy_state::sharing::Sharing;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use parking_lot::Mutex;
 
 use crate::db::headroom::Step;
 use crate::db::reserve::Usage;
@@ -309,7 +309,8 @@ impl Queue {
         let exact = has_pieces || repeated;
         let when = if exact { AckWhen::Applied } else { AckWhen::Committed };
         let draft = self.with_history(Draft::submit(submission, pieces).keyed(keyed), submission);
-        let draft = self.with_tenant(draft, submission);
+        let mut draft = self.with_tenant(draft, submission);
+        draft.can_wait = self.joins_signing_backlog(&submission.envelope);
         self.propose_submission(group, draft, when, has_pieces).await
     }
 

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::NodeId;
+use convoy_base::serial::Mutex;
 use convoy_schema::peer::peer_client::PeerClient;
 use convoy_schema::peer::{TenantLedgerReply, TenantLedgerRequest};
 use convoy_state::api::{MESSAGE_BYTES, TenantLedger};
 use futures_util::future::join_all;
-use parking_lot::Mutex;
 use tonic::Status;
 
 use crate::queue::Queue;

@@ -16,6 +16,7 @@ use std::vec::IntoIter;
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::GroupId;
+use convoy_base::serial::{Mutex, Part, Scope};
 use convoy_schema::storage as proto;
 use convoy_state::erasure;
 use convoy_state::format::formats;
@@ -23,7 +24,6 @@ use convoy_state::machine::{
     BodyPart, CommandResult, CommittedEntry, Files, LiveBodies, MachineError, StateMachine, Table,
     View as _,
 };
-use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::oneshot;
 
@@ -285,7 +285,12 @@ fn index_of(applied: Option<&proto::Applied>) -> u64 {
 impl Worker {
     fn run(mut self, rx: &Receiver<Job>) {
         let _guard = PanicGuard { what: "an applier thread", fatal: self.fatal.clone() };
-        while let Some(job) = self.next(rx) {
+        let part = match self.group {
+            GroupId::META => Part::thread("meta applier", Scope::Cluster),
+            GroupId::ACCOUNTING => Part::thread("accounting applier", Scope::Cluster),
+            _ => Part::thread("applier", Scope::Partition),
+        };
+        while let (_step, Some(job)) = (part.step(), self.next(rx)) {
             // After a failure the in-memory state is unreliable, so no further job may run.
             let stopped = self.failed;
             match job {

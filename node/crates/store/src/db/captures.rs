@@ -10,7 +10,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
 use convoy_base::id::GroupId;
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
 use tokio::sync::Semaphore;
 
 /// The maximum number of concurrent audits.

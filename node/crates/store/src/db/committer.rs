@@ -9,9 +9,9 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 
 use convoy_base::id::GroupId;
+use convoy_base::serial::{Mutex, Part, Scope};
 use convoy_schema::storage as proto;
 use convoy_state::machine::BodyPart;
-use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::Notify;
 
@@ -160,6 +160,7 @@ fn run<'a>(
     let mut failed = false;
     let mut stopping = false;
     while !stopping {
+        let _step = Part::thread("committer", Scope::Node).step();
         let Ok(first) = rx.recv() else { return };
         let (mut ops, mut size) = (Vec::new(), 0);
         let mut next = Some(first);

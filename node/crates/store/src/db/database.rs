@@ -17,9 +17,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use convoy_base::id::GroupId;
 use convoy_base::resources::scaled;
+use convoy_base::serial::{Mutex, Part};
 use convoy_state::damage::DamageLog;
 use convoy_state::machine::{BodyPart, Row, Table};
-use parking_lot::Mutex;
 use prost::Message;
 use rocksdb::{
     Cache, ColumnFamily, DB, Direction, FlushOptions, IteratorMode, ReadOptions, WriteBatch,
@@ -284,7 +284,10 @@ impl Database {
     pub(crate) fn write(&self, batch: Batch<'_>, sync: bool) -> Result<(), StoreError> {
         let options = WriteOptions::default();
         self.written_bytes.fetch_add(batch.size_bytes() as u64, Ordering::Relaxed);
+        // RocksDB writes one group of batches at a time.
+        let step = Part::lock("store writes").frequent().step();
         self.db.write_opt(batch.batch, &options).map_err(self.failed("writing"))?;
+        drop(step);
         if sync {
             let written = self.db.latest_sequence_number();
             // Sync separately: a write with the `sync` option would block all other writers until

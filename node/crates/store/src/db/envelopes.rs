@@ -12,8 +12,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use convoy_base::id::Locator;
 use convoy_base::resources::scaled;
+use convoy_base::serial::Mutex;
 use convoy_schema::storage as proto;
-use parking_lot::Mutex;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use prost::{DecodeError, Message as _};
 

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::GroupId;
+use convoy_base::serial::Mutex;
 use convoy_schema::peer::AppendRequest;
 use convoy_schema::peer::log_entry::Payload;
-use parking_lot::Mutex;
 use prost::Message as _;
 use tonic::Status;
 

@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::GroupId;
+use convoy_base::serial::Mutex;
 use convoy_schema::storage as proto;
-use parking_lot::Mutex;
 use tokio::sync::{Notify, RwLockReadGuard, watch};
 
 pub(crate) use self::disk::{expected_part, verify_entries};

@@ -20,9 +20,9 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::GroupId;
+use convoy_base::serial::Mutex;
 use convoy_schema::storage as proto;
 use convoy_state::machine::{Files, ReceivedFiles};
-use parking_lot::Mutex;
 use prost::Message as _;
 
 use super::database::{Batch, Database, Family};

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use convoy_base::id::GroupId;
+use convoy_base::serial::Mutex;
 use convoy_state::machine::BodyPart;
-use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 /// The maximum number of suspects. A damaged body that does not fit is added when a later read of

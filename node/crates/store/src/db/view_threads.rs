@@ -10,7 +10,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
 
 /// How long a stop waits for the threads to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(3);

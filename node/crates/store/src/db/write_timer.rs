@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
 
 /// The maximum number and age of the writes whose median is reported.
 const RECENT_WRITES: usize = 64;

@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
+use convoy_base::serial::Mutex;
 use convoy_state::api::{Departure, Departures};
 use convoy_state::format::Feature;
 use convoy_state::health::Fitness;
 use convoy_state::model::Submission;
-use parking_lot::Mutex;
 
 use self::health::NodeHealth;
 use self::rates::RecentRates;

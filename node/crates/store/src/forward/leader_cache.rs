@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
+use convoy_base::serial::Mutex;
 use convoy_schema::peer;
 use convoy_schema::peer::peer_client::PeerClient;
 use convoy_state::api::Peers;
 use convoy_state::meta::model::Cluster;
 use convoy_state::model::RaftGroupStatus;
 use futures_util::future::join_all;
-use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tonic::{Code, Status};
 

@@ -13,7 +13,7 @@
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout_at;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{self, Instant, Timestamp, monotonic};
 use convoy_base::id::{GroupId, NodeId};
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
 
 use crate::queue::Queue;
 

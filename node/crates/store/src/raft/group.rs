@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{self, Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
+use convoy_base::serial::Mutex;
 use convoy_schema::storage as proto;
 use convoy_state::api::Peers;
 use convoy_state::command::Proposal;
@@ -22,7 +23,7 @@ use openraft::type_config::TypeConfigExt;
 use openraft::{
     Config, Instant as _, Raft, RaftMetrics, ReadPolicy, SnapshotPolicy, WatchChangeHandle,
 };
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 
 use super::append_gate::AppendGate;
 use super::clock_skew::PeerClocks;

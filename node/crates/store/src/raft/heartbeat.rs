@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::NodeId;
+use convoy_base::serial::Mutex;
 use convoy_schema::peer;
 use convoy_schema::peer::peer_client::PeerClient;
 use convoy_state::api::{DEFAULT_ELECTION_TIMEOUT, Peers};
 use futures_util::future::join_all;
-use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tonic::{Code, Request, Status};
 

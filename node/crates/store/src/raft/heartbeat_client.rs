@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::NodeId;
+use convoy_base::serial::Mutex;
 use convoy_schema::peer;
 use convoy_schema::peer::append_reply::{Result as Kind, Upto};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use parking_lot::Mutex;
 use tokio::time::timeout;
 use tonic::Status;
 

@@ -11,8 +11,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use convoy_base::clock::monotonic;
+use convoy_base::serial::Mutex;
 use convoy_state::api::{MAX_ELECTION_TIMEOUT, Peers};
-use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::{GroupId, NodeId};
+use convoy_base::serial::Mutex;
 use convoy_schema::peer;
 use convoy_schema::peer::peer_client::PeerClient;
 use convoy_state::api::{MESSAGE_BYTES, Peers};
@@ -28,7 +29,6 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{AnyError, OptionalSend};
-use parking_lot::Mutex;
 use tonic::transport::Channel;
 use tonic::{Code, ConnectError, Status};
 

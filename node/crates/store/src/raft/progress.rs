@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
+use convoy_base::serial::Mutex;
 use convoy_state::model::{InSync, RaftGroupStatus};
-use parking_lot::Mutex;
 
 use super::group::Group;
 use crate::queue::Queue;

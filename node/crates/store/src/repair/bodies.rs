@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use convoy_base::id::{GroupId, Locator, NodeId};
+use convoy_base::serial::Mutex;
 use convoy_schema::peer::fetch_body_reply::Copy as PeerCopy;
 use convoy_schema::peer::peer_client::PeerClient;
 use convoy_schema::peer::{FetchBodyReply, FetchBodyRequest};
@@ -18,7 +19,6 @@ use convoy_state::machine::{BodyPart, LiveBodies, MachineError};
 use convoy_state::model::BodyFault;
 use convoy_state::partition::apply::machine::live_bodies;
 use futures_util::{StreamExt as _, stream};
-use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tonic::Status;

@@ -6,9 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::resources::scaled;
+use convoy_base::serial::Mutex;
 use convoy_schema::storage as proto;
 use convoy_state::partition::recent_cache::CachedBody;
-use parking_lot::Mutex;
 
 use super::encode::INLINE_BYTES;
 use super::recipe;

@@ -13,9 +13,9 @@ use bytes::Bytes;
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::MessageId;
 use convoy_base::resources::scaled;
+use convoy_base::serial::Mutex;
 use convoy_state::codec;
 use convoy_state::sharing::BodyOwner;
-use parking_lot::Mutex;
 
 use super::delta::BaseIndex;
 use super::placement::Placements;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::GroupId;
+use convoy_base::serial::Mutex;
 use convoy_schema::storage as proto;
 use convoy_state::codec;
 use convoy_state::command::{CHUNK_BYTES, Draft};
@@ -13,7 +14,6 @@ use convoy_state::machine::CommandResult;
 use convoy_state::model::Submission;
 use convoy_state::sharing::BASE_LEASE_MS;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 use super::bases::Base;
@@ -108,7 +108,8 @@ impl Queue {
             crc32: *crc32,
         };
         let draft = Draft::submit_shared(submission, shared, recipe).keyed(keyed);
-        let draft = self.with_tenant(self.with_history(draft, submission), submission);
+        let mut draft = self.with_tenant(self.with_history(draft, submission), submission);
+        draft.can_wait = self.joins_signing_backlog(&submission.envelope);
         // Only the state machine knows whether the base is still there.
         let result = self.propose_submission(group, draft, AckWhen::Applied, false).await;
         if matches!(result, Ok(ProposalReceipt { answer: Some(CommandResult::Refused), .. })) {

@@ -202,3 +202,22 @@ async fn a_salvage_keeps_the_lanes_of_recipients_whose_rows_are_lost() {
         queue.shutdown().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_mail_of_a_lane_with_a_signing_backlog_may_wait_for_its_entry() {
+    let dir = TempDir::new().unwrap();
+    let queue = open(&dir).await;
+    queue.init_level().await.unwrap();
+    let campaign = mail(1, Some("acme"), Some("news"));
+    let others = [mail(2, Some("acme"), Some("reset")), mail(3, Some("other"), Some("news"))];
+    submit(&queue, campaign.clone()).await;
+    let (_, lane) = contents(&queue).await.remove(0);
+    queue.set_signing_backlog(&lane, true);
+    assert!(queue.joins_signing_backlog(&campaign.envelope));
+    assert!(!others.iter().any(|mail| queue.joins_signing_backlog(&mail.envelope)));
+    submit(&queue, mail(4, Some("acme"), Some("news"))).await;
+    assert_eq!(contents(&queue).await.len(), 2);
+    queue.set_signing_backlog(&lane, false);
+    assert!(!queue.joins_signing_backlog(&campaign.envelope));
+    queue.shutdown().await;
+}

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::id::NodeId;
+use convoy_base::serial::Mutex;
 use convoy_cluster::membership::identity_files::NodeIdentity;
 use convoy_config::settings::Server;
 use convoy_state::meta::model::{Cluster, MemberLifecycle};
-use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tracing::{info, warn};

@@ -2,6 +2,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
 use convoy_message::RecordType;
+use convoy_schema::events::ReadEventsRequest;
+use convoy_state::codec;
+use convoy_state::format::formats;
+use convoy_state::history::EventQuery;
 use convoy_state::machine::Memory;
 use convoy_state::model::OutboxPosition;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -351,6 +355,52 @@ fn every_row_is_written_once_through_crashes_at_every_step() {
         assert_eq!(world.replica.state, other.state, "seed {seed}");
     }
     assert!(crashes > seeds, "{crashes} crashes are too few for a meaningful test");
+}
+
+/// Such an entry is decoded, indexed and formatted by several threads.
+#[test]
+fn the_rows_of_a_large_entry_keep_their_order_in_the_file_and_in_the_history() {
+    let addresses: Vec<String> = (0..1000).map(|n| format!("a@d{n}.example")).collect();
+    let row = |(index, rcpt): (u64, &String)| {
+        let record = Record {
+            rcpt: rcpt.clone(),
+            src_mta: "client".to_owned(),
+            ..Record::new(RecordType::Delivery, Timestamp(1))
+        };
+        wire::Row { position: Some(wire::Position { index, n: 0 }), record: codec::record(&record) }
+    };
+    let history = wire::HistorySettings { max_bytes: 1 << 30, max_age_ms: DAY_MS, privacy: None };
+    let files = vec![file("acct.csv", "d", "")];
+    let rows = (1..).zip(&addresses).map(row).collect();
+    let entry = wire::Entry {
+        now_ms: 2,
+        founding: 1,
+        layout: Some(wire::Layout { files, history: Some(history), ..Default::default() }),
+        batches: vec![wire::Batch { partition: 2, previous: None, rows }],
+        ..wire::Entry::default()
+    };
+    let committed = CommittedEntry {
+        group: GroupId::ACCOUNTING,
+        index: 1,
+        term: 1,
+        format: formats().newest,
+        payload: entry.encode_to_vec().into(),
+        bodies: Vec::new(),
+    };
+    let mut replica = Replica::new(1);
+    replica.machine.apply(&committed, &mut replica.state).unwrap();
+    assert_eq!(found(&replica.files(), "acct-")["a"], addresses);
+
+    let (mut after, mut read) = (String::new(), Vec::new());
+    for expected in [300, 300, 300, 100] {
+        let request = ReadEventsRequest { after, page_size: 300, ..Default::default() };
+        let query = EventQuery::new(request).unwrap();
+        let page = history::read_events(&replica.state, &query).unwrap().unwrap();
+        assert_eq!(page.events.len(), expected);
+        read.extend(page.events.into_iter().map(|event| event.recipient));
+        after = page.position;
+    }
+    assert_eq!(read, addresses);
 }
 
 #[test]

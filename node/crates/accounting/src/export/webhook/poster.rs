@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use convoy_base::clock::{Timestamp, monotonic};
+use convoy_base::serial::Mutex;
 use convoy_state::watchdog::Affects;
-use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};

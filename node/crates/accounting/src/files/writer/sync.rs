@@ -23,6 +23,11 @@ const MAX_UNSYNCED_BYTES: usize = 4 << 20;
 /// The offset and content of the rows at the end of a file that may not be on stable storage yet.
 pub(super) type Unsynced = (u64, Vec<u8>);
 
+/// No rows at offset `at`, with room for a second of ordinary traffic, since growing copies them.
+pub(super) fn begin(at: u64) -> Unsynced {
+    (at, Vec::with_capacity(MAX_UNSYNCED_BYTES / 4))
+}
+
 impl<D: Disk> FileWriter<D> {
     /// Adopts `next` as the checkpoint after an entry has been written. Syncs immediately if the
     /// set of files has changed or too much data is unsynced.

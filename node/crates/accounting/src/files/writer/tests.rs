@@ -91,7 +91,7 @@ impl Fixture {
             layout,
             rotate: rotate.as_ref(),
             posted: &[],
-            rows: &rows,
+            rows: &rows.iter().collect::<Vec<_>>(),
             marks: &Marks::new(),
         })
     }

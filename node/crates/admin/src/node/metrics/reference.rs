@@ -1,6 +1,7 @@
 //! Generates `docs/reference/metrics.md` from an exposition that has a sample of every metric.
 
 use convoy_base::clock::Timestamp;
+use convoy_base::serial::{Part, Scope};
 use convoy_base::testing::reference::{Page, check, code, codes, text};
 use convoy_state::damage::{Damage, FileKind, Repair};
 
@@ -51,6 +52,7 @@ fn metrics_reference_is_current() {
         "Each node exports its own values. A label is shown with its values if they are always \
          the same. See [monitoring](../how-to/monitoring.md) for how to use the metrics.",
     );
+    drop(Part::thread("committer", Scope::Node).step());
     for (title, exposition) in [("Node", node_metrics()), ("Process", process_metrics::metrics())] {
         page.heading(2, title);
         let families = exposition.split("# HELP ").skip(1);

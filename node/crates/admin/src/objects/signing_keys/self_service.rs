@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use convoy_base::serial::Mutex;
 use convoy_schema::objects::{CreateDkimKeyRequest, DkimKey, DkimKeyReply, Tenant};
 use convoy_schema::tenant_lists::has_domain;
-use parking_lot::Mutex;
 use tonic::Status;
 
 use super::{add, names};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
 use tokio::sync::Semaphore;
 use tonic::Status;
 

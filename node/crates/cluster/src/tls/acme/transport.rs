@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
+use convoy_base::serial::Mutex;
 use convoy_config::syntax::url::WebUrl;
 use convoy_dns::Resolve;
 use convoy_http::client::{HttpsClient, HttpsError};
@@ -14,7 +15,6 @@ use http_body_util::BodyExt as _;
 use hyper::header::RETRY_AFTER;
 use hyper::{Request, Response};
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
-use parking_lot::Mutex;
 use serde_json::Value;
 
 /// Maximum size of a response. The largest is a certificate chain.

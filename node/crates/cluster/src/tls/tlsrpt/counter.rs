@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use convoy_base::clock::Timestamp;
+use convoy_base::serial::Mutex;
 use convoy_config::Config;
 use convoy_state::api::Meta;
 use convoy_state::codec::entry_size::SPLIT_BYTES;
@@ -15,7 +16,6 @@ use convoy_state::meta::model::tls::{
 };
 use convoy_state::meta::model::{Change, ChangeOutcome};
 use convoy_tls::tlsrpt_event::{Outcome, PolicyUsed, TlsEvent, TlsReports};
-use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tracing::{debug, warn};

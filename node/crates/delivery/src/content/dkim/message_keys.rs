@@ -4,10 +4,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use convoy_base::serial::Mutex;
 use convoy_mailauth::dkim::Key;
 use convoy_message::KeyText;
 use convoy_tls::cert::key::{KeyError, parse_dkim_key};
-use parking_lot::Mutex;
 
 /// Maximum number of cached keys. A full cache is emptied.
 const KEYS_MAX: usize = 256;

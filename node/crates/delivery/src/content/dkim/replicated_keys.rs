@@ -8,11 +8,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
+use convoy_base::serial::Mutex;
 use convoy_mailauth::dkim::Key;
 use convoy_schema::objects::DkimKey;
 use convoy_secret::seal::{Owner, SealError, SealingKeys};
 use convoy_state::meta::directory::Entry;
-use parking_lot::Mutex;
 
 /// Maximum number of cached keys. An RSA key of 2048 bits takes about 6 KB.
 const KEYS_MAX: usize = 65_536;

@@ -15,7 +15,7 @@ use std::time::Duration;
 use super::commits::Commits;
 
 /// A lane has a backlog from this many jobs, or late results, per signer thread.
-const BACKLOG_PER_THREAD: usize = 4;
+const BACKLOG_PER_THREAD: usize = 2;
 /// The smallest window, as a multiple of that backlog.
 const MIN_WINDOW_FACTOR: usize = 4;
 /// A connection that is being opened counts for this many ticks. After that it waits for something
@@ -67,6 +67,8 @@ pub(super) struct Window<W> {
     pub(super) commits: Commits,
     /// Whether the late results amounted to a backlog at the last tick.
     commits_are_late: bool,
+    /// Whether there has been a backlog for a whole tick, and ever since.
+    has_lasting_backlog: bool,
 }
 
 impl<W> Window<W> {
@@ -85,6 +87,7 @@ impl<W> Window<W> {
             idle_ticks: 0,
             commits: Commits::default(),
             commits_are_late: false,
+            has_lasting_backlog: false,
         }
     }
 
@@ -111,6 +114,10 @@ impl<W> Window<W> {
         self.commits_are_late
     }
 
+    pub(super) const fn has_lasting_backlog(&self) -> bool {
+        self.has_lasting_backlog
+    }
+
     pub(super) fn begin_job(&mut self) {
         self.period.begun += 1;
         self.period.queued += usize::from(self.jobs >= self.backlog);
@@ -119,6 +126,7 @@ impl<W> Window<W> {
 
     pub(super) fn end_job(&mut self, took: Duration) {
         self.jobs -= 1;
+        self.has_lasting_backlog &= self.jobs >= self.backlog;
         self.period.fewest = self.period.fewest.min(self.jobs);
         self.latency = (self.latency * 7 + took) / 8;
         self.ended += 1;
@@ -162,7 +170,8 @@ impl<W> Window<W> {
         let next = Period { fewest: self.jobs, ..Period::default() };
         let Period { begun, queued, fewest } = std::mem::replace(&mut self.period, next);
         let shrunk = self.size - self.size / 8;
-        if fewest >= self.backlog || self.commits_are_late {
+        self.has_lasting_backlog = fewest >= self.backlog;
+        if self.has_lasting_backlog || self.commits_are_late {
             self.size = shrunk;
         } else if queued * QUEUED_RATIO <= begun {
             self.size = shrunk.max(self.load() * 3 / 2);
@@ -179,12 +188,13 @@ impl<W> Window<W> {
 mod tests {
     use super::*;
 
-    const MIN: usize = BACKLOG_PER_THREAD * MIN_WINDOW_FACTOR;
+    const BACKLOG: usize = 2 * BACKLOG_PER_THREAD;
+    const MIN: usize = BACKLOG * MIN_WINDOW_FACTOR;
     const COMMIT_TICKS: u64 = 2;
 
-    /// A window for one thread with `jobs` jobs, and with requests numbered from 0 to `waiting`.
+    /// A window for two threads with `jobs` jobs, and with requests numbered from 0 to `waiting`.
     fn window(jobs: usize, waiting: u64) -> Window<u64> {
-        let mut window = Window::new(1);
+        let mut window = Window::new(2);
         (0..jobs).for_each(|_| window.begin_job());
         (0..waiting).for_each(|n| window.request(Need::First, (Reverse(50), n), n));
         window
@@ -235,8 +245,8 @@ mod tests {
     #[test]
     fn a_backlog_of_late_results_fills_the_window_for_a_limited_time() {
         assert_eq!(admissions_with(100), [24, 36, 0, 0, 0, 0, 0, 0, 16, 24]);
-        assert_eq!(admissions_with(BACKLOG_PER_THREAD)[..5], [24, 36, 28, 24, 21]);
-        assert_eq!(admissions_with(BACKLOG_PER_THREAD - 1), admissions_with(0));
+        assert_eq!(admissions_with(BACKLOG)[..5], [24, 36, 28, 24, 21]);
+        assert_eq!(admissions_with(BACKLOG - 1), admissions_with(0));
     }
 
     #[test]
@@ -252,13 +262,23 @@ mod tests {
 
     #[test]
     fn the_window_shrinks_only_while_the_backlog_lasts() {
-        let mut window = window(BACKLOG_PER_THREAD, 0);
+        let mut window = window(BACKLOG, 0);
         window.tick(COMMIT_TICKS);
         window.size = 80;
         let sizes = [(); 3].map(|()| (window.tick(COMMIT_TICKS), window.size).1);
         assert_eq!(sizes, [70, 62, 55]);
         (0..100).for_each(|_| assert!(window.tick(COMMIT_TICKS)));
         assert_eq!(window.size, MIN);
+    }
+
+    #[test]
+    fn a_backlog_is_lasting_after_a_whole_tick_and_ends_at_once() {
+        let mut window = window(BACKLOG, 0);
+        let lasts = [(); 2].map(|()| (window.tick(COMMIT_TICKS), window.has_lasting_backlog()).1);
+        assert_eq!(lasts, [false, true]);
+        window.end_job(Duration::ZERO);
+        window.begin_job();
+        assert!(!window.has_lasting_backlog());
     }
 
     #[test]

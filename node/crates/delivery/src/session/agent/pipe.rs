@@ -15,10 +15,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use convoy_base::descriptors::{self, Consumer};
+use convoy_base::serial::Mutex;
 use convoy_message::{Class, Outcome, Status};
 use futures_util::future::maybe_done;
 use memchr::memmem;
-use parking_lot::Mutex;
 use rustix::fs::{MemfdFlags, memfd_create};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::{Child, Command};

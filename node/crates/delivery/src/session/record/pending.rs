@@ -32,6 +32,12 @@ pub(crate) struct PendingCommits<'a> {
 }
 
 impl<'a> PendingCommits<'a> {
+    /// Whether all earlier results are committed. The next one then does not hold up the connection
+    /// until another message has been sent, whose result ends its wait.
+    pub(crate) fn are_done(&self) -> bool {
+        self.in_flight.iter().all(|commit| matches!(commit, MaybeDone::Done(_)))
+    }
+
     /// Starts committing a result.
     pub(crate) async fn begin(&mut self, recording: BoxFuture<'a, BatchEnd>) {
         let mut recording = maybe_done(recording);

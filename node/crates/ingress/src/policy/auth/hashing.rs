@@ -7,8 +7,8 @@ use std::time::Duration;
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::fair_share::{Party, Permit, Policy, Pool};
 use convoy_base::resources;
+use convoy_base::serial::Mutex;
 use convoy_secret::password::PasswordHash;
-use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
 /// The maximum number of hashes that are computed at a time, which also bounds their memory.

@@ -7,6 +7,14 @@ use crate::machine::Memory;
 
 const NOW: Timestamp = Timestamp(20_000 * DAY_MS + 12 * HOUR_MS + 1000);
 
+fn count(
+    events: &[RecipientEvent],
+    now: Timestamp,
+    changes: &mut dyn Changes,
+) -> Result<(), MachineError> {
+    add(sums(events, now), now, changes)
+}
+
 fn event(tenant: &str, job: &str, kind: EventType, status: &str) -> RecipientEvent {
     let shown = HistoryEvent {
         queue: "big.rollup/v".into(),

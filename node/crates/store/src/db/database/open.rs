@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use convoy_base::clock::Timestamp;
+use convoy_base::serial::Mutex;
 use convoy_state::damage::{DamageLog, FileKind};
-use parking_lot::Mutex;
 use rocksdb::{Cache, ColumnFamilyDescriptor, DB, ReadOptions};
 
 use super::options::{database_options, family_options};

@@ -9,7 +9,7 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use parking_lot::Mutex;
+use convoy_base::serial::Mutex;
 
 use super::{manifest, numbered};
 

@@ -67,7 +67,7 @@ fn apply(writer: &mut FileWriter<MemoryDisk>, index: u64, rcpt: &str) -> Result<
         layout: None,
         rotate: rotate.as_ref(),
         posted: posted.as_slice(),
-        rows: &rows,
+        rows: &rows.iter().collect::<Vec<_>>(),
         marks: &Marks::new(),
     })
 }

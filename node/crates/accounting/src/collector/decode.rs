@@ -1,0 +1,77 @@
+//! Decodes the new rows of a log entry into records and events of the history. That does not depend
+//! on the group's state, so it runs in parallel, and the results keep the order of the rows.
+
+use bytes::Bytes;
+use convoy_base::id::GroupId;
+use convoy_message::Record;
+use convoy_state::codec::{self, CollectedRow};
+use convoy_state::history::{self, NewEvents};
+use convoy_state::model::OutboxPosition;
+use rayon::prelude::*;
+use tracing::error;
+
+/// The number of rows that one thread takes at a time. Fewer are not worth waking a thread.
+const ROWS_PER_JOB: usize = 64;
+
+/// A row, or what it has become, with its place in the outbox of a partition.
+pub(super) type Placed<T> = (GroupId, OutboxPosition, T);
+
+/// The records of an entry, by the job that has decoded them.
+pub(super) struct Records(Vec<Vec<Placed<Record>>>);
+
+impl Records {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Placed<Record>> {
+        self.0.iter().flatten()
+    }
+}
+
+impl Drop for Records {
+    /// A record has dozens of strings, which take a good part of the time to free.
+    fn drop(&mut self) {
+        if self.0.len() > 1 {
+            let records = std::mem::take(&mut self.0);
+            rayon::spawn(move || drop(records));
+        }
+    }
+}
+
+/// Decodes the rows of an entry in `format`. There are no events while the history is off.
+pub(super) fn decode(
+    rows: &[Placed<&Bytes>],
+    history: &history::Writer,
+    format: u32,
+) -> (Records, Option<NewEvents>) {
+    let jobs = rows.par_chunks(ROWS_PER_JOB).map(|rows| decode_job(rows, history.begin(format)));
+    let (records, parts): (Vec<_>, Vec<_>) = jobs.unzip();
+    let mut events = history.begin(format);
+    if let Some(events) = &mut events {
+        events.extend(parts.into_iter().flatten().collect());
+    }
+    (Records(records), events)
+}
+
+fn decode_job(
+    rows: &[Placed<&Bytes>],
+    mut events: Option<NewEvents>,
+) -> (Vec<Placed<Record>>, Option<NewEvents>) {
+    let mut records = Vec::with_capacity(rows.len());
+    events.iter_mut().for_each(|it| it.reserve(rows.len()));
+    for &(partition, at, row) in rows {
+        match (codec::read_row(row), &mut events) {
+            (Ok(CollectedRow::Acceptance(message)), Some(events)) => {
+                events.add_acceptance(partition, at.index, &message);
+            }
+            (Ok(CollectedRow::Delay(report)), Some(events)) => events.add_delay(report),
+            (Ok(CollectedRow::Acceptance(_) | CollectedRow::Delay(_)), None) => {}
+            (Ok(CollectedRow::Record(record)), events) => {
+                events.iter_mut().for_each(|it| it.add_record(&record));
+                records.push((partition, at, record));
+            }
+            (Err(error), _) => error!(
+                "cannot decode accounting row {partition}:{}.{}, skipping it: {error}",
+                at.index, at.n
+            ),
+        }
+    }
+    (records, events)
+}

@@ -1,0 +1,193 @@
+//! Measures the serial parts of a node: the threads, tasks and locks that can use only one core
+//! however many the machine has. The busiest of them limits the throughput.
+//!
+//! A step counts with the CPU time of its thread, so waiting and preemption do not. Reading that
+//! clock is a system call, so a part with many short steps times only a random sample of them.
+
+mod mutex;
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
+
+pub use self::mutex::{Mutex, MutexGuard};
+
+/// One in this many steps of a frequent part is timed.
+const FREQUENT_STRIDE: u32 = 16;
+/// The same for locks, which are held for a fraction of a microsecond.
+const LOCK_STRIDE: u32 = 128;
+
+static TOTALS: parking_lot::Mutex<BTreeMap<Part, Duration>> =
+    parking_lot::Mutex::new(BTreeMap::new());
+
+/// What has one instance of a part. A node's total is the sum over its instances.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Scope {
+    /// One instance does the work of the whole cluster, although replicas may repeat it.
+    Cluster,
+    /// Each node has one.
+    Node,
+    /// A node has one for each other node.
+    Peer,
+    /// Each replica of a partition has one.
+    Partition,
+    /// A node has one for each queue that it sends.
+    Queue,
+}
+
+impl Scope {
+    /// The value of the label in metrics.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Cluster => "cluster",
+            Self::Node => "node",
+            Self::Peer => "peer",
+            Self::Partition => "partition",
+            Self::Queue => "queue",
+        }
+    }
+}
+
+/// A serial part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Part {
+    /// The name of the thread or task, or of the type that the lock protects.
+    pub name: &'static str,
+    /// What has one instance of it.
+    pub scope: Scope,
+    /// `thread`, `task` or `lock`.
+    pub kind: &'static str,
+    stride: u32,
+}
+
+impl Part {
+    /// A thread, whose steps are the passes of its loop.
+    #[must_use]
+    pub const fn thread(name: &'static str, scope: Scope) -> Self {
+        Self { name, scope, kind: "thread", stride: 1 }
+    }
+
+    /// A task or an actor, whose steps are its polls or handlers.
+    #[must_use]
+    pub const fn task(name: &'static str, scope: Scope) -> Self {
+        Self { name, scope, kind: "task", stride: 1 }
+    }
+
+    /// A lock of the node, whose steps are the times for which it is held.
+    #[must_use]
+    pub const fn lock(name: &'static str) -> Self {
+        Self { name, scope: Scope::Node, kind: "lock", stride: 1 }
+    }
+
+    /// Marks a part that takes a step for every few messages.
+    #[must_use]
+    pub const fn frequent(self) -> Self {
+        Self { stride: FREQUENT_STRIDE, ..self }
+    }
+
+    /// Begins a step, which ends when the result is dropped on the same thread.
+    #[inline]
+    pub fn step(self) -> Step {
+        Step { _timer: is_sampled(self.stride).then(|| Timer::start(self)) }
+    }
+
+    /// Makes every poll of `future` a step.
+    pub fn polls<F: Future>(self, future: F) -> impl Future<Output = F::Output> + use<F> {
+        let mut future = Box::pin(future);
+        poll_fn(move |context| {
+            let _step = self.step();
+            future.as_mut().poll(context)
+        })
+    }
+}
+
+/// A step in progress.
+#[must_use]
+pub struct Step {
+    _timer: Option<Box<Timer>>,
+}
+
+struct Timer {
+    part: Part,
+    cpu: Duration,
+    wall: Duration,
+}
+
+impl Timer {
+    #[cold]
+    fn start(part: Part) -> Box<Self> {
+        let cpu = read(ClockId::ThreadCPUTime);
+        let mut timer = Box::new(Self { part, cpu, wall: Duration::ZERO });
+        timer.wall = read(ClockId::Monotonic);
+        timer
+    }
+}
+
+impl Drop for Timer {
+    #[cold]
+    fn drop(&mut self) {
+        // The elapsed time leaves out the system calls, which take longer than a short step does.
+        let elapsed = read(ClockId::Monotonic).saturating_sub(self.wall);
+        let took = elapsed.min(read(ClockId::ThreadCPUTime).saturating_sub(self.cpu));
+        *TOTALS.lock().entry(self.part).or_default() += took * self.part.stride;
+    }
+}
+
+fn read(clock: ClockId) -> Duration {
+    clock_gettime(clock).try_into().unwrap_or_default()
+}
+
+/// True for one call in `stride`, at random: a fixed period could always hit the same lock.
+#[inline]
+fn is_sampled(stride: u32) -> bool {
+    thread_local!(static STATE: Cell<u32> = const { Cell::new(1) });
+    // A linear congruential generator, whose high bits are the random ones.
+    let state = STATE.get().wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+    STATE.set(state);
+    (state >> 16).is_multiple_of(stride)
+}
+
+/// The CPU time of each part since the process started.
+#[must_use]
+pub fn totals() -> BTreeMap<Part, Duration> {
+    TOTALS.lock().clone()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    fn work(time: Duration) {
+        let until = read(ClockId::ThreadCPUTime) + time;
+        while read(ClockId::ThreadCPUTime) < until {}
+    }
+
+    #[test]
+    fn a_step_counts_its_work_and_not_its_waiting() {
+        let part = Part::thread("worker", Scope::Node);
+        let step = part.step();
+        work(5 * MS);
+        std::thread::sleep(200 * MS);
+        drop(step);
+        assert!((5 * MS..100 * MS).contains(&totals()[&part]), "{:?}", totals());
+    }
+
+    #[test]
+    fn the_sample_of_a_lock_estimates_its_whole_time() {
+        struct Guarded;
+        let (lock, began) = (Mutex::new(Guarded), read(ClockId::ThreadCPUTime));
+        for _ in 0..100 * LOCK_STRIDE {
+            let _guard = lock.lock();
+            work(MS / 100);
+        }
+        let whole = read(ClockId::ThreadCPUTime) - began;
+        let (_, found) = totals().into_iter().find(|(it, _)| it.name.ends_with("Guarded")).unwrap();
+        assert!(found > whole / 4 && found < whole * 8, "{found:?} of {whole:?}");
+    }
+}
