@@ -38,8 +38,9 @@ def bundled:
       library("jemalloc"; $version; "BSD-2-Clause"; "jemalloc/jemalloc"; "")
     elif .name == "aws-lc-sys" then library("AWS-LC"; $aws_lc; .license; "aws/aws-lc"; "v")
     elif .name == "convoy-console" then library("uPlot"; $uplot; "MIT"; "leeoniya/uPlot"; "")
-    # aws-lc-rs declares `links` only to pass on the build variables of aws-lc-sys.
-    elif .links and .name != "aws-lc-rs" then
+    # aws-lc-rs declares `links` only to pass on the build variables of aws-lc-sys, and rayon-core
+    # only so that a program has one version of it.
+    elif .links and (.name | IN("aws-lc-rs", "rayon-core") | not) then
       error("\(.name) links the native library \(.links): add it to deploy/release/sbom.jq")
     else empty end;
 

@@ -320,6 +320,10 @@ impl TestCluster {
         running.stop.send_replace(true);
         running.server.abort();
         running.limiting.abort();
+        // A connection that the server still accepted would keep the store open.
+        while !running.server.is_finished() {
+            tokio::time::sleep(POLL).await;
+        }
         for other in self.addresses.keys() {
             self.drop_connections(*other, node);
             self.drop_connections(node, *other);
