@@ -226,7 +226,9 @@ impl Report {
         let head = ["part", "scope", "kind", "CPU us/message", "share %", "ceiling, cores"];
         let row = |(Part { name, scope, kind }, cost): (Part, Cost)| {
             let (micros, share) = (format!("{:.1}", cost.micros), format!("{:.2}", cost.share));
-            vec![name, scope, kind, micros, share, format!("{:.0}", cost.ceiling())]
+            let is_one_of_many = matches!(scope.as_str(), "partition" | "queue");
+            let each = if is_one_of_many { format!(" per {scope}") } else { String::new() };
+            vec![name, scope, kind, micros, share, format!("{:.0}{each}", cost.ceiling())]
         };
         let table = |system: System| {
             let mut rows = vec![head.map(str::to_owned).to_vec()];

@@ -220,12 +220,14 @@ impl Scenario {
         self
     }
 
-    /// The description for the report, which also names the scenario's own fsync delay.
+    /// The description for the report, with the sessions that were used and the fsync delay.
     #[must_use]
     pub fn description(&self) -> String {
+        let sessions = regex::Regex::new("[0-9]+ sessions").expect("the pattern is valid");
+        let about = sessions.replace(self.about, format!("{} sessions", self.workload.sessions));
         match self.workload.sync_delay {
-            Some(delay) => format!("{}; each fsync delayed by {delay:?} per node", self.about),
-            None => self.about.to_owned(),
+            Some(delay) => format!("{about}; each fsync delayed by {delay:?} per node"),
+            None => about.into_owned(),
         }
     }
 

@@ -196,8 +196,10 @@ async fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let done = tokio::select! {
-        done = run_all(&arguments) => done,
+        // The signal also ends the servers and remote shells, which is no failure of theirs.
+        biased;
         _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
+        done = run_all(&arguments) => done,
     };
     match done {
         Ok(true) => ExitCode::SUCCESS,
@@ -251,6 +253,7 @@ async fn run_all(arguments: &Arguments) -> Result<bool> {
     }
     let lacks_release = arguments.system.contains(&System::Release) && arguments.release.is_none();
     ensure!(!lacks_release, "the system release needs --release");
+    let _lock = lock(&arguments.directory)?;
     let mut bench = Bench::new(&arguments.directory)?;
     bench.lines.clone_from(&arguments.line);
     bench.release.clone_from(&arguments.release);
@@ -290,6 +293,16 @@ async fn run_all(arguments: &Arguments) -> Result<bool> {
         println!("\nbench: the report is in {path}, with plots in an HTML file next to it");
     }
     Ok(report.all_succeeded())
+}
+
+/// Keeps a second benchmark from emptying the directory while the result is held.
+fn lock(directory: &Path) -> Result<std::fs::File> {
+    let (directory, name) = (std::env::temp_dir().join(directory), directory.display());
+    std::fs::create_dir_all(&directory).with_context(|| format!("cannot create {name}"))?;
+    let path = directory.with_added_extension("lock");
+    let file = std::fs::File::create(&path).with_context(|| format!("cannot lock {name}"))?;
+    ensure!(file.try_lock().is_ok(), "another benchmark is using {name}");
+    Ok(file)
 }
 
 fn write(path: &Path, text: &str) -> Result<()> {

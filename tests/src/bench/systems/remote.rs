@@ -32,7 +32,9 @@ pub(super) async fn start(setting: &SystemSetup) -> Result<Running> {
         let contact = SocketAddr::new(first.address, peer);
         for other in others {
             let token = quoted(first.shell.run("ctl cluster token").await?.trim());
-            other.shell.run(&format!("start_node --join {contact} --token {token}")).await?;
+            // Other users of the host could read the token in the node's arguments.
+            let join = format!("export MTAD_TOKEN={token}; start_node --join {contact}");
+            other.shell.run(&format!("{join} && unset MTAD_TOKEN")).await?;
         }
         wait_healthy(first, machines.len(), false).await?;
         first.shell.run("ctl cluster balance").await?;
