@@ -190,7 +190,7 @@ impl Proposer {
         rx.await.unwrap_or(Err(ProposalFailure::Unknown))
     }
 
-    /// Ends the wait for more commands if the command that was just queued cannot wait or fills an entry.
+    /// Ends the wait if the command that was just queued cannot wait, or fills an entry.
     fn queued(&self, can_wait: bool) {
         // The proposer has already taken the entry's first command.
         if !can_wait || 1 + MAX_WAITING - self.tx.capacity() >= ENTRY_COMMANDS {
