@@ -205,6 +205,12 @@ process_cpu_seconds_total 2.25
     }
 
     #[test]
+    fn the_time_of_a_nodes_connections_is_divided_among_its_peers() {
+        let nodes = [6.0; 3].map(|seconds| node(100.0, &[("link", "peer", seconds)]));
+        assert_eq!(sample(&nodes, false).metrics[&Metric::NodePart], 3.0);
+    }
+
+    #[test]
     fn the_report_has_the_median_of_the_parts_that_matter() {
         let round = |seconds: f64| {
             sample(&[node(100.0, &[("large", "node", seconds), ("tiny", "node", 0.01)])], false)

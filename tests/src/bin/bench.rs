@@ -159,7 +159,8 @@ const EXAMPLES: &str = "Examples:
   bench --only flow --system convoy --repeat 1 --messages 20000 --keep
   bench --only flow --system convoy,postfix --size 20k --sessions 50 --line 'queue-partitions 2'
 
-Exit status: 0 when every run has a result, 1 when one lost or repeated mail or failed.";
+Exit status: 0 when every run has a result; 1 when one lost or repeated mail or failed, or when
+nothing could be measured.";
 
 fn size(text: &str) -> Result<usize> {
     let lower = text.to_ascii_lowercase();
@@ -292,6 +293,7 @@ async fn run_all(arguments: &Arguments) -> Result<bool> {
         let path = arguments.report.display();
         println!("\nbench: the report is in {path}, with plots in an HTML file next to it");
     }
+    ensure!(!report.runs.is_empty(), "nothing was measured");
     Ok(report.all_succeeded())
 }
 
