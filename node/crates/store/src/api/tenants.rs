@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, MessageId, NodeId};
+use convoy_schema::machine::Cause;
 use convoy_schema::objects::Tenant;
 use convoy_schema::peer::peer_client::PeerClient;
 use convoy_schema::peer::{TenantCountersReply, TenantCountersRequest, TenantRows};
@@ -22,6 +23,8 @@ use tonic::Status;
 use crate::forward::leader_cache::belongs;
 use crate::queue::Queue;
 
+/// After this time, the reads of the store count as stalled.
+const TOKEN_READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the changes of partitions without a local replica are fetched.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a leader may take to answer a poll, during which the other copies are not updated.
@@ -97,10 +100,17 @@ impl Queue {
     }
 
     /// Whether a replica on this node would treat a submission with this id as a repetition.
+    ///
+    /// A node whose disk hangs cannot tell, but must still pass its clients' mail on. The leader
+    /// detects a repetition in any case.
     pub(super) async fn knows(&self, id: MessageId) -> bool {
         let groups = self.uncertain.group_of(id).into_iter().chain(self.home_of(id));
         for group in groups {
-            if self.read(group, move |state| state.has_token(id)).await {
+            if self.health.judgement(self.node).has(self.node, Cause::StalledDisk) {
+                return false;
+            }
+            let read = self.read(group, move |state| state.has_token(id));
+            if tokio::time::timeout(TOKEN_READ_TIMEOUT, read).await == Ok(true) {
                 return true;
             }
         }
