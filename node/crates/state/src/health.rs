@@ -73,6 +73,11 @@ impl Contact {
     fn now(has_answered: bool) -> Self {
         Self { at: monotonic(), time: Timestamp::now(), has_answered }
     }
+
+    /// Whether the node has stopped answering, but its last report still counts.
+    fn is_quiet(&self, now: Instant) -> bool {
+        self.has_answered && (self.at + CUT_AFTER..self.at + MAX_AGE).contains(&now)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -154,6 +159,9 @@ impl MachineHealth {
         }
         let contacts = self.contacts.lock().clone();
         let silent = contacts.iter().filter(|(_, contact)| contact.at + MAX_AGE <= now);
+        // The last report of a node that has crashed does not show that a link stays missing.
+        let is_quiet = |node| contacts.get(&node).is_some_and(|it| it.is_quiet(now));
+        let is_current = |(one, other): &Pair| !is_quiet(*one) && !is_quiet(*other);
         let answers = self.answers().into_iter().map(|(node, answer)| (node, answer.report));
         let reports = Reports {
             me,
@@ -161,7 +169,8 @@ impl MachineHealth {
             silent: silent.map(|(node, _)| *node).collect(),
         };
         let since = |link| (link, judging.missing_links.get(&link).copied().unwrap_or(now));
-        judging.missing_links = reports.missing_links().into_iter().map(since).collect();
+        let missing = reports.missing_links().into_iter().filter(is_current);
+        judging.missing_links = missing.map(since).collect();
         let cuts = judging.missing_links.iter().filter(|(_, since)| **since + CUT_AFTER <= now);
         let cuts: BTreeSet<Pair> = cuts.map(|(link, _)| *link).collect();
         let judgement = Arc::new(Judgement::new(reports, cuts));
@@ -288,6 +297,22 @@ mod tests {
         health.record(node, answer(MachineReport::default(), 1));
         health.expect_answers(node);
         assert_eq!(is_exact(), Some(true));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_missing_link_is_cut_only_if_both_nodes_still_answer() {
+        for is_running in [true, false] {
+            let (health, mut was_cut) = (MachineHealth::default(), false);
+            for second in 0..10 {
+                // The other node has not reached this one yet.
+                if is_running || second == 0 {
+                    health.record(NodeId(2), answer(MachineReport::default(), 1));
+                }
+                was_cut |= health.judgement(NodeId(1)).cut_from(NodeId(1)).next().is_some();
+                tokio::time::advance(Duration::from_secs(1)).await;
+            }
+            assert_eq!(was_cut, is_running);
+        }
     }
 
     #[test]
