@@ -4,7 +4,7 @@
 //! between. A jump of the system clock is therefore noticed by the first reading after it. A
 //! process that never sets a reference uses the system clock, and counts it as confirmed.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -23,8 +23,8 @@ pub(super) static CLOCK: TrustedClock = TrustedClock::new();
 pub struct Reference {
     /// The current time.
     pub time: Timestamp,
-    /// Whether the system clock is used while it is within [`TOLERANCE`] of the reference.
-    pub follows_system: bool,
+    /// The system clock is used while it differs from the reference by at most this much.
+    pub max_offset: Duration,
     /// Whether the node may stamp and age its state.
     pub is_confirmed: bool,
     /// The latest forward step that must not make mail older.
@@ -45,7 +45,7 @@ pub(super) struct TrustedClock {
     origin: OnceLock<Instant>,
     /// The reference time at `origin`.
     origin_ms: AtomicI64,
-    follows_system: AtomicBool,
+    max_offset_ms: AtomicU64,
     is_confirmed: AtomicBool,
     confirmation: Notify,
     skipped: Mutex<Skipped>,
@@ -56,7 +56,7 @@ impl TrustedClock {
         Self {
             origin: OnceLock::new(),
             origin_ms: AtomicI64::new(0),
-            follows_system: AtomicBool::new(true),
+            max_offset_ms: AtomicU64::new(0),
             is_confirmed: AtomicBool::new(true),
             confirmation: Notify::const_new(),
             skipped: Mutex::new(Skipped { from: Timestamp(0), length: Duration::ZERO }),
@@ -68,11 +68,8 @@ impl TrustedClock {
         let Some(origin) = self.origin.get() else { return system };
         let time_ms = self.origin_ms.load(Ordering::Acquire).saturating_add(elapsed_ms(*origin));
         let time = Timestamp(u64::try_from(time_ms).unwrap_or_default());
-        if self.follows_system.load(Ordering::Acquire) && system.agrees_with(time) {
-            system
-        } else {
-            time
-        }
+        let is_near = system.0.abs_diff(time.0) <= self.max_offset_ms.load(Ordering::Acquire);
+        if is_near { system } else { time }
     }
 
     fn set(&self, reference: Reference) {
@@ -80,7 +77,8 @@ impl TrustedClock {
         let origin = self.origin.get().copied().unwrap_or_else(monotonic);
         let time_ms = i64::try_from(reference.time.0).unwrap_or(i64::MAX);
         self.origin_ms.store(time_ms - elapsed_ms(origin), Ordering::Release);
-        self.follows_system.store(reference.follows_system, Ordering::Release);
+        let max_offset_ms = u64::try_from(reference.max_offset.as_millis()).unwrap_or(u64::MAX);
+        self.max_offset_ms.store(max_offset_ms, Ordering::Release);
         // Readers see the origin, and then the confirmation, only after the time that they need.
         self.origin.get_or_init(|| origin);
         self.is_confirmed.store(reference.is_confirmed, Ordering::Release);
@@ -152,7 +150,7 @@ mod tests {
     const DAY: Duration = Duration::from_secs(86_400);
 
     fn reference(time: Timestamp) -> Reference {
-        Reference { time, follows_system: true, is_confirmed: true, skipped: Skipped::default() }
+        Reference { time, max_offset: TOLERANCE, is_confirmed: true, skipped: Skipped::default() }
     }
 
     #[tokio::test(start_paused = true)]
@@ -171,7 +169,7 @@ mod tests {
         ] {
             assert_eq!(clock.check(system), expected);
         }
-        clock.set(Reference { follows_system: false, ..reference(now) });
+        clock.set(Reference { max_offset: Duration::ZERO, ..reference(now) });
         assert_eq!(clock.check(now + SECOND), now);
     }
 

@@ -27,6 +27,9 @@ const GRACE: Duration = Duration::from_secs(10);
 /// The time follows a slewed system clock by at most one part in this many. NTP clients slew by up
 /// to one in twelve.
 const SLEW_DIVISOR: u32 = 10;
+/// How far a member's clock may be from the cluster's time and still be used. Mail that is stamped
+/// too late waits for that long on the other members. The error of a reading is smaller.
+const MAX_MEMBER_OFFSET: Duration = Duration::from_secs(5);
 
 /// Another member's clocks, advanced to the present.
 #[derive(Clone, Copy, Debug)]
@@ -118,6 +121,7 @@ pub(super) struct Keeper {
     candidate: Option<Candidate>,
     /// Since when another member has used another time, with no majority to decide.
     disputed_since: Option<Duration>,
+    has_peers: bool,
     report: Clock,
 }
 
@@ -136,14 +140,18 @@ impl Keeper {
     }
 
     fn new(now: Memory, phase: Phase, started: Duration, floor: Timestamp) -> Self {
-        let report = Clock::default();
-        Self { now, phase, started, floor, candidate: None, disputed_since: None, report }
+        let (candidate, disputed_since, report) = (None, None, Clock::default());
+        Self { now, phase, started, floor, candidate, disputed_since, has_peers: false, report }
     }
 
     pub(super) fn reference(&self) -> Reference {
         Reference {
             time: self.now.time,
-            follows_system: !self.is_off(),
+            max_offset: match (self.is_off(), self.has_peers) {
+                (true, _) => Duration::ZERO,
+                (false, true) => MAX_MEMBER_OFFSET,
+                (false, false) => TOLERANCE,
+            },
             is_confirmed: matches!(self.phase, Phase::Running),
             skipped: self.now.skipped,
         }
@@ -170,6 +178,7 @@ impl Keeper {
     pub(super) fn observe(&mut self, seen: &Observation) {
         let max_slew = self.advance(seen.steady) / SLEW_DIVISOR;
         let majority = seen.majority(self.now.time);
+        self.has_peers = seen.members > 1;
         if !self.start(seen, majority) {
             return;
         }

@@ -89,7 +89,7 @@ async fn the_only_voter_sends_nothing_until_its_time_is_confirmed() {
     let queue = open(&dir).await;
     let may_send = [false, true].map(|is_confirmed| {
         let (time, skipped) = (Timestamp::now(), Skipped::default());
-        set_reference(Reference { time, follows_system: true, is_confirmed, skipped });
+        set_reference(Reference { time, max_offset: Duration::MAX, is_confirmed, skipped });
         queue.may_send(GROUP, term(&queue))
     });
     assert_eq!(may_send, [false, true]);

@@ -132,6 +132,25 @@ fn only_a_majority_steps_the_time_of_a_cluster() {
 }
 
 #[test]
+fn only_a_single_node_uses_a_clock_that_is_off_by_many_seconds() {
+    let cases: &[(&[i64], bool)] = &[
+        (&[2, 0, 0], true),
+        (&[40, 0, 0], false),
+        (&[-40, 0, 0], false),
+        (&[40, 0, DOWN], false),
+        (&[40, 40, 0], true),
+        (&[40], true),
+    ];
+    for (errors, is_used) in cases {
+        let mut cluster = Simulation::running(errors.len());
+        cluster.run(10, errors);
+        let Reference { time, max_offset, .. } = cluster.keepers[0].reference();
+        let offset = Duration::from_millis(cluster.clock(errors[0]).0.abs_diff(time.0));
+        assert_eq!((offset <= max_offset, cluster.node(0).1), (*is_used, Right), "{errors:?}");
+    }
+}
+
+#[test]
 fn a_majority_that_is_as_brief_as_a_reading_changes_nothing() {
     let mut cluster = Simulation::running(3);
     for _ in 0..3 {
