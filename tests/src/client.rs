@@ -49,7 +49,21 @@ impl Client {
     ///
     /// Fails if the connection fails or the greeting is not `220`.
     pub async fn connect(address: SocketAddr) -> Result<Self> {
-        let stream = TcpStream::connect(address).await?;
+        Self::greeted(TcpStream::connect(address).await?).await
+    }
+
+    /// Like [`Self::connect`], from the local address `source`.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::connect`].
+    pub async fn connect_from(source: Ipv4Addr, address: SocketAddr) -> Result<Self> {
+        let socket = tokio::net::TcpSocket::new_v4()?;
+        socket.bind((source, 0).into())?;
+        Self::greeted(socket.connect(address).await?).await
+    }
+
+    async fn greeted(stream: TcpStream) -> Result<Self> {
         stream.set_nodelay(true)?;
         let mut client = Self { stream: BufReader::new(Box::new(stream)) };
         client.expect(220).await?;

@@ -1,7 +1,7 @@
 //! A load generator: it sends over many connections to several nodes at once, and records the
 //! result of every submission.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
@@ -33,6 +33,8 @@ pub enum Pace {
 pub struct Load {
     /// The SMTP listeners, in order of node number.
     pub nodes: Vec<SocketAddr>,
+    /// The local address of the connections, unless the kernel is to choose it.
+    pub source: Option<Ipv4Addr>,
     /// If set, STARTTLS is used with this configuration and server name.
     pub tls: Option<(Arc<rustls::ClientConfig>, String)>,
     /// The number of concurrent connections, assigned to the nodes round-robin.
@@ -77,6 +79,7 @@ impl Load {
         Self {
             connections: nodes.len() * 2,
             nodes,
+            source: None,
             tls: None,
             per_connection: 50,
             domains: domains.iter().map(|&domain| domain.to_owned()).collect(),
@@ -368,7 +371,10 @@ impl Link<'_> {
 }
 
 async fn connect(load: &Load, node: usize) -> Result<Client> {
-    let mut client = Client::connect(load.nodes[node]).await?;
+    let mut client = match load.source {
+        Some(source) => Client::connect_from(source, load.nodes[node]).await?,
+        None => Client::connect(load.nodes[node]).await?,
+    };
     client.ehlo().await?;
     if let Some((config, name)) = &load.tls {
         client = client.starttls(name, Arc::clone(config)).await?;

@@ -407,11 +407,15 @@ pub const SCENARIOS: &[Scenario] = &[
     .floating(Floating::Both),
     Scenario::of_services(
         "broken-owner",
-        "the owner of the floating source address loses its uplink, then the listener's disk fills",
+        "the source address's owner loses its uplink; the listener's disk fills or hangs",
         &[
             Wait(2_000),
             Inject(Uplink(Loss::Dropped), SourceOwner),
             Inject(NearlyFullDisk, ListenerOwner),
+            Begin(HungDisk(Hang::SyncsAndWrites, "spool"), ListenerOwner),
+            Wait(12_000),
+            Check,
+            End,
         ],
     )
     .needs(Needs::Everything)

@@ -1,5 +1,7 @@
 //! The faults that put much mail on the nodes' disks, and the check that the space returns.
 
+use std::net::Ipv4Addr;
+
 use super::*;
 
 /// The size of the disk of [`FaultKind::SmallerDisk`].
@@ -39,10 +41,18 @@ impl Engine<'_> {
             self.resize(node, SMALLER_DISK_MIB)?;
         }
         self.trial.cluster.mtactl_any(&["pause", "queue", mail::BULK_QUEUES]).await?;
-        let load = Load { fails_over: false, retries: 3, ..self.bulk_load(BACKLOG_MESSAGES) };
+        let (source, bulk) = (self.source_without_tenant(), self.bulk_load(BACKLOG_MESSAGES));
+        let load = Load { source, fails_over: false, retries: 3, ..bulk };
         let (first_id, before) = (load.first_id, self.disk_states()?);
         self.bulk = Some(Bulk { source: Some(self.trial.send(load)), first_id, before });
         Ok(())
+    }
+
+    /// A client address whose mail has no tenant, and so may fill the last part of a disk. In
+    /// network namespaces, the harness has only the tenant's address.
+    fn source_without_tenant(&self) -> Option<Ipv4Addr> {
+        let is_loopback = self.trial.cluster.listeners().iter().all(|it| it.ip().is_loopback());
+        is_loopback.then_some(Ipv4Addr::new(127, 0, 0, 2))
     }
 
     pub(super) async fn begin_outage(&mut self, node: u8) -> Result<()> {
@@ -76,22 +86,26 @@ impl Engine<'_> {
         cluster.all().into_iter().map(state).collect()
     }
 
-    /// Waits until each of these nodes has replied `452` to the backlog.
+    /// Waits until each of these nodes has refused the backlog for lack of space.
     pub(super) async fn wait_full(&mut self, nodes: &[u8]) -> Result<()> {
         let end = Instant::now() + FILL_TIMEOUT;
+        // A tenant is refused before the disk is full.
+        let code = if self.source_without_tenant().is_some() { 452 } else { 450 };
         loop {
             self.check_exits()?;
             let source = self.bulk.as_ref().and_then(|bulk| bulk.source.as_ref());
             let sent = source.context("there is no backlog")?.sent();
             let is_full = |node: &u8| {
-                let full = [SubmitResult::Refused(452), SubmitResult::Deferred(452)];
+                let full =
+                    [code, 452].map(|it| [SubmitResult::Refused(it), SubmitResult::Deferred(it)]);
+                let full = full.as_flattened();
                 let mut attempts = sent.iter().flat_map(|sent| &sent.attempts);
                 attempts.any(|attempt| attempt.node == *node && full.contains(&attempt.result))
             };
             if nodes.iter().all(is_full) {
                 return Ok(());
             }
-            ensure!(Instant::now() < end, "not all of the nodes {nodes:?} have replied 452");
+            ensure!(Instant::now() < end, "not all of the nodes {nodes:?} have replied {code}");
             sleep(POLL_INTERVAL).await;
         }
     }

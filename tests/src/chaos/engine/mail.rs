@@ -126,7 +126,7 @@ pub(super) async fn name_server(spec: &RunSpec) -> Result<String> {
     Ok(format!("name-server {address}\n"))
 }
 
-/// The directives that give all mail to the tenant, and that its DKIM key needs.
+/// The directives that give the ordinary mail to the tenant, and that its DKIM key needs.
 pub(super) fn tenant_directives(spec: &RunSpec) -> Result<String> {
     for (name, key) in [(SEALING_KEY, 1), (OTHER_SEALING_KEY, 2)] {
         let path = spec.directory.join(name);
@@ -134,7 +134,7 @@ pub(super) fn tenant_directives(spec: &RunSpec) -> Result<String> {
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600))?;
     }
     let (host, sealing_key) = (spec.topology.host(), spec.directory.join(SEALING_KEY));
-    let clients = if host.is_loopback() { "127.0.0.0/8".to_owned() } else { host.to_string() };
+    let clients = if host.is_loopback() { "127.0.0.1".to_owned() } else { host.to_string() };
     Ok(format!(
         "sealing-key-file {}\n\
          <source {clients}>\n default-tenant {TENANT}\n</source>\n",

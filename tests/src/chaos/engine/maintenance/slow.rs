@@ -74,7 +74,13 @@ pub(super) fn excuse_duplicates(history: &mut History) {
 pub(super) async fn release_held(trial: &TestRun) -> Result<()> {
     let queue = format!("{MINUTES_DOMAIN}/*");
     let release = ["list", "--queue", &queue, "--maxitems", "0", "--release"];
-    trial.cluster.mtactl(super::tasks::first(&trial.cluster)?, &release).await.map(drop)
+    let node = super::tasks::first(&trial.cluster)?;
+    // The command asks to be repeated if a leadership moves while it runs.
+    let attempt = async || match trial.cluster.mtactl(node, &release).await {
+        Err(error) if format!("{error:#}").contains("repeat the command later") => None,
+        result => Some(result),
+    };
+    eventually("the release of held mail", attempt).await?.map(drop)
 }
 
 /// What the slow peers have done.
