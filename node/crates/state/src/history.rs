@@ -9,6 +9,7 @@
 
 mod annotations;
 mod attribution;
+mod chunk;
 pub mod delays;
 mod details;
 pub(crate) mod erasure;

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use bytes::Bytes;
 use convoy_schema::accounting::Annotation;
 
-use super::details::{annotation, with_metadata};
+use super::details::annotation;
 use super::index::Index;
 use super::open;
 use crate::machine::{MachineError, View};
@@ -23,14 +23,13 @@ pub fn annotations(
     let mut found = HashMap::new();
     let Some((_, bounds)) = open(view)? else { return Ok(found) };
     let mut index = Index::new(view, &bounds);
-    let (end, wanted) = (index.end(), messages.iter().map(|(id, _)| id).collect::<HashSet<_>>());
+    let end = index.end();
+    let wanted: HashSet<&[u8]> = messages.iter().map(|(id, _)| &id[..]).collect();
     for (id, accepted_ms) in messages {
         if found.contains_key(id) {
             continue;
         }
-        let chunk = index.annotated_chunk(id, *accepted_ms, end)?;
-        for event in chunk.iter().filter(|event| wanted.contains(&event.id)) {
-            let event = with_metadata(event, &chunk);
+        for event in index.annotated_chunk(id, *accepted_ms, end, &|it| wanted.contains(it))? {
             found.extend(annotation(&event).map(|given| (event.id.clone(), given.clone())));
         }
     }

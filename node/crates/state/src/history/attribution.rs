@@ -34,8 +34,8 @@ pub(super) fn attribute(
         if let Ok(id) = codec::read_message_id(&about) {
             if index.cost < MAX_COST {
                 let end = index.end();
-                let chunk = index.annotated_chunk(&about, id.time().0, end)?;
-                let is_own = |it: &&RecipientEvent| it.id == about && it.tenant == event.tenant;
+                let chunk = index.annotated_chunk(&about, id.time().0, end, &|it| about == it)?;
+                let is_own = |it: &&RecipientEvent| it.tenant == event.tenant;
                 if let Some(acceptance) = chunk.iter().find(is_own) {
                     complete(event, acceptance);
                 }

@@ -104,15 +104,3 @@ pub(super) fn share_metadata(
         (own.metadata, own.metadata_of) = (String::new(), Some(index));
     }
 }
-
-/// A copy of an event of `chunk` that has the metadata which [`share_metadata`] has left out.
-pub(super) fn with_metadata(event: &RecipientEvent, chunk: &[RecipientEvent]) -> RecipientEvent {
-    let mut event = event.clone();
-    if let Some(own) = event.details.as_mut().and_then(|details| details.annotation.as_mut())
-        && let Some(index) = own.metadata_of.take()
-        && let Some(earlier) = chunk.get(index as usize).and_then(annotation)
-    {
-        own.metadata.clone_from(&earlier.metadata);
-    }
-    event
-}

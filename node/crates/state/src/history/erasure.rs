@@ -153,6 +153,6 @@ fn is_covered(view: &dyn View, person: &Person, id: &str) -> Result<bool, Machin
     let Some((bounds, id)) = bounds.zip(id.parse::<MessageId>().ok()) else { return Ok(false) };
     let (mut index, encoded) = (Index::new(view, &bounds), codec::message_id(id));
     let end = index.end();
-    let chunk = index.annotated_chunk(&encoded, id.time().0, end)?;
-    Ok(chunk.iter().any(|it| it.id == encoded && person.covers(&it.tenant, time(it).0)))
+    let chunk = index.annotated_chunk(&encoded, id.time().0, end, &|it| encoded == it)?;
+    Ok(chunk.iter().any(|it| person.covers(&it.tenant, time(it).0)))
 }

@@ -5,9 +5,9 @@
 
 use std::collections::HashMap;
 
-use convoy_schema::accounting::{HistoryBounds, HistoryChunk, HistorySegment, RecipientEvent};
-use prost::Message as _;
+use convoy_schema::accounting::{HistoryBounds, HistorySegment, RecipientEvent};
 
+use super::chunk::{IsWanted, decode_wanted};
 use super::get;
 use super::keys::{Kind, Position, TABLE};
 use super::search::CLOCK_SKEW_MS;
@@ -22,17 +22,6 @@ const READ_COST: u64 = 8;
 const BYTES_PER_COST: u64 = 4096;
 /// An acceptance that its tenant may have lost is looked for in this many further segments.
 const THINNED_SEGMENTS: u64 = 64;
-
-/// The events in the row of a chunk. A damaged row has none, because an error would stop every
-/// reader at that chunk.
-pub(super) fn decode_chunk((segment, chunk): (u64, u16), row: &[u8]) -> Vec<RecipientEvent> {
-    let decoded = HistoryChunk::decode(row).inspect_err(|error| {
-        tracing::error!(
-            "cannot decode chunk {segment}.{chunk} of the history, skipping its events: {error}"
-        );
-    });
-    decoded.unwrap_or_default().events
-}
 
 /// One reader's view of the index.
 pub(super) struct Index<'a> {
@@ -57,16 +46,7 @@ impl<'a> Index<'a> {
         Position { segment: self.bounds.open, chunk: chunks.try_into().unwrap_or(0), event: 0 }
     }
 
-    /// The events of a chunk.
-    pub(super) fn events(
-        &mut self,
-        segment: u64,
-        chunk: u16,
-    ) -> Result<Vec<RecipientEvent>, MachineError> {
-        self.row(segment, chunk).map(|row| decode_chunk((segment, chunk), &row))
-    }
-
-    /// A chunk as it is stored, for [`decode_chunk`].
+    /// A chunk as it is stored.
     pub(super) fn row(&mut self, segment: u64, chunk: u16) -> Result<Vec<u8>, MachineError> {
         let row = self.view.get(TABLE, &Kind::Chunk.key(segment, chunk))?.unwrap_or_default();
         self.cost += READ_COST + row.len() as u64 / BYTES_PER_COST;
@@ -98,13 +78,14 @@ impl<'a> Index<'a> {
         Ok(chunks)
     }
 
-    /// The events of the chunk that has the annotation of message `id`. The message was accepted at
-    /// or after `since_ms`, and is stored no later than `last`.
+    /// The wanted events of the chunk that has the annotation of message `id`, which must be wanted
+    /// itself. The message was accepted at or after `since_ms`, and is stored no later than `last`.
     pub(super) fn annotated_chunk(
         &mut self,
         id: &[u8],
         since_ms: u64,
         last: Position,
+        is_wanted: IsWanted<'_>,
     ) -> Result<Vec<RecipientEvent>, MachineError> {
         let (term, earliest_ms) = (Term::annotated(id), since_ms.saturating_sub(CLOCK_SKEW_MS));
         let likely = self.segment_at(since_ms)?.min(last.segment);
@@ -115,20 +96,21 @@ impl<'a> Index<'a> {
         let earlier = (self.segment_at(earliest_ms)?..likely).rev();
         for segment in later.chain(earlier) {
             let last_chunk = if segment == last.segment { last.chunk } else { self.end().chunk };
-            if let Some(events) = self.chunk_with(&term, segment, last_chunk)? {
+            if let Some(events) = self.chunk_with(&term, segment, last_chunk, is_wanted)? {
                 return Ok(events);
             }
         }
         Ok(Vec::new())
     }
 
-    /// The events of a chunk that has `term`. In the open segment, the search goes backwards from
-    /// `last_chunk`, because most mail is delivered moments after its acceptance.
+    /// The wanted events of a chunk that has `term`. In the open segment, the search goes backwards
+    /// from `last_chunk`, because most mail is delivered moments after its acceptance.
     fn chunk_with(
         &mut self,
         term: &Term,
         segment: u64,
         last_chunk: u16,
+        is_wanted: IsWanted<'_>,
     ) -> Result<Option<Vec<RecipientEvent>>, MachineError> {
         let (hash, is_open) = (term.hash(self.bounds.hash_key), segment == self.bounds.open);
         let last_block = if is_open { last_chunk / BLOCK_CHUNKS } else { 0 };
@@ -136,7 +118,8 @@ impl<'a> Index<'a> {
             let chunks =
                 if is_open { self.in_block(block, hash)? } else { self.in_bucket(segment, hash)? };
             for chunk in chunks {
-                let events = self.events(segment, chunk)?;
+                let row = self.row(segment, chunk)?.into();
+                let events = decode_wanted((segment, chunk), row, is_wanted);
                 if events.iter().any(|event| term.matches(event)) {
                     return Ok(Some(events));
                 }

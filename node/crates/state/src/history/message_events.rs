@@ -15,14 +15,14 @@ use prost::Message as _;
 use rayon::prelude::*;
 use siphasher::sip::SipHasher13;
 
-use super::details::{annotation, with_metadata};
+use super::details::annotation;
 use super::event::time;
-use super::index::{Index, decode_chunk};
+use super::index::Index;
 use super::keys::{CHUNK_EVENTS, Position, SEGMENT_CHUNKS};
-use super::open;
 use super::search::CLOCK_SKEW_MS;
 use super::shares::lost_until;
 use super::term::Term;
+use super::{chunk, open};
 use crate::codec;
 use crate::machine::{MachineError, View};
 
@@ -227,7 +227,7 @@ fn find(
 
 /// The matching events from `start` on in the chunk that begins at `first`.
 fn matching(query: &EventQuery, start: Position, first: Position, row: &[u8]) -> Vec<Found> {
-    let events = (0..).zip(decode_chunk((first.segment, first.chunk), row));
+    let events = (0..).zip(chunk::decode((first.segment, first.chunk), row));
     let events = events.map(|(event, it)| (Position { event, ..first }, it));
     let events = events.filter(|(at, it)| *at >= start && query.matches(it));
     events.map(|(at, it)| (at, Box::new(it))).collect()
@@ -292,10 +292,11 @@ impl<'a> Acceptances<'a> {
                 Ok(about) if event.id.is_empty() => (accepted_ms.min(about.time().0), index.end()),
                 _ => (accepted_ms, *at),
             };
-            let chunk = index.annotated_chunk(id, since_ms, last)?;
-            for other in chunk.iter().filter(|other| annotation(other).is_some()) {
+            let chunk =
+                index.annotated_chunk(id, since_ms, last, &|it| self.wanted.contains(it))?;
+            for other in chunk.into_iter().filter(|other| annotation(other).is_some()) {
                 if self.wanted.remove(&other.id[..]) {
-                    self.known.insert(other.id.clone(), Cow::Owned(with_metadata(other, &chunk)));
+                    self.known.insert(other.id.clone(), Cow::Owned(other));
                 }
             }
             self.wanted.remove(&id[..]);
