@@ -182,7 +182,8 @@ impl Report {
         };
         let columns: Vec<Metric> = Metric::ALL.iter().filter(has).copied().collect();
         let mut head = vec![String::new()];
-        if headline.is_some() {
+        let has_ratios = headline.is_some() && self.hosts.is_empty();
+        if has_ratios {
             head.extend(["x postfix", "% of limit"].map(str::to_owned));
         }
         let has_release = systems.contains(&System::Release);
@@ -192,7 +193,7 @@ impl Report {
         head.extend(columns.iter().map(|figure| figure.title().to_owned()));
         let row = |system: &System| {
             let mut row = vec![system.name().to_owned()];
-            if headline.is_some() {
+            if has_ratios {
                 let percent = self.ratio(scenario, *system, LIMIT).map(|ratio| ratio.times(100.0));
                 row.extend([
                     format_spread(self.ratio(scenario, *system, PEER), 1),

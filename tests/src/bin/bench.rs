@@ -280,6 +280,10 @@ async fn run_all(arguments: &Arguments) -> Result<bool> {
     }
     for scenario in chosen {
         run_scenario(arguments, &bench, &mut report, scenario).await?;
+        if report.runs.is_empty() {
+            // An earlier report is worth more than an empty one.
+            continue;
+        }
         write(&arguments.report, &format!("{:#}\n", report.json()))?;
         write(&arguments.report.with_extension("html"), &plots::page(&report))?;
     }
@@ -290,10 +294,12 @@ async fn run_all(arguments: &Arguments) -> Result<bool> {
         println!("{:#}", report.json());
     } else {
         print!("{}", report.table());
+    }
+    ensure!(!report.runs.is_empty(), "nothing was measured");
+    if !arguments.json {
         let path = arguments.report.display();
         println!("\nbench: the report is in {path}, with plots in an HTML file next to it");
     }
-    ensure!(!report.runs.is_empty(), "nothing was measured");
     Ok(report.all_succeeded())
 }
 
