@@ -375,6 +375,9 @@ impl<'a> Engine<'a> {
             Step::Reboot => self.reboot().await,
             Step::End => self.end().await,
             Step::Inject(kind, who) => {
+                if kind == FaultKind::SlowNode {
+                    self.wait_none_slow().await?;
+                }
                 self.begin(kind, who).await?;
                 self.check().await?;
                 self.end().await

@@ -11,6 +11,8 @@ const SLOW_SYNC: Duration = Duration::from_millis(150);
 const TIME_SLICE: Duration = Duration::from_millis(50);
 /// How long a node may take to exit after a failed write.
 const EXIT_TIME: Duration = Duration::from_millis(1500);
+/// How long a node can count as slow after its third fault in a row.
+const SLOW_HOLD_TIMEOUT: Duration = Duration::from_secs(300);
 
 impl Engine<'_> {
     pub(super) async fn begin(&mut self, kind: FaultKind, who: NodeSelector) -> Result<()> {
@@ -29,6 +31,20 @@ impl Engine<'_> {
         self.since = self.trial.now();
         if kind == FaultKind::Isolated {
             self.minorities.push((node, self.since));
+        }
+        Ok(())
+    }
+
+    /// Waits until no node counts as slow. Until then, a second of three keeps its leaderships.
+    pub(super) async fn wait_none_slow(&self) -> Result<()> {
+        let (cluster, end) = (&self.trial.cluster, Instant::now() + SLOW_HOLD_TIMEOUT);
+        let is_slow = |node: &u8| {
+            let log = cluster.log(*node);
+            log.rfind("this node is slow") > log.rfind("this node is no longer slow")
+        };
+        while let Some(node) = cluster.all().into_iter().find(is_slow) {
+            ensure!(Instant::now() < end, "node {node} still counts as slow");
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
