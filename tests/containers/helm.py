@@ -2,6 +2,7 @@
 
 import json
 import re
+import time
 
 import yaml
 from installation import Json, Release
@@ -145,6 +146,8 @@ def scale(site: Helm) -> None:
     with site.mail.flowing():
         site.run(site.helm("Scale with Helm"))
         site.await_ready(5)
+        # A node waits for its load balancer only after it has passed two readiness checks.
+        time.sleep(5)
         site.run(KUBERNETES.block("Remove nodes"))
         site.run(site.helm("Scale with Helm", 1))
         site.await_ready()
