@@ -11,6 +11,8 @@ const SLOW_SYNC: Duration = Duration::from_millis(150);
 const TIME_SLICE: Duration = Duration::from_millis(50);
 /// How long a node may take to exit after a failed write.
 const EXIT_TIME: Duration = Duration::from_millis(1500);
+/// A node judges by its recent measurements, so it can declare itself slow this long after a fault.
+const SLOW_VERDICT_DELAY: Duration = Duration::from_secs(6);
 /// How long a node can count as slow after its third fault in a row.
 const SLOW_HOLD_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -37,6 +39,7 @@ impl Engine<'_> {
 
     /// Waits until no node counts as slow. Until then, a second of three keeps its leaderships.
     pub(super) async fn wait_none_slow(&self) -> Result<()> {
+        sleep(SLOW_VERDICT_DELAY).await;
         let (cluster, end) = (&self.trial.cluster, Instant::now() + SLOW_HOLD_TIMEOUT);
         let is_slow = |node: &u8| {
             let log = cluster.log(*node);
