@@ -1,13 +1,17 @@
-//! Group commit: the single thread that writes and syncs the Raft logs and votes of all groups.
+//! Group commit: the two threads that write and sync the Raft logs and votes of all groups.
 //!
-//! It collects all waiting writes into one batch, in the order in which they were sent, and calls
-//! fsync once; writes that arrive during the fsync form the next batch. After a failed write the
-//! contents of the disk are unknown, so nothing more is written.
+//! The committer writes all waiting changes as one batch, in the order in which they were sent. The
+//! [`syncer`] calls fsync once for all batches that were written during its previous call. Each stage
+//! takes about half of the CPU time, and one thread for both would limit a large machine. After a
+//! failure the contents of the disk are unknown, so nothing more is written.
+
+mod syncer;
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 
+use convoy_base::clock::monotonic;
 use convoy_base::id::GroupId;
 use convoy_base::serial::{Mutex, Part, Scope};
 use convoy_schema::storage as proto;
@@ -15,6 +19,7 @@ use convoy_state::machine::BodyPart;
 use prost::Message;
 use tokio::sync::Notify;
 
+use self::syncer::{FailStop, Written};
 use super::database::{Batch, Database, Family};
 use super::entry::{LogEntry, LogId};
 use super::{FatalHook, PanicGuard, StoreError, keys};
@@ -29,7 +34,7 @@ const BATCH_WRITES: usize = 1024;
 /// write-ahead log, never to a blob file.
 const GROWN_BYTES: usize = 16 << 20;
 
-/// Called on the committer's thread when the write is on stable storage, or has failed.
+/// Called on the syncer's thread when the write is on stable storage, or has failed.
 pub(crate) type Done = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 
 /// A change of a group's log.
@@ -102,15 +107,15 @@ impl Committer {
     }
 }
 
-/// The owner of the committer thread, used to stop it.
+/// The owner of the committer and syncer threads, used to stop them.
 pub(crate) struct CommitterThread {
     tx: Sender<CommitterMessage>,
-    thread: Mutex<Option<JoinHandle<()>>>,
+    threads: Mutex<Vec<JoinHandle<()>>>,
     grown: Arc<Notify>,
 }
 
 impl CommitterThread {
-    /// Starts the thread.
+    /// Starts the threads.
     pub(crate) fn start(
         database: Arc<Database>,
         fatal: FatalHook,
@@ -118,19 +123,28 @@ impl CommitterThread {
         let (tx, rx) = channel();
         let grown = Arc::new(Notify::new());
         let notify = Arc::clone(&grown);
+        let (written, unsynced) = channel();
+        let shared = (database, Arc::new(FailStop::new(fatal.clone())), fatal);
+        let (database, stop, fatal) = shared.clone();
+        let syncer = std::thread::Builder::new().name("syncer".to_owned()).spawn(move || {
+            let _guard = PanicGuard { what: "the syncer thread", fatal };
+            syncer::run(&unsynced, &database.write_timer, || stop.run(|| database.sync()));
+        })?;
+        let (database, stop, fatal) = shared;
         let thread = std::thread::Builder::new().name("committer".to_owned()).spawn(move || {
+            let _guard = PanicGuard { what: "the committer thread", fatal };
             let mut unseen_bytes = 0;
-            run(&database, &rx, &fatal, |batch| {
+            run(&database, &rx, &written, |batch| {
                 unseen_bytes += batch.size_bytes();
                 if unseen_bytes >= GROWN_BYTES {
                     unseen_bytes = 0;
                     notify.notify_one();
                 }
-                database.write_timer.time(|| database.write(batch, true))
+                stop.run(|| database.write(batch, false))
             });
         })?;
         let committer = Committer { tx: tx.clone() };
-        Ok((Self { tx, thread: Mutex::new(Some(thread)), grown }, committer))
+        Ok((Self { tx, threads: Mutex::new(vec![thread, syncer]), grown }, committer))
     }
 
     /// Notified whenever the logs have grown substantially.
@@ -138,14 +152,14 @@ impl CommitterThread {
         Arc::clone(&self.grown)
     }
 
-    /// Stops the thread after its queued writes, and blocks until it has exited.
+    /// Stops the threads after the queued writes, and blocks until they have exited.
     pub(crate) fn stop(&self) {
         // The send fails only if the thread has already exited.
         let _ = self.tx.send(CommitterMessage::Stop);
-        if let Some(thread) = self.thread.lock().take()
-            && thread.join().is_err()
-        {
-            tracing::error!("the committer thread has panicked");
+        for thread in self.threads.lock().drain(..) {
+            if thread.join().is_err() {
+                tracing::error!("the committer or syncer thread has panicked");
+            }
         }
     }
 }
@@ -153,11 +167,9 @@ impl CommitterThread {
 fn run<'a>(
     database: &'a Database,
     rx: &Receiver<CommitterMessage>,
-    fatal: &FatalHook,
+    written: &Sender<Written>,
     mut write: impl FnMut(Batch<'a>) -> Result<(), StoreError>,
 ) {
-    let _guard = PanicGuard { what: "the committer thread", fatal: fatal.clone() };
-    let mut failed = false;
     let mut stopping = false;
     while !stopping {
         let _step = Part::thread("committer", Scope::Node).step();
@@ -178,13 +190,12 @@ fn run<'a>(
         }
         let mut batch = database.batch_of(size);
         ops.iter().for_each(|op| stage(&mut batch, op.group, &op.write));
-        let result = if failed { Err(StoreError::Failed) } else { write(batch) };
-        if let Err(error) = &result {
-            failed = true;
-            fatal.report(&error.to_string());
-        }
-        for op in ops {
-            (op.done)(result.clone());
+        let began = database.write_timer.begin();
+        let result = write(batch);
+        let took = monotonic().saturating_duration_since(began);
+        if let Err(unsent) = written.send(Written { ops, result, took }) {
+            // The syncer has panicked.
+            return unsent.0.ops.into_iter().for_each(|op| (op.done)(Err(StoreError::Failed)));
         }
     }
 }
@@ -280,7 +291,7 @@ mod tests {
         let fatal = FatalHook::new(move |reason| fatal_tx.send(reason).unwrap());
         let mut writes = 0;
         send(1);
-        run(&database, &rx, &fatal, |batch| {
+        let mut write = |batch| {
             writes += 1;
             match writes {
                 // Each write queues the next one, so that they end up in separate batches.
@@ -295,7 +306,11 @@ mod tests {
                 }
                 _ => panic!("written after a failure"),
             }
-        });
+        };
+        let (stop, (written, unsynced)) = (FailStop::new(fatal), channel());
+        run(&database, &rx, &written, |batch| stop.run(|| write(batch)));
+        drop(written);
+        syncer::run(&unsynced, &database.write_timer, || Ok(()));
         let results: Vec<_> = done_rx.try_iter().map(|(i, r)| (i, r.is_ok())).collect();
         assert_eq!(results, [(1, true), (2, false), (3, false)]);
         assert_eq!(fatal_rx.try_iter().count(), 1);

@@ -288,14 +288,16 @@ impl Database {
         let step = Part::lock("store writes").frequent().step();
         self.db.write_opt(batch.batch, &options).map_err(self.failed("writing"))?;
         drop(step);
-        if sync {
-            let written = self.db.latest_sequence_number();
-            // Sync separately: a write with the `sync` option would block all other writers until
-            // the disk responds, including the appliers of entries that are already synced.
-            self.db.flush_wal(true).map_err(self.failed("syncing"))?;
-            self.watermark.advance(written).map_err(StoreError::file(self.dir()))?;
-        }
-        Ok(())
+        // Sync separately: a write with the `sync` option would block all other writers until the
+        // disk responds, including the appliers of entries that are already synced.
+        if sync { self.sync() } else { Ok(()) }
+    }
+
+    /// Puts all writes that have returned on stable storage.
+    pub(crate) fn sync(&self) -> Result<(), StoreError> {
+        let written = self.db.latest_sequence_number();
+        self.db.flush_wal(true).map_err(self.failed("syncing"))?;
+        self.watermark.advance(written).map_err(StoreError::file(self.dir()))
     }
 
     /// An empty batch.

@@ -11,11 +11,11 @@ use convoy_base::serial::Mutex;
 const RECENT_WRITES: usize = 64;
 const RECENT: Duration = Duration::from_secs(5);
 
-/// Times writes that never overlap. No lock is held during a write.
+/// Times writes that end in the order in which they began. No lock is held during a write.
 #[derive(Default)]
 pub(crate) struct WriteTimer {
-    /// Incremented before and after each write, so it is odd during one.
-    phase: AtomicU64,
+    begun: AtomicU64,
+    ended: AtomicU64,
     /// When the latest writes ended, and how long they took.
     recent: Mutex<VecDeque<(Instant, Duration)>>,
 }
@@ -23,20 +23,30 @@ pub(crate) struct WriteTimer {
 impl WriteTimer {
     /// Runs and times a write.
     pub(crate) fn time<T>(&self, write: impl FnOnce() -> T) -> T {
-        let began = monotonic();
-        self.phase.fetch_add(1, Ordering::Relaxed);
+        let began = self.begin();
         let result = write();
-        self.phase.fetch_add(1, Ordering::Relaxed);
-        let ended = monotonic();
-        let mut recent = self.recent.lock();
-        recent.truncate(RECENT_WRITES - 1);
-        recent.push_front((ended, ended.saturating_duration_since(began)));
+        self.end(1, monotonic().saturating_duration_since(began));
         result
     }
 
-    /// A number that identifies the running write, if there is one.
+    /// Records that a write begins, and returns the time.
+    pub(crate) fn begin(&self) -> Instant {
+        self.begun.fetch_add(1, Ordering::Relaxed);
+        monotonic()
+    }
+
+    /// Records that the oldest `writes` have ended with one sync. They count once in the median.
+    pub(crate) fn end(&self, writes: u64, took: Duration) {
+        self.ended.fetch_add(writes, Ordering::Relaxed);
+        let mut recent = self.recent.lock();
+        recent.truncate(RECENT_WRITES - 1);
+        recent.push_front((monotonic(), took));
+    }
+
+    /// A number that identifies the oldest running write, if there is one.
     pub(crate) fn running(&self) -> Option<u64> {
-        Some(self.phase.load(Ordering::Relaxed)).filter(|phase| phase % 2 == 1)
+        let ended = self.ended.load(Ordering::Relaxed);
+        (ended < self.begun.load(Ordering::Relaxed)).then_some(ended)
     }
 
     /// Whether no write has been running after `since`.
@@ -57,6 +67,20 @@ impl WriteTimer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn later_writes_do_not_hide_one_that_hangs() {
+        let timer = WriteTimer::default();
+        timer.begin();
+        let hung = timer.running().unwrap();
+        timer.begin();
+        timer.begin();
+        assert_eq!(timer.running(), Some(hung));
+        timer.end(2, Duration::ZERO);
+        assert_ne!(timer.running().unwrap(), hung);
+        timer.end(1, Duration::ZERO);
+        assert_eq!(timer.running(), None);
+    }
 
     #[test]
     fn a_write_is_visible_while_it_runs_and_is_forgotten_later() {

@@ -1,0 +1,114 @@
+//! The second stage of the group commit: syncs what the committer has written, and acknowledges it.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::Receiver;
+use std::time::Duration;
+
+use convoy_base::clock::monotonic;
+use convoy_base::serial::{Part, Scope};
+
+use super::Op;
+use crate::db::write_timer::WriteTimer;
+use crate::db::{FatalHook, StoreError};
+
+/// A batch that the committer has written, or has failed to write.
+pub(super) struct Written {
+    pub(super) ops: Vec<Op>,
+    pub(super) result: Result<(), StoreError>,
+    pub(super) took: Duration,
+}
+
+/// Stops both stages at the first failure of either. A later sync could succeed although the kernel
+/// has dropped the data.
+pub(super) struct FailStop {
+    fatal: FatalHook,
+    has_failed: AtomicBool,
+}
+
+impl FailStop {
+    pub(super) const fn new(fatal: FatalHook) -> Self {
+        Self { fatal, has_failed: AtomicBool::new(false) }
+    }
+
+    /// Runs a write or a sync, unless one has failed.
+    pub(super) fn run(
+        &self,
+        access: impl FnOnce() -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        if self.has_failed.load(Ordering::Acquire) {
+            return Err(StoreError::Failed);
+        }
+        access().inspect_err(|error| {
+            self.has_failed.store(true, Ordering::Release);
+            self.fatal.report(&error.to_string());
+        })
+    }
+}
+
+/// Acknowledges batches in order, each after a `sync` that began when it had been written. Returns
+/// when the committer has stopped and no batch is left.
+pub(super) fn run(
+    written: &Receiver<Written>,
+    timer: &WriteTimer,
+    mut sync: impl FnMut() -> Result<(), StoreError>,
+) {
+    let part = Part::thread("syncer", Scope::Node);
+    while let (_step, Ok(first)) = (part.step(), written.recv()) {
+        let batches: Vec<Written> = std::iter::once(first).chain(written.try_iter()).collect();
+        let began = monotonic();
+        let synced = sync();
+        let sync_took = monotonic().saturating_duration_since(began);
+        let write_took = batches.iter().map(|batch| batch.took).max().unwrap_or_default();
+        timer.end(batches.len() as u64, write_took + sync_took);
+        for Written { ops, result, .. } in batches {
+            let result = result.and_then(|()| synced.clone());
+            ops.into_iter().for_each(|op| (op.done)(result.clone()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::{Sender, channel};
+
+    use super::*;
+    use crate::db::committer::Write;
+    use crate::db::testing::GROUP;
+
+    fn batch(number: u32, events: &Sender<String>) -> Written {
+        let events = events.clone();
+        let done = move |result: Result<(), StoreError>| {
+            events.send(format!("{number} {}", result.map_or("failed", |()| "stored"))).unwrap();
+        };
+        let op = Op { group: GROUP, write: Write::Append(Vec::new()), done: Box::new(done) };
+        Written { ops: vec![op], result: Ok(()), took: Duration::ZERO }
+    }
+
+    /// What happens if batches 2 and 3 are written during the sync of batch 1.
+    fn events_after(first_sync: Result<(), StoreError>) -> Vec<String> {
+        let ((tx, rx), (events, seen)) = (channel(), channel());
+        let reports = events.clone();
+        let stop = FailStop::new(FatalHook::new(move |_| reports.send("fatal".into()).unwrap()));
+        tx.send(batch(1, &events)).unwrap();
+        let mut first = Some((tx, first_sync));
+        let mut sync = || {
+            events.send("sync".into()).unwrap();
+            let Some((tx, result)) = first.take() else { return Ok(()) };
+            (2..=3).for_each(|number| tx.send(batch(number, &events)).unwrap());
+            result
+        };
+        run(&rx, &WriteTimer::default(), || stop.run(&mut sync));
+        seen.try_iter().collect()
+    }
+
+    #[test]
+    fn the_batches_that_are_written_during_a_sync_share_the_next_one() {
+        assert_eq!(events_after(Ok(())), ["sync", "1 stored", "sync", "2 stored", "3 stored"]);
+    }
+
+    #[test]
+    fn nothing_is_synced_or_acknowledged_after_a_failed_sync() {
+        let events = events_after(Err(StoreError::Damaged("I/O error".into())));
+        assert_eq!(events, ["sync", "fatal", "1 failed", "2 failed", "3 failed"]);
+    }
+}
