@@ -250,7 +250,7 @@ async fn run(
                 context.linger.wait(ENTRY_COMMANDS.saturating_sub(rx.len())).await;
                 let Some(item) = next(&mut rx, &mut stopped).await else { break };
                 if item.draft.can_wait {
-                    context.batch_wait.wait(last).await;
+                    context.batch_wait.wait(last, Timestamp::now()).await;
                 }
                 item
             }
