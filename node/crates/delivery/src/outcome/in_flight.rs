@@ -46,10 +46,21 @@ struct State {
 #[derive(Debug)]
 struct Watch {
     switch: Switch,
-    /// When the queue sent its first dot during the switch.
+    /// When the queue sent the first dot of its current trial.
     since: Instant,
-    /// Whether its server has since answered a dot promptly.
-    is_quick: bool,
+    trial: Trial,
+}
+
+/// The test of whether a queue's server is slow for every message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Trial {
+    First,
+    /// A transaction was only a little slow, as one slow commit on this node can make it. The next
+    /// dot begins the second trial.
+    Inconclusive,
+    Second,
+    /// The server has answered a dot promptly.
+    Passed,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,8 +90,9 @@ pub struct PendingSwitch(Arc<InFlight>, Switch);
 impl State {
     /// The switch for which `queue` is held. That of an address may be over.
     fn hold(&self, queue: &QueueName, now: Instant) -> Option<Switch> {
-        let Watch { switch, since, is_quick } = self.watched.get(queue)?;
-        (!is_quick && (*since + SLOW_SERVER..*since + MAX_WAIT).contains(&now)).then_some(*switch)
+        let Watch { switch, since, trial } = self.watched.get(queue)?;
+        let is_tried = matches!(trial, Trial::First | Trial::Second);
+        (is_tried && (*since + SLOW_SERVER..*since + MAX_WAIT).contains(&now)).then_some(*switch)
     }
 }
 
@@ -153,8 +165,12 @@ impl InFlightGuard {
             if state.watched.len() == state.watched.capacity() {
                 state.watched.retain(|_, watch| now < watch.since + MAX_WAIT);
             }
-            if state.watched.get(queue).is_none_or(|old| now >= old.since + MAX_WAIT) {
-                state.watched.insert(queue.clone(), Watch { switch, since: now, is_quick: false });
+            let begins = match state.watched.get(queue).filter(|old| now < old.since + MAX_WAIT) {
+                None => Some(Trial::First),
+                Some(old) => (old.trial == Trial::Inconclusive).then_some(Trial::Second),
+            };
+            if let Some(trial) = begins {
+                state.watched.insert(queue.clone(), Watch { switch, since: now, trial });
             }
             *self.watched.lock() = Some(queue.clone());
         }
@@ -170,7 +186,12 @@ impl Drop for InFlightGuard {
             && let Some(queue) = &*self.watched.lock()
             && let Some(watch) = state.watched.get_mut(queue)
         {
-            watch.is_quick |= monotonic() < since + SLOW_SERVER;
+            let took = monotonic().saturating_duration_since(since);
+            if took < SLOW_SERVER {
+                watch.trial = Trial::Passed;
+            } else if took < 2 * SLOW_SERVER && watch.trial == Trial::First {
+                watch.trial = Trial::Inconclusive;
+            }
         }
     }
 }
@@ -225,5 +246,19 @@ mod tests {
         assert!(dot(group, "slow").is_none() && dot(group, "mixed").is_some());
         drop(switch);
         assert_eq!(held(), [false; 3]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_slightly_slow_transaction_does_not_hold_its_queue() {
+        for (seconds, is_held) in [(&[2, 1, 2][..], false), (&[2, 2], true), (&[4], true)] {
+            let all = Arc::new(InFlight::default());
+            let _switch = all.announce(Switch::Stop);
+            for took in seconds {
+                let transaction = all.begin(GroupId(2));
+                assert!(transaction.finish(&queue("a"), None), "{seconds:?}");
+                tokio::time::sleep(std::time::Duration::from_secs(*took)).await;
+            }
+            assert_eq!(all.holds(&queue("a"), |_| false), is_held, "{seconds:?}");
+        }
     }
 }
