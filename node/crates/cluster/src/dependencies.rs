@@ -193,6 +193,12 @@ impl Dependencies for Monitor {
         Box::pin(async move { awaited?.await?.1 })
     }
 
+    fn another_witness(&self, target: Target, failed: NodeId) -> BoxFuture<'_, Option<NodeId>> {
+        let mut others = self.0.witnesses(self.0.deps.me);
+        others.retain(|node| *node != failed);
+        Box::pin(async move { Some(self.0.first_witness(others, &target).await?.node) })
+    }
+
     fn patience(&self, node: Option<NodeId>, target: &Target) -> Duration {
         let key = (node.unwrap_or(self.0.deps.me), target.clone());
         let known = self.0.comparisons.lock().get(&key).and_then(result_of);

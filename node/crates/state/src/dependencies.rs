@@ -65,6 +65,9 @@ pub trait Dependencies: Send + Sync + 'static {
     /// failing on the node of `trouble`. The comparison goes on if the future is dropped.
     fn compare(&self, trouble: Trouble) -> BoxFuture<'static, Option<NodeId>>;
 
+    /// Finds a node on which `target` works, besides this one and the witness that has `failed`.
+    fn another_witness(&self, target: Target, failed: NodeId) -> BoxFuture<'_, Option<NodeId>>;
+
     /// How long a use of `target` on `node`, or on this node, may be unanswered before the nodes
     /// are compared.
     fn patience(&self, node: Option<NodeId>, target: &Target) -> Duration;

@@ -143,7 +143,16 @@ impl Inner {
 
     /// Finds a node besides `node` on which `target` works now.
     pub(super) async fn find_witness(&self, node: NodeId, target: &Target) -> Option<Witness> {
-        for node in self.witnesses(node) {
+        self.first_witness(self.witnesses(node), target).await
+    }
+
+    /// The first of `nodes` on which `target` works now.
+    pub(super) async fn first_witness(
+        &self,
+        nodes: Vec<NodeId>,
+        target: &Target,
+    ) -> Option<Witness> {
+        for node in nodes {
             if node == self.deps.me {
                 if self.check(target, monotonic()).await.is_ok() {
                     return Some(Witness { node, references: Vec::new() });

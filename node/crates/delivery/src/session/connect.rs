@@ -183,11 +183,18 @@ async fn dial_or_detour(
     }
     let any =
         if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let detour = Origin { node: Some(witness), ..origin };
+    let detour = |node| dial(session, Origin { node: Some(node), ..origin }, Some(any), address);
     let is_enabled = |dialed: &Dialed| {
         dialed.local.is_none_or(|it| !session.shared.backoff.is_disabled(&session.queue, it.ip()))
     };
-    let dialed = dial(session, detour, Some(any), address).await;
+    let mut dialed = detour(witness).await;
+    // The result of a comparison is reused for some seconds, in which its witness may stop.
+    if matches!(dialed, Err(DialError::Origin(_)))
+        && let Some(dependencies) = dependencies
+        && let Some(other) = dependencies.another_witness(trouble.target, witness).await
+    {
+        dialed = detour(other).await;
+    }
     dialed.ok().filter(is_enabled).ok_or_else(|| cut_off("this node"))
 }
 

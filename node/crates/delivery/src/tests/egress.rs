@@ -1,4 +1,5 @@
 mod moves;
+mod witnesses;
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -42,6 +43,8 @@ struct Cluster {
     floating: FloatingAddresses,
     /// The connections from addresses of the local node.
     local: Mutex<Losses<IpAddr>>,
+    /// Replaces the destination of all tunnels, for a host that only other nodes reach.
+    tunnel_end: Mutex<Option<std::net::SocketAddr>>,
 }
 
 impl Cluster {
@@ -78,11 +81,12 @@ impl Egress for Cluster {
         let mut death = self.deaths.lock().entry(node).or_default().subscribe();
         self.opened.lock().push((node, route.source));
         let leaving = self.leaving.subscribe();
+        let destination = self.tunnel_end.lock().unwrap_or(route.destination);
         Box::pin(async move {
             if is_dead {
                 return Err(OpenTunnelError::Node("it does not answer".to_owned()));
             }
-            let TunnelRoute { source, destination, timeout } = route;
+            let TunnelRoute { source, timeout, .. } = route;
             let stream = route::connection::connect(destination, Some(source), timeout)
                 .await
                 .map_err(|error| OpenTunnelError::Server(error.to_string()))?;
