@@ -123,7 +123,7 @@ async fn stored_waits_until_the_entry_is_on_the_disk() {
     let dir = TempDir::new().unwrap();
     let store = open(&dir);
     let (go, gone) = std::sync::mpsc::channel::<()>();
-    // This callback blocks the committer, so the next write is delayed as on a slow disk.
+    // This callback blocks the syncer, so the next sync is delayed as on a slow disk.
     let slow = Box::new(move |_| gone.recv().unwrap());
     store.log.append(vec![entry(1, 1, "", &["one"])], slow).unwrap();
     store.log.stored(1).await.unwrap();
@@ -131,7 +131,10 @@ async fn stored_waits_until_the_entry_is_on_the_disk() {
     let mut waiting = std::pin::pin!(store.log.stored(2));
     assert!(waiting.as_mut().now_or_never().is_none());
     let body = |db: &Database| db.get(Family::Body, &keys::body(GROUP, part(2)));
-    assert_eq!(store.read(body).await, None, "the entry is not on the local disk yet");
+    while store.read(body).await.is_none() {
+        tokio::task::yield_now().await;
+    }
+    assert!(waiting.as_mut().now_or_never().is_none(), "the entry is written, but not synced");
     go.send(()).unwrap();
     waiting.await.unwrap();
     assert_eq!(store.read(body).await, Some(b"two".to_vec()));
@@ -257,7 +260,7 @@ async fn a_body_stays_until_its_record_is_gone_from_the_disk() {
     store.append(all.to_vec()).await;
     store.apply(&all).await;
     let (go, gone) = std::sync::mpsc::channel::<()>();
-    // This callback blocks the committer, so the purge is delayed as on a slow disk.
+    // This callback blocks the syncer, so the sync of the purge is delayed as on a slow disk.
     let slow = Box::new(move |_| gone.recv().unwrap());
     store.log.append(vec![entry(1, 3, "", &[])], slow).unwrap();
     store.log.stored(3).await.unwrap();
