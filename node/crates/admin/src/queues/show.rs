@@ -55,8 +55,8 @@ async fn summaries(
         ..proto::QueuesRequest::default()
     };
     let leaders = Leaders::now(ports, scope).await;
-    let others = fan_out::call_all(ports, scope, fan_out::DEADLINE, |mut peer| {
-        let request = request.clone();
+    let others = leaders.read_others(ports, scope, |connection| {
+        let (mut peer, request) = (fan_out::admin_client(connection), request.clone());
         async move { fan_out::collect(peer.queues(request).await?.into_inner()).await }
     });
     ports.queue.counted().await;

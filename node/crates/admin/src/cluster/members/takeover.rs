@@ -2,16 +2,22 @@
 //! that it leads, so it did if each had one leader from start to end, and that leader answered.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use convoy_base::clock::monotonic;
 use convoy_base::id::{GroupId, NodeId};
 use convoy_schema::admin as proto;
 use convoy_state::meta::model::Cluster;
+use tonic::Status;
 
 use super::groups::{GroupViews, groups, leader, names};
 use crate::cluster::quorum::has_majority;
 use crate::cluster::reports::{Views, collect_reports};
 use crate::ports::Ports;
-use crate::rpc::fan_out::{self, Scope};
+use crate::rpc::fan_out::{self, Connection, Scope};
+
+/// A node whose call fails within this time may only need a new connection, and is asked again.
+const QUICK_FAILURE: Duration = Duration::from_millis(250);
 
 /// The leaders of the partitions at one moment. A call that another node has forwarded knows none,
 /// and leaves the check to that node.
@@ -20,6 +26,8 @@ pub(crate) struct Leaders {
     partitions: BTreeSet<String>,
     /// The partitions whose mail the nodes served, as name, node and term.
     served: BTreeSet<(String, NodeId, u64)>,
+    /// The nodes that were waited for and did not answer.
+    unresponsive: Vec<proto::Missing>,
 }
 
 impl Leaders {
@@ -35,9 +43,32 @@ impl Leaders {
         let asked = fan_out::call_some(ports, fan_out::DEADLINE, is_asked, |mut peer| async move {
             Ok(peer.status(proto::StatusRequest {}).await?.into_inner().partitions)
         });
-        let (mut nodes, _) = asked.await;
+        let began = monotonic();
+        let (mut nodes, missing) = asked.await;
+        let unresponsive = if monotonic() < began + QUICK_FAILURE { Vec::new() } else { missing };
         nodes.push((me, ports.runtime.figures().partitions));
-        Self::of(&ports.cluster.cluster(), nodes)
+        Self { unresponsive, ..Self::of(&ports.cluster.cluster(), nodes) }
+    }
+
+    /// Reads a list from the other nodes in `scope`. The unresponsive ones are reported as missing
+    /// without a second wait.
+    pub(crate) async fn read_others<T, F>(
+        &self,
+        ports: &Ports,
+        scope: Scope,
+        call: impl Fn(Connection) -> F,
+    ) -> (Vec<(NodeId, T)>, Vec<proto::Missing>)
+    where
+        F: Future<Output = Result<T, Status>>,
+    {
+        let is_asked = |node: NodeId| {
+            scope == Scope::Everywhere && self.unresponsive.iter().all(|it| it.node != node.0)
+        };
+        let (answers, mut missing) =
+            fan_out::call_service_at(ports, fan_out::DEADLINE, is_asked, call).await;
+        missing.extend_from_slice(&self.unresponsive);
+        missing.sort_by_key(|it| it.node);
+        (answers, missing)
     }
 
     fn of(cluster: &Cluster, nodes: Vec<(NodeId, Vec<proto::Partition>)>) -> Self {
@@ -53,7 +84,7 @@ impl Leaders {
         for other in [GroupId::META, GroupId::ACCOUNTING] {
             partitions.remove(&other.to_string());
         }
-        Self { partitions, served }
+        Self { partitions, served, unresponsive: Vec::new() }
     }
 
     /// What a reply lacks, given the nodes that are `missing` from it. If all have answered, these

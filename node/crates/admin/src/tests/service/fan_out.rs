@@ -8,6 +8,7 @@ use convoy_state::partition::audit::PartitionAudit;
 
 use super::*;
 use crate::queues::delete::{Dsn, delete};
+use crate::queues::show::list_queues;
 use crate::rpc::fan_out::Scope;
 
 /// Starts two nodes that are connected to each other, in a cluster whose third node is unreachable.
@@ -61,6 +62,23 @@ async fn tables_are_summed_and_list_the_missing_nodes() {
     let items = items.await;
     let Some(proto::job_item::Item::Row(row)) = &items[0].item else { panic!("no row") };
     assert_eq!(row.recipients, 12);
+}
+
+#[tokio::test]
+async fn a_list_of_queues_waits_only_once_for_a_frozen_node() {
+    let one = Fixture::start_node(1, 2).await;
+    let frozen = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", frozen.local_addr().unwrap());
+    let channel = Endpoint::from_shared(url).unwrap().connect_lazy();
+    *one.others.others.lock() = vec![(NodeId(2), Ok(channel))];
+    tokio::time::pause();
+    let (queue, cluster) = (one.store.clone(), one.others.clone());
+    let ports = Ports { queue, cluster, ..ports(one.runtime.clone()) };
+    let (began, request) = (tokio::time::Instant::now(), proto::QueuesRequest::default());
+    let listed = list_queues(&ports, Scope::Everywhere, &request).await.unwrap();
+    assert_eq!(began.elapsed().as_secs(), 2);
+    assert_eq!(listed.rows.len(), 3);
+    assert_eq!(names(&listed.end.missing), ["n2: no answer within 2 s"]);
 }
 
 #[tokio::test]
