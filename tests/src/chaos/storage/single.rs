@@ -119,11 +119,7 @@ async fn deliver(stage: &mut CellFixture, earlier_rows: &[Row], is_lossy: bool) 
     let cluster = &stage.trial.cluster;
     let is_empty = async || (cluster.queued().await.ok()? == 0).then_some(());
     eventually("an empty queue", is_empty).await.with_context(|| format!("resume: {resumed:?}"))?;
-    if let Err(error) = cluster.mtactl_any(&["audit"]).await {
-        // Only this audit error is acceptable. It means that the totals match, but that there is no
-        // intact copy from which to repair a file.
-        ensure!(error.to_string().contains("damaged file(s) are not repaired"), error);
-    }
+    audit(stage).await?;
     if !is_lossy {
         stage.trial.wait_for_rows(&stage.sent, ROWS_TIME).await;
         return stage.trial.history(stage.sent.clone()).await;
@@ -139,6 +135,24 @@ async fn deliver(stage: &mut CellFixture, earlier_rows: &[Row], is_lossy: bool) 
     stage.trial.cluster.terminate(NODE).await?;
     let rows = readable_rows(&directory, earlier_rows)?;
     Ok(History { rows, ..stage.trial.traffic(stage.sent.clone()) })
+}
+
+/// Checks that the node's totals match.
+async fn audit(stage: &CellFixture) -> Result<()> {
+    // A salvage may lose the accounting group's position in a partition's rows. The partition's
+    // next rows restore it, and they may arrive after the queue is empty.
+    let audited = eventually("the accounting group to have the acknowledged rows", async || {
+        match stage.trial.cluster.mtactl_any(&["audit"]).await {
+            Err(error) if error.to_string().contains("the accounting group has them only") => None,
+            audited => Some(audited),
+        }
+    });
+    if let Err(error) = audited.await? {
+        // Only this audit error is acceptable. It means that the totals match, but that there is no
+        // intact copy from which to repair a file.
+        ensure!(error.to_string().contains("damaged file(s) are not repaired"), error);
+    }
+    Ok(())
 }
 
 /// The first row of each recipient, from `earlier` or from undamaged lines of the accounting files.
