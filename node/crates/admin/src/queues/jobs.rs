@@ -104,7 +104,7 @@ enum Grouping<'a> {
 
 /// The jobs of the nodes in `scope`, in the order of their names, and the nodes that did not answer.
 async fn sum(ports: &Ports, scope: Scope, by: Grouping<'_>) -> (Vec<ListedJob>, Vec<Missing>) {
-    let leaders = Leaders::now(ports, scope).await;
+    let leaders = Leaders::of_every_node(ports, scope).await;
     let others = leaders.read_others(ports, scope, |it| jobs_of(it, by));
     let ((), (others, missing)) = tokio::join!(ports.queue.counted(), others);
     let own = ports.queue.tenant_jobs().into_iter();

@@ -54,7 +54,7 @@ async fn summaries(
         mode_events: true,
         ..proto::QueuesRequest::default()
     };
-    let leaders = Leaders::now(ports, scope).await;
+    let leaders = Leaders::of_every_node(ports, scope).await;
     let others = leaders.read_others(ports, scope, |connection| {
         let (mut peer, request) = (fan_out::admin_client(connection), request.clone());
         async move { fan_out::collect(peer.queues(request).await?.into_inner()).await }

@@ -33,13 +33,22 @@ pub(crate) struct Leaders {
 impl Leaders {
     /// Asks the nodes in `scope`. Call this before the command begins.
     pub(crate) async fn now(ports: &Ports, scope: Scope) -> Self {
+        // The command itself will wait for the nodes that do not answer.
+        let judgement = ports.meta.health().judgement(ports.cluster.me());
+        Self::ask(ports, scope, |node| judgement.reaches(node)).await
+    }
+
+    /// Like [`Self::now`], but also asks the nodes that seem unreachable. One that was frozen until
+    /// now still counts the mail of the partitions that it has lost.
+    pub(crate) async fn of_every_node(ports: &Ports, scope: Scope) -> Self {
+        Self::ask(ports, scope, |_| true).await
+    }
+
+    async fn ask(ports: &Ports, scope: Scope, is_asked: impl Fn(NodeId) -> bool) -> Self {
         if scope == Scope::Here {
             return Self::default();
         }
         let me = ports.cluster.me();
-        // The command itself will wait for the nodes that do not answer.
-        let judgement = ports.meta.health().judgement(me);
-        let is_asked = |node: NodeId| judgement.reaches(node);
         let asked = fan_out::call_some(ports, fan_out::DEADLINE, is_asked, |mut peer| async move {
             Ok(peer.status(proto::StatusRequest {}).await?.into_inner().partitions)
         });
@@ -97,7 +106,7 @@ impl Leaders {
         if !missing.is_empty() || self.partitions.is_empty() {
             return missing;
         }
-        self.changes(&Self::now(ports, Scope::Everywhere).await, ports.cluster.me())
+        self.changes(&Self::of_every_node(ports, Scope::Everywhere).await, ports.cluster.me())
     }
 
     /// Like [`Self::gaps`] for a change, which is complete without the nodes that led nothing.
@@ -120,13 +129,13 @@ impl Leaders {
         served.map(|(_, node, term)| (*node, *term)).collect()
     }
 
-    /// The partitions that had no leader, or have another one `later`. Each is listed under its
-    /// latest leader, or else under `me`.
+    /// The partitions that had no leader or several, or have another one `later`. Each is listed
+    /// under its latest leader, or else under `me`.
     fn changes(&self, later: &Self, me: NodeId) -> Vec<proto::Missing> {
         let mut by_node = BTreeMap::<NodeId, Vec<&String>>::new();
         for partition in &self.partitions {
             let (before, after) = (self.serving(partition), later.serving(partition));
-            if before.is_empty() || before != after {
+            if before.len() != 1 || before != after {
                 let latest = before.into_iter().chain(after).max_by_key(|(_, term)| *term);
                 by_node.entry(latest.map_or(me, |(node, _)| node)).or_default().push(partition);
             }
@@ -201,6 +210,7 @@ mod tests {
         assert_eq!(gaps(&[(1, 7)], &[(2, 8)]), gap(2), "transferred");
         assert_eq!(gaps(&[(1, 7)], &[(1, 9)]), gap(1), "there and back");
         assert_eq!(gaps(&[(1, 7)], &[(1, 7), (2, 8)]), gap(2), "deposed without knowing it");
+        assert_eq!(gaps(&[(1, 7), (2, 8)], &[(1, 7), (2, 8)]), gap(2), "counted twice");
         assert_eq!(gaps(&[(1, 7)], &[]), gap(1), "given up");
         assert_eq!(gaps(&[], &[(2, 8)]), gap(2), "elected in the meantime");
         assert_eq!(gaps(&[], &[]), gap(3), "no leader at all");
