@@ -132,6 +132,7 @@ pub(crate) struct Runtime {
     pub(crate) verified: Mutex<Vec<proto::Diagnostic>>,
     pub(crate) in_force: watch::Sender<ActiveConfigVersion>,
     pub(crate) undrained: Mutex<u32>,
+    pub(crate) partitions: Mutex<Vec<proto::Partition>>,
 }
 
 impl Runtime {
@@ -142,6 +143,7 @@ impl Runtime {
             verified: Mutex::default(),
             in_force: watch::Sender::new(ActiveConfigVersion::default()),
             undrained: Mutex::default(),
+            partitions: Mutex::new(node_figures().partitions),
         }
     }
 }
@@ -152,7 +154,7 @@ impl RuntimePort for Runtime {
     }
 
     fn figures(&self) -> NodeSnapshot {
-        node_figures()
+        NodeSnapshot { partitions: self.partitions.lock().clone(), ..node_figures() }
     }
 
     fn config(&self) -> Arc<Config> {

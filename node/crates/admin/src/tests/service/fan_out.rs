@@ -347,6 +347,7 @@ async fn leadership_is_transferred_by_the_current_leader() {
 async fn a_node_without_free_connections_delays_only_its_own_queues() {
     let (mut one, two) = (Fixture::start_node(1, 0).await, Fixture::start_node(2, 1).await);
     *one.others.others.lock() = vec![(NodeId(2), Ok(two.channel.clone()))];
+    two.runtime.partitions.lock()[0].name = "p1".to_owned();
     one.delivery.connections.lock().current = 2400;
     for expected in ["mtactl trace gmail.com/{default}", "limited by total-max-smtp-out 2400"] {
         let pattern = "gmail.com".to_owned();
