@@ -5,7 +5,10 @@ export PATH := $(CURDIR)/deploy/unity:$(PATH)
 
 # Builds the targets in $(1), with the features of the whole workspace so that builds share their
 # dependencies. Further options go into CARGO_ARGS: make demo CARGO_ARGS=--timings
-build = $(PROGRESS) cargo build --workspace $(1) $(CARGO_ARGS)
+# These programs are for trying Convoy out, so they do without jemalloc, debug information and the
+# data for incremental builds.
+build = $(PROGRESS) CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false \
+  cargo build --workspace --no-default-features $(1) $(CARGO_ARGS)
 # Lets deploy/unity/c++ report the progress of RocksDB.
 PROGRESS := CONVOY_PROGRESS=1 9>&2
 

@@ -11,6 +11,7 @@ use convoy_node::{address_service, init, runtime};
 use convoy_state::format::formats;
 
 /// jemalloc is the global allocator, and RocksDB uses it too.
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
