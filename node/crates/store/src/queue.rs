@@ -65,7 +65,7 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 const QUORUM_SILENCE: Duration = Duration::from_secs(1);
 /// How long shutdown waits for pending proposals.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a command waits for a leader.
+/// How long a command waits for a leader, at the default election timeout.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval at which a waiting command checks for a leader.
 const LEADER_POLL: Duration = Duration::from_millis(20);
@@ -197,7 +197,7 @@ pub struct Queue {
     pub(crate) room: Arc<DiskBudget>,
     pub(crate) uncertain: Arc<InDoubtIds>,
     pub(crate) ledgers: Ledgers,
-    pub(crate) commit_timeout: Duration,
+    commit_timeout: Duration,
     /// The number of partitions that receive new messages concurrently.
     pub(crate) concurrent_partitions: u64,
     /// The lanes whose mail queues up for this node's signers.
@@ -348,6 +348,11 @@ impl Queue {
         self.threads.stop(&self.reader).await;
     }
 
+    /// How long a submission may take in all.
+    pub(crate) fn commit_timeout(&self) -> Duration {
+        self.peers.failover_timeout(self.commit_timeout)
+    }
+
     /// Proposes a command to its group's leader, forwarding it if necessary, and waits for the
     /// result. A command that is restricted to a term is never forwarded.
     pub(crate) async fn propose(
@@ -375,7 +380,7 @@ impl Queue {
         draft: Draft,
         mut when: AckWhen,
     ) -> Result<ProposalReceipt, ProposalFailure> {
-        let until = clock::monotonic() + LEADER_TIMEOUT;
+        let until = clock::monotonic() + self.peers.failover_timeout(LEADER_TIMEOUT);
         loop {
             let result = self.propose_once(group, &draft, when).await;
             let again = match result {

@@ -273,7 +273,7 @@ async fn propose(ports: &Ports, expected: u64, plan: PushPlan) -> Result<Option<
         comment: plan.comment,
         files: plan.bundle.into_files(),
     };
-    let deadline = monotonic() + PROPOSE_DEADLINE;
+    let deadline = monotonic() + ports.peers.failover_timeout(PROPOSE_DEADLINE);
     let mut answer_lost = false;
     loop {
         match ports.meta.change(Change::configure(expected, &configuration)).await {

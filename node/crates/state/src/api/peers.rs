@@ -54,6 +54,12 @@ pub trait Peers: Send + Sync + 'static {
     fn call_timeout(&self, default: Duration) -> Duration {
         default + self.election_timeout().saturating_sub(DEFAULT_ELECTION_TIMEOUT) / 3
     }
+
+    /// The timeout of work that must outlast a failover, given its value at the default election
+    /// timeout. A failover takes up to one and a half timeouts and three round trips.
+    fn failover_timeout(&self, default: Duration) -> Duration {
+        default + self.election_timeout().saturating_sub(DEFAULT_ELECTION_TIMEOUT) * 2
+    }
 }
 
 /// The `Peers` implementation of a standalone node, which has no peers.

@@ -23,7 +23,7 @@ impl Queue {
         let home = self.home_of(MessageId(u128::from_be_bytes(request.key)));
         let draft = Draft::reserve_key(&request, complete);
         let proposing = self.propose(home.ok_or(SubmitError::NoQuorum)?, draft, AckWhen::Applied);
-        let proposed = tokio::time::timeout(self.commit_timeout, proposing).await;
+        let proposed = tokio::time::timeout(self.commit_timeout(), proposing).await;
         let receipt = proposed.map_err(|_| SubmitError::Unknown)?.map_err(|why| match why {
             ProposalFailure::NotLeader => SubmitError::NoQuorum,
             ProposalFailure::Unknown => SubmitError::Unknown,

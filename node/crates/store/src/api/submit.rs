@@ -36,8 +36,8 @@ use crate::sharing::encode::Encoded;
 const MAX_RECIPIENTS: usize = 50_000;
 /// The maximum number of chunks of one body in flight.
 const CHUNKS_IN_FLIGHT: usize = 4;
-/// How long a submission waits for a leader before the client gets a temporary error. An election
-/// takes a second or two.
+/// How long a submission waits for a leader before the client gets a temporary error, at the default
+/// election timeout. An election then takes a second or two.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay between attempts to store a message.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -208,7 +208,7 @@ impl Queue {
             let encoded = encoded.as_ref();
             let stored =
                 pin!(self.store_somewhere(&submission, encoded, &mut guard, maybe_at, keyed));
-            let stored = tokio::time::timeout(self.commit_timeout, stored).await;
+            let stored = tokio::time::timeout(self.commit_timeout(), stored).await;
             stored.unwrap_or(Err(SubmitError::Unknown))
         };
         if result != Err(SubmitError::Unknown) {
@@ -231,7 +231,8 @@ impl Queue {
         // A partition given in `maybe_at` does not by itself put the message in doubt. Such a
         // message is always resubmitted under the same id, so a refusal cannot cause a duplicate.
         let mut in_doubt = self.uncertain.group_of(id).is_some();
-        let mut until = clock::monotonic() + QUORUM_TIMEOUT;
+        let quorum_timeout = self.peers.failover_timeout(QUORUM_TIMEOUT);
+        let mut until = clock::monotonic() + quorum_timeout;
         let mut forwarding = if maybe_at.is_none() { self.forwarding(submission) } else { None };
         let mut tries = 0;
         loop {
@@ -253,7 +254,7 @@ impl Queue {
             };
             if let Some(attempt) = forwarding.take() {
                 // The time spent on another node does not count against the wait for a leader.
-                until = clock::monotonic() + QUORUM_TIMEOUT;
+                until = clock::monotonic() + quorum_timeout;
                 if attempt.finish(&stored) {
                     continue;
                 }

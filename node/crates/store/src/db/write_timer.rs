@@ -10,6 +10,8 @@ use convoy_base::serial::Mutex;
 /// The maximum number and age of the writes whose median is reported.
 const RECENT_WRITES: usize = 64;
 const RECENT: Duration = Duration::from_secs(5);
+/// A write that takes this long is logged.
+const SLOW_WRITE: Duration = Duration::from_secs(1);
 
 /// Times writes that end in the order in which they began. No lock is held during a write.
 #[derive(Default)]
@@ -38,6 +40,9 @@ impl WriteTimer {
     /// Records that the oldest `writes` have ended with one sync. They count once in the median.
     pub(crate) fn end(&self, writes: u64, took: Duration) {
         self.ended.fetch_add(writes, Ordering::Relaxed);
+        if took >= SLOW_WRITE {
+            tracing::warn!("a synced write to the store took {:.1} s", took.as_secs_f64());
+        }
         let mut recent = self.recent.lock();
         recent.truncate(RECENT_WRITES - 1);
         recent.push_front((monotonic(), took));

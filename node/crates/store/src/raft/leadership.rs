@@ -30,6 +30,9 @@ pub(super) fn watch(
             async move {
                 if confirmed(&raft, leader.term).await {
                     index.gained(group, leader.term);
+                    if raft.voter_ids().count() > 1 {
+                        tracing::info!("{group}: this node is elected in term {}", leader.term);
+                    }
                 }
             }
         },

@@ -6,6 +6,10 @@
 //! When a leader has been silent for the election timeout, its followers campaign in turn, which
 //! avoids a split vote. If the leader's connections have closed, they wait only for its lease.
 //!
+//! Time in which this node did not run is not its leader's silence: the heartbeats may be waiting to
+//! be read, or the leader may have been paused with it. The lateness of each tick therefore
+//! postpones the campaign.
+//!
 //! All other elections start after a random timeout. That is openraft's by default. It cannot be
 //! changed while a group runs, so a longer one is kept here.
 
@@ -28,6 +32,8 @@ use super::membership::first_lacking;
 
 /// The number of ticks between heartbeats; a tick lasts [`Timing::heartbeat_ms`].
 const TICKS_PER_HEARTBEAT: u32 = 2;
+/// A pause of this length is logged. It can cost the node its leaderships and leases.
+const LONG_PAUSE: Duration = Duration::from_secs(1);
 
 /// A guard that re-enables openraft's own timers when it is dropped.
 struct TimerGuard(Arc<BTreeMap<GroupId, Arc<Group>>>);
@@ -57,39 +63,58 @@ async fn run(groups: &TimerGuard, timing: Timing) {
     let mut next_beat = monotonic();
     let mut timers: Vec<_> = groups.0.values().map(|_| ElectionTimer::new(next_beat)).collect();
     loop {
-        ticker.tick().await;
-        // Heartbeats go by the time, because a node that waits for a CPU misses ticks.
+        let due = ticker.tick().await.into_std();
         let now = monotonic();
+        let lateness = now.saturating_duration_since(due);
+        if lateness >= LONG_PAUSE {
+            tracing::warn!("this node did not run for {:.1} s", lateness.as_secs_f64());
+        }
+        // Heartbeats go by the time, because a node that waits for a CPU misses ticks.
         let beats = now >= next_beat;
         if beats {
             next_beat = now + tick * TICKS_PER_HEARTBEAT - tick / 2;
         }
         for (group, timer) in groups.0.values().zip(&mut timers) {
-            group.pace(beats, timer, timing);
+            group.pace(beats, lateness, timer, timing);
         }
     }
 }
 
-/// A randomised election timer whose timeout can change.
+/// A randomised election timer whose timeout can change. It stands still while this node does not
+/// run.
 #[derive(Debug)]
 struct ElectionTimer {
     /// The term and the last contact with a leader. A change of either restarts the timer.
     seen: (u64, Option<Instant>),
     started: Instant,
+    /// How long this node has not run since the last contact, or else since `started`.
+    paused: Duration,
     /// The random factor by which this run of the timer exceeds the timeout.
     factor: f64,
 }
 
 impl ElectionTimer {
     fn new(now: Instant) -> Self {
-        Self { seen: (0, None), started: now, factor: rand::random_range(1.0..1.5) }
+        let factor = rand::random_range(1.0..1.5);
+        Self { seen: (0, None), started: now, paused: Duration::ZERO, factor }
+    }
+
+    /// Takes note of a tick that came `lateness` after it was due.
+    fn tick(&mut self, seen: (u64, Option<Instant>), lateness: Duration, now: Instant) {
+        if seen == self.seen {
+            self.paused += lateness;
+            return;
+        }
+        // The contact may have come before the pause or after it.
+        let silence = seen.1.map_or(Duration::ZERO, |heard| now.saturating_duration_since(heard));
+        *self = Self { seen, paused: lateness.min(silence), ..Self::new(now) };
     }
 
     /// Returns whether the timer has expired, and restarts it if so.
-    fn poll(&mut self, seen: (u64, Option<Instant>), timeout: Duration, now: Instant) -> bool {
-        let has_expired = seen == self.seen && now >= self.started + timeout.mul_f64(self.factor);
-        if has_expired || seen != self.seen {
-            *self = Self { seen, ..Self::new(now) };
+    fn poll(&mut self, timeout: Duration, now: Instant) -> bool {
+        let has_expired = now >= self.started + self.paused + timeout.mul_f64(self.factor);
+        if has_expired {
+            *self = Self { seen: self.seen, ..Self::new(now) };
         }
         has_expired
     }
@@ -102,7 +127,7 @@ fn first_turn(heard: Instant, silence: Duration, promised: Option<Instant>) -> I
 }
 
 impl Group {
-    fn pace(&self, beats: bool, timer: &mut ElectionTimer, timing: Timing) {
+    fn pace(&self, beats: bool, lateness: Duration, timer: &mut ElectionTimer, timing: Timing) {
         let raft = self.raft();
         let (leads, others, term) = {
             let metrics = raft.metrics();
@@ -123,13 +148,14 @@ impl Group {
         let (may_lead, timeout) = (self.parts.log.is_whole(), self.parts.peers.election_timeout());
         let is_long = timeout > DEFAULT_ELECTION_TIMEOUT;
         let now = monotonic();
+        timer.tick((term, self.heard()), lateness, now);
         // If the turns have produced no leader within a timeout, random timeouts take over.
-        let turn = self.turn(timeout, timing).filter(|turn| now < *turn + timeout);
+        let turn = self.turn(timeout, timer.paused, timing).filter(|turn| now < *turn + timeout);
         // A leader needs openraft's election timer to recover from a transfer that has failed.
         self.switch_timers(is_busy, may_lead && (leads || (turn.is_none() && !is_long)));
         let is_due = match turn {
             Some(turn) => turn < now,
-            None => is_long && timer.poll((term, self.heard()), timeout, now),
+            None => is_long && timer.poll(timeout, now),
         };
         if may_lead && !leads && is_due {
             // A needless election attempt is harmless, because a node that still hears the leader
@@ -166,7 +192,8 @@ impl Group {
     }
 
     /// When this node campaigns unless it hears from its leader again; `None` if it follows none.
-    fn turn(&self, timeout: Duration, timing: Timing) -> Option<Instant> {
+    /// The node was `paused` for that long since it heard the leader.
+    fn turn(&self, timeout: Duration, paused: Duration, timing: Timing) -> Option<Instant> {
         let (heard, (leader, place)) = (self.heard()?, self.candidate_rank()?);
         let lease = Duration::from_millis(timing.election_max_ms);
         let usual = lease + Duration::from_millis(timing.election_min_ms);
@@ -175,7 +202,7 @@ impl Group {
         // first one's vote request arrives before the next one votes for itself.
         let interval = Duration::from_millis(timing.heartbeat_ms) * TICKS_PER_HEARTBEAT;
         let stagger = self.parts.peers.call_timeout(interval) * place;
-        Some(first_turn(heard, silence, self.promised.lock().until()) + stagger)
+        Some(first_turn(heard, silence + paused, self.promised.lock().until()) + stagger)
     }
 
     /// The leader, and this node's rank among the other voters. The order differs between groups,
@@ -217,9 +244,30 @@ mod tests {
         ] {
             let at = |s| start + Duration::from_secs(s);
             let timeout = Duration::from_secs(timeout_s);
-            let has_expired = timer.poll((term, Some(at(heard_s))), timeout, at(now_s));
-            assert_eq!(has_expired, expected, "at {now_s} s");
+            timer.tick((term, Some(at(heard_s))), Duration::ZERO, at(now_s));
+            assert_eq!(timer.poll(timeout, at(now_s)), expected, "at {now_s} s");
         }
+    }
+
+    #[test]
+    fn only_pauses_after_the_last_contact_postpone_a_campaign() {
+        let start = monotonic();
+        let (at, ms) = (|ms| start + Duration::from_millis(ms), Duration::from_millis);
+        let mut timer = ElectionTimer::new(start);
+        // Each tick has its time, its lateness, the last contact, and the pause since that.
+        for (now, lateness, heard, paused) in [
+            (100, 0, 50, 0),
+            (3200, 3000, 150, 3000),
+            (3500, 200, 150, 3200),
+            (9000, 5400, 8990, 10),
+            (9100, 0, 9050, 0),
+        ] {
+            timer.tick((1, Some(at(heard))), ms(lateness), at(now));
+            assert_eq!(timer.paused, ms(paused), "at {now} ms");
+            assert!(!timer.poll(ms(2000), at(now)), "at {now} ms");
+        }
+        timer.tick((1, Some(at(9050))), Duration::ZERO, at(12_100));
+        assert!(timer.poll(ms(2000), at(12_100)), "the leader is silent while this node runs");
     }
 
     #[test]
