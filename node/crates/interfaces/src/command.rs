@@ -14,6 +14,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe::Receiver;
 use tokio::process::{Child, Command};
 use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 /// The maximum number of programs that run at once, for each action. Releases have their own
@@ -125,7 +126,8 @@ async fn attempt(
 ) -> Result<(), CommandError> {
     let (reader, writer) = io::pipe()?;
     let output = Receiver::from_owned_fd(OwnedFd::from(reader))?;
-    let child = Command::new(&program.path)
+    let mut command = Command::new(&program.path);
+    command
         .args(&program.arguments)
         .args([&action.to_string(), group])
         .args(addresses.iter().map(IpAddr::to_string))
@@ -134,9 +136,11 @@ async fn attempt(
         .stdin(Stdio::null())
         .stdout(writer.try_clone()?)
         .stderr(writer)
-        .process_group(0)
-        .spawn()?;
-    let mut process = ProcessGroup(child);
+        .process_group(0);
+    // Starting a program waits for the disk, which the heartbeats on this thread must not do.
+    let mut process = spawn_blocking(move || command.spawn().map(ProcessGroup))
+        .await
+        .map_err(io::Error::from)??;
     let mut log = OutputLog::new(format!("floating-address-command {action} {group}"));
     let mut copying = std::pin::pin!(log.copy(output));
     let finished = async {

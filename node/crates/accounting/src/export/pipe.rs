@@ -134,7 +134,7 @@ impl Pipe {
 
     /// Starts the program and feeds it rows until it fails or the pipe is closed.
     async fn feed_once(&mut self) -> PipeExit {
-        let (mut child, mut input) = match self.spawn() {
+        let (mut child, mut input) = match self.spawn().await {
             Ok(started) => started,
             Err(e) => return PipeExit::Failed("starting", e.to_string()),
         };
@@ -159,15 +159,13 @@ impl Pipe {
         PipeExit::Closed
     }
 
-    fn spawn(&self) -> std::io::Result<(Child, ChildStdin)> {
+    async fn spawn(&self) -> std::io::Result<(Child, ChildStdin)> {
         let (program, arguments) =
             self.command.split_first().ok_or(std::io::ErrorKind::InvalidInput)?;
-        let mut child = Command::new(program)
-            .args(arguments)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .kill_on_drop(true)
-            .spawn()?;
+        let mut command = Command::new(program);
+        command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::null()).kill_on_drop(true);
+        // Starting a program waits for the disk, which the heartbeats on this thread must not do.
+        let mut child = tokio::task::spawn_blocking(move || command.spawn()).await??;
         let input = child.stdin.take().expect("the input is piped");
         Ok((child, input))
     }

@@ -163,6 +163,19 @@ impl Journal {
         file.write(compact_to.as_ref());
     }
 
+    /// Ends a transaction without touching the disk; its end record goes with the next write.
+    /// Returns true if it was the last open one.
+    pub(super) fn close(&self, ticket: InDoubtHandle) -> bool {
+        let mut state = self.state.lock();
+        let Some(dot) = state.open.remove(&ticket.0) else { return false };
+        state.recipients -= dot.recipients.len();
+        state.in_doubt.remove(&ticket.0);
+        state.changes.end(ticket.0);
+        record::end(&mut state.unwritten, ticket.0);
+        self.changed.notify_one();
+        state.open.is_empty()
+    }
+
     /// The transactions whose result will never be committed.
     pub(super) fn in_doubt(&self) -> Vec<(InDoubtHandle, FinalDot)> {
         let state = self.state.lock();
@@ -223,25 +236,18 @@ impl TrackInDoubt for Journal {
         if ticket == UNTRACKED {
             return;
         }
-        let mut state = self.state.lock();
-        if !known {
-            if state.open.contains_key(&ticket.0) {
-                state.in_doubt.insert(ticket.0);
+        if known {
+            if self.close(ticket) {
+                self.write();
             }
-            drop(state);
-            return self.doubted.notify_one();
+            return;
         }
-        let Some(dot) = state.open.remove(&ticket.0) else { return };
-        state.recipients -= dot.recipients.len();
-        state.in_doubt.remove(&ticket.0);
-        state.changes.end(ticket.0);
-        record::end(&mut state.unwritten, ticket.0);
-        let is_idle = state.open.is_empty();
+        let mut state = self.state.lock();
+        if state.open.contains_key(&ticket.0) {
+            state.in_doubt.insert(ticket.0);
+        }
         drop(state);
-        if is_idle {
-            self.write();
-        }
-        self.changed.notify_one();
+        self.doubted.notify_one();
     }
 
     fn awaits_mark(&self, message: Locator, term: u64) -> bool {

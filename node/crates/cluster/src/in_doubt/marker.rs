@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_state::api::{DeliverySource, InDoubtHandle, MarkUnknown, TrackInDoubt as _};
+use convoy_state::api::{DeliverySource, InDoubtHandle, MarkUnknown};
 use convoy_state::model::FinalDot;
 
 use super::{Journal, PeerTransactions};
@@ -42,8 +42,9 @@ pub(super) async fn mark_own(journal: &Journal, mark: &dyn MarkUnknown, me: Node
         match mark.mark_unknown(me, group, dots).await {
             Ok(count) => {
                 log_marked(count, me, group);
+                // This task shares its thread with the heartbeats, so it must not write the file.
                 for ticket in tickets {
-                    journal.end(ticket, true);
+                    journal.close(ticket);
                 }
             }
             Err(_) => all = false,

@@ -50,6 +50,30 @@ impl io::Write for Log {
     }
 }
 
+/// A lease on the program's file blocks `execve` like a disk that hangs, for up to 45 seconds.
+#[tokio::test]
+async fn other_tasks_run_while_the_program_waits_for_the_disk() {
+    const HOLD_LEASE: &str = r#"$| = 1; $SIG{IO} = sub { print "O" };
+        open(my $file, "<", $ARGV[0]); fcntl($file, 1024, 1) or die $!; print "L"; sleep while 1"#;
+    let directory = TempDir::new().unwrap();
+    let path = directory.path().join("true");
+    assert!(Command::new("cp").arg("/bin/true").arg(&path).status().await.unwrap().success());
+    let mut holder = Command::new("perl");
+    holder.args(["-e", HOLD_LEASE]).arg(&path).stdout(Stdio::piped()).kill_on_drop(true);
+    let mut holder = holder.spawn().unwrap();
+    let mut said = holder.stdout.take().unwrap();
+    assert_eq!(said.read_u8().await.unwrap(), b'L');
+
+    let began = tokio::time::Instant::now();
+    let program = Program { path, ..script(&directory, "") };
+    let release = async {
+        assert_eq!(said.read_u8().await.unwrap(), b'O');
+        holder.kill().await.unwrap();
+    };
+    tokio::join!(acquire(&program), release).0.unwrap();
+    assert!(began.elapsed() < Duration::from_secs(30), "the thread waited for the program");
+}
+
 #[tokio::test]
 async fn arguments_are_passed_without_a_shell() {
     let directory = TempDir::new().unwrap();
