@@ -47,7 +47,7 @@ const MIN_CYCLE_PASSED: u64 = 100;
 const CONNECTION_HOLD: u32 = 10;
 /// The share of refused connections that causes no cut if the provider has accepted as many
 /// connections as the limit allows. It may not have noticed yet that one of them was closed.
-const TOLERATED_REFUSALS: f64 = 0.1;
+pub(super) const TOLERATED_REFUSALS: f64 = 0.1;
 
 /// The limits of a controller. `None` means unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -153,7 +153,7 @@ impl Controller {
         let (limit, peak) = (self.limits.connections, window.peak_connections);
         if window.refused > 0 {
             self.full_periods = 0;
-            let share = window.refused as f64 / (window.opened + window.refused) as f64;
+            let share = window.refused_share();
             let cut = match limit {
                 Some(limit) if peak >= limit => limit - u32::from(share > TOLERATED_REFUSALS),
                 Some(_) | None => peak,

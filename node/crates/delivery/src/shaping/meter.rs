@@ -174,7 +174,7 @@ impl Meters {
         (sample.source, sample.interval_ms) = (source.to_string(), millis(interval));
         sample.ceiling = Some(ceiling(settings, source));
         drop(counts);
-        Some(Meter { tally, throttled: Arc::clone(&self.throttled), is_open: false })
+        Some(Meter { tally, throttled: Arc::clone(&self.throttled), stage: Stage::Opening })
     }
 
     /// Masks an address in the replies that have not been reported.
@@ -215,14 +215,23 @@ fn ceiling(settings: &DomainSettings, source: IpAddr) -> Limits {
 pub(crate) struct Meter {
     tally: SharedTally,
     throttled: Arc<Mutex<ThrottledMessages>>,
-    /// Whether the server has accepted a `MAIL`. Some servers refuse a connection only then.
-    is_open: bool,
+    stage: Stage,
+}
+
+/// Whether a connection counts as one that the server allows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// The server has not accepted a `MAIL` yet. Some servers refuse a connection only then.
+    Opening,
+    Open,
+    Closed,
 }
 
 impl Meter {
     /// Notes that the server has accepted a `MAIL`.
     pub(crate) fn on_open(&mut self) {
-        if !std::mem::replace(&mut self.is_open, true) {
+        if self.stage == Stage::Opening {
+            self.stage = Stage::Open;
             let mut tally = self.tally.lock();
             tally.open += 1;
             tally.sample.opened += 1;
@@ -230,12 +239,26 @@ impl Meter {
         }
     }
 
+    /// Notes that the connection ends. Its session may keep the meter while it commits results or
+    /// opens the next connection.
+    pub(crate) fn on_close(&mut self) {
+        if std::mem::replace(&mut self.stage, Stage::Closed) == Stage::Open {
+            self.tally.lock().open -= 1;
+        }
+    }
+
     /// Counts throttling outside a transaction, where only the address can be meant.
     pub(crate) fn on_refusal(&self, throttle: Throttle, reply: &str) {
-        let sample = &mut self.tally.lock().sample;
+        let Tally { sample, open, .. } = &mut *self.tally.lock();
         match throttle {
             Throttle::Rate(None | Some(Scope::SourceAddress)) => sample.throttled += 1,
-            Throttle::Connections => sample.refused += 1,
+            Throttle::Connections => {
+                // The server may have allowed more connections before it began to refuse them.
+                if sample.refused == 0 {
+                    sample.peak_connections = *open;
+                }
+                sample.refused += 1;
+            }
             Throttle::Rate(Some(_)) | Throttle::MessagesPerConnection => return,
         }
         sample.reply = quote(reply);
@@ -317,7 +340,7 @@ fn quote(reply: &str) -> String {
 
 impl Drop for Meter {
     fn drop(&mut self) {
-        self.tally.lock().open -= u32::from(self.is_open);
+        self.on_close();
     }
 }
 

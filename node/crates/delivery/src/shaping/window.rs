@@ -18,7 +18,8 @@ pub(crate) struct Window {
     pub(crate) opened: u64,
     /// Connections that the provider refused because there were too many.
     pub(crate) refused: u64,
-    /// The most accepted connections that were open at the same time.
+    /// The most accepted connections that were open at the same time. If the provider has refused
+    /// many, it is the most since the first refusal, before which its limit may have been higher.
     pub(crate) peak_connections: u32,
 }
 
@@ -37,6 +38,10 @@ impl Window {
             refused: self.refused + next.refused,
             peak_connections: self.peak_connections.max(next.peak_connections),
         }
+    }
+
+    pub(crate) fn refused_share(&self) -> f64 {
+        self.refused as f64 / (self.opened + self.refused).max(1) as f64
     }
 
     pub(crate) fn throttled_share(&self) -> f64 {

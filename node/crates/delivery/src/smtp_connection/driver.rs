@@ -251,7 +251,7 @@ impl Driver {
         }
     }
 
-    /// Whether the tunnel has failed or the source address is gone. The server is not at fault.
+    /// Whether our side has failed: the tunnel, the source address or our node's network.
     pub(crate) fn is_interrupted(&self) -> bool {
         self.cut.as_ref().is_some_and(|cut| cut.load(Ordering::Relaxed))
     }
@@ -276,6 +276,9 @@ impl Driver {
             self.write_transcript();
             self.match_replies();
             if let Some(event) = self.client.poll() {
+                if matches!(event, Event::Failed(_)) {
+                    self.close_meter();
+                }
                 return event;
             }
             let progress = poll_fn(|cx| self.poll_progress(cx)).await;
@@ -295,6 +298,7 @@ impl Driver {
     /// Sends QUIT and waits briefly for the reply. If a transaction is in progress, drops the
     /// connection instead.
     pub(crate) async fn quit(&mut self) {
+        self.close_meter();
         if !self.client.may_quit() {
             self.stream = Stream::None;
             return;
@@ -376,6 +380,12 @@ impl Driver {
     /// The meter of a shaped connection.
     pub(crate) fn meter(&self) -> Option<&Meter> {
         self.matcher.as_ref()?.meter.as_ref()
+    }
+
+    fn close_meter(&mut self) {
+        if let Some(meter) = self.matcher.as_mut().and_then(|matcher| matcher.meter.as_mut()) {
+            meter.on_close();
+        }
     }
 
     /// The action that a matched reply pattern requires of the session, if any.

@@ -141,3 +141,33 @@ fn a_trickle_of_throttled_mail_adds_up_to_a_cut() {
     assert_eq!(actions, [0, 0, 1]);
     assert_eq!(shaping_text::state(&world.row()), "blocked");
 }
+
+/// The connection limit after a period whose last ten seconds have `later` connections, and whose
+/// earlier ones have six. Each second has its opened and refused connections and their peak.
+fn learned_connections(later: (u64, u64, u32)) -> Option<u32> {
+    let mut world = World::new();
+    for second in 1..=60 {
+        let (opened, refused, peak_connections) = if second > 50 { later } else { (1, 0, 6) };
+        let sample = Sample {
+            provider: "a.example".into(),
+            source: "192.0.2.1".into(),
+            interval_ms: 60_000,
+            opened,
+            refused,
+            peak_connections,
+            ..Sample::default()
+        };
+        world.now += SECOND;
+        let report = ReportRequest { node: 1, elapsed_ms: 1000, samples: vec![sample] };
+        world.coordinator.report(report, &world.stored, world.now);
+        let decisions = world.coordinator.decide(&world.stored, world.now, Timestamp(1));
+        store(&mut world.stored, decisions, Timestamp(0));
+    }
+    world.row().limits?.connections
+}
+
+#[test]
+fn a_connection_limit_that_is_lowered_within_a_period_is_learned_at_its_end() {
+    assert_eq!(learned_connections((1, 1, 2)), Some(2));
+    assert_eq!(learned_connections((9, 1, 5)), Some(6), "few refusals show no new limit");
+}

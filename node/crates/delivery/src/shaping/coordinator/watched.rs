@@ -12,7 +12,7 @@ use convoy_state::meta::shaping::note_adjustment;
 
 use super::context::{Arrival, Clock};
 use crate::shaping::baseline::{Baseline, Step};
-use crate::shaping::controller::{Conditions, Controller, ShapedLimits};
+use crate::shaping::controller::{Conditions, Controller, ShapedLimits, TOLERATED_REFUSALS};
 use crate::shaping::row;
 use crate::shaping::window::Window;
 
@@ -31,6 +31,9 @@ pub(super) struct Period {
     ceilings: BTreeMap<String, ShapedLimits>,
     /// The latest peak of connections by node and virtual MTA, and when it ceases to count.
     connections: BTreeMap<(u64, String), (u32, Instant)>,
+    /// The most connections of all nodes in the whole period, and since its first refusal.
+    peak: u32,
+    peak_since_refusal: u32,
     pub(super) reply: String,
 }
 
@@ -42,6 +45,8 @@ impl Period {
             window: Window::default(),
             ceilings: BTreeMap::new(),
             connections: BTreeMap::new(),
+            peak: 0,
+            peak_since_refusal: 0,
             reply: String::new(),
         }
     }
@@ -65,7 +70,13 @@ impl Period {
         let peak = (sample.peak_connections, now + (now - began) * 2);
         self.connections.insert((node, sample.vmta), peak);
         let open = self.connections.values().map(|(peak, _)| peak).sum();
-        self.window.peak_connections = self.window.peak_connections.max(open);
+        self.peak = self.peak.max(open);
+        if self.window.refused > 0 {
+            self.peak_since_refusal = self.peak_since_refusal.max(open);
+        }
+        let may_be_lowered = self.window.refused_share() > TOLERATED_REFUSALS;
+        self.window.peak_connections =
+            if may_be_lowered { self.peak_since_refusal } else { self.peak };
         if sample.refused > 0 {
             self.reply = sample.reply;
         }

@@ -70,6 +70,24 @@ fn a_connection_is_counted_once_with_what_happens_outside_its_transactions() {
 }
 
 #[test]
+fn the_peak_of_a_sample_with_refusals_has_only_connections_that_were_open_since_the_first() {
+    let (meters, config) = (Meters::default(), Config::from_text("").unwrap());
+    let queue: QueueName = "a.example/v".parse().unwrap();
+    let settings = config.queue(&queue.domain, &queue.vmta);
+    let connect =
+        || meters.meter(&queue, [192, 0, 2, 1].into(), &settings, Duration::ZERO).unwrap();
+    let mut earlier = [(); 6].map(|()| connect());
+    earlier.iter_mut().for_each(Meter::on_open);
+    earlier.iter_mut().for_each(Meter::on_close);
+    let [mut first, mut slow, _ungreeted, refused] = [(); 4].map(|()| connect());
+    first.on_open();
+    refused.on_refusal(Throttle::Connections, "421 too many connections");
+    slow.on_open();
+    let sample = meters.take().remove(0);
+    assert_eq!((sample.refused, sample.peak_connections), (1, 2));
+}
+
+#[test]
 fn a_throttled_sender_is_the_one_that_the_server_names_or_can_know() {
     // The recipients that are charged to the author, the envelope sender and either.
     for (phase, reply, expected) in [
