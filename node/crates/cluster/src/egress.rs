@@ -317,7 +317,8 @@ impl Shared {
             Ok(channel) => {
                 let address_map = Arc::clone(&self.address_map);
                 let through = Arc::clone(&self.figures.through);
-                Owner { node, source: route.source, channel, address_map, through }
+                let peers = Arc::clone(&self.peers);
+                Owner { node, source: route.source, channel, peers, address_map, through }
                     .open(self.me, route)
                     .await
             }

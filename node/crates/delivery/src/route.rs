@@ -1,6 +1,7 @@
 //! Routing: which hosts to try, from which source address or proxy, and the TCP connection.
 
 mod address_waits;
+pub(crate) mod compared_stream;
 pub mod connection;
 pub mod departures;
 pub mod egress;
@@ -24,7 +25,8 @@ use convoy_http::post::HttpPoster;
 use convoy_state::dependencies::{self, Dependencies, Target, Trouble};
 
 use self::address_waits::AddressWaits;
-use self::egress::Egress;
+use self::compared_stream::ComparedStream;
+use self::egress::{Egress, Io};
 use self::proxies::Proxies;
 
 /// How long a session waits after a lookup has failed only on this node, whose partitions are about
@@ -78,6 +80,12 @@ impl Routing {
 
     pub(crate) fn dependencies(&self) -> Option<&dyn Dependencies> {
         self.dependencies.get().map(Arc::as_ref)
+    }
+
+    /// Makes a connection compare the nodes if it is reset. `trouble` describes the connection.
+    pub(crate) fn compare_resets(&self, stream: Box<dyn Io>, trouble: Trouble) -> Box<dyn Io> {
+        let Some(dependencies) = self.dependencies.get() else { return stream };
+        Box::new(ComparedStream::new(stream, Arc::clone(dependencies), trouble))
     }
 
     /// Runs a lookup for mail. `has_failed` says whether its result may be the resolver's fault.

@@ -30,7 +30,7 @@ pub struct Trouble {
     pub node: Option<NodeId>,
     /// Whether the connection was from a floating address.
     pub is_floating: bool,
-    /// Whether an open connection has stopped answering.
+    /// Whether the connection was open. With an `error` it was reset, and without one it hangs.
     pub was_connected: bool,
     /// The recipients' domain, if its MX records named the host.
     pub domain: Option<String>,

@@ -169,10 +169,13 @@ impl Inner {
 
     /// Compares the nodes. Returns the witness if the trouble is the fault of the node that has it.
     pub(super) async fn examine(self: &Arc<Self>, trouble: Trouble) -> Option<NodeId> {
-        let Trouble { target, is_floating, .. } = trouble;
+        let Trouble { target, is_floating, was_connected, error, .. } = trouble;
         let (node, began) = (trouble.node.unwrap_or(self.deps.me), monotonic());
-        // The trouble was with one name or one message, which may be the cause.
-        if matches!(target, Target::Resolver | Target::Filter(_)) {
+        // The trouble was with one name, message or connection, which may be the cause.
+        let was_reset = was_connected && error.is_some();
+        if was_reset && node != self.deps.me {
+            self.ask(node, &target, request(&target)).await.filter(|it| !it.error.is_empty())?;
+        } else if was_reset || matches!(target, Target::Resolver | Target::Filter(_)) {
             self.check(&target, began).await.err()?;
         }
         let Some(witness) = self.find_witness(node, &target).await else {

@@ -69,7 +69,8 @@ impl Inner {
     pub(super) fn note(self: &Arc<Self>, trouble: &Trouble) {
         let is_suspect = match (&trouble.target, &trouble.domain) {
             _ if trouble.node.is_some() => false,
-            _ if trouble.was_connected => true,
+            // Many servers reset connections, so only one that hangs is suspect.
+            _ if trouble.was_connected => trouble.error.is_none(),
             (Target::Host(host), Some(domain)) => {
                 let is_refused = trouble.error.as_ref().is_some_and(|it| it.contains("refused"));
                 self.results.lock().failed(*host, domain, is_refused)

@@ -16,8 +16,10 @@ use convoy_delivery::route::egress::{OpenTunnelError, Tunnel, TunnelBroken, Tunn
 use convoy_schema::egress as proto;
 use convoy_schema::egress::egress_client::EgressClient;
 use convoy_schema::egress::frame::Frame as Kind;
+use convoy_state::api::Peers;
 use convoy_state::local_address::Loss;
 use futures_util::Stream as _;
+use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -28,12 +30,17 @@ use tonic::{Status, Streaming};
 use super::address_map::AddressMap;
 use super::flow_control::{ReceiveWindow, SendWindow};
 use super::wire::{self, frame};
+use crate::rpc::transport::KEEPALIVE;
 
 /// A node that takes longer than this to accept a call is considered down.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Extra time that the leader waits for the owner's response, beyond the connect timeout that the
 /// owner itself enforces.
 const MARGIN: Duration = Duration::from_secs(2);
+/// How much later than this node the owner may notice a cut between them. Each end notices it after
+/// one to two keep-alive intervals.
+const OWNER_LAG: Duration = KEEPALIVE.saturating_add(Duration::from_millis(500));
+const OWNER_POLL: Duration = Duration::from_millis(20);
 /// Number of frames buffered for the connection between the nodes.
 const FRAME_BUFFER: usize = 4;
 
@@ -42,6 +49,7 @@ pub(super) struct Owner {
     pub(super) node: NodeId,
     pub(super) source: IpAddr,
     pub(super) channel: Channel,
+    pub(super) peers: Arc<dyn Peers>,
     pub(super) address_map: Arc<AddressMap>,
     pub(super) through: Arc<ClientCounters>,
 }
@@ -107,6 +115,20 @@ impl Owner {
         Ok((wire::parse_response(answer)?, incoming, outgoing))
     }
 
+    /// Resolves when the owner of a call that has failed no longer has the connection to the server:
+    /// its process has exited, or it has noticed the failure too.
+    fn connection_closed(&self) -> BoxFuture<'static, ()> {
+        let (peers, node) = (Arc::clone(&self.peers), self.node);
+        Box::pin(async move {
+            let has_exited = async {
+                while !peers.is_lost(node) {
+                    tokio::time::sleep(OWNER_POLL).await;
+                }
+            };
+            let _still_runs = tokio::time::timeout(OWNER_LAG, has_exited).await;
+        })
+    }
+
     /// Marks the owner as down. Use it when the owner node itself has failed, not when it could not
     /// reach the SMTP server.
     fn mark_down(&self, why: &str) -> OpenTunnelError {
@@ -153,6 +175,9 @@ struct End {
     owner: Owner,
     loss: Loss,
     remote: RemoteState,
+    /// The error of a failed call, which the session learns once the owner has closed the connection.
+    /// Until then the session keeps its slot, so that the server sees no connection above a limit.
+    failed: Option<(Status, BoxFuture<'static, ()>)>,
     received: VecDeque<Bytes>,
     receive_window: ReceiveWindow,
     /// Flow control credit that has not been sent to the owner yet.
@@ -179,6 +204,7 @@ impl End {
             owner,
             loss,
             remote: RemoteState::Open,
+            failed: None,
             received: VecDeque::new(),
             receive_window: ReceiveWindow::default(),
             credit: 0,
@@ -193,10 +219,15 @@ impl End {
     /// Receives the next frame. Must not be called after the owner has ended the call.
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let ended = || Status::unavailable("the node ended the tunnel");
-        match Pin::new(&mut self.incoming).poll_next(cx) {
+        match self.poll_incoming(cx) {
             Poll::Ready(Some(Ok(proto::Frame { frame }))) => self.handle_frame(frame),
             Poll::Ready(Some(Err(status))) => self.on_call_ended(&status),
-            Poll::Ready(None) => self.on_call_ended(&ended()),
+            Poll::Ready(None) => {
+                if matches!(self.remote, RemoteState::Open) {
+                    self.owner.address_map.mark_down(self.owner.node);
+                }
+                self.on_call_ended(&ended());
+            }
             Poll::Pending => {
                 self.remote = RemoteState::Broken(Broken::Tunnel(ready!(self.loss.poll(cx))));
             }
@@ -205,6 +236,25 @@ impl End {
             waker.wake();
         }
         Poll::Ready(())
+    }
+
+    fn poll_incoming(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<proto::Frame, Status>>> {
+        if self.failed.is_none() {
+            let next = ready!(Pin::new(&mut self.incoming).poll_next(cx));
+            let Some(Err(status)) = next else { return Poll::Ready(next) };
+            if matches!(self.remote, RemoteState::Ended) {
+                return Poll::Ready(Some(Err(status)));
+            }
+            self.owner.address_map.mark_down(self.owner.node);
+            self.failed = Some((status, self.owner.connection_closed()));
+        }
+        if let Some((_, closed)) = &mut self.failed {
+            ready!(closed.as_mut().poll(cx));
+        }
+        Poll::Ready(self.failed.take().map(|(status, _)| Err(status)))
     }
 
     fn handle_frame(&mut self, frame: Option<Kind>) {
@@ -252,10 +302,7 @@ impl End {
             RemoteState::Broken(Broken::Tunnel(format!("the way by {node} broke: {why}")))
         };
         match &self.remote {
-            RemoteState::Open => {
-                self.owner.address_map.mark_down(self.owner.node);
-                self.remote = way(self.owner.node, status.message());
-            }
+            RemoteState::Open => self.remote = way(self.owner.node, status.message()),
             RemoteState::Ended => {
                 self.remote = RemoteState::Broken(Broken::Server("connection closed".to_owned()))
             }

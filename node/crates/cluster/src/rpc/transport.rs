@@ -25,7 +25,7 @@ use tracing::{info, warn};
 /// fetches that over links whose round-trip time it does not know.
 const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval and timeout of HTTP/2 keep-alive pings.
-const KEEPALIVE: Duration = Duration::from_secs(2);
+pub(crate) const KEEPALIVE: Duration = Duration::from_secs(2);
 /// HTTP/2 flow control windows, per call and per connection.
 const STREAM_WINDOW: u32 = 4 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;

@@ -87,8 +87,8 @@ pub enum OpenTunnelError {
     Node(String),
 }
 
-/// The error for a connection that broke through no fault of the server: its tunnel has failed, or
-/// its source address is gone.
+/// The error for a connection that broke through no fault of the server: its tunnel has failed, its
+/// source address is gone, or the network of our node has reset it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct TunnelBroken(pub String);

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use convoy_base::clock::monotonic;
+use convoy_base::id::NodeId;
 use convoy_dns::mx_route::Candidate;
 use convoy_message::Status;
 use convoy_smtp::client::{Client, SmtpClientOptions};
@@ -23,7 +24,7 @@ use crate::context::SharedContext;
 use crate::observe::trace::{LineKind, Transcript};
 use crate::outcome::classify::QueueFailure;
 use crate::route::connection::{self, ConnectError};
-use crate::route::egress::{OpenTunnelError, Tunnel, TunnelRoute};
+use crate::route::egress::{Io, OpenTunnelError, Tunnel, TunnelRoute};
 use crate::route::local_stream::LocalStream;
 use crate::route::origin::Origin;
 use crate::route::{plan, proxy_dial};
@@ -220,7 +221,7 @@ async fn dial(
     let route = TunnelRoute { source, destination: address, timeout };
     match session.shared.routing.egress.connect(node, route).await {
         Ok(Tunnel { local, stream, leaving }) => Ok(Dialed {
-            wire: RawStream::interruptible(stream),
+            wire: interruptible(session, stream, (Some(node), Some(source)), address),
             local: Some(local),
             leaving: Some(leaving),
         }),
@@ -253,12 +254,25 @@ async fn dial_directly(
         dependencies.worked(&Target::Host(address));
     }
     let local = stream.local_addr().ok();
-    let Some(address) = used.or_else(|| egress.use_connection(local?.ip(), address)) else {
+    let Some(used) = used.or_else(|| egress.use_connection(local?.ip(), address)) else {
         return Ok(Dialed { wire: RawStream::Direct(stream), local, leaving: None });
     };
-    let leaving = Some(address.usage.watch());
-    let wire = RawStream::interruptible(Box::new(LocalStream { stream, address }));
-    Ok(Dialed { wire, local, leaving })
+    let leaving = Some(used.usage.watch());
+    let stream = Box::new(LocalStream { stream, address: used });
+    Ok(Dialed { wire: interruptible(session, stream, (None, source), address), local, leaving })
+}
+
+/// Wraps a connection to `server` that `node`, or else this node, has made from `source`.
+fn interruptible(
+    session: &SessionContext,
+    stream: Box<dyn Io>,
+    (node, source): (Option<NodeId>, Option<IpAddr>),
+    server: SocketAddr,
+) -> RawStream {
+    let routing = &session.shared.routing;
+    let is_floating = source.is_some_and(|source| routing.egress.fails_over(source));
+    let trouble = Trouble { node, is_floating, ..Trouble::with(Target::Host(server)) };
+    RawStream::interruptible(routing.compare_resets(stream, trouble))
 }
 
 /// Resolves when the floating address of a connection that is being opened starts to move. The move

@@ -1,14 +1,16 @@
-//! Connections through a witness, to a host that this node cannot reach.
+//! Connections that fail on our node while a witness reaches the host.
 
 use std::future::{pending, ready};
 
 use convoy_state::dependencies::{Target, Trouble};
 use futures_util::future::BoxFuture;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpListener;
 
 use super::*;
 
-/// Nodes 2 and 3 reach every host, and the remembered comparison names node 3.
-struct Witnesses;
+/// Nodes 2 and 3 reach every host. Each comparison has this result.
+struct Witnesses(Option<NodeId>);
 
 impl Dependencies for Witnesses {
     fn worked(&self, _: &Target) {}
@@ -16,7 +18,7 @@ impl Dependencies for Witnesses {
     fn resolved(&self, _: &str) {}
 
     fn compare(&self, _: Trouble) -> BoxFuture<'static, Option<NodeId>> {
-        Box::pin(ready(Some(NodeId(3))))
+        Box::pin(ready(self.0))
     }
 
     fn another_witness(&self, _: Target, failed: NodeId) -> BoxFuture<'_, Option<NodeId>> {
@@ -41,7 +43,7 @@ async fn mail_does_not_wait_for_a_retry_when_its_witness_has_died() {
     sink.address.set_ip([127, 0, 0, 9].into());
     let site = Harness::start(&sink, "retry-after 10m");
     *site.cluster.tunnel_end.lock() = Some(listening);
-    site.delivery.report_to(Arc::new(Witnesses));
+    site.delivery.report_to(Arc::new(Witnesses(Some(NodeId(3)))));
     site.cluster.kill(3);
 
     site.queue.submit(Message::default());
@@ -49,4 +51,74 @@ async fn mail_does_not_wait_for_a_retry_when_its_witness_has_died() {
     assert_eq!(sink.messages().len(), 1);
     let nodes: Vec<_> = site.cluster.opened.lock().iter().map(|(node, _)| *node).collect();
     assert_eq!(nodes, [NodeId(3), NodeId(2)]);
+}
+
+/// Forwards connections to `server`. The first is reset when its client sends `command`.
+async fn reset_once_at(
+    command: &'static str,
+    server: std::net::SocketAddr,
+) -> std::net::SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    actix_rt::spawn(async move {
+        let (mut client, _) = listener.accept().await.unwrap();
+        let mut upstream = TcpStream::connect(server).await.unwrap();
+        let ((commands, mut to_client), (mut replies, mut to_server)) =
+            (client.split(), upstream.split());
+        let forward = async {
+            let mut lines = BufReader::new(commands).lines();
+            while let Some(line) =
+                lines.next_line().await.unwrap().filter(|it| !it.starts_with(command))
+            {
+                to_server.write_all(format!("{line}\r\n").as_bytes()).await.unwrap();
+            }
+        };
+        tokio::select! {
+            () = forward => {}
+            _ = tokio::io::copy(&mut replies, &mut to_client) => {}
+        }
+        client.set_zero_linger().unwrap();
+        drop((client, upstream));
+        while let Ok((mut client, _)) = listener.accept().await {
+            let mut upstream = TcpStream::connect(server).await.unwrap();
+            actix_rt::spawn(async move {
+                drop(tokio::io::copy_bidirectional(&mut client, &mut upstream).await);
+            });
+        }
+    });
+    address
+}
+
+/// Submits a message from an address of `node`, and resets its first connection at `command`.
+async fn submit_and_reset(
+    command: &'static str,
+    node: u64,
+    witness: Option<NodeId>,
+) -> (Harness, Sink) {
+    let mut sink = Sink::start(Behaviour::default()).await;
+    sink.address = reset_once_at(command, sink.address).await;
+    let site = Harness::start(&sink, "retry-after 10m\n retry-recipients-after 10m");
+    site.delivery.report_to(Arc::new(Witnesses(witness)));
+    site.cluster.put(2, &[node]);
+    site.queue.submit(message());
+    (site, sink)
+}
+
+#[actix_rt::test]
+async fn a_reset_on_our_side_costs_no_retry_interval_in_any_phase() {
+    for (command, node) in [("EHLO", 1), ("MAIL", 1), (".", 1), ("EHLO", 3), ("RCPT", 3), (".", 3)]
+    {
+        let (site, sink) = submit_and_reset(command, node, Some(NodeId(2))).await;
+        site.queue.until_empty().await;
+        assert_eq!(sink.messages().len(), 1, "{command} on node {node}");
+    }
+}
+
+#[actix_rt::test]
+async fn a_reset_by_the_server_defers_the_message() {
+    let (site, sink) = submit_and_reset("RCPT", 1, None).await;
+    let row = site.queue.until(|state| state.rows().first().cloned()).await;
+    assert_eq!(row.kind, RecordType::Transient);
+    assert!(row.dsn_diag.contains("connection reset"), "{}", row.dsn_diag);
+    assert_eq!((sink.connections(), sink.messages().len()), (1, 0));
 }
