@@ -27,7 +27,7 @@ const problems = [];
 function findChromium() {
   const files = (process.env.PATH ?? "").split(":").map((place) => path.join(place, "chromium"));
   const found = files.find((file) => fs.existsSync(file));
-  assert(found, "chromium is not on PATH: `make test` installs it");
+  assert(found, "chromium is not on PATH: `make test-external` installs it");
   return found;
 }
 

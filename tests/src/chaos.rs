@@ -15,6 +15,7 @@ pub mod storage;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use self::draw::describe_round;
 pub use self::engine::maintenance::{Maintenance, Pauses, Slowness, Task};
 pub use self::engine::{Options, run};
 pub use self::fault::{Family, FaultKind};
@@ -37,6 +38,8 @@ pub struct Scenario {
     pub times: u32,
     /// For how long pairs of faults are drawn after the steps.
     pub draws_for: Duration,
+    /// If set, this round is repeated in place of all others.
+    pub round: Option<u32>,
     /// Whether the mail belongs to a tenant. Such a scenario cannot push a configuration.
     pub has_tenant: bool,
     /// The share of [`Options::rate`] at which mail is submitted.
@@ -60,6 +63,7 @@ impl Scenario {
             steps,
             times: 1,
             draws_for: Duration::ZERO,
+            round: None,
             has_tenant: false,
             load_share: 1.0,
             has_services: false,

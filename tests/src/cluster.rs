@@ -32,6 +32,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// node-local, so it cannot be part of the shared configuration, which tests push.
 pub static WORKER_THREADS: OnceLock<u16> = OnceLock::new();
 
+/// The shared directive with which a cluster keeps its leaders on a busy machine.
+pub const STEADY_LEADERS: &str = "cluster-election-timeout 2s\n";
+
 /// The specification of a cluster to start.
 pub struct ClusterSpec {
     /// The initial number of nodes. A single node runs standalone, without a cluster.
@@ -70,6 +73,15 @@ impl ClusterSpec {
             round_trip: Duration::ZERO,
             program: None,
         }
+    }
+
+    /// Like [`Self::new`], with [`STEADY_LEADERS`]. Use it unless failover is the test's subject.
+    #[must_use]
+    pub fn steady(nodes: u8, directory: &Path, mut shared: String) -> Self {
+        if nodes > 1 {
+            shared += STEADY_LEADERS;
+        }
+        Self::new(nodes, directory, shared)
     }
 }
 

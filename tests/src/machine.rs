@@ -33,7 +33,7 @@ impl Machine {
         name_server: IpAddr,
     ) -> Result<Self> {
         let root = tools().join("base-system");
-        ensure!(root.exists(), "{} is missing: `make test` creates it", root.display());
+        ensure!(root.exists(), "{} is missing: `make test-external` creates it", root.display());
         let console = directory.join(format!("{host_name}.console"));
         let (program, arguments) = namespace.split_first().context("no namespace was given")?;
         let mut script = Command::new(program)

@@ -1,5 +1,7 @@
 //! Runs a real `mtad` process in its own directory.
 
+mod delays;
+
 use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -20,6 +22,10 @@ use crate::rows::{self, Row};
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a command or a stop may take. Either may wait a minute for a slow session.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(120);
+/// The shortest and the longest pause between two polls. Most polls start `mtactl`, so a long wait at
+/// the shortest pause would take the CPU from the nodes.
+const MIN_PAUSE: Duration = Duration::from_millis(50);
+const MAX_PAUSE: Duration = Duration::from_millis(400);
 
 /// A running node; it is killed when dropped.
 pub struct Node {
@@ -33,6 +39,19 @@ pub struct Node {
     pub health: Option<SocketAddr>,
     child: Child,
     output: Lines<BufReader<ChildStdout>>,
+    /// The length of the log when the process started.
+    log_start: usize,
+}
+
+impl Drop for Node {
+    /// Prints the node's elections and delays, which nextest shows only for a test that has failed.
+    fn drop(&mut self) {
+        if std::env::var_os("NEXTEST").is_some() {
+            let log = self.log();
+            let own = log.get(self.log_start..).unwrap_or(&log);
+            eprint!("{}", delays::report(&self.directory, own, self.pid()));
+        }
+    }
 }
 
 /// How to start a node in a directory that already contains its configuration.
@@ -118,6 +137,8 @@ impl Node {
     pub async fn launch(launch: &Launch) -> Result<Self> {
         let directory = &launch.directory;
         let errors = std::fs::File::create(directory.join("stderr"))?;
+        let earlier_log = std::fs::metadata(directory.join("mtad.log"));
+        let log_start = usize::try_from(earlier_log.map_or(0, |file| file.len()))?;
         let mut words = launch.command_prefix.iter().map(Into::into).collect::<Vec<OsString>>();
         words.push(launch.program.clone().unwrap_or_else(|| program("mtad")).into());
         let mut child = Command::new(&words[0])
@@ -140,6 +161,7 @@ impl Node {
             health: None,
             child,
             output: BufReader::new(stdout).lines(),
+            log_start,
         };
         tokio::time::timeout(WAIT_TIMEOUT, node.wait_until_ready())
             .await
@@ -363,12 +385,13 @@ pub fn program(name: &str) -> PathBuf {
 ///
 /// Fails after a minute; `what` describes the awaited condition in the error.
 pub async fn eventually<T>(what: &str, mut probe: impl AsyncFnMut() -> Option<T>) -> Result<T> {
+    let began = tokio::time::Instant::now();
     let waiting = async {
         loop {
             if let Some(answer) = probe().await {
                 return answer;
             }
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            tokio::time::sleep((began.elapsed() / 5).clamp(MIN_PAUSE, MAX_PAUSE)).await;
         }
     };
     tokio::time::timeout(WAIT_TIMEOUT, waiting)

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 pub use self::incidents::Incident;
 pub use self::providers::{DOMAINS, Domain};
-use crate::cluster::{Cluster, ClusterSpec};
+use crate::cluster::{Cluster, ClusterSpec, STEADY_LEADERS};
 use crate::disk::SmallDisk;
 use crate::dns;
 use crate::programs::free_port;
@@ -96,7 +96,7 @@ impl Playground {
         let disk = incidents.contains(&Incident::DiskFills).then(mount).transpose()?;
         let (_providers, routes) = providers::start().await?;
         let configuration = directory.join("cluster.conf");
-        std::fs::write(&configuration, format!("{SHARED}{routes}"))?;
+        std::fs::write(&configuration, format!("{SHARED}{STEADY_LEADERS}{routes}"))?;
         let (cluster, consoles) = start_cluster(directory, &configuration).await?;
         let (started, tasks) = (Instant::now(), JoinSet::new());
         let mut playground =

@@ -32,7 +32,9 @@ pub async fn try_run(program: &str, arguments: &[&str]) -> Result<(bool, String)
         .stdin(Stdio::null())
         .output()
         .await
-        .with_context(|| format!("cannot run {program}: `make test` installs it"))?;
+        .with_context(|| {
+            format!("cannot run {program}: `make setup-external` installs all tools")
+        })?;
     let text = format!(
         "{}{}",
         String::from_utf8_lossy(&output.stdout),

@@ -244,7 +244,7 @@ impl Relay {
 /// Runs a program from the unpacked Debian packages, in private mount and PID namespaces.
 fn spawn_in_namespace(work: &Path, words: &[&str]) -> Result<Child> {
     let root = tools().join("debian-13");
-    ensure!(root.exists(), "{} is missing: `make test` creates it", root.display());
+    ensure!(root.exists(), "{} is missing: `make test-external` creates it", root.display());
     let log = work.join("log");
     std::fs::create_dir_all(&log)?;
     // Each server writes its log as its own user.

@@ -11,7 +11,9 @@ use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use convoy_tests::chaos::soak::{self, Soak};
 use convoy_tests::chaos::storage::Cell;
-use convoy_tests::chaos::{Options, Outcome, Report, SCENARIOS, Scenario, floating, run};
+use convoy_tests::chaos::{
+    Options, Outcome, Report, SCENARIOS, Scenario, describe_round, floating, run,
+};
 use convoy_tests::cluster::WORKER_THREADS;
 use convoy_tests::network;
 use tokio::runtime::Handle;
@@ -45,8 +47,13 @@ struct Arguments {
     rate: Option<u8>,
 
     /// For how many minutes the scenario two-faults draws faults, instead of 20.
-    #[arg(long, value_name = "MINUTES")]
+    #[arg(long, value_name = "MINUTES", value_parser = clap::value_parser!(u64).range(1..=100_000))]
     draw_minutes: Option<u64>,
+
+    /// Run only this round of two-faults, again and again for one minute or --draw-minutes. The file
+    /// `steps` of a failed run names its rounds.
+    #[arg(long, value_name = "NUMBER", requires = "seed", conflicts_with_all = ["only", "skip", "minutes"])]
+    round: Option<u32>,
 
     /// For how many minutes the scenario soak sends mail, instead of 3.
     #[arg(long, value_name = "MINUTES", value_parser = clap::value_parser!(u16).range(1..))]
@@ -84,6 +91,7 @@ const EXAMPLES: &str = "Examples:
   chaos --only kill-leader --seed 7
   chaos --only storage-blob --only snapshot-sender
   chaos --only two-faults --draw-minutes 60
+  chaos --seed 7 --round 12
   chaos --skip two-faults --minutes 60
   chaos --only kill --threads 32
 
@@ -190,13 +198,16 @@ fn select(arguments: &Arguments) -> Vec<Run> {
         let has_any =
             |parts: &[String]| parts.iter().any(|part| run.name().contains(part.as_str()));
         let can_run = arguments.mtad.is_none() || matches!(run, Run::Steps(_) | Run::Soak(_));
+        let has_rounds = matches!(run, Run::Steps(scenario) if !scenario.draws_for.is_zero());
         can_run
+            && (arguments.round.is_none() || has_rounds)
             && (arguments.only.is_empty() || has_any(&arguments.only))
             && !has_any(&arguments.skip)
     };
-    let adjust = |run| match (run, arguments.draw_minutes) {
+    let adjust = |run| match (run, arguments.draw_minutes.or(arguments.round.map(|_| 1))) {
         (Run::Steps(scenario), Some(minutes)) if !scenario.draws_for.is_zero() => {
-            Run::Steps(scenario.draws_for(Duration::from_secs(minutes * 60)))
+            let scenario = scenario.draws_for(Duration::from_secs(minutes * 60));
+            Run::Steps(Scenario { round: arguments.round, ..scenario })
         }
         (Run::Soak(_), _) => Run::Soak(Soak { minutes: arguments.soak_minutes }),
         _ => run,
@@ -207,6 +218,9 @@ fn select(arguments: &Arguments) -> Vec<Run> {
 async fn run_all(arguments: &Arguments) -> Result<bool> {
     let seed = arguments.seed.unwrap_or_else(|| u64::from(rand::random::<u32>()));
     println!("chaos: seed {seed}");
+    if let Some(round) = arguments.round {
+        println!("chaos: {}", describe_round(seed, round));
+    }
     let chosen = select(arguments);
     ensure!(!chosen.is_empty(), "no scenario has that name; --list shows the names");
     let end = arguments.minutes.map(|minutes| Instant::now() + Duration::from_secs(minutes * 60));

@@ -128,6 +128,13 @@ pub(super) fn draw(seed: u64, round: u32) -> [Step; 6] {
     }
 }
 
+/// The faults of one round, each with its node.
+#[must_use]
+pub fn describe_round(seed: u64, round: u32) -> String {
+    let [first, _, second, ..] = draw(seed, round);
+    format!("round {round}: {first:?}, {second:?}")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

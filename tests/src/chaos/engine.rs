@@ -26,7 +26,7 @@ use self::addresses::ListenerClient;
 use self::disks::Bulk;
 use self::idle::idle;
 use self::services::Services;
-use super::draw::draw;
+use super::draw::{describe_round, draw};
 use super::fault::FIRST_RECEIVER;
 use super::floating::Machine;
 use super::objects::ObjectWriter;
@@ -300,8 +300,9 @@ impl<'a> Engine<'a> {
             self.execute(scenario.steps).await?;
         }
         let end = Instant::now() + scenario.draws_for;
-        for round in (0..).take_while(|_| Instant::now() < end) {
-            self.note(&format!("round {round}"));
+        for next in (0..).take_while(|_| Instant::now() < end) {
+            let round = scenario.round.unwrap_or(next);
+            self.note(&describe_round(self.load.seed, round));
             self.execute(&draw(self.load.seed, round)).await?;
         }
         Ok(())

@@ -107,6 +107,8 @@ pub enum Step {
     Fail(Fault, Role),
     /// Freezes and thaws the node that has just failed, this many times. No address may move.
     Flap(u8),
+    /// Makes the disks of all nodes hang for longer than a lease. No address may leave meanwhile.
+    HungDisks,
     /// Moves the first node's addresses with `mtactl address move`.
     Move,
     /// Drains and undrains the first node.

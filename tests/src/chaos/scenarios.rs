@@ -369,6 +369,20 @@ pub const SCENARIOS: &[Scenario] = &[
         ],
     ),
     Scenario::of_services(
+        "broken-witness",
+        "a leader without an uplink sends through other nodes, and then loses its link to one of them",
+        &[
+            Wait(2_000),
+            Gather(Leader),
+            Begin(Uplink(Loss::NoRoute), Leader),
+            Wait(1_000),
+            Begin(Bridged, Next(0)),
+            Check,
+            End,
+        ],
+    )
+    .times(4),
+    Scenario::of_services(
         "broken-family",
         "a leader reaches no receiver over IPv6, then none over IPv4",
         &[Wait(2_000), Inject(NoFamily(Family::V6), Leader), Inject(NoFamily(Family::V4), Leader)],

@@ -87,6 +87,19 @@ impl Cluster {
         .await
     }
 
+    /// Gives each group its preferred leader now, so that none moves in the middle of a later command.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the leaders still move after a minute.
+    pub async fn settle_leaders(&self) -> Result<()> {
+        eventually("the preferred leaders", async || {
+            let balanced = self.json(self.running()?, &["cluster", "balance"]).await.ok()?;
+            (balanced["moved"] == 0 && self.health_problem().await.is_none()).then_some(())
+        })
+        .await
+    }
+
     /// Waits until a running node leads the group, and returns that node.
     ///
     /// # Errors

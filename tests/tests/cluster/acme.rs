@@ -97,7 +97,7 @@ async fn three_nodes_order_once_and_switch_together() -> Result<()> {
     let ca = Pebble::start(&place.join("ca"), dns, port, LONG).await?;
     let mut brief = Pebble::start(&place.join("brief"), dns, port, SHORT).await?;
     let spec =
-        ClusterSpec::new(3, place, format!("queue-partitions 1\nname-server {dns}\n{SOURCE}"));
+        ClusterSpec::steady(3, place, format!("queue-partitions 1\nname-server {dns}\n{SOURCE}"));
     let mut cluster = Cluster::bootstrap(ClusterSpec { topology, ..spec }).await?;
     for node in cluster.all() {
         let listener = format!("acme-listener {}\n", http[usize::from(node)]);

@@ -58,7 +58,8 @@ async fn a_backup_is_restored_into_a_new_cluster() -> Result<()> {
     let (directory, sink) = (TempDir::new()?, Sink::start(Behaviour::new(Tls::NotOffered)).await?);
     let bootstrap = async |name: &str, nodes| {
         let partitions = "queue-partitions 2\n".to_owned();
-        Cluster::bootstrap(ClusterSpec::new(nodes, &directory.path().join(name), partitions)).await
+        Cluster::bootstrap(ClusterSpec::steady(nodes, &directory.path().join(name), partitions))
+            .await
     };
     let file = directory.path().join("convoy.backup").display().to_string();
     let mut old = bootstrap("old", 2).await?;

@@ -249,7 +249,7 @@ async fn the_counts_of_all_nodes_survive_a_failover_but_not_a_resume() -> Result
     let (directory, sink) = (TempDir::new()?, start_sink().await?);
     let rule = "queue-partitions 6\n<circuit-breaker blocks>\n max-block-rate 50%\n \
         min-recipients 32\n trip-notify ops@ops.test\n</circuit-breaker>\n";
-    let spec = ClusterSpec::new(3, directory.path(), config(&sink, rule));
+    let spec = ClusterSpec::steady(3, directory.path(), config(&sink, rule));
     let mut cluster = Cluster::bootstrap(spec).await?;
     cluster.wait_redundant().await?;
     cluster.mtactl(0, &["tenant", "create", "acme"]).await?;

@@ -16,7 +16,7 @@ async fn three(directory: &TempDir, sink: &Sink) -> Result<Cluster> {
          <acct-file acct.csv>\n records d, b, r\n</acct-file>\n",
         sink.address.port()
     );
-    Cluster::bootstrap(ClusterSpec::new(3, directory.path(), shared)).await
+    Cluster::bootstrap(ClusterSpec::steady(3, directory.path(), shared)).await
 }
 
 /// Waits until an audit run on node `by` succeeds with three equal replicas, and returns it.

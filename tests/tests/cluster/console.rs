@@ -8,7 +8,7 @@ use std::process::Stdio;
 use anyhow::{Context, Result, bail, ensure};
 use convoy_tests::certificates::{Identity, TestCa};
 use convoy_tests::client::Client;
-use convoy_tests::cluster::{Cluster, ClusterSpec};
+use convoy_tests::cluster::{Cluster, ClusterSpec, STEADY_LEADERS};
 use convoy_tests::node::eventually;
 use convoy_tests::package_directory;
 use convoy_tests::programs::{free_port, tools};
@@ -33,7 +33,7 @@ const SOURCE: &str = "<source 127.0.0.0/8>\n always-allow-relaying yes\n process
 
 fn shared_config(sink: &Sink) -> String {
     format!(
-        "{SOURCE}http-access 127.0.0.2 monitor\nhttp-redirect-to-https no\n\
+        "{SOURCE}{STEADY_LEADERS}http-access 127.0.0.2 monitor\nhttp-redirect-to-https no\n\
          <smtp-pattern-list busy>\n reply /not now/ mode=backoff\n</smtp-pattern-list>\n\
          <domain *>\n smtp-hosts [127.0.0.1]:{}\n use-starttls yes\n smtp-pattern-list busy\n \
          retry-after 1h\n</domain>\n",

@@ -80,7 +80,7 @@ async fn wait_listed(cluster: &Cluster, number: u8, path: &Path, repair: &str) -
 async fn a_cluster_repairs_identity_and_accounting_files() -> Result<()> {
     let directory = TempDir::new()?;
     let mut cluster =
-        Cluster::bootstrap(ClusterSpec::new(3, directory.path(), SHARED.to_owned())).await?;
+        Cluster::bootstrap(ClusterSpec::steady(3, directory.path(), SHARED.to_owned())).await?;
     let home = cluster.member(1).directory.clone();
     cluster.submit_to(0, "first@example.com").await?;
     let identities = ["node.pem", "authority.pem", "identity.copy", "identity.json"];

@@ -64,7 +64,7 @@ async fn the_disliked_sender_and_its_job_stand_out_in_the_sum_of_all_nodes() -> 
         .answering("slow", "451 4.7.0 we dislike you")
         .answering("gone@", "550 5.1.1 no such user");
     let (directory, sink) = (TempDir::new()?, Sink::start(behaviour).await?);
-    let spec = ClusterSpec::new(3, directory.path(), config(&sink));
+    let spec = ClusterSpec::steady(3, directory.path(), config(&sink));
     let mut cluster = Cluster::bootstrap(spec).await?;
     cluster.wait_redundant().await?;
     submit(&cluster).await?;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use convoy_tests::cluster::Cluster;
+use convoy_tests::cluster::{Cluster, ClusterSpec};
 use convoy_tests::history::{At, Sent};
 use convoy_tests::invariants::{Tolerance, check_invariants};
 use convoy_tests::load::{Load, Pace, Source};
@@ -130,6 +130,56 @@ async fn the_election_timeout_changes_under_load_and_allows_round_trips_of_a_sec
     push_timeout(&run.cluster, directory.path(), "1s").await?;
     mail_flows(&run, &source).await?;
     check_undisturbed(&run, source.stop().await).await
+}
+
+/// A host that pauses its virtual machines, or a machine that is short of CPU time, does this.
+#[tokio::test(flavor = "multi_thread")]
+async fn followers_that_were_paused_with_their_leader_do_not_replace_it() -> Result<()> {
+    let directory = TempDir::new()?;
+    let mut cluster = three(&directory).await?.cluster;
+    let term = async |cluster: &Cluster| -> Result<u64> {
+        Ok(cluster.status().await?.group("meta").context("no meta")?.term)
+    };
+    let (leader, before) = (cluster.wait_leader("meta").await?, term(&cluster).await?);
+    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    for node in followers.into_iter().chain([leader]) {
+        cluster.pause(node)?;
+    }
+    sleep(Duration::from_millis(2500)).await;
+    followers.into_iter().try_for_each(|node| cluster.resume(node))?;
+    sleep(Duration::from_millis(150)).await;
+    cluster.resume(leader)?;
+    cluster.submit_to(leader, "ann@far.example").await?;
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(term(&cluster).await?, before);
+    cluster.node(leader)?.wait_for_log("this node did not run for").await?;
+
+    cluster.pause(leader)?;
+    let is_replaced = async || {
+        let status = cluster.status_of(followers[0]).await.ok()?;
+        (status.group("meta")?.term > before).then_some(())
+    };
+    eventually("the followers to replace a leader that is paused alone", is_replaced).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_submission_outlasts_a_failover_at_a_long_election_timeout() -> Result<()> {
+    let directory = TempDir::new()?;
+    let shared = "queue-partitions 1\ncluster-election-timeout 8s\n\
+        <source 127.0.0.0/8>\n always-allow-relaying yes\n</source>\n\
+        <domain *>\n type discard\n</domain>\n";
+    let spec = ClusterSpec::new(3, directory.path(), shared.to_owned());
+    let mut cluster = Cluster::bootstrap(spec).await?;
+    cluster.wait_redundant().await?;
+    let leader = cluster.wait_leader("p0").await?;
+    cluster.submit_to(leader, "first@far.example").await?;
+    // The followers grant the long lease with one of the next heartbeats.
+    sleep(Duration::from_secs(1)).await;
+    let killed = cluster.kill(leader).await?;
+    cluster.submit_to((leader + 1) % 3, "second@far.example").await?;
+    let waited = killed.elapsed();
+    ensure!(waited > Duration::from_secs(5), "the failover took only {waited:?}");
+    Ok(())
 }
 
 /// The followers cannot tell a dead leader from one that is cut off and still sends mail under the

@@ -22,7 +22,7 @@ async fn a_message_resubmitted_to_another_node_is_stored_once() -> Result<()> {
     let shared = "queue-partitions 2\n<source 127.0.0.0/8>\n always-allow-relaying yes\n\
                   </source>\n<domain *>\n smtp-hosts [127.0.0.1]:1\n</domain>\n";
     let cluster =
-        Cluster::bootstrap(ClusterSpec::new(3, directory.path(), shared.to_owned())).await?;
+        Cluster::bootstrap(ClusterSpec::steady(3, directory.path(), shared.to_owned())).await?;
     // The deduplication key may reach the second node a few milliseconds after the client does, so
     // retry with new messages.
     let mut number = 0;

@@ -93,7 +93,7 @@ async fn an_erased_address_leaves_three_spools_and_stays_suppressed() -> Result<
          <domain *>\n smtp-hosts [127.0.0.1]:{}\n</domain>\n",
         sink.address.port()
     );
-    let mut cluster = Cluster::bootstrap(ClusterSpec::new(3, directory.path(), shared)).await?;
+    let mut cluster = Cluster::bootstrap(ClusterSpec::steady(3, directory.path(), shared)).await?;
     cluster.wait_redundant().await?;
     submit(cluster.listeners()[0], &[PERSON], &format!("To: {PERSON}\n\nhello\n")).await?;
     submit(cluster.listeners()[1], &[PERSON, OTHER], "Subject: to both\n\nhi\n").await?;
@@ -108,9 +108,7 @@ async fn an_erased_address_leaves_three_spools_and_stays_suppressed() -> Result<
     eventually("the address in all spools", async || is_everywhere().then_some(())).await?;
 
     cluster.terminate(2).await?;
-    for group in cluster.status().await?.groups.iter().map(|group| group.name.clone()) {
-        cluster.wait_leader(&group).await?;
-    }
+    cluster.settle_leaders().await?;
     for arguments in [&["erase", PERSON, "--dry-run"][..], &["erase", PERSON][..]] {
         let found = cluster.json(0, arguments).await?;
         let counts = ["queuedRecipients", "envelopes", "suppressions", "keptMessages"];

@@ -36,7 +36,7 @@ async fn a_reader_gets_every_record_once_while_the_collector_is_killed() -> Resu
     const EACH: usize = 20;
     let (directory, sink) = (TempDir::new()?, Sink::start(Behaviour::new(Tls::NotOffered)).await?);
     let shared = format!("queue-partitions 3\n{}", config(&sink, " records r, d\n"));
-    let mut cluster = Cluster::bootstrap(ClusterSpec::new(3, directory.path(), shared)).await?;
+    let mut cluster = Cluster::bootstrap(ClusterSpec::steady(3, directory.path(), shared)).await?;
     cluster.wait_redundant().await?;
     let collector = cluster.wait_leader("accounting").await?;
     let (reader, third) = ((collector + 1) % 3, (collector + 2) % 3);

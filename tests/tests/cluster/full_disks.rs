@@ -39,7 +39,7 @@ impl Site {
         );
         let shim = Some(Shim::build(directory.path())?);
         let spec =
-            ClusterSpec { shim, disk_mib, ..ClusterSpec::new(nodes, directory.path(), shared) };
+            ClusterSpec { shim, disk_mib, ..ClusterSpec::steady(nodes, directory.path(), shared) };
         let cluster = Cluster::bootstrap(spec).await?;
         for queues in ["paused.example/*", "kept.example/*"] {
             cluster.mtactl(0, &["pause", "queue", queues]).await?;
@@ -173,17 +173,8 @@ async fn is_full(cluster: &Cluster, node: u8) -> bool {
 async fn a_backlog_that_fills_all_disks_is_refused_and_can_be_delivered() -> Result<()> {
     let mut site = Site::start(3, Some(96)).await?;
     let at = |node| fill(&site.cluster, node, TOO_MANY);
-    let mut accepted = <[_; 3]>::from(tokio::try_join!(at(0), at(1), at(2))?).concat();
-    ensure!(accepted.len() < 240, "{} messages were accepted", accepted.len());
-    // Write buffers and their ballast take room too, so a slow flush brings the first refusal
-    // forward. That room must return without any delivery.
-    for id in (3 * TOO_MANY..).take(70_usize.saturating_sub(accepted.len())) {
-        let (server, text) = (site.cluster.member(0).smtp, unique_text(LARGE_BYTES));
-        let reply = async || try_submit(server, &[address(id)], &text).await.ok();
-        let accepts = async || reply().await.filter(|code| *code == 250);
-        eventually(&format!("room for more than {} messages", accepted.len()), accepts).await?;
-        accepted.push(id);
-    }
+    let accepted = <[_; 3]>::from(tokio::try_join!(at(0), at(1), at(2))?).concat();
+    ensure!((70..240).contains(&accepted.len()), "{} messages were accepted", accepted.len());
     site.check_that_no_write_failed()?;
 
     // The other two nodes have room for the results.

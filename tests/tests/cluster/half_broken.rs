@@ -28,6 +28,13 @@ async fn mail_leaves_although_a_leader_has_lost_its_uplink() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn mail_waits_for_no_retry_although_a_leaders_firewall_resets_its_connections() -> Result<()>
+{
+    const STEPS: &[Step] = &[Wait(4_000), Inject(Uplink(Loss::Reset), Leader)];
+    run_and_check(Scenario::of_services("test-reset", "", STEPS)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn mail_flows_while_one_node_has_no_filter_and_another_no_resolver() -> Result<()> {
     const STEPS: &[Step] = &[
         Wait(2_000),

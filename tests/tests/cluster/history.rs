@@ -63,7 +63,7 @@ async fn every_node_has_the_history_after_a_failover_and_without_a_quorum() -> R
         .answering("full@", "452 4.2.2 mailbox \x1b[2J full");
     let (directory, sink) = (TempDir::new()?, Sink::start(behaviour).await?);
     let shared = format!("queue-partitions 3\n{}", config(sink.address.port(), ""));
-    let mut cluster = Cluster::bootstrap(ClusterSpec::new(3, directory.path(), shared)).await?;
+    let mut cluster = Cluster::bootstrap(ClusterSpec::steady(3, directory.path(), shared)).await?;
     cluster.wait_redundant().await?;
     let collector = cluster.wait_leader("accounting").await?;
     let (second, third) = ((collector + 1) % 3, (collector + 2) % 3);

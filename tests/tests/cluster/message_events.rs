@@ -44,7 +44,7 @@ async fn ids_positions_and_metadata_are_the_same_after_a_failover() -> Result<()
          <domain *>\n smtp-hosts [127.0.0.1]:{}\n</domain>\n",
         sink.address.port()
     );
-    let mut cluster = Cluster::bootstrap(ClusterSpec::new(3, directory.path(), shared)).await?;
+    let mut cluster = Cluster::bootstrap(ClusterSpec::steady(3, directory.path(), shared)).await?;
     cluster.wait_redundant().await?;
     let collector = cluster.wait_leader("accounting").await?;
     let (reader, third) = ((collector + 1) % 3, (collector + 2) % 3);

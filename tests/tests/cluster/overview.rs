@@ -107,7 +107,7 @@ async fn top_shows_providers_in_trouble_a_dead_node_and_a_lost_quorum() -> Resul
     let observer: Arc<dyn Observer> = Arc::new(Receiver);
     let behaviour = Behaviour { observer: Some(observer), ..Behaviour::new(Tls::NotOffered) };
     let (directory, sink) = (TempDir::new()?, Sink::start(behaviour).await?);
-    let spec = ClusterSpec::new(3, directory.path(), config(&sink));
+    let spec = ClusterSpec::steady(3, directory.path(), config(&sink));
     let mut cluster = Cluster::bootstrap(spec).await?;
     cluster.wait_redundant().await?;
     check_providers(&cluster).await?;
@@ -151,7 +151,7 @@ async fn a_new_leader_knows_that_deferred_mail_waits_for_its_next_attempt() -> R
          <domain *>\n smtp-hosts [127.0.0.1]:{}\n</domain>\n",
         sink.address.port()
     );
-    let cluster = Cluster::bootstrap(ClusterSpec::new(3, directory.path(), shared)).await?;
+    let cluster = Cluster::bootstrap(ClusterSpec::steady(3, directory.path(), shared)).await?;
     cluster.wait_redundant().await?;
     let first = cluster.wait_leader("p0").await?;
     cluster.submit_to(first, "full@a.test").await?;

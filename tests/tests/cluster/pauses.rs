@@ -190,7 +190,7 @@ async fn waiting_mail_names_its_real_cause() -> Result<()> {
 async fn actions_outlive_the_node_that_received_them() -> Result<()> {
     let (directory, sink) = (TempDir::new()?, Sink::start(Behaviour::new(Tls::NotOffered)).await?);
     let shared = format!("queue-partitions 3\n{}", config(&sink));
-    let mut cluster = Cluster::bootstrap(ClusterSpec::new(3, directory.path(), shared)).await?;
+    let mut cluster = Cluster::bootstrap(ClusterSpec::steady(3, directory.path(), shared)).await?;
     cluster.wait_redundant().await?;
     let paused = cluster.json(0, &["pause", "queue", "a.test/*"]).await?;
     assert_eq!(paused["unconfirmed"], json!([]));

@@ -107,7 +107,7 @@ async fn a_cluster_diverts_to_one_member_and_stops_when_that_is_blocked() -> Res
         strict.address.port(),
         other.address.port()
     );
-    let mut cluster = Cluster::bootstrap(ClusterSpec::new(3, directory.path(), shared)).await?;
+    let mut cluster = Cluster::bootstrap(ClusterSpec::steady(3, directory.path(), shared)).await?;
     cluster.wait_redundant().await?;
     provider.block(21);
     send_by_each(&cluster, "first", "x.test").await?;

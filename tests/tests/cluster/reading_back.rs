@@ -313,7 +313,7 @@ async fn jobs_and_statistics_cover_the_cluster_and_outlast_the_collector() -> Re
          <domain *>\n smtp-hosts [127.0.0.1]:{}\n</domain>\n",
         sink.address.port()
     );
-    let mut cluster = Cluster::bootstrap(ClusterSpec::new(3, directory.path(), shared)).await?;
+    let mut cluster = Cluster::bootstrap(ClusterSpec::steady(3, directory.path(), shared)).await?;
     cluster.wait_redundant().await?;
     cluster.mtactl(0, &words("tenant create acme")).await?;
     let key = cluster.json(0, &words("apikey create k --tenant acme --scope read")).await?;

@@ -52,7 +52,7 @@ async fn the_exports_of_replicas_that_differ_queue_each_unfinished_recipient_onc
         sink.address.port()
     );
     let shared = format!("queue-partitions 2\n{common}{BULK}");
-    let mut old = Cluster::bootstrap(ClusterSpec::new(3, Path::new(&at("old")), shared)).await?;
+    let mut old = Cluster::bootstrap(ClusterSpec::steady(3, Path::new(&at("old")), shared)).await?;
     old.wait_redundant().await?;
     for group in ["meta", "accounting", "p0", "p1"] {
         old.transfer(group, 0).await?;

@@ -39,7 +39,7 @@ async fn a_result_larger_than_a_raft_entry_is_recorded_and_the_message_is_sent_o
     let directory = TempDir::new()?;
     let shared =
         config(&sink, "records d\nrecord-fields d rcpt, header_To") + "queue-partitions 1\n";
-    let cluster = Cluster::bootstrap(ClusterSpec::new(3, directory.path(), shared)).await?;
+    let cluster = Cluster::bootstrap(ClusterSpec::steady(3, directory.path(), shared)).await?;
     let reply = submit_long(cluster.member(0).smtp, 1000).await?;
     ensure!(reply.starts_with("552") && reply.contains("logged headers"), "{reply}");
     let reply = submit_long(cluster.member(0).smtp, 200).await?;
@@ -64,7 +64,7 @@ async fn a_large_submission_is_replicated_and_one_larger_than_a_raft_entry_is_re
     let directory = TempDir::new()?;
     let shared =
         config(&sink, "records r\nrecord-fields r rcpt, header_To") + "queue-partitions 1\n";
-    let cluster = Cluster::bootstrap(ClusterSpec::new(3, directory.path(), shared)).await?;
+    let cluster = Cluster::bootstrap(ClusterSpec::steady(3, directory.path(), shared)).await?;
     // Submit to a follower, so that the command is forwarded to the leader.
     let follower = cluster.member((cluster.wait_leader("p0").await? + 1) % 3).smtp;
     let reply = submit_long(follower, 170).await?;

@@ -213,7 +213,7 @@ async fn limits_hold_for_all_nodes_together() -> Result<()> {
     const EACH: usize = 10;
     let (directory, servers) = (TempDir::new()?, Servers::new().await?);
     let shared = format!("queue-partitions 3\n{}", servers.config(LIST));
-    let cluster = Cluster::bootstrap(ClusterSpec::new(3, directory.path(), shared)).await?;
+    let cluster = Cluster::bootstrap(ClusterSpec::steady(3, directory.path(), shared)).await?;
     for n in 0..EACH {
         for (number, domain) in MEMBERS.into_iter().enumerate() {
             let by = u8::try_from((n + number) % 3)?;

@@ -324,7 +324,7 @@ async fn send_by_each(
 #[tokio::test(flavor = "multi_thread")]
 async fn three_nodes_share_a_senders_rate_which_survives_a_failover() -> Result<()> {
     let (directory, (provider, sink)) = (TempDir::new()?, Provider::start(NAMED, 0.0, 0).await?);
-    let spec = ClusterSpec::new(3, directory.path(), direct(&sink, 12));
+    let spec = ClusterSpec::steady(3, directory.path(), direct(&sink, 12));
     let mut cluster = Cluster::bootstrap(spec).await?;
     cluster.wait_redundant().await?;
     send_by_each(&cluster, "first", &["bad", "good"], 3).await?;
@@ -362,7 +362,7 @@ async fn rate_of_others(reply: Option<&'static str>) -> Result<f64> {
     const SPAN: Duration = Duration::from_secs(20);
     let (directory, (provider, sink)) =
         (TempDir::new()?, Provider::start(reply.unwrap_or_default(), 2.0, 300).await?);
-    let spec = ClusterSpec::new(3, directory.path(), direct(&sink, 12));
+    let spec = ClusterSpec::steady(3, directory.path(), direct(&sink, 12));
     let cluster = Cluster::bootstrap(spec).await?;
     cluster.mtactl(0, &["pause", "queue", "*/*"]).await?;
     let authors = ["bad", "good1", "good2", "good3", "good4"];

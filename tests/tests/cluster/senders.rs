@@ -46,7 +46,7 @@ async fn wait_for(sink: &Sink, expected: &[&str]) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_configured_user_is_found_stopped_and_restored_on_all_nodes() -> Result<()> {
     let (directory, sink) = (TempDir::new()?, Sink::start(Behaviour::new(Tls::NotOffered)).await?);
-    let plan = ClusterSpec::new(3, directory.path(), config(&sink));
+    let plan = ClusterSpec::steady(3, directory.path(), config(&sink));
     let mut cluster = Cluster::bootstrap(plan).await?;
     cluster.wait_redundant().await?;
     ensure!(cluster.mtactl(0, &["pause", "user", "ap"]).await.is_err());

@@ -38,7 +38,7 @@ async fn send(to: SocketAddr, name: &str, count: usize) -> Result<()> {
 /// Starts three nodes, and lets them send once each has `count` recipients.
 async fn start(directory: &TempDir, sink: &Sink, count: usize) -> Result<Cluster> {
     let cluster =
-        Cluster::bootstrap(ClusterSpec::new(3, directory.path(), config(sink, ""))).await?;
+        Cluster::bootstrap(ClusterSpec::steady(3, directory.path(), config(sink, ""))).await?;
     cluster.mtactl(0, &["pause", "queue", "*/*"]).await?;
     for listener in cluster.listeners() {
         send(listener, "user", count).await?;

@@ -24,7 +24,7 @@ async fn bootstrap(directory: &TempDir, nodes: u8, shared: &str) -> Result<Clust
         "queue-partitions 3\n\
          <source 127.0.0.0/8>\n always-allow-relaying yes\n allow-starttls yes\n</source>\n{shared}"
     );
-    Cluster::bootstrap(ClusterSpec::new(nodes, directory.path(), shared)).await
+    Cluster::bootstrap(ClusterSpec::steady(nodes, directory.path(), shared)).await
 }
 
 /// Runs a session with `openssl s_client`, and returns whether it resumed an earlier one.

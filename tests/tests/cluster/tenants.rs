@@ -65,7 +65,7 @@ async fn a_tenants_mail_is_paused_listed_deleted_and_accounted() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_is_visible_at_every_node_and_survives_a_crash() -> Result<()> {
     let directory = TempDir::new()?;
-    let spec = ClusterSpec::new(3, directory.path(), "queue-partitions 2\n".to_owned());
+    let spec = ClusterSpec::steady(3, directory.path(), "queue-partitions 2\n".to_owned());
     let mut cluster = Cluster::bootstrap(spec).await?;
     let create = "tenant create acme --sender-domains Acme.example --max-msg-rate 9/h,5/s";
     let version = cluster.json(1, &words(create)).await?["tenant"]["version"].clone();
@@ -123,7 +123,7 @@ async fn a_limit_holds_for_simultaneous_submissions_to_all_nodes() -> Result<()>
     let shared = "queue-partitions 3\n\
         <source 0/0>\n always-allow-relaying yes\n default-tenant acme\n</source>\n";
     let cluster =
-        Cluster::bootstrap(ClusterSpec::new(3, directory.path(), shared.to_owned())).await?;
+        Cluster::bootstrap(ClusterSpec::steady(3, directory.path(), shared.to_owned())).await?;
     cluster.mtactl(0, &words("tenant create acme --max-queued-recipients 100")).await?;
     cluster.mtactl(0, &words("pause tenant acme")).await?;
     ensure!(burst(&cluster, 1, 60).await? == 1);

@@ -38,9 +38,14 @@ async fn bootstrap(directory: &TempDir, sink: &Sink, key: &str) -> Result<Cluste
     std::fs::create_dir_all(&library)?;
     Cluster::bootstrap(ClusterSpec {
         shim: Some(Shim::build(&library)?),
-        ..ClusterSpec::new(3, directory.path(), shared)
+        ..ClusterSpec::steady(3, directory.path(), shared)
     })
     .await
+}
+
+/// The Raft term of each group.
+async fn terms(cluster: &Cluster) -> Result<Vec<u64>> {
+    Ok(cluster.status().await?.groups.iter().map(|group| group.term).collect())
 }
 
 fn is_report(message: &Received) -> bool {
@@ -70,6 +75,7 @@ async fn the_counts_of_three_nodes_are_sent_in_one_report() -> Result<()> {
         dkim_keys.records.get_mut("reports._domainkey.sender.test").context("no DNS record")?;
     *record = record.replace("v=DKIM1;", "v=DKIM1; s=tlsrpt;");
     let cluster = bootstrap(&directory, &sink, &key).await?;
+    let terms_before = terms(&cluster).await?;
     let mut sent = 0;
     for by in 0..3 {
         for number in 0..4 {
@@ -93,7 +99,8 @@ async fn the_counts_of_three_nodes_are_sent_in_one_report() -> Result<()> {
         (counted.as_u64() >= Some(at_least)).then_some(())
     })
     .await?;
-    let at_most = u64::from(sink.handshakes_done());
+    let has_new_leader = terms(&cluster).await? != terms_before;
+    let at_most = if has_new_leader { sink.handshakes_done().into() } else { at_least };
 
     for by in 0..3 {
         Control::of(&cluster.member(by).directory)?.shift_wall(LATER_MS)?;

@@ -20,7 +20,7 @@ use tempfile::TempDir;
 /// The version of both builds; the newer one adds `+next`.
 const OLD: &str = env!("CARGO_PKG_VERSION");
 /// The newest format of `mtad`.
-const FORMAT: u32 = 4;
+const FORMAT: u32 = 5;
 /// The newest format of `mtad-next`.
 const NEXT: u32 = FORMAT + 1;
 /// Messages per second.

@@ -80,7 +80,7 @@ async fn the_data_volume_limit_of_a_domain_holds_across_all_nodes() -> Result<()
         "queue-partitions 3\n{BASE}<domain *>\n smtp-hosts [127.0.0.1]:{port}\n \
          max-rcpt-per-transaction 1\n max-data-volume-rate 100k/s\n</domain>\n"
     );
-    let cluster = Cluster::bootstrap(ClusterSpec::new(3, directory.path(), shared)).await?;
+    let cluster = Cluster::bootstrap(ClusterSpec::steady(3, directory.path(), shared)).await?;
     let text = format!("Subject: x\n\n{}", "0123456789\n".repeat(125));
     let to: Vec<String> = (0..TOGETHER).map(|n| format!("u{n}@x.example")).collect();
     let to: Vec<&str> = to.iter().map(String::as_str).collect();

@@ -107,7 +107,7 @@ async fn the_quota_is_cluster_wide_and_survives_a_leader_change() -> Result<()> 
     let directory = TempDir::new()?;
     let (warm, cold) = (" host-name known.example", " host-name new.example");
     let shared = configuration(sink.address, warm, cold, u32::try_from(QUOTA)?) + HOLDS;
-    let plan = ClusterSpec { topology: place, ..ClusterSpec::new(3, directory.path(), shared) };
+    let plan = ClusterSpec { topology: place, ..ClusterSpec::steady(3, directory.path(), shared) };
     let mut cluster = Cluster::bootstrap(plan).await?;
     send_by_each(&cluster, "before").await?;
     // Wait for an empty queue, because a delivery in doubt when a node dies may be repeated.

@@ -267,7 +267,7 @@ async fn a_secret_survives_sealing_and_a_restore_after_its_tenant_is_deleted() -
 async fn the_next_collector_posts_the_backlog_and_not_what_was_accepted() -> Result<()> {
     let (directory, sink) = (TempDir::new()?, Sink::start(Behaviour::new(Tls::NotOffered)).await?);
     let shared = config(&sink, "queue-partitions 1\nwebhook-allow-network 127.0.0.1");
-    let mut cluster = Cluster::bootstrap(ClusterSpec::new(3, directory.path(), shared)).await?;
+    let mut cluster = Cluster::bootstrap(ClusterSpec::steady(3, directory.path(), shared)).await?;
     cluster.wait_redundant().await?;
     let collector = cluster.wait_leader("accounting").await?;
     let (other, endpoint) = ((collector + 1) % 3, Endpoint::start(200).await?);

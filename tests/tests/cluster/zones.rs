@@ -174,7 +174,7 @@ async fn metrics(port: u16) -> Result<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_that_does_not_commit_is_reported_within_ten_seconds() -> Result<()> {
     let directory = TempDir::new()?;
-    let plan = ClusterSpec::new(3, directory.path(), "queue-partitions 1\n".to_owned());
+    let plan = ClusterSpec::steady(3, directory.path(), "queue-partitions 1\n".to_owned());
     let (mut cluster, port) = (Cluster::bootstrap(plan).await?, free_port()?);
     cluster.terminate(0).await?;
     configure(&cluster, 0, &format!("health-listener 127.0.0.1:{port}"))?;

@@ -109,7 +109,7 @@ async fn first_session(server: SocketAddr) -> Result<()> {
 async fn a_restarted_member_greets_with_220_only_when_it_can_accept_mail() -> Result<()> {
     let directory = TempDir::new()?;
     let mut cluster =
-        Cluster::bootstrap(ClusterSpec::new(3, directory.path(), format!("{RELAY}{DISCARD}")))
+        Cluster::bootstrap(ClusterSpec::steady(3, directory.path(), format!("{RELAY}{DISCARD}")))
             .await?;
     for number in 0..3 {
         cluster.terminate(number).await?;

@@ -341,7 +341,7 @@ async fn both_commands_cover_all_nodes_of_a_cluster() -> Result<()> {
     let site = Site::new().await?;
     let shared = format!("queue-partitions 1\n{}", site.config);
     let mut cluster =
-        Cluster::bootstrap(ClusterSpec::new(3, site.directory.path(), shared)).await?;
+        Cluster::bootstrap(ClusterSpec::steady(3, site.directory.path(), shared)).await?;
     cluster.wait_redundant().await?;
     let partition = cluster.status().await?.groups.into_iter().find(|it| it.name.starts_with('p'));
     let leader = cluster.wait_leader(&partition.context("no partition")?.name).await?;

@@ -373,7 +373,7 @@ fn is_about_public_trust(line: &str) -> bool {
         .any(|topic| line.contains(topic))
 }
 
-/// The testssl.sh version that the exceptions below apply to. `make test` unpacks it.
+/// The testssl.sh version that the exceptions below apply to. `make test-external` unpacks it.
 const TESTSSL_VERSION: &str = "3.2.";
 
 /// Known false positives of testssl.sh: the finding's id, the start of its text, and why it is

@@ -67,7 +67,7 @@ impl Site {
             .kill_on_drop(true)
             .output()
             .await
-            .with_context(|| format!("cannot run {program}: `make test` installs it"))?;
+            .with_context(|| format!("cannot run {program}: `make test-external` installs it"))?;
         let [out, errors] = [&output.stdout, &output.stderr].map(|b| String::from_utf8_lossy(b));
         ensure!(output.status.success(), "{program} failed:\n{out}{errors}");
         Ok(())

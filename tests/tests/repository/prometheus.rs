@@ -72,7 +72,7 @@ async fn check_with_promtool(directory: &Path, page: &str) -> Result<()> {
     std::fs::write(&path, page)?;
     let input = Stdio::from(std::fs::File::open(path)?);
     let output = Command::new("promtool").args(["check", "metrics"]).stdin(input).output().await;
-    let output = output.context("cannot run promtool: `make test` installs it")?;
+    let output = output.context("cannot run promtool: `make test-external` installs it")?;
     let said = String::from_utf8([output.stdout, output.stderr].concat())?;
     // Status 3 means that the page was parsed and has findings.
     ensure!(matches!(output.status.code(), Some(0 | 3)), "{said}");

@@ -3,8 +3,8 @@
 use super::Fault::{Freeze, Kill, Partition};
 use super::Role::{Follower, Leader};
 use super::Step::{
-    CloudTrouble, Conflict, Drain, Fail, Flap, ForbiddenAddress, Keepalived, Migrate, Move,
-    NonlocalBind, OutsideMove, Stop, Undisturbed,
+    CloudTrouble, Conflict, Drain, Fail, Flap, ForbiddenAddress, HungDisks, Keepalived, Migrate,
+    Move, NonlocalBind, OutsideMove, Stop, Undisturbed,
 };
 use super::{Many, Scenario, Setup};
 
@@ -33,6 +33,12 @@ pub const SCENARIOS: &[Scenario] = &[
         about: "a preferred node fails and returns again and again",
         setup: Setup::FLOATING,
         steps: &[Fail(Kill, Follower), Flap(5)],
+    },
+    Scenario {
+        name: "floating-disks",
+        about: "the disks of all nodes hang, which must not cost a lease",
+        setup: Setup { has_command: true, ..Setup::FLOATING },
+        steps: &[HungDisks, HungDisks],
     },
     Scenario {
         name: "floating-many-ipv4",

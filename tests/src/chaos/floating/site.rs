@@ -18,6 +18,7 @@ use crate::invariants::Violation;
 use crate::load::{Load, Source};
 use crate::network::Network;
 use crate::node::eventually;
+use crate::shim::Shim;
 use crate::test_run::{RunSpec, TestRun};
 use crate::topology::Topology;
 
@@ -66,6 +67,7 @@ impl Site {
         let local = command::local_configuration(setup, &cloud);
         let mut spec = RunSpec::new(3, Topology::Namespaces(network), directory.into(), Vec::new());
         spec.extra_config = format!("{}{local}", mail::COMMON);
+        spec.shim = Some(Shim::build(directory)?);
         let mut run = TestRun::start(spec).await?;
         mail::start_receivers(&mut run).await?;
         let shared = run.cluster.shared().strip_suffix(&local).context("no local settings")?;

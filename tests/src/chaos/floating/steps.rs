@@ -11,17 +11,21 @@ use super::site::{FIRST, LISTENER_PORT, NODES, Site};
 use super::{Fault, Goal, Role, Step};
 use crate::invariants::{Invariant, Violation};
 use crate::node::eventually;
+use crate::shim::Hang;
 
 /// The node to which addresses are moved on purpose.
 pub(super) const SECOND: u8 = 1;
 /// Long enough for the cluster to consider a node failed, or to move an address to it.
 const FLAP_TIME: Duration = Duration::from_secs(3);
+/// Longer than a witness keeps a promise.
+const HANG_TIME: Duration = Duration::from_secs(6);
 
 impl Site {
     pub(super) async fn execute(&mut self, step: Step) -> Result<()> {
         match step {
             Step::Fail(fault, role) => self.fail(fault, role).await,
             Step::Flap(times) => self.flap(times).await,
+            Step::HungDisks => self.hang_disks().await,
             Step::Move => self.move_first_addresses().await,
             Step::Drain => self.drain().await,
             Step::Stop => self.stop().await,
@@ -184,6 +188,27 @@ impl Site {
             self.run.cluster.wait_healthy().await?;
             sleep(FLAP_TIME).await;
         }
+        self.mail_flows().await
+    }
+
+    async fn hang_disks(&mut self) -> Result<()> {
+        self.arrange().await?;
+        self.watcher.note("all disks hang");
+        self.run.begin_fault("hung disks", None, false);
+        for node in NODES {
+            self.run.cluster.control(node)?.hang(Hang::SyncsAndWrites, "")?;
+        }
+        sleep(HANG_TIME).await;
+        // A disk that recovers first may rightly attract the listeners' addresses.
+        let held = NODES.map(|node| self.expect_loss(node).into_iter().map(move |it| (node, it)));
+        self.watcher.seen().may_leave = held.into_iter().flatten().collect();
+        self.watcher.note("the disks respond again");
+        for node in NODES {
+            self.run.cluster.control(node)?.release()?;
+        }
+        sleep(HANG_TIME).await;
+        self.run.cluster.wait_healthy().await?;
+        self.run.end_faults();
         self.mail_flows().await
     }
 
