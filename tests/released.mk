@@ -4,13 +4,14 @@
 # also name a directory with the mtad and mtactl of one release, and then selects that release.
 RELEASED ?= $(CACHE)/released
 ifeq ($(wildcard $(RELEASED)/mtad),)
-RELEASES := ad9c135 a9beaba4 5d97e881
+RELEASES := ad9c135 a9beaba4 5d97e881 f4054414
 RELEASED_DIRECTORY := $(RELEASED)/%
 else
 # Two releases print the version 0.1.0, so the newest format identifies a release.
 RELEASE_OF_FORMAT_1 := ad9c135
 RELEASE_OF_FORMAT_2 := a9beaba4
 RELEASE_OF_FORMAT_3 := 5d97e881
+RELEASE_OF_FORMAT_4 := f4054414
 RELEASED_FORMAT := $(lastword $(shell $(RELEASED)/mtad --version | grep '^reads format'))
 RELEASES := $(or $(RELEASE_OF_FORMAT_$(RELEASED_FORMAT)),$(error $(RELEASED)/mtad is of no release))
 RELEASED_DIRECTORY := $(RELEASED)
@@ -36,12 +37,13 @@ released-spool: build-tests $(RELEASED_PROGRAMS) ## rewrite the test spool of ea
 
 # The descriptors of the earlier releases are in proto/released.bin.
 .PHONY: released-schemas
-released-schemas: ## rewrite the descriptors of the schemas of release 0.3.0
+released-schemas: ## rewrite the descriptors of the schemas of the releases since 0.3.0
 	@$(call install,git protobuf-compiler)
-	source=$$(mktemp -d) && trap 'rm -rf "$$source"' EXIT \
-	  && git archive 5d97e881:proto convoy | tar --extract --directory "$$source" \
-	  && cd "$$source" && protoc --descriptor_set_out=$(CURDIR)/tests/fixtures/schemas-5d97e881.bin \
-	  $$(LC_ALL=C ls convoy/*.proto)
+	for release in $(filter-out ad9c135 a9beaba4,$(RELEASES)); do ( \
+	  source=$$(mktemp -d) && trap 'rm -rf "$$source"' EXIT \
+	  && git archive $$release:proto convoy | tar --extract --directory "$$source" \
+	  && cd "$$source" && protoc --descriptor_set_out=$(CURDIR)/tests/fixtures/schemas-$$release.bin \
+	  $$(LC_ALL=C ls convoy/*.proto) ); done
 
 # This tree is built first, so that the release finds its dependencies compiled.
 $(RELEASED)/%/mtad: | setup-build build-tests

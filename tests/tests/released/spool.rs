@@ -5,6 +5,8 @@ mod _5d97e881;
 mod a9beaba4;
 mod ad9c135;
 mod customers;
+mod f4054414;
+mod shop;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

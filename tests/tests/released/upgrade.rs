@@ -3,6 +3,8 @@
 mod _5d97e881;
 mod a9beaba4;
 mod ad9c135;
+mod f4054414;
+mod isolated;
 mod readings;
 mod rolling;
 mod services;
@@ -26,7 +28,7 @@ use crate::released;
 
 const FINISH: [&str; 3] = ["cluster", "upgrade", "--finish"];
 /// The newest format of this tree.
-const FORMAT: u32 = 4;
+const FORMAT: u32 = 5;
 /// The file in the directory of a run that has the pushed configuration.
 const SHARED_FILE: &str = "cluster.conf";
 

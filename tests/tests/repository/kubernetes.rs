@@ -33,7 +33,7 @@ async fn helm(command: &[&str], options: &[&str]) -> Result<String> {
     helm_on(&repository("deploy/helm/convoy"), command, options).await
 }
 
-/// Runs a command of the Helm that `make test` installed, or else of the one on the `PATH`.
+/// Runs a command of the Helm that `make test-external` installed, or else of the one on the `PATH`.
 async fn helm_on(chart: &str, command: &[&str], options: &[&str]) -> Result<String> {
     let installed = Some(tools().join("bin/helm")).filter(|path| path.exists());
     let output = Command::new(installed.unwrap_or_else(|| PathBuf::from("helm")))
@@ -44,7 +44,7 @@ async fn helm_on(chart: &str, command: &[&str], options: &[&str]) -> Result<Stri
         .stdin(Stdio::null())
         .output()
         .await
-        .context("cannot run helm: install it, or micromamba for `make test`")?;
+        .context("cannot run helm: install it, or micromamba for `make test-external`")?;
     let [said, errors] = [output.stdout, output.stderr].map(String::from_utf8);
     let (said, errors) = (said?, errors?);
     ensure!(output.status.success(), "{said}{errors}");

@@ -41,6 +41,7 @@ functions! {
     format::kbytes(u64) -> String;
     format::other_domains(u64) -> String;
     format::pause(&objects::Pause) -> String;
+    format::is_bidi_control(char) -> bool;
     format::pause_target(objects::PauseTarget) -> &'static str;
     format::paused_name(&objects::Pause) -> String;
     format::percent(u64, u64) -> String;

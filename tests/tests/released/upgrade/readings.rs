@@ -2,11 +2,12 @@
 //! checks that the file classifies every command.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 
-use super::Version;
+use super::{FORMAT, Version};
 use crate::{items, words};
 
 /// A command line and what it must give.
@@ -18,8 +19,8 @@ pub(super) struct Reading {
     checks: Vec<(Condition, Check)>,
 }
 
-/// The format of the release and the version of the asked node to which a check is restricted.
-type Condition = (Option<u32>, Option<Version>);
+/// The formats of the releases and the version of the asked node to which a check is restricted.
+type Condition = (RangeInclusive<u32>, Option<Version>);
 
 #[derive(Debug)]
 pub(super) enum Check {
@@ -45,8 +46,8 @@ pub(super) enum Test {
 impl Reading {
     /// The checks for a node of this version, in the upgrade from this format.
     pub(super) fn checks(&self, format: u32, node: Version) -> Vec<&Check> {
-        let applies = |(only_format, only_node): &Condition| {
-            only_format.is_none_or(|it| it == format) && only_node.is_none_or(|it| it == node)
+        let applies = |(formats, only_node): &Condition| {
+            formats.contains(&format) && only_node.is_none_or(|it| it == node)
         };
         self.checks.iter().filter(|(when, _)| applies(when)).map(|(_, check)| check).collect()
     }
@@ -80,11 +81,11 @@ pub(super) fn load() -> Result<(Vec<Reading>, Vec<String>)> {
 
 fn parse_check(line: &str) -> Result<(Condition, Check)> {
     let (condition, line) = match line.strip_prefix('[').and_then(|rest| rest.split_once("] ")) {
-        None => ((None, None), line),
-        Some(("0.3.0", rest)) => ((Some(3), None), rest),
-        Some(("0.2.0", rest)) => ((Some(2), None), rest),
-        Some(("0.2.0 old", rest)) => ((Some(2), Some(Version::Old)), rest),
-        Some(("0.2.0 new", rest)) => ((Some(2), Some(Version::New)), rest),
+        None => ((2..=FORMAT, None), line),
+        Some(("since 0.3.0", rest)) => ((3..=FORMAT, None), rest),
+        Some(("0.2.0", rest)) => ((2..=2, None), rest),
+        Some(("0.2.0 old", rest)) => ((2..=2, Some(Version::Old)), rest),
+        Some(("0.2.0 new", rest)) => ((2..=2, Some(Version::New)), rest),
         Some((other, _)) => bail!("{other} is no condition"),
     };
     if line == "partial" {
@@ -139,7 +140,7 @@ fn every_command_is_classified_as_reading_or_changing() -> Result<()> {
         let begins = |command: &&String| words(&reading.line).starts_with(&words(command));
         let command = commands.iter().filter(begins).max_by_key(|command| command.len());
         classified.insert(command.unwrap_or(&reading.line).clone());
-        for format in [2, 3] {
+        for format in 2..FORMAT {
             for node in [Version::Old, Version::New] {
                 let mut checks = reading.checks(format, node).into_iter();
                 let has_check = checks.any(|check| !matches!(check, Check::Exit(_)));

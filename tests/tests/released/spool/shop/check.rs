@@ -1,38 +1,14 @@
-//! Checks that this tree shows and obeys what release 0.3.0 has stored for the tenant `shop`.
+//! Checks that this tree shows and obeys what a release has stored for the tenant `shop`.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use convoy_tests::endpoint::Endpoint;
 use convoy_tests::node::eventually;
-use convoy_tests::programs::run;
 use convoy_tests::sink::Sink;
 use serde_json::{Value, json};
 
-use super::{Notes, PROVIDER, show};
+use super::{Notes, PROVIDER, check_shown, differences, rest};
 use crate::customer::Access;
 use crate::{items, shaping, user, words};
-
-/// The keys of an output that describe the running node and not the stored data.
-const NOT_STORED: [&str; 1] = ["waitingFor"];
-
-/// The places at which `found` lacks something that `expected` has. It may have further keys.
-fn differences(place: &str, expected: &Value, found: &Value) -> Vec<String> {
-    let below =
-        |key: &str, expected, found| differences(&format!("{place}/{key}"), expected, found);
-    match (expected, found) {
-        (Value::Object(expected), Value::Object(_)) => {
-            let stored = expected.iter().filter(|(key, _)| !NOT_STORED.contains(&key.as_str()));
-            stored.flat_map(|(key, value)| below(key, value, &found[key])).collect()
-        }
-        (Value::Array(expected), Value::Array(found)) if expected.len() == found.len() => {
-            let pairs = expected.iter().zip(found).enumerate();
-            pairs
-                .flat_map(|(n, (expected, found))| below(&n.to_string(), expected, found))
-                .collect()
-        }
-        _ if expected == found => Vec::new(),
-        _ => vec![format!("{place} is {found}, not {expected}")],
-    }
-}
 
 /// A node that has opened the fixture.
 pub(super) struct Shop<'a> {
@@ -44,7 +20,7 @@ pub(super) struct Shop<'a> {
 
 impl Shop<'_> {
     pub(super) async fn check(&self) -> Result<()> {
-        self.check_shown().await?;
+        check_shown(self.node, &self.notes.shown).await?;
         self.check_priorities().await?;
         self.check_pauses().await?;
         self.check_revoked_user().await?;
@@ -55,21 +31,6 @@ impl Shop<'_> {
 
     async fn mtactl(&self, line: &str) -> Result<Value> {
         self.node.json(&words(line)).await
-    }
-
-    /// Waits until every command shows what it showed in the release.
-    async fn check_shown(&self) -> Result<()> {
-        let mut wrong = Vec::new();
-        let waited = eventually("the stored data", async || {
-            let mut found = Vec::new();
-            for (line, expected) in &self.notes.shown {
-                let shown = show(self.node, line).await.unwrap_or_else(|it| it.to_string().into());
-                found.extend(differences(&format!("{line}: "), expected, &shown));
-            }
-            wrong = found;
-            wrong.is_empty().then_some(())
-        });
-        waited.await.with_context(|| wrong.join("\n"))
     }
 
     /// The local parts of the recipients in this domain that have got mail, in order.
@@ -117,13 +78,7 @@ impl Shop<'_> {
 
     /// Makes a REST request with the key that has this scope, and checks the response's status.
     async fn rest(&self, scope: &str, path: &str, options: &[&str], status: u16) -> Result<Value> {
-        let url = format!("http://127.0.0.1:{}/api/v1{path}", self.rest_port);
-        let key = format!("Authorization: Bearer {}", self.notes.tokens[scope]);
-        let usual =
-            ["--noproxy", "*", "-sS", "--max-time", "60", "-w", "\n%{http_code}", "-H", &key];
-        let response = run("curl", &[&usual[..], options, &[&url]].concat()).await?;
-        let body = response.strip_suffix(&format!("\n{status}"));
-        Ok(serde_json::from_str(body.with_context(|| format!("{path}: {response}"))?)?)
+        rest((self.rest_port, &self.notes.tokens[scope]), path, options, status).await
     }
 
     /// Checks that the webhook gets its backlog, and that the deliveries by this tree have what the

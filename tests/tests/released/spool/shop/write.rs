@@ -1,4 +1,4 @@
-//! Makes release 0.3.0 store the objects and the mail of the tenant `shop`.
+//! Makes a release store the objects and the mail of the tenant `shop`.
 
 use anyhow::{Context, Result};
 use convoy_tests::node::eventually;
