@@ -1,4 +1,4 @@
-# Convoy: `make demo` shows it running, `make test` checks everything, `make run` starts a node.
+# Convoy: `make demo` shows it running, `make test` tests it, `make run` starts a node.
 # Each target sets up what it needs first; a second run is quick. `make help` lists the targets.
 
 SHELL := /bin/bash
@@ -11,13 +11,14 @@ CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/convoy
 export CARGO_TARGET_DIR ?= $(CACHE)/target
 BIN := $(CARGO_TARGET_DIR)/debug
 
-include tests/tools.mk deploy/build.mk tests/checks.mk tests/released.mk tests/containers/containers.mk
+include tests/tools.mk deploy/build.mk tests/checks.mk tests/phases.mk tests/released.mk \
+  tests/containers/containers.mk
 
-.PHONY: help demo playground cluster run quick check-staged check test test-only durations fix \
+.PHONY: help demo playground cluster run quick check-staged check test test-external test-only durations fix \
   reference chaos fuzz model shaping bench install install-debug package release profile man docs
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 demo: setup-build ## send mail through a node under every STARTTLS situation and show the CSV rows
 	$(call build,--bin mtad --bin demo)
@@ -40,24 +41,25 @@ quick: setup-build $(TOOLS)/nextest ## run the quick tests of the crates that di
 	@changed=$$(tests/changed-crates.sh '$(SINCE)'); \
 	if [ -z "$$changed" ]; then echo "no file differs from $(SINCE), so no test was run"; exit; fi; \
 	echo "testing $$changed"; \
-	$(PROGRESS) $(IN_MEMORY) $(NEXTEST) -E "($$changed) & ($(QUICK_TESTS))" $(ARGS)
+	$(PROGRESS) $(IN_MEMORY) $(call nextest,unit) -E "($$changed) & ($(QUICK_TESTS))" $(ARGS)
 
 check-staged: setup-build ## check that the staged tree compiles, with its tests
 	$(PROGRESS) tests/check-staged.sh $(CACHE)/staged $(TEST_BUILD)
 
 check: setup-check lint build-tests ## run the linters and the quick tests
-	$(IN_MEMORY) $(NEXTEST) -E '$(QUICK_TESTS)'
+	$(IN_MEMORY) $(call nextest,unit) -E '$(QUICK_TESTS)'
 
-test: setup-test lint build-tests ## run all checks and tests
-	$(NEXTEST) --profile all -E 'not ($(CANNOT_RUN))'
-	@# The seed is fixed, so that a failure can be reproduced.
-	CONVOY_FUZZ_SECONDS=60 $(NEXTEST) --test fuzz --test-threads $(FUZZ_TARGETS)
+test: setup-test build-tests ## run the tests of Convoy itself
+	@$(call run-phases,unit nodes clusters fuzz)
 
-test-only: setup-test build-tests ## run the tests that the nextest filter TESTS selects, without linters
-	$(NEXTEST) -E '$(or $(TESTS),all())' $(ARGS)
+test-external: setup-external build-tests ## run the tests with testssl, packages, clean machines, a browser, Helm and others
+	@$(call run-phases,external-clusters external)
+
+test-only: build-tests ## run the tests that the nextest filter TESTS selects, with the tools that are installed
+	$(call nextest,clusters) -E '$(or $(TESTS),all())' $(ARGS)
 
 durations: ## list the slowest tests of the last make test, 20 or COUNT
-	@python3 tests/durations.py target/nextest/all/junit.xml $(or $(COUNT),20)
+	@python3 tests/durations.py $(or $(COUNT),20) target/nextest/*/junit.xml
 
 fix: ## format, and apply clippy's automatic fixes
 	cargo fmt --all

@@ -1,4 +1,4 @@
-"""Lists the slowest tests of a JUnit report of nextest, and the time of each test program."""
+"""Lists the slowest tests of JUnit reports of nextest, and the time of each test program."""
 
 import argparse
 import sys
@@ -15,15 +15,16 @@ def print_slowest(title: str, seconds: dict[str, float], count: int) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("report", type=Path)
     parser.add_argument("count", type=int, help="the number of lines in each list")
+    parser.add_argument("reports", type=Path, nargs="+")
     arguments = parser.parse_args()
-    if not arguments.report.exists():
-        sys.exit(f"{arguments.report} does not exist: run `make test` first")
+    if not all(report.exists() for report in arguments.reports):
+        sys.exit("there is no report: run `make test` first")
 
     tests: dict[str, float] = {}
     programs: dict[str, float] = defaultdict(float)
-    for case in ElementTree.parse(arguments.report).iter("testcase"):
+    reports = [ElementTree.parse(report) for report in arguments.reports]
+    for case in (case for report in reports for case in report.iter("testcase")):
         program, seconds = case.get("classname", ""), float(case.get("time", "0"))
         tests[f"{program} {case.get('name')}"] = seconds
         programs[program] += seconds

@@ -4,6 +4,7 @@ TOOLS := $(CACHE)/tools
 VENV := $(CACHE)/venv
 
 CARGO_DENY_VERSION := 0.20.2
+CARGO_DENY := $(TOOLS)/cargo-deny-$(CARGO_DENY_VERSION)
 NEXTEST_VERSION := 0.9.143
 CARGO_CYCLONEDX_VERSION := 0.5.10
 CYCLONEDX_LIB_VERSION := 11.12.0
@@ -51,11 +52,15 @@ HARAKA := $(PEERS)/haraka-$(HARAKA_VERSION)-dkim-$(HARAKA_DKIM_VERSION)
 BUILD_PACKAGES := build-essential libclang-dev xz-utils
 CHECK_PACKAGES := valgrind openssl python3 python3-venv python3-yaml bsdextrautils procps curl \
   iproute2 util-linux protobuf-compiler git
-TEST_PACKAGES := $(CHECK_PACKAGES) swaks libnet-ssleay-perl libdigest-hmac-perl libmail-dmarc-perl \
-  postfix opendkim rspamd haproxy bind9 bind9-utils bind9-dnsutils nftables pebble chromium msmtp
+TEST_PACKAGES := $(CHECK_PACKAGES) swaks libnet-ssleay-perl libdigest-hmac-perl postfix opendkim rspamd \
+  haproxy bind9 bind9-utils bind9-dnsutils nftables pebble msmtp
+EXTERNAL_PACKAGES := chromium gdb libmail-dmarc-perl
 # For network partitions, per-node disks, moving addresses and the load balancer.
 CHAOS_PACKAGES := iproute2 nftables mount util-linux keepalived haproxy
 export DEBIAN_FRONTEND := noninteractive
+
+# A download is repeated if its connection breaks.
+DOWNLOAD := $(CURDIR)/tests/download.sh
 
 # Installs the Debian packages among $(1) that are missing; prints the list if it lacks permission.
 # RUNLEVEL=1 keeps packages from starting daemons.
@@ -67,8 +72,8 @@ done; \
 if [ -n "$$missing" ]; then \
   echo "installing$$missing"; \
   root=""; [ "$$(id -u)" = 0 ] || root="sudo"; \
-  { $$root apt-get update -qq \
-    && RUNLEVEL=1 $$root apt-get install -y -qq --no-install-recommends $$missing >/dev/null; } \
+  { $$root apt-get update -qq -o Acquire::Retries=3 \
+    && RUNLEVEL=1 $$root apt-get install -o Acquire::Retries=3 -y -qq --no-install-recommends $$missing >/dev/null; } \
     || { echo "install these packages first:$$missing" >&2; exit 1; }; \
 fi
 endef
@@ -87,30 +92,35 @@ setup-build:
 	@$(call install,$(BUILD_PACKAGES))
 
 .PHONY: setup-lint
-setup-lint: setup-build $(TOOLS)/cargo-deny-$(CARGO_DENY_VERSION) $(BROWSER_STAMP) $(MKDOCS_STAMP) \
+setup-lint: setup-build $(CARGO_DENY) $(BROWSER_STAMP) $(MKDOCS_STAMP) \
   $(VENV)/codespell-$(CODESPELL_VERSION) $(VENV)/ruff-$(RUFF_VERSION) $(VENV)/mypy-$(MYPY_VERSION)
 	@$(call install,shellcheck)
 
 .PHONY: setup-check
-setup-check: setup-lint $(TOOLS)/nextest $(VENV)/dkimpy-$(DKIMPY_VERSION)
+setup-check: setup-build $(TOOLS)/nextest $(VENV)/dkimpy-$(DKIMPY_VERSION) ## install the tools of the quick tests
 	@$(call install,$(CHECK_PACKAGES))
 
 .PHONY: setup-test
-setup-test: setup-check setup-release setup-machines $(TOOLS)/debian-13 $(NODEMAILER) \
+setup-test: ## install the tools of make test
+setup-test: setup-check $(addprefix $(VENV)/,aiosmtpd-$(AIOSMTPD_VERSION) sparkpost-$(SPARKPOST_VERSION) \
+    anymail-$(ANYMAIL_VERSION) grpcio-$(GRPCIO_VERSION) standardwebhooks-$(STANDARDWEBHOOKS_VERSION))
+	@$(call install,$(TEST_PACKAGES) $(CHAOS_PACKAGES))
+
+.PHONY: setup-external
+setup-external: ## install the tools of make test and make test-external
+setup-external: setup-test setup-release setup-machines $(TOOLS)/debian-13 $(NODEMAILER) $(BROWSER_STAMP) \
   $(TOOLS)/bin/promtool $(TOOLS)/helm-$(HELM_VERSION) \
   $(TOOLS)/checkdmarc/$(CHECKDMARC_VERSION) $(TOOLS)/cyclonedx/$(CYCLONEDX_LIB_VERSION) \
   $(TOOLS)/kubernetes-validate/$(KUBERNETES_VALIDATE_VERSION) \
-  $(addprefix $(VENV)/,aiosmtpd-$(AIOSMTPD_VERSION) sslyze-$(SSLYZE_VERSION) \
-    schemathesis-$(SCHEMATHESIS_VERSION) openapi-python-client-$(OPENAPI_CLIENT_VERSION) \
-    sparkpost-$(SPARKPOST_VERSION) anymail-$(ANYMAIL_VERSION) grpcio-$(GRPCIO_VERSION) \
-    standardwebhooks-$(STANDARDWEBHOOKS_VERSION))
-	@$(call install,$(TEST_PACKAGES) $(CHAOS_PACKAGES))
+  $(addprefix $(VENV)/,sslyze-$(SSLYZE_VERSION) schemathesis-$(SCHEMATHESIS_VERSION) \
+    openapi-python-client-$(OPENAPI_CLIENT_VERSION))
+	@$(call install,$(EXTERNAL_PACKAGES))
 
 .PHONY: setup-release
 setup-release: setup-build $(TOOLS)/cargo-cyclonedx-$(CARGO_CYCLONEDX_VERSION)
 	@$(call install,debhelper rpm jq openssh-client)
 
-$(TOOLS)/cargo-deny-$(CARGO_DENY_VERSION):
+$(CARGO_DENY):
 	CARGO_TARGET_DIR=$(TOOLS)/build cargo install cargo-deny --version $(CARGO_DENY_VERSION) \
 	  --locked --debug --quiet --root $(TOOLS)
 	rm -rf $(TOOLS)/build
@@ -125,12 +135,11 @@ $(TOOLS)/cargo-cyclonedx-$(CARGO_CYCLONEDX_VERSION):
 $(TOOLS)/cyclonedx/$(CYCLONEDX_LIB_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
 	python3 -m venv $(@D)
 	@# The library's own extra json-validation brings a parser that takes 20 seconds for the URLs.
-	$(@D)/bin/pip install --quiet cyclonedx-python-lib==$(CYCLONEDX_LIB_VERSION) "jsonschema[format]"
+	$(DOWNLOAD) $(@D)/bin/pip install --quiet cyclonedx-python-lib==$(CYCLONEDX_LIB_VERSION) "jsonschema[format]"
 	touch $@
 
 .PHONY: setup-machines
 setup-machines:
-	@$(call install,gdb)
 	@if tests/machine.sh --check 2>/dev/null; then \
 	  $(call install,mmdebstrap systemd-container); \
 	  $(MAKE) --no-print-directory --silent $(TOOLS)/base-system; \
@@ -155,11 +164,11 @@ $(TOOLS)/nextest:
 $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION):
 	@$(call install,python3 python3-venv)
 	python3 -m venv $(VENV)
-	$(VENV)/bin/pip install --quiet aiosmtpd==$(AIOSMTPD_VERSION)
+	$(DOWNLOAD) $(VENV)/bin/pip install --quiet aiosmtpd==$(AIOSMTPD_VERSION)
 	touch $@
 
 $(VENV)/sslyze-$(SSLYZE_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
-	$(VENV)/bin/pip install --quiet sslyze==$(SSLYZE_VERSION)
+	$(DOWNLOAD) $(VENV)/bin/pip install --quiet sslyze==$(SSLYZE_VERSION)
 	touch $@
 
 # Exim and OpenSMTPD cannot be installed beside Postfix, so they are unpacked and run in a place of
@@ -167,7 +176,7 @@ $(VENV)/sslyze-$(SSLYZE_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
 # server, with any client, since it is incompatible with OpenSSL 3. testssl.sh comes from there as
 # well, so that every machine uses the same version.
 $(TOOLS)/debian-13: tests/debian-programs.sh
-	tests/debian-programs.sh $@ trixie opensmtpd exim4-daemon-light testssl.sh
+	$(DOWNLOAD) tests/debian-programs.sh $@ trixie opensmtpd exim4-daemon-light testssl.sh
 	touch $@
 
 # The package is only unpacked, because installing it would enable a Prometheus server. Debian 12
@@ -182,24 +191,24 @@ $(TOOLS)/bin/promtool: | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
 
 $(NODEMAILER):
 	@if command -v npm >/dev/null; then \
-	  mkdir -p $(@D) && npm install --silent --no-audit --no-fund --prefix $(@D) \
+	  mkdir -p $(@D) && $(DOWNLOAD) npm install --silent --no-audit --no-fund --prefix $(@D) \
 	    smtp-server@$(SMTP_SERVER_VERSION) nodemailer@$(NODEMAILER_VERSION) && touch $@; \
 	else echo "Node.js with npm is missing: the test with nodemailer is skipped"; fi
 
 $(BROWSER_STAMP):
 	@if command -v npm >/dev/null; then \
-	  mkdir -p $(@D) && npm install --silent --no-audit --no-fund --prefix $(@D) \
+	  mkdir -p $(@D) && $(DOWNLOAD) npm install --silent --no-audit --no-fund --prefix $(@D) \
 	    $(BROWSER_MODULES) && touch $@; \
 	else echo "Node.js with npm is missing: the browser test of the console is skipped"; fi
 
 $(VENV)/dkimpy-$(DKIMPY_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
-	$(VENV)/bin/pip install --quiet "dkimpy[ed25519]==$(DKIMPY_VERSION)"
+	$(DOWNLOAD) $(VENV)/bin/pip install --quiet "dkimpy[ed25519]==$(DKIMPY_VERSION)"
 	touch $@
 
 # In an environment of its own, because it and sslyze constrain the version of cryptography.
 $(TOOLS)/checkdmarc/$(CHECKDMARC_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
 	python3 -m venv $(@D)
-	$(@D)/bin/pip install --quiet checkdmarc==$(CHECKDMARC_VERSION)
+	$(DOWNLOAD) $(@D)/bin/pip install --quiet checkdmarc==$(CHECKDMARC_VERSION)
 	touch $@
 
 # Debian has no Helm. It comes from conda-forge if micromamba is installed; otherwise the tests use
@@ -207,7 +216,7 @@ $(TOOLS)/checkdmarc/$(CHECKDMARC_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION
 $(TOOLS)/helm-$(HELM_VERSION):
 	@if command -v micromamba >/dev/null; then \
 	  rm -rf $@.tmp; mkdir -p $(TOOLS); \
-	  micromamba create --quiet --yes --prefix $@.tmp --override-channels --channel conda-forge \
+	  $(DOWNLOAD) micromamba create --quiet --yes --prefix $@.tmp --override-channels --channel conda-forge \
 	    kubernetes-helm=$(HELM_VERSION); \
 	  install -D $@.tmp/bin/helm $(TOOLS)/bin/helm; rm -rf $@.tmp; touch $@; \
 	elif ! command -v helm >/dev/null; then \
@@ -216,50 +225,50 @@ $(TOOLS)/helm-$(HELM_VERSION):
 # In an environment of its own, so that it does not constrain the libraries of schemathesis.
 $(TOOLS)/kubernetes-validate/$(KUBERNETES_VALIDATE_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
 	python3 -m venv $(@D)
-	$(@D)/bin/pip install --quiet kubernetes-validate==$(KUBERNETES_VALIDATE_VERSION)
+	$(DOWNLOAD) $(@D)/bin/pip install --quiet kubernetes-validate==$(KUBERNETES_VALIDATE_VERSION)
 	touch $@
 
 $(VENV)/grpcio-$(GRPCIO_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
-	$(VENV)/bin/pip install --quiet grpcio-reflection==$(GRPCIO_VERSION)
+	$(DOWNLOAD) $(VENV)/bin/pip install --quiet grpcio-reflection==$(GRPCIO_VERSION)
 	touch $@
 
 $(VENV)/sparkpost-$(SPARKPOST_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
-	$(VENV)/bin/pip install --quiet sparkpost==$(SPARKPOST_VERSION)
+	$(DOWNLOAD) $(VENV)/bin/pip install --quiet sparkpost==$(SPARKPOST_VERSION)
 	touch $@
 
 $(VENV)/anymail-$(ANYMAIL_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
-	$(VENV)/bin/pip install --quiet django-anymail==$(ANYMAIL_VERSION) Django==$(DJANGO_VERSION)
+	$(DOWNLOAD) $(VENV)/bin/pip install --quiet django-anymail==$(ANYMAIL_VERSION) Django==$(DJANGO_VERSION)
 	touch $@
 
 $(VENV)/standardwebhooks-$(STANDARDWEBHOOKS_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
-	$(VENV)/bin/pip install --quiet standardwebhooks==$(STANDARDWEBHOOKS_VERSION)
+	$(DOWNLOAD) $(VENV)/bin/pip install --quiet standardwebhooks==$(STANDARDWEBHOOKS_VERSION)
 	touch $@
 
 $(VENV)/schemathesis-$(SCHEMATHESIS_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
-	$(VENV)/bin/pip install --quiet schemathesis==$(SCHEMATHESIS_VERSION)
+	$(DOWNLOAD) $(VENV)/bin/pip install --quiet schemathesis==$(SCHEMATHESIS_VERSION)
 	touch $@
 
 $(VENV)/openapi-python-client-$(OPENAPI_CLIENT_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
-	$(VENV)/bin/pip install --quiet openapi-python-client==$(OPENAPI_CLIENT_VERSION)
+	$(DOWNLOAD) $(VENV)/bin/pip install --quiet openapi-python-client==$(OPENAPI_CLIENT_VERSION)
 	touch $@
 
 $(VENV)/ruff-$(RUFF_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
-	$(VENV)/bin/pip install --quiet ruff==$(RUFF_VERSION)
+	$(DOWNLOAD) $(VENV)/bin/pip install --quiet ruff==$(RUFF_VERSION)
 	touch $@
 
 $(VENV)/mypy-$(MYPY_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
-	$(VENV)/bin/pip install --quiet mypy==$(MYPY_VERSION) types-PyYAML
+	$(DOWNLOAD) $(VENV)/bin/pip install --quiet mypy==$(MYPY_VERSION) types-PyYAML
 	touch $@
 
 $(VENV)/codespell-$(CODESPELL_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
-	$(VENV)/bin/pip install --quiet codespell==$(CODESPELL_VERSION)
+	$(DOWNLOAD) $(VENV)/bin/pip install --quiet codespell==$(CODESPELL_VERSION)
 	touch $@
 
 # In an environment of its own, so that `make docs` needs none of the tools of the tests.
 $(MKDOCS_STAMP):
 	@$(call install,python3 python3-venv)
 	python3 -m venv $(@D)
-	$(@D)/bin/pip install --quiet mkdocs==$(MKDOCS_VERSION) mkdocs-material==$(MKDOCS_MATERIAL_VERSION) \
+	$(DOWNLOAD) $(@D)/bin/pip install --quiet mkdocs==$(MKDOCS_VERSION) mkdocs-material==$(MKDOCS_MATERIAL_VERSION) \
 	  Markdown==$(MARKDOWN_VERSION) pymdown-extensions==$(PYMDOWN_VERSION)
 	touch $@
 
@@ -276,7 +285,7 @@ peers:
 $(HARAKA):
 	@command -v npm >/dev/null || { $(call install,nodejs npm); }
 	rm -rf $(PEERS)/haraka && mkdir -p $(PEERS)/haraka
-	cd $(PEERS)/haraka && npm install --silent --no-audit --no-fund --omit=optional --omit=dev \
+	cd $(PEERS)/haraka && $(DOWNLOAD) npm install --silent --no-audit --no-fund --omit=optional --omit=dev \
 	  --no-save Haraka@$(HARAKA_VERSION) haraka-plugin-dkim@$(HARAKA_DKIM_VERSION)
 	touch $@
 
