@@ -107,8 +107,9 @@ async fn an_erased_address_leaves_three_spools_and_stays_suppressed() -> Result<
     let is_everywhere = || (0..3).all(|node| !search(&cluster, node, has_plainly).is_empty());
     eventually("the address in all spools", async || is_everywhere().then_some(())).await?;
 
-    cluster.terminate(2).await?;
     cluster.settle_leaders().await?;
+    cluster.terminate(2).await?;
+    cluster.wait_healthy().await?;
     for arguments in [&["erase", PERSON, "--dry-run"][..], &["erase", PERSON][..]] {
         let found = cluster.json(0, arguments).await?;
         let counts = ["queuedRecipients", "envelopes", "suppressions", "keptMessages"];
