@@ -62,8 +62,12 @@ def kubernetes(folder):
         check(container[probe]["httpGet"]["port"] in ports, f"{probe}: no such port")
     check(container["readinessProbe"]["httpGet"]["path"] == "/health/ready", "readiness")
     stop = container["lifecycle"]["preStop"]["exec"]["command"][-1]
-    check(re.fullmatch(r"sleep \d+; exec mtactl drain", stop), "clients would be refused")
-    check(pod["terminationGracePeriodSeconds"] >= 540, "the grace is too short for a drain")
+    check(re.match(r"sleep \d+; timeout \d+ mtactl drain;", stop), "clients would be refused")
+    check("; convoy-await-majority" in stop, "a rollout could stop a second pod")
+    check(pod["terminationGracePeriodSeconds"] >= 86400, "the grace is too short for a repair")
+    for probe in ("startupProbe", "livenessProbe"):
+        grace = container[probe].get("terminationGracePeriodSeconds")
+        check(grace == 540, f"{probe}: a node that hangs needs the grace of a drain, and no more")
 
     claims = {claim["metadata"]["name"] for claim in spec["volumeClaimTemplates"]}
     volumes = {volume["name"]: volume for volume in pod["volumes"]}

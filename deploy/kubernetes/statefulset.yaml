@@ -10,7 +10,7 @@ spec:
   # the mail that they store will wait for them. See docs/how-to/kubernetes.md.
   replicas: 3
   # Start all pods in parallel: after a full stop, no node becomes ready until a second one runs.
-  # Updates still proceed one pod at a time, each after the previous pod is ready.
+  # A rollout then ignores pods with lower numbers that are down, so preStop protects the majority.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
@@ -46,9 +46,9 @@ spec:
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: convoy
-      # Covers the drain (see preStop), which waits up to five minutes for a restarted pod to catch
-      # up, and the shutdown after it.
-      terminationGracePeriodSeconds: 540
+      # 30 days: the longest that a deleted pod keeps running while the majority needs it. After a
+      # failed probe, the node gets only the time for a drain and a shutdown.
+      terminationGracePeriodSeconds: 2592000
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
@@ -90,10 +90,17 @@ spec:
             - name: CONVOY_MAX_THREADS
               value: "4"
           command: ["/bin/sh", "-c"]
+          # The shell kills a node that hangs in its shutdown. The kubelet would wait for the whole
+          # grace period, which cannot be shortened once it has begun.
           args:
             - |
               [ "$POD" != convoy-0 ] || export CONVOY_FOUNDER=yes
-              exec convoy-start
+              convoy-start &
+              node=$!
+              trap 'kill -HUP $node' HUP
+              trap 'kill $node; (sleep 180; kill -KILL $node) &' INT TERM
+              while wait $node; status=$?; kill -0 $node 2> /dev/null; do :; done
+              exit $status
           ports:
             - name: smtp
               containerPort: 2525
@@ -108,6 +115,7 @@ spec:
               port: health
             periodSeconds: 5
             failureThreshold: 360
+            terminationGracePeriodSeconds: 540
           livenessProbe:
             httpGet:
               path: /health/live
@@ -115,6 +123,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            terminationGracePeriodSeconds: 540
           # A node is not ready while it is draining, stopping, without a quorum or out of disk
           # space.
           readinessProbe:
@@ -129,9 +138,12 @@ spec:
             preStop:
               exec:
                 # Services send new clients here until every machine has learnt that the pod stops.
-                # The drain then finishes transactions, transfers leadership and waits for the other
-                # nodes to catch up. SIGTERM follows.
-                command: ["/bin/sh", "-c", "sleep 10; exec mtactl drain"]
+                # The drain then finishes transactions and transfers leadership. SIGTERM follows once
+                # the other nodes have a majority. tee copies the reason for a wait to the log.
+                command:
+                  - /bin/sh
+                  - -c
+                  - sleep 10; timeout 400 mtactl drain; convoy-await-majority 2>&1 | tee /proc/1/fd/2
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

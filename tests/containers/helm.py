@@ -12,6 +12,7 @@ from shell import eventually, require
 
 INSTALL = "Install with Helm"
 UPGRADE = "Upgrade and roll back"
+POD_DOWN = "Roll out while a pod is down"
 UNINSTALL = "Uninstall with Helm"
 
 
@@ -51,12 +52,15 @@ class Helm(Kubernetes):
         self.run(self.helm(UPGRADE))
         self.await_ready()
 
+    def ready_processes(self) -> dict[str, tuple[str, int]]:
+        ready = [name for name, pod in self.pods().items() if is_ready(pod)]
+        return {name: process for name, process in self.processes().items() if name in ready}
+
     def refused_upgrade(self) -> str:
         """Runs an upgrade that must fail and touch no node, and returns the errors."""
-        before = self.processes()
+        before = self.ready_processes()
         output = self.shell.refused(line(self.helm(UPGRADE), "helm upgrade") + " --timeout 2m")
-        require(self.processes() == before, "the failed upgrade has replaced or removed a pod")
-        require(all(map(is_ready, self.pods().values())), "the failed upgrade has stopped a pod")
+        require(self.ready_processes() == before, "the failed upgrade has stopped a pod")
         return output + self.logs("job/convoy-check")
 
     def require_no_failed_job(self) -> None:
@@ -101,6 +105,41 @@ def rollout(site: Helm) -> None:
         site.upgrade()
     require(not site.processes().items() & before.items(), "a pod was not replaced")
     site.require_no_failed_job()
+
+
+def second_pod(site: Helm) -> None:
+    """With a pod down, Helm refuses a rollout. Without the check, the rollout waits for the pod."""
+    site.ensure()
+    before = site.processes()
+    site.break_pod("convoy-0")
+    site.values["config"]["extraNode"] = "worker-threads 1"
+    with site.mail.flowing():
+        require("convoy-0 is not ready" in site.refused_upgrade(), "no error names the pod")
+        site.run(site.helm(POD_DOWN))
+        site.require_rollout_waits(before)
+        site.run(KUBERNETES.block(POD_DOWN, 1))
+        config = site.pods()["convoy-0"]["metadata"]["annotations"]["convoy/config"]
+        require("worker-threads 1" in config, "convoy-0 has returned without the change")
+        site.await_ready()
+
+
+def two_pods(site: Helm) -> None:
+    """Two pods that are deleted together stop one after the other."""
+    site.ensure()
+    with site.mail.flowing():
+        site.run("kubectl delete pod convoy-0 convoy-2")
+        site.await_ready()
+
+
+def cold_start(site: Helm) -> None:
+    """All pods can stop together, even with one down, and queued mail survives."""
+    site.ensure()
+    with site.queued():
+        site.break_pod("convoy-0")
+        site.run("kubectl scale statefulset convoy --replicas 0")
+        eventually(lambda: require(not site.pods(), "a pod does not stop"))
+        site.run("kubectl scale statefulset convoy --replicas 3")
+        site.await_ready()
 
 
 def delete_pod(site: Helm) -> None:
@@ -240,8 +279,7 @@ def upgrade(site: Helm) -> None:
     """Upgrade from the chart and image of the previous release, roll back, and upgrade again."""
     site.install(site.setup.previous)
     versions, level = site.versions(), site.status()["level"]
-    # The pods of 0.3.0 stop accepting mail before their service stops sending it to them.
-    with site.mail.flowing(refusals=True):
+    with site.mail.flowing():
         site.choose(site.setup.current)
         site.upgrade()
     require(not site.versions() & versions, "a node has the old version")
@@ -253,6 +291,11 @@ def upgrade(site: Helm) -> None:
     require(site.versions() == versions, "a node has the new version")
     with site.queued():
         site.choose(site.setup.current)
+        # The pods of 0.4.0 do not wait for a majority, so only the check protects it.
+        site.break_pod("convoy-0")
+        require("convoy-0 is not ready" in site.refused_upgrade(), "no error names the pod")
+        site.run("kubectl delete pod convoy-0")
+        site.await_ready()
         site.upgrade()
         site.run(KUBERNETES.block(UPGRADE, 2))
     require(site.status()["level"] > level, "the cluster level has not risen")

@@ -3,6 +3,7 @@
 import ipaddress
 import json
 import re
+import time
 from pathlib import Path
 
 from installation import Installation, Json, Setup
@@ -64,6 +65,22 @@ class Kubernetes(Installation):
 
         eventually(check, 420)
         return self.await_members(count)
+
+    def break_pod(self, pod: str) -> None:
+        """Keeps a node down until its pod is deleted, by giving it an image without Convoy."""
+        self.run(f"kubectl set image pod/{pod} mtad={self.setup.python}")
+        eventually(lambda: require(restarts(self.pods()[pod]), f"{pod} is still running"))
+
+    def require_rollout_waits(self, before: dict[str, tuple[str, int]]) -> None:
+        """With convoy-0 down, a rollout has reached convoy-2, and both other nodes keep running."""
+        waiting = "the majority needs this node"
+        log = "kubectl logs convoy-2 -c mtad"
+        eventually(lambda: require(waiting in self.run(log, quiet=True), "convoy-2 does not wait"))
+        # This outlasts each limited wait of the preStop hook.
+        time.sleep(100)
+        for pod in ["convoy-1", "convoy-2"]:
+            require(self.processes().get(pod) == before[pod], f"{pod} has stopped")
+        self.passes_mail()
 
     def member(self, pod: str) -> str:
         """The ID of the node in a pod, such as n5."""

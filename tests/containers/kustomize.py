@@ -56,6 +56,20 @@ def kustomize(site: Kustomize) -> None:
     site.passes_mail()
 
 
+def kustomize_pod_down(site: Kustomize) -> None:
+    """A rollout keeps the majority while a pod is down, and ends once its volume is replaced."""
+    site.install(site.setup.current)
+    before = site.processes()
+    site.break_pod("convoy-0")
+    site.append("node.conf", "# A change that replaces the pods.\n")
+    with site.mail.flowing():
+        site.run(split(KUBERNETES.block("Upgrade with Kustomize", 1), "rollout status")[0])
+        site.require_rollout_waits(before)
+        site.run(KUBERNETES.block("Replace a lost volume").replace("convoy-1", "convoy-0"))
+        site.await_ready()
+    require(not site.processes().items() & before.items(), "a pod was not replaced")
+
+
 def kustomize_upgrade(site: Kustomize) -> None:
     """Upgrade from the previous release, first one pod and then all, and finish."""
     partition, rest = split(UPGRADE.block("Upgrade in Kubernetes"), "set newTag")
@@ -69,8 +83,7 @@ def kustomize_upgrade(site: Kustomize) -> None:
         old, new = site.setup.previous.image, site.setup.current.image
         require(images == {"convoy-0": old, "convoy-1": old, "convoy-2": new}, f"images: {images}")
 
-    # The pods of 0.3.0 stop accepting mail before their service stops sending it to them.
-    with site.mail.flowing(refusals=True):
+    with site.mail.flowing():
         site.run(partition)
         site.choose(site.setup.current)
         site.run(first)

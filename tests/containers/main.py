@@ -53,7 +53,12 @@ SUITES = [
         ],
     ),
     Suite("release", helm.Helm, [helm.upgrade, helm.reinstall]),
-    Suite("kustomize", kustomize.Kustomize, [kustomize.kustomize, kustomize.kustomize_upgrade]),
+    Suite(
+        "kustomize",
+        kustomize.Kustomize,
+        [kustomize.kustomize, kustomize.kustomize_pod_down, kustomize.kustomize_upgrade],
+    ),
+    Suite("majority", helm.Helm, [helm.second_pod, helm.two_pods, helm.cold_start]),
     Suite("compose", compose.Compose, [compose.compose, compose.compose_upgrade]),
     Suite("machine", helm.Helm, [helm.user_id, helm.drain, helm.crowd, helm.backlog], alone=True),
 ]

@@ -18,7 +18,7 @@ stage() {
     rm -rf "$1"
     mkdir -p "$1"/{logs,previous,tree}
     cp -r --parents deploy docs/how-to tests/containers "$1/tree/"
-    git archive "$PREVIOUS_COMMIT" deploy | tar --extract --directory "$1/previous"
+    git archive "$PREVIOUS_COMMIT" deploy docs '*.md' | tar --extract --directory "$1/previous"
     echo "the logs are in $1/logs"
 }
 

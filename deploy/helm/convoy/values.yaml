@@ -164,8 +164,9 @@ readinessProbe:
   timeoutSeconds: 5
   failureThreshold: 1
 
-# Covers the drain, which waits up to five minutes for a restarted pod, and the shutdown after it.
-terminationGracePeriodSeconds: 540
+# 30 days: the longest that a deleted pod keeps running while the majority needs it. The drain and the
+# shutdown alone can take 540 s, which is the most that a node gets after a failed probe.
+terminationGracePeriodSeconds: 2592000
 
 disruptionBudget:
   enabled: true

@@ -67,8 +67,7 @@ prepare() {
 image() {
     local tag=$1 tree=$2 programs=$3 context=$root/build/context inputs program
     local manual=$tree/deploy/release/manual sources=("$tree/deploy/container")
-    # The images of releases before 0.4.0 have no manual.
-    [ ! -e "$manual" ] || sources+=("$manual" "$tree"/{docs,*.md,deploy/systemd/README.md})
+    sources+=("$manual" "$tree"/{docs,*.md,deploy/systemd/README.md})
     inputs=$(find "${sources[@]}" -type f -print0 | sort -z |
         xargs -0 cat "$programs"/{mtad,mtactl} | cksum)
     [ "$(cat "$root/images/$tag.inputs" 2> /dev/null)" != "$inputs" ] || return 0
@@ -77,7 +76,7 @@ image() {
     mkdir -p "$context"/{tree/deploy,stage/out/doc}
     cp -r "$tree/deploy/container" "$context/tree/deploy/"
     cp "$here/../../../LICENSE" "$context/stage/out/doc/"
-    [ ! -e "$manual" ] || "$manual" "$context/stage/out/doc"
+    "$manual" "$context/stage/out/doc"
     for program in mtad mtactl; do
         "$here/../../../deploy/release/strip" "$programs/$program" "$context/stage/out/$program"
     done

@@ -2,6 +2,7 @@
 //! tests that need Helm begin with `helm_`.
 
 mod listeners;
+mod majority;
 mod options;
 
 use std::collections::BTreeSet;
@@ -362,6 +363,7 @@ async fn helm_upgrades_run_a_new_job_and_restart_pods_only_for_node_settings() -
         };
         ensure!(differs("Job", "/metadata/name")?, "{change}");
         ensure!(differs("StatefulSet", "/spec/template")? == restarts, "{change}");
+        ensure!(differs("StatefulSet", "/metadata/annotations")? == restarts, "{change}");
     }
     Ok(())
 }

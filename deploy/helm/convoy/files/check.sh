@@ -4,6 +4,7 @@
 #   CHECK_NAME      the StatefulSet
 #   CHECK_DOMAIN    the DNS domain of its pods
 #   CHECK_REPLICAS  the new number of pods
+#   CHECK_TEMPLATE  the hash of the new pod template
 #   CHECK_CONFIG    the new node-local configuration; not checked if it does not exist
 #   CHECK_SHARED    the new shared configuration; likewise
 #   CHECK_RUN       a directory for temporary files
@@ -46,12 +47,7 @@ members() {
 }
 
 check_replicas() {
-    if ! command -v kubectl > /dev/null; then
-        echo "This image has no kubectl, so replicas is not checked."
-        return 0
-    fi
-    running=$(kubectl get statefulset "$name" --ignore-not-found -o 'jsonpath={.spec.replicas}')
-    [ "${running:-0}" -gt "$CHECK_REPLICAS" ] || return 0
+    [ "$running" -gt "$CHECK_REPLICAS" ] || return 0
     numbers=$(members) || refuse "replicas falls to $CHECK_REPLICAS, but no pod lists the members."
     stopped=
     for number in $numbers; do
@@ -61,6 +57,34 @@ check_replicas() {
         "Run \`mtactl cluster remove\` for each, and wait until \`mtactl cluster status\` omits it."
 }
 
+field() { kubectl get "$1" "$2" --ignore-not-found -o "jsonpath=$3"; }
+
+# A rollout starts at the highest number, and waits only for the pods that it has reached. So it is
+# safe if the pods that are down come first, as in the rollback of a revision that does not start.
+check_rollout() {
+    template=$(field statefulset "$name" '{.metadata.annotations.convoy/template}')
+    [ "$template" != "$CHECK_TEMPLATE" ] || return 0
+    down=
+    for number in $(seq 0 $((running < CHECK_REPLICAS ? running - 1 : CHECK_REPLICAS - 1))); do
+        ready=$(field pod "$name-$number" \
+            '{.metadata.deletionTimestamp}{.status.conditions[?(@.type=="Ready")].status}')
+        if [ "$ready" != True ]; then
+            down=$name-$number
+        elif [ -n "$down" ]; then
+            refuse "$down is not ready, and the rollout would delete a second pod." \
+                "Bring it back first. If it needs this change, see \"Roll out while a pod is down\"" \
+                "in docs/how-to/kubernetes.md."
+        fi
+    done
+}
+
 [ ! -e "$CHECK_CONFIG" ] || check_configuration
-check_replicas
+if command -v kubectl > /dev/null; then
+    running=$(field statefulset "$name" '{.spec.replicas}')
+    running=${running:-0}
+    check_replicas
+    check_rollout
+else
+    echo "This image has no kubectl, so replicas and the pods are not checked."
+fi
 echo "The check has passed."

@@ -53,6 +53,11 @@ render every revision as the first.
 {{ include "convoy.fullname" . }}-bootstrap-{{ $inputs | sha256sum | trunc 8 }}
 {{- end -}}
 
+{{/* Changes when the pods of the nodes have to be replaced. */}}
+{{- define "convoy.templateHash" -}}
+{{ include "convoy.podTemplate" . | fromYaml | toJson | sha256sum | trunc 16 }}
+{{- end -}}
+
 {{/* The pod of the Job and of the CronJob. Takes the root context and the value of CONVOY_UPDATE. */}}
 {{- define "convoy.bootstrapPod" -}}
 {{- $update := index . 1 -}}

@@ -12,8 +12,8 @@ annotations:
   helm.sh/hook-weight: {{ index . 2 | quote }}
   helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{- end -}}
-# Checks the configuration and the number of replicas before Helm changes anything. All that the Job
-# needs is a hook too, because the release may have no objects yet.
+# Checks the configuration, the number of replicas and the pods before Helm changes anything. All that
+# the Job needs is a hook too, because the release may have no objects yet.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -49,6 +49,8 @@ spec:
               value: {{ include "convoy.domain" . }}
             - name: CHECK_REPLICAS
               value: {{ .Values.replicas | int | quote }}
+            - name: CHECK_TEMPLATE
+              value: {{ include "convoy.templateHash" . | quote }}
             - name: CHECK_CONFIG
               value: /convoy-check/node.conf
             - name: CHECK_SHARED
@@ -122,7 +124,10 @@ rules:
     verbs: [get]
   - apiGroups: [""]
     resources: [pods]
-    resourceNames: [{{ $name }}-0, {{ $name }}-1, {{ $name }}-2]
+    resourceNames:
+      {{- range until (max 3 .Values.replicas | int) }}
+      - {{ $name }}-{{ . }}
+      {{- end }}
     verbs: [get]
   - apiGroups: [""]
     resources: [pods/exec]

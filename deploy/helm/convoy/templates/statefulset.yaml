@@ -1,21 +1,25 @@
 {{- $name := include "convoy.fullname" . -}}
-{{- $domain := include "convoy.domain" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name | quote }}
   {{- include "convoy.metadata" . | nindent 2 }}
+  annotations:
+    convoy/template: {{ include "convoy.templateHash" . | quote }}
 spec:
   serviceName: {{ $name | quote }}
   replicas: {{ .Values.replicas }}
-  # After a full stop, no node becomes ready until a second one runs. Updates still proceed one pod
-  # at a time.
+  # After a full stop, no node becomes ready until a second one runs. A rollout then ignores pods
+  # with lower numbers that are down, so preStop protects the majority.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
   selector:
     matchLabels: {{- include "convoy.selector" . | nindent 6 }}
   template:
+    {{- block "convoy.podTemplate" . }}
+    {{- $name := include "convoy.fullname" . }}
+    {{- $domain := include "convoy.domain" . }}
     metadata:
       labels:
         {{- merge (include "convoy.selector" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
@@ -86,10 +90,17 @@ spec:
             {{- toYaml . | nindent 12 }}
             {{- end }}
           command: ["/bin/sh", "-c"]
+          # The shell kills a node that hangs in its shutdown. The kubelet would wait for the whole
+          # grace period, which cannot be shortened once it has begun.
           args:
             - |
               [ "$POD" != {{ $name }}-0 ] || export CONVOY_FOUNDER=yes
-              exec convoy-start
+              convoy-start &
+              node=$!
+              trap 'kill -HUP $node' HUP
+              trap 'kill $node; (sleep 180; kill -KILL $node) &' INT TERM
+              while wait $node; status=$?; kill -0 $node 2> /dev/null; do :; done
+              exit $status
           ports:
             - name: smtp
               containerPort: 2525
@@ -110,6 +121,9 @@ spec:
             httpGet:
               path: /health/{{ $path }}
               port: health
+            {{- if eq $path "live" }}
+            terminationGracePeriodSeconds: {{ min 540 $.Values.terminationGracePeriodSeconds }}
+            {{- end }}
             {{- with get $.Values $probe }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -118,7 +132,11 @@ spec:
             preStop:
               exec:
                 # Services send new clients here until every machine has learnt that the pod stops.
-                command: ["/bin/sh", "-c", "sleep 10; exec mtactl drain"]
+                # tee copies the reason for a wait to the log.
+                command:
+                  - /bin/sh
+                  - -c
+                  - sleep 10; timeout 400 mtactl drain; convoy-await-majority 2>&1 | tee /proc/1/fd/2
           securityContext: {{- include "convoy.securityContext" . | nindent 12 }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
@@ -148,6 +166,7 @@ spec:
             secretName: {{ $name }}-join
             defaultMode: 0440
         {{- include "convoy.volumes" . | trim | nindent 8 }}
+    {{- end }}
   # Kubernetes keeps these volumes when the StatefulSet is scaled down or deleted.
   volumeClaimTemplates:
     - metadata:

@@ -8,18 +8,25 @@ use convoy_tests::programs::{free_port, try_run};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::{Objects, helm, repository, search_path, text};
+use super::{Objects, helm, notes, repository, search_path, text};
 
 const POD: &str = "/spec/template/spec";
 
 /// A stand-in for `kubectl`. The StatefulSet has five pods, and only the second one answers.
 const KUBECTL: &str = "#!/bin/sh\ncase \"$*\" in\n\
+    'get statefulset convoy '*template*) echo \"$INSTALLED\";;\n\
+    'get pod '*) case $DOWN in *${3#convoy-}*) ;; *) echo True;; esac;;\n\
     'get statefulset convoy '*) printf 5;;\n\
     'exec convoy-1 '*) cat \"$CHECK_RUN/status\";;\n\
     *) exit 1;;\nesac\n";
 
 /// Runs the check of an upgrade with this value, while the pods with these numbers are members.
 async fn check(value: &str, members: &[u8]) -> Result<(bool, String)> {
+    check_with(value, members, &[]).await
+}
+
+/// Likewise, with the variables `INSTALLED` (a template) and `DOWN` (pods) for the stand-in.
+async fn check_with(value: &str, members: &[u8], variables: &[String]) -> Result<(bool, String)> {
     let objects = Objects::of_chart("convoy", &["--set", value]).await?;
     let is_check = |object: &&Value| object["metadata"]["name"] == "convoy-check";
     let hook = |pointer: &str| {
@@ -41,6 +48,7 @@ async fn check(value: &str, members: &[u8]) -> Result<(bool, String)> {
         let value = value.replace("/convoy-check", &here).replace("/run/convoy", &here);
         command.push(format!("{name}={value}"));
     }
+    command.extend_from_slice(variables);
     command.extend(["sh".to_owned(), objects.at("check.sh")]);
     try_run("env", &command.iter().map(String::as_str).collect::<Vec<_>>()).await
 }
@@ -73,6 +81,39 @@ async fn helm_refuses_to_stop_the_pod_of_a_member() -> Result<()> {
         let (passed, said) = check(value, members).await?;
         ensure!(passed == passes && said.contains(expected), "{value} {members:?}: {said}");
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn helm_refuses_a_rollout_that_would_delete_a_second_pod() -> Result<()> {
+    let objects = Objects::of_chart("convoy", &[]).await?;
+    let same = objects.string("StatefulSet", "/metadata/annotations/convoy~1template")?;
+    let restart = "replicas=5,config.extraNode=log-format json";
+    for (value, installed, down, expected) in [
+        (restart, same, "0", "convoy-0 is not ready"),
+        (restart, same, "3", "convoy-3 is not ready"),
+        (restart, same, "1 4", "convoy-1 is not ready"),
+        (restart, same, "4", "has passed"),
+        (restart, same, "0 1 2 3 4", "has passed"),
+        ("replicas=7,config.relayNetworks={10.0.0.0/8}", same, "0", "has passed"),
+        // The charts before 0.5.0 record no template.
+        ("replicas=5", "", "0", "convoy-0 is not ready"),
+        ("replicas=3", "", "3", "has passed"),
+    ] {
+        let variables = [format!("INSTALLED={installed}"), format!("DOWN={down}")];
+        let (passed, said) = check_with(value, &[0, 1, 2], &variables).await?;
+        let passes = expected == "has passed";
+        ensure!(passed == passes && said.contains(expected), "{value} {down}: {said}");
+    }
+    Ok(())
+}
+
+/// `helm upgrade --reuse-values` keeps the default of release 0.4.0.
+#[tokio::test]
+async fn helm_warns_of_a_grace_period_that_is_too_short_for_a_repair() -> Result<()> {
+    let warning = "WARNING: terminationGracePeriodSeconds";
+    ensure!(notes(&["--set", "terminationGracePeriodSeconds=540"]).await?.contains(warning));
+    ensure!(!notes(&[]).await?.contains(warning));
     Ok(())
 }
 
