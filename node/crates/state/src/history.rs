@@ -30,7 +30,6 @@ pub mod traffic;
 mod writer;
 
 use convoy_schema::accounting::{HistoryBounds, HistorySettings, Layout};
-use prost::Message;
 
 pub use self::annotations::annotations;
 pub use self::event::{NewEvents, header_message_id};
@@ -38,19 +37,10 @@ pub use self::message_events::{EventQuery, EventsError, read_events};
 pub use self::search::{Query, SearchError, indexed_messages, search};
 pub use self::writer::Writer;
 use crate::machine::{MachineError, Table, View};
+use crate::undecodable::get_or_log as get;
 
 /// The key of the accounting group's `Layout`, which has the settings of the history.
 pub const LAYOUT_KEY: &[u8] = b"layout";
-
-/// Reads a row. One that cannot be decoded counts as missing, because the history must never stop
-/// a node.
-fn get<M: Message + Default>(
-    view: &dyn View,
-    table: Table,
-    key: &[u8],
-) -> Result<Option<M>, MachineError> {
-    Ok(view.get(table, key)?.and_then(|row| M::decode(row.as_slice()).ok()))
-}
 
 /// The settings and extent of the history; `None` while it is turned off.
 fn open(view: &dyn View) -> Result<Option<(HistorySettings, HistoryBounds)>, MachineError> {

@@ -14,12 +14,12 @@ use convoy_base::serial::Mutex;
 use convoy_schema::objects::{LearnedFrom, RowPosition, Suppression, SuppressionChange};
 use convoy_schema::storage::LearnedPart;
 use futures_util::future::BoxFuture;
-use prost::Message as _;
 use tracing::warn;
 
 use crate::api::{Meta, Outbox, ReportError};
 use crate::meta::model::{Change, ChangeOutcome};
 use crate::model::{OutboxPosition, OutboxRow};
+use crate::undecodable::decode_or_log;
 
 /// Maximum number of rows read at a time. While a partition has this many entries to store, no
 /// further rows are examined.
@@ -137,7 +137,7 @@ fn entry(row: &OutboxRow) -> Option<Suppression> {
     if !row.record.contains(&LEARNED_TAG_START) {
         return None;
     }
-    LearnedPart::decode(&row.record[..]).ok()?.learned
+    decode_or_log::<LearnedPart>(&row.record[..])?.learned
 }
 
 impl Outbox for LearningOutbox {

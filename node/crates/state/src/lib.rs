@@ -6,6 +6,7 @@ pub mod codec;
 pub mod command;
 pub mod damage;
 pub mod dependencies;
+pub mod durable;
 pub mod erasure;
 pub mod events;
 pub mod floating;
@@ -30,7 +31,9 @@ pub mod sharing;
 pub mod statistics;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+mod undecodable;
 pub mod watchdog;
+pub mod webhook_policy;
 
 #[doc(hidden)]
 pub use self::released::excerpt;

@@ -20,6 +20,7 @@ use convoy_schema::senders::{
 use prost::Message;
 
 use crate::machine::{Changes, MachineError, Row, Table, View};
+use crate::undecodable::{decode_or_log, get_or_log};
 
 const PREFIX: &[u8] = b"senders/";
 const SUMMARY_KEY: &[u8] = b"senders-summary";
@@ -43,15 +44,15 @@ fn key(kind: SenderKind, name: &str) -> Vec<u8> {
     [PREFIX, &[kind as u8], name.as_bytes()].concat()
 }
 
-/// Reads a row. One that cannot be decoded counts as missing, as in the history.
 fn get<M: Message + Default>(view: &dyn View, key: &[u8]) -> Result<Option<M>, MachineError> {
-    Ok(view.get(Table::State, key)?.and_then(|row| M::decode(row.as_slice()).ok()))
+    get_or_log(view, Table::State, key)
 }
 
 fn rows(view: &dyn View, kind: SenderKind) -> Result<Vec<(Vec<u8>, StoredSender)>, MachineError> {
     let end = [PREFIX, &[kind as u8 + 1]].concat();
     let found = view.scan(Table::State, &key(kind, ""), &end, MAX_ROWS as usize)?;
-    let decode = |row: Row| (row.key, StoredSender::decode(&row.value[..]).unwrap_or_default());
+    let decode =
+        |row: Row| (row.key, decode_or_log::<StoredSender>(&row.value[..]).unwrap_or_default());
     Ok(found.into_iter().map(decode).collect())
 }
 

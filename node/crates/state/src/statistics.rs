@@ -26,6 +26,7 @@ use prost::Message as _;
 pub(crate) use self::facts::{Facts, HOUR_MS};
 use crate::history::SearchError;
 use crate::machine::{Changes, MachineError, Table, View};
+use crate::undecodable::{decode_or_log, get_or_log};
 
 const PREFIX: &[u8] = b"stats/";
 const NAMED: u8 = 1;
@@ -65,9 +66,8 @@ fn tenant_key(day: u32, by: Grouping, tenant: &str) -> Vec<u8> {
     [day_key(day).as_slice(), &[by as u8], tenant.as_bytes(), &[0]].concat()
 }
 
-/// Reads a row. One that cannot be decoded counts as missing, as in the history.
 fn get(view: &dyn View, key: &[u8]) -> Result<Option<StoredCounts>, MachineError> {
-    Ok(view.get(Table::State, key)?.and_then(|row| StoredCounts::decode(row.as_slice()).ok()))
+    get_or_log(view, Table::State, key)
 }
 
 const fn numbers(counts: &mut Counts) -> [&mut u64; 9] {
@@ -251,7 +251,7 @@ pub fn read(
         };
         rows_left = left;
         for row in rows {
-            let stored = StoredCounts::decode(row.value.as_slice()).unwrap_or_default();
+            let stored = decode_or_log::<StoredCounts>(row.value.as_slice()).unwrap_or_default();
             // A row with the mail of a deleted tenant is not for the next one of that name.
             if let Some(counts) = stored.counts
                 && oldest_of(&stored) >= request.not_before_ms

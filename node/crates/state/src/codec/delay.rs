@@ -7,6 +7,8 @@ use convoy_schema::storage as proto;
 use data_encoding::BASE64;
 use prost::Message as _;
 
+use crate::undecodable::{self, decode_or_log};
+
 /// No header field of a message has such a name.
 const HEADER: &str = ":delay";
 
@@ -28,5 +30,7 @@ pub fn delay_row(report: &DelayReport) -> Bytes {
 pub(super) fn read_delay(row: &proto::Record) -> Option<DelayReport> {
     let is_carrier = row.unlogged && row.kind() == proto::RecordType::TransientQueue;
     let header = row.headers.first().filter(|header| is_carrier && header.name == HEADER)?;
-    DelayReport::decode(BASE64.decode(header.value.as_bytes()).ok()?.as_slice()).ok()
+    let bytes = BASE64.decode(header.value.as_bytes());
+    let bytes = bytes.inspect_err(|error| undecodable::log::<DelayReport>(error)).ok()?;
+    decode_or_log(bytes.as_slice())
 }

@@ -7,6 +7,7 @@ use convoy_schema::accounting::{HistoryChunk, RecipientEvent};
 use prost::{DecodeError, Message};
 
 use super::details::annotation;
+use crate::undecodable;
 
 const ID_BYTES: u8 = 16;
 /// The key and length with which the field `id` begins an encoded event.
@@ -72,9 +73,7 @@ fn or_empty(
     decoded: Result<Vec<RecipientEvent>, DecodeError>,
 ) -> Vec<RecipientEvent> {
     decoded.unwrap_or_else(|error| {
-        tracing::error!(
-            "cannot decode chunk {segment}.{chunk} of the history, skipping its events: {error}"
-        );
+        undecodable::log::<HistoryChunk>(&format_args!("chunk {segment}.{chunk}: {error}"));
         Vec::new()
     })
 }

@@ -16,6 +16,7 @@ use super::term::{self, Posting};
 use crate::codec;
 use crate::erasure::{PLACEHOLDER, Person, Rows};
 use crate::machine::{Changes, MachineError, Row, Table, View};
+use crate::undecodable::decode_or_log;
 
 pub(crate) const EVENTS: Rows = Rows {
     table: TABLE,
@@ -31,7 +32,7 @@ fn erase_events(
     row: &Row,
     changes: &mut dyn Changes,
 ) -> Result<u64, MachineError> {
-    let old = HistoryChunk::decode(row.value.as_slice()).unwrap_or_default();
+    let Some(old) = decode_or_log::<HistoryChunk>(row.value.as_slice()) else { return Ok(0) };
     let mut new = old.clone();
     let own = old.events.iter().filter(|it| covers(person, it) && is_about(person, it));
     let own_ids: BTreeSet<&str> = own.map(|event| event.message_id.as_str()).collect();
@@ -138,7 +139,9 @@ fn erase_delays(
         changes.delete(TABLE, &row.key);
         return Ok(1);
     }
-    let mut stored = StoredDelays::decode(row.value.as_slice()).unwrap_or_default();
+    let Some(mut stored) = decode_or_log::<StoredDelays>(row.value.as_slice()) else {
+        return Ok(0);
+    };
     let delays = stored.reports.iter_mut().filter_map(|report| report.delay.as_mut());
     let count: u64 = delays.map(|delay| u64::from(person.mask(&mut delay.text))).sum();
     if count > 0 {

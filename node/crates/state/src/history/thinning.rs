@@ -14,6 +14,7 @@ use prost::Message as _;
 use super::keys::{Kind, SEGMENT_CHUNKS, TABLE};
 use super::term::{self, Posting};
 use crate::machine::{Changes, MachineError, Row, View};
+use crate::undecodable::decode_or_log;
 
 fn chunks(view: &dyn View, segment: u64) -> Result<Vec<Row>, MachineError> {
     let [from, to] = [segment, segment + 1].map(|segment| Kind::Chunk.key(segment, 0));
@@ -21,11 +22,11 @@ fn chunks(view: &dyn View, segment: u64) -> Result<Vec<Row>, MachineError> {
 }
 
 fn events(row: Vec<u8>) -> Vec<Bytes> {
-    EncodedChunk::decode(Bytes::from(row)).unwrap_or_default().events
+    decode_or_log::<EncodedChunk>(Bytes::from(row)).unwrap_or_default().events
 }
 
 fn tenant(event: &Bytes) -> Bytes {
-    EventOwner::decode(event.clone()).unwrap_or_default().tenant
+    decode_or_log::<EventOwner>(event.clone()).unwrap_or_default().tenant
 }
 
 /// The size of each tenant's events in a segment.
@@ -71,7 +72,7 @@ pub(super) fn thin(
         chunk_bytes += kept.len() as u64;
         if let Some(postings) = &mut postings {
             let chunk = key.last_chunk().copied().map_or(0, u16::from_be_bytes);
-            let events = HistoryChunk::decode(kept.as_slice()).unwrap_or_default().events;
+            let events = decode_or_log::<HistoryChunk>(kept.as_slice()).unwrap_or_default().events;
             postings.extend(term::postings(chunk, &term::hashes(hash_key, &events)));
         }
     }

@@ -26,6 +26,7 @@ use super::facts::{Facts, HOUR_MS};
 use super::sums::{DELAY_BOUNDS_S, STORED_CAUSES, add_event, add_figures, add_row};
 use super::{DAY_MS, MAX_NAME_BYTES, MAX_NAMES};
 use crate::machine::{Changes, MachineError, Table, View};
+use crate::undecodable::{decode_or_log, get_or_log};
 
 const PREFIX: &[u8] = b"reports/";
 const NAMED: u8 = 1;
@@ -83,9 +84,8 @@ fn subject_key(rest_key: &[u8], dimension: Dimension, tenant: &str, name: &str) 
     key
 }
 
-/// Reads a row. One that cannot be decoded counts as missing, as in the history.
 fn get(view: &dyn View, key: &[u8]) -> Result<Option<StoredFigures>, MachineError> {
-    Ok(view.get(Table::State, key)?.and_then(|row| StoredFigures::decode(row.as_slice()).ok()))
+    get_or_log(view, Table::State, key)
 }
 
 /// What events add, by hour, dimension, tenant and name.
@@ -262,7 +262,7 @@ fn add_subjects(
 ) -> Result<(), MachineError> {
     let end = [rest_key, &[QUOTA]].concat();
     for row in view.scan(Table::State, rest_key, &end, MAX_SUBJECTS as usize + 1)? {
-        let stored = StoredFigures::decode(row.value.as_slice()).unwrap_or_default();
+        let stored = decode_or_log::<StoredFigures>(row.value.as_slice()).unwrap_or_default();
         if let Some(figures) = &stored.figures {
             add_figures(sums.entry(row.key[rest_key.len()..].to_vec()).or_default(), figures);
         }
@@ -285,7 +285,7 @@ fn add_named(
     for row in view.scan(Table::State, rest_key, &end, MAX_SUBJECTS as usize + 1)? {
         let key = &row.key[rest_key.len()..];
         if subject_of(key).is_some_and(is_named) {
-            let stored = StoredFigures::decode(row.value.as_slice()).unwrap_or_default();
+            let stored = decode_or_log::<StoredFigures>(row.value.as_slice()).unwrap_or_default();
             add_row(&mut sum, &stored, SHOWN_CAUSES);
             add_figures(sums.entry(key.to_vec()).or_default(), &stored.figures.unwrap_or_default());
         }

@@ -8,6 +8,7 @@ use prost::Message as _;
 use super::fold;
 use crate::history::keys::{DELAYS, TABLE};
 use crate::machine::{Changes, MachineError, View};
+use crate::undecodable::decode_or_log;
 
 pub(super) const DAY_MS: u64 = 86_400_000;
 /// The most delays of one subject and day. The shortest are dropped.
@@ -17,14 +18,14 @@ fn key(day: u64, subject: &str) -> Vec<u8> {
     [&[DELAYS][..], &day.to_be_bytes(), subject.as_bytes()].concat()
 }
 
-/// The reports of a subject on one day. A row that cannot be decoded counts as empty.
+/// The reports of a subject on one day.
 pub(super) fn load(
     view: &dyn View,
     day: u64,
     subject: &str,
 ) -> Result<Vec<DelayReport>, MachineError> {
     let row = view.get(TABLE, &key(day, subject))?.unwrap_or_default();
-    Ok(StoredDelays::decode(row.as_slice()).unwrap_or_default().reports)
+    Ok(decode_or_log::<StoredDelays>(row.as_slice()).unwrap_or_default().reports)
 }
 
 /// Adds the reports of one log entry, and writes each row once.
