@@ -1,8 +1,6 @@
 //! The `support-bundle` command, which describes a cluster in one text file that is safe to send.
 
-use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -13,6 +11,7 @@ use convoy_schema::admin::{
 use convoy_schema::redact;
 use serde_json::json;
 
+use super::backup::new_file::NewFile;
 use super::cluster::members;
 use super::diagnose::doctor::{self, Doctor};
 use super::{CommandStatus, status};
@@ -178,10 +177,9 @@ fn write(path: Option<&Path>, text: &str) -> io::Result<()> {
         let mut out = io::stdout().lock();
         return out.write_all(text.as_bytes()).and_then(|()| out.flush());
     };
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).inspect_err(|_| {
-        let _gone = fs::remove_file(path);
-    })
+    let mut file = NewFile::create(path)?;
+    file.write_all(text.as_bytes())?;
+    file.commit_new().map(drop)
 }
 
 #[cfg(test)]

@@ -1,14 +1,14 @@
 //! Writes a set of new files into a directory, completely or not at all. Nothing is overwritten.
+//! A crash leaves the first files of the set, each of them whole.
 
-use std::fs::{self, DirBuilder, File, Permissions};
+use std::fs::{self, DirBuilder, Permissions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{
-    DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, chown, fchown,
-};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, chown, fchown};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use convoy_state::durable;
 
 use super::layout::CONFIG_FILE;
 
@@ -74,9 +74,7 @@ pub(super) fn write(
         let path = directory.join(name);
         transaction.apply(&path, file, *change).with_context(|| cannot_write(&path))?;
     }
-    File::open(directory)
-        .and_then(|all| all.sync_all())
-        .with_context(|| cannot_write(directory))?;
+    durable::sync_ancestors(directory).with_context(|| cannot_write(directory))?;
     transaction.undo.clear();
     Ok(())
 }
@@ -178,25 +176,27 @@ impl Transaction {
                 let copy = path.with_file_name(PACKAGED_COPY);
                 fs::rename(path, &copy)?;
                 self.undo.push(Undo::Rename { from: copy, to: path.to_owned() });
+                durable::sync_parent(path)?;
                 self.create_file(path, file)
             }
         }
     }
 
     fn create_file(&mut self, path: &Path, file: &NewFile) -> io::Result<()> {
-        let mut opened = File::options().write(true).create_new(true).mode(0o600).open(path)?;
-        self.undo.push(Undo::RemoveFile(path.to_owned()));
-        if self.group.is_some() {
-            fchown(&opened, None, self.group)?;
-        }
         let mode = match (file.access, self.group) {
             (Access::Public, _) => 0o644,
             (Access::Secret, Some(_)) => 0o640,
             (Access::Secret, None) => 0o600,
         };
-        opened.set_permissions(Permissions::from_mode(mode))?;
-        opened.write_all(file.text.as_bytes())?;
-        opened.sync_all()
+        durable::create_new(path, |mut opened| {
+            if self.group.is_some() {
+                fchown(opened, None, self.group)?;
+            }
+            opened.set_permissions(Permissions::from_mode(mode))?;
+            opened.write_all(file.text.as_bytes())
+        })?;
+        self.undo.push(Undo::RemoveFile(path.to_owned()));
+        Ok(())
     }
 }
 

@@ -22,10 +22,24 @@ impl NewFile {
     }
 
     /// Syncs the file and moves it into place. Returns its size.
-    pub(crate) fn commit(mut self) -> io::Result<u64> {
+    pub(crate) fn commit(self) -> io::Result<u64> {
+        self.commit_by(|from, to| fs::rename(from, to))
+    }
+
+    /// Like [`Self::commit`], but fails if the file exists.
+    pub(crate) fn commit_new(self) -> io::Result<u64> {
+        self.commit_by(|from, to| match fs::hard_link(from, to) {
+            Ok(()) => fs::remove_file(from),
+            Err(error) if to.symlink_metadata().is_ok() => Err(error),
+            // Some file systems have no hard links.
+            Err(_) => fs::rename(from, to),
+        })
+    }
+
+    fn commit_by(mut self, publish: fn(&Path, &Path) -> io::Result<()>) -> io::Result<u64> {
         self.file.flush()?;
         self.file.get_ref().sync_all()?;
-        fs::rename(&self.temporary, &self.target)?;
+        publish(&self.temporary, &self.target)?;
         File::open(self.target.parent().unwrap_or(&self.target))?.sync_all()?;
         Ok(self.file.get_ref().metadata()?.len())
     }

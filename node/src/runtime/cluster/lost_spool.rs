@@ -21,6 +21,7 @@ use convoy_cluster::membership::join_client::JoinError;
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_config::Config;
 use convoy_config::settings::Server;
+use convoy_state::durable;
 use convoy_store::QueueError;
 use tokio::runtime::Handle;
 
@@ -205,7 +206,10 @@ pub(crate) fn explain_rejection(path: &Path) -> Result<()> {
 
 /// Ends the effect of `--forget-cluster`. Call this once the store exists.
 pub(crate) fn note_store(spool: &Path) {
-    let _usually_missing = fs::remove_file(spool.join(START_ALONE));
+    let marker = spool.join(START_ALONE);
+    if marker.exists() {
+        let _retried_at_next_start = durable::remove(&marker);
+    }
 }
 
 /// Implements `mtad --forget-cluster`: lets a former member start alone with an empty spool.
@@ -228,8 +232,8 @@ pub fn forget_cluster(path: &Path) -> Result<bool> {
          its cluster, stop it, and empty the spool first",
         spool.display()
     );
-    fs::create_dir_all(&spool)
-        .and_then(|()| fs::write(spool.join(START_ALONE), ""))
+    durable::create_directory(&spool, 0o777)
+        .and_then(|()| durable::replace(&spool.join(START_ALONE), 0o666, &[]))
         .with_context(|| format!("cannot write to {}", spool.display()))?;
     markers.remove();
     let condition =

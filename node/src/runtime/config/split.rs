@@ -1,15 +1,15 @@
 //! `mtad --split-config FILE --out DIR`: splits a configuration into a node file and a shared
 //! cluster file.
 
-use std::fs::{self, OpenOptions, Permissions};
+use std::fs::{self, Permissions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use convoy_config::SystemFiles;
 use convoy_config::source::normalized;
 use convoy_config::split::{CLUSTER_FILE, NODE_FILE, split};
+use convoy_state::durable;
 
 use super::check;
 use crate::runtime::print_line;
@@ -71,9 +71,10 @@ fn is_same(one: &Path, other: &Path) -> bool {
 
 fn write(file: &Path, text: &str, permissions: &Permissions) -> io::Result<()> {
     if let Some(directory) = file.parent() {
-        fs::create_dir_all(directory)?;
+        durable::create_directory(directory, 0o777)?;
     }
-    let mut opened = OpenOptions::new().write(true).create_new(true).mode(0o600).open(file)?;
-    opened.write_all(text.as_bytes())?;
-    opened.set_permissions(permissions.clone())
+    durable::create_new(file, |mut opened| {
+        opened.write_all(text.as_bytes())?;
+        opened.set_permissions(permissions.clone())
+    })
 }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use convoy_base::clock::Timestamp;
 use convoy_config::settings::LogFormat;
+use convoy_state::durable;
 use jiff::civil::Date;
 use tracing::Level;
 
@@ -136,7 +137,8 @@ fn open(path: &Path, world_readable: bool) -> io::Result<BufWriter<File>> {
         io::Error::new(error.kind(), format!("log-file {}: {error}", path.display()))
     };
     // Create the directory if needed, as for accounting files and the store.
-    std::fs::create_dir_all(path.parent().unwrap_or(path)).map_err(with_path)?;
+    // The log is not synced, but markers and accounting files may share its directory.
+    durable::create_directory(path.parent().unwrap_or(path), 0o777).map_err(with_path)?;
     let file =
         OpenOptions::new().append(true).create(true).mode(mode).open(path).map_err(with_path)?;
     // This fails if another user owns the file, which is no reason not to write to it.

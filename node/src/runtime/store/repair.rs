@@ -16,6 +16,7 @@ use convoy_base::id::NodeId;
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_state::api::{Meta as _, RaftGroups};
 use convoy_state::damage::{DamageLog, FileKind};
+use convoy_state::durable;
 use convoy_store::Queue;
 use convoy_store::repair::rebuild::{self, Remedy};
 use tracing::warn;
@@ -51,11 +52,7 @@ fn read_peers(spool: &Path) -> Option<Addresses> {
 /// Replaces the list of peers.
 pub(crate) fn write_peers(spool: &Path, peers: &Addresses) -> io::Result<()> {
     let listed: BTreeMap<u64, &String> = peers.iter().map(|(node, at)| (node.0, at)).collect();
-    let new = spool.join(format!("{PEERS}.new"));
-    fs::write(&new, serde_json::to_vec(&listed)?)?;
-    fs::File::open(&new)?.sync_all()?;
-    fs::rename(&new, spool.join(PEERS))?;
-    fs::File::open(spool)?.sync_all()
+    durable::replace(&spool.join(PEERS), 0o666, &[&serde_json::to_vec(&listed)?])
 }
 
 /// Keeps the peers file up to date as long as the queue exists.

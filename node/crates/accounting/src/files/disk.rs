@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use convoy_base::clock::Timestamp;
+use convoy_state::durable;
 
 /// A file system. Clones refer to the same file system.
 pub(crate) trait Disk: Clone + Send + Sync + 'static {
@@ -162,14 +163,12 @@ impl Disk for SystemDisk {
         // Check that the source exists first, so that a `NotFound` error refers to the source file
         // and not to the target directory.
         fs::metadata(from)?;
-        fs::create_dir_all(parent(to))?;
-        fs::rename(from, to)?;
-        sync_directory(parent(to))?;
-        sync_directory(parent(from))
+        durable::create_directory(parent(to), 0o777)?;
+        durable::rename(from, to)
     }
 
     fn remove(&mut self, path: &Path) -> io::Result<()> {
-        absent_is_none(fs::remove_file(path)).map(|_| ())
+        durable::remove(path)
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<(String, Timestamp)>> {
@@ -193,8 +192,7 @@ fn create_synced(
     truncate: bool,
     fill: impl FnOnce(&File) -> io::Result<()>,
 ) -> io::Result<()> {
-    let directory = parent(path);
-    fs::create_dir_all(directory)?;
+    durable::create_directory(parent(path), 0o777)?;
     let bits = match mode {
         Mode::Group => 0o640,
         Mode::World => 0o644,
@@ -209,7 +207,7 @@ fn create_synced(
     }
     file.sync_all()?;
     // Sync even if the file already existed: an earlier attempt may have failed at this step.
-    sync_directory(directory)
+    durable::sync_parent(path)
 }
 
 fn write(path: &Path, at: u64, bytes: &[u8]) -> io::Result<File> {
@@ -250,8 +248,4 @@ fn parent(path: &Path) -> &Path {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
     }
-}
-
-fn sync_directory(directory: &Path) -> io::Result<()> {
-    File::open(directory)?.sync_all()
 }

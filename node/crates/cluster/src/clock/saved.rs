@@ -1,13 +1,14 @@
 //! The file `SPOOL/clock`, in which a node remembers its time, and the boot that it belongs to.
 //!
-//! The file is one line of numbers with a checksum. A node can do without it, so it is not synced,
-//! and a damaged file counts as missing.
+//! The file is one line of numbers with a checksum. It is synced, because it is needed most after a
+//! power cut. If it is damaged, the node warns and starts without it.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use convoy_base::clock::{Skipped, Timestamp};
+use convoy_state::durable;
 
 use super::keeper::Memory;
 
@@ -30,7 +31,20 @@ pub(super) fn uptime() -> Option<Duration> {
 
 /// Reads the remembered time and the id of its boot.
 pub(super) fn read(path: &Path) -> Option<(Memory, String)> {
-    let text = std::fs::read_to_string(path).ok()?;
+    let problem = match std::fs::read_to_string(path).map(|text| parse(&text)) {
+        Ok(Some(saved)) => return Some(saved),
+        Ok(None) => "the file is damaged".to_owned(),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
+        Err(error) => error.to_string(),
+    };
+    tracing::warn!(
+        "cannot read {}: {problem}; the node may not notice that its clock has jumped",
+        path.display()
+    );
+    None
+}
+
+fn parse(text: &str) -> Option<(Memory, String)> {
     let (line, checksum) = text.trim_end().rsplit_once(' ')?;
     if checksum.parse() != Ok(crc32fast::hash(line.as_bytes())) {
         return None;
@@ -57,9 +71,8 @@ pub(super) fn write(path: &Path, memory: Memory, boot: &str) -> io::Result<()> {
         memory.skipped.from.0,
         memory.skipped.length.as_millis()
     );
-    let new = path.with_extension("new");
-    std::fs::write(&new, format!("{line} {}\n", crc32fast::hash(line.as_bytes())))?;
-    std::fs::rename(new, path)
+    let text = format!("{line} {}\n", crc32fast::hash(line.as_bytes()));
+    durable::replace(path, 0o666, &[text.as_bytes()])
 }
 
 #[cfg(test)]

@@ -8,12 +8,11 @@
 mod copy;
 
 use std::collections::BTreeMap;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use convoy_base::id::NodeId;
+use convoy_state::durable;
 use serde_json::{Value, json};
 
 pub(crate) use self::copy::{FileDamage, Inspection, inspect};
@@ -106,16 +105,13 @@ pub fn write(directory: &Path, kept: &IdentityFiles) -> Result<(), IdentityFiles
     replace(directory, CA_PEM, &kept.authority_pem)?;
     replace(directory, IDENTITY, &copy::identity_text(kept))?;
     replace(directory, copy::COPY, &copy::copy_text(kept, false))?;
-    match fs::remove_file(directory.join(PENDING)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(error)),
-        Ok(()) | Err(_) => Ok(()),
-    }
+    durable::remove(&directory.join(PENDING)).map_err(failed)
 }
 
 fn create_directory(directory: &Path) -> Result<(), IdentityFilesError> {
     let failed = |source| IdentityFilesError::Io { path: directory.to_owned(), source };
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed)?;
-    directory.parent().map_or(Ok(()), sync)
+    durable::create_directory(directory, 0o700).map_err(failed)?;
+    durable::sync_parent(directory).map_err(failed)
 }
 
 /// The key of a node whose join was started but not completed.
@@ -147,27 +143,9 @@ pub fn write_identity(directory: &Path, card: &NodeIdentity) -> Result<(), Ident
 }
 
 fn replace(directory: &Path, name: &str, content: &str) -> Result<(), IdentityFilesError> {
-    let (path, new) = (directory.join(name), directory.join(format!("{name}.new")));
-    let failed = |source| IdentityFilesError::Io { path: path.clone(), source };
-    let mut options = OpenOptions::new();
-    options.write(true).create_new(true).mode(0o600);
-    let file = match options.open(&new) {
-        // The temporary file was left behind by an interrupted write.
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            fs::remove_file(&new).and_then(|()| options.open(&new))
-        }
-        other => other,
-    };
-    let mut file = file.map_err(failed)?;
-    file.write_all(content.as_bytes()).and_then(|()| file.sync_all()).map_err(failed)?;
-    fs::rename(&new, &path).map_err(failed)?;
-    sync(directory)
-}
-
-fn sync(directory: &Path) -> Result<(), IdentityFilesError> {
-    File::open(directory)
-        .and_then(|opened| opened.sync_all())
-        .map_err(|source| IdentityFilesError::Io { path: directory.to_owned(), source })
+    let path = directory.join(name);
+    durable::replace(&path, 0o600, &[content.as_bytes()])
+        .map_err(|source| IdentityFilesError::Io { path, source })
 }
 
 fn identity_json(card: &NodeIdentity) -> Value {
@@ -242,7 +220,7 @@ mod tests {
         for round in 0..2 {
             // A temporary file left by an interrupted write must not cause a failure.
             write(&directory, &kept()).unwrap();
-            fs::write(directory.join("node.pem.new"), "half").unwrap();
+            fs::write(directory.join(".node.pem.new"), "half").unwrap();
             let found = read(&directory).unwrap().unwrap();
             assert_eq!(found.card, kept().card, "round {round}");
             assert_eq!(

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use convoy_base::id::MessageId;
 use convoy_config::settings::Pickup;
+use convoy_state::durable;
 use rustix::fs::{Access, Mode, OFlags, access};
 
 use super::watch::FileStamp;
@@ -50,8 +51,8 @@ impl FileStamp {
 /// Creates the pickup directory and the bad directory, to which invalid files are moved, if they
 /// are missing.
 pub(super) fn prepare(pickup: &Pickup) -> io::Result<()> {
-    fs::create_dir_all(&pickup.directory)?;
-    fs::create_dir_all(&pickup.bad_directory)
+    durable::create_directory(&pickup.directory, 0o777)?;
+    durable::create_directory(&pickup.bad_directory, 0o777)
 }
 
 /// Lists the names of possible message files. Skips directories, and names that begin with a dot,
@@ -140,7 +141,7 @@ fn check_removable(path: &Path, file: &Metadata) -> Result<(), ImportError> {
 /// Removes a file whose message is stored, unless another file has replaced it in the meantime.
 pub(super) fn remove(path: &Path, stamp: FileStamp) -> io::Result<()> {
     match self::stamp(path) {
-        Some(now) if now.has_content_of(stamp) => fs::remove_file(path),
+        Some(now) if now.has_content_of(stamp) => durable::remove(path),
         Some(_) | None => Ok(()),
     }
 }
@@ -154,7 +155,7 @@ pub(super) fn move_to_bad_directory(path: &Path, bad_directory: &Path) -> io::Re
         other.push(format!(".{}", MessageId::generate()));
         target = bad_directory.join(other);
     }
-    match fs::rename(path, &target) {
+    match durable::rename(path, &target) {
         Err(error) if error.kind() == ErrorKind::CrossesDevices => copy(path, &target)?,
         other => other?,
     }
@@ -168,12 +169,14 @@ fn copy(path: &Path, target: &Path) -> io::Result<()> {
         return Err(io::Error::other("only regular files can be moved to another file system"));
     }
     let mut to = OpenOptions::new().write(true).create_new(true).mode(PRIVATE_MODE).open(target)?;
-    let copied = io::copy(&mut from, &mut to).and_then(|_| to.sync_all());
+    let copied = io::copy(&mut from, &mut to)
+        .and_then(|_| to.sync_all())
+        .and_then(|()| durable::sync_parent(target));
     if copied.is_err() {
         // Remove the incomplete copy. It does no harm if that fails.
         let _left = fs::remove_file(target);
     }
-    copied.and_then(|()| fs::remove_file(path))
+    copied.and_then(|()| durable::remove(path))
 }
 
 #[cfg(test)]

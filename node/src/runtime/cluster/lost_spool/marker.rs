@@ -6,15 +6,15 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::fs::{self, File};
-use std::io::{self, Write as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use convoy_base::id::NodeId;
 use convoy_cluster::membership::identity_files::NodeIdentity;
 use convoy_config::settings::Server;
 use convoy_config::{Files as _, SystemFiles, text};
+use convoy_state::durable;
 use serde_json::{Value, json};
 
 /// The start of a marker's name. The dot hides it from the wildcards of `include` and logrotate.
@@ -139,7 +139,7 @@ impl Markers {
             if content.is_ok_and(|old| {
                 old.owner == self.owner || old.membership.is_same_member(membership)
             }) {
-                let _read_only = fs::remove_file(path);
+                let _read_only = durable::remove(&path);
             }
         }
         Ok(())
@@ -148,7 +148,7 @@ impl Markers {
     /// Removes the node's markers, except in read-only directories.
     pub(super) fn remove(&self) {
         for found in self.all().filter(|found| self.is_own(found)) {
-            let _read_only = fs::remove_file(found.path);
+            let _read_only = durable::remove(&found.path);
         }
     }
 
@@ -185,18 +185,11 @@ fn file_name(address: &str) -> String {
 
 /// Replaces a file atomically and durably, unless it already has this content.
 fn replace(directory: &Path, name: &str, text: &str) -> io::Result<()> {
-    let (path, new) = (directory.join(name), directory.join(format!(".new{name}")));
+    let path = directory.join(name);
     if fs::read(&path).is_ok_and(|old| old == text.as_bytes()) {
         return Ok(());
     }
-    let _usually_missing = fs::remove_file(&new);
-    let mut file = File::create_new(&new)?;
-    let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
-    if let Err(error) = written.and_then(|()| fs::rename(&new, path)) {
-        let _left_behind = fs::remove_file(&new);
-        return Err(error);
-    }
-    File::open(directory)?.sync_all()
+    durable::replace(&path, 0o666, &[text.as_bytes()])
 }
 
 fn to_text(membership: &Membership, owner: &Owner) -> String {

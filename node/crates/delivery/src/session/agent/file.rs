@@ -1,14 +1,16 @@
 //! `type file`: delivers messages to files. A result is committed only after the file has been
 //! fsynced.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io::{self, Seek as _, Write as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path as FilePath, PathBuf};
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_config::settings::FileFormat;
 use convoy_message::{Class, Outcome, RequireTls, Status};
+use convoy_state::durable;
 
 use super::macros::Macros;
 use crate::outcome::classify;
@@ -93,32 +95,33 @@ impl FileDelivery {
 
     /// Writes a new file atomically: it gets its final name only when it is complete.
     fn new_file(&self, head: &[u8]) -> io::Result<()> {
-        fs::create_dir_all(&self.destination)?;
-        let hidden = self.destination.join(format!(".{}", self.name));
-        let mut file = File::create(&hidden)?;
-        for piece in [head, &self.text.0[..], &self.text.1[..]] {
-            file.write_all(piece)?;
-        }
-        file.sync_all()?;
-        fs::rename(&hidden, self.destination.join(&self.name))?;
-        File::open(&self.destination)?.sync_all()
+        durable::create_directory(&self.destination, 0o777)?;
+        let pieces = [head, &self.text.0[..], &self.text.1[..]];
+        durable::replace(&self.destination.join(&self.name), 0o666, &pieces)
     }
 
     fn append(&self) -> io::Result<()> {
         if let Some(parent) = self.destination.parent() {
-            fs::create_dir_all(parent)?;
+            durable::create_directory(parent, 0o777)?;
         }
-        let is_new = !self.destination.exists();
         let mut file = OpenOptions::new().create(true).append(true).open(&self.destination)?;
         file.lock()?;
         let before = file.seek(io::SeekFrom::End(0))?;
-        let written = file.write_all(&self.mbox()).and_then(|()| file.sync_all());
+        if before == 0 {
+            // The name is synced first, so that no delivery to a file with content need do so.
+            durable::sync_parent(&self.destination)?;
+        }
+        let separator = missing_separator(&self.destination, before);
+        let written = file
+            .write_all(separator)
+            .and_then(|()| file.write_all(&self.mbox()))
+            .and_then(|()| file.sync_all());
         if let Err(error) = written {
             // Truncate the partial message, which a reader would mistake for a complete one.
             file.set_len(before)?;
             return Err(error);
         }
-        if is_new { sync_parent(&self.destination) } else { Ok(()) }
+        Ok(())
     }
 
     /// The message in mbox format: LF line endings, with `From ` lines quoted.
@@ -142,10 +145,16 @@ impl FileDelivery {
     }
 }
 
-fn sync_parent(path: &FilePath) -> io::Result<()> {
-    match path.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => File::open(parent)?.sync_all(),
-        Some(_) | None => Ok(()),
+/// What an mbox of this length lacks of its final empty line. After a crash it can end within a
+/// message, of which the next one would become a part.
+fn missing_separator(mbox: &FilePath, length: u64) -> &'static [u8] {
+    let mut end = [0; 2];
+    let read = File::open(mbox).and_then(|it| it.read_exact_at(&mut end, length.saturating_sub(2)));
+    match (read, end) {
+        _ if length == 0 => b"",
+        (Ok(()), [b'\n', b'\n']) => b"",
+        (Ok(()), [_, b'\n']) => b"\n",
+        _ => b"\n\n",
     }
 }
 
@@ -158,6 +167,8 @@ fn sanitize(value: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::session::agent::macros::tests::expanded;
 
@@ -217,5 +228,21 @@ mod tests {
         assert_eq!(text.matches("\nFrom a@client.example ").count(), 1);
         assert!(text.starts_with("From a@client.example "), "{text}");
         assert!(text.contains("\n>From here\n>>From there\n\n"), "{text}");
+    }
+
+    #[test]
+    fn a_message_is_not_joined_to_one_that_a_crash_has_cut_short() {
+        let directory = tempfile::tempdir().unwrap();
+        let mbox = directory.path().join("mbox");
+        let delivery = item(FileFormat::AppendMbox, mbox.clone(), "S: x\r\n\r\ny\r\n");
+        let whole = delivery.mbox();
+        for cut in (1..3).chain(whole.len() - 10..=whole.len()) {
+            fs::write(&mbox, &whole[..cut]).unwrap();
+            delivery.write().unwrap();
+            let text = fs::read(&mbox).unwrap();
+            let earlier = text.strip_suffix(&whole[..]).unwrap();
+            assert!(earlier.starts_with(&whole[..cut]), "{cut}");
+            assert!(earlier.ends_with(b"\n\n") && !earlier.ends_with(b"\n\n\n"), "{cut}");
+        }
     }
 }
