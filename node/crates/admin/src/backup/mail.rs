@@ -1,18 +1,22 @@
 //! Imports exported mail: adapts each message to this cluster, and queues it once.
 
+#[cfg(test)]
+mod tests;
+
 use std::time::Duration;
 
 use convoy_base::clock::monotonic;
 use convoy_config::Config;
 use convoy_config::model::pseudo_queues::sends_nothing;
 use convoy_message::annotation::Annotation;
-use convoy_message::{Envelope, Origin};
+use convoy_message::{Origin, Recipient};
+use convoy_schema::admin::RecipientState;
 use convoy_schema::backup::{ExportedMail, ImportMailReply};
 use convoy_schema::objects::Tenant;
 use convoy_schema::sections::MAX_MAIL_PER_CALL;
 use convoy_state::api::{Handling, Inbox};
 use convoy_state::codec;
-use convoy_state::model::{Accepted, Operation, Pressure, Stored, Submission, SubmitError, Target};
+use convoy_state::model::{Accepted, Operation, Pressure, Submission, SubmitError, Target};
 use convoy_state::sharing::{BodyOwner, Sharing};
 use futures_util::future::join_all;
 use prost::Message as _;
@@ -20,11 +24,15 @@ use sha2::{Digest as _, Sha256};
 use tonic::Status;
 
 use crate::ports::Ports;
+use crate::queues::message::locate;
+use crate::rpc::fan_out::Scope;
 use crate::rpc::reply::{not_recorded, refused};
 
 /// How long a message waits for a busy queue, and the delay between its attempts.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// The recipients that one log entry releases.
+const RELEASE_BATCH: usize = 500;
 /// Ends the hold reason of a message of which only some recipients stay on hold.
 const PARTLY: &str = " (some recipients)";
 
@@ -56,13 +64,11 @@ pub(super) async fn import(
     }
     let mut reply = ImportMailReply::default();
     for imported in join_all(imports).await {
-        let Some(mut new) = imported? else {
-            reply.known += 1;
-            continue;
-        };
-        reply.messages += 1;
-        reply.recipients += new.submission.envelope.recipients.len() as u64;
-        reply.lacking.append(&mut new.lacking);
+        let mut part = imported?;
+        reply.known += part.known;
+        reply.messages += part.messages;
+        reply.recipients += part.recipients;
+        reply.lacking.append(&mut part.lacking);
     }
     Ok(reply)
 }
@@ -121,41 +127,71 @@ fn adapt(
     Some(Adapted { submission, release, lacking })
 }
 
-/// Returns the message if it is new to the cluster.
+/// Queues a message, or completes its interrupted import. Returns its part of the reply.
 async fn queue_once(
     ports: &Ports,
     inbox: &dyn Inbox,
     mail: Adapted,
-) -> Result<Option<Adapted>, Status> {
-    let envelope = &mail.submission.envelope;
+) -> Result<ImportMailReply, Status> {
+    let Adapted { submission, mut release, mut lacking } = mail;
     // This also finds a queued message whose deduplication key has expired.
-    let (locator, is_new, needs_release) = match ports.queue.find_message(envelope.id).await {
-        Some(known) => {
-            let is_half_done = known.stored.is_some_and(|it| awaits_release(&it, envelope));
-            (known.locator, false, is_half_done)
-        }
-        None => {
-            let Accepted { locator, repeated } = enqueue(inbox, &mail.submission).await?;
-            (locator, !repeated, !repeated)
-        }
+    let known = ports.queue.find_message(submission.envelope.id).await.map(|it| it.locator);
+    let Accepted { locator, repeated } = match known {
+        Some(locator) => Accepted { locator, repeated: true },
+        None => enqueue(inbox, &submission).await?,
     };
-    if needs_release && !mail.release.is_empty() {
-        let target = |number: &u16| Target { locator, recipient: *number, record: None };
-        let targets = mail.release.iter().map(target).collect();
-        ports
-            .queue
-            .execute(Operation::Hold { targets, held: false })
-            .await
-            .map_err(not_recorded)?;
+    // The store's own retry after an election is a repetition too, so only the stored message shows
+    // what is left to do.
+    if repeated && !(release.is_empty() && lacking.is_empty()) {
+        let held = Box::pin(held_since_import(ports, &submission)).await?;
+        release = awaiting_release(&release, &held);
+        if release.is_empty() && (known.is_some() || held.contains(&false)) {
+            lacking.clear();
+        }
     }
-    Ok(is_new.then_some(mail))
+    if repeated && release.is_empty() {
+        return Ok(ImportMailReply { known: 1, lacking, ..ImportMailReply::default() });
+    }
+    for batch in release.chunks(RELEASE_BATCH) {
+        let target = |number: &u16| Target { locator, recipient: *number, record: None };
+        let operation =
+            Operation::Hold { targets: batch.iter().map(target).collect(), held: false };
+        ports.queue.execute(operation).await.map_err(not_recorded)?;
+    }
+    let recipients = submission.envelope.recipients.len() as u64;
+    Ok(ImportMailReply { messages: 1, recipients, known: 0, lacking })
 }
 
-/// Whether an interrupted import has stored this message, and has released none of its recipients.
-fn awaits_release(stored: &Stored, envelope: &Envelope) -> bool {
-    stored.envelope.hold_reason == envelope.hold_reason
-        && stored.envelope.recipients == envelope.recipients
-        && stored.waiting.iter().filter(|open| open.held).count() == envelope.recipients.len()
+/// Whether each recipient is still on hold as `submission` would store it. All nodes are asked,
+/// because this one may lag, or have no replica of the partition.
+async fn held_since_import(ports: &Ports, submission: &Submission) -> Result<Vec<bool>, Status> {
+    let envelope = &submission.envelope;
+    let Some(stored) = locate(ports, Scope::Everywhere, envelope.id).await.0 else {
+        return Err(not_queued(
+            submission,
+            "it is stored and may be on hold, but no replica shows it",
+        ));
+    };
+    if stored.recipients.len() != envelope.recipients.len() {
+        return Ok(vec![false; envelope.recipients.len()]);
+    }
+    // Before the first attempt, the last reply is the reason for the hold.
+    let is_held = |(state, own): (&RecipientState, &Recipient)| {
+        let address = own.address.to_string();
+        state.held
+            && state.rcpt == address
+            && envelope.hold_reason.as_ref() == Some(&state.last_reply)
+    };
+    Ok(stored.recipients.iter().zip(&envelope.recipients).map(is_held).collect())
+}
+
+/// The last batches of `release`, of which no recipient is released. Other holds are an operator's.
+fn awaiting_release(release: &[u16], held: &[bool]) -> Vec<u16> {
+    let is_begun = |batch: &[u16]| batch.iter().any(|number| !held[usize::from(*number)]);
+    let begun = release.chunks(RELEASE_BATCH).rposition(is_begun).map_or(0, |last| last + 1);
+    let left = release.get(begun * RELEASE_BATCH..).unwrap_or_default();
+    let released = held.iter().filter(|is_held| !**is_held).count();
+    if released + left.len() > release.len() { Vec::new() } else { left.to_vec() }
 }
 
 /// Stores a message under its old id, which its partition remembers for 25 hours.
