@@ -7,8 +7,8 @@ use clap::{ArgGroup, Args, Subcommand};
 use convoy_schema::objects::ListRequest;
 use convoy_schema::webhooks::webhooks_client::WebhooksClient;
 use convoy_schema::webhooks::{
-    BasicAuth, CreateWebhookRequest, EventTypes, UpdateWebhookRequest, Webhook, WebhookReply,
-    WebhookRequest, WebhookStatus,
+    BasicAuth, CreateWebhookRequest, EventTypes, SkippedEvent, UpdateWebhookRequest, Webhook,
+    WebhookReply, WebhookRequest, WebhookStatus,
 };
 use serde_json::{Value, json};
 
@@ -57,12 +57,15 @@ pub(crate) enum Command {
         #[arg(long, value_name = "NAME")]
         tenant: Option<String>,
     },
-    /// Show a webhook, its backlog and its latest error
+    /// Show a webhook, its backlog, its latest error and its skipped events
     #[command(after_help = "Examples:\n  mtactl webhook show shop --tenant acme")]
     Show(Named),
     /// Post a signed batch without events, and fail unless the endpoint accepts it
     #[command(after_help = "Examples:\n  mtactl webhook test shop --tenant acme")]
     Test(Named),
+    /// Post the skipped events again now, instead of at their next automatic retry
+    #[command(after_help = "Examples:\n  mtactl webhook retry shop --tenant acme")]
+    Retry(Named),
     /// Delete a webhook and its backlog
     #[command(after_help = "Examples:\n  mtactl webhook delete shop --tenant acme")]
     Delete(Versioned),
@@ -217,6 +220,9 @@ pub(crate) async fn run(connection: Connection, output: &Output, what: &Command)
             shown(&client.get(named.request(None)).await?.into_inner().webhook.unwrap_or_default())
         }
         Command::Test(named) => return test(client, output, named).await,
+        Command::Retry(named) => {
+            retried(&named.name, client.retry(named.request(None)).await?.into_inner().skipped)
+        }
         Command::Delete(webhook) => {
             client.delete(webhook.request()).await?;
             CommandOutput::message(format!("Deleted webhook {}.", webhook.named.name))
@@ -251,7 +257,7 @@ async fn list(mut client: Client, tenant: Option<&str>) -> Result<CommandOutput,
 
 fn listed(webhooks: &[Webhook]) -> CommandOutput {
     let data = json!({"webhook": webhooks.iter().map(data).collect::<Vec<_>>()});
-    let headings = ["webhook", "tenant", "state", "waiting", "dropped", "url"];
+    let headings = ["webhook", "tenant", "state", "waiting", "dropped", "url", "skipped"];
     let rows = webhooks.iter().map(|webhook| {
         let status = status(webhook);
         [
@@ -261,6 +267,7 @@ fn listed(webhooks: &[Webhook]) -> CommandOutput {
             status.waiting.to_string(),
             status.dropped.to_string(),
             webhook.url.clone(),
+            status.skipped.to_string(),
         ]
     });
     CommandOutput::data(listing(headings, rows, "No webhooks."), data)
@@ -284,9 +291,42 @@ fn shown(webhook: &Webhook) -> CommandOutput {
         ("Error", dated(or_dash(&status.error), "since", status.failing_since)),
         ("Posted", dated(status.posted.to_string(), "last", status.posted_at)),
         ("Waiting", dated(status.waiting.to_string(), "since", status.waiting_since)),
+        ("Skipped", status.skipped.to_string()),
         ("Dropped", dated(status.dropped.to_string(), "last", status.dropped_at)),
     ];
-    CommandOutput::data(details(&fields, webhook.revision.unwrap_or_default()), data(webhook))
+    let mut text = details(&fields, webhook.revision.unwrap_or_default());
+    if !status.skipped_events.is_empty() {
+        let headings = ["skipped event", "time", "status", "last retry", "unlisted after it"];
+        text.push('\n');
+        text += &listing(headings, status.skipped_events.iter().map(skipped_row), "");
+    }
+    let mut data = data(webhook);
+    data["skippedEvent"] = status.skipped_events.iter().map(skipped_data).collect();
+    CommandOutput::data(text, data)
+}
+
+fn skipped_row(event: &SkippedEvent) -> [String; 5] {
+    let status = if event.status == 0 { "no response".into() } else { event.status.to_string() };
+    [event.id.clone(), time(event.at), status, time(event.retried_at), event.unlisted.to_string()]
+}
+
+fn skipped_data(event: &SkippedEvent) -> Value {
+    json!({
+        "id": event.id,
+        "time": time_zoned(event.at),
+        "httpStatus": event.status,
+        "lastRetry": time_zoned(event.retried_at),
+        "unlisted": event.unlisted,
+    })
+}
+
+fn retried(name: &str, skipped: u64) -> CommandOutput {
+    let message = match skipped {
+        0 => format!("Nothing was changed: webhook {name} has no skipped events."),
+        _ => format!("Retrying {skipped} skipped event(s). `mtactl webhook show` has the result."),
+    };
+    let data = json!({"skipped": skipped, "changed": skipped > 0});
+    CommandOutput { text: String::new(), data, message }
 }
 
 fn changed(reply: WebhookReply, verb: &str) -> CommandOutput {
@@ -314,6 +354,7 @@ fn data(webhook: &Webhook) -> Value {
         "lastPost": time_zoned(status.posted_at),
         "waiting": status.waiting,
         "waitingSince": time_zoned(status.waiting_since),
+        "skipped": status.skipped,
         "dropped": status.dropped,
         "lastDrop": time_zoned(status.dropped_at),
     });

@@ -117,12 +117,12 @@ async fn failing_and_hanging_endpoints_delay_no_other_and_their_backlog_is_bound
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_event_that_is_always_refused_is_skipped_and_the_console_shows_it() -> Result<()> {
+async fn a_skipped_event_is_listed_and_retried_after_a_restart_and_an_erasure() -> Result<()> {
     let port = free_port()?;
     let lines = format!(
         "webhook-allow-network 127.0.0.1\nhttp-mgmt-port {port}\nhttp-access 127.0.0.1 monitor"
     );
-    let (node, _sink, _directory) = start(&lines).await?;
+    let (node, _sink, directory) = start(&lines).await?;
     let endpoint = Endpoint::start(200).await?;
     endpoint.refuse("poison@");
     create(&node, "main --tenant acme", &endpoint).await?;
@@ -131,11 +131,35 @@ async fn an_event_that_is_always_refused_is_skipped_and_the_console_shows_it() -
     for address in addresses(0..3) {
         node.submit(&address, "").await?;
     }
-    assert_eq!(wait_for(&node, "main", [3, 0, 1]).await?["state"], "ok");
+    let shown = wait_for(&node, "main", [3, 0, 0]).await?;
+    let id = endpoint.events(422)[0]["id"].clone();
+    ensure!(shown["state"] == "ok" && shown["skipped"] == 1, "{shown}");
+    ensure!(id.is_string() && shown["skippedEvent"][0]["id"] == id, "{shown}");
     assert_eq!((endpoint.recipients(3).await?, endpoint.events(200).len()), (addresses(0..3), 3));
     let url = format!("http://127.0.0.1:{port}/console/webhooks");
     let page = run("curl", &["--noproxy", "*", "-s", &url]).await?;
-    ensure!(["Skipped", "Accepted", "422 "].iter().all(|text| page.contains(text)), "{page}");
+    ensure!(["\"Skipped\">1", "Accepted", "422 "].iter().all(|text| page.contains(text)), "{page}");
+
+    node.stop().await?;
+    let node = Node::restart(directory.path()).await?;
+    wait_for(&node, "main", [3, 0, 0]).await?;
+    for (tenant, expected) in [("beta", 404), ("acme", 200)] {
+        let line = format!("apikey create {tenant} --tenant {tenant} --scope webhooks");
+        let token = text(&node.json(&words(&line)).await?["token"]);
+        let shown = rest(port, &token, "GET /webhooks/main", &json!({})).await?.1;
+        assert_eq!(shown["status"]["skipped_events"][0]["id"] == id, expected == 200, "{shown}");
+        let (status, reply) = rest(port, &token, "POST /webhooks/main/retry", &json!({})).await?;
+        assert_eq!((status, reply["skipped"] == 1), (expected, expected == 200), "{reply}");
+    }
+
+    // The endpoint accepts the event only without the address.
+    node.mtactl(&words("erase poison@a.test")).await?;
+    let retry = words("webhook retry main --tenant acme");
+    node.mtactl(&retry).await?;
+    assert_eq!(wait_for(&node, "main", [4, 0, 0]).await?["skipped"], 0);
+    let event = endpoint.events(200).pop().context("no event")?;
+    ensure!(event["id"] == id && event["recipient"] == "erased@erased.invalid", "{event}");
+    assert_eq!(node.json(&retry).await?["changed"], false);
     node.stop().await
 }
 

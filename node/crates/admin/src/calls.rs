@@ -312,6 +312,7 @@ services! {
         Monitor: get(WebhookRequest) -> WebhookReply;
         Monitor: list(convoy_schema::objects::ListRequest) -> WebhookPage;
         Operator: test(WebhookRequest) -> TestWebhookReply;
+        Operator: retry(WebhookRequest) -> RetryWebhookReply;
         Admin: create(CreateWebhookRequest) -> WebhookReply;
         Admin: update(UpdateWebhookRequest) -> WebhookReply;
         Admin: delete(WebhookRequest) -> convoy_schema::objects::DeleteReply;

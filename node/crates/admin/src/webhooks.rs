@@ -6,12 +6,14 @@
 
 mod backlog;
 mod changes;
+mod context;
 mod edit;
 mod pace;
 mod poster;
 mod secrets;
 mod sender;
 pub(crate) mod settings;
+mod skipped;
 mod supervisor;
 
 use std::sync::Arc;
@@ -21,14 +23,14 @@ use convoy_base::id::Peer;
 use convoy_schema::objects::{ApiKey, DeleteReply, KeyScope, ListRequest};
 use convoy_schema::webhooks::webhooks_server::Webhooks;
 use convoy_schema::webhooks::{
-    CreateWebhookRequest, StoredWebhook, TestWebhookReply, UpdateWebhookRequest, Webhook,
-    WebhookPage, WebhookReply, WebhookRequest,
+    CreateWebhookRequest, RetryWebhookReply, StoredWebhook, TestWebhookReply, UpdateWebhookRequest,
+    Webhook, WebhookPage, WebhookReply, WebhookRequest,
 };
 use convoy_state::meta::webhooks::{key_of, value};
 use tonic::{Request, Response, Status};
 
 use self::sender::Sender;
-pub use self::sender::{POST_TIMEOUT, Post, PostResponse, Transport};
+pub use self::sender::{POST_TIMEOUT, Post, Transport};
 use crate::actions::{Action, Arguments};
 use crate::objects::commit::{check_tenant, directory};
 use crate::objects::page::{PageTokens, page_size};
@@ -39,7 +41,7 @@ use crate::webhook_url;
 
 /// All webhooks if this node is the collector, and otherwise none.
 pub(crate) fn posted_here(ports: &Ports) -> Vec<Arc<StoredWebhook>> {
-    if poster::is_collector(ports) { directory(ports).all_webhooks() } else { Vec::new() }
+    if context::is_collector(ports) { directory(ports).all_webhooks() } else { Vec::new() }
 }
 
 /// The `Webhooks` service of a node.
@@ -132,8 +134,16 @@ impl Webhooks for Service {
         let after = tokens.decode(&list.page_token)?.max(list.start_after.clone());
         let found = directory(&self.ports).webhooks(tenant, &after, size + 1);
         let last = found.get(size - 1).filter(|_| found.len() > size);
+        let listed = |stored: &Arc<StoredWebhook>| {
+            let mut webhook = self.shown(&request, stored);
+            // A page with all these lists could exceed the size limit of a reply.
+            if let Some(status) = &mut webhook.status {
+                status.skipped_events.clear();
+            }
+            webhook
+        };
         Ok(Response::new(WebhookPage {
-            webhooks: found.iter().take(size).map(|stored| self.shown(&request, stored)).collect(),
+            webhooks: found.iter().take(size).map(listed).collect(),
             next_page_token: last.map(|last| tokens.encode(&key_of(last))).unwrap_or_default(),
         }))
     }
@@ -141,6 +151,11 @@ impl Webhooks for Service {
     async fn delete(&self, request: Request<WebhookRequest>) -> Reply<DeleteReply> {
         let action = self.begin("webhook delete", &request).await;
         action.run(edit::delete(&self.ports, request.into_inner())).await
+    }
+
+    async fn retry(&self, request: Request<WebhookRequest>) -> Reply<RetryWebhookReply> {
+        let action = self.begin("webhook retry", &request).await;
+        action.run(edit::retry(&self.ports, request.into_inner())).await
     }
 
     async fn test(&self, request: Request<WebhookRequest>) -> Reply<TestWebhookReply> {

@@ -71,6 +71,29 @@ pub struct Reply {
     pub text: String,
 }
 
+/// Why a request has no response.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PostError {
+    /// The request could not be built, or no connection could be established.
+    #[error("{0}")]
+    Unsent(String),
+    /// The connection failed during the exchange.
+    #[error("{0}")]
+    Broken(String),
+    /// The server stayed silent during the exchange.
+    #[error("{0}")]
+    TimedOut(String),
+}
+
+impl From<ExchangeError> for PostError {
+    fn from(error: ExchangeError) -> Self {
+        match error {
+            ExchangeError::Failed(_) => Self::Broken(error.to_string()),
+            ExchangeError::TimedOut(_) => Self::TimedOut(error.to_string()),
+        }
+    }
+}
+
 /// A prepared request that is ready to be sent.
 #[derive(Debug)]
 pub struct PreparedPost(Request<Full<Bytes>>);
@@ -140,7 +163,21 @@ impl HttpPoster {
         post: Post,
         secrets: &[WebhookSecret],
     ) -> Result<Reply, String> {
-        let ready = prepare_signed(to, post, secrets).await?;
+        Box::pin(self.attempt(to, post, secrets)).await.map_err(|error| error.to_string())
+    }
+
+    /// Like [`Self::post_signed`], for a caller that acts on the kind of error.
+    ///
+    /// # Errors
+    ///
+    /// Fails if there is no response.
+    pub async fn attempt(
+        &self,
+        to: &Endpoint,
+        post: Post,
+        secrets: &[WebhookSecret],
+    ) -> Result<Reply, PostError> {
+        let ready = prepare_signed(to, post, secrets).await.map_err(PostError::Unsent)?;
         Box::pin(self.exchange(to, ready, REPLY_LIMITS)).await.map(reply)
     }
 
@@ -158,15 +195,15 @@ impl HttpPoster {
         max_bytes: usize,
     ) -> Result<(u16, Vec<u8>), String> {
         let ready = prepare_signed(to, post, secrets).await?;
-        let Received { head, body, end } =
-            Box::pin(self.exchange(to, ready, BodyLimits { max_bytes, time: None })).await?;
+        let exchanging = Box::pin(self.exchange(to, ready, BodyLimits { max_bytes, time: None }));
+        let Received { head, body, end } = exchanging.await.map_err(|error| error.to_string())?;
         match end {
             BodyEnd::Complete | BodyEnd::LimitReached => Ok((head.status.as_u16(), body)),
             BodyEnd::Failed(error) => Err(format!("the response is incomplete: {error}")),
         }
     }
 
-    /// Like [`Self::post_signed`], with an optional value for `Authorization`. It never reuses a
+    /// Like [`Self::attempt`], with an optional value for `Authorization`. It never reuses a
     /// connection, which another caller may have opened to any address.
     ///
     /// An untrusted URL comes with `permits`. Its host is resolved once, without search domains,
@@ -181,27 +218,30 @@ impl HttpPoster {
         post: Post,
         (secret, authorization): (WebhookSecret, Option<String>),
         permits: Option<&(dyn Fn(IpAddr) -> bool + Sync)>,
-    ) -> Result<Reply, String> {
-        let PreparedPost(mut request) = prepare_signed(to, post, &[secret]).await?;
+    ) -> Result<Reply, PostError> {
+        let PreparedPost(mut request) =
+            prepare_signed(to, post, &[secret]).await.map_err(PostError::Unsent)?;
         if let Some(value) = authorization {
-            let value = HeaderValue::try_from(value).map_err(|error| error.to_string())?;
+            let value = HeaderValue::try_from(value)
+                .map_err(|error| PostError::Unsent(error.to_string()))?;
             request.headers_mut().insert(AUTHORIZATION, value);
         }
-        let unconnected = |error| connect_error(to, error);
+        let unconnected = |error| PostError::Unsent(connect_error(to, error));
         let named_by = if permits.is_some() { NamedBy::ThirdParty } else { NamedBy::Operator };
         let found = resolve(&*self.dns, &to.url.host, named_by).await;
         let mut addresses = found.map_err(unconnected)?;
         addresses.retain(|address| permits.is_none_or(|permits| permits(*address)));
         if addresses.is_empty() {
-            return Err(format!("{} has only internal addresses, which are refused", to.url.host));
+            let text = format!("{} has only internal addresses, which are refused", to.url.host);
+            return Err(PostError::Unsent(text));
         }
         let stream = connect_to(addresses, to.url.port, to.connect_timeout).await;
-        let opened = Box::pin(self.secure(to, stream.map_err(unconnected)?)).await?;
+        let opened = Box::pin(self.secure(to, stream.map_err(unconnected)?)).await;
+        let opened = opened.map_err(PostError::Unsent)?;
         // Unlike `HttpConnection::send`, this does not close the idle connections of other callers.
-        let failed = |error: ExchangeError| error.to_string();
-        let mut connection = Connection::new(opened.stream).await.map_err(failed)?;
+        let mut connection = Connection::new(opened.stream).await?;
         let exchanging = connection.exchange_with_timeout(request, REPLY_LIMITS, to.io_timeout);
-        Box::pin(exchanging).await.map(reply).map_err(failed)
+        Ok(reply(Box::pin(exchanging).await?))
     }
 
     /// Connects to a server and, for HTTPS, verifies its certificate.
@@ -243,15 +283,19 @@ impl HttpPoster {
         to: &Endpoint,
         PreparedPost(mut request): PreparedPost,
         limits: BodyLimits,
-    ) -> Result<Received, String> {
+    ) -> Result<Received, PostError> {
         let Some(pool) = &self.pool else {
-            return Ok(self.open(to).await?.exchange(request, limits, to.io_timeout).await?.1);
+            let opened = self.open(to).await.map_err(PostError::Unsent)?;
+            return Ok(opened.exchange(request, limits, to.io_timeout).await?.1);
         };
         request.headers_mut().remove(CONNECTION);
         let key = Key::new(&self.dns, to);
         let (connection, received) = match reuse(pool.take(&key), to, &request, limits).await? {
             Some(exchanged) => exchanged,
-            None => self.open(to).await?.exchange(request, limits, to.io_timeout).await?,
+            None => {
+                let opened = self.open(to).await.map_err(PostError::Unsent)?;
+                opened.exchange(request, limits, to.io_timeout).await?
+            }
         };
         // A server that refuses a request may not have read its body.
         if received.head.status.is_success() && matches!(received.end, BodyEnd::Complete) {
@@ -268,14 +312,14 @@ async fn reuse(
     to: &Endpoint,
     request: &Request<Full<Bytes>>,
     limits: BodyLimits,
-) -> Result<Option<(Connection, Received)>, String> {
+) -> Result<Option<(Connection, Received)>, PostError> {
     let Some(mut connection) = idle else { return Ok(None) };
     match connection.exchange_with_timeout(request.clone(), limits, to.io_timeout).await {
         // Some servers send 408 when they close an idle connection (RFC 9110 15.5.9).
         Ok(received) if received.head.status == StatusCode::REQUEST_TIMEOUT => Ok(None),
         Ok(received) => Ok(Some((connection, received))),
         Err(ExchangeError::Failed(_)) => Ok(None),
-        Err(error @ ExchangeError::TimedOut(_)) => Err(error.to_string()),
+        Err(error @ ExchangeError::TimedOut(_)) => Err(error.into()),
     }
 }
 
@@ -321,7 +365,10 @@ impl HttpConnection {
         PreparedPost(request): PreparedPost,
         time_limit: Duration,
     ) -> Result<Reply, String> {
-        let (_closed, received) = self.exchange(request, REPLY_LIMITS, time_limit).await?;
+        let (_closed, received) = self
+            .exchange(request, REPLY_LIMITS, time_limit)
+            .await
+            .map_err(|error| error.to_string())?;
         Ok(reply(received))
     }
 
@@ -331,11 +378,10 @@ impl HttpConnection {
         request: Request<Full<Bytes>>,
         limits: BodyLimits,
         io_timeout: Duration,
-    ) -> Result<(Connection, Received), String> {
-        let failed = |error: ExchangeError| error.to_string();
-        let mut connection = Connection::new(self.stream).await.map_err(failed)?;
+    ) -> Result<(Connection, Received), PostError> {
+        let mut connection = Connection::new(self.stream).await?;
         let exchanging = Box::pin(connection.exchange_with_timeout(request, limits, io_timeout));
-        let received = Pool::shared().prioritise(&self.server, exchanging).await.map_err(failed)?;
+        let received = Pool::shared().prioritise(&self.server, exchanging).await?;
         Ok((connection, received))
     }
 }

@@ -84,6 +84,8 @@ pub enum Feature {
     Senders,
     /// Bodies that are built from a shared base.
     SharedBodies,
+    /// The skipped events in the status of a webhook.
+    SkippedEvents,
     /// The submitted sender of a message in the history, and the redaction there of a report's VERP
     /// address that ends in a count.
     SubmittedSenders,
@@ -167,6 +169,7 @@ impl Feature {
             | Self::TenantShaping
             | Self::WarmUpDays
             | Self::WebhookAttempts => 4,
+            Self::SkippedEvents => 5,
         }
     }
 

@@ -6,14 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use convoy_admin::webhooks::{self, POST_TIMEOUT, PostResponse, Transport};
+use convoy_admin::webhooks::{self, POST_TIMEOUT, Transport};
 use convoy_cluster::egress::AddressCheck;
 use convoy_config::Config;
 use convoy_config::settings::Endpoint;
 use convoy_http::guard;
 use convoy_http::post::{HttpPoster, Post};
 use convoy_state::api::Meta;
+use convoy_state::webhook_policy::{Failure, classify};
 use futures_util::future::BoxFuture;
+
+use super::webhooks::fault;
 
 /// The time for connecting to one of the endpoint's addresses.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,7 +42,7 @@ impl EventWebhookAdapter {
 }
 
 impl Transport for EventWebhookAdapter {
-    fn post(&self, post: webhooks::Post) -> BoxFuture<'_, Result<PostResponse, String>> {
+    fn post(&self, post: webhooks::Post) -> BoxFuture<'_, Result<u16, Failure>> {
         Box::pin(async move {
             let webhooks::Post { url, is_guarded, key, body, secret, authorization } = post;
             let to = Endpoint {
@@ -55,9 +58,10 @@ impl Transport for EventWebhookAdapter {
             let permits: Option<&(dyn Fn(IpAddr) -> bool + Sync)> =
                 if is_guarded { Some(&permits) } else { None };
             let reply = self.posting.post_guarded(&to, post, (secret, authorization), permits);
-            let reply = Box::pin(reply).await?;
-            let (status, phrase, retry_after) = (reply.status, reply.phrase, reply.retry_after);
-            Ok(PostResponse { status, phrase, retry_after })
+            match Box::pin(reply).await {
+                Ok(reply) => classify(reply.status, reply.phrase, reply.retry_after),
+                Err(error) => Err(Failure::unanswered(fault(&error), error.to_string())),
+            }
         })
     }
 

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::serial::Mutex;
 use convoy_state::watchdog::Affects;
+use convoy_state::webhook_policy::{Failure, Fault};
 use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -36,6 +37,18 @@ pub trait WebhookClient: Send + Sync + 'static {
         path: &'a str,
         batch: Batch,
     ) -> BoxFuture<'a, Result<WebhookResponse, String>>;
+
+    /// Like [`Self::post`], with the kind of error. By default, the server counts as unavailable.
+    fn attempt<'a>(
+        &'a self,
+        path: &'a str,
+        batch: Batch,
+    ) -> BoxFuture<'a, Result<WebhookResponse, Failure>> {
+        let posting = self.post(path, batch);
+        Box::pin(async move {
+            posting.await.map_err(|text| Failure::unanswered(Fault::Unavailable, text))
+        })
+    }
 }
 
 /// A batch of records to post.

@@ -120,6 +120,7 @@ summaries! {
         format!("{items} item(s) restored{}", configuration.collect::<String>())
     };
     webhooks::WebhookReply: |r| changed(r.changed);
+    webhooks::RetryWebhookReply: |r| format!("{} skipped event(s) to retry", r.skipped);
     webhooks::TestWebhookReply: |r| match r.error.as_str() {
         "" => format!("accepted with status {}", r.status),
         error => format!("not accepted: {error}"),

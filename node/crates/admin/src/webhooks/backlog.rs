@@ -5,20 +5,23 @@
 //! can drop a batch and count its events after the history has removed them.
 
 use std::collections::VecDeque;
+use std::mem::take;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_schema::events::MessageEventPage;
-use convoy_schema::webhooks::{WebhookAttempt, WebhookStatus};
+use convoy_schema::webhooks::{SkippedEvent, WebhookAttempt, WebhookStatus};
+use convoy_state::format::Feature;
+use convoy_state::webhook_policy::Backoff;
+
+use super::skipped::Skipped;
 
 /// The most events in one request.
 pub(super) const MAX_BATCH: u64 = 500;
 /// How many accepted requests the status lists, and how many failed ones.
 const LISTED_ATTEMPTS: usize = 5;
-/// The first and the longest pause after a failure, and the longest that an endpoint can ask for.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const MAX_PAUSE: Duration = Duration::from_secs(60);
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
+const BACKOFF: Backoff =
+    Backoff { first: Duration::from_secs(1), longest: Duration::from_secs(60) };
 
 /// `webhook-max-backlog` and `webhook-max-backlog-age`.
 #[derive(Clone, Copy)]
@@ -37,9 +40,24 @@ impl Limits {
 /// What is replicated of a backlog.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Progress {
-    /// All events up to here are posted or dropped.
+    /// All events up to here are posted, skipped or dropped.
     pub(super) position: String,
     pub(super) status: WebhookStatus,
+}
+
+impl Progress {
+    /// What a cluster at this level can store. Without the list of skipped events, the position
+    /// stays before the first of them, so the next collector repeats events but loses none.
+    pub(super) fn at_level(mut self, level: u32) -> Self {
+        if !Feature::SkippedEvents.is_enabled_at(level)
+            && let Some(first) = take(&mut self.status.skipped_events).into_iter().next()
+        {
+            self.position = first.after;
+            self.status.waiting += take(&mut self.status.skipped);
+            self.status.waiting_since = first.at;
+        }
+        self
+    }
 }
 
 struct Batch {
@@ -52,6 +70,7 @@ struct Batch {
 /// The events after a webhook's position, as far as they have been counted.
 pub(super) struct Backlog {
     progress: Progress,
+    pub(super) skipped: Skipped,
     batches: VecDeque<Batch>,
     waiting: u64,
     /// Whether the count has once reached the end of the history.
@@ -61,14 +80,17 @@ pub(super) struct Backlog {
 
 impl Backlog {
     /// Continues at `progress`. The events that wait have to be counted again.
-    pub(super) const fn new(progress: Progress) -> Self {
+    pub(super) fn new(mut progress: Progress) -> Self {
+        let skipped = Skipped(take(&mut progress.status.skipped_events));
         let batches = VecDeque::new();
-        Self { progress, batches, waiting: 0, is_counted: false, failures: 0 }
+        Self { progress, skipped, batches, waiting: 0, is_counted: false, failures: 0 }
     }
 
     /// The position and the status. While it counts again, it keeps the earlier figures.
     pub(super) fn progress(&self) -> Progress {
         let mut progress = self.progress.clone();
+        progress.status.skipped = self.skipped.count();
+        progress.status.skipped_events.clone_from(&self.skipped.0);
         if self.is_counted || self.waiting > progress.status.waiting {
             progress.status.waiting = self.waiting;
             progress.status.waiting_since = self.batches.front().map_or(0, |batch| batch.oldest.0);
@@ -85,8 +107,9 @@ impl Backlog {
         self.batches.back().map_or(&self.progress.position, |batch| &batch.end)
     }
 
-    /// Adds the page that follows [`Self::counted_to`], and returns whether events were dropped.
+    /// Adds the page that follows [`Self::counted_to`], and returns whether a batch was dropped.
     pub(super) fn count(&mut self, page: MessageEventPage, limits: Limits, now: Timestamp) -> bool {
+        self.drop_skipped(|it| now.since(Timestamp(it.at)) > limits.age, now);
         let dropped = self.progress.status.dropped;
         if page.missed {
             while self.drop_first(now) {}
@@ -147,15 +170,38 @@ impl Backlog {
         self.waiting -= events;
     }
 
-    /// Drops the only event of this page, which the latest attempt has failed to post.
-    pub(super) fn skip(&mut self, page: MessageEventPage, now: Timestamp) {
+    /// Skips the only event of this page, whose latest request has got this status.
+    pub(super) fn skip(&mut self, page: MessageEventPage, status: u16) {
+        for event in &page.events {
+            self.skipped.push(SkippedEvent {
+                id: event.id.clone(),
+                at: event.at_ms,
+                after: self.progress.position.clone(),
+                status: status.into(),
+                ..SkippedEvent::default()
+            });
+        }
         self.advance(page);
-        self.progress.status.dropped += 1;
-        self.progress.status.dropped_at = now.0;
         if let Some(latest) = self.progress.status.attempts.first_mut() {
             latest.skipped = true;
         }
         self.recover();
+    }
+
+    /// Gives up skipped events.
+    pub(super) fn drop_skipped(&mut self, is_lost: impl Fn(&SkippedEvent) -> bool, now: Timestamp) {
+        let events = self.skipped.discard(is_lost);
+        if events > 0 {
+            self.progress.status.dropped += events;
+            self.progress.status.dropped_at = now.0;
+        }
+    }
+
+    /// Goes back to an earlier position. The events after it have to be counted again.
+    pub(super) fn rewind(&mut self, position: String) {
+        self.progress.position = position;
+        self.batches.clear();
+        self.waiting = 0;
     }
 
     /// Counts events that the endpoint has accepted.
@@ -199,9 +245,8 @@ impl Backlog {
             self.progress.status.failing_since = now.0;
         }
         self.progress.status.error = error;
-        let pause = FIRST_PAUSE.saturating_mul(2u32.saturating_pow(self.failures)).min(MAX_PAUSE);
         self.failures = self.failures.saturating_add(1);
-        pause.max(asked.unwrap_or_default().min(MAX_RETRY_AFTER))
+        BACKOFF.pause(self.failures, asked)
     }
 }
 
@@ -249,7 +294,10 @@ mod tests {
         backlog.advance(page(3..5));
         backlog.posted(4, NOW);
         assert_eq!(figures(&backlog), (5, [4, 3, 0]));
-        backlog.skip(page(5..6), NOW);
+        backlog.skip(page(5..6), 422);
+        assert_eq!((figures(&backlog), backlog.skipped.count()), ((6, [4, 2, 0]), 1));
+        backlog.count(page(8..8), LIMITS, Timestamp(60_006));
+        assert_eq!(backlog.skipped.count(), 0, "only its age drops a skipped event");
         assert_eq!(figures(&backlog), (6, [4, 2, 1]));
     }
 
@@ -306,6 +354,6 @@ mod tests {
         assert_eq!(pauses, [1, 2, 30, 8, 16, 32, 60, 3600]);
         backlog.posted(1, NOW);
         assert!(!backlog.is_failing() && backlog.progress().status.error.is_empty());
-        assert_eq!(backlog.fail("503".into(), None, NOW), FIRST_PAUSE);
+        assert_eq!(backlog.fail("503".into(), None, NOW), BACKOFF.first);
     }
 }

@@ -6,8 +6,8 @@ use convoy_schema::event_formats::EventFormat;
 use convoy_schema::objects::DeleteReply;
 use convoy_schema::webhooks::webhook_change::Edit;
 use convoy_schema::webhooks::{
-    CreateWebhookRequest, StoredWebhook, UpdateWebhookRequest, Webhook, WebhookReply,
-    WebhookRequest, WebhookSecrets,
+    CreateWebhookRequest, RetryWebhookReply, StoredWebhook, UpdateWebhookRequest, Webhook,
+    WebhookReply, WebhookRequest, WebhookSecrets,
 };
 use convoy_state::format::Feature;
 use convoy_state::meta::webhooks::{MAX_PER_TENANT, put, value, version};
@@ -183,6 +183,31 @@ fn new_secrets(
         after.password.clone_from(&given.password);
     }
     Ok((after != before).then_some((after, secret)))
+}
+
+/// Stores the webhook as a new version, whose poster begins with the skipped events.
+pub(super) async fn retry(
+    ports: &Ports,
+    request: WebhookRequest,
+) -> Result<RetryWebhookReply, Status> {
+    if !Feature::SkippedEvents.is_enabled_at(ports.meta.cluster().borrow().level) {
+        return Err(Status::failed_precondition(
+            "retrying skipped events on request needs cluster level 5: upgrade all nodes, then \
+             run `mtactl cluster upgrade --finish`",
+        ));
+    }
+    for _ in 0..ATTEMPTS {
+        let old = find(ports, &request)?;
+        if value(&old).disabled {
+            let text = format!("the webhook {:?} is disabled; enable it instead", request.name);
+            return Err(Status::failed_precondition(text));
+        }
+        let skipped = value(&old).status.as_ref().map_or(0, |status| status.skipped);
+        if skipped == 0 || commit(ports, vec![put((*old).clone(), version(&old))]).await? {
+            return Ok(RetryWebhookReply { skipped });
+        }
+    }
+    Err(contended(&request.name))
 }
 
 pub(super) async fn delete(ports: &Ports, request: WebhookRequest) -> Result<DeleteReply, Status> {

@@ -1,11 +1,14 @@
-//! How many events a request gets, and when an event that the endpoint always refuses is skipped.
+//! How many events a request gets, and when an event whose requests keep failing is skipped.
 //! Performs no I/O.
 //!
 //! A failure that the events may have caused makes the next request smaller, down to one event. If
-//! that keeps failing, a later event is posted as a probe. Only an endpoint that accepts the probe
-//! and still refuses the first event loses it, so an outage skips nothing.
+//! that keeps failing, a later event is posted as a probe. Only the events before an accepted probe
+//! are skipped, so an outage keeps the order. That proves nothing about their content, so skipped
+//! events are posted again.
 
 use std::time::Duration;
+
+use convoy_state::webhook_policy::Fault;
 
 /// The size of the first request. It grows with what the endpoint is seen to finish.
 const FIRST_SIZE: u64 = 32;
@@ -16,35 +19,6 @@ const HOLD: u32 = 16;
 /// The distance of the probes doubles this often, to get past a run of refused events.
 const PROBE_DISTANCES: u32 = 10;
 
-/// What a failure says about the request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fault {
-    /// Any request would have failed.
-    Unavailable,
-    /// The endpoint objects to the content.
-    Refused,
-    /// The endpoint did not finish in time.
-    Slow,
-    /// Either the endpoint is broken, or it cannot handle the content.
-    Unclear,
-}
-
-impl Fault {
-    /// `status` is 0 if there was no response, and `text` then says why.
-    pub(super) fn of(status: u16, text: &str) -> Self {
-        match status {
-            400 | 413 | 422 => Self::Refused,
-            408 | 504 => Self::Slow,
-            0 if text.starts_with("no answer") => Self::Slow,
-            // A worker that crashes or is killed closes the connection, and its proxy says 502.
-            0 if text.starts_with("HTTP failed") => Self::Unclear,
-            // Web application firewalls answer 403 or 406 to text that they dislike.
-            403 | 406 | 409 | 500 | 502 => Self::Unclear,
-            _ => Self::Unavailable,
-        }
-    }
-}
-
 /// What follows a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Next {
@@ -54,7 +28,7 @@ pub(super) enum Next {
     Smaller,
     /// A probe with the later event that has this index, or with the last one. Then a retry.
     Probe(usize),
-    /// The event is given up.
+    /// Later events overtake the event.
     Skip,
 }
 
@@ -179,11 +153,7 @@ mod tests {
     #[test]
     fn an_endpoint_that_is_away_keeps_its_size() {
         let mut pace = Pace::new();
-        for (status, text) in
-            [(0, "cannot connect to x"), (401, ""), (404, ""), (429, ""), (503, "")]
-        {
-            assert_eq!(pace.failed(20, Fault::of(status, text)), Next::Retry, "{status}");
-        }
+        assert_eq!(pace.failed(20, Fault::Unavailable), Next::Retry);
         assert_eq!(pace.size(), FIRST_SIZE);
     }
 }

@@ -1,30 +1,26 @@
-//! The task that posts the events of one webhook, in order and at least once.
+//! The task that posts the events of one webhook, at least once, and in order unless it skips one.
 
 use std::borrow::Cow;
+use std::cmp::Ordering;
 use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, Timestamp, monotonic};
-use convoy_base::fair_share::Permit;
-use convoy_base::id::GroupId;
 use convoy_base::serial::Mutex;
 use convoy_schema::event_formats::EventFormat;
-use convoy_schema::events::{MessageEvent, MessageEventPage, ReadEventsRequest};
-use convoy_schema::objects::Tenant;
+use convoy_schema::events::{MessageEvent, MessageEventPage};
 use convoy_schema::webhooks::{StoredWebhook, WebhookAttempt};
 use convoy_state::format::Feature;
-use convoy_state::history::{EventQuery, EventsError};
-use convoy_state::meta::webhooks::{value, version};
+use convoy_state::history::EventsError;
+use convoy_state::meta::webhooks::value;
+use convoy_state::webhook_policy::{Failure, Fault};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::backlog::{Backlog, Limits, MAX_BATCH, Progress};
-use super::pace::{Fault, Next, Pace};
-use super::sender::{Failure, Sender};
-use super::settings;
-use crate::accounting::history;
-use crate::objects::commit::directory;
-use crate::ports::Ports;
+use super::backlog::{Backlog, MAX_BATCH, Progress};
+use super::context::Context;
+use super::pace::{Next, Pace};
+use super::skipped::Schedule;
 
 /// The most pages that are counted between two requests.
 const PAGES_PER_ROUND: usize = 50;
@@ -37,26 +33,44 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 const NO_HISTORY: &str = "there are no events, because `history no` is set";
 
 /// The poster of one version of a webhook.
-pub(super) struct Poster {
-    pub(super) ports: Arc<Ports>,
-    pub(super) sender: Arc<Sender>,
-    pub(super) stored: Arc<StoredWebhook>,
-    pub(super) backlog: Backlog,
-    pub(super) pace: Pace,
-    pub(super) progress: watch::Sender<Progress>,
+pub(super) struct Poster<C> {
+    context: C,
+    stored: Arc<StoredWebhook>,
+    backlog: Backlog,
+    pace: Pace,
+    retries: Schedule,
+    progress: watch::Sender<Progress>,
     /// The pause between two looks for new events.
-    pub(super) interval: watch::Receiver<Duration>,
+    interval: watch::Receiver<Duration>,
     /// Since when the position has been beyond the end of the history.
-    pub(super) ahead_since: Option<Instant>,
+    ahead_since: Option<Instant>,
     /// When a failure to read the history was last logged.
-    pub(super) warned_at: Mutex<Option<Instant>>,
+    warned_at: Mutex<Option<Instant>>,
 }
 
-pub(super) fn is_collector(ports: &Ports) -> bool {
-    ports.meta.leader(GroupId::ACCOUNTING) == Some(ports.meta.me())
-}
+impl<C: Context> Poster<C> {
+    /// Continues at the current value of `progress`.
+    pub(super) fn new(
+        context: C,
+        stored: Arc<StoredWebhook>,
+        progress: watch::Sender<Progress>,
+        interval: watch::Receiver<Duration>,
+    ) -> Self {
+        let backlog = Backlog::new(progress.borrow().clone());
+        let retries = Schedule::new(backlog.skipped.0.len(), monotonic());
+        Self {
+            context,
+            stored,
+            backlog,
+            pace: Pace::new(),
+            retries,
+            progress,
+            interval,
+            ahead_since: None,
+            warned_at: Mutex::default(),
+        }
+    }
 
-impl Poster {
     /// Runs until it is aborted.
     pub(super) async fn run(mut self) {
         let mut retry_at = monotonic();
@@ -64,7 +78,7 @@ impl Poster {
             let mut is_busy = self.count().await;
             self.publish();
             if !value(&self.stored).disabled && retry_at <= monotonic() {
-                match Box::pin(self.post()).await {
+                match Box::pin(self.step()).await {
                     Ok(has_more) => is_busy |= has_more,
                     Err(failure) => retry_at = self.fail(failure),
                 }
@@ -79,14 +93,14 @@ impl Poster {
 
     /// Adds new events to the backlog, and returns whether there are more.
     async fn count(&mut self) -> bool {
-        if history::check_enabled(&self.ports).is_err() {
+        if !self.context.has_history() {
             self.backlog.fail(NO_HISTORY.to_owned(), None, Timestamp::now());
             return false;
         }
         if self.progress.borrow().status.error == NO_HISTORY {
             self.backlog.recover();
         }
-        let limits = self.limits();
+        let limits = self.context.limits();
         for _ in 0..PAGES_PER_ROUND {
             let Some(page) = self.next_page(limits.batch()).await else { return false };
             let has_more = page.more || page.missed;
@@ -100,15 +114,65 @@ impl Poster {
         true
     }
 
+    /// Makes the requests that are due, and returns whether there is more to do. Skipped events go
+    /// first for as long as the endpoint accepts them.
+    async fn step(&mut self) -> Result<bool, Failure> {
+        if self.retries.is_due(monotonic())
+            && let Some(index) = self.backlog.skipped.choose(Timestamp::now())
+        {
+            let slot = self.context.slot(true).await;
+            let began = monotonic();
+            let Err(failure) = Box::pin(self.retry(index, slot)).await else {
+                self.retries.finished(monotonic());
+                return Ok(true);
+            };
+            self.retries.failed(&failure, began.elapsed(), monotonic());
+        }
+        Box::pin(self.post()).await
+    }
+
+    /// Posts a skipped event again. Fails if it stays in the list.
+    async fn retry(&mut self, index: usize, slot: C::Slot) -> Result<(), Failure> {
+        let id = self.backlog.skipped.0[index].id.clone();
+        for _ in 0..PAGES_PER_ROUND {
+            let after = self.backlog.skipped.0[index].after.clone();
+            let page = self.read(&after, 1, false).await.ok();
+            let Some(page) = page.filter(|_| self.context.is_current()) else { break };
+            if page.missed {
+                self.backlog.drop_skipped(|it| it.id == id, Timestamp::now());
+                return Ok(());
+            }
+            let end = match compare(&page, &id) {
+                Ordering::Less => {
+                    self.backlog.skipped.0[index].after = page.position;
+                    continue;
+                }
+                Ordering::Equal if self.format().includes(&page.events[0]) => {
+                    let sent = Box::pin(self.send(slot, &page.events)).await;
+                    sent.inspect_err(|it| self.backlog.skipped.0[index].status = it.status.into())?;
+                    page.position
+                }
+                // The webhook has been changed, and no longer selects the event.
+                Ordering::Equal | Ordering::Greater => after,
+            };
+            if let Some(position) = self.backlog.skipped.finish(index, end) {
+                self.backlog.rewind(position);
+                self.pace.forget();
+            }
+            return Ok(());
+        }
+        Err(Failure::unanswered(Fault::Unavailable, format!("event {id} cannot be read")))
+    }
+
     /// Posts the oldest events, if there are any, and returns whether more are waiting.
     async fn post(&mut self) -> Result<bool, Failure> {
         let format = self.format();
         let size = if format.has_batches() { self.pace.size() } else { 1 };
         let Some((after, size)) = self.backlog.next_request(size) else { return Ok(false) };
         // The events are read after the wait, so that the slots also bound the memory.
-        let slot = self.sender.slot(&self.stored, self.backlog.is_failing()).await;
+        let slot = self.context.slot(self.backlog.is_failing()).await;
         let page = self.read(after, size, false).await.ok();
-        let Some(page) = page.filter(|_| self.is_current()) else { return Ok(false) };
+        let Some(page) = page.filter(|_| self.context.is_current()) else { return Ok(false) };
         if page.missed || page.events.is_empty() && !page.more {
             self.pace.forget();
             return Ok(self.backlog.drop_first(Timestamp::now()));
@@ -122,7 +186,9 @@ impl Poster {
             due.cloned().collect()
         };
         if !due.is_empty() {
-            match Box::pin(self.send(slot, &due)).await {
+            let sent = Box::pin(self.send(slot, &due)).await;
+            self.retries.observe(sent.is_ok());
+            match sent {
                 Ok(took) => self.pace.accepted(due.len() as u64, took),
                 Err(failure) => return Box::pin(self.react(failure, page)).await,
             }
@@ -135,15 +201,14 @@ impl Poster {
     }
 
     /// Posts at least one event, and returns how long the endpoint took to accept the request.
-    async fn send(&mut self, slot: Permit, events: &[MessageEvent]) -> Result<Duration, Failure> {
+    async fn send(&mut self, slot: C::Slot, events: &[MessageEvent]) -> Result<Duration, Failure> {
         let id = |event: Option<&MessageEvent>| event.map(|it| it.id.clone()).unwrap_or_default();
         let first_event = id(events.first());
         let key = format!("{}-{first_event}-{}", self.stored.id, id(events.last()));
         let began = monotonic();
-        let sent = self.sender.send(&self.stored, slot, key, events).await;
+        let sent = self.context.send(slot, key, events).await;
         let (took, now, events) = (began.elapsed(), Timestamp::now(), events.len() as u64);
-        let level = self.ports.meta.cluster().borrow().level;
-        if Feature::WebhookAttempts.is_enabled_at(level) {
+        if Feature::WebhookAttempts.is_enabled_at(self.context.level()) {
             let (status, error) = match &sent {
                 Ok(status) => (*status, String::new()),
                 Err(failure) => (failure.status, failure.text.clone()),
@@ -168,9 +233,8 @@ impl Poster {
 
     /// Acts on the failure to post a page. Returns the failure if a pause is to follow.
     async fn react(&mut self, failure: Failure, page: MessageEventPage) -> Result<bool, Failure> {
-        let fault = Fault::of(failure.status, &failure.text);
         let id = page.events.first().map(|it| it.id.clone()).unwrap_or_default();
-        match self.pace.failed(page.events.len() as u64, fault) {
+        match self.pace.failed(page.events.len() as u64, failure.fault) {
             Next::Retry => {}
             Next::Smaller => self.backlog.hurry(),
             Next::Probe(index) => {
@@ -180,13 +244,12 @@ impl Poster {
             }
             Next::Skip => {
                 warn!(
-                    "{} always refuses event {id}, which is dropped: {}",
+                    "{} keeps refusing event {id}, which is skipped and retried later: {}",
                     self.name(),
                     failure.text
                 );
-                self.backlog.skip(page, Timestamp::now());
-                // This drop is not one of those that `publish` logs.
-                self.progress.send_replace(self.backlog.progress());
+                self.backlog.skip(page, failure.status);
+                self.retries.restart(monotonic());
                 return Ok(true);
             }
         }
@@ -195,13 +258,15 @@ impl Poster {
 
     /// Posts one of the events after a position ahead of its turn. Returns whether it was accepted.
     async fn probe(&mut self, after: &str, index: usize) -> bool {
-        let slot = self.sender.slot(&self.stored, true).await;
+        let slot = self.context.slot(true).await;
         let (format, mut page) = (self.format(), MessageEventPage::default());
         after.clone_into(&mut page.position);
         // Other tenants' events, and those that the format leaves out, can fill whole pages.
         for _ in 0..PAGES_PER_ROUND {
             let next = self.read(&page.position, MAX_BATCH, false).await.ok();
-            let Some(next) = next.filter(|it| !it.missed && self.is_current()) else { break };
+            let Some(next) = next.filter(|it| !it.missed && self.context.is_current()) else {
+                break;
+            };
             page = next;
             page.events.retain(|it| format.includes(it));
             if !page.events.is_empty() || !page.more {
@@ -246,27 +311,7 @@ impl Poster {
         events: u64,
         brief: bool,
     ) -> Result<MessageEventPage, EventsError> {
-        let webhook = value(&self.stored);
-        let tenant = directory(&self.ports).get::<Tenant>(&webhook.tenant);
-        let request = ReadEventsRequest {
-            tenant: webhook.tenant.clone(),
-            types: settings::types(webhook).into_iter().map(i32::from).collect(),
-            after: after.to_owned(),
-            since_ms: webhook.revision.unwrap_or_default().created_at,
-            // An earlier tenant of the same name may still get bounces and complaints.
-            accepted_since_ms: tenant
-                .and_then(|it| it.value.revision)
-                .unwrap_or_default()
-                .created_at,
-            page_size: events.try_into().unwrap_or(u32::MAX),
-            brief,
-            ..ReadEventsRequest::default()
-        };
-        let page = async {
-            let history = self.ports.queue.history().ok_or(EventsError::NotStarted)?;
-            history.events(EventQuery::new(request)?).await
-        };
-        page.await.inspect_err(|error| {
+        self.context.read(after, events, brief).await.inspect_err(|error| {
             // A new cluster has no history until its first event.
             let is_new = after.is_empty() && *error == EventsError::NotStarted;
             let (mut warned_at, now) = (self.warned_at.lock(), monotonic());
@@ -277,20 +322,8 @@ impl Poster {
         })
     }
 
-    /// Whether this node is still to post this version. The supervisor notices a change later.
-    fn is_current(&self) -> bool {
-        let webhook = value(&self.stored);
-        let stored = directory(&self.ports).webhook(&webhook.tenant, &webhook.name);
-        is_collector(&self.ports) && stored.is_some_and(|it| version(&it) == version(&self.stored))
-    }
-
     fn format(&self) -> EventFormat {
         EventFormat::parse(&value(&self.stored).format).unwrap_or_default()
-    }
-
-    fn limits(&self) -> Limits {
-        let config = self.ports.runtime.config();
-        Limits { events: config.webhooks.max_backlog, age: config.webhooks.max_backlog_age }
     }
 
     fn publish(&self) {
@@ -311,59 +344,15 @@ impl Poster {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use std::net::IpAddr;
-
-    use convoy_config::Config;
-    use futures_util::future::BoxFuture;
-
-    use super::*;
-    use crate::testing::{Runtime, ports};
-    use crate::webhooks::sender::{Post, PostResponse, Transport};
-
-    struct Unused;
-
-    impl Transport for Unused {
-        fn post(&self, _: Post) -> BoxFuture<'_, Result<PostResponse, String>> {
-            unreachable!("no event can be read")
-        }
-
-        fn permits(&self, _: IpAddr) -> bool {
-            false
-        }
-    }
-
-    #[tokio::test]
-    async fn an_unreadable_history_skips_no_event_and_is_logged_once() {
-        // These ports have no history.
-        let ports = Arc::new(ports(Arc::new(Runtime::new(Config::from_text("").unwrap()))));
-        let mut poster = Poster {
-            sender: Arc::new(Sender::new(Arc::clone(&ports), Arc::new(Unused))),
-            ports,
-            stored: Arc::default(),
-            backlog: Backlog::new(Progress::default()),
-            pace: Pace::new(),
-            progress: watch::Sender::new(Progress::default()),
-            interval: watch::channel(Duration::ZERO).1,
-            ahead_since: None,
-            warned_at: Mutex::default(),
-        };
-        assert!(Box::pin(poster.next_page(1)).await.is_none());
-        assert!(poster.warned_at.lock().is_none(), "a new cluster has no history yet");
-
-        let limits = Limits { events: 10, age: Duration::MAX };
-        for (position, events) in [("1", Vec::new()), ("2", vec![MessageEvent::default()])] {
-            let page = MessageEventPage { events, position: position.into(), ..Default::default() };
-            poster.backlog.count(page, limits, Timestamp(1));
-        }
-        assert!(!Box::pin(poster.post()).await.unwrap());
-        let warned_at = *poster.warned_at.lock();
-        assert!(warned_at.is_some());
-        assert!(Box::pin(poster.next_page(1)).await.is_none());
-        assert!(!Box::pin(poster.probe("1", 0)).await);
-        assert_eq!(*poster.warned_at.lock(), warned_at);
-        let Progress { position, status } = poster.backlog.progress();
-        assert_eq!((position.as_str(), status.waiting, status.dropped), ("1", 1, 0));
+/// Whether a page of at most one event is before the event with this id, has it, or is past it.
+fn compare(page: &MessageEventPage, id: &str) -> Ordering {
+    match page.events.first() {
+        // Ids are decimal numbers that grow with the position.
+        Some(event) => (event.id.len(), event.id.as_str()).cmp(&(id.len(), id)),
+        None if page.more => Ordering::Less,
+        None => Ordering::Greater,
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -14,6 +14,7 @@ use convoy_schema::events::MessageEvent;
 use convoy_schema::format::plain;
 use convoy_schema::webhooks::{StoredWebhook, Webhook};
 use convoy_state::meta::webhooks::value;
+use convoy_state::webhook_policy::{Failure, Fault};
 use data_encoding::BASE64;
 use futures_util::future::BoxFuture;
 use tokio::time::sleep;
@@ -34,8 +35,9 @@ const MAX_ERROR_BYTES: usize = 300;
 
 /// The HTTP client of webhooks.
 pub trait Transport: Send + Sync + 'static {
-    /// Makes a request. An error means that there was no response.
-    fn post(&self, post: Post) -> BoxFuture<'_, Result<PostResponse, String>>;
+    /// Makes a request, and returns the status with which it was accepted. A failure never quotes
+    /// the body, which may be that of a server that the caller must not read.
+    fn post(&self, post: Post) -> BoxFuture<'_, Result<u16, Failure>>;
 
     /// Whether a tenant's webhook may connect to this address.
     fn permits(&self, address: IpAddr) -> bool;
@@ -55,32 +57,6 @@ pub struct Post {
     pub secret: WebhookSecret,
     /// The value of `Authorization`.
     pub authorization: Option<String>,
-}
-
-/// A response without its body, which may be that of a server that the caller must not read.
-pub struct PostResponse {
-    /// The status code.
-    pub status: u16,
-    /// The status code with its standard reason phrase.
-    pub phrase: String,
-    /// The delay in `Retry-After`.
-    pub retry_after: Option<Duration>,
-}
-
-/// Why the endpoint is not known to have accepted a request.
-#[derive(Debug)]
-pub(super) struct Failure {
-    /// The status of the response; 0 if there was none.
-    pub(super) status: u16,
-    pub(super) text: String,
-    pub(super) retry_after: Option<Duration>,
-}
-
-impl From<String> for Failure {
-    fn from(text: String) -> Self {
-        let text = plain(&text[..text.floor_char_boundary(MAX_ERROR_BYTES)]);
-        Self { status: 0, text, retry_after: None }
-    }
 }
 
 /// The requests of all webhooks on this node.
@@ -128,23 +104,32 @@ impl Sender {
         key: String,
         events: &[MessageEvent],
     ) -> Result<u16, Failure> {
-        let (post, seconds) = (self.request(stored, key, events)?, POST_TIMEOUT.as_secs());
+        let post = self.request(stored, key, events);
+        let posting = async {
+            let post = post.map_err(|text| Failure::unanswered(Fault::Unavailable, text))?;
+            self.transport.post(post).await
+        };
         let displaced = async {
             sleep(GRACE).await;
             slot.revoked().await;
         };
         let response = tokio::select! {
             biased;
-            response = self.transport.post(post) => response,
-            () = sleep(POST_TIMEOUT) => Err(format!("no answer within {seconds} s")),
-            () = displaced => Err("no answer before the connection had to give way".to_owned()),
-        };
-        match response? {
-            PostResponse { status: status @ 200..300, .. } => Ok(status),
-            PostResponse { status, phrase, retry_after } => {
-                Err(Failure { status, text: phrase, retry_after })
+            response = posting => response,
+            () = sleep(POST_TIMEOUT) => {
+                let text = format!("no answer within {} s", POST_TIMEOUT.as_secs());
+                Err(Failure::unanswered(Fault::Slow, text))
             }
-        }
+            // The endpoint has not had its time, so this says nothing about the events.
+            () = displaced => {
+                let text = "no answer before the connection had to give way".to_owned();
+                Err(Failure::unanswered(Fault::Unavailable, text))
+            }
+        };
+        response.map_err(|failure| {
+            let text = plain(&failure.text[..failure.text.floor_char_boundary(MAX_ERROR_BYTES)]);
+            Failure { text, ..failure }
+        })
     }
 
     fn request(

@@ -5,16 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
-use convoy_base::serial::Mutex;
 use convoy_schema::webhooks::{StoredWebhook, WebhookChange, webhook_change};
 use convoy_state::meta::webhooks::{key_of, value, version};
 use convoy_state::watchdog::Affects;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::backlog::{Backlog, Progress};
-use super::pace::Pace;
-use super::poster::{Poster, is_collector};
+use super::backlog::Progress;
+use super::context::{NodeContext, is_collector};
+use super::poster::Poster;
 use super::sender::Sender;
 use crate::objects::commit::directory;
 use crate::ports::Ports;
@@ -25,7 +24,8 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const INTERVAL_PER_WEBHOOK: Duration = Duration::from_millis(2);
 /// How often a position is replicated that has only passed the events of others.
 const IDLE_SAVE_INTERVAL: Duration = Duration::from_secs(60);
-const PROGRESS_PER_COMMAND: usize = 500;
+/// With full lists of skipped events, such a command has about 1 MiB.
+const PROGRESS_PER_COMMAND: usize = 100;
 
 /// A poster. It is aborted when this is dropped.
 struct Running {
@@ -86,18 +86,14 @@ impl Supervisor {
 
     fn start(&self, stored: Arc<StoredWebhook>, latest: Option<Progress>) -> Running {
         let latest = latest.unwrap_or_else(|| saved(&stored));
-        let (publisher, progress) = watch::channel(latest.clone());
-        let poster = Poster {
+        let (publisher, progress) = watch::channel(latest);
+        let context = NodeContext {
             ports: Arc::clone(&self.ports),
             sender: Arc::clone(&self.sender),
             stored: Arc::clone(&stored),
-            backlog: Backlog::new(latest),
-            pace: Pace::new(),
-            progress: publisher,
-            interval: self.interval.subscribe(),
-            ahead_since: None,
-            warned_at: Mutex::default(),
         };
+        let poster =
+            Poster::new(context, Arc::clone(&stored), publisher, self.interval.subscribe());
         let health = self.ports.meta.health();
         let posting =
             health.watchdog().watch("poster of events", Affects::ACCOUNTING, poster.run());
@@ -111,7 +107,8 @@ impl Supervisor {
         if is_idle_due {
             self.idle_saved_at = monotonic();
         }
-        let unsaved = self.running.values().filter_map(|one| one.unsaved(is_idle_due));
+        let level = self.ports.meta.cluster().borrow().level;
+        let unsaved = self.running.values().filter_map(|one| one.unsaved(is_idle_due, level));
         let unsaved: Vec<_> = unsaved.collect();
         for batch in unsaved.chunks(PROGRESS_PER_COMMAND) {
             let change = WebhookChange { edits: Vec::new(), progress: batch.to_vec() };
@@ -130,8 +127,8 @@ fn saved(stored: &StoredWebhook) -> Progress {
 
 impl Running {
     /// The poster's progress, if it is to be replicated now.
-    fn unsaved(&self, is_idle_due: bool) -> Option<webhook_change::Progress> {
-        let (latest, saved) = (self.progress.borrow().clone(), saved(&self.stored));
+    fn unsaved(&self, is_idle_due: bool, level: u32) -> Option<webhook_change::Progress> {
+        let (latest, saved) = (self.progress.borrow().clone().at_level(level), saved(&self.stored));
         let has_moved = latest.position != saved.position;
         let is_due = has_moved && (is_idle_due || saved.position.is_empty());
         (is_due || latest.status != saved.status).then(|| webhook_change::Progress {

@@ -102,7 +102,8 @@ async fn a_guarded_post_checks_the_resolved_address_whatever_others_have_opened(
     let public = |address: IpAddr| crate::guard::permits(address, |_| false, |_| false);
     let refusal =
         posting.post_guarded(&to, post(), credentials(), Some(&public)).await.unwrap_err();
-    assert_eq!(refusal, "hook.test has only internal addresses, which are refused");
+    let text = "hook.test has only internal addresses, which are refused";
+    assert_eq!(refusal, PostError::Unsent(text.to_owned()));
     assert_eq!(server.requests.lock().len(), 1);
 
     let loopback = |address: IpAddr| address.is_loopback();
@@ -142,6 +143,8 @@ async fn the_timeout_applies_only_to_an_idle_server() {
     let reply = posting.post(&to(Some(busy)).await, post()).await.unwrap();
     assert_eq!((reply.status, reply.retry_after), (503, Some(Duration::from_secs(120))));
     assert_eq!(reply.phrase, "503 Service Unavailable");
-    let result = posting.post(&to(None).await, post()).await;
-    assert_eq!(result, Err("no answer within 1 s".to_owned()));
+    let result = posting.attempt(&to(None).await, post(), &[]).await;
+    assert_eq!(result, Err(PostError::TimedOut("no answer within 1 s".to_owned())));
+    let result = posting.attempt(&to(Some("")).await, post(), &[]).await;
+    assert!(matches!(result, Err(PostError::Broken(_))), "{result:?}");
 }

@@ -27,13 +27,14 @@ pub(super) fn routes() -> Routes {
         .routes(calling_for(TenantScope::Webhooks, Webhooks::update, routes!(update_webhook)))
         .routes(calling_for(TenantScope::Webhooks, Webhooks::delete, routes!(delete_webhook)))
         .routes(calling_for(TenantScope::Webhooks, Webhooks::test, routes!(test_webhook)))
+        .routes(calling_for(TenantScope::Webhooks, Webhooks::retry, routes!(retry_webhook)))
 }
 
 /// An HTTP endpoint that gets the events of one tenant's mail, or of all mail.
 #[derive(Serialize, ToSchema)]
 struct Webhook {
     name: String,
-    /// Changes whenever the settings do, and is never reused.
+    /// Changes whenever the settings do or a retry is requested, and is never reused.
     version: u64,
     created_at: Time,
     updated_at: Time,
@@ -68,6 +69,28 @@ struct WebhookStatus {
     failing_since: Option<Time>,
     /// The latest error, while posts fail.
     error: Option<String>,
+    /// The events that later ones have overtaken, and that are still retried.
+    skipped: u64,
+    /// At most 100 of them, oldest first. Empty in a list of webhooks.
+    skipped_events: Vec<WebhookSkippedEvent>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct WebhookSkippedEvent {
+    id: String,
+    /// When the event happened.
+    at: Time,
+    /// The HTTP status of its latest request; null if there was no response.
+    status: Option<u32>,
+    retried_at: Option<Time>,
+    /// The number of skipped events between this one and the next in the list.
+    unlisted: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+struct WebhookRetry {
+    /// The number of skipped events. If it is 0, nothing was changed.
+    skipped: u64,
 }
 
 #[derive(Clone, Copy, Deserialize, Serialize, ToSchema)]
@@ -302,6 +325,25 @@ async fn test_webhook(
     }))
 }
 
+/// Post the skipped events of a webhook again
+///
+/// Does not wait for the requests. An event leaves `status.skipped_events` when it is accepted.
+#[utoipa::path(
+    post,
+    path = "/webhooks/{name}/retry",
+    tag = "webhooks",
+    params(Named, WebhookOwner),
+    responses((status = 200, description = "How many events are retried.", body = WebhookRetry))
+)]
+async fn retry_webhook(
+    caller: Caller,
+    Segments(named): Segments<Named>,
+    Params(owner): Params<WebhookOwner>,
+) -> Result<Json<WebhookRetry>> {
+    let request = owner.request(&caller, named, None)?;
+    Ok(Json(WebhookRetry { skipped: caller.call(Webhooks::retry, request).await?.skipped }))
+}
+
 fn credentials(MapOnly(given): MapOnly<WebhookCredentials>) -> proto::BasicAuth {
     proto::BasicAuth { username: given.username, password: given.password }
 }
@@ -320,6 +362,18 @@ impl WebhookFormat {
             Self::Listmonk => EventFormat::Listmonk,
         };
         format.name().to_owned()
+    }
+}
+
+impl From<proto::SkippedEvent> for WebhookSkippedEvent {
+    fn from(event: proto::SkippedEvent) -> Self {
+        Self {
+            id: event.id,
+            at: Time(event.at),
+            status: Some(event.status).filter(|status| *status > 0),
+            retried_at: Time::if_set(event.retried_at),
+            unlisted: event.unlisted,
+        }
     }
 }
 
@@ -351,6 +405,8 @@ impl From<proto::Webhook> for Webhook {
                 dropped_at: Time::if_set(status.dropped_at),
                 failing_since: Time::if_set(status.failing_since),
                 error: non_empty(status.error),
+                skipped: status.skipped,
+                skipped_events: each(status.skipped_events),
             },
             secret: None,
         }

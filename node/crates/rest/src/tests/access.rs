@@ -95,7 +95,8 @@ async fn a_tenants_key_reaches_only_its_own_list() {
 #[tokio::test]
 async fn a_tenants_key_reaches_only_its_own_webhooks() {
     let site = Site::new();
-    let lines = ["GET /webhooks?", "GET /webhooks/w?", "PATCH /webhooks/w? {}"];
+    let lines =
+        ["GET /webhooks?", "GET /webhooks/w?", "PATCH /webhooks/w? {}", "POST /webhooks/w/retry?"];
     for line in lines.into_iter().chain(["DELETE /webhooks/w?", "POST /webhooks/w/test?"]) {
         for (query, is_own) in
             [("?", true), ("?tenant=acme", true), ("?tenant=other", false), ("?tenant=", false)]

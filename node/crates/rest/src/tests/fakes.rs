@@ -162,6 +162,7 @@ fake! { Webhooks in webhooks:
     list(ListRequest) -> webhooks::WebhookPage = Default::default();
     delete(webhooks::WebhookRequest) -> DeleteReply = DeleteReply {};
     test(webhooks::WebhookRequest) -> webhooks::TestWebhookReply = Default::default();
+    retry(webhooks::WebhookRequest) -> webhooks::RetryWebhookReply = Default::default();
 }
 
 fake! { Machines in machines:

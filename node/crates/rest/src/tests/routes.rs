@@ -50,6 +50,7 @@ monitor+webhooks | Webhooks.get | tenant: "a", name: "w" | GET /webhooks/w?tenan
 admin+webhooks | Webhooks.update | expected_version: Some(4) | PATCH /webhooks/w {"version":4,"rotate_secret":true}
 admin+webhooks | Webhooks.delete | tenant: "", name: "w" | DELETE /webhooks/w
 operator+webhooks | Webhooks.test | name: "w" | POST /webhooks/w/test
+operator+webhooks | Webhooks.retry | name: "w" | POST /webhooks/w/retry
 monitor | Admin.status | StatusRequest | GET /status
 monitor | Machines.list | ListMachinesRequest | GET /machines
 monitor | Addresses.list | ListAddressesRequest | GET /addresses

@@ -5,52 +5,31 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
+use convoy_state::webhook_policy::{Backoff, Failure, Fault};
 
 use super::parts::Parts;
 
 /// The backoff after the first failure. It doubles with each further failure.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(5);
-/// Upper limit for a delay that the web server requests with `Retry-After`.
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
 /// A listing of the directory is used for one second per this many pending batches.
 const BATCHES_PER_SECOND_OF_LISTING: u64 = 1000;
 
-/// The outcome of a post, derived from the HTTP status.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum PostOutcome {
-    /// The server accepted the batch.
-    Accepted,
-    /// The server rejected this particular batch; later batches may overtake it.
-    Rejected,
-    /// The server cannot accept any batch at the moment.
-    Unavailable,
-}
-
-impl PostOutcome {
-    pub(super) const fn of(status: u16) -> Self {
-        match status {
-            200..=299 => Self::Accepted,
-            // Bad request, content too large, unprocessable content.
-            400 | 413 | 422 => Self::Rejected,
-            _ => Self::Unavailable,
+/// Whether later batches may overtake one that has had the last of so many failures in a row. When
+/// a failure persists that a record may have caused, a few batches are tried between two pauses.
+pub(super) const fn may_overtake(failures: u32, failure: &Failure) -> bool {
+    match failure.fault {
+        Fault::Refused => true,
+        Fault::Slow | Fault::Unclear => {
+            failure.retry_after.is_none() && failures > 2 && !failures.is_multiple_of(8)
         }
-    }
-
-    /// Like [`Self::of`], for the last of so many failures in a row. A record can cause status 500
-    /// too, so when that persists, a few later batches are tried between two pauses.
-    pub(super) const fn after(failures: u32, status: u16) -> Self {
-        match status {
-            500 if failures > 2 && !failures.is_multiple_of(8) => Self::Rejected,
-            _ => Self::of(status),
-        }
+        Fault::Unavailable => false,
     }
 }
 
 /// The backoff after `failures` consecutive failures: at most `longest`, unless the server asked
 /// for more.
 pub(super) fn pause(failures: u32, longest: Duration, asked: Option<Duration>) -> Duration {
-    let doubled = INITIAL_BACKOFF.saturating_mul(1 << failures.saturating_sub(1).min(16));
-    doubled.min(longest).max(asked.unwrap_or_default().min(MAX_RETRY_AFTER))
+    Backoff { first: INITIAL_BACKOFF, longest }.pause(failures, asked)
 }
 
 /// The pending batches, oldest first.
@@ -129,6 +108,7 @@ impl Backlog {
 #[cfg(test)]
 mod tests {
     use convoy_base::clock::monotonic;
+    use convoy_state::webhook_policy::classify;
 
     use super::*;
 
@@ -139,31 +119,15 @@ mod tests {
     }
 
     #[test]
-    fn http_status_determines_the_outcome() {
-        for (status, verdict) in [
-            (200, PostOutcome::Accepted),
-            (202, PostOutcome::Accepted),
-            (204, PostOutcome::Accepted),
-            (301, PostOutcome::Unavailable),
-            (400, PostOutcome::Rejected),
-            (401, PostOutcome::Unavailable),
-            (404, PostOutcome::Unavailable),
-            (413, PostOutcome::Rejected),
-            (422, PostOutcome::Rejected),
-            (429, PostOutcome::Unavailable),
-            (500, PostOutcome::Unavailable),
-            (503, PostOutcome::Unavailable),
-        ] {
-            assert_eq!(PostOutcome::of(status), verdict, "{status}");
-        }
-    }
-
-    #[test]
-    fn only_a_persistent_500_lets_later_batches_overtake() {
+    fn only_a_failure_that_a_record_may_cause_lets_later_batches_overtake() {
         let overtakes = |status| {
-            [1, 2, 3, 7, 8, 9].map(|n| PostOutcome::after(n, status) == PostOutcome::Rejected)
+            let failure = classify(status, String::new(), None).unwrap_err();
+            [1, 2, 3, 7, 8, 9].map(|n| may_overtake(n, &failure))
         };
-        assert_eq!(overtakes(500), [false, false, true, true, false, true]);
+        for status in [403, 500, 502, 504] {
+            assert_eq!(overtakes(status), [false, false, true, true, false, true]);
+        }
+        assert_eq!(overtakes(422), [true; 6]);
         assert_eq!(overtakes(503), [false; 6]);
     }
 

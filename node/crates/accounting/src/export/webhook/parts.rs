@@ -8,8 +8,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
-
-use super::WebhookResponse;
+use convoy_state::webhook_policy::{Failure, Fault};
 
 /// How often a request may time out before the first split. A server that has finished a request
 /// late recognises its key in the retry, but would not recognise the keys of the parts.
@@ -88,8 +87,8 @@ pub(super) struct Parts {
     refused: Vec<Range<usize>>,
     refusals: u32,
     timeouts: u32,
-    /// [`Capacity::accepted`] when the server first answered this batch with status 500.
-    crashed_at: Option<u64>,
+    /// [`Capacity::accepted`] at the first failure of this batch that had no clear cause.
+    suspected_at: Option<u64>,
 }
 
 impl Parts {
@@ -119,33 +118,45 @@ impl Parts {
         }
     }
 
-    /// Notes the answer to the part of [`Self::next`], and returns whether the turn goes on.
-    pub(super) fn note(&mut self, answer: &WebhookResponse, capacity: &mut Capacity) -> bool {
+    /// Notes the result for the part of [`Self::next`], and returns whether the turn goes on.
+    pub(super) fn note(&mut self, failure: Option<&Failure>, capacity: &mut Capacity) -> bool {
         let records = self.pending.front().map_or(0, |part| part.len());
-        if is_timeout(answer) {
-            self.timeouts += 1;
-            let is_due = self.timeouts >= TIMEOUTS_BEFORE_SPLIT || capacity.records.is_some();
-            if is_due {
-                capacity.exceed(records);
-            }
-            return is_due && records > 1;
-        }
-        self.timeouts = 0;
-        match answer.status {
-            200..=299 => {
-                self.pending.pop_front();
-                self.refusals = 0;
-                capacity.accept(records);
-            }
-            413 if records > 1 => capacity.exceed(records),
-            400 | 413 | 422 => self.refuse(records),
-            // Only a server that has accepted something else since is known to be working.
-            500 if *self.crashed_at.get_or_insert(capacity.accepted) < capacity.accepted => {
-                self.refuse(records);
-            }
-            _ => return false,
+        let is_slow = failure.is_some_and(|it| it.fault == Fault::Slow);
+        self.timeouts = if is_slow { self.timeouts + 1 } else { 0 };
+        let Some(failure) = failure else {
+            self.pending.pop_front();
+            self.refusals = 0;
+            capacity.accept(records);
+            return true;
+        };
+        match failure.fault {
+            Fault::Slow => return self.time_out(records, capacity),
+            Fault::Refused if failure.status == 413 && records > 1 => capacity.exceed(records),
+            Fault::Refused => self.refuse(records),
+            Fault::Unclear if self.suspect(capacity) => self.refuse(records),
+            Fault::Unclear | Fault::Unavailable => return false,
         }
         true
+    }
+
+    /// Notes a failure without a clear cause. Returns whether the server is known to be working,
+    /// because it has accepted something else since the first one.
+    fn suspect(&mut self, capacity: &Capacity) -> bool {
+        *self.suspected_at.get_or_insert(capacity.accepted) < capacity.accepted
+    }
+
+    fn time_out(&mut self, records: usize, capacity: &mut Capacity) -> bool {
+        let is_due = self.timeouts >= TIMEOUTS_BEFORE_SPLIT || capacity.records.is_some();
+        if is_due {
+            capacity.exceed(records);
+        }
+        if records == 1 && self.suspect(capacity) {
+            // Each timeout takes long, so the next record needs new evidence.
+            self.suspected_at = None;
+            self.refuse(records);
+            return true;
+        }
+        is_due && records > 1
     }
 
     fn refuse(&mut self, records: usize) {
@@ -165,29 +176,27 @@ impl Parts {
     }
 }
 
-/// Whether the server, or a proxy before it, had the request and did not finish it in time.
-fn is_timeout(answer: &WebhookResponse) -> bool {
-    matches!(answer.status, 408 | 504)
-        || answer.status == 0 && answer.text.contains("no answer within")
-}
-
 #[cfg(test)]
 mod tests {
+    use convoy_state::webhook_policy::classify;
+    use rand::rngs::StdRng;
+    use rand::{RngExt as _, SeedableRng as _};
+
     use super::*;
 
     /// One turn of a batch. Returns the accepted records and the number of requests.
     fn turn(
         (parts, capacity): &mut (Parts, Capacity),
         records: usize,
-        status: impl Fn(&Range<usize>) -> u16,
+        mut status: impl FnMut(&Range<usize>) -> u16,
     ) -> (Vec<usize>, usize) {
         let (mut accepted, mut requests) = (Vec::new(), 0);
         parts.begin(records);
         while let Some(part) = parts.next(capacity) {
-            let answer = WebhookResponse { status: status(&part), ..WebhookResponse::default() };
+            let failure = classify(status(&part), String::new(), None).err();
             requests += 1;
-            accepted.extend(part.filter(|_| answer.status == 200));
-            if !parts.note(&answer, capacity) {
+            accepted.extend(part.filter(|_| failure.is_none()));
+            if !parts.note(failure.as_ref(), capacity) {
                 break;
             }
         }
@@ -215,14 +224,40 @@ mod tests {
     }
 
     #[test]
-    fn status_500_splits_a_batch_only_once_another_is_accepted() {
-        let mut state = <(Parts, Capacity)>::default();
-        let status = |part: &Range<usize>| if part.contains(&0) { 500 } else { 200 };
-        for _ in 0..5 {
-            assert_eq!(turn(&mut state, 4, status), (vec![], 1));
+    fn an_unclear_failure_isolates_a_record_only_once_another_batch_is_accepted() {
+        for failure in [403, 500, 502, 504] {
+            let mut state = <(Parts, Capacity)>::default();
+            let status = |part: &Range<usize>| if part.contains(&0) { failure } else { 200 };
+            for _ in 0..5 {
+                let (accepted, requests) = turn(&mut state, 4, status);
+                assert!(accepted.is_empty() && (requests == 1 || failure == 504), "{failure}");
+            }
+            state.1.accept(1);
+            assert_eq!(turn(&mut state, 4, status).0, [1, 2, 3], "{failure}");
         }
-        state.1.accept(1);
-        assert_eq!(turn(&mut state, 4, status).0, [1, 2, 3]);
+    }
+
+    #[test]
+    fn a_batch_is_done_when_each_record_was_accepted_once_whatever_fails() {
+        for seed in 0..300 {
+            let mut random = StdRng::seed_from_u64(seed);
+            let (records, share) = (random.random_range(1..200), random.random_range(0.1..0.9));
+            let (mut state, mut accepted) = (<(Parts, Capacity)>::default(), Vec::new());
+            let is_done = (0..100_000).any(|_| {
+                let status = |_: &Range<usize>| {
+                    let failures = [400, 413, 502, 503, 504, random.random_range(300..600)];
+                    if random.random_bool(share) {
+                        200
+                    } else {
+                        failures[random.random_range(0..failures.len())]
+                    }
+                };
+                accepted.extend(turn(&mut state, records, status).0);
+                state.0.is_done()
+            });
+            accepted.sort_unstable();
+            assert!(is_done && accepted.into_iter().eq(0..records), "seed {seed}");
+        }
     }
 
     #[test]

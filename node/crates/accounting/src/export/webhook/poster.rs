@@ -8,14 +8,15 @@ use bytes::Bytes;
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::serial::Mutex;
 use convoy_state::watchdog::Affects;
+use convoy_state::webhook_policy::{Failure, Fault, classify};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tracing::{error, info};
 
-use super::backlog::{Backlog, PostOutcome, pause};
+use super::backlog::{Backlog, may_overtake, pause};
 use super::parts::{Capacity, Parts, Records};
-use super::{Batch, WebhookClient, WebhookResponse, WebhookStats};
+use super::{Batch, WebhookClient, WebhookStats};
 use crate::collector::status::SharedState;
 use crate::collector::task::CollectorRequest;
 use crate::export::webhook_batches::PendingBatches;
@@ -70,21 +71,21 @@ impl Poster {
                     self.remove(&name, &mut backlog).await;
                     continue;
                 }
-                Err(why) => unanswered(why),
+                Err(why) => Err(Failure::unanswered(Fault::Unavailable, why)),
             };
-            let is_unavailable = PostOutcome::of(answer.status) == PostOutcome::Unavailable;
-            failures = if is_unavailable { failures + 1 } else { 0 };
-            match PostOutcome::after(failures, answer.status) {
-                PostOutcome::Accepted => self.on_accepted(&name, &mut backlog).await,
-                PostOutcome::Rejected => {
-                    let pause = backlog.defer(&name, monotonic(), self.longest_pause);
-                    self.failed(&answer.text, &format!("{name} is deferred"), pause);
-                }
-                PostOutcome::Unavailable => {
-                    let pause = pause(failures, self.longest_pause, answer.retry_after);
-                    self.failed(&answer.text, &waiting(&backlog), pause);
-                    sleep(pause).await;
-                }
+            let Err(failure) = answer else {
+                failures = 0;
+                self.on_accepted(&name, &mut backlog).await;
+                continue;
+            };
+            failures = if failure.fault == Fault::Refused { 0 } else { failures + 1 };
+            if may_overtake(failures, &failure) {
+                let pause = backlog.defer(&name, monotonic(), self.longest_pause);
+                self.failed(&failure.text, &format!("{name} is deferred"), pause);
+            } else {
+                let pause = pause(failures, self.longest_pause, failure.retry_after);
+                self.failed(&failure.text, &waiting(&backlog), pause);
+                sleep(pause).await;
             }
         }
     }
@@ -164,26 +165,25 @@ impl Poster {
         body: Bytes,
         parts: &mut Parts,
         capacity: &mut Capacity,
-    ) -> WebhookResponse {
+    ) -> Result<(), Failure> {
         let log_id = self.shared.applied_state().log_id.unwrap_or_default();
         let series = crc32fast::hash(self.path.as_bytes());
         let records = Records::new(body, !is_json(name));
-        let mut result = WebhookResponse::default();
+        let mut last = Failure::unanswered(Fault::Unavailable, format!("{name} is incomplete"));
         parts.begin(records.count());
         while let Some(part) = parts.next(capacity) {
             let (body, suffix) = records.request(&part);
             let key = format!("{log_id:016x}-{series:08x}-{name}{suffix}");
             let batch = Batch { key, name: name.to_owned(), media_type: media_type(name), body };
-            let answer = self.web.post(&self.path, batch).await.unwrap_or_else(unanswered);
-            let goes_on = parts.note(&answer, capacity);
-            if parts.is_done() || PostOutcome::of(answer.status) != PostOutcome::Accepted {
-                result = answer;
-            }
+            let answer = self.web.attempt(&self.path, batch).await;
+            let failure = answer.and_then(|it| classify(it.status, it.text, it.retry_after)).err();
+            let goes_on = parts.note(failure.as_ref(), capacity);
+            last = failure.unwrap_or(last);
             if !goes_on {
                 break;
             }
         }
-        result
+        if parts.is_done() { Ok(()) } else { Err(last) }
     }
 
     async fn on_accepted(&self, name: &str, backlog: &mut Backlog) {
@@ -221,10 +221,6 @@ impl Poster {
         let since = stats.failing.as_ref().map_or_else(Timestamp::now, |(since, _)| *since);
         stats.failing = Some((since, why.to_owned()));
     }
-}
-
-fn unanswered(text: String) -> WebhookResponse {
-    WebhookResponse { text, ..WebhookResponse::default() }
 }
 
 fn waiting(backlog: &Backlog) -> String {
