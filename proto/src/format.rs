@@ -46,7 +46,7 @@ pub fn deletion(done: &DeleteProgress, with_dsn: bool) -> String {
         text += &format!(", {} with a DSN", done.notified);
     }
     if done.in_flight > 0 {
-        text += &format!("; {} skipped because they are in flight", done.in_flight);
+        text += &format!("; {} more in flight may still arrive", done.in_flight);
     }
     if done.generated > 0 {
         text += &format!("; {} kept because they are DSNs or other generated mail", done.generated);
@@ -297,7 +297,7 @@ mod tests {
         assert_eq!(deletion(&done, true), "5 recipient(s) deleted, 4 with a DSN.");
         assert_eq!(
             deletion(&DeleteProgress { in_flight: 2, generated: 1, ..done }, true),
-            "5 recipient(s) deleted, 4 with a DSN; 2 skipped because they are in flight; 1 kept \
+            "5 recipient(s) deleted, 4 with a DSN; 2 more in flight may still arrive; 1 kept \
              because they are DSNs or other generated mail."
         );
     }

@@ -27,9 +27,11 @@ pub(super) const DELETE_EXAMPLES: &str = "Examples:
 There is no confirmation prompt: use --dry-run to see what would be deleted. --queue, --job,
 --tenant or --user is required. Without --dsn, no DSN is sent to the senders.
 
-With --dsn, the recipients bounce with status 5.0.0, and NOTIFY and the null sender are obeyed. Mail
-in flight is skipped; after `pause queue`, none is in flight. DSNs and other mail that Convoy has
-generated stay in the queue.";
+Mail in flight is counted separately and may still arrive. If its attempt fails temporarily, it is
+deleted then.
+
+With --dsn, the recipients bounce with status 5.0.0, and NOTIFY and the null sender are obeyed. DSNs
+and other mail that Convoy has generated stay in the queue.";
 
 pub(super) const REROUTE_EXAMPLES: &str = "Examples:
   mtactl reroute --queue yahoo.com/customer1 --to customer2

@@ -6,7 +6,8 @@ mod normalize_reply;
 pub(crate) mod stats;
 
 use convoy_schema::admin::{
-    AcctFile, AcctReplica, AcctStatusReply, AcctStatusRequest, AcctWebhook, RotateAcctRequest,
+    AcctFile, AcctPipe, AcctReplica, AcctStatusReply, AcctStatusRequest, AcctWebhook,
+    RotateAcctRequest,
 };
 use serde_json::{Value, json};
 
@@ -47,10 +48,11 @@ fn render(reply: &AcctStatusReply) -> CommandOutput {
         (node, false) => format!("node n{node} collects rows"),
     };
     let text = format!(
-        "{}\n{}{}{collector}; {} row(s) waiting.\n",
+        "{}\n{}{}{}{collector}; {} row(s) waiting.\n",
         replicas(&reply.replicas).text(),
         files(&reply.replicas).text(),
         webhooks(&reply.replicas),
+        pipes(&reply.pipes),
         reply.waiting_rows
     );
     let data = json!({
@@ -58,6 +60,7 @@ fn render(reply: &AcctStatusReply) -> CommandOutput {
         "here": reply.here,
         "waitingRows": reply.waiting_rows,
         "file": reply.files.iter().map(file_data).collect::<Vec<_>>(),
+        "pipe": reply.pipes.iter().map(pipe_data).collect::<Vec<_>>(),
         "replica": reply.replicas.iter().map(replica_data).collect::<Vec<_>>(),
     });
     CommandOutput::data(text, data)
@@ -156,6 +159,39 @@ fn webhook_data(w: &AcctWebhook) -> Value {
     json!({"url": w.url, "waiting": w.waiting, "posted": w.posted,
            "lastPost": time_zoned(w.posted_ms), "failingSince": time_zoned(w.failing_ms),
            "error": w.error})
+}
+
+/// Renders the table of pipes, or nothing if there are none.
+fn pipes(pipes: &[AcctPipe]) -> String {
+    let mut table = Table::new(&[
+        ("node", Align::Left),
+        ("piped to", Align::Left),
+        ("running", Align::Left),
+        ("waiting", Align::Right),
+        ("lost", Align::Right),
+        ("failures", Align::Right),
+        ("last failure", Align::Left),
+        ("error", Align::Left),
+    ]);
+    for pipe in pipes {
+        table.row([
+            format!("n{}", pipe.node),
+            pipe.command.clone(),
+            if pipe.running { "yes" } else { "no" }.to_owned(),
+            pipe.waiting_rows.to_string(),
+            pipe.lost_rows.to_string(),
+            pipe.failures.to_string(),
+            time(pipe.last_failure_ms),
+            pipe.last_error.clone(),
+        ]);
+    }
+    if pipes.is_empty() { String::new() } else { format!("\n{}", table.text()) }
+}
+
+fn pipe_data(p: &AcctPipe) -> Value {
+    json!({"node": p.node, "command": p.command, "running": p.running,
+           "waitingRows": p.waiting_rows, "lostRows": p.lost_rows, "failures": p.failures,
+           "lastFailure": time_zoned(p.last_failure_ms), "lastError": p.last_error})
 }
 
 fn file_data(f: &AcctFile) -> Value {

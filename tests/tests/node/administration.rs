@@ -116,6 +116,26 @@ async fn why_attributes_waiting_mail_to_a_paused_job() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn acct_status_names_a_failing_pipe_and_its_waiting_rows() -> Result<()> {
+    let directory = TempDir::new()?;
+    let config = "smtp-listener 127.0.0.1:0\n\
+                  <source 127.0.0.1>\n always-allow-relaying yes\n</source>\n\
+                  <domain *>\n type discard\n</domain>\n\
+                  <acct-file |/bin/false>\n records r\n</acct-file>\n";
+    let node = Node::start(directory.path(), config).await?;
+    node.submit("user@a.example", "").await?;
+    eventually("the row to wait for the restarted program", async || {
+        let status = node.json(&["acct", "status"]).await.ok()?;
+        let pipe = &status["pipe"][0];
+        (pipe["failures"].as_u64()? > 1 && pipe["waitingRows"] == 1).then_some(())
+    })
+    .await?;
+    let text = node.mtactl(&["acct", "status"]).await?;
+    ensure!(text.contains("/bin/false") && text.contains("exit status: 1"), "{text}");
+    node.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn deleted_mail_is_accounted_as_bounced_by_the_administrator() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;

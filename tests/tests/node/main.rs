@@ -15,6 +15,7 @@ mod credentials;
 mod customers;
 mod dane;
 mod dane_postfix;
+mod deletion;
 mod delivery;
 mod dkim;
 mod dkim_keys;

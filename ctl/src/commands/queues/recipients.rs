@@ -347,7 +347,7 @@ pub(crate) async fn delete(mut client: Client, output: &Output, options: Delete)
             );
         }
         if progress.finished {
-            output.check_names_if(progress.deleted == 0);
+            output.check_names_if(progress.deleted + progress.in_flight == 0);
             let answer = deleted(&progress, options.dsn);
             return missing::print_result(output, answer, &progress.missing);
         }
@@ -357,9 +357,9 @@ pub(crate) async fn delete(mut client: Client, output: &Output, options: Delete)
 
 fn deleted(done: &DeleteProgress, with_dsn: bool) -> CommandOutput {
     let mut data = json!({"recipients": done.deleted, "missing": missing::data(&done.missing)});
+    data["inWork"] = done.in_flight.into();
     if with_dsn {
         data["notified"] = done.notified.into();
-        data["inWork"] = done.in_flight.into();
         data["generated"] = done.generated.into();
     }
     CommandOutput { text: String::new(), data, message: deletion(done, with_dsn) }

@@ -334,6 +334,13 @@ impl Accounting {
         self.webhooks.stats()
     }
 
+    /// The pipes that this node feeds, or for which it has lost rows. `node` is not set.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn pipes(&self) -> Vec<convoy_schema::admin::AcctPipe> {
+        self.shared.pipes.status()
+    }
+
     /// Searches this node's accounting files for rows about a message. The bytes read and the rows
     /// returned are limited.
     pub async fn find(&self, id: MessageId) -> SearchResult {

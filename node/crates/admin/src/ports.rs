@@ -30,7 +30,7 @@ use convoy_message::{Attempts, Outcome, Outcomes, RecentTlsStats, TlsStats};
 use convoy_schema::admin as proto;
 use convoy_schema::deferrals::{self, CauseCount};
 use convoy_state::activity::Activity;
-use convoy_state::api::{AuditPartitions, Inspect, Meta, Peers, ReportError};
+use convoy_state::api::{AuditPartitions, Inspect, Meta, Peers, ReportError, Withdrawal};
 use convoy_state::damage::Damage;
 use convoy_state::erasure::Person;
 use convoy_state::meta::model::tls::StsPolicy;
@@ -410,6 +410,11 @@ pub trait DeliveryPort: Send + Sync + 'static {
     /// skipped. Returns how many were rerouted.
     fn reroute(&self, messages: Vec<(Locator, Vec<u16>)>, to: Vec<String>) -> BoxFuture<'_, u64>;
 
+    /// Stops the deliveries to recipients that are about to be removed, where that is possible.
+    fn withdraw(&self, _targets: &[Target]) -> Withdrawal {
+        Withdrawal::default()
+    }
+
     /// Bounces these recipients with `outcome`, writes the accounting rows that they carry, and
     /// queues the DSNs. Recipients in flight are skipped. Returns `None` if this is not supported.
     fn bounce_targets(
@@ -699,6 +704,11 @@ pub trait AccountingPort: Send + Sync + 'static {
     /// The webhooks that this node posts to, by accounting file. Does not wait for the store.
     fn webhooks(&self) -> BTreeMap<String, proto::AcctWebhook> {
         BTreeMap::new()
+    }
+
+    /// The pipes that this node feeds, or for which it has lost rows. `node` is not set.
+    fn pipes(&self) -> Vec<proto::AcctPipe> {
+        Vec::new()
     }
 
     /// Searches this node's files for a message's rows. The search is bounded.

@@ -56,7 +56,7 @@ use convoy_message::{Envelope, RecentTlsStats, TlsStats};
 use convoy_schema::admin::WatchEvent;
 use convoy_schema::shaping::shaping_server::ShapingServer;
 use convoy_state::activity::Activity;
-use convoy_state::api::{Inbox, Meta, Peers, ReportError};
+use convoy_state::api::{Inbox, Meta, Peers, ReportError, Withdrawal};
 use convoy_state::dependencies::Dependencies;
 use convoy_state::erasure::Person;
 use convoy_state::meta::model::BrokenHost;
@@ -363,6 +363,13 @@ impl Delivery {
     /// moved. Recipients in flight are not moved.
     pub async fn reroute(&self, messages: Vec<(Locator, Vec<u16>)>, to: &[String]) -> u64 {
         manual_reroute::reroute(&self.shared.store, &self.shared.config, messages, to).await
+    }
+
+    /// Stops the deliveries to recipients that are about to be removed, where that is possible.
+    #[doc(hidden)]
+    pub fn withdraw(&self, targets: &[Target]) -> Withdrawal {
+        let keys = targets.iter().map(|target| (target.locator, target.recipient));
+        self.shared.store.claims.withdraw(keys.collect())
     }
 
     /// Bounces the given recipients with `outcome`, and queues the DSNs for their senders.

@@ -174,7 +174,8 @@ pub(crate) enum BatchEnd {
     Paused,
     /// Some recipients got no result and are still due.
     NotTried,
-    /// This node is no longer responsible for the message's partition.
+    /// This node is no longer responsible for the message's partition, or the transaction was
+    /// cancelled.
     Lost,
 }
 

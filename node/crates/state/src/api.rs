@@ -12,6 +12,7 @@ mod outbox;
 mod peers;
 mod submit;
 mod suppressions;
+mod withdrawal;
 
 pub use self::delivery::{
     DeliverySource, InDoubtHandle, LanePage, MarkUnknown, ReportError, TrackInDoubt,
@@ -28,3 +29,4 @@ pub use self::peers::{
 };
 pub use self::submit::{Handling, Inbox, TenantLedger};
 pub use self::suppressions::{ListsUnreadable, SuppressionQuery, Suppressions};
+pub use self::withdrawal::{Withdraw, Withdrawal};

@@ -150,6 +150,10 @@ impl AccountingPort for AccountingAdapter {
         .boxed()
     }
 
+    fn pipes(&self) -> Vec<proto::AcctPipe> {
+        self.accounting.pipes()
+    }
+
     fn find(&self, id: MessageId) -> BoxFuture<'_, AcctRows> {
         async move {
             let found = self.accounting.find(id).await;

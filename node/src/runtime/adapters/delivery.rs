@@ -23,7 +23,7 @@ use convoy_message::{Attempts, Outcome, Outcomes, RecentTlsStats, TlsStats};
 use convoy_schema::admin as proto;
 use convoy_schema::deferrals::{self, CauseCount};
 use convoy_state::activity::Activity;
-use convoy_state::api::ReportError;
+use convoy_state::api::{ReportError, Withdrawal};
 use convoy_state::erasure::Person;
 use convoy_state::meta::model::BrokenHost;
 use convoy_state::model::{BounceResult, Composed, Target};
@@ -242,6 +242,10 @@ impl DeliveryPort for DeliveryAdapter {
 
     fn reroute(&self, messages: Vec<(Locator, Vec<u16>)>, to: Vec<String>) -> BoxFuture<'_, u64> {
         async move { self.delivery.reroute(messages, &to).await }.boxed()
+    }
+
+    fn withdraw(&self, targets: &[Target]) -> Withdrawal {
+        self.delivery.withdraw(targets)
     }
 
     fn bounce_targets(

@@ -1,23 +1,29 @@
 //! Accounting pipes: external programs that receive rows on their standard input. They run only on
 //! the collector.
 //!
-//! A program may be slow, exit or fail to start. Rows that it cannot take are dropped for that pipe
-//! (the files still have them), and accounting continues.
+//! A program that exits, stops reading or cannot start is started again, with back-off, and gets
+//! the rows that it has not begun to read. Rows that do not fit into the buffer meanwhile are lost
+//! for that pipe (the files still have them), and accounting continues.
 
-use std::collections::HashMap;
+mod input;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
 use std::process::Stdio;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
+use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::serial::Mutex;
+use convoy_schema::admin::AcctPipe;
 use convoy_state::watchdog::{Affects, Watchdog};
-use tokio::io::AsyncWriteExt as _;
-use tokio::process::{Child, ChildStdin, Command};
-use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use tokio::process::{Child, Command};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tracing::{error, warn};
 
+use self::input::Input;
 use crate::format::row::Format;
 use crate::wire;
 
@@ -25,32 +31,60 @@ use crate::wire;
 const MAX_BUFFERED_BYTES: usize = 64 << 20;
 /// How long a program may take to exit after its input is closed.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often to check how much a program has read.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The delay before a restart doubles between these bounds.
+const MIN_RESTART_DELAY: Duration = Duration::from_millis(250);
+const MAX_RESTART_DELAY: Duration = Duration::from_secs(15);
+/// How many stopped pipes keep their counts.
+const MAX_STOPPED: usize = 64;
 
-/// The pipe programs that are currently running.
+/// The pipes of this node, by command.
 #[derive(Debug, Default)]
 pub(crate) struct Pipes {
-    running: Mutex<HashMap<Vec<String>, PipeHandle>>,
+    all: Mutex<BTreeMap<Vec<String>, Entry>>,
 }
 
+#[derive(Debug, Default)]
+struct Entry {
+    /// `None` once the pipe has been removed, or another node has become the collector.
+    handle: Option<PipeHandle>,
+    stats: Arc<Mutex<Stats>>,
+}
+
+/// Dropping the handle closes the pipe.
 #[derive(Debug)]
 struct PipeHandle {
     definition: wire::AcctFile,
     /// The rows waiting for the program. The channel itself is unbounded; `waiting_bytes` is used
     /// to limit how much it holds.
-    rows: mpsc::UnboundedSender<Vec<u8>>,
-    waiting_bytes: Arc<AtomicUsize>,
-    lost: Arc<AtomicU64>,
+    rows: mpsc::UnboundedSender<Bytes>,
+    _open: oneshot::Receiver<()>,
 }
 
-impl PipeHandle {
-    fn add(&self, mut row: Vec<u8>) {
-        row.shrink_to_fit();
-        let bytes = row.len();
-        let before = self.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
-        if before + bytes > MAX_BUFFERED_BYTES || self.rows.send(row).is_err() {
-            self.waiting_bytes.fetch_sub(bytes, Ordering::Relaxed);
-            self.lost.fetch_add(1, Ordering::Relaxed);
-        }
+#[derive(Debug, Default)]
+struct Stats {
+    /// After a change of the definition, the old program and the new one run for a moment.
+    programs: usize,
+    waiting_rows: u64,
+    waiting_bytes: usize,
+    lost_rows: u64,
+    /// How many of the lost rows the log has reported.
+    logged_rows: u64,
+    failures: u64,
+    last_failure_ms: u64,
+    last_error: String,
+}
+
+impl Stats {
+    fn remove(&mut self, row: &[u8]) {
+        self.waiting_rows -= 1;
+        self.waiting_bytes -= row.len();
+    }
+
+    fn lose(&mut self, row: &[u8]) {
+        self.remove(row);
+        self.lost_rows += 1;
     }
 }
 
@@ -58,160 +92,219 @@ impl Pipes {
     /// Starts the pipes of the layout that are not running yet, and stops those that were removed
     /// or changed. Must be called inside the Tokio runtime.
     pub(crate) fn set(&self, layout: &wire::Layout, watchdog: &Watchdog) {
-        let wanted = |d: &wire::AcctFile| layout.files.iter().any(|file| file == d);
-        let mut running = self.running.lock();
-        running.retain(|_, feed| wanted(&feed.definition));
+        let (mut all, mut stopped) = (self.all.lock(), 0);
+        all.retain(|_, entry| {
+            entry.handle.take_if(|handle| !layout.files.contains(&handle.definition));
+            stopped += usize::from(entry.handle.is_none());
+            entry.handle.is_some() || stopped <= MAX_STOPPED
+        });
         for file in layout.files.iter().filter(|file| !file.command.is_empty()) {
-            running.entry(file.command.clone()).or_insert_with(|| start(file, watchdog));
+            let Entry { handle, stats } = all.entry(file.command.clone()).or_default();
+            handle.get_or_insert_with(|| start(file, Arc::clone(stats), watchdog));
         }
     }
 
-    /// Queues a row for a program. The row is dropped if the program is not running or is too slow.
+    /// Queues a row for a program. The row is lost if the pipe is closed or its buffer is full.
     pub(crate) fn feed(&self, command: &[String], row: Vec<u8>) {
-        let running = self.running.lock();
-        if let Some(feed) = running.get(command) {
-            feed.add(row);
+        let all = self.all.lock();
+        let Some(entry) = all.get(command) else { return };
+        let (mut stats, bytes) = (entry.stats.lock(), row.len());
+        let send = |handle: &PipeHandle| handle.rows.send(row.into_boxed_slice().into()).is_ok();
+        let has_room = stats.waiting_bytes + bytes <= MAX_BUFFERED_BYTES;
+        if has_room && entry.handle.as_ref().is_some_and(send) {
+            stats.waiting_rows += 1;
+            stats.waiting_bytes += bytes;
+        } else {
+            stats.lost_rows += 1;
         }
+    }
+
+    /// The open pipes, and the closed ones that have lost rows.
+    pub(crate) fn status(&self) -> Vec<AcctPipe> {
+        let status = |(command, entry): (&Vec<String>, &Entry)| {
+            let stats = entry.stats.lock();
+            (entry.handle.is_some() || stats.lost_rows > 0).then(|| AcctPipe {
+                node: 0,
+                command: public_name(command),
+                running: stats.programs > 0,
+                waiting_rows: stats.waiting_rows,
+                lost_rows: stats.lost_rows,
+                failures: stats.failures,
+                last_failure_ms: stats.last_failure_ms,
+                last_error: stats.last_error.clone(),
+            })
+        };
+        self.all.lock().iter().filter_map(status).collect()
     }
 }
 
-fn start(file: &wire::AcctFile, watchdog: &Watchdog) -> PipeHandle {
+/// The program and the paths that follow it, such as a script's. Other arguments may be secret.
+fn public_name(command: &[String]) -> String {
+    let is_path = |word: &&String| word.starts_with('/') && !word.contains(char::is_whitespace);
+    let shown = 1 + command.iter().skip(1).take_while(is_path).count();
+    command[..shown].join(" ") + if shown < command.len() { " ..." } else { "" }
+}
+
+/// The delay after a run of length `ran`, given the previous delay. A long run ends the back-off.
+fn restart_delay(previous: Duration, ran: Duration, retry_interval: Duration) -> Duration {
+    let delay = if ran < MAX_RESTART_DELAY { 2 * previous } else { Duration::ZERO };
+    delay.min(retry_interval).clamp(MIN_RESTART_DELAY, MAX_RESTART_DELAY)
+}
+
+fn start(file: &wire::AcctFile, stats: Arc<Mutex<Stats>>, watchdog: &Watchdog) -> PipeHandle {
     let (rows, waiting) = mpsc::unbounded_channel();
-    let (waiting_bytes, lost) = (Arc::<AtomicUsize>::default(), Arc::<AtomicU64>::default());
+    let (handle, open) = oneshot::channel();
     let pipe = Pipe {
         name: file.command.join(" "),
         command: file.command.clone(),
-        header: Format::new(file).header(),
+        header: Format::new(file).header().into(),
         write_timeout: Duration::from_millis(file.write_timeout_ms),
         retry_interval: Duration::from_millis(file.retry_interval_ms),
+        taken_back: VecDeque::new(),
         rows: waiting,
-        waiting_bytes: Arc::clone(&waiting_bytes),
-        lost: Arc::clone(&lost),
+        handle,
+        stats,
     };
     tokio::spawn(watchdog.watch("accounting pipe", Affects::ACCOUNTING, pipe.run()));
-    PipeHandle { definition: file.clone(), rows, waiting_bytes, lost }
+    PipeHandle { definition: file.clone(), rows, _open: open }
 }
 
 struct Pipe {
     /// The command line, for log messages.
     name: String,
     command: Vec<String>,
-    header: Vec<u8>,
+    header: Bytes,
     write_timeout: Duration,
     retry_interval: Duration,
-    rows: mpsc::UnboundedReceiver<Vec<u8>>,
-    waiting_bytes: Arc<AtomicUsize>,
-    lost: Arc<AtomicU64>,
+    /// The rows that an earlier run has left unread. They precede `rows`.
+    taken_back: VecDeque<Bytes>,
+    rows: mpsc::UnboundedReceiver<Bytes>,
+    /// Closes when the handle is dropped, even if rows are waiting.
+    handle: oneshot::Sender<()>,
+    stats: Arc<Mutex<Stats>>,
 }
 
-/// Why a program stopped receiving rows.
-enum PipeExit {
-    /// The configuration or the leadership changed.
-    Closed,
-    /// The operation that failed, and the error.
-    Failed(&'static str, String),
-}
+/// The operation on a program that failed, and the error.
+struct Failure(&'static str, String);
 
 impl Pipe {
     async fn run(mut self) {
+        let mut delay = Duration::ZERO;
         loop {
-            match self.feed_once().await {
-                PipeExit::Closed => return,
-                PipeExit::Failed(doing, why) => error!("error {doing} \"{}\": {why}", self.name),
-            }
-            if !self.discard_until_retry().await {
-                return;
-            }
-        }
-    }
-
-    /// Waits for the next buffered row. Returns `None` once the pipe is closed.
-    async fn next(&mut self) -> Option<Vec<u8>> {
-        let row = self.rows.recv().await?;
-        self.waiting_bytes.fetch_sub(row.len(), Ordering::Relaxed);
-        Some(row)
-    }
-
-    /// Starts the program and feeds it rows until it fails or the pipe is closed.
-    async fn feed_once(&mut self) -> PipeExit {
-        let (mut child, mut input) = match self.spawn().await {
-            Ok(started) => started,
-            Err(e) => return PipeExit::Failed("starting", e.to_string()),
-        };
-        let mut next = Some(self.header.clone());
-        while let Some(row) = next {
-            if let Err(why) = self.write(&mut input, &row).await {
-                return self.write_failed(child, why).await;
-            }
+            let started = monotonic();
+            let Err(failure) = self.run_program().await else { break };
+            self.report_failure(failure);
             self.report_lost();
-            next = tokio::select! {
-                row = self.next() => row,
-                status = child.wait() => {
-                    let why = status.map_or_else(|e| e.to_string(), |s| s.to_string());
-                    return PipeExit::Failed("executing", why);
-                }
-            };
+            delay = restart_delay(delay, monotonic() - started, self.retry_interval);
+            tokio::select! {
+                () = self.handle.closed() => break,
+                () = sleep(delay) => {}
+            }
         }
-        drop(input);
-        if timeout(EXIT_TIMEOUT, child.wait()).await.is_err() {
-            warn!("\"{}\" did not exit after its input was closed, killing it", self.name);
+        while let Some(row) = self.next().await {
+            self.stats.lock().lose(&row);
         }
-        PipeExit::Closed
+        self.report_lost();
     }
 
-    async fn spawn(&self) -> std::io::Result<(Child, ChildStdin)> {
-        let (program, arguments) =
-            self.command.split_first().ok_or(std::io::ErrorKind::InvalidInput)?;
+    /// Waits for the next row. Returns `None` once the pipe is closed and no row is left.
+    async fn next(&mut self) -> Option<Bytes> {
+        match self.taken_back.pop_front() {
+            None => self.rows.recv().await,
+            row => row,
+        }
+    }
+
+    /// Runs the program until it fails or the pipe is closed, and takes back the unread rows.
+    async fn run_program(&mut self) -> Result<(), Failure> {
+        let (mut child, mut input) =
+            self.spawn().await.map_err(|error| Failure("starting", error.to_string()))?;
+        self.stats.lock().programs += 1;
+        let result = self.feed(&mut child, &mut input).await;
+        if result.is_ok() {
+            input.close();
+            if timeout(EXIT_TIMEOUT, child.wait()).await.is_err() {
+                warn!("\"{}\" did not exit after its input was closed, killing it", self.name);
+            }
+        }
+        input.drain();
+        drop(child);
+        self.forget_read(&mut input);
+        let mut stats = self.stats.lock();
+        stats.programs -= 1;
+        for (row, is_partly_read) in input.into_rows().rev() {
+            if is_partly_read {
+                stats.lose(&row);
+            } else {
+                self.taken_back.push_front(row);
+            }
+        }
+        result
+    }
+
+    async fn feed(&mut self, child: &mut Child, input: &mut Input) -> Result<(), Failure> {
+        let (mut checks, mut progress_at) = (interval(CHECK_INTERVAL), monotonic());
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut exit = std::pin::pin!(child.wait());
+        loop {
+            let wants_row = input.wants_row();
+            tokio::select! {
+                biased;
+                _ = checks.tick() => {
+                    if input.check_progress() {
+                        progress_at = monotonic();
+                        self.forget_read(input);
+                        self.report_lost();
+                    } else if monotonic() - progress_at > self.write_timeout {
+                        let seconds = self.write_timeout.as_secs();
+                        let why = format!("it did not read its input within {seconds} s");
+                        return Err(Failure("writing to", why));
+                    }
+                }
+                written = input.write(), if !wants_row => {
+                    written.map_err(|error| Failure("writing to", error.to_string()))?;
+                }
+                row = self.next(), if wants_row => match row {
+                    Some(row) => input.push(row),
+                    None => return Ok(()),
+                },
+                status = &mut exit => {
+                    let why = status.map_or_else(|e| e.to_string(), |s| s.to_string());
+                    return Err(Failure("executing", why));
+                }
+            }
+        }
+    }
+
+    async fn spawn(&self) -> io::Result<(Child, Input)> {
+        let (program, arguments) = self.command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
+        let (input, stdin) = Input::open(self.header.clone())?;
         let mut command = Command::new(program);
-        command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::null()).kill_on_drop(true);
+        command.args(arguments).stdin(stdin).stdout(Stdio::null()).kill_on_drop(true);
         // Starting a program waits for the disk, which the heartbeats on this thread must not do.
-        let mut child = tokio::task::spawn_blocking(move || command.spawn()).await??;
-        let input = child.stdin.take().expect("the input is piped");
+        let child = tokio::task::spawn_blocking(move || command.spawn()).await??;
         Ok((child, input))
     }
 
-    async fn write(&self, input: &mut ChildStdin, row: &[u8]) -> Result<(), String> {
-        let written = timeout(self.write_timeout, async {
-            input.write_all(row).await?;
-            input.flush().await
-        });
-        match written.await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(e)) => Err(e.to_string()),
-            Err(_) => Err(format!(
-                "the program did not read its input within {} s",
-                self.write_timeout.as_secs()
-            )),
+    fn forget_read(&self, input: &mut Input) {
+        while let Some(row) = input.pop_read() {
+            self.stats.lock().remove(&row);
         }
     }
 
-    /// Handles a failed write. Waits briefly for the program's exit status, which may explain the
-    /// failure.
-    async fn write_failed(&self, mut child: Child, why: String) -> PipeExit {
-        match timeout(Duration::from_secs(1), child.wait()).await {
-            Ok(Ok(status)) => PipeExit::Failed("writing to", format!("{why} ({status})")),
-            Ok(Err(_)) | Err(_) => PipeExit::Failed("writing to", why),
-        }
-    }
-
-    /// Discards rows until the retry interval has passed. Returns false if the pipe has been
-    /// closed.
-    async fn discard_until_retry(&mut self) -> bool {
-        let pause = sleep(self.retry_interval);
-        tokio::pin!(pause);
-        loop {
-            tokio::select! {
-                () = &mut pause => return true,
-                row = self.next() => match row {
-                    Some(_) => { self.lost.fetch_add(1, Ordering::Relaxed); }
-                    None => return false,
-                },
-            }
-        }
+    fn report_failure(&self, Failure(doing, why): Failure) {
+        error!("error {doing} \"{}\": {why}", self.name);
+        let mut stats = self.stats.lock();
+        stats.failures += 1;
+        stats.last_failure_ms = Timestamp::now().as_millis();
+        stats.last_error = format!("error {doing} the program: {why}");
     }
 
     fn report_lost(&self) {
-        let lost = self.lost.swap(0, Ordering::Relaxed);
+        let mut stats = self.stats.lock();
+        let lost = stats.lost_rows - stats.logged_rows;
+        stats.logged_rows = stats.lost_rows;
+        drop(stats);
         if lost > 0 {
             warn!(
                 "{lost} accounting records could not be passed to \"{}\" and were dropped",
@@ -242,7 +335,7 @@ mod tests {
             command: command.to_vec(),
             records: vec![columns],
             write_timeout_ms: 60_000,
-            retry_interval_ms: 1,
+            retry_interval_ms: 300_000,
             ..wire::AcctFile::default()
         };
         wire::Layout { files: vec![file], ..wire::Layout::default() }
@@ -313,7 +406,85 @@ mod tests {
         for _ in 0..=MAX_BUFFERED_BYTES >> 20 {
             pipes.feed(&command, vec![b'x'; 1 << 20]);
         }
-        let lost = pipes.running.lock()[&command].lost.load(Ordering::Relaxed);
-        assert!(lost > 0, "the buffer is unbounded");
+        let status = pipes.status().remove(0);
+        assert_eq!((status.waiting_rows, status.lost_rows), (64, 1));
+    }
+
+    /// Polls the status until that of some pipe is as wanted.
+    async fn status_when(pipes: &Pipes, is_wanted: impl Fn(&AcctPipe) -> bool) -> AcctPipe {
+        for _ in 0..4000 {
+            if let Some(status) = pipes.status().into_iter().find(&is_wanted) {
+                return status;
+            }
+            sleep(Duration::from_millis(5)).await;
+        }
+        panic!("{:?}", pipes.status());
+    }
+
+    #[tokio::test]
+    async fn a_failed_program_gets_each_row_once_and_in_order() {
+        for (failure, error) in [
+            ("exit 3", "exit status: 3"),
+            ("kill -9 $$", "SIGKILL"),
+            ("exec sleep 60", "did not read"),
+            ("exec sleep 60 <&-", "did not read"),
+        ] {
+            let directory = tempfile::tempdir().unwrap();
+            let text = format!(
+                "read -r header; if [ -e \"$0\" ]; then exec cat >> \"$0\"; fi; \
+                 read -r row; echo \"$row\" > \"$0\"; {failure}"
+            );
+            let out = directory.path().join("out").display().to_string();
+            let command = ["/bin/sh".to_owned(), "-c".to_owned(), text, out];
+            let (pipes, mut layout) = (Pipes::default(), layout(&command));
+            layout.files[0].write_timeout_ms = 3000;
+            pipes.set(&layout, &Watchdog::default());
+            // The rows exceed the capacity of the pipe, and one is written only in part.
+            let rows: Vec<_> = (0..30).map(|n| format!("d,{}\r\n", "x".repeat(n * 333))).collect();
+            rows.iter().for_each(|row| pipes.feed(&command, row.as_bytes().to_vec()));
+            output_becomes(directory.path(), &rows.concat()).await;
+            let status = status_when(&pipes, |it| it.waiting_rows == 0).await;
+            assert!(status.running && status.last_error.contains(error), "{status:?}");
+            assert_eq!((status.command.as_str(), status.lost_rows), ("/bin/sh ...", 0));
+        }
+    }
+
+    #[tokio::test]
+    async fn rows_wait_for_a_missing_program_until_its_pipe_is_closed() {
+        let directory = tempfile::tempdir().unwrap();
+        let late = script(directory.path(), "exec cat > \"$1\"");
+        let aside = directory.path().join("aside");
+        std::fs::rename(&late[0], &aside).unwrap();
+        let missing = vec![directory.path().join("missing").display().to_string()];
+        let (pipes, mut both) = (Pipes::default(), layout(&late));
+        both.files.extend(layout(&missing).files);
+        pipes.set(&both, &Watchdog::default());
+        for command in [&late, &missing] {
+            pipes.feed(command, "d,a\r\n".into());
+            let status =
+                status_when(&pipes, |it| it.command == command.join(" ") && it.failures > 0).await;
+            assert!(!status.running && status.last_error.contains("starting"), "{status:?}");
+            assert_eq!((status.waiting_rows, status.lost_rows), (1, 0));
+        }
+        std::fs::rename(&aside, &late[0]).unwrap();
+        output_becomes(directory.path(), "type,rcpt\r\nd,a\r\n").await;
+        pipes.set(&layout(&late), &Watchdog::default());
+        let status = status_when(&pipes, |it| it.lost_rows == 1).await;
+        assert_eq!((&status.command, status.waiting_rows), (&missing[0], 0));
+    }
+
+    #[test]
+    fn the_restart_delay_doubles_within_its_bounds() {
+        for case in [
+            [0, 0, 300_000, 250],
+            [250, 10, 300_000, 500],
+            [8000, 10, 300_000, 15_000],
+            [8000, 15_000, 300_000, 250],
+            [1000, 10, 1000, 1000],
+            [250, 10, 0, 250],
+        ] {
+            let [previous, ran, retry_interval, expected] = case.map(Duration::from_millis);
+            assert_eq!(restart_delay(previous, ran, retry_interval), expected, "{case:?}");
+        }
     }
 }

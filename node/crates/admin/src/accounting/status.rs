@@ -20,11 +20,13 @@ pub(crate) async fn status(ports: &Ports, scope: Scope) -> proto::AcctStatusRepl
 /// This node's own status, as a reply with one replica.
 async fn own_status(ports: &Ports) -> proto::AcctStatusReply {
     let LocalAcctStatus { collector, here } = ports.accounting.figures().await;
+    let pipes = ports.accounting.pipes().into_iter();
     let reply = proto::AcctStatusReply {
         collector: collector.map_or(0, |node| node.0),
         here: here.collector,
         waiting_rows: here.waiting_rows,
         files: here.files.clone(),
+        pipes: pipes.map(|pipe| proto::AcctPipe { node: here.node, ..pipe }).collect(),
         replicas: vec![here],
     };
     merge(reply, Vec::new())
@@ -38,7 +40,10 @@ fn merge(
     let mut all = own;
     for (node, reply) in others {
         match reply {
-            Ok(reply) => all.replicas.extend(reply.replicas),
+            Ok(reply) => {
+                all.replicas.extend(reply.replicas);
+                all.pipes.extend(reply.pipes);
+            }
             Err(error) => all.replicas.push(proto::AcctReplica {
                 node: node.0,
                 error,

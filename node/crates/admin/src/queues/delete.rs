@@ -1,22 +1,28 @@
 //! The `delete` call, with or without DSNs. It runs on this node first, then on each other node in
 //! sequence.
+//!
+//! A recipient in flight may yet get the message, so only its attempt can say what happened. It is
+//! put on hold, which prevents a retry even after a crash, and is deleted if it is still queued
+//! when the attempt has ended.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_base::id::Locator;
+use convoy_base::id::{GroupId, Locator};
 use convoy_message::headers::Headers;
 use convoy_message::{Class, Envelope, Origin, Outcome, Recipient, Record, RecordType};
 use convoy_schema::admin as proto;
 use convoy_schema::admin::DeleteProgress;
+use convoy_state::api::{ReportError, Withdrawal};
 use convoy_state::codec::entry_size::SPLIT_BYTES;
-use convoy_state::model::{OpenRecipient, Operation, Stored, Target};
+use convoy_state::model::{BounceResult, OpenRecipient, Operation, Stored, Target};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use super::filter::Filter;
-use super::paginate::{MessageCursor, operate};
+use super::paginate::{MessageCursor, TARGETS_PER_OPERATION, operate};
 use super::recipients::{CHANGE_DEADLINE, target};
 use crate::accounting::history;
 use crate::cluster::members::Leaders;
@@ -26,7 +32,7 @@ use crate::rpc::reply::{Items, Stream, not_recorded, refused, stream};
 
 /// How long a deletion with DSNs waits, in total, for deliveries in flight to end.
 const IN_FLIGHT_WAIT: Duration = Duration::from_secs(2);
-/// How often it checks whether they have ended.
+/// How often a deletion checks whether they have ended.
 const IN_FLIGHT_POLL: Duration = Duration::from_millis(100);
 
 /// Whether the senders of deleted mail get DSNs.
@@ -62,7 +68,7 @@ pub(crate) fn delete(
             accounted: !request.no_accounting,
             dsn,
             started,
-            wait_left: IN_FLIGHT_WAIT,
+            wait_left: if dsn == Dsn::Send { IN_FLIGHT_WAIT } else { Duration::ZERO },
             progress: DeleteProgress::default(),
         };
         let Some(mut progress) = deletion.run(&items).await? else { return Ok(()) };
@@ -115,7 +121,7 @@ async fn delete_there(
 
 /// A deletion on this node.
 struct Deletion<'a> {
-    ports: &'a Ports,
+    ports: &'a Arc<Ports>,
     filter: &'a Filter,
     accounted: bool,
     dsn: Dsn,
@@ -184,33 +190,117 @@ impl Deletion<'_> {
     }
 
     async fn remove(&mut self, targets: Vec<Target>) -> Result<(), Status> {
-        if self.dsn == Dsn::Send {
-            return self.bounce(targets).await;
+        let mut groups: BTreeMap<GroupId, Vec<Target>> = BTreeMap::new();
+        for target in targets {
+            groups.entry(target.locator.group).or_default().push(target);
         }
-        let delete = |targets| Operation::Delete { targets };
-        self.progress.deleted += operate(self.ports.queue.as_ref(), targets, delete).await?;
+        for (group, targets) in groups {
+            let term = self.ports.queue.leader_term(group).ok_or_else(not_leader)?;
+            let removal = Removal { ports: Arc::clone(self.ports), group, term, dsn: self.dsn };
+            let mut left = self.count(removal.begin(targets).await?);
+            while !left.is_empty() && !self.wait_left.is_zero() {
+                self.wait_left = self.wait_left.saturating_sub(IN_FLIGHT_POLL);
+                left = self.count(removal.retry(left).await?);
+            }
+            if !left.is_empty() {
+                self.progress.in_flight += left.len() as u64;
+                tokio::spawn(removal.finish(left));
+            }
+        }
         Ok(())
     }
 
-    /// Bounces the targets. A recipient in flight may yet be delivered, so its sender cannot be
-    /// told that it failed until that attempt has ended.
-    async fn bounce(&mut self, mut targets: Vec<Target>) -> Result<(), Status> {
-        while !targets.is_empty() {
-            let bouncing = self.ports.delivery.bounce_targets(targets, outcome());
-            let unsupported = || Status::unimplemented("this node cannot send DSNs");
-            let done = bouncing.ok_or_else(unsupported)?.await.map_err(not_recorded)?;
-            self.progress.deleted += done.recipients;
-            self.progress.notified += done.notified;
-            targets = done.in_flight;
-            if targets.is_empty() || self.wait_left.is_zero() {
-                break;
-            }
-            sleep(IN_FLIGHT_POLL).await;
-            self.wait_left = self.wait_left.saturating_sub(IN_FLIGHT_POLL);
-        }
-        self.progress.in_flight += targets.len() as u64;
-        Ok(())
+    /// Adds `done` to the progress, and returns its recipients in flight.
+    fn count(&mut self, done: BounceResult) -> Vec<Target> {
+        self.progress.deleted += done.recipients;
+        self.progress.notified += done.notified;
+        done.in_flight
     }
+}
+
+/// Removes recipients from one partition. Only its leader knows which are in flight, and a result
+/// can be lost with the leadership, so the removal is confined to one term.
+struct Removal {
+    ports: Arc<Ports>,
+    group: GroupId,
+    term: u64,
+    dsn: Dsn,
+}
+
+impl Removal {
+    /// Removes the targets that are not in flight, and puts the others on hold.
+    async fn begin(&self, targets: Vec<Target>) -> Result<BounceResult, Status> {
+        let withdrawal = self.ports.delivery.withdraw(&targets);
+        let done = self.remove(targets, &withdrawal).await?;
+        let held = done.in_flight.iter().map(|one| Target { record: None, ..*one }).collect();
+        let hold = |targets| Operation::Hold { targets, held: true };
+        operate(self.ports.queue.as_ref(), held, hold).await?;
+        Ok(done)
+    }
+
+    /// After a short wait, removes the targets whose attempts have ended without a final result.
+    async fn retry(&self, mut targets: Vec<Target>) -> Result<BounceResult, Status> {
+        sleep(IN_FLIGHT_POLL).await;
+        let withdrawal = self.ports.delivery.withdraw(&targets);
+        // The row of the deletion follows that of the attempt.
+        let now = Timestamp::now();
+        for record in targets.iter_mut().filter_map(|target| target.record.as_mut()) {
+            record.logged_at = now;
+        }
+        self.remove(targets, &withdrawal).await
+    }
+
+    /// Retries until no target is in flight. The timeouts of the attempts bound that time.
+    async fn finish(self, mut targets: Vec<Target>) {
+        while !targets.is_empty() {
+            let (count, group) = (targets.len(), self.group);
+            let Ok(done) = self.retry(targets).await else {
+                tracing::warn!(
+                    "cannot finish deleting {count} recipient(s) of {group} that were in flight: \
+                     any that are still queued stay on hold until the deletion is repeated"
+                );
+                return;
+            };
+            targets = done.in_flight;
+        }
+    }
+
+    async fn remove(
+        &self,
+        targets: Vec<Target>,
+        withdrawal: &Withdrawal,
+    ) -> Result<BounceResult, Status> {
+        if self.ports.queue.leader_term(self.group) != Some(self.term) {
+            return Err(not_leader());
+        }
+        let (in_flight, free): (Vec<_>, Vec<_>) =
+            targets.into_iter().partition(|target| withdrawal.is_in_flight(target));
+        let done = match self.dsn {
+            Dsn::None => self.delete(free).await,
+            Dsn::Send => {
+                let unsupported = || Status::unimplemented("this node cannot send DSNs");
+                self.ports.delivery.bounce_targets(free, outcome()).ok_or_else(unsupported)?.await
+            }
+        };
+        let mut done = done.map_err(not_recorded)?;
+        done.in_flight.extend(in_flight);
+        Ok(done)
+    }
+
+    async fn delete(&self, mut targets: Vec<Target>) -> Result<BounceResult, ReportError> {
+        let mut done = BounceResult::default();
+        while !targets.is_empty() {
+            let rest = targets.split_off(targets.len().min(TARGETS_PER_OPERATION));
+            let operation = Operation::Delete { targets };
+            done.recipients += self.ports.queue.execute_in_term(self.term, operation).await?;
+            targets = rest;
+        }
+        Ok(done)
+    }
+}
+
+fn not_leader() -> Status {
+    not_recorded(ReportError::LostLeadership)
 }
 
 /// The outcome of a deleted recipient, for its accounting record and its DSN.

@@ -3,11 +3,10 @@
 pub(super) mod quota;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::admin::{self as proto, DeleteRequest, PauseAwaitReply};
+use convoy_schema::admin::{self as proto, DeleteProgress, DeleteRequest, PauseAwaitReply};
 use convoy_schema::jobs::jobs_client::JobsClient;
 use convoy_schema::jobs::{ControlAction, ControlReply, ControlRequest, MailState, TenantMail};
 use convoy_schema::objects::{PauseNote, Tenant};
@@ -16,6 +15,7 @@ use convoy_state::meta::own_pauses::{MAX_OF_ALL, MAX_OF_TENANT, OwnMail};
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::partition::index::TenantJob;
 use futures_util::StreamExt as _;
+use tokio::sync::watch;
 use tonic::{Code, Status};
 
 use self::quota::{Quota, Turn};
@@ -198,11 +198,11 @@ async fn cancel(
     selected: Selected,
     author: String,
 ) -> Result<ControlReply, Status> {
-    let count = Arc::new(AtomicU64::new(0));
+    let (progress, so_far) = watch::channel(DeleteProgress::default());
     let task = tokio::spawn({
-        let (ports, selected, count) = (Arc::clone(&ports), selected.clone(), Arc::clone(&count));
+        let (ports, selected) = (Arc::clone(&ports), selected.clone());
         async move {
-            let work = pause_and_delete(&ports, &turn.quota, &selected, author, &count);
+            let work = pause_and_delete(&ports, &turn.quota, &selected, author, &progress);
             let result = Box::pin(work).await;
             drop(turn);
             tracing::info!("cancellation of {:?} has ended: {result:?}", selected.named);
@@ -212,9 +212,16 @@ async fn cancel(
     match tokio::time::timeout(CANCEL_WAIT, task).await {
         Ok(result) => result.map_err(|error| Status::internal(error.to_string()))?,
         Err(_) => {
-            let (paused, cancelled) = (selected.is_paused(&ports), count.load(Ordering::Relaxed));
-            let changed = cancelled > 0;
-            Ok(ControlReply { changed, paused, cancelled, running: true, incomplete: false })
+            let DeleteProgress { deleted: cancelled, in_flight, .. } = *so_far.borrow();
+            let (changed, paused) = (cancelled + in_flight > 0, selected.is_paused(&ports));
+            Ok(ControlReply {
+                changed,
+                paused,
+                cancelled,
+                in_flight,
+                running: true,
+                incomplete: false,
+            })
         }
     }
 }
@@ -226,7 +233,7 @@ async fn pause_and_delete(
     quota: &Quota,
     selected: &Selected,
     author: String,
-    count: &AtomicU64,
+    progress: &watch::Sender<DeleteProgress>,
 ) -> Result<ControlReply, Status> {
     let before = match set_pause(ports, selected, author).await {
         Err(status) if status.code() == Code::ResourceExhausted => ControlReply::default(),
@@ -239,14 +246,15 @@ async fn pause_and_delete(
     let mut incomplete = true;
     while let Some(report) = reports.next().await {
         let report = report?;
-        count.store(report.deleted, Ordering::Relaxed);
         incomplete = !report.finished || !report.missing.is_empty();
+        progress.send_replace(report);
     }
     let paused = before.paused && (incomplete || is_job && !before.changed);
     if before.paused && !paused {
         end_pause(ports, selected).await?;
     }
-    let (cancelled, was_paused) = (count.load(Ordering::Relaxed), before.paused && !before.changed);
-    let changed = cancelled > 0 || paused != was_paused;
-    Ok(ControlReply { changed, paused, cancelled, running: false, incomplete })
+    let DeleteProgress { deleted: cancelled, in_flight, .. } = *progress.borrow();
+    let was_paused = before.paused && !before.changed;
+    let changed = cancelled + in_flight > 0 || paused != was_paused;
+    Ok(ControlReply { changed, paused, cancelled, in_flight, running: false, incomplete })
 }

@@ -18,7 +18,7 @@ use crate::rpc::fan_out::Scope;
 const PAGE: usize = 64;
 
 /// Maximum number of recipients changed by one Raft log entry.
-const TARGETS_PER_OPERATION: usize = 500;
+pub(super) const TARGETS_PER_OPERATION: usize = 500;
 
 /// A cursor over the stored messages. Messages that arrive during the scan may or may not be seen.
 pub(crate) struct MessageCursor {

@@ -89,6 +89,11 @@ impl LoadedBatch {
         }
     }
 
+    /// The numbers of the transaction's recipients in the envelope.
+    pub(super) fn numbers(&self) -> impl Iterator<Item = u16> + Clone {
+        self.waiting.iter().map(|waiting| waiting.recipient)
+    }
+
     /// The address of the recipient at position `i` of the transaction.
     pub(super) fn address(&self, i: usize) -> &Address {
         &self.stored.recipient(self.waiting[i].recipient).address

@@ -45,7 +45,7 @@ pub(super) enum TransactionEnd {
     /// The SMTP client has a result for each recipient, plus the failure if the connection is no
     /// longer usable, and the in-doubt state if the final dot was sent.
     Verdicts(Vec<RcptResult>, Option<Failure>, Option<InDoubtTransaction>),
-    /// This node lost the right to send during the transaction.
+    /// This node lost the right to send during the transaction, or a recipient was withdrawn.
     Lost,
 }
 
@@ -92,8 +92,10 @@ pub(super) async fn run_transaction(
     let finish = || {
         let is_moving = |source: &_| session.shared.routing.egress.is_about_to_move(*source);
         in_flight.finish(&session.queue, source.filter(is_moving))
+            && batch.claim.mark_sent(loaded.numbers())
     };
-    if !session.settings.allow_cancel_during_transfer && !finish() {
+    let is_cancellable = session.settings.allow_cancel_during_transfer;
+    if !is_cancellable && !finish() {
         return TransactionEnd::Lost;
     }
     let group = batch.claim.locator.group;
@@ -127,7 +129,7 @@ pub(super) async fn run_transaction(
                 // awaited between these checks and sending it.
                 let stage = session.permit.stage();
                 let may_send = session.shared.store.source.may_send(group, batch.term);
-                if stage >= PreemptStage::Stop || !may_send || !finish() {
+                if stage >= PreemptStage::Stop || !may_send || (is_cancellable && !finish()) {
                     return TransactionEnd::Lost;
                 }
                 doubt = InDoubtTransaction::begin(session, batch.term, loaded);

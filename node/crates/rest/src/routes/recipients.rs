@@ -155,7 +155,7 @@ struct RecipientsDeleted {
     deleted: u64,
     /// With `dsn`: the number of deleted recipients that a DSN reports.
     notified: u64,
-    /// With `dsn`: the number of recipients that were kept because their delivery is in flight.
+    /// The number of recipients whose delivery is in flight, and who may still get the message.
     in_flight: u64,
     /// With `dsn`: the number of recipients that were kept because a node generated their message.
     generated: u64,

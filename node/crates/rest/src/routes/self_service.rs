@@ -59,6 +59,8 @@ struct MailChanged {
     /// The tenant's own pause is now set.
     paused: bool,
     cancelled_recipients: u64,
+    /// The number of recipients whose delivery is in flight, and who may still get the message.
+    in_flight: u64,
     /// The cancellation continues after this response.
     running: bool,
     /// A part of the cluster has not confirmed the change. Repeat the request.
@@ -223,9 +225,16 @@ async fn control(
     action: ControlAction,
 ) -> Result<Json<MailChanged>> {
     let request = ControlRequest { mail: Some(choice.of(caller)?), action: action.into() };
-    let ControlReply { changed, paused, cancelled, running, incomplete } =
+    let ControlReply { changed, paused, cancelled, in_flight, running, incomplete } =
         caller.call(Jobs::control, request).await?;
-    Ok(Json(MailChanged { changed, paused, cancelled_recipients: cancelled, running, incomplete }))
+    Ok(Json(MailChanged {
+        changed,
+        paused,
+        cancelled_recipients: cancelled,
+        in_flight,
+        running,
+        incomplete,
+    }))
 }
 
 fn tenant(caller: &Caller, named: Option<Text>) -> Result<String> {

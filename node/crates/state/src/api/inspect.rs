@@ -140,6 +140,20 @@ pub trait Inspect: Send + Sync + 'static {
         self.operate(operation.into())
     }
 
+    /// The term in which this node leads `group`, if it does. By default it leads every group.
+    fn leader_term(&self, _group: GroupId) -> Option<u64> {
+        Some(0)
+    }
+
+    /// Like `execute`, for one partition. Fails unless this node still leads it in `term`.
+    fn execute_in_term(
+        &self,
+        _term: u64,
+        operation: Operation,
+    ) -> BoxFuture<'_, Result<u64, ReportError>> {
+        self.execute(operation)
+    }
+
     /// Reads up to `limit` events from this node's replica of the accounting group. The default
     /// implementation has no event stream.
     fn events(&self, _start: Start, _limit: usize) -> BoxFuture<'_, Result<EventPage, NoEvents>> {

@@ -206,18 +206,19 @@ impl Inspect for Queue {
     }
 
     fn execute(&self, operation: Operation) -> BoxFuture<'_, Result<u64, ReportError>> {
-        Box::pin(async move {
-            let mut changed = 0;
-            for (group, part) in split(operation) {
-                let draft = Draft::operation(&part);
-                let receipt =
-                    self.propose(group, draft, AckWhen::Applied).await.map_err(report_error)?;
-                if let Some(CommandResult::Changed(count)) = receipt.answer {
-                    changed += count;
-                }
-            }
-            Ok(changed)
-        })
+        Box::pin(self.commit_operation(None, operation))
+    }
+
+    fn leader_term(&self, group: GroupId) -> Option<u64> {
+        self.index.term(group)
+    }
+
+    fn execute_in_term(
+        &self,
+        term: u64,
+        operation: Operation,
+    ) -> BoxFuture<'_, Result<u64, ReportError>> {
+        Box::pin(self.commit_operation(Some(term), operation))
     }
 
     fn events(&self, start: Start, limit: usize) -> BoxFuture<'_, Result<EventPage, NoEvents>> {
@@ -264,6 +265,25 @@ const PAGE: usize = 64;
 const OLDEST_SCAN_LIMIT: usize = 1000;
 
 impl Queue {
+    /// Without a term, the commands go to whichever nodes lead their partitions.
+    async fn commit_operation(
+        &self,
+        term: Option<u64>,
+        operation: Operation,
+    ) -> Result<u64, ReportError> {
+        let mut changed = 0;
+        for (group, part) in split(operation) {
+            let mut draft = Draft::operation(&part);
+            draft.term = term;
+            let receipt =
+                self.propose(group, draft, AckWhen::Applied).await.map_err(report_error)?;
+            if let Some(CommandResult::Changed(count)) = receipt.answer {
+                changed += count;
+            }
+        }
+        Ok(changed)
+    }
+
     /// When the oldest message of a partition was received. A scan from the start would have to
     /// skip many deleted rows after a busy day. So the log index of the first open message is
     /// cached and the next scan starts there; new messages always have higher indexes.

@@ -478,7 +478,12 @@ async fn a_deletion_with_dsns_spares_generated_mail_and_mail_in_flight() {
     assert_eq!((last.deleted, last.notified, last.in_flight, last.generated), (5, 5, 1, 3));
     let bounced = two.delivery.bounced.lock().clone().unwrap();
     assert_eq!(bounced[0].record.as_ref().unwrap().bounce_cat, "by-hand");
-    assert!(one.store.operations.lock().is_empty() && two.store.operations.lock().is_empty());
+    assert!(two.store.operations.lock().is_empty());
+    let operations = one.store.operations.lock().clone();
+    assert!(matches!(
+        &operations[..],
+        [convoy_state::model::Operation::Hold { targets, held: true }] if targets.len() == 1
+    ));
 
     let filter = Some(proto::Filter { submitted: true, ..proto::Filter::default() });
     let (_, done) = one.list(proto::ListRequest { filter, ..Default::default() }).await;

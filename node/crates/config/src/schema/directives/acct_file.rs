@@ -99,8 +99,8 @@ pub(super) const TABLE: &[Directive] = &[
         .default("5m")
         .example("retry-interval 5m")
         .doc(
-            "How long to wait before restarting a pipe program that failed; the program does not \
-             receive the records produced in the meantime. For a webhook, this directive sets the \
+            "The maximum delay before a pipe program that failed is restarted; values above 15 \
+             seconds count as 15 seconds. For a webhook, this directive sets the \
              maximum delay between retries of a failed request.",
         ),
     Directive::new("privacy-policy", ACCT_FILE, PRIVACY)

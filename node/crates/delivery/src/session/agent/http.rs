@@ -162,7 +162,10 @@ async fn send(
     let group = batch.claim.locator.group;
     let in_flight = session.shared.store.begin(group, batch.term);
     let may_send = session.shared.store.source.may_send(group, batch.term);
-    if !may_send || !in_flight.as_ref().is_some_and(|it| it.finish(&session.queue, None)) {
+    if !may_send
+        || !in_flight.as_ref().is_some_and(|it| it.finish(&session.queue, None))
+        || !batch.claim.mark_sent(loaded.numbers())
+    {
         return (BatchEnd::Lost, None);
     }
     // From here on the server may have the message, so the delivery is in doubt until its result is

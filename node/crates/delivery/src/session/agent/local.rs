@@ -73,7 +73,9 @@ async fn deliver(session: &SessionContext, batch: &Batch) -> BatchEnd {
         | DeliveryType::Unavailable(_) => None,
     };
     let in_flight = session.shared.store.begin(batch.claim.locator.group, batch.term);
-    if !in_flight.as_ref().is_some_and(|it| it.finish(&session.queue, None)) {
+    if !in_flight.as_ref().is_some_and(|it| it.finish(&session.queue, None))
+        || !batch.claim.mark_sent(loaded.numbers())
+    {
         return BatchEnd::Lost;
     }
     let (count, began) = (loaded.waiting.len(), monotonic());
