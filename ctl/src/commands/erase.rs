@@ -8,6 +8,7 @@ use serde_json::json;
 
 use crate::client::Connection;
 use crate::commands::CommandStatus;
+use crate::format::plain;
 use crate::output::{CommandOutput, Output};
 
 pub(crate) const EXAMPLES: &str = "Examples:
@@ -67,19 +68,25 @@ fn render(reply: &EraseReply, dry_run: bool) -> CommandOutput {
         "keptSettings": found.kept_settings,
         "outOfReach": reply.out_of_reach,
         "unfinished": reply.unfinished,
+        "cause": reply.causes,
     });
     let mut lines = Vec::new();
     for (key, count, what) in places {
         data[key] = count.into();
         lines.extend((count > 0).then(|| format!("  {count} {what}")));
     }
+    let is_finished = reply.unfinished.is_empty();
     let heading = match (lines.is_empty(), dry_run) {
+        (true, _) if !is_finished => "Found nothing to erase so far.",
         (true, _) => "Found nothing to erase.",
         (false, true) => "Nothing was changed. The address would be erased from:",
         (false, false) => "Erased the address from:",
     };
     lines.insert(0, heading.to_owned());
-    if !dry_run {
+    if !is_finished {
+        lines.push("Not finished, so the address may remain elsewhere.".to_owned());
+        lines.extend(reply.causes.iter().map(|cause| format!("  {}", plain(cause))));
+    } else if !dry_run {
         lines.push(
             "Old copies leave the disks within minutes, or within a day if the store is large. A \
              node that is down follows when it returns."
@@ -103,4 +110,18 @@ fn render(reply: &EraseReply, dry_run: bool) -> CommandOutput {
     lines.push("An erasure does not change:".to_owned());
     lines.extend(reply.out_of_reach.iter().map(|what| format!("  {what}")));
     CommandOutput::data(lines.join("\n") + "\n", data)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unfinished_erasure_shows_its_causes_and_promises_nothing() {
+        let (unfinished, causes) = (vec!["p1".into()], vec!["p1 on n2: why".into()]);
+        let text = render(&EraseReply { unfinished, causes, ..EraseReply::default() }, false).text;
+        assert!(text.contains("may remain elsewhere.\n  p1 on n2: why\n"), "{text}");
+        assert!(!text.contains("Old copies") && !text.contains("nothing to erase."), "{text}");
+        assert!(render(&EraseReply::default(), false).text.contains("Old copies"));
+    }
 }

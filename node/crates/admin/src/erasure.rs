@@ -5,13 +5,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use convoy_base::id::GroupId;
+use convoy_base::id::{GroupId, NodeId};
+use convoy_schema::admin::Missing;
 use convoy_schema::erasure::erasures_client::ErasuresClient;
 use convoy_schema::erasure::erasures_server::Erasures;
-use convoy_schema::erasure::{EraseReply, EraseRequest, EraseStep, Findings, StepResult, Subject};
-use convoy_state::api::{Erase, ErasureStep};
+use convoy_schema::erasure::{EraseReply, EraseRequest, EraseStep, StepResult, Subject};
+use convoy_state::api::{Erase, ErasureStep, Withdraw};
 use convoy_state::erasure::{self, Person};
 use convoy_state::format::Feature;
+use convoy_state::model::Target;
 use tokio::sync::Mutex;
 use tonic::{Request, Response, Status};
 
@@ -72,7 +74,9 @@ impl Service {
     /// Runs a step on this node. Its memory follows the partitions, whose mail would fill it again,
     /// and precedes the other groups, to which it passes evidence.
     async fn here(&self, person: Arc<Person>, step: ErasureStep) -> StepResult {
-        let mut result = self.store.erase(Arc::clone(&person), step).await;
+        let delivery = Arc::clone(&self.ports.delivery);
+        let withdraw: Withdraw = Arc::new(move |targets: &[Target]| delivery.withdraw(targets));
+        let mut result = self.store.erase(Arc::clone(&person), step, withdraw).await;
         if step.partitions {
             if !step.dry_run {
                 *self.ports.monitor.samples.lock() = Samples::default();
@@ -80,16 +84,17 @@ impl Service {
             let delivery = Arc::clone(&self.ports.delivery);
             let erasing =
                 tokio::task::spawn_blocking(move || delivery.erase(&person, step.dry_run));
-            // The task fails only if the node is stopping.
-            let count = erasing.await.unwrap_or_default();
-            result.findings.get_or_insert_default().recent_errors = count;
+            match erasing.await {
+                Ok(count) => result.findings.get_or_insert_default().recent_errors = count,
+                Err(_aborted) => result.memory_left = true,
+            }
         }
         result
     }
 
     async fn everywhere(&self, request: EraseRequest) -> Result<EraseReply, Status> {
         let person = self.person(&request)?;
-        let (mut findings, mut unfinished) = (Findings::default(), Vec::new());
+        let mut reply = EraseReply::default();
         let mut out_of_reach = Vec::from(OUT_OF_REACH.map(str::to_owned));
         for partitions in [true, false] {
             let step = EraseStep { request: Some(request.clone()), partitions };
@@ -104,22 +109,55 @@ impl Service {
             let own = Box::pin(self.here(Arc::clone(&person), step));
             let others = fan_out::call_service(&self.ports, Scope::Everywhere, STEP_DEADLINE, call);
             // A node that does not answer leaves a group unfinished only if no other node leads it.
-            let (own, (others, missing)) = tokio::join!(own, Box::pin(others));
+            let (own, (mut results, missing)) = tokio::join!(own, Box::pin(others));
             if partitions && !missing.is_empty() {
                 out_of_reach.insert(0, SILENT_NODE.to_owned());
             }
-            let mut left = BTreeSet::from_iter(own.left);
-            erasure::add(&mut findings, own.findings.unwrap_or_default());
-            for (_, other) in others {
-                left.retain(|group| other.left.contains(group));
-                erasure::add(&mut findings, other.findings.unwrap_or_default());
-            }
-            unfinished.extend(left.into_iter().map(|group| GroupId(group).to_string()));
+            results.insert(0, (self.ports.meta.me(), own));
+            add_step(&mut reply, results, &missing);
+        }
+        let count = reply.findings.as_ref().map_or(0, |found| found.in_flight);
+        if count > 0 {
+            let what =
+                format!("mail for {count} recipient(s) that was in flight and may still arrive");
+            out_of_reach.insert(0, what);
         }
         if !person.subject().tenant.is_empty() {
             out_of_reach.extend(OUT_OF_A_TENANTS_REACH.map(str::to_owned));
         }
-        Ok(EraseReply { findings: Some(findings), unfinished, out_of_reach })
+        Ok(EraseReply { out_of_reach, ..reply })
+    }
+}
+
+/// Adds the nodes' results of one step. A group is finished if any node has finished it.
+fn add_step(reply: &mut EraseReply, results: Vec<(NodeId, StepResult)>, missing: &[Missing]) {
+    let mut left: BTreeSet<u32> = results.iter().flat_map(|(_, it)| &it.left).copied().collect();
+    left.retain(|group| results.iter().all(|(_, it)| it.left.contains(group)));
+    for number in left {
+        let group = GroupId(number);
+        let cause = results.iter().find_map(|(node, it)| Some((node, it.causes.get(&number)?)));
+        reply.unfinished.push(group.to_string());
+        if let Some((node, cause)) = cause {
+            reply.causes.push(format!("{group} on {node}: {cause}"));
+            continue;
+        }
+        reply.causes.push(format!("{group}: no leader has reported a result"));
+        for Missing { node, reason } in missing {
+            push_once(&mut reply.causes, format!("n{node} did not answer: {reason}"));
+        }
+    }
+    for (node, result) in results {
+        erasure::add(reply.findings.get_or_insert_default(), result.findings.unwrap_or_default());
+        if result.memory_left {
+            push_once(&mut reply.unfinished, "memory".to_owned());
+            reply.causes.push(format!("memory of {node}: the search was aborted"));
+        }
+    }
+}
+
+fn push_once(lines: &mut Vec<String>, line: String) {
+    if !lines.contains(&line) {
+        lines.push(line);
     }
 }
 
@@ -183,7 +221,7 @@ mod tests {
     struct EmptyStore;
 
     impl Erase for EmptyStore {
-        fn erase(&self, _: Arc<Person>, _: ErasureStep) -> BoxFuture<'_, StepResult> {
+        fn erase(&self, _: Arc<Person>, _: ErasureStep, _: Withdraw) -> BoxFuture<'_, StepResult> {
             Box::pin(std::future::ready(StepResult::default()))
         }
     }
@@ -208,5 +246,30 @@ mod tests {
         let _first = Arc::clone(&service.turn).try_lock_owned().unwrap();
         let status = service.erase(Request::new(EraseRequest::default())).await.unwrap_err();
         assert_eq!(status.code(), Code::ResourceExhausted);
+    }
+
+    #[test]
+    fn only_what_no_node_has_finished_is_reported_with_its_cause() {
+        let [moved, failed, leaderless] = [0, 1, 2].map(GroupId::partition);
+        let result = |left: &[GroupId], begun: GroupId, memory_left| StepResult {
+            findings: None,
+            left: left.iter().map(|group| group.0).collect(),
+            causes: [(begun.0, "why".to_owned())].into(),
+            memory_left,
+        };
+        let results = vec![
+            (NodeId(1), result(&[moved, failed, leaderless], moved, true)),
+            (NodeId(2), result(&[failed, leaderless], failed, false)),
+        ];
+        let mut reply = EraseReply::default();
+        add_step(&mut reply, results, &[Missing { node: 3, reason: "down".into() }]);
+        assert_eq!(reply.unfinished, ["p1", "p2", "memory"]);
+        let expected = [
+            "p1 on n2: why",
+            "p2: no leader has reported a result",
+            "n3 did not answer: down",
+            "memory of n1: the search was aborted",
+        ];
+        assert_eq!(reply.causes, expected);
     }
 }

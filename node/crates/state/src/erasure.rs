@@ -10,11 +10,14 @@ pub mod queue;
 pub(crate) mod tests;
 
 use bytes::Bytes;
+use convoy_schema::accounting::HistoryChunk;
+use convoy_schema::delays::StoredDelays;
 use convoy_schema::erasure::{EraseRows, Findings, Place};
 
 pub use self::person::{PLACEHOLDER, Person};
 use crate::machine::{BodyPart, Changes, MachineError, Row, Table, View};
 use crate::meta::apply::erasure as meta;
+use crate::undecodable::decode_or_log;
 use crate::{events, history};
 
 /// The key in [`Table::State`] that each erasure writes. It tells the store that the group's log
@@ -49,6 +52,17 @@ const fn rows(place: Place) -> Option<Rows> {
     }
 }
 
+/// Why a row may keep the address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Obstacle {
+    /// A row of the history cannot be decoded.
+    #[error("a row of the history cannot be decoded, and may keep the address until it expires")]
+    Undecodable,
+    /// A suppression entry cannot be given a hashed name.
+    #[error("the cluster has no key yet with which to hash a suppression entry")]
+    NoSecret,
+}
+
 /// What one page of rows has of a person.
 #[derive(Debug, Default)]
 pub struct Page {
@@ -56,6 +70,8 @@ pub struct Page {
     pub keys: Vec<Bytes>,
     /// The number of items in them that have it.
     pub count: u64,
+    /// Set if erasing `keys` may leave the address in this page.
+    pub obstacle: Option<Obstacle>,
     /// Where the next page begins; `None` after the last.
     pub next: Option<Vec<u8>>,
 }
@@ -74,10 +90,37 @@ pub fn find(
         if person.may_be_in(&row.key) || person.may_be_in(&row.value) {
             let count = (rows.erase)(person, &row, &mut DryRun(view))?;
             page.count += count;
+            page.obstacle = page.obstacle.or(obstacle(view, person, place, &row, count)?);
             page.keys.extend((count > 0).then(|| Bytes::from(row.key)));
         }
     }
     Ok(page)
+}
+
+/// Examines a row that may have the address, and in which an erasure changes `count` items.
+fn obstacle(
+    view: &dyn View,
+    person: &Person,
+    place: Place,
+    row: &Row,
+    count: u64,
+) -> Result<Option<Obstacle>, MachineError> {
+    let value = row.value.as_slice();
+    let is_undecodable = match place {
+        Place::History => count == 0 && decode_or_log::<HistoryChunk>(value).is_none(),
+        Place::Delays => count == 0 && decode_or_log::<StoredDelays>(value).is_none(),
+        Place::Suppressions => {
+            return Ok(meta::lacks_secret(view, person, row)?.then_some(Obstacle::NoSecret));
+        }
+        // These rows are not decoded, or an undecodable one is an error.
+        Place::Unspecified
+        | Place::Envelopes
+        | Place::Events
+        | Place::Actions
+        | Place::Evidence
+        | Place::Settings => false,
+    };
+    Ok(is_undecodable.then_some(Obstacle::Undecodable))
 }
 
 fn key_after(rows: &[Row]) -> Option<Vec<u8>> {
@@ -101,6 +144,7 @@ pub fn apply(command: &EraseRows, changes: &mut dyn Changes) -> Result<u64, Mach
 /// Adds the findings of one part of the cluster to those of others.
 pub fn add(sum: &mut Findings, part: Findings) {
     sum.queued_recipients += part.queued_recipients;
+    sum.in_flight += part.in_flight;
     sum.envelopes += part.envelopes;
     sum.shared_bodies += part.shared_bodies;
     sum.history_events += part.history_events;

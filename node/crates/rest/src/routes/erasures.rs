@@ -61,6 +61,8 @@ struct Erasure {
     out_of_reach: Vec<String>,
     /// A part of the cluster has not finished. Repeat the request.
     incomplete: bool,
+    /// Why it has not finished. Null for a tenant's key.
+    causes: Option<Vec<String>>,
 }
 
 /// Erase a person's address
@@ -81,7 +83,7 @@ async fn erase(caller: Caller, Input(new): Input<NewErasure>) -> Result<Json<Era
     let call = tokio::time::timeout(Timeouts::DEFAULT.scan, caller.call(Erasures::erase, request));
     let late = "no result in time. An erasure that has begun continues; repeat the request later";
     let reply = call.await.map_err(|_| Status::unavailable(late))?;
-    let EraseReply { findings, unfinished, out_of_reach } = reply?;
+    let EraseReply { findings, unfinished, out_of_reach, causes } = reply?;
     let found = findings.unwrap_or_default();
     Ok(Json(Erasure {
         queued_recipients: found.queued_recipients,
@@ -98,5 +100,6 @@ async fn erase(caller: Caller, Input(new): Input<NewErasure>) -> Result<Json<Era
         kept_settings: found.kept_settings,
         out_of_reach,
         incomplete: !unfinished.is_empty(),
+        causes: caller.tenant.is_none().then_some(causes),
     }))
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use convoy_schema::erasure::StepResult;
 use futures_util::future::BoxFuture;
 
+use super::Withdraw;
 use crate::erasure::Person;
 
 /// One step of an erasure. The partitions come first, because their rows move to the other groups.
@@ -19,5 +20,10 @@ pub struct ErasureStep {
 /// Erases a person from the groups that this node leads.
 pub trait Erase: Send + Sync + 'static {
     /// Runs one step. It reads all rows of its groups, and the queued bodies.
-    fn erase(&self, person: Arc<Person>, step: ErasureStep) -> BoxFuture<'_, StepResult>;
+    fn erase(
+        &self,
+        person: Arc<Person>,
+        step: ErasureStep,
+        withdraw: Withdraw,
+    ) -> BoxFuture<'_, StepResult>;
 }

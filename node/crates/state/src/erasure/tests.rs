@@ -1,4 +1,5 @@
 use convoy_base::clock::Timestamp;
+use convoy_schema::accounting::RecipientEvent;
 use convoy_schema::erasure::Subject;
 use convoy_schema::objects::{Action, Suppression, SuppressionRow};
 use prost::Message as _;
@@ -120,4 +121,51 @@ fn a_longer_address_is_masked_only_in_the_persons_own_records() {
     assert_eq!(erase(&mut state, ANN, "acme", Place::Events), 0, "the records name no tenant");
     assert_eq!(erase(&mut state, ANN, "", Place::Events), 1);
     assert!(has(&state, "order7-erased@") && has(&state, "joann@x.example"));
+}
+
+fn obstacle_in(state: &Memory, address: &str, place: Place) -> Option<Obstacle> {
+    find(state, &person(address, ""), place, &[]).unwrap().obstacle
+}
+
+#[test]
+fn a_truncated_chunk_that_keeps_the_address_is_reported_and_the_next_is_erased() {
+    let event = |rcpt: &str| RecipientEvent { rcpt: rcpt.into(), ..RecipientEvent::default() };
+    let row = HistoryChunk { events: vec![event(ANN), event("bob@x.example")] }.encode_to_vec();
+    let Rows { table, from, .. } = history::erasure::EVENTS;
+    let mut kept = 0;
+    for length in 0..=row.len() {
+        let mut state = Memory::default();
+        state.put(table, &[from, &[1]].concat(), &row[..length]);
+        state.put(table, &[from, &[2]].concat(), &row);
+        let obstacle = obstacle_in(&state, ANN, Place::History);
+        assert!(erase(&mut state, ANN, "", Place::History) > 0, "{length}");
+        assert_eq!(obstacle, has(&state, "ann").then_some(Obstacle::Undecodable), "{length}");
+        assert_eq!(obstacle_in(&state, "cy@x.example", Place::History), None);
+        kept += usize::from(has(&state, ANN));
+    }
+    assert!(kept > 0);
+}
+
+#[test]
+fn no_place_passes_over_an_undecodable_row_that_has_the_address() {
+    for place in [Place::History, Place::Delays, Place::Events, Place::Suppressions, Place::Actions]
+    {
+        let (mut state, rows) = (Memory::default(), rows(place).unwrap());
+        let key = [rows.from, b"\0a-long-key"].concat();
+        // No field has the number 0.
+        state.put(rows.table, &key, format!("\0{ANN}").as_bytes());
+        let found = find(&state, &person(ANN, ""), place, &[]);
+        assert!(!found.is_ok_and(|page| page.obstacle.is_none()), "{place:?}");
+    }
+}
+
+#[test]
+fn a_suppression_entry_that_cannot_be_hashed_is_reported() {
+    let mut state = Memory::default();
+    let row = SuppressionRow { entries: vec![Suppression::default()], ..SuppressionRow::default() };
+    state.put(suppression::TABLE, &suppression::key("", ANN), &row.encode_to_vec());
+    assert_eq!(obstacle_in(&state, ANN, Place::Suppressions), Some(Obstacle::NoSecret));
+    assert_eq!(obstacle_in(&state, "ann@y.example", Place::Suppressions), None);
+    state.put(Table::State, RECIPIENT_SECRETS, &[7; 32]);
+    assert_eq!(obstacle_in(&state, ANN, Place::Suppressions), None);
 }

@@ -1,13 +1,16 @@
 //! Erasing a person from a partition never costs another recipient's mail.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use convoy_base::id::Locator;
 use convoy_schema::erasure::{Findings, Subject};
-use convoy_state::api::{DeliverySource as _, Erase as _, ErasureStep, Handling, Inbox as _};
+use convoy_state::api::{
+    DeliverySource as _, Erase as _, ErasureStep, Handling, Inbox as _, Withdraw, Withdrawal,
+};
 use convoy_state::erasure::{PLACEHOLDER, Person};
-use convoy_state::model::Submission;
+use convoy_state::model::{Submission, Target};
 use convoy_state::sharing::{BodyOwner, Sharing};
 use convoy_state::{codec, testing};
 use tempfile::TempDir;
@@ -25,11 +28,16 @@ async fn submit(queue: &Queue, id: u64, to: &[&str], body: Bytes) -> Locator {
     queue.enqueue_as(submission, handling).await.unwrap().locator
 }
 
+/// No delivery is in flight.
+fn idle() -> Withdraw {
+    Arc::new(|_: &[Target]| Withdrawal::default())
+}
+
 async fn erase(queue: &Queue, address: &str, tenant: &str, dry_run: bool) -> Findings {
     let subject = Subject { address: address.into(), tenant: tenant.into(), not_before_ms: 0 };
     let person = Arc::new(Person::new(&subject).unwrap());
-    let result = queue.erase(person, ErasureStep { partitions: true, dry_run }).await;
-    assert!(result.left.is_empty(), "{:?}", result.left);
+    let result = queue.erase(person, ErasureStep { partitions: true, dry_run }, idle()).await;
+    assert!(result.left.is_empty(), "{result:?}");
     result.findings.unwrap()
 }
 
@@ -75,5 +83,22 @@ async fn a_message_is_parted_from_a_base_that_has_the_address() {
     assert_eq!(base_of(&queue, places[3]).await, None);
     assert_eq!(queue.body(places[3]).await, Some(text(3)));
     assert_eq!(findings(&queue).await, [""; 0]);
+    queue.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unfinished_partition_has_its_cause() {
+    let dir = TempDir::new().unwrap();
+    let queue = open_at_level_2(&dir).await;
+    let at = submit(&queue, 1, &["ann@x.example"], Bytes::from_static(b"hello\r\n")).await;
+    settle(&queue).await;
+    let subject = Subject { address: "ann@x.example".into(), ..Subject::default() };
+    let person = Arc::new(Person::new(&subject).unwrap());
+    queue.stopping.store(true, Ordering::Release);
+    let result =
+        queue.erase(person, ErasureStep { partitions: true, dry_run: false }, idle()).await;
+    queue.stopping.store(false, Ordering::Release);
+    assert!(result.left.contains(&at.group.0));
+    assert_eq!(result.causes[&at.group.0], "a change was not committed: stopping");
     queue.shutdown().await;
 }

@@ -9,7 +9,7 @@ use super::rows::decode;
 use super::{EntryInfo, MetaMachine, keys, open_cluster, shaping, suppression_count, warm_up};
 use crate::erasure::{self, Person, Rows};
 use crate::format::Feature;
-use crate::machine::{Changes, CommandResult, MachineError, Row, Table};
+use crate::machine::{Changes, CommandResult, MachineError, Row, Table, View};
 use crate::meta::suppression::row::{Entries, Rules};
 use crate::meta::suppression::{TABLE, hashed, key, names_of, stored_entries};
 
@@ -93,6 +93,16 @@ fn erase_suppression(
     changes.delete(TABLE, &row.key);
     suppression_count::adjust(tenant, &row.key, -1, changes)?;
     Ok(1)
+}
+
+/// Whether a row has the person's entries, and there is no secret with which to hash their name.
+pub(crate) fn lacks_secret(
+    view: &dyn View,
+    person: &Person,
+    row: &Row,
+) -> Result<bool, MachineError> {
+    let (tenant, address) = names_of(row)?;
+    Ok(person.covers(tenant, u64::MAX) && person.is(address) && hashed::secrets(view)?.is_empty())
 }
 
 /// The author of an action stays, so that an erasure cannot hide who gave a command.
