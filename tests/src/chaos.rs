@@ -1,5 +1,6 @@
 //! Chaos testing: declarative fault scenarios, and the engine that runs them against a cluster.
 
+pub mod crash;
 mod draw;
 mod engine;
 mod fault;

@@ -80,6 +80,10 @@ pub enum Invariant {
     SameAddress,
     /// A planned move of an address caused a duplicate or a deferral.
     PlannedMove,
+    /// After a power cut, a node did not start, reported damage, or had inconsistent files.
+    Recovers,
+    /// After a power cut, an export or a salvage failed or lacked mail.
+    Rescue,
 }
 
 /// A violation of an invariant.

@@ -1,5 +1,9 @@
 //! Fault injection with `LD_PRELOAD`: slow and hung disks, failing fsyncs, power cuts and clock
-//! jumps. The library (`shim.c`) is preloaded into a node and controlled through files.
+//! jumps. The library (`shim.c`) is preloaded into a node and controlled through files. A second
+//! one (`trace.c`) records what the node does to its files, for crash images.
+
+mod image;
+mod trace;
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -11,7 +15,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-const SOURCE: &str = include_str!("shim/shim.c");
+pub use self::image::{Image, Lost};
+pub use self::trace::{SyncCall, Trace};
 
 /// The offsets of the values in the control file.
 const DELAY: u64 = 0;
@@ -37,6 +42,7 @@ const EXEMPT_FILES: [&str; 6] =
 #[derive(Clone, Debug)]
 pub struct Shim {
     library: PathBuf,
+    tracer: Option<PathBuf>,
 }
 
 impl Shim {
@@ -46,16 +52,19 @@ impl Shim {
     ///
     /// Fails if there is no compiler or compilation fails.
     pub fn build(directory: &Path) -> Result<Self> {
-        let (source, library) = (directory.join("shim.c"), directory.join("shim.so"));
-        fs::write(&source, SOURCE)?;
-        let output = Command::new("cc")
-            .args(["-shared", "-fPIC", "-O1", "-Wall", "-Werror", "-o"])
-            .args([&library, &source])
-            .arg("-ldl")
-            .output()
-            .context("cannot run the C compiler")?;
-        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        Ok(Self { library })
+        let library = compile(&directory.join("shim.c"), include_str!("shim/shim.c"))?;
+        Ok(Self { library, tracer: None })
+    }
+
+    /// Like [`Self::build`], but each node also writes a [`Trace`]. Its writes cannot hang, and
+    /// [`Trace::image`] takes the place of [`cut_power`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::build`].
+    pub fn build_tracing(directory: &Path) -> Result<Self> {
+        let tracer = compile(&directory.join("trace.c"), include_str!("shim/trace.c"))?;
+        Ok(Self { tracer: Some(tracer), ..Self::build(directory)? })
     }
 
     /// The environment variables that add `delay` to every fsync of a program.
@@ -75,8 +84,10 @@ impl Shim {
         if !control.exists() {
             fs::write(&control, [0; CONTROL])?;
         }
+        let libraries = std::env::join_paths(self.tracer.iter().chain([&self.library]))?;
         let pairs = [
-            ("LD_PRELOAD", self.library.clone()),
+            ("LD_PRELOAD", libraries.into()),
+            ("CHAOS_TRACE", trace::path(directory)),
             ("CHAOS_CONTROL", control),
             ("CHAOS_SYNCED", directory.join("chaos-synced")),
         ];
@@ -93,6 +104,19 @@ impl Shim {
         self.environment(directory)?;
         Control::of(directory)
     }
+}
+
+fn compile(source: &Path, text: &str) -> Result<PathBuf> {
+    let library = source.with_extension("so");
+    fs::write(source, text)?;
+    let output = Command::new("cc")
+        .args(["-shared", "-fPIC", "-O1", "-Wall", "-Werror", "-o"])
+        .args([&library, source])
+        .arg("-ldl")
+        .output()
+        .context("cannot run the C compiler")?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Ok(library)
 }
 
 /// The calls that block on a hung disk.
@@ -229,7 +253,7 @@ mod tests {
     use super::*;
 
     /// Runs a shell script with the library preloaded, as a stand-in for a node.
-    fn shell(shim: &Shim, directory: &Path, script: &str) -> String {
+    pub(super) fn shell(shim: &Shim, directory: &Path, script: &str) -> String {
         let output = Command::new("sh")
             .args(["-c", script])
             .envs(shim.environment(directory).unwrap())

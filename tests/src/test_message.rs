@@ -159,6 +159,16 @@ pub fn merge_variables(to: Recipient) -> String {
 /// campaign message also needs a valid DKIM signature.
 #[must_use]
 pub fn is_intact(data: &[u8], to: Recipient) -> bool {
+    matches(data, to, |header, body| signature::verify(header, body).is_ok())
+}
+
+/// Like [`is_intact`], for a message that has not been signed yet.
+#[must_use]
+pub fn has_body(data: &[u8], to: Recipient) -> bool {
+    matches(data, to, |_, _| true)
+}
+
+fn matches(data: &[u8], to: Recipient, is_signed: fn(&str, &str) -> bool) -> bool {
     let end = memmem::find(data, b"\r\n\r\n");
     let Some((header, body)) = end.map(|at| (&data[..at + 2], &data[at + 4..])) else {
         return false;
@@ -170,7 +180,7 @@ pub fn is_intact(data: &[u8], to: Recipient) -> bool {
     if header.contains(CAMPAIGN_FIELD) {
         let mut expected = String::new();
         newsletter(to.id).write_body(reader(to), &mut expected);
-        return body == expected.as_bytes() && signature::verify(&header, &expected).is_ok();
+        return body == expected.as_bytes() && is_signed(&header, &expected);
     }
     let checksum = header.lines().find_map(|line| line.strip_prefix("X-Checksum: "));
     checksum.is_some_and(|checksum| checksum.trim() == format!("{:08x}", crc32fast::hash(body)))

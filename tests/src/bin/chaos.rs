@@ -12,7 +12,7 @@ use clap::Parser;
 use convoy_tests::chaos::soak::{self, Soak};
 use convoy_tests::chaos::storage::Cell;
 use convoy_tests::chaos::{
-    Options, Outcome, Report, SCENARIOS, Scenario, describe_round, floating, run,
+    Options, Outcome, Report, SCENARIOS, Scenario, crash, describe_round, floating, run,
 };
 use convoy_tests::cluster::WORKER_THREADS;
 use convoy_tests::network;
@@ -59,13 +59,17 @@ struct Arguments {
     #[arg(long, value_name = "MINUTES", value_parser = clap::value_parser!(u16).range(1..))]
     soak_minutes: Option<u16>,
 
+    /// How many images each of the scenarios crash-images-* checks, instead of 150, or 30 in a cluster.
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..=5000))]
+    images: Option<u32>,
+
     /// Repeat the scenarios with new seeds, and start no further scenario after this many minutes.
     /// By default each scenario runs once.
     #[arg(long, value_name = "MINUTES")]
     minutes: Option<u64>,
 
     /// Run this mtad instead of this build's, with the mtactl beside it. The scenarios with damaged
-    /// files, snapshots and moving addresses are then left out.
+    /// files, interrupted snapshots and moving addresses are then left out.
     #[arg(long, value_name = "FILE")]
     mtad: Option<PathBuf>,
 
@@ -105,6 +109,7 @@ enum Run {
     Floating(floating::Scenario),
     Storage(Cell),
     Soak(Soak),
+    Crash(crash::Scenario),
 }
 
 impl Run {
@@ -112,6 +117,7 @@ impl Run {
         let steps = SCENARIOS.iter().copied().map(Self::Steps);
         let floating = floating::SCENARIOS.iter().copied().map(Self::Floating);
         let steps = steps.chain([Self::Soak(Soak::default())]);
+        let steps = steps.chain(crash::SCENARIOS.map(Self::Crash));
         steps.chain(floating).chain(Cell::all().into_iter().map(Self::Storage))
     }
 
@@ -121,6 +127,7 @@ impl Run {
             Self::Floating(scenario) => scenario.name.to_owned(),
             Self::Storage(cell) => cell.name(),
             Self::Soak(_) => soak::NAME.to_owned(),
+            Self::Crash(scenario) => scenario.name.to_owned(),
         }
     }
 
@@ -130,6 +137,7 @@ impl Run {
             Self::Floating(scenario) => scenario.about.to_owned(),
             Self::Storage(cell) => cell.about(),
             Self::Soak(_) => soak::ABOUT.to_owned(),
+            Self::Crash(scenario) => scenario.about(),
         }
     }
 
@@ -144,6 +152,9 @@ impl Run {
             }
             Self::Storage(cell) => Ok(cell.run(options.seed).await),
             Self::Soak(soak) => Ok(soak.run(options).await),
+            Self::Crash(scenario) => {
+                scenario.run(options).await.map_err(|why| (scenario.name, why))
+            }
         }
     }
 }
@@ -197,7 +208,8 @@ fn select(arguments: &Arguments) -> Vec<Run> {
     let wanted = |run: &Run| {
         let has_any =
             |parts: &[String]| parts.iter().any(|part| run.name().contains(part.as_str()));
-        let can_run = arguments.mtad.is_none() || matches!(run, Run::Steps(_) | Run::Soak(_));
+        let can_run =
+            arguments.mtad.is_none() || matches!(run, Run::Steps(_) | Run::Soak(_) | Run::Crash(_));
         let has_rounds = matches!(run, Run::Steps(scenario) if !scenario.draws_for.is_zero());
         can_run
             && (arguments.round.is_none() || has_rounds)
@@ -210,6 +222,10 @@ fn select(arguments: &Arguments) -> Vec<Run> {
             Run::Steps(Scenario { round: arguments.round, ..scenario })
         }
         (Run::Soak(_), _) => Run::Soak(Soak { minutes: arguments.soak_minutes }),
+        (Run::Crash(scenario), _) => {
+            let images = arguments.images.unwrap_or(scenario.images);
+            Run::Crash(crash::Scenario { images, ..scenario })
+        }
         _ => run,
     };
     Run::run_all().filter(wanted).map(adjust).collect()

@@ -1,4 +1,4 @@
-//! Crash test with `kill -9` under load: every message accepted with `250` is delivered, bounced or
+//! `kill -9` and power cuts under load: every message accepted with `250` is delivered, bounced or
 //! still queued, and every result has exactly one accounting row.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Error, Result, ensure};
+use convoy_tests::chaos::Options;
+use convoy_tests::chaos::crash::{SCENARIOS, Scenario};
 use convoy_tests::client::Client;
 use convoy_tests::node::{Node, eventually};
 use convoy_tests::rows;
@@ -128,4 +130,23 @@ fn compare_with_sink(sink: &Sink, accepted: &BTreeSet<String>) -> Result<()> {
     let bound = ROUNDS * 20;
     ensure!(repeated <= bound, "{repeated} duplicate deliveries, more than {bound}");
     Ok(())
+}
+
+async fn check_images(scenario: Scenario, seed: u64) -> Result<()> {
+    let outcome = Scenario { stalls: 3, images: 4, ..scenario }.run(Options::new(seed)).await;
+    let result = outcome.and_then(|outcome| outcome.check).map_err(Error::msg)?;
+    let broken: Vec<_> = result.violations.iter().map(ToString::to_string).collect();
+    ensure!(broken.is_empty(), "{}", broken.join("\n"));
+    ensure!(result.counts.delivered > 0, "no image had mail");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn crash_images_with_one_partition_keep_all_accepted_mail() -> Result<()> {
+    check_images(SCENARIOS[0], 1).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn crash_images_with_eight_partitions_keep_all_accepted_mail() -> Result<()> {
+    check_images(SCENARIOS[1], 2).await
 }
