@@ -48,7 +48,7 @@ pub(crate) fn open_store(options: QueueOptions, damage: &DamageLog) -> Result<Op
         let context = format!("{what} {}", dir.display());
         move |source| QueueError::Io { context, source }
     };
-    std::fs::create_dir_all(dir).map_err(io("making"))?;
+    convoy_state::durable::create_directory(dir, 0o777).map_err(io("making"))?;
     let rebuild = Finding::read(dir, REBUILD);
     if let Some(Finding { kind, path, problem }) = &rebuild {
         damage.found(*kind, path, problem);

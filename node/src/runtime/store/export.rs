@@ -1,7 +1,7 @@
 //! `mtad --export-mail`: writes the queued mail of a stopped node to a private file.
 
 use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::BufWriter;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, absolute};
@@ -12,6 +12,9 @@ use convoy_schema::backup::MailSummary;
 use super::repair;
 use crate::runtime::config::versions;
 use crate::runtime::{print_line, raise_open_file_limit};
+
+/// The unfinished file, and the copies of the store and of one that a rebuild has set aside.
+const SCRATCH_ENTRIES: [&str; 3] = ["mail", "0", "1"];
 
 /// Exports the mail of the node that is configured in `config` to the new file `target`. Returns
 /// false if the configuration is rejected or something could not be read; that has been printed.
@@ -38,8 +41,8 @@ pub fn export_mail(config: &Path, target: &Path) -> Result<bool> {
     let mut scratch = target.clone().into_os_string();
     scratch.push(".partial");
     let scratch = Path::new(&scratch);
-    let created = DirBuilder::new().mode(0o700).create(scratch);
-    created.with_context(|| format!("cannot create the directory {}", scratch.display()))?;
+    let _lock = create_scratch(scratch)
+        .with_context(|| format!("cannot create the directory {}", scratch.display()))?;
     let written = write(&repair::store_dir(&spool), scratch, &target);
     if let Err(error) = fs::remove_dir_all(scratch) {
         eprintln!("mtad: cannot remove {}: {error}", scratch.display());
@@ -56,6 +59,28 @@ pub fn export_mail(config: &Path, target: &Path) -> Result<bool> {
         );
     }
     Ok(is_complete)
+}
+
+/// Creates a private directory in place of one that an interrupted export has left, and locks it.
+fn create_scratch(scratch: &Path) -> Result<File> {
+    let lock = || {
+        let directory = File::open(scratch)?;
+        // Some network file systems cannot lock a directory. The store's lock still applies.
+        let is_used = matches!(directory.try_lock(), Err(TryLockError::WouldBlock));
+        ensure!(!is_used, "another export is using it");
+        Ok(directory)
+    };
+    if scratch.symlink_metadata().is_ok_and(|found| found.is_dir()) {
+        let _lock = lock()?;
+        for entry in fs::read_dir(scratch)? {
+            let name = entry?.file_name();
+            let is_ours = SCRATCH_ENTRIES.iter().any(|ours| name == *ours);
+            ensure!(is_ours, "it exists, and {} in it is not part of an export", name.display());
+        }
+        fs::remove_dir_all(scratch)?;
+    }
+    DirBuilder::new().mode(0o700).create(scratch)?;
+    lock()
 }
 
 /// Also returns whether everything could be read.
@@ -83,4 +108,25 @@ fn describe(summary: &MailSummary, target: &Path) -> String {
         present.len(),
         target.display()
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_leftover_of_an_interrupted_export_is_replaced() {
+        let root = tempfile::tempdir().unwrap();
+        let scratch = root.path().join("queue.mail.partial");
+        let running = create_scratch(&scratch).unwrap();
+        fs::create_dir_all(scratch.join("0/rows")).unwrap();
+        fs::write(scratch.join("mail"), "half").unwrap();
+        assert!(create_scratch(&scratch).unwrap_err().to_string().contains("another export"));
+        drop(running);
+        drop(create_scratch(&scratch).unwrap());
+        assert_eq!(fs::read_dir(&scratch).unwrap().count(), 0);
+        fs::write(scratch.join("notes"), "the operator's").unwrap();
+        assert!(create_scratch(&scratch).unwrap_err().to_string().contains("notes"));
+        assert!(scratch.join("notes").exists());
+    }
 }

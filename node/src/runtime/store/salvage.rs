@@ -70,7 +70,7 @@ pub fn salvage(path: &Path, others_are_lost: bool) -> Result<bool> {
     let text = describe(&report, &kept);
     print_line(&text);
     let copy = kept.join("SALVAGE-REPORT");
-    std::fs::write(&copy, text + "\n")
+    convoy_state::durable::replace(&copy, 0o666, &[text.as_bytes(), b"\n"])
         .with_context(|| format!("cannot write {}", copy.display()))?;
     Ok(true)
 }

@@ -5,6 +5,8 @@ mod bodies;
 mod open;
 mod options;
 mod page_cache;
+#[cfg(test)]
+mod recovery_tests;
 mod replay;
 pub(crate) mod salvage;
 mod space;

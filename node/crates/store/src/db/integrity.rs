@@ -10,6 +10,8 @@
 
 pub(crate) mod blob;
 pub(crate) mod finding;
+pub(crate) mod manifest;
+pub(crate) mod prefix;
 pub(crate) mod wal;
 pub(crate) mod watermark;
 
@@ -20,23 +22,11 @@ use std::path::{Path, PathBuf};
 use convoy_state::damage::FileKind;
 
 use self::finding::Finding;
-use self::wal::Item;
+use self::manifest::Manifest;
 use self::watermark::Mark;
 
 /// The file that names the manifest.
 const CURRENT: &str = "CURRENT";
-
-/// The result of a check of the WAL files.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Logs {
-    /// The WAL files hold every synced write that is not in a table file.
-    Complete,
-    /// The WAL files end before this sequence number. That is damage, unless the table files
-    /// contain all writes up to that number.
-    EndBefore(u64, Finding),
-    /// A synced write is unreadable.
-    Damaged(Finding),
-}
 
 /// The numbers and paths of the files named `NUMBER.extension`, in ascending order.
 pub(crate) fn numbered(dir: &Path, extension: &str) -> io::Result<Vec<(u64, PathBuf)>> {
@@ -95,7 +85,7 @@ pub(crate) fn check_manifest(dir: &Path, mark: Option<&Mark>) -> io::Result<Opti
         return found(&current, "it names an outdated manifest");
     }
     let synced = mark.filter(|mark| mark.manifest == number).map_or(1, |mark| mark.manifest_bytes);
-    match readable_bytes(&path) {
+    match Manifest::read(dir, number).map(|manifest| manifest.readable_bytes) {
         Ok(readable) if readable >= synced => Ok(None),
         Ok(readable) => found(&path, &format!("it is truncated or corrupt at byte {readable}")),
         Err(error) if is_damage(&error) => {
@@ -105,81 +95,11 @@ pub(crate) fn check_manifest(dir: &Path, mark: Option<&Mark>) -> io::Result<Opti
     }
 }
 
-/// The length of the readable prefix of a file in the WAL format, up to its first corrupt record.
-fn readable_bytes(path: &Path) -> io::Result<u64> {
-    let (mut readable, mut is_flawed) = (0, false);
-    wal::read(File::open(path)?, |item| match item {
-        Item::Record { end, .. } if !is_flawed => readable = end,
-        Item::Record { .. } | Item::Flaw { .. } => is_flawed = true,
-    })?;
-    Ok(readable)
-}
-
-/// The first unreadable position in the WAL files.
-struct Flaw {
-    finding: Finding,
-    /// The sequence number of the last write before the unreadable position, in the same file.
-    before: Option<u64>,
-    /// The sequence number of the first readable write after the unreadable position.
-    after: Option<u64>,
-}
-
-/// Checks that the WAL files hold all writes up to the watermark. Older versions do not update the
-/// watermark; if it is out of date (`is_current` is false), all writes up to the last readable one
-/// are also taken to be synced.
-pub(crate) fn check_logs(dir: &Path, mark: Option<&Mark>, is_current: bool) -> io::Result<Logs> {
-    let (last, flaw) = read_logs(dir)?;
-    let marked = mark.map_or(0, |mark| mark.sequence);
-    let synced = if is_current { marked } else { marked.max(last) };
-    let Some(Flaw { finding, before, after }) = flaw else {
-        if last >= synced {
-            return Ok(Logs::Complete);
-        }
-        let path = file_path(dir, mark.map_or(0, |mark| mark.log), "log");
-        let newest = numbered(dir, "log")?.pop().map(|(_, newest)| newest);
-        let path = newest.filter(|newest| *newest > path).unwrap_or(path);
-        let problem = if path.exists() { "it is truncated" } else { "it is missing" };
-        return Ok(Logs::EndBefore(synced, Finding::new(FileKind::Log, &path, problem)));
-    };
-    Ok(match (before, after) {
-        (Some(before), _) if before < synced => Logs::Damaged(finding),
-        (None, Some(after)) if after <= synced => Logs::Damaged(finding),
-        (None, _) => Logs::EndBefore(synced, finding),
-        (Some(_), None) => Logs::Complete,
-        (Some(_), Some(_)) => {
-            tracing::warn!("{finding}; the writes after that point may not have been synced");
-            Logs::Complete
-        }
-    })
-}
-
-/// Returns the highest sequence number in the WAL files, and their first unreadable position.
-fn read_logs(dir: &Path) -> io::Result<(u64, Option<Flaw>)> {
-    let (mut last, mut flaw) = (0, None::<Flaw>);
-    for (_, path) in numbered(dir, "log")? {
-        let file = match File::open(&path) {
-            // A running store has deleted the file since it was listed.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            opened => opened?,
-        };
-        let mut before = None;
-        wal::read(file, |item| match item {
-            Item::Record { bytes, .. } => {
-                let Some(sequences) = wal::sequences(bytes) else { return };
-                before = Some(*sequences.end());
-                last = last.max(*sequences.end());
-                if let Some(flaw) = &mut flaw {
-                    flaw.after.get_or_insert(*sequences.start());
-                }
-            }
-            Item::Flaw { at } => {
-                let problem = format!("it is truncated or corrupt at byte {at}");
-                let finding = Finding::new(FileKind::Log, &path, &problem);
-                flaw.get_or_insert(Flaw { finding, before, after: None });
-            }
-        })?;
-    }
-    Ok((last, flaw))
+/// Shortens a file, and syncs it.
+pub(crate) fn truncate(path: &Path, length: u64) -> io::Result<()> {
+    let file = File::options().write(true).open(path)?;
+    file.set_len(length)?;
+    file.sync_all()
 }
 
 /// True for a missing file and for a sector that the disk cannot read.

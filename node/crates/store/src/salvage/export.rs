@@ -88,7 +88,7 @@ impl Export<'_> {
         let database = Database::open(&rows, &Sizes::default())?;
         let mut source = DamagedDatabase::open_tables(dir, scratch)?;
         source.copy_to(&database)?;
-        let is_damaged = source.is_damaged().map_err(StoreError::file(dir))?;
+        let is_damaged = source.is_damaged();
         if is_damaged {
             (self.warn)(format!("{} is damaged, so mail may be missing", dir.display()));
             for line in &source.unreadable {

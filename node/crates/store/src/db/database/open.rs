@@ -13,17 +13,18 @@ use convoy_state::damage::{DamageLog, FileKind};
 use rocksdb::{Cache, ColumnFamilyDescriptor, DB, ReadOptions};
 
 use super::options::{database_options, family_options};
-use super::salvage::rejected_tables;
+use super::salvage::{open_listed, rejected_tables};
 use super::{Database, Family, Sizes};
 use crate::db::captures::Captures;
 use crate::db::envelopes::EnvelopeCache;
 use crate::db::integrity::finding::{DAMAGED, Finding};
+use crate::db::integrity::manifest::Manifest;
+use crate::db::integrity::prefix::Prefix;
 use crate::db::integrity::watermark::{self, Mark, Watermark};
-use crate::db::integrity::{self, Logs};
 use crate::db::reserve::{Usage, unit};
 use crate::db::view_threads::ViewThreads;
 use crate::db::write_back::WriteBackCaches;
-use crate::db::{StoreError, ballast, keys};
+use crate::db::{StoreError, ballast, integrity, keys};
 
 /// Takes the lock of a store's directory; [`StoreError::Busy`] if another process has it.
 pub(crate) fn lock(dir: &Path) -> Result<File, StoreError> {
@@ -86,15 +87,20 @@ fn open_failure(
     failure(dir, damage, context, error)
 }
 
-/// Reads all table files to find a damaged one. `None` also if the search fails.
-fn find_damaged_table(dir: &Path) -> Option<Finding> {
+/// Runs `read` with the path of a directory beside the store, which is removed afterwards.
+fn with_view<T>(dir: &Path, read: impl FnOnce(&Path) -> T) -> T {
     let view = dir.with_extension("scratch");
     let _usually_missing = fs::remove_dir_all(&view);
-    let rejected = rejected_tables(dir, &view);
+    let result = read(&view);
     if let Err(error) = fs::remove_dir_all(&view) {
         tracing::warn!("cannot remove {}: {error}", view.display());
     }
-    let rejected = rejected
+    result
+}
+
+/// Reads all table files to find a damaged one. `None` also if the search fails.
+fn find_damaged_table(dir: &Path) -> Option<Finding> {
+    let rejected = with_view(dir, |view| rejected_tables(dir, view))
         .inspect_err(|error| tracing::warn!("cannot search for a damaged table file: {error}"));
     Some(Finding::new(FileKind::Table, rejected.ok()?.first()?, "it is corrupt or truncated"))
 }
@@ -110,31 +116,32 @@ fn read_mark(dir: &Path, damage: &DamageLog) -> Result<Option<Mark>, StoreError>
     }
 }
 
-/// Fails if the manifest or the WAL lacks something that was synced. Changes no file of RocksDB.
-fn check(dir: &Path, sizes: &Sizes, unit: u64, damage: &DamageLog) -> Result<(), StoreError> {
-    let mark = read_mark(dir, damage)?;
-    let mark = mark.as_ref();
-    if integrity::is_new(dir, mark).map_err(StoreError::file(dir))? {
-        return Ok(());
+/// Removes what a crash has left of unsynced writes to the manifest and the WAL, from the first gap
+/// on. If either lacks something that was synced, returns that damage and changes no file.
+fn prepare_recovery(dir: &Path, sizes: &Sizes, mark: Option<&Mark>) -> io::Result<Option<Finding>> {
+    if integrity::is_new(dir, mark)? {
+        return Ok(None);
     }
-    if let Some(finding) = integrity::check_manifest(dir, mark).map_err(StoreError::file(dir))? {
-        return Err(mark_damaged(dir, damage, &finding));
+    if let Some(finding) = integrity::check_manifest(dir, mark)? {
+        return Ok(Some(finding));
     }
-    // Every start creates a new manifest. So if the watermark names another manifest, it is out of
-    // date: for example, a version that keeps no watermark has opened the store since.
-    let manifest = integrity::manifest(dir).map_err(StoreError::file(dir))?;
-    let is_current = mark.map(|mark| mark.manifest) == manifest.map(|(number, _)| number);
-    match integrity::check_logs(dir, mark, is_current).map_err(StoreError::file(dir))? {
-        Logs::Complete => Ok(()),
-        Logs::Damaged(finding) => Err(mark_damaged(dir, damage, &finding)),
-        Logs::EndBefore(synced, finding) => {
-            let (options, families) = (database_options(sizes, unit), families(sizes, unit));
-            let db = DB::open_cf_descriptors_read_only(&options, dir, families, false)
-                .map_err(|error| open_failure(dir, damage, "checking the database", error))?;
-            let is_complete = db.latest_sequence_number() >= synced;
-            if is_complete { Ok(()) } else { Err(mark_damaged(dir, damage, &finding)) }
+    let manifest = Manifest::current(dir)?;
+    let prefix = Prefix::read(dir, &manifest, mark)?;
+    if manifest.is_torn {
+        // The watermark may be behind. RocksDB deletes files only after it has synced the record
+        // that replaces them, so the torn part can go if no file of the rest is missing.
+        let (path, readable) = (manifest.path(dir), manifest.readable_bytes);
+        let has_tables = |view: &Path| Ok::<_, io::Error>(open_listed(dir, view, sizes)?.is_ok());
+        if prefix.damage.is_some() || !with_view(dir, has_tables)? {
+            let problem = format!("it is truncated or corrupt at byte {readable}");
+            return Ok(Some(Finding::new(FileKind::Manifest, &path, &problem)));
         }
+        integrity::truncate(&path, readable)?;
     }
+    if prefix.damage.is_none() {
+        prefix.discard_rest()?;
+    }
+    Ok(prefix.damage)
 }
 
 impl Database {
@@ -154,7 +161,10 @@ impl Database {
         let disk = Usage::of_disk(dir)?;
         ballast::release_if_needed(dir, &disk).map_err(StoreError::file(dir))?;
         let unit = unit(disk.total);
-        check(dir, sizes, unit, damage)?;
+        let prepared = prepare_recovery(dir, sizes, read_mark(dir, damage)?.as_ref());
+        if let Some(finding) = prepared.map_err(StoreError::file(dir))? {
+            return Err(mark_damaged(dir, damage, &finding));
+        }
         let cache = Cache::new_lru_cache(sizes.cache_bytes);
         let families = families_with(sizes, unit, &cache);
         let db = DB::open_cf_descriptors(&database_options(sizes, unit), dir, families)
@@ -220,7 +230,7 @@ impl Database {
     }
 
     /// Flushes all buffers to table files, so that nothing depends on the WAL. One row is then
-    /// written to the new WAL. From that row's sequence number the next startup can see that no
+    /// written to the new WAL. From that row's sequence number an earlier release can see that no
     /// write up to the watermark is missing, without opening the database a second time.
     pub(crate) fn flush_for_stop(&self) -> Result<(), StoreError> {
         self.write_buffers()?;

@@ -47,8 +47,8 @@ pub(super) fn database_options(sizes: &Sizes, unit: u64) -> Options {
     // With this option RocksDB notices a closed WAL file that is missing or truncated. The
     // `integrity` module checks the WAL file that was still open.
     options.set_track_and_verify_wals_in_manifest(true);
-    // What was recovered after a crash must be a prefix of what was written: a later row is
-    // never kept without an earlier one.
+    // This mode alone does not yield a prefix of the writes: see `integrity::prefix`. The option
+    // `track_and_verify_wals` would find only the gaps between files, and changes the WAL's format.
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     options
 }

@@ -3,12 +3,12 @@
 //!
 //! Rows come from the table files, which are opened in two views. The first view uses the manifest.
 //! The second is built by RocksDB's repair from the intact table files; it is used if the first
-//! cannot be opened, and for the keys of a corrupt block. The readable records of the WAL are then
-//! written on top of the copied rows.
+//! cannot be opened, and for the keys of a corrupt block. The WAL is then written on top of the
+//! copied rows: up to its first gap, or all its readable records if it lacks a synced write.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Read as _};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
@@ -20,9 +20,11 @@ use super::open::families;
 use super::options::database_options;
 use super::{Database, Family, Sizes};
 use crate::db::integrity::blob::{self, Key, Record};
+use crate::db::integrity::manifest::Manifest;
+use crate::db::integrity::prefix::{Log, Prefix};
 use crate::db::integrity::wal::{self, Item};
 use crate::db::integrity::watermark::Mark;
-use crate::db::integrity::{self, Logs, check_manifest};
+use crate::db::integrity::{self, check_manifest};
 use crate::db::{StoreError, keys};
 
 /// Bytes of rows that are written at a time.
@@ -44,6 +46,7 @@ pub(crate) struct DamagedDatabase {
     /// The records of all blob files, each with the index of its file in `blob_files`.
     blobs: HashMap<Key, Vec<(usize, Record)>>,
     blob_files: Vec<PathBuf>,
+    wal: Prefix,
     /// Whether the first view has failed to return some rows.
     has_gaps: bool,
     /// What could not be read, one line for each file.
@@ -66,14 +69,25 @@ impl DamagedDatabase {
 
     fn try_open(dir: &Path, scratch: &Path) -> io::Result<Self> {
         let mut unreadable = Vec::new();
-        let listed = match check_manifest(dir, Mark::read(dir).unwrap_or_default().as_ref())? {
+        let mark = Mark::read(dir).unwrap_or_default();
+        let listed = match check_manifest(dir, mark.as_ref())? {
             Some(finding) => Err(finding.to_string()),
-            None => open_listed(dir, &scratch.join("listed"))?,
+            None => open_listed(dir, &scratch.join("listed"), &Sizes::default())?,
+        };
+        // Even a part of a manifest says which WAL files are obsolete. Their rows are outdated.
+        let marked = || Manifest::read(dir, mark?.manifest).ok();
+        let manifest = Manifest::current(dir).ok().or_else(marked).unwrap_or_default();
+        let wal = Prefix::read(dir, &manifest, mark.as_ref())?;
+        let listed = match (listed, &wal.damage) {
+            // The torn part may name the table files that have replaced a WAL file.
+            (Ok(_), Some(finding)) if manifest.is_torn => Err(finding.to_string()),
+            (listed, _) => listed,
         };
         let listed = listed.map_err(|why| unreadable.push(why)).ok();
+        unreadable.extend(listed.as_ref().and(wal.damage.as_ref()).map(ToString::to_string));
         let intact = open_intact(dir, &scratch.join("intact"), &mut unreadable)?;
         let (dir, blobs, blob_files) = (dir.to_owned(), HashMap::new(), Vec::new());
-        Ok(Self { dir, listed, intact, blobs, blob_files, has_gaps: false, unreadable })
+        Ok(Self { dir, listed, intact, blobs, blob_files, wal, has_gaps: false, unreadable })
     }
 
     /// Reads the blob files, so that [`Self::body`] also finds bodies that no table names.
@@ -90,17 +104,8 @@ impl DamagedDatabase {
 
     /// Whether [`Self::copy_to`] has missed a synced write. The partial files that a crash leaves
     /// are listed as unreadable, but are not damage.
-    pub(crate) fn is_damaged(&self) -> io::Result<bool> {
-        let Some(listed) = self.listed.as_ref().filter(|_| !self.has_gaps) else { return Ok(true) };
-        let (mark, manifest) =
-            (Mark::read(&self.dir).unwrap_or_default(), integrity::manifest(&self.dir)?);
-        let is_current =
-            mark.as_ref().map(|mark| mark.manifest) == manifest.map(|(number, _)| number);
-        Ok(match integrity::check_logs(&self.dir, mark.as_ref(), is_current)? {
-            Logs::Complete => false,
-            Logs::EndBefore(synced, _) => listed.latest_sequence_number() < synced,
-            Logs::Damaged(_) => true,
-        })
+    pub(crate) const fn is_damaged(&self) -> bool {
+        self.listed.is_none() || self.has_gaps || self.wal.damage.is_some()
     }
 
     /// Copies all rows except the bodies in table and blob files, which [`Self::body`] reads.
@@ -116,24 +121,25 @@ impl DamagedDatabase {
                 copy_rows(intact, family, gap, target)?;
             }
         }
-        let logs = integrity::numbered(&self.dir, "log").map_err(StoreError::file(&self.dir))?;
-        logs.iter().try_for_each(|(_, path)| self.replay(path, target))
+        std::mem::take(&mut self.wal.logs).iter().try_for_each(|log| self.replay(log, target))
     }
 
     /// Replays a WAL file into `target`. Both databases number their column families identically,
     /// so the write batches apply unchanged.
-    fn replay(&mut self, path: &Path, target: &Database) -> Result<(), StoreError> {
+    fn replay(&mut self, log: &Log, target: &Database) -> Result<(), StoreError> {
+        let path = &log.path;
+        let limit = if self.wal.damage.is_some() { u64::MAX } else { log.kept_bytes };
         let (mut written, mut first_flaw) = (Ok(()), None);
         let file = File::open(path).map_err(StoreError::file(path))?;
         let read = wal::read(file, |item| match item {
-            Item::Record { bytes, .. } if written.is_ok() => {
+            Item::Record { bytes, end } if written.is_ok() && end <= limit => {
                 written = target.db.write(WriteBatch::from_data(bytes));
             }
             Item::Record { .. } => {}
             Item::Flaw { at } => first_flaw = first_flaw.or(Some(at)),
         });
         read.map_err(StoreError::file(path))?;
-        if let Some(at) = first_flaw {
+        if let Some(at) = first_flaw.filter(|at| *at < limit) {
             let path = path.display();
             self.unreadable.push(format!(
                 "log file {path}: unreadable at byte {at}; its intact records were used"
@@ -176,17 +182,35 @@ fn link(dir: &Path, view: &Path, extensions: &[&str]) -> io::Result<()> {
 
 /// Opens the table files that the manifest lists, without the WAL. The inner error says why RocksDB
 /// could not open them.
-fn open_listed(dir: &Path, view: &Path) -> io::Result<Result<DB, String>> {
+pub(super) fn open_listed(
+    dir: &Path,
+    view: &Path,
+    sizes: &Sizes,
+) -> io::Result<Result<DB, String>> {
     link(dir, view, &["sst", "blob"])?;
-    let (number, manifest) = integrity::manifest(dir)?.ok_or(io::ErrorKind::InvalidData)?;
-    fs::copy(manifest, view.join(format!("MANIFEST-{number:06}")))?;
+    let manifest = Manifest::current(dir)?;
+    let mut readable = File::open(manifest.path(dir))?.take(manifest.readable_bytes);
+    io::copy(&mut readable, &mut File::create(manifest.path(view))?)?;
     fs::copy(dir.join("CURRENT"), view.join("CURRENT"))?;
-    let (sizes, unit) = (Sizes::default(), crate::db::reserve::unit(u64::MAX));
-    let mut options = database_options(&sizes, unit);
-    options.set_track_and_verify_wals_in_manifest(false);
-    let opened = DB::open_cf_descriptors_read_only(&options, view, families(&sizes, unit), false);
-    let original = |text: String| text.replace(&*view.to_string_lossy(), &dir.to_string_lossy());
-    Ok(opened.map_err(|error| original(error.into_string())))
+    // RocksDB requires the WAL files that the manifest tracks, and a read-only open without that
+    // tracking dereferences a null pointer (`DBImpl::Recover`). It skips blocks of zeros.
+    for (number, bytes) in &manifest.closed_logs {
+        let zeros = File::create(integrity::file_path(view, *number, "log"))?;
+        zeros.set_len(bytes.next_multiple_of(wal::BLOCK_BYTES as u64))?;
+    }
+    let unit = crate::db::reserve::unit(u64::MAX);
+    let (options, families) = (database_options(sizes, unit), families(sizes, unit));
+    let open = || {
+        let db = DB::open_cf_descriptors_read_only(&options, view, families, false)?;
+        // With a limit on open files, RocksDB has not opened every table.
+        let names = db.live_files()?.into_iter().map(|file| file.name);
+        match names.map(|name| dir.join(name.trim_start_matches('/'))).find(|path| !path.exists()) {
+            Some(path) => Err(format!("table file {}: it is missing", path.display())),
+            None => Ok(db),
+        }
+    };
+    Ok(open()
+        .map_err(|text: String| text.replace(&*view.to_string_lossy(), &dir.to_string_lossy())))
 }
 
 /// Options without RocksDB's consistency checks, because its repair leaves all files in level 0, in

@@ -12,9 +12,11 @@ use rustix::fs::{Advice, fadvise};
 
 use super::open::mark_damaged;
 use super::{Database, Family};
-use crate::db::StoreError;
 use crate::db::integrity::finding::Finding;
-use crate::db::integrity::{self, Logs};
+use crate::db::integrity::manifest::Manifest;
+use crate::db::integrity::prefix::Prefix;
+use crate::db::integrity::watermark::Mark;
+use crate::db::{StoreError, integrity};
 
 /// Bytes that one step of the scrub reads.
 pub(crate) const STEP_BYTES: usize = 256 << 10;
@@ -128,20 +130,28 @@ impl Database {
     /// Checks the WAL, and returns its size. All data in the WAL is also in the write buffers, so
     /// flushing them repairs a damaged WAL.
     pub(crate) fn verify_logs(&self) -> Result<u64, StoreError> {
-        let (dir, mark) = (self.dir(), self.watermark.mark());
-        let logs = || integrity::numbered(dir, "log").map_err(StoreError::file(dir));
-        let finding = match integrity::check_logs(dir, Some(&mark), true) {
-            Ok(Logs::Damaged(finding)) => Some(finding),
-            Ok(Logs::EndBefore(_, finding)) if logs()?.is_empty() => Some(finding),
-            Ok(Logs::EndBefore(..) | Logs::Complete) => None,
-            Err(error) => return Err(StoreError::file(dir)(error)),
-        };
-        if let Some(Finding { kind, path, problem }) = finding {
+        let dir = self.dir();
+        if let Some(Finding { kind, path, problem }) = self.damaged_log()? {
             self.damage.found(kind, &path, &problem);
             self.write_buffers()?;
             self.damage.repaired(&path);
         }
         integrity::wal_bytes(dir).map_err(StoreError::file(dir))
+    }
+
+    fn damaged_log(&self) -> Result<Option<Finding>, StoreError> {
+        let (dir, mark) = (self.dir(), self.watermark.mark());
+        // The manifest is damaged, or RocksDB has just replaced it.
+        let Ok(manifest) = Manifest::current(dir) else {
+            return self.verify_files().map(|()| None);
+        };
+        let mark = Mark { manifest: manifest.number, ..mark };
+        let prefix = Prefix::read(dir, &manifest, Some(&mark)).map_err(StoreError::file(dir))?;
+        let Some(finding) = prefix.damage else { return Ok(None) };
+        self.verify_files()?;
+        // A flush may have deleted a file meanwhile.
+        let is_same = Manifest::current(dir).is_ok_and(|now| now.first_log == manifest.first_log);
+        Ok(is_same.then_some(finding))
     }
 
     /// Empties the block cache and drops old files from the page cache, so that the scrub reads the

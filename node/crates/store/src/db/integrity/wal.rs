@@ -8,7 +8,7 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::os::unix::fs::FileExt as _;
 
-const BLOCK_BYTES: usize = 32 << 10;
+pub(crate) const BLOCK_BYTES: usize = 32 << 10;
 const HEADER_BYTES: usize = 7;
 
 const FULL: u8 = 1;

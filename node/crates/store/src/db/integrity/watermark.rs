@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use convoy_base::serial::Mutex;
 
+use super::manifest::Manifest;
 use super::{manifest, numbered};
 
 /// The name of the file in the store's directory.
@@ -76,7 +77,6 @@ impl Watermark {
         let this = Self { dir: dir.to_owned(), file, mark: mark.into(), synced: Mutex::default() };
         this.checkpoint()?;
         this.file.set_len(length)?;
-        File::open(dir)?.sync_all()?;
         Ok(this)
     }
 
@@ -105,11 +105,15 @@ impl Watermark {
         if (manifest, manifest_bytes) != (synced.manifest, synced.manifest_bytes) {
             // RocksDB may be in the middle of writing a manifest record, and may not have synced
             // the last one. So count only complete records, and sync the manifest here.
-            manifest_bytes = super::readable_bytes(&path)?;
+            manifest_bytes = Manifest::read(&self.dir, manifest)?.readable_bytes;
             file.sync_data()?;
         }
         if manifest == synced.manifest {
             manifest_bytes = manifest_bytes.max(synced.manifest_bytes);
+        } else {
+            // RocksDB may not have synced the rename of `CURRENT` yet. For a new store, this also
+            // syncs the name of this file.
+            File::open(&self.dir)?.sync_all()?;
         }
         let mark = self.write(|mark| *mark = Mark { log, manifest, manifest_bytes, ..*mark })?;
         self.file.sync_data()?;
