@@ -62,7 +62,7 @@ pub(crate) fn delete(
     let ports = Arc::clone(ports);
     Ok(stream(move |items| async move {
         let leaders = Leaders::now(&ports, scope).await;
-        let deletion = Deletion {
+        let mut deletion = Deletion {
             ports: &ports,
             filter: &filter,
             accounted: !request.no_accounting,
@@ -70,8 +70,9 @@ pub(crate) fn delete(
             started,
             wait_left: if dsn == Dsn::Send { IN_FLIGHT_WAIT } else { Duration::ZERO },
             progress: DeleteProgress::default(),
+            failed: BTreeMap::new(),
         };
-        let Some(mut progress) = deletion.run(&items).await? else { return Ok(()) };
+        let Some(mut progress) = deletion.run(&items).await else { return Ok(()) };
         let (others, mut missing) = fan_out::others(&ports, scope);
         for (node, peer) in others {
             let mut request = request.clone();
@@ -82,6 +83,9 @@ pub(crate) fn delete(
             if let Err(status) = delete_there(peer, &request, dsn, &mut progress, &items).await {
                 missing.push(fan_out::missing(node, &fan_out::reason(&status)));
             }
+        }
+        if let Some((_, status)) = deletion.failed.pop_first() {
+            return Err(status);
         }
         let missing = leaders.relevant(&ports, missing).await;
         let _gone = items.send(Ok(DeleteProgress { finished: true, missing, ..progress })).await;
@@ -129,29 +133,28 @@ struct Deletion<'a> {
     /// What is left of [`IN_FLIGHT_WAIT`].
     wait_left: Duration,
     progress: DeleteProgress,
+    /// The partitions that were given up. The mail of all others is still deleted.
+    failed: BTreeMap<GroupId, Status>,
 }
 
 impl Deletion<'_> {
     /// Deletes page by page. Returns `None` if the client disconnected.
-    async fn run(
-        mut self,
-        items: &Items<DeleteProgress>,
-    ) -> Result<Option<DeleteProgress>, Status> {
+    async fn run(&mut self, items: &Items<DeleteProgress>) -> Option<DeleteProgress> {
         let mut walk = MessageCursor::matching(self.ports, self.filter).await;
         while let Some(page) = walk.next().await {
-            self.page(&page).await?;
+            self.page(&page).await;
             self.progress.examined = walk.examined;
             if items.send(Ok(self.progress.clone())).await.is_err() {
                 let deleted = self.progress.deleted;
                 tracing::info!("delete stopped after {deleted} recipients: mtactl disconnected");
-                return Ok(None);
+                return None;
             }
         }
         tracing::info!("{} recipients deleted on this node", self.progress.deleted);
-        Ok(Some(self.progress))
+        Some(self.progress.clone())
     }
 
-    async fn page(&mut self, page: &[Stored]) -> Result<(), Status> {
+    async fn page(&mut self, page: &[Stored]) {
         let (ports, filter, now) = (self.ports, self.filter, self.started);
         let keeps_history = history::check_enabled(ports).is_ok();
         let (mut targets, mut logged_bytes) = (Vec::new(), 0);
@@ -181,31 +184,38 @@ impl Deletion<'_> {
                 // headers add up.
                 logged_bytes += headers.iter().map(|(_, value)| value.len()).sum::<usize>();
                 if logged_bytes >= SPLIT_BYTES {
-                    self.remove(std::mem::take(&mut targets)).await?;
+                    self.remove(std::mem::take(&mut targets)).await;
                     logged_bytes = 0;
                 }
             }
         }
-        self.remove(targets).await
+        self.remove(targets).await;
     }
 
-    async fn remove(&mut self, targets: Vec<Target>) -> Result<(), Status> {
+    async fn remove(&mut self, targets: Vec<Target>) {
         let mut groups: BTreeMap<GroupId, Vec<Target>> = BTreeMap::new();
         for target in targets {
             groups.entry(target.locator.group).or_default().push(target);
         }
+        groups.retain(|group, _| !self.failed.contains_key(group));
         for (group, targets) in groups {
-            let term = self.ports.queue.leader_term(group).ok_or_else(not_leader)?;
-            let removal = Removal { ports: Arc::clone(self.ports), group, term, dsn: self.dsn };
-            let mut left = self.count(removal.begin(targets).await?);
-            while !left.is_empty() && !self.wait_left.is_zero() {
-                self.wait_left = self.wait_left.saturating_sub(IN_FLIGHT_POLL);
-                left = self.count(removal.retry(left).await?);
+            if let Err(status) = self.remove_from(group, targets).await {
+                self.failed.insert(group, status);
             }
-            if !left.is_empty() {
-                self.progress.in_flight += left.len() as u64;
-                tokio::spawn(removal.finish(left));
-            }
+        }
+    }
+
+    async fn remove_from(&mut self, group: GroupId, targets: Vec<Target>) -> Result<(), Status> {
+        let term = self.ports.queue.leader_term(group).ok_or_else(not_leader)?;
+        let removal = Removal { ports: Arc::clone(self.ports), group, term, dsn: self.dsn };
+        let mut left = self.count(removal.begin(targets).await?);
+        while !left.is_empty() && !self.wait_left.is_zero() {
+            self.wait_left = self.wait_left.saturating_sub(IN_FLIGHT_POLL);
+            left = self.count(removal.retry(left).await?);
+        }
+        if !left.is_empty() {
+            self.progress.in_flight += left.len() as u64;
+            tokio::spawn(removal.finish(left));
         }
         Ok(())
     }

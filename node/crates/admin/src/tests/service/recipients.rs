@@ -152,6 +152,8 @@ async fn a_deletion_that_the_queue_refuses_fails_in_the_stream() {
     *node.store.refuses.lock() = Some(ReportError::LostLeadership);
     let request = proto::DeleteRequest { filter: of_queue("*/*"), no_accounting: false };
     let mut items = node.client.delete(request).await.unwrap().into_inner();
+    let progress = items.message().await.unwrap().unwrap();
+    assert_eq!((progress.deleted, progress.finished), (0, false));
     let failed = items.message().await.unwrap_err();
     assert_eq!(failed.code(), Code::Unavailable);
     assert_eq!(node.store.messages.lock().len(), 1);
