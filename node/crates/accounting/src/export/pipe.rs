@@ -255,6 +255,9 @@ impl Pipe {
                         progress_at = monotonic();
                         self.forget_read(input);
                         self.report_lost();
+                    } else if wants_row {
+                        // The program may be working on rows that a restart would lose.
+                        progress_at = monotonic();
                     } else if monotonic() - progress_at > self.write_timeout {
                         let seconds = self.write_timeout.as_secs();
                         let why = format!("it did not read its input within {seconds} s");
