@@ -183,8 +183,11 @@ ssize_t pwrite(int fd, const void *bytes, size_t count, off_t offset) {
 
 int ftruncate(int fd, off_t length) {
     lock();
+    /* RocksDB truncates each file to its own length when it closes it. */
+    struct stat file;
+    int is_change = fstat(fd, &file) == 0 && file.st_size != length;
     int result = syscall(SYS_ftruncate, fd, length);
-    if (result == 0)
+    if (result == 0 && is_change)
         record(TRUNCATE, inode_of(fd, ""), length, NULL, 0);
     return unlock(result);
 }

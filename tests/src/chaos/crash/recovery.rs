@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Error, Result, ensure};
 use tokio::time::{Instant, sleep};
 
 use super::recording::{PAUSED_QUEUES, ROTATED, Recording};
@@ -12,6 +12,7 @@ use crate::history::{At, History, Recipient, Sent};
 use crate::invariants::{
     CheckResult, Invariant, Tolerance, Violation, check_invariants, check_results,
 };
+use crate::node::eventually;
 use crate::test_run::read;
 
 const DELIVERY_TIME: Duration = Duration::from_secs(30);
@@ -87,11 +88,17 @@ fn undone_erasures(recording: &Recording, history: &History, at: At) -> Option<V
 /// Checks the audit, that no node has taken the crash for damage, and the rotated files.
 async fn check_files(recording: &mut Recording) -> Result<()> {
     let cluster = &mut recording.run.cluster;
-    for node in cluster.all() {
-        let reports = cluster.damage_reports(node);
-        ensure!(reports.is_empty(), "node {node} reports damage: {reports:?}");
+    let reports: Vec<_> = cluster.all().iter().flat_map(|it| cluster.damage_reports(*it)).collect();
+    // That journal is never synced, and a node rightly reports its missing pages.
+    ensure!(reports.iter().all(|it| it.contains("/in-doubt:")), "damage is reported: {reports:?}");
+    if reports.is_empty() {
+        cluster.wait_audited().await?;
+    } else {
+        // The audit fails with this text only if its totals match.
+        let is_excused = |error: Error| error.to_string().contains("file(s) are not repaired");
+        let adds_up = async || cluster.mtactl(0, &["audit"]).await.err().is_none_or(is_excused);
+        eventually("the audit", async || adds_up().await.then_some(())).await?;
     }
-    cluster.wait_audited().await?;
     if cluster.all().len() > 1 {
         return Ok(());
     }
