@@ -25,7 +25,9 @@ const WALL: u64 = 16;
 const HANGING: u64 = 24;
 const HANGING_PREFIX: u64 = 32;
 const MAX_PREFIX_BYTES: usize = 1024;
-const CONTROL: usize = HANGING_PREFIX as usize + MAX_PREFIX_BYTES;
+const SLOW_SUFFIX: u64 = HANGING_PREFIX + MAX_PREFIX_BYTES as u64;
+const MAX_SUFFIX_BYTES: usize = 16;
+const CONTROL: usize = SLOW_SUFFIX as usize + MAX_SUFFIX_BYTES;
 
 /// A day, in the unit of [`Control::shift_wall`].
 pub const DAY_MS: i64 = 86_400_000;
@@ -157,6 +159,17 @@ impl Control {
     ///
     /// Fails if the control file cannot be written.
     pub fn slow(&self, delay: Duration) -> Result<()> {
+        self.slow_files(delay, "")
+    }
+
+    /// Like [`Self::slow`], only for the files whose path ends with `suffix`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the control file cannot be written.
+    pub fn slow_files(&self, delay: Duration, suffix: &str) -> Result<()> {
+        ensure!(suffix.len() < MAX_SUFFIX_BYTES, "the suffix is too long");
+        self.file.write_all_at(&[suffix.as_bytes(), &[0]].concat(), SLOW_SUFFIX)?;
         let micros = u64::try_from(delay.as_micros())?;
         Ok(self.file.write_all_at(&micros.to_ne_bytes(), DELAY)?)
     }

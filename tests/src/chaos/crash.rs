@@ -31,17 +31,17 @@ pub struct Scenario {
     pub nodes: u8,
     /// The number of partitions.
     pub partitions: u32,
-    /// The number of stalls, each with a flush.
-    pub stalls: u32,
+    /// The number of rounds of stalls. A single node is killed and started in each.
+    pub rounds: u32,
     /// The number of power cuts.
     pub images: u32,
 }
 
-/// The scenarios of `make chaos`. They run for long enough to compact finished and erased mail.
+/// The scenarios of `make chaos`.
 pub const SCENARIOS: [Scenario; 3] = [
-    Scenario { name: "crash-images-one", nodes: 1, partitions: 1, stalls: 10, images: 150 },
-    Scenario { name: "crash-images-eight", nodes: 1, partitions: 8, stalls: 10, images: 150 },
-    Scenario { name: "crash-images-cluster", nodes: 3, partitions: 1, stalls: 1, images: 30 },
+    Scenario { name: "crash-images-one", nodes: 1, partitions: 1, rounds: 3, images: 150 },
+    Scenario { name: "crash-images-eight", nodes: 1, partitions: 8, rounds: 3, images: 150 },
+    Scenario { name: "crash-images-cluster", nodes: 3, partitions: 1, rounds: 1, images: 30 },
 ];
 
 impl Scenario {
@@ -112,9 +112,10 @@ impl PowerCut {
         let at = sync.ended;
         let images = recording.traces.iter().enumerate().map(|(node, trace)| {
             let lost = match rng.random_range(0..10) {
+                _ if node == 0 && sync.is_overtaken && number % 9 < 6 => Lost::Only(sync),
                 0 => Lost::Nothing,
                 1 => Lost::Everything,
-                2..5 if node == 0 => Lost::Only(sync),
+                2..4 if node == 0 => Lost::Only(sync),
                 _ => Lost::Random(rng),
             };
             trace.image(at, lost)

@@ -33,6 +33,8 @@ struct control {
     volatile uint64_t hanging;
     /* Calls hang only on files whose path starts with this. */
     char hanging_prefix[1024];
+    /* Syncs take longer only on files whose path ends with this. */
+    char slow_suffix[16];
 };
 
 /* The bits of `hanging`. */
@@ -80,13 +82,27 @@ static void tell(const struct stat *file, uint64_t length) {
         abort();
 }
 
+static int read_path(int fd, char *path, size_t size) {
+    char link[32];
+    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+    return (int)readlink(link, path, size - 1);
+}
+
+static int is_slow(int fd) {
+    int suffix = (int)strlen(control->slow_suffix);
+    if (suffix == 0)
+        return 1;
+    char path[sizeof none.hanging_prefix] = {0};
+    int length = read_path(fd, path, sizeof path);
+    return length >= suffix && strcmp(path + length - suffix, control->slow_suffix) == 0;
+}
+
 /* Blocks for as long as this kind of call hangs on this file. */
 static void hang(int fd, uint64_t call) {
     if (!(control->hanging & call))
         return;
-    char link[32], path[sizeof none.hanging_prefix] = {0};
-    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
-    if (readlink(link, path, sizeof path - 1) < 0)
+    char path[sizeof none.hanging_prefix] = {0};
+    if (read_path(fd, path, sizeof path) < 0)
         return;
     const char *prefix = control->hanging_prefix;
     while ((control->hanging & call) && strncmp(path, prefix, strlen(prefix)) == 0)
@@ -127,7 +143,7 @@ static int sync_with(int fd, int (*real)(int), long number) {
     hang(fd, SYNCS);
     struct stat before;
     int known = fstat(fd, &before) == 0;
-    if (control->delay_us > 0)
+    if (control->delay_us > 0 && is_slow(fd))
         usleep((useconds_t)control->delay_us);
     if (known && S_ISREG(before.st_mode) && fails()) {
         errno = EIO;

@@ -44,6 +44,7 @@ pub(super) struct Inode {
     /// The path under which it was created.
     pub(super) path: PathBuf,
     pub(super) is_directory: bool,
+    created: At,
     pub(super) edits: Vec<Change<Edit>>,
 }
 
@@ -64,7 +65,8 @@ pub struct SyncCall {
     pub began: At,
     /// They are durable after this time.
     pub ended: At,
-    /// Whether a newer file of the same kind had unsynced data too when the call ended.
+    /// Whether the file had a successor of its kind before the call, and both had unsynced data
+    /// just before its end.
     pub is_overtaken: bool,
     pub(super) inode: Id,
 }
@@ -132,7 +134,9 @@ impl Trace {
         let (path, kind) = (self.inodes[inode].path.clone(), self.inodes[inode].kind());
         let is_dirty = |file: &Inode| file.edits.last().is_some_and(|edit| edit.synced > ended);
         let is_overtaken = is_dirty(&self.inodes[inode])
-            && self.inodes[inode + 1..].iter().any(|it| is_dirty(it) && it.kind() == kind);
+            && self.inodes[inode + 1..]
+                .iter()
+                .any(|it| it.created < began && is_dirty(it) && it.kind() == kind);
         self.syncs.push(SyncCall { path, kind, began, ended, is_overtaken, inode });
         let edits = self.inodes[inode].edits.iter_mut().rev().take_while(|it| it.synced > ended);
         edits.filter(|edit| edit.made < began).for_each(|edit| edit.synced = ended);
@@ -205,7 +209,7 @@ impl Reader {
 
     fn add_inode(&mut self, number: u64, path: PathBuf, is_directory: bool) -> Id {
         let id = self.trace.inodes.len();
-        self.trace.inodes.push(Inode { path, is_directory, edits: Vec::new() });
+        self.trace.inodes.push(Inode { path, is_directory, created: self.now, edits: Vec::new() });
         self.by_number.insert(number, id);
         id
     }

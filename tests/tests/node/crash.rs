@@ -133,7 +133,7 @@ fn compare_with_sink(sink: &Sink, accepted: &BTreeSet<String>) -> Result<()> {
 }
 
 async fn check_images(scenario: Scenario, seed: u64) -> Result<()> {
-    let outcome = Scenario { stalls: 3, images: 4, ..scenario }.run(Options::new(seed)).await;
+    let outcome = Scenario { rounds: 1, images: 4, ..scenario }.run(Options::new(seed)).await;
     let result = outcome.and_then(|outcome| outcome.check).map_err(Error::msg)?;
     let broken: Vec<_> = result.violations.iter().map(ToString::to_string).collect();
     ensure!(broken.is_empty(), "{}", broken.join("\n"));

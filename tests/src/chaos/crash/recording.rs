@@ -1,5 +1,6 @@
 //! The traced run: mail flows through stalls, flushes, erasures and a restart or a snapshot.
 
+use std::collections::HashMap;
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -12,6 +13,7 @@ use tokio::time::sleep;
 
 use super::Scenario;
 use crate::chaos::Options;
+use crate::dns;
 use crate::history::{At, Fault, History, Recipient, Sent, SubmitResult};
 use crate::load::{Load, Pace};
 use crate::node::{eventually, program};
@@ -33,6 +35,9 @@ const BURST_MESSAGES: u32 = 8;
 const BURST_MESSAGE_BYTES: usize = 280_000;
 /// The duration of each sync in a stall. It exceeds the second after which applied state is written.
 const STALLED_SYNC_MS: Range<u64> = 1200..1600;
+/// A node with an erasure compacts 16 s after its start. A sync of these times spans that moment.
+const BEFORE_COMPACTION: Duration = Duration::from_millis(14_000);
+const COMPACTION_SYNC: Duration = Duration::from_millis(2_800);
 /// The duration of other syncs, so that writes overlap them as on a real disk.
 const USUAL_SYNC: Duration = Duration::from_millis(2);
 /// The time after which a log no longer keeps finished mail for a member that is down.
@@ -57,7 +62,10 @@ pub(super) struct Recording {
 
 impl Recording {
     pub(super) async fn make(scenario: Scenario, place: &Path, options: Options) -> Result<Self> {
-        let run = TestRun::start(specification(scenario, place, options)?).await?;
+        let mut spec = specification(scenario, place, options)?;
+        // A node looks up the record of its DKIM key.
+        spec.extra_config += &format!("name-server {}\n", dns::serve(HashMap::new()).await?);
+        let run = TestRun::start(spec).await?;
         run.cluster.mtactl_any(&["pause", "queue", PAUSED_QUEUES]).await?;
         if scenario.nodes > 1 {
             run.cluster.wait_redundant().await?;
@@ -102,14 +110,16 @@ impl Recording {
         if scenario.nodes > 1 {
             self.send_snapshot().await?;
         }
-        for stall in 0..scenario.stalls {
-            if stall > 0 && stall + 1 == scenario.stalls {
-                self.kill(0).await?;
-                self.run.cluster.restart(0).await?;
+        for round in 0..scenario.rounds {
+            for suffix in ["", if round.is_multiple_of(2) { ".log" } else { ".csv" }] {
+                self.erase().await?;
+                self.burst().await;
+                let delay = Duration::from_millis(self.rng.random_range(STALLED_SYNC_MS));
+                self.stall(delay, suffix).await?;
             }
-            self.erase().await?;
-            self.burst().await;
-            self.stall().await?;
+            if scenario.nodes == 1 {
+                self.stall_compaction().await?;
+            }
         }
         self.sent.extend(steady.stop().await);
         if scenario.nodes == 1 {
@@ -138,15 +148,23 @@ impl Recording {
         self.sent.extend(self.run.send(load).finish().await);
     }
 
-    /// Stalls two consecutive syncs of each thread.
-    async fn stall(&mut self) -> Result<()> {
+    /// Stalls two consecutive syncs of each thread, on the files with this suffix.
+    async fn stall(&self, delay: Duration, suffix: &str) -> Result<()> {
         let control = self.run.cluster.control(0)?;
-        let delay = Duration::from_millis(self.rng.random_range(STALLED_SYNC_MS));
-        control.slow(delay)?;
+        control.slow_files(delay, suffix)?;
         sleep(delay * 3 / 2).await;
         control.slow(USUAL_SYNC)?;
-        sleep(delay).await;
+        sleep(delay * 2 / 3).await;
         Ok(())
+    }
+
+    /// Restarts the node, and stalls the write-ahead log while the first compaction begins a new file.
+    /// Entries are applied meanwhile, whereas the flush after a burst makes them wait for a purge.
+    async fn stall_compaction(&mut self) -> Result<()> {
+        self.kill(0).await?;
+        self.run.cluster.restart(0).await?;
+        sleep(BEFORE_COMPACTION).await;
+        self.stall(COMPACTION_SYNC, ".log").await
     }
 
     /// Queues a message and erases its recipient.
@@ -171,7 +189,7 @@ impl Recording {
         let cluster = &mut self.run.cluster;
         let known = cluster.log(0).len();
         // Slow syncs are drawn more often.
-        cluster.control(0)?.slow(50 * USUAL_SYNC)?;
+        cluster.control(0)?.slow(100 * USUAL_SYNC)?;
         cluster.restart(0).await?;
         let line = "p0: a snapshot is installed";
         eventually(line, async || cluster.log(0)[known..].contains(line).then_some(())).await?;

@@ -18,14 +18,17 @@ use crate::test_run::read;
 const DELIVERY_TIME: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the commit of a result may take, with a stall.
-const COMMIT_TIME: Duration = Duration::from_secs(6);
+const COMMIT_TIME: Duration = Duration::from_secs(10);
 
 /// Checks the installed images of a power cut at `at`. Nodes may be left running.
 pub(super) async fn check(recording: &mut Recording, at: At) -> Result<CheckResult> {
     let outage = at..recording.run.now();
     start(recording, at).await?;
-    let deadline = Instant::now() + DELIVERY_TIME;
-    while !is_finished(recording, &outage).await? && Instant::now() < deadline {
+    let started = Instant::now();
+    while !is_finished(recording, &outage).await? && started.elapsed() < DELIVERY_TIME {
+        if started.elapsed() > COMMIT_TIME && has_lost_mail(recording, &outage).await? {
+            break;
+        }
         sleep(POLL_INTERVAL).await;
     }
     let History { queued, rows, replicas, .. } = recording.run.history(Vec::new()).await?;
@@ -65,6 +68,22 @@ async fn is_finished(recording: &Recording, outage: &Range<At>) -> Result<bool> 
     };
     // Unacknowledged mail may leave the queue after the first look at the rows.
     Ok(has_rows() && recording.run.cluster.queued().await? == 0 && has_rows())
+}
+
+/// Whether the queue of a single node is empty although mail has not arrived.
+async fn has_lost_mail(recording: &Recording, outage: &Range<At>) -> Result<bool> {
+    if recording.traces.len() > 1 || recording.run.cluster.queued().await? > 0 {
+        return Ok(false);
+    }
+    Ok(!undelivered(&recording.history(outage.clone())).is_empty())
+}
+
+/// The accepted recipients that their receiver would accept too, but has not seen.
+pub(super) fn undelivered(history: &History) -> Vec<Recipient> {
+    let arrived: HashSet<_> = delivered(history).collect();
+    let accepted = history.sent.iter().filter(|sent| sent.is_accepted());
+    let due = accepted.flat_map(|it| it.recipients().filter(|to| !it.refused.contains(&to.n)));
+    due.filter(|to| !arrived.contains(to)).collect()
 }
 
 fn delivered(history: &History) -> impl Iterator<Item = Recipient> {

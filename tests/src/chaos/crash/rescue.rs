@@ -14,6 +14,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::recording::Recording;
+use super::recovery::undelivered;
 use crate::history::{At, Recipient};
 use crate::test_message;
 
@@ -45,18 +46,14 @@ fn advance_watermark(path: &Path) -> Result<()> {
 
 /// The exports must have every accepted recipient that was still to be delivered.
 async fn check_exports(recording: &Recording, at: At) -> Result<()> {
-    let history = recording.history(at..At::MAX);
-    let mut safe: HashSet<_> =
-        history.transactions.into_iter().flat_map(|it| it.recipients).collect();
+    let mut safe = HashSet::new();
     for node in recording.run.cluster.all() {
         mtad(recording, node, &["--export-mail", "export"]).await?;
         let path = recording.directory(node).join("export");
         safe.extend(exported(&fs::read(&path)?)?);
         fs::remove_file(path)?;
     }
-    let accepted = history.sent.iter().filter(|sent| sent.is_accepted());
-    let due =
-        accepted.flat_map(|sent| sent.recipients().filter(|to| !sent.refused.contains(&to.n)));
+    let due = undelivered(&recording.history(at..At::MAX)).into_iter();
     let missing: Vec<_> = due.filter(|to| !safe.contains(to)).map(|to| to.to_string()).collect();
     ensure!(missing.is_empty(), "the export lacks {}", missing.join(" "));
     Ok(())
