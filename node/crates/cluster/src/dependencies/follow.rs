@@ -15,6 +15,7 @@ use convoy_state::dependencies::{Target, Trouble};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
+use super::checks::Witness;
 use super::results::{self, Path};
 use super::{Inner, outage};
 
@@ -26,6 +27,16 @@ const LATER_INTERVAL: Duration = Duration::from_secs(10);
 const MEMORY: Duration = Duration::from_secs(60 * 60);
 /// How long a node stays away from its partitions so that another can try a queue.
 const QUEUE_HOLD: Duration = Duration::from_secs(60);
+/// How long a witness's success stands while this node goes on failing. The witness may be using
+/// all the connections that the host allows, and each check adds one.
+const WITNESS_REUSE: Duration = Duration::from_secs(60);
+
+/// A host that a witness has reached.
+struct Reached {
+    host: SocketAddr,
+    witness: Witness,
+    at: Instant,
+}
 
 /// What one case is about.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -132,7 +143,7 @@ impl Inner {
     }
 
     async fn run_case(self: Arc<Self>, subject: Subject) {
-        let (opened, mut since) = (monotonic(), monotonic());
+        let (opened, mut since, mut elsewhere) = (monotonic(), monotonic(), None);
         let state = || {
             let cases = self.cases.lock();
             cases.get(&subject).map(|it| (it.evidence.clone(), it.failed_at, it.published.clone()))
@@ -145,7 +156,7 @@ impl Inner {
                     continue;
                 }
                 Target::Queue(_) => None,
-                Target::Host(host) => self.survey(*host, &evidence, since).await,
+                Target::Host(host) => self.survey(*host, &evidence, since, &mut elsewhere).await,
                 target => self.recheck(target, since).await,
             };
             let has_no_work = |it: &Outage| {
@@ -217,6 +228,15 @@ impl Inner {
         Some(Outage { detail: format!("{detail}: {error}"), is_own, ..outage(dependency, subject) })
     }
 
+    async fn first_reached(&self, host: SocketAddr, other: Option<SocketAddr>) -> Option<Reached> {
+        for host in [host].into_iter().chain(other) {
+            if let Some(witness) = self.find_witness(self.deps.me, &Target::Host(host)).await {
+                return Some(Reached { host, witness, at: monotonic() });
+            }
+        }
+        None
+    }
+
     /// Finds out how far the failure of `host` reaches. One host is worth an outage only if the
     /// connection cannot be made through another node.
     async fn survey(
@@ -224,6 +244,7 @@ impl Inner {
         host: SocketAddr,
         evidence: &Evidence,
         since: Instant,
+        elsewhere: &mut Option<Reached>,
     ) -> Option<Outage> {
         let reached = || self.results.lock().reached_since(since);
         let is_one_host =
@@ -232,16 +253,13 @@ impl Inner {
             return None;
         }
         let mut references = self.results.lock().references();
-        // The failed host may have gone down for all nodes, while the fault lasts.
-        let (mut tried, mut witness) = (host, None);
-        let known = references.iter().copied().filter(|it| *it != host && is_one_host(&[*it]));
-        for candidate in [host].into_iter().chain(known.take(1)) {
-            witness = self.find_witness(self.deps.me, &Target::Host(candidate)).await;
-            if witness.is_some() {
-                tried = candidate;
-                break;
-            }
+        if elsewhere.as_ref().is_none_or(|it| it.at + WITNESS_REUSE < monotonic()) {
+            // The failed host may have gone down for all nodes, while the fault lasts.
+            let other = references.iter().copied().find(|it| *it != host && is_one_host(&[*it]));
+            *elsewhere = self.first_reached(host, other).await;
         }
+        let (tried, witness) =
+            elsewhere.as_ref().map_or((host, None), |it| (it.host, Some(&it.witness)));
         references.extend(witness.iter().flat_map(|witness| &witness.references));
         let hosts: Vec<_> =
             [tried].into_iter().chain(results::controls(tried, &references)).collect();

@@ -18,6 +18,8 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_retries(127);
 /// How long the connection of a check waits for the greeting, and for the reply to `QUIT`.
 const QUIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a successful check may take because it waits for the end of its connection.
+const CHECK_WAIT: Duration = Duration::from_millis(1500);
 
 /// Why a connection could not be opened, with a short description.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -69,19 +71,29 @@ pub async fn check(
     source: Option<IpAddr>,
     timeout: Duration,
 ) -> Result<(), String> {
-    connect(address, source, timeout).await.map(quit).map_err(|error| error.to_string())
+    // The session that has asked for the check holds a connection slot, and will use it again as
+    // soon as it has the result. The check's connection should have ended by then.
+    let latest = tokio::time::Instant::now() + CHECK_WAIT;
+    let stream = connect(address, source, timeout).await.map_err(|error| error.to_string())?;
+    let _is_slow = tokio::time::timeout_at(latest, tokio::spawn(send_quit(stream))).await;
+    Ok(())
 }
 
 /// Ends the connection of a check in the background, so that the server logs no lost connection.
-pub(crate) fn quit(mut stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) {
-    tokio::spawn(tokio::time::timeout(QUIT_TIMEOUT, async move {
+pub(crate) fn quit(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) {
+    tokio::spawn(send_quit(stream));
+}
+
+async fn send_quit(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
+    let dialogue = async {
         let mut reply = [0; 512];
         if stream.read(&mut reply).await? > 0 {
             stream.write_all(b"QUIT\r\n").await?;
             while stream.read(&mut reply).await? > 0 {}
         }
         io::Result::Ok(())
-    }));
+    };
+    let _is_closed_anyway = tokio::time::timeout(QUIT_TIMEOUT, dialogue).await;
 }
 
 /// Like [`connect`], but gives up as soon as the source address is leaving this node or has left.
@@ -158,4 +170,27 @@ pub(crate) fn default_source(to: SocketAddr) -> Option<IpAddr> {
     let socket = UdpSocket::bind(any).ok()?;
     socket.connect(to).ok()?;
     Some(socket.local_addr().ok()?.ip())
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_check_has_ended_its_connection_when_it_succeeds() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let server = tokio::spawn(async move {
+            let (mut stream, mut command) = (listener.accept().await.unwrap().0, [0; 6]);
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            stream.write_all(b"220 ready\r\n").await.unwrap();
+            stream.read_exact(&mut command).await.unwrap();
+            command
+        });
+        check(address, None, QUIT_TIMEOUT).await.unwrap();
+        assert_eq!(&server.now_or_never().unwrap().unwrap(), b"QUIT\r\n");
+    }
 }
