@@ -47,8 +47,9 @@ pub fn salvage(path: &Path, others_are_lost: bool) -> Result<bool> {
     let salvaged = convoy_store::salvage::salvage(&dir, node, partitions);
     let Some(salvaged) = salvaged.with_context(|| format!("cannot salvage {}", dir.display()))?
     else {
+        let effect = if others_are_lost { "nothing was salvaged" } else { "nothing was changed" };
         print_line(format_args!(
-            "mtad: no log, table or manifest in {} is damaged; nothing was changed",
+            "mtad: no log, table or manifest in {} is damaged; {effect}",
             dir.display()
         ));
         return if others_are_lost { force_new_cluster(path) } else { Ok(true) };
@@ -62,10 +63,13 @@ pub fn salvage(path: &Path, others_are_lost: bool) -> Result<bool> {
         salvaged.discard()?;
         return Err(error);
     }
-    let report = salvaged.report.clone();
+    let (report, had_peers) = (salvaged.report.clone(), !salvaged.others.is_empty());
     let kept = salvaged.install()?;
     if card.is_some() {
         repair::write_peers(spool, &BTreeMap::new()).context("cannot write the list of peers")?;
+    }
+    if had_peers {
+        print_line(format_args!("mtad: {node} is now the only member of its cluster"));
     }
     let text = describe(&report, &kept);
     print_line(&text);
