@@ -5,6 +5,7 @@ mod bodies;
 mod open;
 mod options;
 mod page_cache;
+mod purges;
 #[cfg(test)]
 mod recovery_tests;
 mod replay;

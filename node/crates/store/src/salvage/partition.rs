@@ -67,7 +67,12 @@ pub(super) fn salvage(
     let refusals = find_refusals(replica)?;
     let before = reconcile(replica, wreck)?;
     let mut found = (before.messages, before.recipients);
-    if found != (counted.open_messages, counted.open_recipients) || before.reopened > 0 {
+    // A lost write takes its counters with it, so they may not show the loss.
+    let has_whole_log = replica.terms.keys().next().is_some_and(|at| replica.holes_from(*at) == 0);
+    if found != (counted.open_messages, counted.open_recipients)
+        || before.reopened > 0
+        || (wreck.skips_writes() && has_whole_log)
+    {
         replay(replica, wreck, &refusals, 0..first_unapplied, true)?;
         let again = reconcile(replica, wreck)?;
         found = (again.messages, again.recipients);

@@ -191,6 +191,31 @@ fn a_gap_in_synced_writes_is_damage() {
 }
 
 #[test]
+fn a_purge_after_a_gap_leaves_the_entries_for_the_salvage() {
+    let (mut store, group) = (Store::new(), GroupId::partition(0));
+    let (entry, purged) = (keys::log(group, 1), keys::meta(group, keys::Meta::Purged));
+    let mut batch = store.database.batch();
+    batch.put(Family::Log, &entry, b"entry");
+    store.database.write(batch, true).unwrap();
+    let (log, end) = store.write(10, true);
+    let mut batch = store.database.batch();
+    batch.delete_range(Family::Log, &keys::log(group, 0), &keys::log(group, 2));
+    batch.put(Family::Meta, &purged, b"1");
+    batch.put(Family::Meta, b"bystander", b"");
+    store.database.write(batch, true).unwrap();
+    for has_gap in [false, true] {
+        let image = store.copy();
+        let mut bytes = fs::read(file_path(&image, log, "log")).unwrap();
+        bytes[end as usize - 1] ^= u8::from(has_gap);
+        fs::write(file_path(&image, log, "log"), bytes).unwrap();
+        let (rows, _) = exported(&image);
+        let has = |family, key: &[u8]| rows.get(family, key).unwrap().is_some();
+        assert_eq!((has(Family::Log, &entry), has(Family::Meta, &purged)), (has_gap, !has_gap));
+        assert!(has(Family::Meta, b"bystander"));
+    }
+}
+
+#[test]
 fn the_torn_end_of_a_manifest_is_discarded_only_if_no_file_is_missing() {
     for is_log_deleted in [false, true] {
         let mut store = Store::new();

@@ -18,6 +18,7 @@ use rocksdb::{ColumnFamily, DB, Options, WriteBatch};
 
 use super::open::families;
 use super::options::database_options;
+use super::purges::without_purges;
 use super::{Database, Family, Sizes};
 use crate::db::integrity::blob::{self, Key, Record};
 use crate::db::integrity::manifest::Manifest;
@@ -108,6 +109,11 @@ impl DamagedDatabase {
         self.listed.is_none() || self.has_gaps || self.wal.damage.is_some()
     }
 
+    /// Whether [`Self::copy_to`] copies writes without some that came before them.
+    pub(crate) const fn skips_writes(&self) -> bool {
+        self.wal.damage.is_some() && self.wal.after_gap.is_some()
+    }
+
     /// Copies all rows except the bodies in table and blob files, which [`Self::body`] reads.
     pub(crate) fn copy_to(&mut self, target: &Database) -> Result<(), StoreError> {
         for family in Database::table_families() {
@@ -133,7 +139,9 @@ impl DamagedDatabase {
         let file = File::open(path).map_err(StoreError::file(path))?;
         let read = wal::read(file, |item| match item {
             Item::Record { bytes, end } if written.is_ok() && end <= limit => {
-                written = target.db.write(WriteBatch::from_data(bytes));
+                let kept = (end > log.kept_bytes).then(|| without_purges(bytes, target)).flatten();
+                let batch = kept.map_or_else(|| WriteBatch::from_data(bytes), |kept| kept.batch);
+                written = target.db.write(batch);
             }
             Item::Record { .. } => {}
             Item::Flaw { at } => first_flaw = first_flaw.or(Some(at)),

@@ -47,7 +47,7 @@ pub(crate) struct Prefix {
     /// The sequence number that continues the prefix; `None` before its first write.
     next: Option<u64>,
     /// The sequence number of the first readable write after the gap.
-    after_gap: Option<u64>,
+    pub after_gap: Option<u64>,
 }
 
 impl Prefix {
