@@ -27,8 +27,6 @@ pub enum Exemption {
     NoOtherNode,
     /// A floating address moves only if nothing leaves from it.
     IntermittentFloating,
-    /// A reply has blocked its only source address, so back-off applies on every node.
-    OnlyAddressBlocked,
     /// A `451` may be greylisting, which does not change the address.
     PossibleGreylisting,
     /// After the final dot, the retry interval stands.
@@ -134,9 +132,6 @@ impl Rules {
             (_, Misbehaviour::Delay(_)) => None,
             (Sources::OneStatic, _) => Some(Exemption::NoOtherNode),
             (Sources::Floating, _) if cycle_s.is_some() => Some(Exemption::IntermittentFloating),
-            (Sources::Floating, Reply(Refusal::Listed | Refusal::NoReverseDns)) => {
-                Some(Exemption::OnlyAddressBlocked)
-            }
             (_, Reply(Refusal::LocalError)) if message.was_hit || !is_per_message => {
                 Some(Exemption::PossibleGreylisting)
             }

@@ -6,9 +6,11 @@
 //! it outlives this node. Expiry needs no coordination: each node evaluates the end time itself.
 
 pub(crate) mod culprits;
+mod moves;
 pub(crate) mod notify;
 mod pending;
 pub(crate) mod reply_matcher;
+mod restrictions;
 pub(crate) mod sync;
 mod transition;
 
@@ -28,6 +30,7 @@ use tokio::sync::{Notify, watch};
 
 use self::culprits::{Culprit, Culprits};
 use self::pending::PendingChanges;
+use self::restrictions::Restrictions;
 pub(crate) use self::transition::ModeTrigger;
 use self::transition::{Transition, transition};
 
@@ -38,6 +41,7 @@ const REASON_MAX: usize = 500 + MAX_URL_BYTES;
 pub(crate) struct BackoffState {
     pending: Mutex<PendingChanges>,
     culprits: Culprits,
+    restrictions: Restrictions,
     cluster: watch::Receiver<Arc<Cluster>>,
     /// Notified when there are changes to propose.
     has_pending: Notify,
@@ -61,6 +65,7 @@ impl BackoffState {
         Self {
             pending: Mutex::default(),
             culprits: Culprits::default(),
+            restrictions: Restrictions::default(),
             cluster,
             has_pending: Notify::new(),
             changed: watch::Sender::default(),
@@ -127,13 +132,15 @@ impl BackoffState {
         word.filter(|word| word.holds_at(Timestamp::now(), None)).map(|word| word.since)
     }
 
-    /// Handles an event that may change the queue's mode.
+    /// Handles an event that may change the queue's mode. `refused` is the source address whose
+    /// refusal has caused it.
     pub(crate) fn on_trigger(
         &self,
         queue: &QueueName,
         settings: &DomainSettings,
         occasion: ModeTrigger,
         reason: &str,
+        refused: Option<IpAddr>,
     ) {
         let now = Timestamp::now();
         let after = settings.backoff.to_normal_after;
@@ -150,6 +157,9 @@ impl BackoffState {
             Some(Transition::Normal) => mode_change(false, ThrottleExpiry::Never, now, reason),
             None => return,
         };
+        if let Some(address) = refused {
+            self.restrictions.note((queue, None), &word, address);
+        }
         memory.record(&shown, queue, None, word);
         drop(memory);
         self.notify(ThrottleTarget::of(queue, None));
@@ -183,6 +193,7 @@ impl BackoffState {
             .end(now, settings.reenable_source_ip_after)
             .map_or(ThrottleExpiry::Never, ThrottleExpiry::At);
         let change = mode_change(true, end, now, &reason.collect::<String>());
+        self.restrictions.note((queue, Some(source)), &change, source);
         self.record_change(queue, Some(source), change);
         Ok(())
     }

@@ -49,7 +49,7 @@ use std::time::Duration;
 use actix_rt::ArbiterHandle;
 use arc_swap::ArcSwap;
 use convoy_base::clock::Timestamp;
-use convoy_base::id::{GroupId, Locator, MessageId, QueueName};
+use convoy_base::id::{GroupId, Locator, MessageId, NodeId, QueueName};
 use convoy_config::Config;
 use convoy_dns::mx_route::Candidate;
 use convoy_message::{Envelope, RecentTlsStats, TlsStats};
@@ -408,6 +408,22 @@ impl Delivery {
         async move {
             let SharedContext { backoff, config, observer, runtime, .. } = &*shared;
             sync_with_cluster(backoff, config, &observer.status, runtime, meta, inbox).await;
+        }
+    }
+
+    /// Lifts the restrictions that replies have caused for a floating address on a node, once
+    /// `has_failed_on` says that it has left that node for its failures. Runs until delivery stops.
+    pub fn follow_moves<F: Fn(IpAddr, NodeId) -> bool>(
+        &self,
+        meta: &dyn Meta,
+        has_failed_on: F,
+    ) -> impl Future<Output = ()> + use<F> {
+        let (shared, floating) = (Arc::clone(&self.shared), meta.floating());
+        async move {
+            tokio::select! {
+                () = shared.runtime.stopped() => {}
+                () = shared.backoff.follow_moves(floating, has_failed_on) => {}
+            }
         }
     }
 

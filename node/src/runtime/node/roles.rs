@@ -53,6 +53,9 @@ pub(super) fn spawn(
         tasks.push(runtime.spawn(probe_arbiter(arbiter, watchdog.clone())));
     }
     tasks.push(runtime.spawn(probe_readers(Arc::clone(queue), watchdog)));
+    let floating = Arc::clone(&components.floating);
+    let has_failed_on = move |address, node| floating.has_failed_on(address, node);
+    tasks.push(runtime.spawn(delivery.follow_moves(&**queue, has_failed_on)));
     tasks.push(runtime.spawn(accounting.measure_lag()));
     tasks.push(runtime.spawn(convoy_admin::measure_files(Arc::clone(admin_ports))));
     tasks.push(runtime.spawn(convoy_admin::check_blocklists(Arc::clone(admin_ports))));

@@ -153,6 +153,15 @@ impl Records {
         Some(Sending { now_ms, records, requested })
     }
 
+    /// Whether `group` has recently left `node` on a trial that has not failed.
+    pub(super) fn has_left(&self, now: Instant, group: &str, node: NodeId) -> bool {
+        self.entries.get(group).and_then(|it| it.record.trial.as_ref()).is_some_and(|trial| {
+            matches!(trial.phase(), TrialPhase::Running | TrialPhase::Succeeded)
+                && trial.origin == node.0
+                && self.time_ms(now) < trial.since_ms + FAILURE_AGE_MS
+        })
+    }
+
     /// Whether the mail of `group` fails on `node`, so that its connections are not worth a wait.
     pub(super) fn fails_on(&self, now: Instant, group: &str, node: NodeId) -> bool {
         self.entries.get(group).is_some_and(|Entry { record, .. }| {

@@ -128,7 +128,9 @@ impl ReplyMatcher {
         let reason = format!("\"{quoted}\" from {mta} matches {found} of smtp-pattern-list {list}");
         if let Some(action) = reaction.actions.mode.filter(|_| !self.is_shaped(&reaction, found)) {
             let trigger = ModeTrigger::Reply(action);
-            self.backoff.on_trigger(&self.queue, &self.settings, trigger, &reason);
+            let refused =
+                self.source.filter(|_| reaction.throttle.is_none() && !reading.is_narrow());
+            self.backoff.on_trigger(&self.queue, &self.settings, trigger, &reason, refused);
         }
         let mut spares_others = false;
         if let (Some(lasting), Some(source)) = (reaction.actions.disable_source, self.source) {

@@ -103,7 +103,7 @@ fn new_changes(known: &Throttles, shown: &Throttles) -> Vec<(ThrottleTarget, Thr
 
 /// The queue that a change applies to, with its settings, or `None` if the subject is a wildcard
 /// pattern.
-fn one_queue(
+pub(crate) fn one_queue(
     config: &Config,
     subject: &ThrottleTarget,
 ) -> Option<(QueueName, Arc<DomainSettings>)> {
@@ -190,7 +190,7 @@ fn record_expiries(
             continue;
         }
         match subject.source {
-            None => modes.on_trigger(&queue, &settings, ModeTrigger::Expired, "it expired"),
+            None => modes.on_trigger(&queue, &settings, ModeTrigger::Expired, "it expired", None),
             Some(source) => {
                 let word = mode_change(false, ThrottleExpiry::Never, now, "it expired");
                 modes.record_change(&queue, Some(source), word);

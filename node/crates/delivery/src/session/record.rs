@@ -374,7 +374,13 @@ async fn record(
     session.shared.observer.status.counters.count_delivery(delivered, loaded.body.len(), after);
     if delivered > 0 && settings.backoff.to_normal_after_delivery {
         let reason = "a message was delivered";
-        session.shared.backoff.on_trigger(&session.queue, settings, ModeTrigger::Delivered, reason);
+        session.shared.backoff.on_trigger(
+            &session.queue,
+            settings,
+            ModeTrigger::Delivered,
+            reason,
+            None,
+        );
     }
     BatchEnd::Reported { later }
 }

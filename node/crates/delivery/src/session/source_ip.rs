@@ -310,10 +310,11 @@ fn enabled<'a>(
     if !modes.has_disabled_sources() {
         return Ok(origins);
     }
+    let first = origins.front().and_then(Origin::address);
     origins.retain(|origin| is_enabled(session, origin, to));
     if origins.is_empty() {
         let reason = format!("All SMTP sources for queue {} are now disabled.", session.queue);
-        modes.on_trigger(&session.queue, &session.settings, ModeTrigger::NoSource, &reason);
+        modes.on_trigger(&session.queue, &session.settings, ModeTrigger::NoSource, &reason, first);
         return Err(NoSource::Unavailable(reason));
     }
     Ok(origins)

@@ -131,6 +131,16 @@ impl Driver {
         }
     }
 
+    /// Whether `address` has left `node` on trial, or that node cannot deliver what others can.
+    #[must_use]
+    pub fn has_failed_on(&self, address: IpAddr, node: NodeId) -> bool {
+        let judgement = self.deps.meta.health().judgement(self.me.node);
+        let state = self.state.lock();
+        let group = state.config.group_of(address);
+        group.is_some_and(|it| state.planner.records.has_left(monotonic(), &it.name, node))
+            || judgement.is_cut_off(node, address.is_ipv6())
+    }
+
     /// Whether this node leads `meta` and has a configuration with which it may plan.
     fn is_planner(&self, loaded: &ActiveConfigVersion) -> bool {
         let version = self.cluster.borrow().configuration.as_ref().map_or(0, |it| it.version);

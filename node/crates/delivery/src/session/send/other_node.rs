@@ -94,12 +94,14 @@ pub(super) fn choose(
         return planned;
     }
     let has_address = has_other_address(session, path);
-    // Pool routing moves the mail of a blocked member, and a block follows a floating address.
-    let is_of_node = fault != NodeFault::Block && session.sender_besides(&[path.node]).is_some();
-    let has_member = is_of_node && other_member(session, loaded, path).is_some();
+    let has_node = session.sender_besides(&[path.node]).is_some();
+    // Pool routing moves the mail of a blocked member.
+    let has_member =
+        has_node && fault != NodeFault::Block && other_member(session, loaded, path).is_some();
     let may_repeat = earlier.is_none() && ended.doubt.is_none();
     let floats = path.source.is_some_and(|it| session.shared.routing.egress.fails_over(it));
-    let awaits_move = is_of_node && floats && may_repeat;
+    // A block may come from a middlebox too, and a move keeps the address.
+    let awaits_move = has_node && floats && may_repeat;
     let is_repeated = may_repeat && (has_address || has_member) && !session.must_wind_down();
     let is_new = earlier.is_none() && (has_address || has_member || awaits_move);
     // A failover to the next host belongs to the same attempt.
