@@ -151,7 +151,7 @@ async fn fill(cluster: &Cluster, node: u8, count: u32) -> Result<Vec<u32>> {
         let text = unique_text(LARGE_BYTES);
         let settled = async || match try_submit(server, &[address(id)], &text).await {
             // The node has used its share of the room until the next measurement.
-            Ok(452) if !is_full(cluster, node).await => None,
+            Ok(452) if !stays_full(cluster, node).await => None,
             reply => Some(reply),
         };
         match eventually("an accepted message or a full disk", settled).await?? {
@@ -161,6 +161,16 @@ async fn fill(cluster: &Cluster, node: u8, count: u32) -> Result<Vec<u32>> {
         }
     }
     Ok(accepted)
+}
+
+/// Whether a node is full in two measurements. A running flush takes room twice, so one measurement
+/// can find a disk full that has room again a moment later.
+async fn stays_full(cluster: &Cluster, node: u8) -> bool {
+    if !is_full(cluster, node).await {
+        return false;
+    }
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    is_full(cluster, node).await
 }
 
 /// Whether the node's status says that it refuses mail because of a full disk.
