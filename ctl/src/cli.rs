@@ -38,7 +38,7 @@ use crate::commands::tls::cert::Cert;
 use crate::commands::tls::options::Tls;
 use crate::commands::tls::sts::Sts;
 use crate::commands::tls::tlsrpt::Tlsrpt;
-use crate::commands::{tenant, tls, webhook};
+use crate::commands::{tenant, tls, wave, webhook};
 use crate::output::OutputFormat;
 
 const ABOUT: &str = "Administers a Convoy node or cluster";
@@ -111,8 +111,8 @@ pub(crate) struct Cli {
     xml: bool,
 
     /// Print path.key="value" lines in PowerMTA's format
-    // The alias `d` keeps that abbreviation, which would otherwise also match `--date-order`.
-    #[arg(long, global = true, alias = "d")]
+    // The aliases keep abbreviations that would otherwise also match `--date-order` or `--domain`.
+    #[arg(long, global = true, aliases = ["d", "do"])]
     #[arg(display_order = 107)]
     dom: bool,
 
@@ -280,6 +280,9 @@ pub(crate) enum Command {
     /// Create, test or list the webhooks that get the events of mail
     #[command(subcommand, infer_subcommands = true, after_help = webhook::EXAMPLES)]
     Webhook(webhook::Command),
+    /// List the waves of refusals whose mail waits, confirm one, or hold a reply
+    #[command(subcommand, infer_subcommands = true, after_help = wave::EXAMPLES)]
+    Wave(wave::Command),
     /// Add, remove, check, import or export addresses that get no mail
     #[command(subcommand, infer_subcommands = true, after_help = suppress::EXAMPLES)]
     Suppress(Suppress),

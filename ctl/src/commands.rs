@@ -24,6 +24,7 @@ pub(crate) mod suppress;
 pub(crate) mod tenant;
 pub(crate) mod tls;
 pub(crate) mod top;
+pub(crate) mod wave;
 pub(crate) mod webhook;
 
 use crate::error::Error;

@@ -22,7 +22,7 @@ use crate::commands::tls::{cert, sts, tlsrpt};
 use crate::commands::{
     CommandStatus, acct, actions, address, backup, cluster, config, control, diagnose, erase,
     events, history, import_mail, queues, report, senders, status, support_bundle, suppress,
-    tenant, tls, top, webhook,
+    tenant, tls, top, wave, webhook,
 };
 use crate::error::Error;
 use crate::output::Output;
@@ -130,6 +130,7 @@ async fn run_connected(
         Command::User(what) => user::run(connection, output, &what).await,
         Command::Apikey(what) => api_key::run(connection, output, &what).await,
         Command::Webhook(what) => webhook::run(connection, output, &what).await,
+        Command::Wave(what) => wave::run(connection, output, what).await,
         Command::Suppress(what) => suppress::run(connection, output, what).await,
         Command::Dkim(what) => dkim::run(connection, output, &what).await,
         // `run` handles these commands itself.

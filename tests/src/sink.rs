@@ -47,6 +47,11 @@ pub trait Observer: Send + Sync {
     /// Called for each command.
     fn command(&self, _connection: u32, _line: &str, _encrypted: bool) {}
 
+    /// Called for each `MAIL`. Returns the reply if it should not be `250`.
+    fn sender(&self, _argument: &str) -> Option<String> {
+        None
+    }
+
     /// Called for each recipient. Returns the reply if it should not be `250`.
     fn recipient(&self, _argument: &str) -> Option<String> {
         None
@@ -330,8 +335,7 @@ impl Session<'_> {
                     }
                 }
             } else if upper.starts_with("MAIL FROM:") {
-                transaction = Transaction { mail: command[10..].to_owned(), recipients: vec![] };
-                "250 2.1.0 ok\r\n".to_owned()
+                self.sender(&command[10..], &mut transaction)
             } else if upper.starts_with("RCPT TO:") {
                 self.recipient(&command[8..], &mut transaction)
             } else if upper == "DATA" {
@@ -365,7 +369,19 @@ impl Session<'_> {
         numbered.collect()
     }
 
+    fn sender(&self, argument: &str, transaction: &mut Transaction) -> String {
+        *transaction = Transaction::default();
+        if let Some(reply) = self.watched.and_then(|watched| watched.observer.sender(argument)) {
+            return format!("{reply}\r\n");
+        }
+        argument.clone_into(&mut transaction.mail);
+        "250 2.1.0 ok\r\n".to_owned()
+    }
+
     fn recipient(&self, argument: &str, transaction: &mut Transaction) -> String {
+        if transaction.mail.is_empty() {
+            return "503 5.5.1 MAIL first\r\n".to_owned();
+        }
         for (part, reply) in &self.behaviour.recipient_replies {
             if argument.contains(part.as_str()) {
                 return format!("{reply}\r\n");

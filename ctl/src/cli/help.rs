@@ -22,7 +22,7 @@ const EVERYDAY: [(&str, &str); 10] = [
 /// The other commands, by task.
 const TASKS: &[(&str, &[&str])] = &[
     ("Change queued mail", &["schedule", "reroute", "delete"]),
-    ("Control sending", &["set", "disable", "enable"]),
+    ("Control sending", &["set", "disable", "enable", "wave"]),
     ("Test delivery", &["send-test", "preflight", "check", "resolve", "trace"]),
     ("Configure", &["config", "reload"]),
     ("Manage customers and access", &["tenant", "user", "apikey", "webhook"]),

@@ -19,7 +19,7 @@ use self::destination::Destination;
 use self::lists::{ListWriter, Sections};
 use super::CommandStatus;
 use super::config::push;
-use super::suppress::transfer::{Batch, Download, MAX_ENTRIES, Upload};
+use super::suppress::transfer::{Batch, Download, MAX_ENTRIES, Upload, check_domain_level};
 use crate::client::Connection;
 use crate::error::Error;
 use crate::format::{plain, time, time_zoned};
@@ -156,7 +156,7 @@ async fn restore_all(connection: Connection, options: &Restore) -> Result<Restor
     let is_acceptable =
         first.configuration.iter().all(|c| c.outcome() == ConfigOutcome::Acceptable);
     let Some(sections) = sections.filter(|_| is_acceptable) else { return Ok(first) };
-    let addresses = restore_lists(Upload::new(connection, false), sections, path).await?;
+    let addresses = restore_lists(connection, sections, path).await?;
     let mut last =
         client.restore(RestoreRequest { before_lists: false, ..request }).await?.into_inner();
     if last.restored.is_empty() {
@@ -176,12 +176,20 @@ async fn restore_all(connection: Connection, options: &Restore) -> Result<Restor
 
 /// Imports the saved entries, and returns how many changed. The node skips those that have expired.
 async fn restore_lists(
-    mut upload: Upload,
+    connection: Connection,
     mut sections: Sections,
     path: &Path,
 ) -> Result<u64, Error> {
-    let mut batch = Batch::default();
-    while let Some(entries) = sections.next().map_err(|error| file_error(path, &error))? {
+    let (mut upload, mut batch) = (Upload::new(connection.clone(), false), Batch::default());
+    while let Some(mut entries) = sections.next().map_err(|error| file_error(path, &error))? {
+        if entries.iter().any(|entry| entry.address.starts_with('@')) {
+            check_domain_level(&connection, "the restore is incomplete: a suppressed domain")
+                .await?;
+        }
+        // An import takes a whole domain only as `*@example.com`.
+        for entry in entries.iter_mut().filter(|entry| entry.address.starts_with('@')) {
+            entry.address.insert(0, '*');
+        }
         for full in entries.into_iter().filter_map(|entry| batch.push(0, entry)) {
             upload.send(full).await?;
         }

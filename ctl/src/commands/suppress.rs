@@ -5,6 +5,7 @@ mod export;
 mod import;
 mod progress;
 mod reader;
+mod removal;
 mod selection;
 mod sorter;
 pub(super) mod transfer;
@@ -14,13 +15,13 @@ use std::path::PathBuf;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use convoy_schema::objects::{
-    AddSuppressionsRequest, CheckSuppressionRequest, RemoveEntriesRequest,
-    RemoveSuppressionsRequest, Suppression,
+    AddSuppressionsRequest, CheckSuppressionRequest, RemoveSuppressionsRequest, Suppression,
 };
 use serde_json::json;
 
 use self::entry::{counted, list_name, stored};
 use self::reader::rows::{self, Wanted};
+use self::removal::Removal;
 use self::selection::Selection;
 use self::transfer::Client;
 use super::CommandStatus;
@@ -40,53 +41,55 @@ const IMPORT_EXAMPLES: &str = "Examples:
   mtactl suppress import contacts.csv --where state=cancelled --where state=bounced
   mtactl suppress import bounces.csv --reason 'hard bounce' --expires 90d
   zcat unsubscribed.txt.gz | mtactl suppress import - --tenant acme
+  aws sesv2 list-suppressed-destinations | mtactl suppress import -
 
 The file has one address on each line, or is a table with commas, semicolons, tabs or pipes. The
 columns reason, source, created, expires and allowsTransactional of a header line are used too; the
 options fill in for missing values. Lines without a valid address are skipped and reported. If a
 column such as status or unsubscribed says who has left, only those contacts are suppressed. If
 another column could be a status, nothing is stored until an option settles it. An import can be
-repeated, and `suppress remove --import ID` undoes it.";
+repeated, and `suppress remove --import ID` undoes it. The JSON of Amazon SES is read too.";
 
 const REMOVE_EXAMPLES: &str = "Examples:
   mtactl suppress remove ann@example.com --tenant acme
   mtactl suppress remove --import 5f0c81d2a9e4
   mtactl suppress remove --source bounce --since '2026-01-31 14:30' --until 1h --dry-run
+  mtactl suppress remove --all-lists --provider gmail.com --reply '550 5.1.1' --since 8h
 
-With --import, --source, --since or --until, an address keeps its other entries.";
+With a selection, an address keeps its other entries. With --provider, --domain, --reply or
+--all-lists, only bounces are removed, unless you add --source or --import.";
 
 /// The `suppress` commands.
 #[derive(Debug, Subcommand)]
 // The aliases keep these abbreviations, which would otherwise also match `support-bundle`.
 #[command(aliases = ["su", "sup", "supp"])]
 pub(crate) enum Suppress {
-    /// Suppress addresses, or replace their entries
+    /// Suppress addresses or whole domains, or replace their entries
     #[command(after_help = "Examples:\n  mtactl suppress add ann@example.com bob@example.com\n  \
                             mtactl suppress add ann@example.com --tenant acme --expires 30d")]
     Add {
-        /// The addresses, in any letter case
+        /// The addresses, in any letter case; @example.com is a whole domain
         #[arg(required = true, value_name = "ADDRESS")]
         addresses: Vec<String>,
         #[command(flatten)]
         details: Details,
     },
-    /// Remove addresses from a list, or the entries of an import, source or period
+    /// Remove addresses from a list, or the entries of an import, source, period, provider or reply
     #[command(after_help = REMOVE_EXAMPLES)]
     Remove {
-        /// The addresses, in any letter case
+        /// The addresses, in any letter case; @example.com is a whole domain
         #[arg(
             value_name = "ADDRESS",
-            required_unless_present = "selection",
-            conflicts_with_all = ["selection", "dry_run"]
+            required_unless_present_any = ["selection", "provider"],
+            conflicts_with_all = ["selection", "provider", "all_lists", "dry_run"]
         )]
         addresses: Vec<String>,
         #[command(flatten)]
         list: ListName,
         #[command(flatten)]
         selection: Selection,
-        /// Count the selected entries, but remove nothing
-        #[arg(long)]
-        dry_run: bool,
+        #[command(flatten)]
+        removal: Removal,
     },
     /// Show whether an address is suppressed, on the tenant's list or on the global one
     #[command(after_help = "Examples:\n  mtactl suppress check ann@example.com --tenant acme")]
@@ -112,7 +115,7 @@ pub(crate) enum Suppress {
         #[arg(long, value_name = "N", default_value_t = 100)]
         maxitems: u64,
     },
-    /// Add the addresses in a text or CSV file to a list
+    /// Add the addresses in a text, CSV or Amazon SES file to a list
     #[command(after_help = IMPORT_EXAMPLES)]
     Import {
         /// The file; - for standard input
@@ -134,6 +137,9 @@ pub(crate) enum Suppress {
         /// Do not take this column, given by title or number, for a status; repeatable
         #[arg(long, value_name = "COLUMN", conflicts_with_all = ["conditions", "ignore_status"])]
         ignore_column: Vec<String>,
+        /// Read @example.com and example.com as whole domains, like *@example.com
+        #[arg(long)]
+        domains: bool,
     },
     /// Write a list as CSV, which `import` reads
     #[command(after_help = "Examples:\n  mtactl suppress export global.csv\n  \
@@ -200,10 +206,9 @@ pub(crate) async fn run(connection: Connection, output: &Output, what: Suppress)
         Suppress::Add { addresses, details } => {
             add(client, output, addresses, details.template("manual")).await
         }
-        Suppress::Remove { addresses, list, selection, dry_run } if addresses.is_empty() => {
-            let (tenant, filter) = (list.tenant(), Some(selection.filter()));
-            let request = RemoveEntriesRequest { tenant, filter, dry_run, ..Default::default() };
-            selection::remove(connection, output, request).await
+        Suppress::Remove { addresses, list, selection, removal } if addresses.is_empty() => {
+            let filter = selection.filter(&connection).await?;
+            removal.run(connection, output, list.tenant(), filter).await
         }
         Suppress::Remove { addresses, list, .. } => {
             remove(client, output, addresses, list.tenant()).await
@@ -211,8 +216,9 @@ pub(crate) async fn run(connection: Connection, output: &Output, what: Suppress)
         Suppress::Check { address, list } => check(client, output, address, list.tenant()).await,
         Suppress::List { list, selection, after, maxitems } => {
             let after = after.unwrap_or_default().to_lowercase();
+            let filter = selection.filter(&connection).await?;
             let mut download = transfer::Download::new(connection, list.tenant(), after);
-            download.filter = selection.filter();
+            download.filter = filter;
             export::list(download, output, maxitems).await
         }
         Suppress::Import {
@@ -223,13 +229,14 @@ pub(crate) async fn run(connection: Connection, output: &Output, what: Suppress)
             conditions,
             ignore_status,
             ignore_column,
+            domains,
         } => {
             // Find out about an unknown tenant before reading a long file.
             let tenant = details.list.tenant();
             transfer::Download::new(connection.clone(), tenant, String::new()).next(1).await?;
             let upload = transfer::Upload::of_import(connection, replace, dry_run).await?;
             let wanted = Wanted::new(conditions, ignore_status, ignore_column);
-            import::import(upload, output, file, details.template("import"), wanted).await
+            import::import(upload, output, file, details.template("import"), wanted, domains).await
         }
         Suppress::Export { file, list } => {
             let download = transfer::Download::new(connection, list.tenant(), String::new());
@@ -321,6 +328,12 @@ mod tests {
             ("suppress remove a@b", true),
             ("suppress remove --import i --dry-run", true),
             ("suppress remove --source s --since 2026-01-31", true),
+            ("suppress remove --provider p --all-lists", true),
+            ("suppress remove --domain d --reply r --tenant t", true),
+            ("suppress remove --all-lists", false),
+            ("suppress remove --all-lists --domain d --tenant t", false),
+            ("suppress remove a@b --provider p", false),
+            ("suppress remove --provider= --since 1h", false),
             ("suppress remove", false),
             ("suppress remove --dry-run", false),
             ("suppress remove --import=", false),

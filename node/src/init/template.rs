@@ -192,6 +192,9 @@ const PROTECTION_SETTINGS: &str = "\
 # Send no more mail to an address that does not exist. `mtactl suppress` shows and edits the lists.
 suppress-hard-bounces yes
 
+# Keep mail queued while a provider refuses many addresses that it has recently accepted.
+hold-refusal-waves yes
+
 # In a cluster, try one other node when a server, or a filter on the way, refuses a node's address.
 retry-from-other-node yes
 

@@ -75,9 +75,6 @@ structs! {
         compose: fn(&config::Config, &[String], &str, &[String], Timestamp)
             -> Vec<queue::model::Submission>,
     }
-    Breakers {
-        trips: Vec<proto::objects::BreakerTrip>, resumptions: Vec<proto::objects::Resumption>,
-    }
     CircuitBreaker {
         name: String, subject: SubjectKind, limits: Vec<(Harm, Share)>, window: Duration,
         min_recipients: u32, pauses: bool, notify: Vec<String>, exempt_jobs: Vec<(String, String)>,
@@ -151,6 +148,9 @@ structs! {
 }
 
 open_structs! {
+    Breakers {
+        trips: Vec<proto::objects::BreakerTrip>, resumptions: Vec<proto::objects::Resumption>,
+    }
     AcmeCertificate { info: tls::inventory::Facts }
     AuthReport { token_rejected: bool, token_status: Option<String> }
     Excerpt { locator: Locator, envelope: message::Envelope, waiting: Vec<queue::model::Waiting> }

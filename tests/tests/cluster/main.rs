@@ -32,6 +32,7 @@ mod overview;
 mod pauses;
 mod pool_routing;
 mod reading_back;
+mod refusal_waves;
 mod rescue;
 mod results;
 mod rollup;

@@ -61,6 +61,7 @@ mod transcripts;
 mod transcripts_node;
 mod transmissions;
 mod unsubscribe;
+mod wave_commands;
 mod web_access;
 mod webhooks;
 mod why;

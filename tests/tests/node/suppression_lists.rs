@@ -136,6 +136,78 @@ async fn an_import_follows_the_status_column_and_can_be_previewed_and_undone() -
     Ok(())
 }
 
+/// Runs `mtactl --json` with the words of a line.
+async fn run(node: &Node, line: &str) -> Result<Value> {
+    node.json(&Vec::from_iter(line.split(' '))).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_bounces_of_a_provider_are_removed_from_all_lists() -> Result<()> {
+    let hosts =
+        [("x.example", "mx.example"), ("y.example", "mx.example"), ("z.example", "z.example")];
+    let zone = HashMap::from(hosts.map(|(name, host)| (name, Entry::Mx(vec![(1, host)]))));
+    let config = format!(
+        "{CONFIG}name-server {}\n<mx-rollup-list>\n mx mx.example big.rollup\n</mx-rollup-list>\n",
+        dns::serve(zone).await?
+    );
+    let directory = TempDir::new()?;
+    let node = Node::start(directory.path(), &config).await?;
+    run(&node, "tenant create acme").await?;
+    for entries in [
+        "eve@x.example --source complaint --reason 550-5.1.1",
+        "ann@x.example eve@x.example zoe@z.example --source bounce --reason 550-5.1.1",
+        "bob@y.example --source bounce --reason 550-5.1.1 --tenant acme",
+        "joe@x.example --source bounce --reason 550-5.1.10",
+    ] {
+        run(&node, &format!("suppress add {entries}")).await?;
+    }
+    for (options, removed) in [
+        ("--all-lists --provider big.rollup --until 1h", 0),
+        ("--all-lists --domain Y.example --dry-run", 1),
+        ("--provider big.rollup --dry-run", 2),
+        ("--all-lists --provider x.example --since 1h", 3),
+    ] {
+        let said = run(&node, &format!("suppress remove --reply 5.1.1 {options}")).await?;
+        ensure!(said["removed"] == removed, "{options}: {said}");
+    }
+    assert_eq!(listed(&node, &[]).await?, "eve:complaint joe:bounce zoe@z.example:bounce");
+    assert_eq!(listed(&node, &["--tenant", "acme"]).await?, "");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_whole_domain_gets_no_mail_and_survives_an_export_and_a_backup() -> Result<()> {
+    let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
+    let zone =
+        ["x.example", "sub.x.example"].map(|name| (name, Entry::Mx(vec![(1, "mx.example")])));
+    let mut zone = HashMap::from(zone);
+    zone.insert("mx.example", Entry::Address(Ipv4Addr::LOCALHOST));
+    let config = format!(
+        "{CONFIG}name-server {}\n<source 127.0.0.1>\n always-allow-relaying yes\n</source>\n\
+         <acct-file acct.csv>\n records d, b\n</acct-file>\n\
+         <domain *>\n default-smtp-port {}\n</domain>\n",
+        dns::serve(zone).await?,
+        sink.address.port()
+    );
+    let directory = TempDir::new()?;
+    let node = Node::start(directory.path(), &config).await?;
+    run(&node, "suppress add @X.example").await?;
+    let path = directory.path().join("saved").display().to_string();
+    for (save, load) in [("suppress export", "suppress import"), ("backup", "restore")] {
+        run(&node, &format!("{save} {path}")).await?;
+        assert_eq!(run(&node, "suppress remove *@x.example").await?["removed"], 1);
+        run(&node, &format!("{load} {path}")).await?;
+        let found = run(&node, "suppress check ann@x.example").await?;
+        ensure!(found["entry"][0]["address"] == "@x.example", "{load}: {found}");
+        std::fs::remove_file(&path)?;
+    }
+    for (kind, to) in [("b", "ann@x.example"), ("d", "ann@sub.x.example")] {
+        node.submit(to, "").await?;
+        node.row(kind, to).await?;
+    }
+    Ok(())
+}
+
 /// A name server that denies every name while `is_broken` is set, and otherwise serves `zone`.
 async fn unreliable_name_server(
     zone: HashMap<&'static str, Entry>,

@@ -72,7 +72,9 @@ pub(super) fn table(entries: &[SelectedEntry]) -> String {
 
 /// Appends an entry as a line under [`CSV_HEADER`].
 pub(super) fn push_csv(line: &mut String, entry: &Suppression) {
-    for text in [&entry.address, &entry.reason, &entry.source] {
+    // An import would take `@example.com` for a broken address.
+    let whole = entry.address.starts_with('@').then(|| format!("*{}", entry.address));
+    for text in [whole.as_ref().unwrap_or(&entry.address), &entry.reason, &entry.source] {
         let cell = csv_cell::escape(text.into());
         // Quotes also keep a line from being read as a comment, or split at another separator.
         let _infallible = if cell.contains([',', '"', ';', '|', '#']) {

@@ -28,12 +28,14 @@ pub(super) async fn import(
     file: PathBuf,
     template: Suppression,
     wanted: Wanted,
+    takes_domains: bool,
 ) -> CommandStatus {
     let tenant = template.tenant.clone();
-    let (mut notes, result) = match transfer(&mut upload, &file, template, wanted).await {
-        Ok(notes) => (notes, Ok(())),
-        Err(error) => (Notes::default(), Err(error)),
-    };
+    let (mut notes, result) =
+        match transfer(&mut upload, &file, template, wanted, takes_domains).await {
+            Ok(notes) => (notes, Ok(())),
+            Err(error) => (Notes::default(), Err(error)),
+        };
     notes.skipped.merge(std::mem::take(&mut upload.skipped));
     let accepted = upload.changed + upload.unchanged;
     let mut answer = report(&upload, &notes);
@@ -86,6 +88,9 @@ fn summary(upload: &Upload, notes: &Notes, tenant: &str) -> String {
         let count = counted(notes.respelled.count);
         text += &format!(" Read {count} with a typographic apostrophe in both spellings.");
     }
+    if notes.lacks_pages {
+        text += " The list continues at Amazon SES: get the next page with --next-token.";
+    }
     if !options.dry_run && changed + unchanged > 0 {
         text += &format!("\n{}", how_to_undo(&options.import_id, tenant));
     }
@@ -117,16 +122,19 @@ fn how_to_undo(import_id: &str, tenant: &str) -> String {
     }
 }
 
-/// Lists the skipped lines, and those whose address was also read in another spelling.
+/// Lists the skipped lines, those that were also read in another spelling, and whole domains.
 fn report(upload: &Upload, notes: &Notes) -> CommandOutput {
     let (mut text, skipped_lines) = listed(&notes.skipped);
     let (respellings, respelled_lines) = listed(&notes.respelled);
     text += &respellings;
+    text += &listed(&notes.domains).0;
     let data = json!({
         "skipped": notes.skipped.count,
         "skippedLine": skipped_lines,
         "respelled": notes.respelled.count,
         "respelledLine": respelled_lines,
+        "domains": notes.domains.count,
+        "morePages": notes.lacks_pages,
         "changed": upload.changed,
         "unchanged": upload.unchanged,
         "leftOut": notes.left_out,
@@ -159,13 +167,14 @@ async fn transfer(
     path: &Path,
     template: Suppression,
     wanted: Wanted,
+    takes_domains: bool,
 ) -> Result<Notes, Error> {
     let failed = |error: io::Error| Error::file(path, error);
     let (input, size) = open(path).map_err(failed)?;
     let counters = Arc::new(Counters::default());
     let input = Counted { input, counters: Arc::clone(&counters) };
     let ((batches, mut received), (end, ended)) = (mpsc::channel(1), oneshot::channel());
-    std::thread::spawn(move || end.send(read(input, template, wanted, &batches)));
+    std::thread::spawn(move || end.send(read(input, template, wanted, takes_domains, &batches)));
     let mut progress = Progress::new();
     loop {
         match tokio::time::timeout(TERMINAL_INTERVAL, received.recv()).await {
@@ -194,11 +203,13 @@ fn read(
     input: Counted,
     template: Suppression,
     wanted: Wanted,
+    takes_domains: bool,
     batches: &mpsc::Sender<Batch>,
 ) -> io::Result<Notes> {
     let counters = Arc::clone(&input.counters);
     let (mut reader, mut sorter) =
         (ListReader::new(input, template, wanted)?, Sorter::new(RUN_BYTES));
+    reader.takes_domains = takes_domains;
     while let Some((line, entry)) = reader.next()? {
         sorter.push(line, entry)?;
         counters.entries.fetch_add(1, Ordering::Relaxed);

@@ -3,21 +3,24 @@
 //! A line that is neither blank, a comment, a title nor the header yields an entry, is left out
 //! because of its status, or is reported.
 
+mod cause;
 mod cells;
 mod layout;
 mod lines;
 pub(super) mod rows;
+mod ses;
 mod status;
 mod survey;
 mod topic;
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
-use std::io::{self, Read};
+use std::io::{self, Cursor, Read};
 
 use convoy_schema::csv_cell;
 use convoy_schema::objects::Suppression;
 
+use self::cause::CauseColumns;
 use self::layout::{Header, Layout};
 use self::lines::{Lines, quoted};
 use self::rows::{RowFilter, Wanted};
@@ -28,18 +31,52 @@ use super::transfer::Skipped;
 const MAX_TEXT_CHARS: usize = 1000;
 /// What word processors and keyboards put in place of an apostrophe.
 const APOSTROPHES: [char; 5] = ['\u{2019}', '\u{2018}', '\u{2bc}', '\u{b4}', '\u{2032}'];
+const DOMAIN_HINT: &str = ": if the whole domain is meant, add --domains";
 const YES: [&str; 3] = ["yes", "true", "1"];
 
+enum Input<'a> {
+    Text(Lines<'a>),
+    Ses(ses::Destinations<'a>),
+}
+
+impl<'a> Input<'a> {
+    fn open(input: impl Read + 'a) -> io::Result<(Self, Layout)> {
+        let (mut input, mut start) = (lines::decoded(input)?, Vec::new());
+        (&mut input).take(ses::SAMPLE_BYTES).read_to_end(&mut start)?;
+        let is_json = ses::is_json(&start);
+        let input = Cursor::new(start).chain(input);
+        if is_json {
+            let layout = Layout::detect(&[ses::HEADER]).map_err(io::Error::other)?;
+            return Ok((Self::Ses(ses::Destinations::new(Box::new(input))), layout));
+        }
+        let mut lines = Lines::new(input);
+        let layout =
+            Layout::detect(&lines.peek(layout::SAMPLE_LINES)?).map_err(io::Error::other)?;
+        Ok((Self::Text(lines), layout))
+    }
+
+    fn record(&mut self, separator: char) -> io::Result<Option<(u64, String)>> {
+        match self {
+            Self::Text(lines) => lines.record(separator),
+            Self::Ses(destinations) => destinations.record(),
+        }
+    }
+}
+
 pub(super) struct ListReader<'a> {
-    lines: Lines<'a>,
+    input: Input<'a>,
     layout: Layout,
     rows: RowFilter,
+    causes: CauseColumns,
+    /// Whether what could also be a broken address is read as a whole domain.
+    pub(super) takes_domains: bool,
     /// The values for which a line has no cell.
     template: Suppression,
     /// The entries of the current line that have not been returned yet.
     found: VecDeque<(u64, Suppression)>,
     skipped: Skipped,
     respelled: Skipped,
+    domains: Skipped,
     stops: Stops,
 }
 
@@ -56,6 +93,10 @@ pub(super) struct Notes {
     pub(super) skipped: Skipped,
     /// The addresses that were also returned with a plain apostrophe.
     pub(super) respelled: Skipped,
+    /// The lines that were read as whole domains.
+    pub(super) domains: Skipped,
+    /// Whether the last page of a list from Amazon SES is missing.
+    pub(super) lacks_pages: bool,
     /// The number of lines that were left out because of the status columns.
     pub(super) left_out: u64,
     pub(super) status_columns: Vec<String>,
@@ -69,24 +110,44 @@ impl<'a> ListReader<'a> {
         template: Suppression,
         wanted: Wanted,
     ) -> io::Result<Self> {
-        let mut lines = Lines::new(input)?;
-        let layout =
-            Layout::detect(&lines.peek(layout::SAMPLE_LINES)?).map_err(io::Error::other)?;
+        let (input, layout) = Input::open(input)?;
+        let causes = CauseColumns::new(layout.header.as_ref());
         let rows = RowFilter::new(layout.header.as_ref(), wanted).map_err(io::Error::other)?;
-        let (found, skipped, respelled, stops) = Default::default();
-        Ok(Self { lines, layout, rows, template, found, skipped, respelled, stops })
+        let (found, skipped, respelled, domains, stops) = Default::default();
+        Ok(Self {
+            input,
+            layout,
+            rows,
+            causes,
+            takes_domains: false,
+            template,
+            found,
+            skipped,
+            respelled,
+            domains,
+            stops,
+        })
     }
 
     pub(super) fn into_notes(self) -> Notes {
-        let Self { skipped, respelled, rows, stops, .. } = self;
-        Notes { skipped, respelled, left_out: rows.left_out, status_columns: rows.columns(), stops }
+        let Self { skipped, respelled, domains, rows, stops, input, .. } = self;
+        let lacks_pages = matches!(input, Input::Ses(pages) if pages.lacks_pages());
+        Notes {
+            skipped,
+            respelled,
+            domains,
+            lacks_pages,
+            left_out: rows.left_out,
+            status_columns: rows.columns(),
+            stops,
+        }
     }
 
     /// The next entry, with its line number. The entries are valid only if the end is reached
     /// without an error.
     pub(super) fn next(&mut self) -> io::Result<Option<(u64, Suppression)>> {
         while self.found.is_empty() {
-            let Some((number, record)) = self.lines.record(self.layout.separator)? else {
+            let Some((number, record)) = self.input.record(self.layout.separator)? else {
                 self.rows.finish().map_err(io::Error::other)?;
                 break;
             };
@@ -113,6 +174,9 @@ impl<'a> ListReader<'a> {
     /// Queues an entry. A typographic apostrophe is nearly always a mistake, but it is valid under
     /// SMTPUTF8, so both spellings are suppressed.
     fn push(&mut self, number: u64, entry: Suppression) {
+        if let Some(domain) = entry.address.strip_prefix("*@") {
+            self.domains.note(number, format!("read as the whole domain {}", quoted(domain)));
+        }
         if !entry.address.is_ascii() && entry.address.contains(APOSTROPHES) {
             let address = entry.address.replace(APOSTROPHES, "'");
             let (written, plain) = (quoted(&entry.address), quoted(&address));
@@ -132,20 +196,28 @@ impl<'a> ListReader<'a> {
         if record.trim_start().starts_with('#') || cells.iter().all(|cell| cell.is_empty()) {
             return Ok(Vec::new());
         }
-        let invalid = || format!("no mail address in {}", quoted(record));
+        let column = self.layout.header.as_ref().map_or(0, |header| header.address);
+        let domain = || cells.get(column).and_then(|cell| cells::domain(cell));
+        let whole = || domain().filter(|_| self.takes_domains).map(|name| format!("*@{name}"));
+        let invalid = || {
+            let hint = domain().map_or("", |_| DOMAIN_HINT);
+            format!("no mail address in {}{hint}", quoted(record))
+        };
         let Some(header) = &self.layout.header else {
-            let addresses = self.layout.addresses(record, cells);
-            let entry = |address| Suppression { address, ..self.template.clone() };
-            let entries = Vec::from_iter(addresses.into_iter().map(entry));
-            return if entries.is_empty() { Err(invalid()) } else { Ok(entries) };
+            let mut addresses = self.layout.addresses(record, cells);
+            if addresses.is_empty() {
+                addresses.push(whole().ok_or_else(invalid)?);
+            }
+            return addresses.into_iter().map(|address| self.defaults(address, cells)).collect();
         };
         if number < header.line && record.contains('@') {
             return Err(format!("{} is above the header line", quoted(record)));
         }
-        match cells.get(header.address).and_then(|cell| cells::address(cell)) {
+        let address = cells.get(column).and_then(|cell| cells::address(cell)).map(str::to_owned);
+        match address.or_else(|| whole().filter(|_| number > header.line)) {
             Some(address) => Ok(vec![self.entry(address, header, cells)?]),
             None if number < header.line || header.is_repeated_by(cells) => Ok(Vec::new()),
-            None if record.contains('@') && cells.len() > 1 => Err(format!(
+            None if record.contains('@') && cells.len() > 1 && domain().is_none() => Err(format!(
                 "no mail address in column {} of {}",
                 header.address + 1,
                 quoted(record)
@@ -154,10 +226,26 @@ impl<'a> ListReader<'a> {
         }
     }
 
+    /// The template, with an address and with the cause that its line names.
+    fn defaults(&self, address: String, cells: &[Cow<'_, str>]) -> Result<Suppression, String> {
+        let entry = Suppression { address, ..self.template.clone() };
+        let Some((cause, reason)) = self.causes.find(cells) else { return Ok(entry) };
+        if !entry.address.starts_with("*@") {
+            let source = cause.source(&self.template.source).to_owned();
+            return Ok(Suppression { reason, source, ..entry });
+        }
+        // In an export, the node tells a domain from a learned address by its source.
+        let is_export = self.layout.header.as_ref().is_some_and(Header::is_of_export);
+        if self.takes_domains || is_export {
+            return Ok(Suppression { reason, ..entry });
+        }
+        Err(format!("{} may be one recipient's address{DOMAIN_HINT}", quoted(&entry.address)))
+    }
+
     /// Builds the entry for a line under a header.
     fn entry(
         &self,
-        address: &str,
+        address: String,
         header: &Header,
         cells: &[Cow<'_, str>],
     ) -> Result<Suppression, String> {
@@ -166,10 +254,10 @@ impl<'a> ListReader<'a> {
             Some(text) => csv_cell::unescape(text).chars().take(MAX_TEXT_CHARS).collect(),
             None => default.clone(),
         };
-        let template = &self.template;
+        let template = self.defaults(address, cells)?;
         Ok(Suppression {
-            tenant: template.tenant.clone(),
-            address: address.to_owned(),
+            tenant: template.tenant,
+            address: template.address,
             reason: text(header.reason, &template.reason),
             source: text(header.source, &template.source),
             // The creation time is only shown, so an unclear one does not cost the entry.

@@ -1,18 +1,13 @@
-//! The selection of entries by import, source and time, and the removal of those entries.
+//! The selection of entries by import, source, time, domain and reply.
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use convoy_schema::objects::suppression_entries_client::SuppressionEntriesClient;
-use convoy_schema::objects::{EntryFilter, RemoveEntriesRequest};
-use serde_json::json;
+use convoy_schema::objects::EntryFilter;
 
 use super::entry;
-use super::entry::list_name;
-use super::progress::Progress;
+use super::transfer::check_domain_level;
 use crate::client::Connection;
-use crate::commands::CommandStatus;
 use crate::error::Error;
-use crate::output::{CommandOutput, Output};
 
 /// The conditions that an entry must meet.
 #[derive(Args, Debug)]
@@ -30,54 +25,27 @@ pub(crate) struct Selection {
     /// Only the entries created before this time
     #[arg(long, value_name = "TIME", value_parser = entry::creation)]
     until: Option<u64>,
+    /// Only the addresses of this domain
+    #[arg(long, value_name = "DOMAIN", value_parser = NonEmptyStringValueParser::new())]
+    domain: Option<String>,
+    /// Only the entries whose reply or other reason has these words, such as '550 5.1.1'
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    reply: Option<String>,
 }
 
 impl Selection {
-    pub(super) fn filter(self) -> EntryFilter {
-        EntryFilter {
+    /// Fails if a node could ignore one of the conditions.
+    pub(super) async fn filter(self, connection: &Connection) -> Result<EntryFilter, Error> {
+        if self.domain.is_some() || self.reply.is_some() {
+            check_domain_level(connection, "a selection by domain or reply").await?;
+        }
+        Ok(EntryFilter {
             import_id: self.import.unwrap_or_default(),
             source: self.source.unwrap_or_default(),
             since_ms: self.since,
             until_ms: self.until,
-        }
+            domain: self.domain.unwrap_or_default(),
+            reply: self.reply.unwrap_or_default(),
+        })
     }
-}
-
-pub(super) async fn remove(
-    connection: Connection,
-    output: &Output,
-    mut request: RemoveEntriesRequest,
-) -> CommandStatus {
-    let mut client = SuppressionEntriesClient::new(connection);
-    let (mut removed, mut progress) = (0, Progress::new());
-    loop {
-        let reply = match client.remove(request.clone()).await {
-            Ok(reply) => reply.into_inner(),
-            Err(status) if removed == 0 || request.dry_run => return Err(status.into()),
-            Err(status) => {
-                return Err(Error::Local(format!(
-                    "the removal is incomplete: {}. Repeat the command",
-                    Error::from(status)
-                )));
-            }
-        };
-        removed += reply.removed;
-        request.page_token = reply.next_page_token;
-        if request.page_token.is_empty() {
-            break;
-        }
-        progress.update(|| format!("{removed} entries found"));
-    }
-    drop(progress);
-    let list = list_name(&request.tenant);
-    let entries = if removed == 1 { "1 entry".to_owned() } else { format!("{removed} entries") };
-    let message = match (removed, request.dry_run) {
-        (0, _) => format!("Nothing was changed: {list} has no such entry."),
-        (_, true) => format!("Dry run: would remove {entries} from {list}."),
-        (_, false) => {
-            format!("Removed {entries} from {list}. An address with other entries stays on it.")
-        }
-    };
-    let data = json!({"removed": removed, "dryRun": request.dry_run});
-    Ok(output.answer(&CommandOutput { text: String::new(), data, message })?)
 }

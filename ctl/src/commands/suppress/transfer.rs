@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use convoy_schema::feature::Feature;
 use convoy_schema::objects::suppression_entries_client::SuppressionEntriesClient;
 use convoy_schema::objects::suppressions_client::SuppressionsClient;
 use convoy_schema::objects::{
@@ -14,7 +15,7 @@ use tokio::task::JoinHandle;
 use tonic::{Code, Status};
 
 use super::entry;
-use crate::client::Connection;
+use crate::client::{Connection, admin_client, cluster_level};
 use crate::error::may_lack_call;
 
 /// The maximum number of entries in a request or a page.
@@ -39,6 +40,18 @@ fn clients(connection: Connection) -> (Client, EntriesClient) {
         Client::new(connection.clone()).max_decoding_message_size(MAX_REPLY_BYTES),
         EntriesClient::new(connection).max_decoding_message_size(MAX_REPLY_BYTES),
     )
+}
+
+/// Fails unless all nodes know whole domains, and the selection by domain, provider and reply.
+pub(crate) async fn check_domain_level(connection: &Connection, what: &str) -> Result<(), Status> {
+    let level = cluster_level(&mut admin_client(connection.clone())).await?;
+    if Feature::SuppressionDomains.is_enabled_at(level) {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(format!(
+        "{what} needs format {}: upgrade all nodes, then run `mtactl cluster upgrade --finish`",
+        Feature::SuppressionDomains.level()
+    )))
 }
 
 /// Entries for one request.

@@ -4,6 +4,7 @@ use convoy_schema::admin::{
     HealthFinding, NodeOverview, OverviewReply, ProviderOverview, SourceOutcomes, TrafficReply,
     TrafficSpan,
 };
+use convoy_schema::waves::Wave;
 use serde_json::{Value, json};
 
 use super::causes::Causes;
@@ -58,6 +59,7 @@ fn sums(traffic: &TrafficReply) -> [(&'static str, u64); 4] {
 fn text(reply: &OverviewReply, traffic: &[Traffic]) -> String {
     let mut health = vec![tables::headline(reply)];
     health.extend(reply.findings.iter().map(tables::finding));
+    health.extend(tables::waves(reply));
     let mut nodes = tables::nodes(&reply.nodes, &reply.missing);
     nodes.push(tables::totals(reply));
     let of_span = |(span, result): &Traffic| {
@@ -97,6 +99,7 @@ fn data(reply: &OverviewReply, traffic: &[Traffic]) -> Value {
         "traffic": traffic.iter().map(of_span).collect::<Value>(),
         "windowSeconds": reply.window_ms / 1000,
         "provider": reply.providers.iter().map(provider).collect::<Value>(),
+        "wave": reply.waves.iter().map(Wave::data).collect::<Value>(),
         "missing": reply.missing,
     })
 }

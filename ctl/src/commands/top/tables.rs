@@ -7,6 +7,7 @@ use convoy_schema::admin::{
     HealthFinding, HealthLevel, NodeOverview, OverviewReply, ProviderOverview, TrafficSpan,
     TrafficStep,
 };
+use convoy_schema::waves::Wave;
 
 use crate::format::{duration, plain};
 use crate::table::{Align, Columns, Table};
@@ -47,6 +48,14 @@ pub(super) fn headline(reply: &OverviewReply) -> String {
 
 pub(super) fn finding(finding: &HealthFinding) -> String {
     format!("{}: {}", level_name(finding.level).to_lowercase(), plain(&finding.text))
+}
+
+/// The latest waves of refusals, and the number of the others.
+pub(super) fn waves(reply: &OverviewReply) -> Vec<String> {
+    const SHOWN: usize = 3;
+    let others = reply.waves.len().saturating_sub(SHOWN);
+    let more = (others > 0).then(|| format!("{others} more wave(s): mtactl wave list"));
+    reply.waves.iter().take(SHOWN).flat_map(Wave::lines).chain(more).collect()
 }
 
 pub(super) fn totals(reply: &OverviewReply) -> String {

@@ -90,7 +90,8 @@ fn wrap(text: &str, width: u16, style: Style) -> Vec<Line<'static>> {
 fn findings(reply: &OverviewReply, causes: &Causes, width: u16) -> Vec<Line<'static>> {
     let lines = |one: &HealthFinding| wrap(&tables::finding(one), width, colour(one.level));
     let warning = colour(HealthLevel::Warning.into());
-    let alarm = causes.alarm_lines().into_iter().flat_map(|line| wrap(&line, width, warning));
+    let alarm = causes.alarm_lines().into_iter().chain(tables::waves(reply));
+    let alarm = alarm.flat_map(|line| wrap(&line, width, warning));
     reply.findings.iter().flat_map(lines).chain(alarm).collect()
 }
 

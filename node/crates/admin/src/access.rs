@@ -62,6 +62,8 @@ mod tests {
         "convoy.repeats.v1.Repeats",
         "convoy.shaping.v1.Shaping",
         "convoy.submission.v1.Submission",
+        "convoy.waves.v1.Deliveries",
+        "convoy.waves.v1.Refusals",
     ];
 
     /// The parts of `google.protobuf.FileDescriptorSet` that name services and methods.

@@ -294,9 +294,14 @@ services! {
         backlog::queue_states_server::QueueStates for crate::Service
     where {
         use convoy_schema::admin::QueuesRequest;
-        use crate::queues::state_service;
+        use crate::queues::{state_service, waves};
     } {
         Monitor: list(QueuesRequest) -> QueueStatesReply => state_service::list(ports, request);
+        Monitor: list_waves(ListWavesRequest) -> ListWavesReply = ready(Ok(waves::list(ports)));
+        Operator: confirm_waves(ConfirmWavesRequest) -> WaveChangeReply, "wave confirm"
+            = waves::confirm(ports, scope, &request);
+        Operator: hold_reply(HoldReplyRequest) -> WaveChangeReply, "wave hold"
+            = waves::hold(ports, scope, &request, &author);
         Node: census(CensusRequest) -> CensusReply => state_service::census(ports, request);
     }
 

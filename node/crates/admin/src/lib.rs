@@ -52,6 +52,7 @@ pub use self::cluster::machines::{Unwritable, disks_stall_all_partitions, own_re
 pub use self::diagnose::blocklists::run as check_blocklists;
 pub use self::diagnose::preflight::sources::is_public;
 pub use self::erasure::Service as ErasureService;
+pub use self::objects::suppressions::withdrawal::run as withdraw_suppressions;
 pub use self::ports::Ports;
 pub use self::queues::jobs::Service as JobService;
 pub use self::queues::pause::expiry::run as end_expired_pauses;

@@ -19,8 +19,8 @@ use convoy_schema::finding::highest;
 
 use crate::cluster::{addresses, machines};
 use crate::ports::Ports;
-use crate::queues::pause;
 use crate::queues::state::{self, Circumstances};
+use crate::queues::{pause, waves};
 use crate::rpc::fan_out::{self, Scope};
 
 /// How long a node waits for its queued recipients to be counted after startup or a snapshot.
@@ -52,6 +52,7 @@ pub(crate) async fn overview(ports: &Arc<Ports>, scope: Scope) -> proto::Overvie
         pauses,
         window_ms,
         providers,
+        waves: waves::active(ports),
         ..health::assess(&status, &machines::silences(ports), &reports, addresses::findings(ports))
     }
 }
@@ -63,7 +64,7 @@ async fn judged_providers(
 ) -> Vec<proto::ProviderOverview> {
     let (rows, around) =
         (reports.values().flat_map(|one| &one.providers), Circumstances::new(ports));
-    let merged = providers::merge(rows, |provider| around.is_throttled(provider));
+    let merged = providers::merge(rows, |provider| around.is_delayed(provider));
     let with_mail = merged.iter().filter(|provider| provider.queued_recipients > 0);
     let queues = with_mail.map(|provider| provider.queue.clone()).collect();
     let states = state::of_names(ports, |node| reports.contains_key(&node.0), queues).await;
@@ -98,5 +99,6 @@ async fn here(ports: &Arc<Ports>) -> proto::OverviewReply {
         missing: if is_complete { Vec::new() } else { vec![own.name.clone()] },
         nodes: vec![own],
         external_findings,
+        waves: waves::active(ports),
     }
 }

@@ -26,4 +26,5 @@ pub(crate) mod show;
 pub(crate) mod state;
 pub(crate) mod state_service;
 pub(crate) mod warm_up;
+pub(crate) mod waves;
 mod why;

@@ -28,6 +28,7 @@ pub(crate) mod listener;
 pub(crate) mod pattern_list;
 mod privacy;
 mod processors;
+mod refusal_waves;
 mod replies;
 mod rewriting;
 mod rollups;

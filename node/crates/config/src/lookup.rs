@@ -5,6 +5,7 @@ mod replies;
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use convoy_base::id::QueueName;
 use convoy_message::RecordType;
@@ -21,7 +22,7 @@ use crate::model::logins::PasswordForms;
 use crate::model::pattern_list::PatternListInput;
 use crate::model::processors::ProcessorKind;
 use crate::model::pseudo_queues::sends_nothing;
-use crate::model::reply_table::{Echoes, Reading};
+use crate::model::reply_table::{Echoes, Reading, reply_in};
 use crate::model::rewriting::RewriteList;
 use crate::model::rollups::is_rollup;
 use crate::model::smtp_patterns::ReplyPatterns;
@@ -46,6 +47,12 @@ impl Config {
         let names = self.vmtas.keys().chain(self.pools.keys()).map(String::as_str);
         let others = names.filter(|name| *name != unknown);
         did_you_mean(unknown, others).map(|hint| format!("; {hint}")).unwrap_or_default()
+    }
+
+    /// The longest duration of a wave of refusals; `None` if waves are not held.
+    #[must_use]
+    pub const fn refusal_waves(&self) -> Option<Duration> {
+        self.refusal_waves
     }
 
     /// The `<smtp-pattern-list>` of a queue with these settings.
@@ -294,7 +301,8 @@ impl Config {
     /// Like [`Self::bounce_category_at`], for a message whose text the reply may repeat.
     #[must_use]
     pub fn bounce_category_for(&self, text: &str, stage: Stage, echoes: &Echoes) -> &str {
-        self.rules.categories.category(text, stage, echoes)
+        let reading = self.read_reply(reply_in(text), echoes);
+        self.rules.categories.category(text, reading, stage, echoes)
     }
 
     /// The bounce category for delivery records: `success` if the patterns define it, otherwise

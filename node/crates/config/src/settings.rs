@@ -66,6 +66,8 @@ pub struct Config {
     /// `retry-from-other-node`.
     #[doc(hidden)]
     pub retries_from_other_node: bool,
+    /// `refusal-wave-max-duration`; `None` without `hold-refusal-waves`.
+    pub(crate) refusal_waves: Option<std::time::Duration>,
     /// `worker-threads`: the number of cores that the thread pools assume.
     pub worker_threads: Option<std::num::NonZero<usize>>,
     /// The addresses that the cluster moves between its nodes.

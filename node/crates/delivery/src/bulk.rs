@@ -11,3 +11,4 @@ pub(crate) mod reroute;
 pub(crate) mod scan;
 pub(crate) mod tls_optional_search;
 pub(crate) mod unreachable_delay_dsn;
+pub(crate) mod wave_mail;

@@ -26,6 +26,7 @@ use crate::smtp_connection::offers::Offers;
 use crate::store::QueueStore;
 use crate::tls::OutboundTls;
 use crate::warm_up::HoldRequests;
+use crate::waves::Waves;
 
 /// The services that delivery needs from the rest of the node.
 pub struct DeliveryDeps {
@@ -64,6 +65,7 @@ pub(crate) struct SharedContext {
     pub(crate) limits: Arc<Limits>,
     pub(crate) shaping: Arc<Shaping>,
     pub(crate) warm_up: Arc<HoldRequests>,
+    pub(crate) waves: Arc<Waves>,
     pub(crate) routing: Arc<Routing>,
     pub(crate) lists: Option<Arc<dyn Suppressions>>,
     /// The number of recipients that `lists` has bounced.
@@ -90,6 +92,7 @@ impl SharedContext {
         let warm_up = Arc::new(HoldRequests::new(Arc::clone(&config)));
         Self {
             config,
+            waves: Arc::new(Waves::new(store.source.restraints())),
             store: Arc::new(store),
             schedule: Arc::default(),
             backoff: Arc::new(backoff),

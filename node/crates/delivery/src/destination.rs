@@ -29,6 +29,7 @@ mod tenancy;
 mod throttled;
 mod turns;
 mod waits;
+mod waves;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -161,6 +162,8 @@ pub(crate) struct Destination {
     narrow_hold: Option<Instant>,
     /// The number of screened recipients whose new due time or queue is being committed.
     rescheduling: usize,
+    /// Whether pages are screened because a wave of refusals stops first attempts.
+    is_refused: bool,
     probing: Probing,
     /// No further connection is opened before this time.
     connect_hold: Option<Instant>,
@@ -215,9 +218,7 @@ impl Destination {
         let settings = config.queue(&queue.domain, &queue.vmta);
         let directory = shared.store.source.restraints().borrow().directory.clone();
         let mut lanes = Lanes::new(Arc::clone(&shared.store.claims), directory);
-        for (group, due) in &rest.due {
-            lanes.add_work(*group, *due);
-        }
+        rest.due.iter().for_each(|(group, due)| lanes.add_work(*group, *due));
         let mut destination = Self {
             lanes,
             priority_changes: shared.store.source.priority_changes(&queue),
@@ -246,6 +247,7 @@ impl Destination {
             narrow: None,
             narrow_hold: None,
             rescheduling: 0,
+            is_refused: false,
             probing: Probing::default(),
             connect_hold: None,
             is_at_server_limit: false,
@@ -284,6 +286,7 @@ impl Destination {
         self.follow_priorities();
         self.follow_leases();
         self.follow_narrow_limits();
+        self.follow_waves();
         self.reread_claimed();
         // Clear `message_hold`; it is recomputed below if a rate limit still applies. A deadline
         // left in the past would make the timer fire continuously.

@@ -40,6 +40,7 @@ mod store;
 mod supervisor;
 mod tls;
 mod warm_up;
+mod waves;
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -55,8 +56,9 @@ use convoy_dns::mx_route::Candidate;
 use convoy_message::{Envelope, RecentTlsStats, TlsStats};
 use convoy_schema::admin::WatchEvent;
 use convoy_schema::shaping::shaping_server::ShapingServer;
+use convoy_schema::waves::refusals_server::RefusalsServer;
 use convoy_state::activity::Activity;
-use convoy_state::api::{Inbox, Meta, Peers, ReportError, Withdrawal};
+use convoy_state::api::{Inbox, Meta, PastDeliveries, Peers, ReportError, Withdrawal};
 use convoy_state::dependencies::Dependencies;
 use convoy_state::erasure::Person;
 use convoy_state::meta::model::BrokenHost;
@@ -81,6 +83,7 @@ use self::runtime::Runtime;
 use self::scheduler::Scheduler;
 pub use self::shaping::driver::ShapingService;
 use self::tls::broken_hosts;
+pub use self::waves::judge::RefusalsService;
 
 /// How long a leadership transfer waits before it cancels transactions that have not sent their
 /// final dot.
@@ -436,6 +439,26 @@ impl Delivery {
         let SharedContext { shaping, limits, runtime, .. } = &*self.shared;
         let (shaping, limits) = (Arc::clone(shaping), Arc::clone(limits));
         shaping::driver::run(shaping, limits, Arc::clone(runtime), meta, peers)
+    }
+
+    /// Retries and releases the mail that waves of refusals hold, until delivery stops.
+    #[doc(hidden)]
+    pub fn follow_waves(
+        &self,
+        meta: Arc<dyn Meta>,
+        peers: Arc<dyn Peers>,
+        past: Arc<dyn PastDeliveries>,
+    ) -> impl Future<Output = ()> + use<> {
+        self.shared.waves.ports.get_or_init(|| waves::Ports { meta, peers, past });
+        bulk::wave_mail::run(Arc::clone(&self.shared))
+    }
+
+    /// The gRPC service that counts refusals, for the cluster listener.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn refusals_service(&self) -> RefusalsServer<RefusalsService> {
+        let (waves, config) = (Arc::clone(&self.shared.waves), Arc::clone(&self.shared.config));
+        RefusalsServer::new(RefusalsService { waves, config })
     }
 
     /// Proposes the holds of warm-up quotas that this node's replies call for, until it is dropped.

@@ -16,6 +16,7 @@ pub use self::template::{DsnTemplates, TEMPLATE_NAMES};
 use self::template::{Variable, fill, format_duration};
 use crate::address::ReversePath;
 use crate::headers::Headers;
+use crate::outcome::Stage;
 use crate::transport::{self, MAX_LINE_BYTES, Width};
 use crate::{Class, Envelope, Outcome, RequireTls, Ret, received};
 
@@ -289,6 +290,10 @@ fn explanation(outcome: &Outcome) -> Vec<String> {
     if !outcome.mta.is_empty() {
         lines[0].push_str(&format!(" from {}", strip_controls(&outcome.mta)));
     }
+    // Without this, a bounce processor would take the reply for one about the recipient.
+    if outcome.stage() == Stage::Session {
+        lines.push("The server refused before it knew the recipient:".to_owned());
+    }
     let detail = if outcome.reply.is_empty() { &outcome.reason } else { &outcome.reply };
     if !detail.is_empty() {
         lines.extend(split_long_line(&strip_controls(detail)).into_iter().map(str::to_owned));
@@ -485,6 +490,15 @@ mod tests {
         let own = Outcome { reply: String::new(), reason, ..outcome };
         let text = String::from_utf8(compose(&notice(&envelope, &own, ORIGINAL))).unwrap();
         assert!(text.contains("Diagnostic-Code: X-Convoy; message expired\r\n"), "{text}");
+    }
+
+    #[test]
+    fn a_bounce_processor_can_tell_a_refusal_of_the_sender() {
+        for stage in [Stage::Session, Stage::Recipient] {
+            let (envelope, outcome) = (envelope(), outcome().at(stage));
+            let dsn = compose(&notice(&envelope, &outcome, ORIGINAL));
+            assert_eq!(report::read_with_stages(&dsn).1, [stage]);
+        }
     }
 
     #[test]

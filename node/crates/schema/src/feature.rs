@@ -69,6 +69,8 @@ pub enum Feature {
     PoolRouting,
     /// The secrets for the tokens in unsubscribe links and `X-Convoy-Ref`.
     RecipientTokens,
+    /// The waves of refusals, and the calls with which nodes recognise them.
+    RefusalWaves,
     /// Restoring a backup.
     Restore,
     /// The return-path domains of tenants. Older versions would neither apply them nor accept the
@@ -93,6 +95,9 @@ pub enum Feature {
     SubmittedSenders,
     /// Suppression lists, and learning their entries from bounces and complaints.
     Suppression,
+    /// Whole domains in suppression lists, and the selection of entries by domain, provider and
+    /// reply. Older versions would ignore those conditions, and remove too much.
+    SuppressionDomains,
     /// The imports of suppression entries, covered entries, and removal by a filter.
     SuppressionUndo,
     /// What tells a tenant's statistics, rates and circuit breakers from those of a deleted tenant
@@ -171,7 +176,7 @@ impl Feature {
             | Self::TenantShaping
             | Self::WarmUpDays
             | Self::WebhookAttempts => 4,
-            Self::SkippedEvents => 5,
+            Self::RefusalWaves | Self::SkippedEvents | Self::SuppressionDomains => 5,
         }
     }
 
@@ -197,6 +202,7 @@ pub fn level_of_meta_command(command: &Kind) -> Option<u32> {
         Kind::EditSuppressions(_) => Feature::SuppressionUndo,
         Kind::Erase(_) => Feature::Erasure,
         Kind::HoldWarmUp(_) => Feature::WarmUpHolds,
+        Kind::PutWave(_) => Feature::RefusalWaves,
         Kind::SetWarmUpDay(_) => Feature::WarmUpDays,
         Kind::ShapeScoped(batch) => {
             let mut controllers = batch.updates.iter().filter_map(|it| it.scoped.as_ref());

@@ -26,6 +26,8 @@ mod queue_state;
 mod refusal_reason;
 mod scoped_controller;
 mod stored_options;
+mod wave_rules;
+mod wave_text;
 
 pub use convoy_proto::*;
 
@@ -36,3 +38,6 @@ pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descrip
 
 include!(concat!(env!("OUT_DIR"), "/packages.rs"));
 include!(concat!(env!("OUT_DIR"), "/forwarding.rs"));
+
+// prost does not derive this for a message that has a list of messages.
+impl Eq for waves::Wave {}

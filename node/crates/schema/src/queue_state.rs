@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use crate::backlog::{Cause, Limit, LimitKind, QueueState, Trouble, Waiting};
 use crate::format::time_zoned;
+use crate::waves::Wave;
 
 impl QueueState {
     /// The main cause, as in `137 of 150 recipient(s) wait for adaptive shaping at 20/h`. Empty if
@@ -62,6 +63,7 @@ impl QueueState {
             "oldestSeconds": self.oldest_s,
             "trouble": self.trouble().map(Trouble::name).collect::<Vec<_>>(),
             "lastError": self.last_error,
+            "wave": self.waves.iter().map(Wave::data).collect::<Vec<_>>(),
         })
     }
 }
@@ -148,6 +150,7 @@ impl Trouble {
             Self::Stalled => "nothing delivered",
             Self::Backoff => "in back-off",
             Self::Paused => "paused",
+            Self::Wave => "wave of refusals",
         }
     }
 }

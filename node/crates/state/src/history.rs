@@ -11,6 +11,7 @@ mod annotations;
 mod attribution;
 mod chunk;
 pub mod delays;
+mod deliveries;
 mod details;
 pub(crate) mod erasure;
 mod event;
@@ -30,6 +31,7 @@ pub mod traffic;
 mod writer;
 
 pub use self::annotations::annotations;
+pub use self::deliveries::DeliveryLookup;
 pub use self::event::{NewEvents, header_message_id};
 pub use self::message_events::{EventQuery, EventsError, read_events};
 pub use self::reader::LAYOUT_KEY;

@@ -17,5 +17,6 @@ pub mod queue_pattern;
 pub mod shaping;
 pub mod suppression;
 pub mod throttle;
+pub mod waves;
 pub mod webhooks;
 mod wildcard;

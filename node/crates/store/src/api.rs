@@ -11,6 +11,7 @@ mod in_doubt;
 mod inspect;
 mod lanes;
 pub(crate) mod meta;
+mod past_deliveries;
 pub(crate) mod reads;
 mod sample;
 mod shared_bodies;

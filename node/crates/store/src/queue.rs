@@ -22,6 +22,7 @@ use convoy_state::damage::DamageLog;
 use convoy_state::floating::FloatingAddresses;
 use convoy_state::format::{Feature, formats};
 use convoy_state::health::MachineHealth;
+use convoy_state::history::DeliveryLookup;
 use convoy_state::lane::Lane;
 use convoy_state::machine::MachineError;
 use convoy_state::meta::apply::MetaView;
@@ -155,6 +156,8 @@ pub(crate) struct HistoryAccess {
     /// One search runs at a time, so that the other reader threads stay free for delivery.
     /// Tenants take turns.
     pub(crate) searches: Pool,
+    /// Lookups of earlier deliveries also run one at a time, but do not wait for searches.
+    pub(crate) deliveries: Arc<tokio::sync::Mutex<DeliveryLookup>>,
 }
 
 /// What this node knows in order to apply domain affinity.

@@ -35,9 +35,17 @@ pub(super) fn spawn(
         ("DKIM key upkeep", signing_keys::upkeep::run(Arc::clone(admin_ports)).boxed()),
         ("sealing of webhook secrets", webhooks.reseal_secrets().boxed()),
         ("expiry of pauses", convoy_admin::end_expired_pauses(Arc::clone(admin_ports)).boxed()),
+        (
+            "withdrawal of suppressions",
+            convoy_admin::withdraw_suppressions(Arc::clone(admin_ports)).boxed(),
+        ),
         ("ticket secret rotation", ticket_secrets::run(queue.clone()).boxed()),
         ("recipient token setup", ensure_secret(queue.clone(), generate_secret).boxed()),
         ("adaptive shaping", delivery.shape(queue.clone(), Arc::clone(peers)).boxed()),
+        (
+            "refusal wave task",
+            delivery.follow_waves(queue.clone(), Arc::clone(peers), queue.clone()).boxed(),
+        ),
         ("back-off task", delivery.share_modes(queue.clone(), queue.clone()).boxed()),
         ("pool routing", delivery.route_around_blocks(queue.clone()).boxed()),
         ("warm-up task", delivery.hold_warm_ups(queue.clone()).boxed()),

@@ -26,6 +26,7 @@ use convoy_cluster::{floating, limits};
 use convoy_config::Config;
 use convoy_delivery::Delivery;
 use convoy_ingress::Ingress;
+use convoy_schema::waves::deliveries_server::DeliveriesServer;
 use convoy_state::api::Meta as _;
 use convoy_store::Queue;
 use tokio::net::TcpListener;
@@ -132,6 +133,8 @@ fn services(deps: &ClusterRpcDeps) -> Routes {
         .add_service(deps.accounting.file_service())
         .add_service(deps.limits.service())
         .add_service(deps.delivery.shaping_reports())
+        .add_service(deps.delivery.refusals_service())
+        .add_service(DeliveriesServer::from_arc(Arc::clone(&deps.queue)))
         .add_service(InDoubtService::server(Arc::clone(&deps.peer_transactions)))
         .add_service(deps.floating.service())
         .add_service(deps.tunnels.server())

@@ -61,11 +61,15 @@ pub(super) fn load() -> Result<(Vec<Reading>, Vec<String>)> {
         match line.split_once(' ') {
             _ if line.is_empty() || line.starts_with('#') => {}
             Some(("changes", commands)) => changes.extend(commands.split(", ").map(str::to_owned)),
-            Some((kind @ ("reads" | "reads-since-0.3.0" | "reads-since-0.4.0"), line)) => {
+            Some((
+                kind @ ("reads" | "reads-since-0.3.0" | "reads-since-0.4.0" | "reads-since-0.5.0"),
+                line,
+            )) => {
                 let since = match kind {
                     "reads" => 0,
                     "reads-since-0.3.0" => 3,
-                    _ => 4,
+                    "reads-since-0.4.0" => 4,
+                    _ => 5,
                 };
                 readings.push(Reading { line: line.to_owned(), since, checks: Vec::new() });
             }
@@ -83,6 +87,7 @@ fn parse_check(line: &str) -> Result<(Condition, Check)> {
     let (condition, line) = match line.strip_prefix('[').and_then(|rest| rest.split_once("] ")) {
         None => ((2..=FORMAT, None), line),
         Some(("since 0.3.0", rest)) => ((3..=FORMAT, None), rest),
+        Some(("old", rest)) => ((2..=FORMAT, Some(Version::Old)), rest),
         Some(("0.2.0", rest)) => ((2..=2, None), rest),
         Some(("0.2.0 old", rest)) => ((2..=2, Some(Version::Old)), rest),
         Some(("0.2.0 new", rest)) => ((2..=2, Some(Version::New)), rest),

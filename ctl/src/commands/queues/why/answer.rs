@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use convoy_schema::admin::{HistoryEvent, HistoryEventKind as Kind, ListRow, Timeline};
 use convoy_schema::backlog::QueueState;
 use convoy_schema::format::{history_event, shell_word};
+use convoy_schema::idn;
+use convoy_schema::waves::Wave;
 use serde_json::{Value, json};
 
 use super::mail::Mail;
@@ -146,9 +148,19 @@ fn queued_lines(mail: &Mail, groups: &[Group<'_>]) -> Vec<String> {
         let error = &state.last_error;
         lines.extend((!error.is_empty()).then(|| format!("    last error: {error}")));
     }
+    let waves = mail.states.iter().flat_map(|state| &state.waves);
+    let waves: BTreeMap<_, _> = waves.map(|wave| (wave.id, wave)).collect();
+    let own = waves.into_values().filter(|wave| mail.queued.iter().any(|row| covers(wave, row)));
+    lines.extend(own.flat_map(Wave::lines));
     let first = mail.states.first().map(|state| shell_word(&state.queue));
     lines.extend(first.map(|queue| format!("more about a queue: mtactl why {queue}")));
     lines
+}
+
+fn covers(wave: &Wave, row: &ListRow) -> bool {
+    let provider = row.queue.split('/').next().unwrap_or_default();
+    let domain = idn::to_ascii(row.rcpt.rsplit('@').next().unwrap_or_default());
+    wave.covers(provider, &domain, &row.tenant)
 }
 
 /// The number of recipients with each last event.

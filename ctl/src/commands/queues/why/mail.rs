@@ -179,6 +179,7 @@ fn open_recipients(message: &MessageReply) -> Vec<ListRow> {
         message: message.id.clone(),
         rcpt: recipient.rcpt.clone(),
         queue: recipient.queue.clone(),
+        tenant: message.tenant.clone(),
         held: recipient.held,
         attempts: recipient.attempts,
         last_error: recipient.last_reply.clone(),

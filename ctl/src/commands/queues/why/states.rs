@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use convoy_schema::admin::{ListEnd, QueueRow, QueuesRequest};
 use convoy_schema::backlog::queue_states_client::QueueStatesClient;
 use convoy_schema::backlog::{QueueState, QueueStatesReply};
+use convoy_schema::waves::Wave;
 use tonic::Status;
 
 use crate::client::{Connection, admin_client};
@@ -90,6 +91,7 @@ pub(super) fn details(state: &QueueState) -> Vec<String> {
     ];
     let facts: Vec<_> = facts.into_iter().flatten().collect();
     lines.extend((!facts.is_empty()).then(|| facts.join("; ")));
+    lines.extend(state.waves.iter().flat_map(Wave::lines));
     lines
 }
 

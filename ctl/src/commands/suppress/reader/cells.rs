@@ -113,6 +113,16 @@ pub(super) fn address(cell: &str) -> Option<&str> {
     is_address(text).then_some(text)
 }
 
+/// The domain in a cell that has only `example.com` or `@example.com`.
+pub(super) fn domain(cell: &str) -> Option<&str> {
+    let cell = csv_cell::unescape(cell);
+    let name = cell.strip_prefix('@').unwrap_or(cell).trim_end_matches('.');
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || ".-_".contains(c) || !c.is_ascii();
+    let (_, last) = name.rsplit_once('.')?;
+    let is_name = name.chars().all(is_allowed) && last.starts_with(char::is_alphabetic);
+    (is_name && name.len() <= MAX_ADDRESS_BYTES).then_some(name)
+}
+
 fn is_address(text: &str) -> bool {
     let Some((local, domain)) = text.rsplit_once('@') else { return false };
     let is_special = |c: char| c.is_whitespace() || matches!(c, '"' | ',' | ';' | '<' | '>' | '@');

@@ -11,7 +11,7 @@ pub(super) const SAMPLE_LINES: usize = 200;
 
 /// Titles of the address column, in order of preference. All titles are compared in lower case,
 /// without spaces and punctuation.
-const ADDRESS: [&str; 14] = [
+const ADDRESS: [&str; 15] = [
     "recipient",
     "recipientemail",
     "recipientaddress",
@@ -26,12 +26,26 @@ const ADDRESS: [&str; 14] = [
     "adresse",
     "emails",
     "addresses",
+    "domain",
 ];
 /// The rank of a column whose title says nothing about addresses.
 const UNNAMED: usize = ADDRESS.len() + 2;
-const REASON: [&str; 7] =
-    ["unsubreason", "reason", "description", "error", "comment", "note", "notes"];
-const CREATED: [&str; 5] = ["unsubtime", "created", "createdat", "date", "timestamp"];
+const REASON: [&str; 12] = [
+    "unsubreason",
+    "reason",
+    "suppressionreason",
+    "unsubscribereason",
+    "bouncereason",
+    "description",
+    "error",
+    "comment",
+    "note",
+    "notes",
+    "grund",
+    "motif",
+];
+const CREATED: [&str; 6] =
+    ["unsubtime", "created", "createdat", "date", "timestamp", "lastupdatetime"];
 const EXPIRES: [&str; 6] =
     ["expires", "expiresat", "expiry", "expirydate", "expiration", "expirationdate"];
 
@@ -64,13 +78,8 @@ pub(super) struct Header {
 }
 
 impl Layout {
-    /// Fails for JSON, and if the header does not show which of several columns has the recipients.
+    /// Fails if the header does not show which of several columns has the recipients.
     pub(super) fn detect(sample: &[&str]) -> Result<Self, String> {
-        if is_json(sample) {
-            return Err(
-                "the file is JSON: convert it to CSV, or to one address per line".to_owned()
-            );
-        }
         let best =
             SEPARATORS.into_iter().min_by_key(|separator| Reverse(score(sample, *separator)));
         let separator = best.unwrap_or(',');
@@ -105,14 +114,6 @@ impl Layout {
         }
         found.into_iter().map(|(_, address)| address).collect()
     }
-}
-
-/// Whether the text begins with brackets or braces and then a string. A brace alone is not enough,
-/// because it can begin an address.
-fn is_json(sample: &[&str]) -> bool {
-    let mut text = sample.iter().flat_map(|line| line.chars()).filter(|c| !c.is_whitespace());
-    let opens = |c: char| matches!(c, '[' | '{');
-    text.next().is_some_and(opens) && text.find(|c| !opens(*c)) == Some('"')
 }
 
 /// The addresses in a row, with their columns.
@@ -201,6 +202,11 @@ impl Header {
             stops_non_transactional: column(&["nontransactional"]),
             titles,
         }
+    }
+
+    /// Whether this has the columns that set `suppress export` apart from other programs.
+    pub(super) const fn is_of_export(&self) -> bool {
+        self.source.is_some() && self.allows_transactional.is_some()
     }
 
     /// Whether a row is this header, as in files that were concatenated.

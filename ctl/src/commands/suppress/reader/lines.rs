@@ -28,16 +28,21 @@ pub(super) struct Lines<'a> {
     has_ended: bool,
 }
 
+/// Converts UTF-16 to UTF-8, and fails if the input is not text.
+pub(super) fn decoded(mut input: impl Read) -> io::Result<impl Read> {
+    let mut start = Vec::new();
+    (&mut input).take(SIGNATURE_BYTES).read_to_end(&mut start)?;
+    if let Err(error @ convoy_text::DecodeError::Foreign(_)) = convoy_text::decode(&start) {
+        return Err(error.into());
+    }
+    dialect::decoded(Cursor::new(start).chain(input)).map_err(io::Error::other)
+}
+
 impl<'a> Lines<'a> {
-    pub(super) fn new(mut input: impl Read + 'a) -> io::Result<Self> {
-        let mut start = Vec::new();
-        (&mut input).take(SIGNATURE_BYTES).read_to_end(&mut start)?;
-        if let Err(error @ convoy_text::DecodeError::Foreign(_)) = convoy_text::decode(&start) {
-            return Err(error.into());
-        }
-        let input = dialect::decoded(Cursor::new(start).chain(input)).map_err(io::Error::other)?;
+    /// Reads the output of [`decoded`].
+    pub(super) fn new(input: impl Read + 'a) -> Self {
         let (rest, ready) = Default::default();
-        Ok(Self { input: Box::new(input), rest, ready, count: 0, has_ended: false })
+        Self { input: Box::new(input), rest, ready, count: 0, has_ended: false }
     }
 
     /// Up to `count` of the next lines, which stay unread.

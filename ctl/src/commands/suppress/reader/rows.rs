@@ -14,7 +14,7 @@ use super::survey::{Fate, Survey};
 use super::topic::Topic;
 
 /// The length above which a title is not examined.
-const MAX_TITLE_BYTES: usize = 48;
+pub(super) const MAX_TITLE_BYTES: usize = 48;
 /// The number of columns in doubt that a refusal names.
 const MAX_DOUBTS: usize = 20;
 

@@ -87,10 +87,11 @@ fn a_file_that_cannot_be_read_is_refused_with_the_cause() {
         (&long, "line 1 is longer"),
         (b"[\n  {\n    \"email\": \"a@x.example\"\n  }\n]\n", "the file is JSON"),
         (b"{\"email\":\"a@x.example\"}\n", "the file is JSON"),
+        (br#"{"Contacts":[{"EmailAddress":"a@x.example"}]}"#, "the file is JSON"),
+        (br#"[{"EmailAddress":"a@x.example","Reason":"BOUNCE"},"#, "incomplete"),
         (b"[\"a@x.example\"]", "the file is JSON"),
     ] {
-        let error =
-            ListReader::new(bytes, Suppression::default(), marked()).err().unwrap().to_string();
+        let error = imported(bytes, false).err().unwrap().to_string();
         assert!(error.contains(cause), "{error}");
     }
 }
@@ -311,5 +312,81 @@ fn declining_marketing_allows_transactional_mail() {
     ] {
         let (entries, _) = read(format!("email,{titles}\na@x.example,{cells}\n").as_bytes());
         assert_eq!(entries[0].allows_transactional, expected, "{titles}: {cells}");
+    }
+}
+
+/// The address, source and reason of each entry of an import, and its notes.
+fn imported(bytes: &[u8], takes_domains: bool) -> io::Result<(String, Notes)> {
+    let template = Suppression { source: "import".into(), ..Suppression::default() };
+    let (mut reader, mut found) = (ListReader::new(bytes, template, marked())?, Vec::new());
+    reader.takes_domains = takes_domains;
+    while let Some((_, Suppression { address, source, reason, .. })) = reader.next()? {
+        found.push(format!("{address}:{source}:{reason}").replace("@x.example", ""));
+    }
+    Ok((found.join(" "), reader.into_notes()))
+}
+
+#[test]
+fn the_json_of_ses_is_read_in_every_shape_and_encoding() {
+    let one = r#"{"EmailAddress": "jörg@x.example", "Reason": "BOUNCE",
+        "LastUpdateTime": 1586552585.077}"#;
+    let two = r#"{"Attributes": {"MessageId": "}\"["}, "EmailAddress": "bob@x.example",
+        "Reason": "COMPLAINT", "LastUpdateTime": "2020-04-10T23:03:05.077000+02:00"}"#;
+    for (shape, lacks_pages) in [
+        ("{LIST: [ONE, TWO]}", false),
+        (r#"{LIST: [ONE, TWO], "NextToken": "t"}"#, true),
+        (r#"{LIST: [ONE], "NextToken": "t"}{LIST: [TWO]} {LIST: []}"#, false),
+        (r#"{"SuppressedDestination": ONE} {"SuppressedDestination": TWO}"#, false),
+        ("[ONE, TWO]", false),
+        ("ONE\r\nTWO\x1a", false),
+    ] {
+        let text = shape.replace("LIST", "\"SuppressedDestinationSummaries\"");
+        let text = text.replace("ONE", one).replace("TWO", two);
+        let with_mark = format!("\u{feff}{text}\u{feff}");
+        let little: Vec<u8> = with_mark.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
+        let legacy = encoding_rs::WINDOWS_1252.encode(&text).0;
+        for bytes in [text.as_bytes(), with_mark.as_bytes(), &little, &big, &legacy] {
+            let (found, notes) = imported(bytes, false).unwrap();
+            assert_eq!(found, "jörg:bounce:BOUNCE bob:complaint:COMPLAINT", "{shape}");
+            assert_eq!(notes.lacks_pages, lacks_pages, "{shape}");
+            assert!(read(bytes).0.iter().all(|entry| entry.created_at == 1_586_552_585_077));
+        }
+    }
+}
+
+#[test]
+fn an_entry_keeps_the_cause_that_its_line_gives() {
+    for (titles, cells, expected) in [
+        ("email,SuppressionReason", "SpamComplaint", "a:complaint:SpamComplaint"),
+        ("email,type,description", "Hard bounce,550 no", "a:bounce:550 no"),
+        ("email,status", "unsubscribed", "a:import:unsubscribed"),
+        ("email,bounced,complained", "1,1", "a:complaint:complained"),
+        ("email,bounced,complained", "1,0", "a:bounce:bounced"),
+        ("email,reason,source", "complaint,crm", "a:crm:complaint"),
+        ("email,name", "Bounce", "a:import:"),
+        ("", "abuse", "a:complaint:abuse"),
+    ] {
+        let text = format!("{titles}\na@x.example,{cells}\n");
+        assert_eq!(imported(text.as_bytes(), false).unwrap().0, expected, "{text}");
+    }
+}
+
+#[test]
+fn a_broken_address_is_not_read_as_a_whole_domain() {
+    for (line, expected) in [
+        ("*@x.example", [1, 1]),
+        ("@x.example", [0, 1]),
+        ("x.example", [0, 1]),
+        ("*@x.example,bounce", [0, 1]),
+        ("ann @x.example", [0, 0]),
+        ("ann,@x.example", [0, 0]),
+        ("Ann <@x.example>", [0, 0]),
+    ] {
+        for header in ["", "email,reason\n"] {
+            let text = format!("{header}bob@x.example\n{line}\n");
+            let count = |takes| imported(text.as_bytes(), takes).unwrap().1.domains.count;
+            assert_eq!([false, true].map(count), expected, "{text}");
+        }
     }
 }

@@ -112,6 +112,10 @@ async fn read_there(
 
 #[cfg(test)]
 mod tests {
+    use convoy_config::Config;
+    use convoy_config::model::reply_table::{Cause, Echoes, is_negative};
+    use convoy_message::outcome::Stage;
+    use convoy_message::signal::Harm;
     use convoy_schema::event_formats::{EventFormat, render};
     use convoy_schema::events::{EventType, MessageEvent};
     use serde_json::{Value, json};
@@ -153,6 +157,32 @@ mod tests {
         assert_eq!([&own[1]["metadata"], &own[1]["sender"]], [&json!({"user": 7}), &Value::Null]);
         assert_eq!(batch(EventFormat::Convoy, &[]), json!([]));
         assert_eq!(batch(EventFormat::SparkPost, &[]), json!([{"msys": {}}]));
+    }
+
+    #[test]
+    fn the_class_and_the_harm_of_every_example_agree_with_its_cause_and_stage() {
+        let (config, echoes) = (Config::from_text("").unwrap(), Echoes::default());
+        let examples = include_str!("../../../config/src/model/reply_table/examples.txt");
+        let is_remote = |line: &&str| is_negative(line) && !line.contains("suppression list");
+        for reply in examples.lines().filter(is_remote) {
+            let reading = config.read_reply(reply, &echoes);
+            for stage in [Stage::Session, Stage::Recipient, Stage::Content] {
+                let status = format!("{}.0.0", &reply[..1]);
+                let text = format!("{status};smtp;{reply}");
+                let bounce_category = config.bounce_category_at(&text, stage).to_owned();
+                let event =
+                    MessageEvent { status, bounce_category, reply: reply.into(), ..bounce() };
+                let value = EventFormat::SparkPost.value(&event);
+                let class = value["msys"]["message_event"]["bounce_class"].as_str().unwrap();
+                let is_dead = config.harm_of(&text, stage, &echoes) == Some(Harm::HardBounce);
+                let may_be_dead = reading.cause == Cause::BadMailbox && stage != Stage::Session;
+                let passes = reading.is_temporary || reading.cause == Cause::Rate;
+                assert_eq!(class == "10", is_dead, "{stage:?} {reply}");
+                assert!(may_be_dead || !is_dead, "{stage:?} {reply}");
+                assert!(!passes || !class.starts_with(['1', '5']), "{class} {reply}");
+                assert!(reading.cause != Cause::MailboxFull || class == "22", "{class} {reply}");
+            }
+        }
     }
 
     #[test]

@@ -53,7 +53,7 @@ impl Words {
     }
 
     /// Adds the tenant of a job, whose empty name stands for mail without a tenant.
-    fn job_tenant(self, tenant: Option<&str>) -> Self {
+    pub(crate) fn job_tenant(self, tenant: Option<&str>) -> Self {
         match tenant {
             Some("") => Self(self.0 + " --tenant ''"),
             tenant => self.optional("tenant", tenant),
@@ -357,6 +357,9 @@ impl Arguments for objects::RemoveEntriesRequest {
             .option("tenant", &self.tenant)
             .option("import", &filter.import_id)
             .option("source", &filter.source)
+            .option("provider", &self.provider)
+            .option("domain", &filter.domain)
+            .option("reply", &filter.reply)
             .optional("since", filter.since_ms.map(convoy_schema::format::time))
             .optional("until", filter.until_ms.map(convoy_schema::format::time))
     }

@@ -20,6 +20,7 @@ mod settings;
 mod setup;
 mod spf;
 mod tenants;
+mod waves;
 
 use std::time::Duration;
 
@@ -93,6 +94,7 @@ async fn check_node(call: &Call<'_>) -> Vec<DoctorFinding> {
     found.extend(reply_patterns::judge(config).into_iter().chain(settings::judge(config)));
     let directory = ports.meta.cluster().borrow().directory.clone();
     found.extend(tenants::judge(config, &directory));
+    found.extend(waves::judge(config, ports.meta.cluster().borrow().level));
     found
         .extend(reply_patterns::judge_cluster(config, ports.meta.cluster().borrow().members.len()));
     let acme = ports.certificates.acme();

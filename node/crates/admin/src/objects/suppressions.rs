@@ -1,6 +1,8 @@
 //! The `Suppressions` service, behind `mtactl suppress` and the REST API.
 
 pub mod entries;
+mod provider;
+pub(crate) mod withdrawal;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,13 +16,16 @@ use convoy_schema::objects::{
     Suppression, SuppressionChange, SuppressionEdit, SuppressionKey, SuppressionPage,
 };
 use convoy_state::api::{ListsUnreadable, Meta};
+use convoy_state::format::Feature;
 use convoy_state::meta::model::{Change, ChangeOutcome};
-use convoy_state::meta::suppression::{self, MAX_REASON_BYTES, MAX_SOURCE_BYTES, TenantOutcome};
+use convoy_state::meta::suppression::{
+    self, MAX_REASON_BYTES, MAX_SOURCE_BYTES, TenantOutcome, domain,
+};
 use prost::Message as _;
 use tokio::sync::Semaphore;
 use tonic::{Request, Status};
 
-use super::commit::{check_tenant, commit, confirm, directory};
+use super::commit::{check_feature, check_tenant, commit, confirm, directory};
 use super::page::PageTokens;
 use crate::actions::{Action, access_log};
 use crate::ports::Ports;
@@ -182,8 +187,11 @@ impl Service {
         let check_tenants = || tenants.iter().try_for_each(|name| check_tenant(&self.ports, name));
         check_tenants()?;
         let (total, now) = (entries.len(), self.ports.meta.now());
+        let no_domains =
+            check_feature(&self.ports, Feature::SuppressionDomains, "whole domains").err();
         // Checking thousands of entries takes milliseconds, and Raft runs on this runtime.
-        let (commands, skipped) = off_thread(move || sort_out(entries, call, now)).await?;
+        let (commands, skipped) =
+            off_thread(move || sort_out(entries, call, now, no_domains.as_ref())).await?;
         let mut changed = 0;
         for add in commands {
             let keep_stronger = call == Call::Import;
@@ -213,10 +221,14 @@ impl Service {
         let RemoveSuppressionsRequest { tenant, addresses } = request;
         check_count(addresses.len())?;
         check_tenant(&self.ports, &tenant)?;
-        let key = |address: &String| {
-            normalise(address).map(|address| SuppressionKey { tenant: tenant.clone(), address })
-        };
-        let remove = addresses.iter().map(key).collect::<Result<_, _>>().map_err(refused)?;
+        let mut remove = Vec::new();
+        for address in &addresses {
+            let name = normalise(address).map_err(refused)?;
+            // A list can also have learned `*@example.com` as an ordinary address.
+            let whole = name.starts_with("*@").then(|| domain::of(&name).to_owned());
+            let key = |address| SuppressionKey { tenant: tenant.clone(), address };
+            remove.extend(whole.into_iter().chain([name]).map(key));
+        }
         let change = SuppressionChange { remove, ..SuppressionChange::default() };
         Ok(RemoveSuppressionsReply { removed: self.propose(author.edit(change)).await? })
     }
@@ -335,11 +347,12 @@ fn sort_out(
     entries: Vec<Suppression>,
     call: Call,
     now: Timestamp,
+    no_domains: Option<&Status>,
 ) -> (Vec<Vec<Suppression>>, Vec<SkippedEntry>) {
     let (mut commands, mut skipped) = (Vec::new(), Vec::new());
     let (mut command, mut bytes) = (Vec::with_capacity(entries.len()), 0);
     for (position, mut entry) in (0..).zip(entries) {
-        if let Err(reason) = prepare(&mut entry, call, now) {
+        if let Err(reason) = prepare(&mut entry, call, now, no_domains) {
             skipped.push(SkippedEntry { position, reason });
             continue;
         }
@@ -354,12 +367,42 @@ fn sort_out(
     (commands, skipped)
 }
 
-/// Checks an entry, and brings it into the form in which it is stored.
-fn prepare(entry: &mut Suppression, call: Call, now: Timestamp) -> Result<(), String> {
-    entry.address = normalise(&entry.address)?;
-    if entry.address.starts_with("*@") {
-        return Err(format!("{:?} is a pattern, but a list holds single addresses", entry.address));
+/// The address or whole domain under which an entry is stored. `no_domains` is the reason why the
+/// cluster cannot store domains, if there is one.
+fn stored_name(
+    entry: &Suppression,
+    call: Call,
+    no_domains: Option<&Status>,
+) -> Result<String, String> {
+    let name = normalise(&entry.address)?;
+    let whole = domain::of(&name);
+    if name != whole && !name.starts_with("*@") {
+        return Ok(name);
     }
+    // In a file, `@example.com` may be an address that has lost its local part.
+    let is_explicit = entry.address.trim_start().starts_with("*@");
+    if !is_explicit && (call == Call::Import || name != whole) {
+        return Err(format!(
+            "{name:?} is not a mail address: for the whole domain, write *{whole}"
+        ));
+    }
+    if suppression::is_learned(entry) {
+        return Err(format!(
+            "{name:?} is a whole domain, which cannot have the source {}",
+            entry.source
+        ));
+    }
+    no_domains.map_or_else(|| Ok(whole.to_owned()), |why| Err(why.message().to_owned()))
+}
+
+/// Checks an entry, and brings it into the form in which it is stored.
+fn prepare(
+    entry: &mut Suppression,
+    call: Call,
+    now: Timestamp,
+    no_domains: Option<&Status>,
+) -> Result<(), String> {
+    entry.address = stored_name(entry, call, no_domains)?;
     if call == Call::Import {
         suppression::shorten(entry);
     }
@@ -382,9 +425,11 @@ fn prepare(entry: &mut Suppression, call: Call, now: Timestamp) -> Result<(), St
 }
 
 fn normalise(address: &str) -> Result<String, String> {
-    suppression::normalise(address).map_err(|error| {
+    domain::row_name(address).map_err(|error| {
         let start: String = address.chars().take(QUOTED_CHARS).collect();
-        format!("{start:?} is not a mail address: {error}")
+        let whole = domain::name(address).ok().filter(|name| name.contains('.'));
+        let hint = whole.map(|name| format!("; for the whole domain, write *{name}"));
+        format!("{start:?} is not a mail address: {error}{}", hint.unwrap_or_default())
     })
 }
 

@@ -16,11 +16,11 @@ const PROVIDERS_MAX: usize = 50;
 const SOURCES_MAX: usize = 64;
 
 /// Sums the nodes' rows by provider, and judges each provider from its sums. Those with mail for
-/// which `is_throttled` holds are kept like those in trouble, because [`judge`] may find that they
+/// which `is_delayed` holds are kept like those in trouble, because [`judge`] may find that they
 /// are.
 pub(super) fn merge<'a>(
     rows: impl Iterator<Item = &'a ProviderOverview>,
-    is_throttled: impl Fn(&str) -> bool,
+    is_delayed: impl Fn(&str) -> bool,
 ) -> Vec<ProviderOverview> {
     let mut by_name: BTreeMap<&str, Vec<&ProviderOverview>> = BTreeMap::new();
     for row in rows {
@@ -29,7 +29,7 @@ pub(super) fn merge<'a>(
     let all: Vec<_> = by_name.values().map(|rows| sum(rows)).collect();
     let chosen = choose(all, PROVIDERS_MAX, |one| {
         let (is_in_trouble, volume) = rank(one);
-        (is_in_trouble || (one.queued_recipients > 0 && is_throttled(&one.name)), volume)
+        (is_in_trouble || (one.queued_recipients > 0 && is_delayed(&one.name)), volume)
     });
     shortlist(chosen, PROVIDERS_MAX)
 }

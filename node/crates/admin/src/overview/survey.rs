@@ -135,7 +135,7 @@ impl<'a> Examiner<'a> {
         let Outcomes { delivered, deferred, bounced } = self.outcomes(queues);
         let is_suspect = queues.iter().any(Queue::is_unavailable)
             || self.restricted.contains(&queues[0].name.domain)
-            || self.around.is_throttled(&queues[0].name.domain)
+            || self.around.is_delayed(&queues[0].name.domain)
             || trouble::high_shares(delivered, deferred, bounced).next().is_some();
         let recipients: u64 = queues.iter().map(|queue| queue.recipients).sum();
         (is_suspect, recipients + delivered + deferred + bounced)

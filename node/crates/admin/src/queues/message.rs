@@ -15,6 +15,7 @@ use convoy_schema::backlog::{Cause, QueueState};
 use convoy_schema::format::is_by_breaker;
 use convoy_schema::shaping::{Scope as ControllerScope, ScopedController};
 use convoy_schema::text_codec::{NEXT_ATTEMPT, RESUMED};
+use convoy_schema::waves::Wave;
 use convoy_state::activity::Activity;
 use convoy_state::api::Located;
 use convoy_state::meta::queue_pattern::PauseMatcher;
@@ -23,7 +24,7 @@ use tonic::Status;
 
 use super::backoff::{Backoff, Modes};
 use super::state::{self, cause};
-use super::{advice, shaping};
+use super::{advice, shaping, waves};
 use crate::accounting::lag::AccountingLag;
 use crate::accounting::rows::{find_local_rows, find_rows, why_no_row};
 use crate::ports::Ports;
@@ -228,7 +229,7 @@ fn describe(
     let (held, modes) = (PauseMatcher::new(&ports.queue.pause_rules()), Modes::new(ports));
     let now = Timestamp::now();
     let config = ports.runtime.config();
-    let controllers = shaping::controllers(ports);
+    let (controllers, waves) = (shaping::controllers(ports), waves::active(ports));
     let recipient = |number: usize| {
         let recipient = &envelope.recipients[number];
         let queue = &recipient.queue;
@@ -239,6 +240,7 @@ fn describe(
         let around = SendContext {
             config: &config,
             held: &held,
+            waves: &waves,
             now,
             leader,
             is_leader: leader == Some(ports.cluster.me()),
@@ -285,6 +287,7 @@ fn origin(origin: &Origin) -> String {
 struct SendContext<'a> {
     config: &'a Config,
     held: &'a PauseMatcher,
+    waves: &'a [Wave],
     now: Timestamp,
     leader: Option<NodeId>,
     /// Whether this node leads the partition, and therefore knows the delivery activity.
@@ -367,7 +370,7 @@ fn why_not_now(
 ) -> String {
     let SendContext { held, now, leader, is_leader: here, activity, .. } = around;
     let queue = &recipient.queue;
-    let basic_reason = waiting_for(stored, waiting, recipient, held, *now);
+    let basic_reason = waiting_for(stored, waiting, recipient, held, around.waves, *now);
     let ready =
         !waiting.held && !held.holds_recipient(&stored.envelope, recipient) && waiting.due <= *now;
     if leader.is_none() {
@@ -412,9 +415,10 @@ pub(crate) fn waiting_for(
     waiting: &OpenRecipient,
     recipient: &Recipient,
     held: &PauseMatcher,
+    waves: &[Wave],
     now: Timestamp,
 ) -> String {
-    let group = cause::of(&stored.envelope, (waiting, recipient), held, now);
+    let group = cause::of(&stored.envelope, (waiting, recipient), held, waves, now);
     let (queue, command) = (&recipient.queue, &group.command);
     match group.cause() {
         Cause::Held => {
@@ -440,6 +444,7 @@ pub(crate) fn waiting_for(
             format!("until {start}, as its schedule says; no command sends it earlier")
         }
         Cause::Throttled => for_controller(&group.subject, recipient),
+        Cause::Wave => format!("for the end of refusal wave {}: mtactl wave list", group.subject),
         // Whether an early retry would do harm depends on the replies to the whole queue.
         Cause::Retry => format!("for its {NEXT_ATTEMPT}: mtactl why {queue}"),
         Cause::Unspecified
@@ -515,7 +520,7 @@ mod tests {
             let waiting =
                 OpenRecipient { held, attempts, last: last.clone(), ..stored.waiting[0].clone() };
             assert_eq!(last_event(&stored, &waiting), expected);
-            let why = waiting_for(&stored, &waiting, recipient, &pauses, Timestamp(1000));
+            let why = waiting_for(&stored, &waiting, recipient, &pauses, &[], Timestamp(1000));
             assert_eq!(why.contains(reason), expected == reason, "{why}");
         }
     }

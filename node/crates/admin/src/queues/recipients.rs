@@ -10,6 +10,7 @@ use convoy_message::{Recipient, priority};
 use convoy_schema::admin as proto;
 use convoy_schema::admin::list_item::Item;
 use convoy_schema::delays::DelayReport;
+use convoy_schema::waves::Wave;
 use convoy_state::format::Feature;
 use convoy_state::history::delays::report;
 use convoy_state::meta::queue_pattern::PauseMatcher;
@@ -18,7 +19,7 @@ use tonic::Status;
 
 use super::filter::Filter;
 use super::paginate::{MessageCursor, operate};
-use super::{message, reroute};
+use super::{message, reroute, waves};
 use crate::cluster::members::Leaders;
 use crate::ports::Ports;
 use crate::rpc::fan_out::{self, Peer, Scope};
@@ -159,7 +160,7 @@ async fn list_here(
     let action = request.action();
     let most = if request.max_items == 0 { u64::MAX } else { request.max_items };
     let held = PauseMatcher::new(&ports.queue.pause_rules());
-    let now = Timestamp::now();
+    let (waves, now) = (waves::active(ports), Timestamp::now());
     // A queue that gets no connection makes no attempt, so only the queue has the error.
     let queue_errors: HashMap<_, _> = (ports.delivery.failures().into_iter())
         .filter(|(_, activity)| activity.retry_at.is_some())
@@ -176,7 +177,7 @@ async fn list_here(
                     break;
                 }
                 if shows(action) {
-                    let mut shown = row(stored, waiting, recipient, &held, now);
+                    let mut shown = row(stored, waiting, recipient, &held, &waves, now);
                     if shown.last_error.is_empty() && !waiting.held && waiting.due <= now {
                         let error = queue_errors.get(&recipient.queue);
                         shown.last_error = error.cloned().unwrap_or_default();
@@ -259,6 +260,7 @@ fn row(
     waiting: &OpenRecipient,
     recipient: &Recipient,
     held: &PauseMatcher,
+    waves: &[Wave],
     now: Timestamp,
 ) -> proto::ListRow {
     let envelope = &stored.envelope;
@@ -278,7 +280,7 @@ fn row(
         priority: Some(waiting.priority.into()),
         last_error: message::last_event(stored, waiting),
         unknown: waiting.unknown.map(message::unknown),
-        next: message::waiting_for(stored, waiting, recipient, held, now),
+        next: message::waiting_for(stored, waiting, recipient, held, waves, now),
     }
 }
 

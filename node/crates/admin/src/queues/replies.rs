@@ -100,6 +100,7 @@ fn names(actions: Actions, defers: bool) -> impl Iterator<Item = &'static str> {
         Some(QueueAction::SkipMx) => "skip-mx",
         Some(QueueAction::BounceQueue) => "bounce-queue",
         _ if actions.bounce_rcpt && defers => "bounce-rcpt",
+        Some(QueueAction::DeferQueue) => "defer",
         _ if defers => "defer",
         _ => "bounce",
     };
@@ -128,6 +129,7 @@ mod tests {
     use super::*;
 
     const CONFIG: &str = "<smtp-pattern-list l>\n reply /mine/ mode=backoff\n\
+        reply /keep/ defer-queue\n\
         cause blocked scope=source-address disable-source-ip,skip-mx\n\
         cause rate scope=source-address mode=backoff\n</smtp-pattern-list>\n\
         <domain a.example>\n smtp-pattern-list l\n adaptive-shaping yes\n</domain>\n\
@@ -152,6 +154,7 @@ mod tests {
             ("a.example", true, "451 mine", "defer slow-by-evidence"),
             ("a.example", true, "550 your IP is blocked", "skip-mx disable-source-ip"),
             ("a.example", true, "550 no such user", "bounce"),
+            ("a.example", true, "550 keep", "defer defer-queue"),
             ("filter.rollup", true, "550 your IP is blocked", "defer"),
             ("filter.rollup", true, "550 IP blocked by Filter", "skip-mx disable-source-ip"),
         ] {

@@ -8,7 +8,7 @@ use tonic::Status;
 use crate::ports::Ports;
 
 /// How long a node may take to apply a committed change.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Waits until this node has applied the command at a log index.
 pub(crate) async fn applied_here(

@@ -9,8 +9,8 @@ use convoy_message::RecordType;
 use super::{
     acct_file, acme, address_set, api, blocklists, circuit_breakers, cluster_timing, cold_vmta,
     content_filter, dns, domain_keys, dummy_smtp, egress, esp, floating, history, host_limits,
-    included_headers, learning, listener, pattern_list, processors, replies, rewriting, rollups,
-    sections, server, source, user, view, virtual_mta, web, webhook,
+    included_headers, learning, listener, pattern_list, processors, refusal_waves, replies,
+    rewriting, rollups, sections, server, source, user, view, virtual_mta, web, webhook,
 };
 use crate::checker::{Checked, Setting};
 use crate::diagnostic::{Diagnostic, Diagnostics};
@@ -64,6 +64,7 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
         floating: Arc::new(floating::floating(&global, &server, diagnostics)),
         source_blocklists: blocklists::source_blocklists(&global, diagnostics),
         learning: learning::learning(&global, diagnostics),
+        refusal_waves: refusal_waves::max_duration(&global, diagnostics),
         esp: esp::esp(root, &global, diagnostics),
         circuit_breakers: circuit_breakers::rules(root, diagnostics),
         users,

@@ -5,15 +5,12 @@ use convoy_message::outcome::Stage;
 use convoy_message::signal::Harm;
 
 use crate::model::bounce_categories::BounceCategories;
+use crate::model::builtin_categories::{BLOCK_CATEGORIES, HARD_CATEGORIES};
 use crate::model::domain::DomainSettings;
-use crate::model::learning::HARD_CATEGORIES;
 use crate::model::reply_table::entry::Entry;
-use crate::model::reply_table::{Cause, Echoes, Explanation, Reading, Scope, reading_of};
+use crate::model::reply_table::{Cause, Echoes, Explanation, Reading, Scope, reading_of, reply_in};
 use crate::model::smtp_patterns::QueueAction;
 use crate::settings::Config;
-
-/// The bounce categories of a rejection that is about the sender or its mail.
-const BLOCK_CATEGORIES: [&str; 3] = ["spam-related", "policy-related", "virus-related"];
 
 impl Config {
     /// The harm that the rejection `status;type;reply` shows. The reply table decides whether it is
@@ -21,19 +18,25 @@ impl Config {
     #[must_use]
     pub fn harm_of(&self, text: &str, stage: Stage, echoes: &Echoes) -> Option<Harm> {
         let categories = BounceCategories::builtin();
-        let category = categories.category(text, stage, echoes);
+        let reading = self.read_reply(reply_in(text), echoes);
+        let category = categories.category(text, reading, stage, echoes);
         if HARD_CATEGORIES.contains(&category) {
             return Some(Harm::HardBounce);
         }
-        let reply = text.splitn(3, ';').nth(2).unwrap_or_default().trim_start();
-        let reading = self.read_reply(reply, echoes);
         let is_block = match (reading.cause, reading.scope) {
             // Jobs share addresses and connections, so the job that gets such a reply need not have
             // caused it.
             (_, Some(Scope::SourceAddress | Scope::Connection))
             | (Cause::Rate, Some(Scope::Mailbox | Scope::RecipientDomain))
             | (Cause::MailboxFull | Cause::Connections | Cause::TooManyRecipients, _) => false,
-            (Cause::Authentication | Cause::Reputation | Cause::Listed | Cause::Blocked, _) => true,
+            (
+                Cause::Authentication
+                | Cause::Rate
+                | Cause::Reputation
+                | Cause::Listed
+                | Cause::Blocked,
+                _,
+            ) => true,
             // A message that is too large or malformed is no sign of unwanted mail.
             (Cause::Content, _) => category != "content-related",
             _ => BLOCK_CATEGORIES.contains(&category),

@@ -1,15 +1,16 @@
 //! Bounce classification by regular expression: the first matching pattern decides the category.
+//! The built-in patterns choose only among the categories that the reply's reading allows.
+
+mod by_cause;
 
 use std::sync::{Arc, LazyLock};
 
 use convoy_message::outcome::Stage;
 use regex::bytes::{Captures, Regex, RegexBuilder};
 
-use super::builtin_categories::{BLOCKLIST_HOST, BUILTIN, DOUBT, Evidence};
-use super::reply_table::{Echoes, masking};
+use super::builtin_categories::{BLOCKLIST_HOST, BUILTIN, DOUBT, Evidence, OTHER};
+use super::reply_table::{Echoes, Reading, masking};
 
-/// The category of a bounce that no pattern matches.
-const OTHER: &str = "other";
 /// The category of successful deliveries. Pattern lists written for PowerMTA assign it with the
 /// pattern `/^2.\d+.\d+;/`.
 const SUCCESS: &str = "success";
@@ -42,7 +43,9 @@ pub(crate) struct BounceCategories {
 impl BounceCategories {
     pub(crate) fn new(rules: Vec<CategoryRule>) -> Self {
         let mut all = Self { rules: Some(rules), has_success: false };
-        all.has_success = all.category("2.0.0;", Stage::Recipient, &Echoes::default()) == SUCCESS;
+        all.has_success =
+            all.category("2.0.0;", Reading::default(), Stage::Recipient, &Echoes::default())
+                == SUCCESS;
         all
     }
 
@@ -58,11 +61,17 @@ impl BounceCategories {
     }
 
     /// The category of `status;type;reply`, for instance `5.1.1;smtp;550 unknown user`. Only the
-    /// built-in patterns consider the stage and the echoes.
-    pub(crate) fn category(&self, text: &str, stage: Stage, echoes: &Echoes) -> &str {
+    /// built-in patterns consider the reading of the reply, the stage and the echoes.
+    pub(crate) fn category(
+        &self,
+        text: &str,
+        reading: Reading,
+        stage: Stage,
+        echoes: &Echoes,
+    ) -> &str {
         let text = &text[..text.floor_char_boundary(MAX_TEXT_BYTES)];
         let Some(rules) = &self.rules else {
-            return BUILTIN_RULES.category_for(text, stage, echoes);
+            return BUILTIN_RULES.category_for(text, reading, stage, echoes);
         };
         // A pattern that exceeds its backtracking limit counts as not matching.
         let found = rules.iter().find(|r| r.regex.is_match(text).unwrap_or(false));
@@ -97,18 +106,28 @@ static BUILTIN_RULES: LazyLock<BuiltinRules> = LazyLock::new(|| {
 });
 
 impl BuiltinRules {
-    fn category_for(&self, text: &str, stage: Stage, echoes: &Echoes) -> &'static str {
+    fn category_for(
+        &self,
+        text: &str,
+        reading: Reading,
+        stage: Stage,
+        echoes: &Echoes,
+    ) -> &'static str {
         let text = masking::without_quotations(text);
         let names_a_cause = |word: &str| {
-            self.category(&format!("5.0.0;smtp;550 {word}"), Stage::Recipient) != OTHER
+            self.category(&format!("5.0.0;smtp;550 {word}"), Reading::default(), Stage::Recipient)
+                != OTHER
         };
         let masked = echoes.mask(&masking::normalized(&text), names_a_cause);
-        self.category(&masked.unwrap_or(text), stage)
+        self.category(&masked.unwrap_or(text), reading, stage)
     }
 
-    fn category(&self, text: &str, stage: Stage) -> &'static str {
+    fn category(&self, text: &str, reading: Reading, stage: Stage) -> &'static str {
         let (status, diagnostic) = text.split_once(';').unwrap_or((text, ""));
         let status = self.stated_status(status, diagnostic);
+        if let Some(category) = by_cause::implied(reading, &status) {
+            return category;
+        }
         let text = [status.as_bytes(), b";", &self.without_names(diagnostic)].concat();
         // The weakest evidence that is accepted. A temporary failure proves nothing about an
         // address, even if the message has expired because of it.
@@ -121,7 +140,9 @@ impl BuiltinRules {
                 Stage::Recipient | Stage::Content => Evidence::Explicit,
             }
         };
-        let mut accepted = self.rules.iter().filter(|(evidence, ..)| *evidence <= weakest);
+        let mut accepted = self.rules.iter().filter(|(evidence, _, category)| {
+            *evidence <= weakest && by_cause::allows(reading, &status, category)
+        });
         accepted.find(|(_, regex, _)| regex.is_match(&text)).map_or(OTHER, |rule| rule.2)
     }
 

@@ -2,10 +2,17 @@
 //!
 //! List managers remove an address after `bad-mailbox`, `inactive-mailbox` or `bad-domain`, so
 //! these categories need evidence about the recipient. Text comes before the status code, because
-//! many servers send one code for every failure.
+//! many servers send one code for every failure. The reply table has read the specific codes before.
 //!
 //! The patterns see `status;type;reply` in lower case, with each address replaced by `@` and each
 //! host name, URL, quotation or other echo of the message by `_`.
+
+/// The category of a bounce that no pattern matches.
+pub(super) const OTHER: &str = "other";
+/// The bounce categories of a rejection that is about the sender or its mail.
+pub(crate) const BLOCK_CATEGORIES: [&str; 3] = ["spam-related", "policy-related", "virus-related"];
+/// The bounce categories that are evidence about the recipient's address.
+pub(crate) const HARD_CATEGORIES: [&str; 3] = ["bad-mailbox", "inactive-mailbox", "bad-domain"];
 
 /// What the patterns of a group prove about the recipient's address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -4,10 +4,7 @@ use convoy_message::learning::LearningOptions;
 use convoy_message::outcome::Stage;
 
 use super::bounce_categories::BounceCategories;
-use super::reply_table::Echoes;
-
-/// The bounce categories that are evidence about the recipient's address.
-pub(crate) const HARD_CATEGORIES: [&str; 3] = ["bad-mailbox", "inactive-mailbox", "bad-domain"];
+use super::reply_table::{Echoes, ReplyTable, is_negative, reading_of, reply_in};
 
 /// The part of an unsubscribe link between `unsubscribe-url` and the token.
 pub const UNSUBSCRIBE_PATH: &str = "/unsubscribe/";
@@ -21,19 +18,13 @@ pub struct Learning {
     pub link_prefix: Option<String>,
 }
 
-/// Whether `status;type;reply` shows that the recipient's address is unusable.
-///
-/// The built-in patterns always decide. `<bounce-category-patterns>` cannot tell a reply about the
-/// recipient from one about the sender, because it does not see the stage.
-#[must_use]
-pub fn is_hard_bounce(text: &str, stage: Stage, echoes: &Echoes) -> bool {
-    HARD_CATEGORIES.contains(&BounceCategories::builtin().category(text, stage, echoes))
-}
-
 /// Whether `status;type;reply` is a hard bounce that is about the recipient's domain.
 #[must_use]
 pub fn is_domain_bounce(text: &str, stage: Stage, echoes: &Echoes) -> bool {
-    BounceCategories::builtin().category(text, stage, echoes) == "bad-domain"
+    let reply = reply_in(text);
+    let entry = if is_negative(reply) { ReplyTable::find_builtin(reply, echoes).0 } else { None };
+    let reading = reading_of(entry, reply);
+    BounceCategories::builtin().category(text, reading, stage, echoes) == "bad-domain"
 }
 
 #[cfg(test)]
@@ -52,7 +43,8 @@ mod tests {
             ("5.1.1;smtp;550 5.1.1 rejected as spam", Stage::Recipient, false),
             ("5.1.1;smtp;550 5.1.1 recipient is in suppression list", Stage::Recipient, false),
         ] {
-            assert_eq!(is_hard_bounce(text, stage, &Echoes::default()), is_hard, "{text}");
+            let harm = Config::from_text("").unwrap().harm_of(text, stage, &Echoes::default());
+            assert_eq!(harm == Some(convoy_message::signal::Harm::HardBounce), is_hard, "{text}");
         }
     }
 

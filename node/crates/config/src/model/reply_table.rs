@@ -49,6 +49,11 @@ impl ReplyTable {
         if let Some(number) = self.patterns.first(reply) {
             return (Some(&self.entries[number]), None);
         }
+        Self::find_builtin(reply, echoes)
+    }
+
+    /// Searches only the built-in entries, for a negative reply.
+    pub(crate) fn find_builtin(reply: &str, echoes: &Echoes) -> Found<'static> {
         let text = masking::normalized(reply);
         let find = |text: &str| {
             let masked = masking::without_names(text);
@@ -62,6 +67,11 @@ impl ReplyTable {
         let reach_of = |found: &Found<'_>| reach(reading_of(found.0, reply));
         if reach_of(&masked) > reach_of(&plain) { plain } else { masked }
     }
+}
+
+/// The reply in the text `status;type;reply` of a failure.
+pub(crate) fn reply_in(text: &str) -> &str {
+    text.splitn(3, ';').nth(2).unwrap_or_default().trim_start()
 }
 
 pub(crate) fn reading_of(entry: Option<&Entry>, reply: &str) -> Reading {

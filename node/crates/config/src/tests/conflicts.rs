@@ -383,13 +383,13 @@ fn a_key_behind_a_wider_one_is_reported() {
 #[test]
 fn options_need_their_features() {
     let oauth = "auth-username u; auth-oauth-token-url https://id.example/t; \
-                 auth-oauth-client-id c; auth-oauth-client-secret s";
+                 auth-oauth-client-id c; auth-oauth-client-secret s; smtp-tls-ca-file /ca";
     for (option, others, repair) in [
         ("adaptive-interval 2m", "log-tls yes", "adaptive-shaping yes"),
         ("tls-fallback after-delay", "require-starttls yes", "require-starttls no"),
         ("tls-fallback never", "use-starttls no", "use-starttls yes"),
         ("smtp-hosts mx.example", "type discard", "type smtp"),
-        ("use-unencrypted-plain-auth yes", "log-tls yes", "auth-username u; auth-password p"),
+        ("use-unencrypted-plain-auth yes", "log-tls yes", "auth-password p; smtp-tls-ca-file /ca"),
     ] {
         let sections = domain("a.example", option) + &domain("a.example", others);
         check(&[&sections], &[(option, "has no effect")]);
@@ -417,8 +417,23 @@ fn a_named_section_must_be_used() {
 }
 
 #[test]
+fn credentials_need_a_verified_certificate() {
+    let oauth = "auth-oauth-token-url https://id.example/t; auth-oauth-client-id c; \
+                 auth-oauth-client-secret s";
+    let verified = domain("*", "smtp-tls-ca-file /ca");
+    for (line, login) in [("auth-password", "auth-password p"), ("auth-oauth-token-url", oauth)] {
+        let relay = domain("a.example", &format!("smtp-hosts r.example; auth-username u; {login}"));
+        let warned = [(line, "r.example, whose certificate is not verified")];
+        check(&[&relay], &warned);
+        check(&[&relay, &domain("*", "require-starttls yes")], &warned);
+        check(&[&relay, &domain("b.example", "smtp-tls-ca-file /ca")], &warned);
+        check(&[&relay, &verified], &[]);
+    }
+}
+
+#[test]
 fn credentials_must_stay_with_their_smart_host() {
-    let login = "auth-username u; auth-password p";
+    let login = "auth-username u; auth-password p; smtp-tls-ca-file /ca";
     let relay = format!("smtp-hosts relay.example; {login}");
     let (all, direct) = (domain("*", &relay), domain("a.example", "smtp-hosts \"\""));
     let to = |hosts| [("auth-password", hosts)];

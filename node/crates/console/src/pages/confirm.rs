@@ -207,15 +207,22 @@ pub(crate) async fn removal(context: &Context) -> Response {
 
 async fn count_entries(context: &Context, tenant: String, address: String) -> Loaded<Question> {
     let request = CheckSuppressionRequest { tenant: tenant.clone(), address: address.clone() };
-    let entries = context.read(Suppressions::check, request).await?.entries;
+    let mut entries = context.read(Suppressions::check, request).await?.entries;
+    let is_domain = address.starts_with('@') || address.starts_with("*@");
+    let wider = entries.extract_if(.., |it| !is_domain && it.address.starts_with('@')).count();
+    let domain_stays = (wider > 0).then_some("The whole domain of the address stays suppressed.");
     let count = entries.iter().filter(|entry| entry.tenant == tenant).count();
     let amount = format!("{count} {}", if count == 1 { "entry" } else { "entries" });
     let list = if tenant.is_empty() { "the global list" } else { &format!("the list of {tenant}") };
     let stays = (count < entries.len()).then_some("The address stays on the global list.");
     Ok(Question {
         text: format!("Remove {amount} for {address} from {list}?"),
-        consequence: "This list will no longer stop mail to the address.",
-        warnings: stays.map(Notice::warning).into_iter().collect(),
+        consequence: match (is_domain, wider) {
+            (true, _) => "The entries of single addresses in the domain stay.",
+            (false, 0) => "This list will no longer stop mail to the address.",
+            (false, _) => "Only the entries of the address itself are removed.",
+        },
+        warnings: stays.into_iter().chain(domain_stays).map(Notice::warning).collect(),
         button: format!("Remove {amount}"),
         fields: vec![("tenant", tenant), ("address", address)],
     })

@@ -82,6 +82,7 @@ pub(super) const fn badge(cause: Cause) -> (&'static str, &'static str) {
         Cause::Unreachable => ("warning", "No host"),
         Cause::Retry => ("warning", "Deferred"),
         Cause::Throttled => ("warning", "Throttled"),
+        Cause::Wave => ("warning", "Wave"),
         Cause::Scheduled => ("neutral", "Scheduled"),
         Cause::UserPaused | Cause::TenantPaused | Cause::JobPaused | Cause::QueuePaused => {
             ("warning", "Paused")

@@ -58,7 +58,8 @@ impl Reaction {
             && !reading.is_narrow()
             && matches!(actions.mode, Some(ModeAction::Backoff(_)));
         let throttle = reading.throttling().or(is_named.then_some(Throttle::Rate(None)));
-        Self { reading, throttle, actions, ..Self::default() }
+        let defers = actions.course == Some(QueueAction::DeferQueue);
+        Self { reading, throttle, actions, defers, ..Self::default() }
     }
 
     /// Whether the reply says nothing about the host or the source address, and another connection

@@ -21,7 +21,10 @@ impl Destination {
     /// Records newly arrived recipients, which may become ready without a read.
     pub(super) fn accept_arrivals(&mut self, group: GroupId, arrivals: &Arrivals) {
         // Message sizes, pauses and narrow limits are only looked up after a page read.
-        let needs_lookup = self.limits.needs_sizes || self.is_screening || self.narrow.is_some();
+        let needs_lookup = self.limits.needs_sizes
+            || self.is_screening
+            || self.is_refused
+            || self.narrow.is_some();
         let is_free = self.may_work() && !needs_lookup && self.reroute_targets.is_empty();
         self.lanes.set_time(Timestamp::now());
         self.lanes.add_arrivals(group, arrivals, is_free.then_some(self.batch_max()));

@@ -3,7 +3,7 @@
 //!
 //! A queue's rows name neither the job, the sender nor the recipient's domain, so screening costs
 //! one more read per message. It therefore begins only when a session has met paused mail, or when
-//! the provider has a narrow limit.
+//! the provider has a narrow limit or refuses all mail.
 
 use std::sync::Arc;
 
@@ -38,13 +38,15 @@ impl Destination {
         let pauses_queues =
             || !self.shared.store.pause_rules.borrow().list(PauseType::Queue, "").is_empty();
         self.is_screening
+            || self.is_refused
             || self.narrow.is_some()
             || !self.reroute_targets.is_empty() && pauses_queues()
     }
 
     /// Ends a read with those recipients of `batches` that no pause or narrow limit holds.
     pub(super) fn screen(&self, batches: Vec<Batch>, changes: u64, ctx: &mut Context<Self>) {
-        let loading = with_messages(Arc::clone(&self.shared), self.narrow.clone(), batches);
+        let loading =
+            with_messages(Arc::clone(&self.shared), self.narrow.clone(), self.is_refused, batches);
         ctx.spawn(loading.into_actor(self).map(move |loaded, this, ctx| {
             // Read the rules only now: any later change causes a `Refresh`, which rewinds.
             let held = PauseMatcher::new(&this.shared.store.pause_rules.borrow());
@@ -53,6 +55,7 @@ impl Destination {
                 if let Some((stored, _)) = &message {
                     batch.size_bytes = stored.envelope.size_bytes.try_into().unwrap_or(u32::MAX);
                     this.remove_paused(&mut batch, stored, &held);
+                    sorted.rescheduled.extend(this.postpone_for_waves(&mut batch, stored));
                 }
                 match narrow.as_ref().zip(message) {
                     _ if batch.claim.recipients.is_empty() => {}
@@ -84,12 +87,13 @@ impl Destination {
 async fn with_messages(
     shared: Arc<SharedContext>,
     narrow: Option<NarrowLimits>,
+    is_refused: bool,
     batches: Vec<Batch>,
 ) -> Vec<(Batch, Option<(Excerpt, SenderDomains)>)> {
     let (store, senders, narrow) = (&*shared.store, &shared.content.senders, narrow.as_ref());
     let load = |batch: Batch| async move {
         let (locator, recipients) = (batch.claim.locator, &batch.claim.recipients);
-        if narrow.is_some() {
+        if narrow.is_some() || is_refused {
             // A recipient whose last attempt has an unknown result must not be postponed.
             wait_for_marks(store, locator, batch.term).await;
         }

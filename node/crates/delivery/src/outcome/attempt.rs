@@ -50,6 +50,8 @@ pub(crate) struct DeliveryPath {
     pub(crate) retries_soon: bool,
     /// Whether the connection has failed while the queue had others on the same path.
     pub(crate) is_extra: bool,
+    /// When the recipients that a wave of refusals holds are due.
+    pub(crate) held_until: Option<Timestamp>,
 }
 
 /// One attempt at one message.

@@ -164,6 +164,10 @@ pub(crate) fn build_dsn(
 
 /// The outcome as shown to the sender, after applying `replace-smtp-421-service-response`.
 fn outcome_for_sender<'a>(settings: &DomainSettings, outcome: &'a Outcome) -> Cow<'a, Outcome> {
+    // A bounce processor that matches text would bar the address for the reply of a wave.
+    if Reason::is_wave(outcome) {
+        return Cow::Owned(Outcome { reply: String::new(), ..outcome.clone() });
+    }
     if !settings.replace_smtp_421_service_response || !outcome.reply.starts_with("421") {
         return Cow::Borrowed(outcome);
     }

@@ -1,7 +1,8 @@
 //! Decides whether a bounce adds its recipient to a suppression list (`suppress-hard-bounces`).
 
-use convoy_config::model::learning::{is_domain_bounce, is_hard_bounce};
+use convoy_config::model::learning::is_domain_bounce;
 use convoy_message::learning::Learned;
+use convoy_message::signal::Harm;
 use convoy_message::{Class, Origin, Outcome, Status};
 use convoy_state::model::OpenRecipient;
 
@@ -35,10 +36,13 @@ pub(super) fn learned(
     }
     let (text, stage) = (format!("{status};smtp;{reply}"), stage(stored, waiting, outcome));
     let echoes = attempt.echoes(waiting, outcome);
+    if attempt.config.harm_of(&text, stage, &echoes) != Some(Harm::HardBounce) {
+        return None;
+    }
     if is_domain_bounce(&text, stage, &echoes) {
         return Some(Learned::domain_bounce(tenant, &address(), reply));
     }
-    is_hard_bounce(&text, stage, &echoes).then(|| Learned::bounce(tenant, &address(), reply))
+    Some(Learned::bounce(tenant, &address(), reply))
 }
 
 /// Whether a bounce without a reply is due to a DNS answer for the recipient's own domain.

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use convoy_message::Outcome;
-use convoy_schema::text_codec::is_suppression_reply;
+use convoy_schema::text_codec::{WAVE_HELD, WAVE_UNTRIED, is_suppression_reply};
 
 pub(super) const QUEUE_BOUNCED: &str = "queue bounced";
 /// The text that PowerMTA's accounting records use for a nonexistent domain.
@@ -15,6 +15,9 @@ pub(super) const BODY_LOST: &str = "message body is damaged in the spool";
 pub(super) const BODY_UNAVAILABLE: &str =
     "message body is damaged on this node; waiting for another replica";
 pub(crate) const HAS_DISABLED: &str = "this message has already taken ";
+pub(crate) const WAVE_RECHECK: &str = "retried once in case of a wave of refusals";
+pub(crate) const WAVE_UNJUDGED: &str = "the check for a wave of refusals is unavailable";
+pub(crate) const WAVE_EXPIRED: &str = "a wave of refusals has reached its longest duration";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reason {
@@ -25,14 +28,43 @@ pub(crate) enum Reason {
     BodyDamaged,
     /// The message has disabled this source address, and may disable no other.
     HasDisabled(IpAddr),
+    /// The refusal belongs to an active wave.
+    WaveHeld,
+    /// The first attempt waits, because the provider refuses all mail.
+    WaveUntried,
+    /// The refusal may belong to a wave, and is deferred once.
+    WaveRecheck,
+    /// The history or the leader of the meta group has not answered.
+    WaveUnjudged,
+    /// The refusal belongs to an expired wave.
+    WaveExpired,
 }
 
 impl Reason {
+    /// Whether an outcome is due to a wave of refusals, and so says nothing about the mail.
+    pub(crate) fn is_wave(outcome: &Outcome) -> bool {
+        matches!(
+            Self::of(outcome),
+            Some(
+                Self::WaveHeld
+                    | Self::WaveUntried
+                    | Self::WaveRecheck
+                    | Self::WaveUnjudged
+                    | Self::WaveExpired
+            )
+        )
+    }
+
     pub(crate) fn of(Outcome { status, reply, reason, mta, .. }: &Outcome) -> Option<Self> {
         Some(match reason.as_str() {
             _ if mta.is_empty() && is_suppression_reply(reply) => Self::Suppressed,
             NO_SUCH_DOMAIN if (status.1, status.2) == (1, 2) => Self::NoSuchDomain,
             BODY_LOST | BODY_UNAVAILABLE if reply.is_empty() => Self::BodyDamaged,
+            WAVE_HELD => Self::WaveHeld,
+            WAVE_UNTRIED => Self::WaveUntried,
+            WAVE_RECHECK => Self::WaveRecheck,
+            WAVE_UNJUDGED => Self::WaveUnjudged,
+            WAVE_EXPIRED => Self::WaveExpired,
             _ if !reply.is_empty() && reason.starts_with(QUEUE_BOUNCED) => Self::QueueBounced,
             _ => Self::HasDisabled(
                 reason.strip_prefix(HAS_DISABLED)?.split(' ').next()?.parse().ok()?,

@@ -47,8 +47,9 @@ pub(crate) fn of_recipient(
     let discarded = path.dlv_type == "discard" && outcome.class == Class::Delivered;
     let kind =
         if discarded && discards_as_bounce(settings) { RecordType::Bounce } else { kind(outcome) };
-    let learned = hard_bounce::learned(attempt, waiting, outcome);
-    let signal = signal::of(attempt, waiting, outcome);
+    let is_wave = Reason::is_wave(outcome);
+    let learned = hard_bounce::learned(attempt, waiting, outcome).filter(|_| !is_wave);
+    let signal = signal::of(attempt, waiting, outcome).filter(|_| !is_wave);
     let is_unlogged = !is_wanted(config, settings, kind);
     if is_unlogged && learned.is_none() && signal.is_none() && !attempt.keeps_history {
         return None;
@@ -69,6 +70,9 @@ pub(crate) fn of_recipient(
         // Bypass the bounce category patterns, which could blame the address for a spool failure.
         "other".clone_into(&mut record.bounce_cat);
         record.dsn_status = format!("{} (message body damaged)", outcome.status);
+    } else if is_wave {
+        let category = if kind == RecordType::Bounce { "message-expired" } else { "other" };
+        category.clone_into(&mut record.bounce_cat);
     } else if outcome.class != Class::Delivered {
         record.bounce_cat = category(attempt, waiting, outcome);
     } else if kind == RecordType::Delivery {

@@ -17,6 +17,7 @@ use convoy_state::codec::entry_size::{SPLIT_BYTES, result_bytes};
 use convoy_state::model::{AttemptReport, Excerpt, OpenRecipient, RecipientResult};
 
 use super::attempt::Attempt;
+use super::reason_codec::Reason;
 use super::retry::{self, Next, greylisting};
 use super::{classify, dsns, record};
 use crate::observe::rates::SharedDomain;
@@ -66,6 +67,9 @@ fn result(attempt: &Attempt<'_>, tried: RecipientOutcome<'_>, jitter: f64) -> Re
         }
         let limits = (end, envelope.schedule.as_deref());
         match retry::recipient(attempt.settings, attempt.now, limits, attempts, jitter) {
+            Next::Retry(at) if Reason::of(&outcome) == Some(Reason::WaveHeld) => {
+                next_due = attempt.path.held_until.unwrap_or(at).min(end);
+            }
             Next::Retry(at) if attempt.path.retries_soon => {
                 next_due = at.min(attempt.now + retry::ADDRESS_MOVE);
             }

@@ -4,6 +4,7 @@
 mod log;
 pub(super) mod pending;
 pub(super) mod stalls;
+mod waves;
 
 use std::ops::ControlFlow;
 use std::pin::pin;
@@ -217,7 +218,7 @@ pub(crate) async fn report(
     batch: &Batch,
     loaded: &LoadedBatch,
     path: &DeliveryPath,
-    outcomes: Vec<(usize, Outcome, bool)>,
+    mut outcomes: Vec<(usize, Outcome, bool)>,
 ) -> BatchEnd {
     let settings = session.settings_now();
     let with_alignment = loaded.alignment.map(|found| {
@@ -235,9 +236,13 @@ pub(crate) async fn report(
     let confirmed =
         is_confirmed.then(|| Box::new(DeliveryPath { is_unconfirmed: false, ..path.clone() }));
     let path = confirmed.as_deref().unwrap_or(path);
+    let mut held_until = None;
     if path.dlv_type == "smtp" {
+        held_until = waves::apply(session, loaded, &mut outcomes).await;
         count_results(session, loaded, &outcomes);
     }
+    let held = held_until.map(|_| Box::new(DeliveryPath { held_until, ..path.clone() }));
+    let path = held.as_deref().unwrap_or(path);
     let delivered = outcomes.iter().filter(|(_, outcome, _)| outcome.class == Class::Delivered);
     let domains = delivered.map(|(i, ..)| loaded.address(*i).domain_key());
     session.shared.schedule.stalls.delivered(&session.queue, domains);

@@ -103,6 +103,17 @@ async fn defer_queue_defers_the_queue_although_the_server_is_reachable() {
 }
 
 #[actix_rt::test]
+async fn defer_queue_keeps_only_the_recipient_whose_reply_matches() {
+    let sink = answering(&[("a@", "550 5.7.1 not here"), ("b@", "550 5.1.1 no such user")]).await;
+    let site = site("/not here/ defer-queue", &[&sink], "retry-after 2h");
+    site.queue.submit(to(&["a@x.example", "b@x.example", "c@x.example"]));
+    site.queue.until(|state| (state.outcomes().len() >= 3).then_some(())).await;
+    for class in [Class::Deferred, Class::Bounced, Class::Delivered] {
+        site.queue.inspect(|state| assert_eq!(state.count(class), 1, "{class:?}"));
+    }
+}
+
+#[actix_rt::test]
 async fn a_queue_in_back_off_mode_uses_the_back_off_settings() {
     let sink = greeting("421 4.7.0 too many connections").await;
     let rest = "retry-after 10m\n backoff-retry-after 5h\n backoff-to-normal-after 3h";

@@ -28,7 +28,7 @@ const SESSION_STAGE: &[&str] = &[
     "pipelined mail from", "for mail from command", "after ehlo", "after helo",
     "initial connection", "sender was rejected", "my name was rejected", "greeting failed",
     "refused to talk to me", "[mail_from]", "like our mail from", "like our ehlo", "like our helo",
-    "smtp:mail",
+    "smtp:mail", "before it knew the recipient",
 ];
 /// How servers say that DATA or the content was refused.
 #[rustfmt::skip]

@@ -33,6 +33,7 @@ pub(super) fn routes() -> Routes {
 struct Suppression {
     /// Null for an entry of the global list.
     tenant: Option<String>,
+    /// `@example.com` is a whole domain.
     address: String,
     reason: Option<String>,
     /// Where the entry came from, such as `api`, `import`, `bounce`, `complaint` or `unsubscribe`.
@@ -52,6 +53,7 @@ struct Suppression {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct NewSuppression {
+    /// An address, or `*@example.com` for a whole domain.
     address: String,
     reason: Option<String>,
     /// By default `api`, or `import` in an import.
@@ -104,7 +106,8 @@ struct SuppressionsRemoved {
     removed: u64,
 }
 
-/// At least one of `import_id`, `source`, `since` and `until` is required.
+/// At least one condition is required. With `provider`, `domain` or `reply`, and without
+/// `import_id`, `source` is `bounce` by default.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct SuppressionSelection {
@@ -114,6 +117,12 @@ struct SuppressionSelection {
     since: Option<Time>,
     /// Only the entries created before this time.
     until: Option<Time>,
+    /// Only the addresses whose mail shares the queue of this domain or rollup.
+    provider: Option<Text>,
+    /// Only the addresses of this domain.
+    domain: Option<Text>,
+    /// Only the entries whose reason has these words in a row.
+    reply: Option<Text>,
     /// Counts the entries, but removes nothing.
     #[serde(default)]
     dry_run: bool,
@@ -127,6 +136,8 @@ struct SelectionRemoved {
     removed: u64,
     /// The number of matching entries that stay, because only the operator can remove them.
     protected: u64,
+    /// The number of entries that stay, because the MX lookup for their provider failed.
+    unresolved: u64,
     /// Null when the whole list has been read. Otherwise, repeat the request with this token.
     next_page_token: Option<String>,
 }
@@ -181,6 +192,12 @@ struct EntryFilter {
     /// Only the entries created before this time.
     #[param(value_type = Option<String>, format = DateTime)]
     until: Option<Time>,
+    /// Only the addresses of this domain.
+    #[param(value_type = Option<String>, min_length = 1)]
+    domain: Option<Text>,
+    /// Only the entries whose reason has these words in a row.
+    #[param(value_type = Option<String>, min_length = 1)]
+    reply: Option<Text>,
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -197,7 +214,7 @@ struct ImportOptions {
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
 struct AddressPath {
-    /// An email address.
+    /// An email address, or `@example.com` for a whole domain.
     address: String,
 }
 
@@ -295,7 +312,7 @@ async fn remove_suppressions(
     remove(&caller, list, body.addresses).await
 }
 
-/// Remove entries by import, source and time
+/// Remove entries by import, source, time, provider, domain and reply
 ///
 /// The other entries of each address stay, so this undoes an import.
 #[utoipa::path(
@@ -311,16 +328,32 @@ async fn remove_matching_suppressions(
     Params(list): Params<ListChoice>,
     Input(body): Input<SuppressionSelection>,
 ) -> Result<Json<SelectionRemoved>> {
-    let SuppressionSelection { import_id, source, since, until, dry_run, page_token } = body;
+    let SuppressionSelection {
+        import_id,
+        source,
+        since,
+        until,
+        provider,
+        domain,
+        reply,
+        dry_run,
+        page_token,
+    } = body;
     let request = proto::RemoveEntriesRequest {
         tenant: list.tenant_for(&caller)?,
-        filter: Some(EntryFilter { import_id, source, since, until }.into()),
+        filter: Some(EntryFilter { import_id, source, since, until, domain, reply }.into()),
+        provider: Text::or_empty(provider),
         page_token: page_token.unwrap_or_default(),
         dry_run,
     };
-    let proto::RemoveEntriesReply { removed, protected, next_page_token } =
+    let proto::RemoveEntriesReply { removed, protected, unresolved, next_page_token } =
         caller.call(SuppressionEntries::remove, request).await?;
-    Ok(Json(SelectionRemoved { removed, protected, next_page_token: non_empty(next_page_token) }))
+    Ok(Json(SelectionRemoved {
+        removed,
+        protected,
+        unresolved,
+        next_page_token: non_empty(next_page_token),
+    }))
 }
 
 /// Check whether an address is suppressed
@@ -438,6 +471,8 @@ impl From<EntryFilter> for proto::EntryFilter {
             source: Text::or_empty(filter.source),
             since_ms: filter.since.map(|time| time.0),
             until_ms: filter.until.map(|time| time.0),
+            domain: Text::or_empty(filter.domain),
+            reply: Text::or_empty(filter.reply),
         }
     }
 }

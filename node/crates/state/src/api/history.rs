@@ -1,4 +1,4 @@
-//! What administration needs from the message history.
+//! What administration and delivery need from the message history.
 
 use convoy_schema::admin::{
     HistoryReply, RecipientIndexReply, Timeline, TrafficReply, TrafficSpan,
@@ -10,6 +10,15 @@ use convoy_schema::senders::{ListSendersReply, ListSendersRequest};
 use futures_util::future::BoxFuture;
 
 use crate::history::{EventQuery, EventsError, Query, SearchError};
+
+/// Tells from the history, on any node, which recipients have recently accepted mail.
+pub trait PastDeliveries: Send + Sync + 'static {
+    /// For each address, whether its latest outcome within 35 days, for any tenant, was a delivery.
+    /// An outcome is a delivery to a remote server, or a bounce with such a server's reply.
+    ///
+    /// All are false if the history is off or redacted. `None` if it cannot be read now.
+    fn were_delivered(&self, addresses: Vec<String>) -> BoxFuture<'_, Option<Vec<bool>>>;
+}
 
 /// Reads this node's replica of the history.
 pub trait History: Send + Sync + 'static {

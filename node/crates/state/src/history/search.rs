@@ -112,7 +112,7 @@ fn bare(address: &str) -> &str {
 }
 
 /// The term for an address as the privacy policy has stored it.
-fn rcpt_term(settings: &HistorySettings, address: &str) -> Result<Term, SearchError> {
+pub(super) fn rcpt_term(settings: &HistorySettings, address: &str) -> Result<Term, SearchError> {
     match settings.privacy.as_ref().map(Privacy::new) {
         None => Ok(Term::new(Field::Rcpt, address)),
         Some(privacy) if privacy.is_hash() => Ok(Term::new(Field::Rcpt, &privacy.address(address))),

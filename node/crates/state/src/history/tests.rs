@@ -1,3 +1,4 @@
+mod deliveries;
 mod erasure;
 mod filters;
 mod message_events;

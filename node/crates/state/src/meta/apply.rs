@@ -34,6 +34,7 @@ mod throttle;
 mod ticket_secrets;
 pub mod tls;
 pub mod warm_up;
+mod waves;
 mod webhooks;
 
 use convoy_base::id::NodeId;
@@ -228,6 +229,7 @@ impl StateMachine for MetaMachine {
             Some(Kind::SuppressAsTenant(change)) => self.suppress_as_tenant(at, change, changes),
             Some(Kind::EditSuppressions(edit)) => self.edit_suppressions(at, edit, changes),
             Some(Kind::ChangeWebhooks(change)) => Ok(self.change_webhooks(at, change, changes)),
+            Some(Kind::PutWave(wave)) => self.put_wave(at, wave, changes),
             Some(Kind::Erase(command)) => self.erase(at, &command, changes),
             Some(_) | None => {
                 Err(MachineError::Inconsistent(format!("entry {} is not for this group", at.index)))
@@ -268,6 +270,7 @@ fn open_cluster(
     cluster.recipient_secrets = recipient_secrets::open(view)?;
     cluster.acme = acme::open(view)?;
     cluster.breakers = breakers::open(view)?;
+    cluster.set_waves(waves::open(view)?);
     shaping::open(view, &mut cluster)?;
     objects::open(view, &cluster.directory)?;
     Ok(cluster)

@@ -3,12 +3,15 @@
 //! Every replica of the accounting group may propose a trip. The meta group decides whether it has
 //! an effect, so that it is recorded once, and never on evidence from before a `resume`.
 
+use std::sync::Arc;
+
 use convoy_schema::format::{BREAKER_AUTHOR, pause_target, paused_name};
 use convoy_schema::objects::{
     Action, ActionLog, BreakerTrip, Pause, PauseNote, Resumption, Tenant,
 };
 use convoy_schema::pauses::PauseType;
 use convoy_schema::storage::cluster_change::Kind;
+use convoy_schema::waves::Wave;
 use convoy_schema::wildcard::matches;
 
 use super::change::Change;
@@ -18,13 +21,15 @@ use super::pause::PauseRules;
 /// The most trips, and the most resumptions, that are kept.
 pub const MAX_KEPT: usize = 1000;
 
-/// The replicated state of the circuit breakers. Both lists have the oldest item first.
+/// The replicated state of the circuit breakers. All lists have the oldest item first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Breakers {
     /// The trips whose window has not passed or whose notification is outstanding, and some more.
     pub trips: Vec<BreakerTrip>,
     /// The ends of pauses of jobs and tenants.
     pub resumptions: Vec<Resumption>,
+    /// The waves of refusals. They are here because `Cluster` cannot gain a field (ADR 13).
+    pub(crate) waves: Arc<Vec<Wave>>,
 }
 
 /// The effect of a proposed trip.

@@ -165,6 +165,12 @@ impl Directory {
         self.contents.read().suppression_lists.contains(tenant)
     }
 
+    /// The names of the suppression lists that may have entries.
+    #[must_use]
+    pub fn suppression_lists(&self) -> Vec<String> {
+        self.contents.read().suppression_lists.iter().cloned().collect()
+    }
+
     /// Watches the log index of the last command for objects or suppression lists that this node
     /// has applied or refused.
     #[must_use]

@@ -2,9 +2,11 @@
 //!
 //! An address is one row, whose key is [`ENTRY`], the tenant, a zero byte and the normalised
 //! address. Its value is a `SuppressionRow`, which has one or two active entries, or up to four if
-//! the list protects learned entries.
+//! the list protects learned entries. A whole [`domain`] has a row of the same form.
 
+pub mod domain;
 pub mod hashed;
+pub mod reply;
 pub(crate) mod row;
 
 use std::collections::BTreeMap;
@@ -135,19 +137,22 @@ pub fn lists_for(tenant: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The unexpired entries that apply to an address: those of the tenant's list, then those of the
-/// global list.
+/// global list. In each list, the entries of its whole domain come last. `address` may also be the
+/// name of a whole domain.
 pub fn entries(
     view: &dyn View,
     tenant: &str,
     address: &str,
     now: Timestamp,
 ) -> Result<Vec<Suppression>, MachineError> {
-    let Ok(address) = normalise(address) else { return Ok(Vec::new()) };
+    let Ok(address) = domain::row_name(address) else { return Ok(Vec::new()) };
+    let whole = Some(domain::of(&address)).filter(|whole| *whole != address);
     let (names, mut found) = (hashed::names(&hashed::secrets(view)?, &address), Vec::new());
     for list in lists_for(tenant) {
-        for name in &names {
+        let own = names.iter().map(|name| (name.as_str(), address.as_str()));
+        for (name, shown) in own.chain(whole.map(|whole| (whole, whole))) {
             let entries = stored(view, &key(list, name), now)?.unwrap_or_default();
-            found.extend(entries.into_iter().map(|entry| named(entry, list, &address)));
+            found.extend(entries.into_iter().map(|entry| named(entry, list, shown)));
         }
     }
     Ok(found)
@@ -239,6 +244,9 @@ pub fn has_condition(filter: &EntryFilter) -> bool {
 
 /// The entries of an address that a filter selects. Without a condition, these are the active ones.
 fn matching(row: Entries, filter: &EntryFilter, tenant: &str, address: &str) -> Vec<SelectedEntry> {
+    if !filter.domain.is_empty() && domain::bare(address) != filter.domain {
+        return Vec::new();
+    }
     let covered = if has_condition(filter) { row.covered } else { Vec::new() };
     let active = row.active.into_iter().map(|item| (item, false));
     let all = active.chain(covered.into_iter().map(|item| (item, true)));

@@ -1,5 +1,7 @@
 //! The message history: announces stored messages to it, and reads this node's replica.
 
+use std::sync::Arc;
+
 use convoy_base::clock::Timestamp;
 use convoy_base::fair_share::{Party, Policy, Pool};
 use convoy_base::id::GroupId;
@@ -28,8 +30,11 @@ impl Queue {
     /// and the cluster's format allows it.
     pub fn enable_history(&self, is_configured: impl Fn() -> bool + Send + Sync + 'static) {
         let is_configured = Box::new(is_configured);
-        self.history
-            .get_or_init(|| HistoryAccess { is_configured, searches: Pool::new(1, Policy::Turns) });
+        self.history.get_or_init(|| HistoryAccess {
+            is_configured,
+            searches: Pool::new(1, Policy::Turns),
+            deliveries: Arc::default(),
+        });
     }
 
     pub(crate) fn keeps_history(&self) -> bool {

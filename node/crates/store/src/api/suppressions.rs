@@ -72,8 +72,10 @@ impl Queue {
             })
         };
         let addresses = query.addresses.iter().flat_map(|address| suppression::normalise(address));
-        let mut names =
-            addresses.flat_map(|address| suppression::hashed::names(&secrets, &address));
+        let mut names = addresses.flat_map(|address| {
+            let whole = suppression::domain::of(&address).to_owned();
+            suppression::hashed::names(&secrets, &address).into_iter().chain([whole])
+        });
         query.addresses.len() <= MAX_INLINE_ADDRESSES && !names.any(may_be_listed)
     }
 }

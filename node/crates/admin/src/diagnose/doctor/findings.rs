@@ -27,6 +27,7 @@ pub(super) enum Check {
     Clock,
     Redundancy,
     ReplyPatterns,
+    Waves,
     Headers,
     Monitoring,
     Webhooks,
@@ -35,7 +36,7 @@ pub(super) enum Check {
 }
 
 /// The names of the checks, in the order of [`Check`] and of the reply.
-const NAMES: [&str; 20] = [
+const NAMES: [&str; 21] = [
     "node",
     "host-name",
     "reverse-dns",
@@ -51,6 +52,7 @@ const NAMES: [&str; 20] = [
     "clock",
     "redundancy",
     "reply-patterns",
+    "waves",
     "headers",
     "monitoring",
     "webhooks",

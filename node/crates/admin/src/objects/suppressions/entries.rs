@@ -1,4 +1,4 @@
-//! The `SuppressionEntries` service: imports with an id, and selection by import, source and time.
+//! The `SuppressionEntries` service: imports with an id, and the selection of entries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,22 +6,26 @@ use std::time::Duration;
 use convoy_base::clock::monotonic;
 use convoy_schema::objects::suppression_entries_server::SuppressionEntriesServer;
 use convoy_schema::objects::{
-    ImportEntriesReply, ImportEntriesRequest, RemoveEntriesReply, RemoveEntriesRequest,
-    SelectEntriesRequest, SelectedEntries, SuppressionChange, SuppressionEdit, SuppressionKey,
+    EntryFilter, ImportEntriesReply, ImportEntriesRequest, RemoveEntriesReply,
+    RemoveEntriesRequest, SelectEntriesRequest, SelectedEntries, SuppressionChange,
+    SuppressionEdit, SuppressionKey,
 };
 use convoy_state::format::Feature;
-use convoy_state::meta::suppression::{has_condition, is_learned};
+use convoy_state::meta::suppression::{domain, has_condition, is_learned, reply};
 use tonic::{Request, Status};
 
+use super::provider::{PAGE_ENTRIES, Provider};
 use super::{
     Author, Call, Effect, MAX_ENTRIES, MAX_REQUEST_BYTES, Service, page_tokens, unreadable,
 };
 use crate::actions::Action;
-use crate::objects::commit::{check_tenant, directory};
+use crate::objects::commit::{check_feature, check_tenant, directory};
 use crate::rpc::reply::{Reply, refused};
 
 /// The maximum length of an import's id.
 const MAX_ID_BYTES: usize = 64;
+/// The maximum length of the reply in a filter.
+const MAX_REPLY_BYTES: usize = 2000;
 /// The time after which a removal returns a page token instead of reading on.
 const REMOVAL_TIME: Duration = Duration::from_secs(5);
 
@@ -48,8 +52,7 @@ impl Service {
         let SelectEntriesRequest { list, filter } = request.into_inner();
         let (tenant, after, size) = self.page_of(list.unwrap_or_default())?;
         let tokens = page_tokens(&tenant);
-        let page =
-            self.ports.meta.select_suppressions(tenant, filter.unwrap_or_default(), after, size);
+        let page = self.ports.meta.select_suppressions(tenant, normalised(filter)?, after, size);
         let mut page = page.await.map_err(unreadable)?;
         page.next_page_token = tokens.encode(&page.next_page_token);
         Ok(page.into())
@@ -97,16 +100,41 @@ impl Service {
         Ok(ImportEntriesReply { result: Some(result), import_id })
     }
 
+    /// Checks and completes the filter of a removal.
+    fn removal_filter(
+        &self,
+        filter: Option<EntryFilter>,
+        provider: &str,
+    ) -> Result<EntryFilter, Status> {
+        let mut filter = normalised(filter)?;
+        if !(filter.domain.is_empty() && filter.reply.is_empty() && provider.is_empty()) {
+            let what = "removals by provider, domain or reply";
+            check_feature(&self.ports, Feature::SuppressionDomains, what)?;
+            // Undoing a receiver's refusals must not release those who have asked for no mail.
+            if filter.source.is_empty() && filter.import_id.is_empty() {
+                filter.source.push_str("bounce");
+            }
+        }
+        let unlimited =
+            || refused("name an import, a source, a time, a provider, a domain or a reply");
+        Some(filter).filter(has_condition).ok_or_else(unlimited)
+    }
+
     async fn remove_matching(
         &self,
         request: RemoveEntriesRequest,
         author: Author,
     ) -> Result<RemoveEntriesReply, Status> {
-        let RemoveEntriesRequest { tenant, filter, page_token, dry_run } = request;
-        let unlimited = || refused(format_args!("name an import, a source or a time"));
-        let filter = filter.filter(has_condition).ok_or_else(unlimited)?;
+        let RemoveEntriesRequest { tenant, filter, page_token, dry_run, provider } = request;
+        let filter = self.removal_filter(filter, &provider)?;
         check_tenant(&self.ports, &tenant)?;
         self.check_undo_format()?;
+        let (provider, size) = if provider.is_empty() {
+            (None, MAX_ENTRIES)
+        } else {
+            let name = domain_key(&provider)?;
+            (Some(Provider::named(&self.ports, &name).await?), PAGE_ENTRIES)
+        };
         let by_tenant = author == Author::Tenant;
         let protects =
             by_tenant && directory(&self.ports).tenant_options(&tenant).protect_learned_entries;
@@ -114,8 +142,11 @@ impl Service {
         let (mut after, mut reply) = (tokens.decode(&page_token)?, RemoveEntriesReply::default());
         loop {
             let meta = &self.ports.meta;
-            let page = meta.select_suppressions(tenant.clone(), filter.clone(), after, MAX_ENTRIES);
-            let page = page.await.map_err(unreadable)?;
+            let page = meta.select_suppressions(tenant.clone(), filter.clone(), after, size);
+            let mut page = page.await.map_err(unreadable)?;
+            if let Some(provider) = &provider {
+                reply.unresolved += provider.retain(&self.ports, &mut page.entries).await;
+            }
             let (remove, protected) = removable(&page, protects);
             reply.protected += protected;
             reply.removed += if dry_run || remove.is_empty() {
@@ -132,6 +163,26 @@ impl Service {
             }
         }
     }
+}
+
+/// Checks a filter, and spells its domain as the lists do.
+fn normalised(filter: Option<EntryFilter>) -> Result<EntryFilter, Status> {
+    let mut filter = filter.unwrap_or_default();
+    if !filter.domain.is_empty() {
+        filter.domain = domain_key(&filter.domain)?;
+    }
+    let text = &filter.reply;
+    if text.len() > MAX_REPLY_BYTES || (!text.is_empty() && reply::words(text).is_empty()) {
+        return Err(refused(format_args!(
+            "a reply has at least one word and at most {MAX_REPLY_BYTES} bytes"
+        )));
+    }
+    Ok(filter)
+}
+
+fn domain_key(text: &str) -> Result<String, Status> {
+    let name = domain::name(text).map_err(|_| refused("name one domain, such as gmail.com"))?;
+    Ok(domain::bare(&name).to_owned())
 }
 
 /// The address of each entry that the caller may remove, and the number of the other entries.

@@ -221,3 +221,19 @@ async fn below_level_3_an_import_has_no_id_and_a_removal_by_filter_is_refused() 
         assert_eq!(Entries::remove(&service, request).await.unwrap_err().code(), code);
     }
 }
+
+#[test]
+fn only_a_deliberate_entry_is_a_whole_domain() {
+    for (address, source, call, is_stored) in [
+        ("@X.example", "", Call::Add, true),
+        ("*@x.example", "", Call::Import, true),
+        ("@x.example", "", Call::Import, false),
+        ("x.example", "", Call::Add, false),
+        ("<*@x.example>", "", Call::Add, false),
+        ("*@x.example", "bounce", Call::Import, false),
+    ] {
+        let entry = Suppression { source: source.into(), ..of(address) };
+        let name = stored_name(&entry, call, None).ok();
+        assert_eq!(name.as_deref(), is_stored.then_some("@x.example"), "{address}");
+    }
+}

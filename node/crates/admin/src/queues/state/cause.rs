@@ -1,4 +1,4 @@
-//! Decides what one recipient waits for, as far as that follows from its row and the pauses.
+//! Decides what one recipient waits for, as far as its row, the pauses and the waves show that.
 //! `list`, `show message` and the census of a queue all use this. Performs no I/O.
 
 use convoy_base::clock::Timestamp;
@@ -6,6 +6,8 @@ use convoy_message::schedule::ScheduleState;
 use convoy_message::{Envelope, Recipient};
 use convoy_schema::backlog::{Cause, Waiting};
 use convoy_schema::format::{resume_command, shell_word};
+use convoy_schema::text_codec::{WAVE_HELD, WAVE_UNTRIED};
+use convoy_schema::waves::Wave;
 use convoy_state::meta::own_pauses::OwnMail;
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::model::OpenRecipient;
@@ -16,6 +18,7 @@ pub(crate) fn of(
     envelope: &Envelope,
     (open, recipient): (&OpenRecipient, &Recipient),
     pauses: &PauseMatcher,
+    waves: &[Wave],
     now: Timestamp,
 ) -> Waiting {
     if open.held {
@@ -30,8 +33,28 @@ pub(crate) fn of(
         _ if open.due <= now => group(Cause::Sending, 1),
         _ => match open.postponed_for.as_deref() {
             Some(subject) => Waiting { subject: subject.to_owned(), ..group(Cause::Throttled, 1) },
-            None => until(Cause::Retry, open.due),
+            None => match wave_of(envelope, (open, recipient), waves) {
+                Some(wave) => Waiting { subject: wave.id.to_string(), ..group(Cause::Wave, 1) },
+                None => until(Cause::Retry, open.due),
+            },
         },
+    }
+}
+
+/// The one of the active `waves` for which a recipient was deferred.
+fn wave_of<'a>(
+    envelope: &Envelope,
+    (open, recipient): (&OpenRecipient, &Recipient),
+    waves: &'a [Wave],
+) -> Option<&'a Wave> {
+    let last =
+        open.last.as_ref().filter(|it| it.reason == WAVE_HELD || it.reason == WAVE_UNTRIED)?;
+    let domain = recipient.address.domain_key();
+    let tenant = envelope.tenant.as_deref().unwrap_or_default();
+    let mut own = waves.iter().filter(|wave| wave.covers(&recipient.queue.domain, &domain, tenant));
+    match last.reason == WAVE_UNTRIED {
+        true => own.max_by_key(|wave| wave.refuses_all),
+        false => own.find(|wave| !wave.is_manual() || wave.has_text(&last.reply)),
     }
 }
 

@@ -14,6 +14,7 @@ use convoy_message::{Envelope, Outcomes};
 use convoy_schema::admin::QueueRow;
 use convoy_schema::backlog::{Cause, CensusRequest, LimitInUse, QueueCensus, Waiting};
 use convoy_schema::text_codec::NO_MEMORY;
+use convoy_schema::waves::Wave;
 use convoy_state::activity::Activity;
 use convoy_state::meta::queue_pattern::{PauseMatcher, matches};
 use convoy_state::model::{OpenRecipient, PauseRules};
@@ -23,7 +24,7 @@ use tokio::time::{Instant, timeout_at};
 use super::cause::{self, earlier, group, merge};
 use super::limit::{MEMORY_LIMIT, NODE_CONNECTION_LIMIT};
 use crate::ports::{LimitUsage, Ports, samples};
-use crate::queues::limits;
+use crate::queues::{limits, waves};
 
 /// Maximum number of queues in one census. The protocol documents this number.
 pub(super) const MAX_QUEUES: usize = 200;
@@ -69,6 +70,7 @@ struct Node<'a> {
     ports: &'a Ports,
     config: Arc<Config>,
     pauses: PauseMatcher,
+    waves: Vec<Wave>,
     recent: HashMap<QueueName, Outcomes>,
     limits: HashMap<QueueName, Vec<LimitUsage>>,
     /// `total-max-smtp-out`, if it has been reached.
@@ -86,6 +88,7 @@ impl<'a> Node<'a> {
             ports,
             config: ports.runtime.config(),
             pauses: PauseMatcher::new(rules),
+            waves: waves::active(ports),
             recent: ports.delivery.lately().into_iter().collect(),
             limits,
             full_at: (ports.delivery.connections().current >= most).then_some(most),
@@ -95,7 +98,7 @@ impl<'a> Node<'a> {
     /// What a sample says about the recipients that are not held; `None` if it has none of them.
     fn tally(&self, queue: &QueueName, sample: &[Sampled], now: Timestamp) -> Option<QueueCensus> {
         let bounce_after = self.config.queue(&queue.domain, &queue.vmta).bounce_after;
-        let mut tally = Tally::new(&self.pauses, bounce_after, now);
+        let mut tally = Tally::new(&self.pauses, &self.waves, bounce_after, now);
         sample.iter().for_each(|sampled| tally.add(queue, sampled));
         let mut census = tally.census()?;
         if census.is_estimate {
@@ -199,6 +202,7 @@ impl<'a> Node<'a> {
 /// Sums the weights of the sampled recipients of a queue.
 struct Tally<'a> {
     pauses: &'a PauseMatcher,
+    waves: &'a [Wave],
     bounce_after: Duration,
     now: Timestamp,
     groups: Vec<(Waiting, f64)>,
@@ -209,9 +213,14 @@ struct Tally<'a> {
 }
 
 impl<'a> Tally<'a> {
-    fn new(pauses: &'a PauseMatcher, bounce_after: Duration, now: Timestamp) -> Self {
+    fn new(
+        pauses: &'a PauseMatcher,
+        waves: &'a [Wave],
+        bounce_after: Duration,
+        now: Timestamp,
+    ) -> Self {
         let (groups, untried, expiries, rest) = Default::default();
-        Self { pauses, bounce_after, now, groups, untried, expiries, rest }
+        Self { pauses, waves, bounce_after, now, groups, untried, expiries, rest }
     }
 
     fn add(&mut self, queue: &QueueName, Sampled { message, weight }: &Sampled) {
@@ -221,7 +230,8 @@ impl<'a> Tally<'a> {
             if open.held || recipient.queue != *queue {
                 continue;
             }
-            let waiting = cause::of(&message.envelope, (open, recipient), self.pauses, self.now);
+            let waiting =
+                cause::of(&message.envelope, (open, recipient), self.pauses, self.waves, self.now);
             self.note(&message.envelope, open, waiting.cause(), *weight);
             match self.groups.iter_mut().find(|(known, _)| cause::is_same(known, &waiting)) {
                 Some((known, sum)) => {
@@ -367,7 +377,7 @@ mod tests {
     fn the_groups_of_a_partial_sample_add_up_to_the_queue() {
         let (pauses, queue) =
             (PauseMatcher::new(&PauseRules::default()), "gmail.com".parse().unwrap());
-        let mut tally = Tally::new(&pauses, Duration::from_secs(100), Timestamp(5000));
+        let mut tally = Tally::new(&pauses, &[], Duration::from_secs(100), Timestamp(5000));
         for (due_ms, weight) in [(1000, 1.5), (2000, 1.5), (9000, 6.0)] {
             let mut message = stored(1, 1000);
             message.waiting[1].due = Timestamp(due_ms);

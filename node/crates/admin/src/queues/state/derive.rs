@@ -31,6 +31,7 @@ pub(super) fn state(census: &QueueCensus, facts: &Facts) -> QueueState {
         oldest_s: census.oldest_s,
         last_error: census.last_error.clone(),
         last_error_ms: census.last_error_ms,
+        waves: facts.waves.clone(),
         ..QueueState::default()
     };
     if state.last_error.is_empty() {
@@ -94,6 +95,10 @@ fn stopped(state: &QueueState) -> u64 {
 }
 
 fn drain_s(state: &QueueState, census: &QueueCensus, facts: &Facts, demand: Demand) -> Option<u64> {
+    // It is unknown when the provider will accept the mail of a wave.
+    if state.recipients_with(Cause::Wave) > 0 {
+        return None;
+    }
     // Recent attempts show the queue's speed only if it has had due mail all that time.
     let observed = Some(limit::observed_per_hour(census))
         .filter(|rate| *rate > 0 && census.overdue_s >= RECENT_WINDOW.as_secs());
@@ -151,6 +156,7 @@ fn trouble(state: &QueueState, census: &QueueCensus, facts: &Facts, backlog: u64
         (has_mail && is_blocked, Trouble::Blocked),
         (has_mail && census.retry_ms > 0, Trouble::Unreachable),
         (has_mail && facts.lacks_sources, Trouble::NoSource),
+        (state.recipients_with(Cause::Wave) > 0, Trouble::Wave),
         (state.expiring > 0, Trouble::Expiring),
         (is_throttled && !is_blocked, Trouble::Throttled),
         (is_stalled && !is_cut_off && !is_throttled, Trouble::Stalled),

@@ -9,12 +9,16 @@ use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_schema::shaping::Controller;
 use convoy_schema::shaping::controller::Phase;
+use convoy_schema::waves::Wave;
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::meta::shaping::Controllers;
 
 use crate::ports::Ports;
 use crate::queues::backoff::{Modes, source_hosts};
-use crate::queues::shaping;
+use crate::queues::{shaping, waves};
+
+/// How many waves are reported for a queue. The protocol documents this number.
+const MAX_WAVES: usize = 10;
 
 /// The facts about one queue.
 #[derive(Clone, Debug, Default)]
@@ -39,6 +43,8 @@ pub(super) struct Facts {
     pub(super) reply: Option<String>,
     /// Whether an early retry would be against the advice on the queue's replies.
     pub(super) avoids_retry: bool,
+    /// The active waves of refusals of the queue's provider.
+    pub(super) waves: Vec<Wave>,
 }
 
 /// A source address with what adaptive shaping has learned about it.
@@ -55,6 +61,7 @@ pub(crate) struct Circumstances {
     modes: Modes,
     pauses: PauseMatcher,
     controllers: Arc<Controllers>,
+    waves: Vec<Wave>,
 }
 
 impl Circumstances {
@@ -64,11 +71,22 @@ impl Circumstances {
             modes: Modes::new(ports),
             pauses: PauseMatcher::new(&ports.queue.pause_rules()),
             controllers: shaping::controllers(ports),
+            waves: waves::active(ports),
         }
     }
 
+    /// The active waves of refusals of `provider`.
+    fn waves_of(&self, provider: &str) -> impl Iterator<Item = &Wave> {
+        self.waves.iter().filter(move |it| it.provider() == provider)
+    }
+
+    /// Whether `provider` is throttled, or has an active wave of refusals.
+    pub(crate) fn is_delayed(&self, provider: &str) -> bool {
+        self.is_throttled(provider) || self.waves_of(provider).next().is_some()
+    }
+
     /// Whether adaptive shaping limits the rate of any mail to `provider`.
-    pub(crate) fn is_throttled(&self, provider: &str) -> bool {
+    fn is_throttled(&self, provider: &str) -> bool {
         self.controllers.of(provider).any(|(_, controller)| per_hour(controller).is_some())
             || self.controllers.scoped_of(provider).any(|row| row.per_hour().is_some())
     }
@@ -108,6 +126,7 @@ impl Circumstances {
                 .filter(|_| is_shaped),
             reply: backoff.and_then(|it| it.into_reply()).map(|(_, reply)| reply).or(of_shaping),
             avoids_retry,
+            waves: self.waves_of(&queue.domain).take(MAX_WAVES).cloned().collect(),
         }
     }
 

@@ -38,6 +38,13 @@ pub(super) fn of(
             let first = if group.recipients > 1 { ", the first" } else { "" };
             (format!("for the next attempt{first} at {until}"), retry(" --retry-recipients"))
         }
+        Cause::Wave => {
+            let text = match subject.as_str() {
+                "" => "for the end of other refusal waves".to_owned(),
+                id => format!("for the end of refusal wave {id}"),
+            };
+            (text, "mtactl wave list".to_owned())
+        }
         Cause::Throttled => (throttled(subject, facts), show_shaping(facts)),
         Cause::Scheduled => ("for the time that the sender has scheduled".to_owned(), list),
         Cause::UserPaused => paused("user", group),

@@ -1,3 +1,6 @@
+use convoy_message::outcome::Stage;
+use convoy_message::signal::Harm;
+
 use super::*;
 use crate::Config;
 
@@ -34,6 +37,42 @@ fn each_example_has_its_reading_and_each_entry_decides_an_example() {
         }
     }
     assert!(wrong.is_empty() && unused.is_empty(), "{wrong:#?}\nunused: {unused:#?}");
+}
+
+#[test]
+fn a_specific_status_outranks_the_wording_of_every_example() {
+    let (config, echoes) = (config(), Echoes::default());
+    let authentication = "5.7.20 5.7.21 5.7.22 5.7.23 5.7.24 5.7.26 5.7.27 5.7.509 5.7.515";
+    for (statuses, words, category) in [
+        ("5.2.2", "mailbox-full scope=mailbox", "quota-issues"),
+        ("5.2.121 5.2.122", "rate scope=mailbox temporary", "quota-issues"),
+        ("5.2.3 5.3.4 5.6.1 5.6.11", "content scope=message", "content-related"),
+        ("5.1.7 5.1.8", "invalid-sender scope=sender-domain", "invalid-sender"),
+        ("5.5.3", "too-many-recipients scope=message temporary", "other"),
+        (authentication, "authentication scope=sender-domain", "policy-related"),
+        ("5.7.25", "reverse-dns scope=source-address", "policy-related"),
+    ] {
+        for status in statuses.split(' ') {
+            let worded = examples().into_iter().map(|(it, _)| format!("550 {status}{}", &it[3..]));
+            for reply in worded.chain([format!("552 over the delivery limit (#{status})")]) {
+                assert_eq!(config.read_reply(&reply, &echoes), expected(&reply, words), "{reply}");
+                let text = format!("{status};smtp;{reply}");
+                assert_eq!(config.bounce_category(&text), category, "{reply}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_configured_entry_also_decides_the_category_and_the_harm() {
+    let config = Config::from_text("reply-cause /ZX9/ mailbox-full\n").unwrap();
+    for (code, category, harm) in
+        [("ZX9", "quota-issues", None), ("ZX8", "bad-mailbox", Some(Harm::HardBounce))]
+    {
+        let text = format!("5.1.1;smtp;550 5.1.1 no such user {code}");
+        assert_eq!(config.bounce_category(&text), category);
+        assert_eq!(config.harm_of(&text, Stage::Recipient, &Echoes::default()), harm);
+    }
 }
 
 #[test]

@@ -72,7 +72,7 @@ fn oauth_secrets_are_never_shown() {
 
 #[test]
 fn unusable_oauth_settings_are_named() {
-    assert_eq!(diagnostics(OAUTH), (true, String::new()));
+    assert_eq!(diagnostics(&format!("{OAUTH}\nsmtp-tls-ca-file /ca")), (true, String::new()));
     let public = "auth-oauth-client-secret \"\"";
     for (change, is_accepted, expected) in [
         ("auth-oauth-token-url http://id.example/token", false, "must be an https URL"),

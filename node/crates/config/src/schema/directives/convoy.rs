@@ -56,6 +56,25 @@ pub(super) const TABLE: &[Directive] = &[
              message never change the address. After a failure without a reply, another node is \
              tried regardless of this directive.",
         ),
+    Directive::new("hold-refusal-waves", GLOBAL, BOOLEAN)
+        .default("no")
+        .since("convoy 0.5")
+        .example("hold-refusal-waves yes")
+        .doc(
+            "Keep mail queued instead of bouncing it while a provider refuses many recipients \
+             whose previous mail it has accepted, or refuses many with the same unknown reply. \
+             The suppressions from the first of these refusals are withdrawn. A 5xx reply to MAIL \
+             in unknown words is deferred three times. Earlier deliveries are looked up in the \
+             history. Requires cluster format version (level) 5.",
+        ),
+    Directive::new("refusal-wave-max-duration", GLOBAL, TIME)
+        .default("12h")
+        .since("convoy 0.5")
+        .example("refusal-wave-max-duration 8h")
+        .doc(
+            "How long hold-refusal-waves holds a wave, from 1s to 7d. Mail that is still refused \
+             after this time bounces as expired, and its recipients are not suppressed.",
+        ),
     Directive::new("cluster-election-timeout", GLOBAL, TIME)
         .default("1s")
         .since("convoy 0.3")

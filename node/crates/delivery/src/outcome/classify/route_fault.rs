@@ -40,6 +40,7 @@ pub(crate) enum RouteFault {
     NoCredentials,
     RelayDenied,
     AccountRefused,
+    LoginRetired,
     BdatRefused,
 }
 
@@ -55,6 +56,7 @@ impl RouteFault {
             }
             Self::RelayDenied => "the smart host does not relay for this account despite AUTH",
             Self::AccountRefused => "the smart host has disabled or limited the sending account",
+            Self::LoginRetired => "the smart host refuses this kind of authentication",
             Self::BdatRefused => "the server offers CHUNKING but refuses BDAT",
         }
     }
@@ -63,8 +65,15 @@ impl RouteFault {
 /// The fault of the route that a reply reports, if any.
 pub(crate) fn find(route: Route, phase: Phase, answer: &RemoteReply) -> Option<RouteFault> {
     let refusal = Refusal::read(phase, answer)?;
+    if route.is_smart_host && refusal.retires_login() {
+        return Some(RouteFault::LoginRetired);
+    }
     if route.uses_bdat && refusal.refuses_bdat() {
         return Some(RouteFault::BdatRefused);
+    }
+    // The status blames the size or the format of the message, whatever the limit is called.
+    if matches!(answer.enhanced, Some(Enhanced(_, 3, 4) | Enhanced(_, 6, 1..))) {
+        return None;
     }
     // Only an attempt with DATA can tell whether a refusal without a cause is about the message.
     let may_be_bdat = route.uses_bdat && phase == Phase::End && !route.knows_cause;
@@ -223,6 +232,12 @@ impl Refusal {
             || matches!(self.security_detail, Some(8 | 9 | 11 | 57))
     }
 
+    /// Whether the status is Microsoft's for basic authentication. RFC 8689 gives the same one to a
+    /// message that must bounce.
+    fn retires_login(&self) -> bool {
+        self.security_detail == Some(30) && !self.says(&[" requiretls "])
+    }
+
     fn denies_relaying(&self) -> bool {
         let negation = [" denied", " not ", " no ", " unable ", " cannot ", " t ", " prohibited"];
         let is_unknown_user = self.says(&[" relay recipient", " unknown", " no such "]);
@@ -318,6 +333,19 @@ mod tests {
     }
 
     #[test]
+    fn retired_basic_authentication_is_a_fault_of_a_smart_host_in_every_phase() {
+        let logged_in = Route { is_authenticated: true, ..SMART_HOST };
+        let chunking = Route { uses_bdat: true, knows_cause: false, ..logged_in };
+        for phase in [Phase::Mail, Phase::Rcpt, Phase::Data, Phase::End] {
+            for route in [SMART_HOST, logged_in, chunking] {
+                assert_eq!(fault(route, phase, "550 5.7.30 no"), Some(RouteFault::LoginRetired));
+            }
+            assert_eq!(fault(MX, phase, "550 5.7.30 no"), None);
+            assert_eq!(fault(logged_in, phase, "550 5.7.30 REQUIRETLS support required"), None);
+        }
+    }
+
+    #[test]
     fn a_refusal_of_the_command_bdat_is_a_fault_of_the_route() {
         let chunking = Route { uses_bdat: true, ..MX };
         for (phase, reply, is_fault) in [
@@ -355,6 +383,7 @@ mod tests {
             (Phase::End, "554 5.2.0 mailbox disabled", true),
             (Phase::Rcpt, "550 <a@x.example>: account disabled", false),
             (Phase::Rcpt, "550 5.2.1 account disabled", false),
+            (Phase::End, "552 5.3.4 larger than your sending limit", false),
         ] {
             let expected = is_fault.then_some(RouteFault::AccountRefused);
             assert_eq!(fault(logged_in, phase, reply), expected, "{reply}");

@@ -151,7 +151,7 @@ fn a_bounce_blames_the_address_only_if_the_reply_was_about_it() {
         ("end of DATA", "550 Unknown user", "bad-mailbox"),
         ("MAIL FROM", "550 Unknown user", "other"),
         ("RCPT TO", "550 Unknown user <a@bounces.sender.example>", "other"),
-        ("RCPT TO", "550 Ip frequency limited", "policy-related"),
+        ("RCPT TO", "550 Ip frequency limited", "other"),
     ] {
         let text = format!(
             "From: MAILER-DAEMON@relay.example\nSubject: Undelivered Mail\n\n\

@@ -17,7 +17,7 @@ const KEY: &[u8] = b"circuit-breakers";
 pub(super) fn open(view: &dyn View) -> Result<Arc<Breakers>, MachineError> {
     let StoredBreakers { trips, resumptions } =
         decode(&view.get(Table::State, KEY)?.unwrap_or_default())?;
-    Ok(Arc::new(Breakers { trips, resumptions }))
+    Ok(Arc::new(Breakers { trips, resumptions, ..Breakers::default() }))
 }
 
 impl MetaMachine {
@@ -90,7 +90,7 @@ impl MetaMachine {
     fn edit_breakers(&mut self, changes: &mut dyn Changes, edit: impl FnOnce(&mut Breakers)) {
         let breakers = Arc::make_mut(&mut self.cluster.breakers);
         edit(breakers);
-        let Breakers { trips, resumptions } = breakers.clone();
+        let Breakers { trips, resumptions, .. } = breakers.clone();
         changes.put(Table::State, KEY, &StoredBreakers { trips, resumptions }.encode_to_vec());
         self.is_changed = true;
     }

@@ -25,8 +25,14 @@ const SETTINGS: Rows =
     Rows { table: Table::State, from: ACTIONS.to, to: &[u8::MAX], erase: count_setting };
 
 /// The rows in which an address can only be part of a quoted reply.
-const QUOTING: [&[u8]; 5] =
-    [keys::THROTTLES, keys::DIVERSIONS, shaping::PREFIX, shaping::SCOPED_PREFIX, warm_up::HOLDS];
+const QUOTING: [&[u8]; 6] = [
+    keys::THROTTLES,
+    keys::DIVERSIONS,
+    keys::WAVES,
+    shaping::PREFIX,
+    shaping::SCOPED_PREFIX,
+    warm_up::HOLDS,
+];
 /// The time at which no entry has expired. Expired entries are left to their own task.
 const EARLIEST: Timestamp = Timestamp(0);
 

@@ -1,9 +1,9 @@
 //! Backup export: converts the rows of the meta group into the content of a backup.
 //!
 //! Members, placements, join tokens, the CA, the session ticket secrets, the state of ACME, the
-//! assignments of floating addresses and the action log are left out: they describe one cluster,
-//! and a new cluster has its own. The entries of the suppression lists are in another table, and
-//! are read in pages.
+//! assignments of floating addresses, the waves of refusals and the action log are left out: they
+//! describe one cluster, and a new cluster has its own. The entries of the suppression lists are in
+//! another table, and are read in pages.
 
 use convoy_schema::backup::Backup;
 use convoy_schema::shaping::{Scope, ScopedController};

@@ -57,6 +57,15 @@ pub(super) fn diversion(diversion: &Diversion) -> Vec<u8> {
     [DIVERSIONS, diversion.provider.as_bytes(), b"/", diversion.pool.as_bytes()].concat()
 }
 
+/// The key prefix of the waves of refusals.
+pub(super) const WAVES: &[u8] = b"cluster/wave/";
+/// The key of the last id that a wave was given.
+pub(super) const LAST_WAVE: &[u8] = b"cluster/last-wave";
+
+pub(super) fn wave(id: u64) -> Vec<u8> {
+    [WAVES, &id.to_be_bytes()].concat()
+}
+
 /// The key prefix of the assignments of floating addresses.
 pub(super) const ASSIGNMENTS: &[u8] = b"cluster/floating/";
 /// The key of the log index of the last change of those assignments.

@@ -67,6 +67,7 @@ impl MetaMachine {
             && Feature::TenantGenerations.is_enabled_at(self.cluster.level)
         {
             for tenant in deleted {
+                self.delete_waves(at, &tenant, changes);
                 self.note_resumption(at, (Some(tenant), String::new()), changes);
             }
         }

@@ -22,8 +22,8 @@ use crate::meta::directory::Directory;
 use crate::meta::model::{BadRow, Cluster};
 use crate::meta::suppression::row::{Entries, Item, Rules};
 use crate::meta::suppression::{
-    TABLE, TenantOutcome, has_expired, hashed, is_learned, key, list_end, normalise, shorten,
-    stored, stored_entries,
+    TABLE, TenantOutcome, domain, has_expired, hashed, is_learned, key, list_end, normalise,
+    shorten, stored, stored_entries,
 };
 
 /// The key prefix of the lists that have had an entry. The value is the tenant's name.
@@ -61,6 +61,7 @@ pub(super) fn apply(
     changes: &mut dyn Changes,
 ) -> Result<CommandResult, MachineError> {
     let SuppressionChange { add, remove, keep_stronger, learned_from } = change;
+    let is_from_rows = learned_from.is_some();
     let seen = match learned_from {
         None => 0,
         Some(from) if from.rows.len() == add.len() && from.rows.is_sorted_by_key(position) => {
@@ -68,7 +69,9 @@ pub(super) fn apply(
         }
         Some(_) => return Ok(CommandResult::Refused),
     };
-    let editor = Editor::new(cluster, at, keep_stronger, &add, changes)?;
+    let mut editor = Editor::new(cluster, at, keep_stronger, &add, changes)?;
+    // The bounce of a malformed recipient must not suppress a domain.
+    editor.takes_domains &= !is_from_rows;
     editor.run(add.into_iter().skip(seen), &remove).map(CommandResult::Changed)
 }
 
@@ -118,7 +121,7 @@ fn refusal(
         let Some(room) = suppression_count::room(tenant, quota, changes)? else {
             return Ok(Some(TenantOutcome::Counting));
         };
-        if add.len() as u64 > room && count_unlisted(changes, add)? > room {
+        if add.len() as u64 > room && count_unlisted(cluster, changes, add)? > room {
             return Ok(Some(TenantOutcome::OverQuota));
         }
     }
@@ -130,9 +133,19 @@ fn hash_secrets(cluster: &Cluster) -> &[[u8; 32]] {
     if Feature::Erasure.is_enabled_at(cluster.level) { &cluster.recipient_secrets.0 } else { &[] }
 }
 
+/// The name of the row for an address or, if that is allowed, for a whole domain.
+fn row_name(address: &str, takes_domains: bool) -> Option<String> {
+    if takes_domains { domain::row_name(address).ok() } else { normalise(address).ok() }
+}
+
 /// The number of different addresses in `entries` that have no row.
-fn count_unlisted(view: &dyn View, entries: &[Suppression]) -> Result<u64, MachineError> {
-    let row_key = |it: &Suppression| Some(key(&it.tenant, &normalise(&it.address).ok()?));
+fn count_unlisted(
+    cluster: &Cluster,
+    view: &dyn View,
+    entries: &[Suppression],
+) -> Result<u64, MachineError> {
+    let takes_domains = Feature::SuppressionDomains.is_enabled_at(cluster.level);
+    let row_key = |it: &Suppression| Some(key(&it.tenant, &row_name(&it.address, takes_domains)?));
     let mut count = 0;
     for row in entries.iter().filter_map(row_key).collect::<BTreeSet<_>>() {
         count += u64::from(view.get(TABLE, &row)?.is_none());
@@ -186,6 +199,8 @@ struct Editor<'a> {
     now: Timestamp,
     /// The rules, without those that depend on the list.
     rules: Rules,
+    /// Whether the command may name whole domains.
+    takes_domains: bool,
     /// The import of the added entries; empty if they have none.
     import_id: String,
     /// The entries to remove, if not all of an address.
@@ -210,6 +225,7 @@ impl<'a> Editor<'a> {
             changes,
             now: Timestamp(at.proposed_at),
             rules: Rules { keep_stronger, keeps_covered, ..Rules::default() },
+            takes_domains: Feature::SuppressionDomains.is_enabled_at(cluster.level),
             import_id: String::new(),
             remove_only: None,
             vacant,
@@ -235,7 +251,9 @@ impl<'a> Editor<'a> {
     /// Stores an entry, and returns whether that changed the active entries.
     fn add(&mut self, mut new: Suppression) -> Result<bool, MachineError> {
         let tenant = std::mem::take(&mut new.tenant);
-        let Ok(address) = normalise(&std::mem::take(&mut new.address)) else { return Ok(false) };
+        let Some(address) = row_name(&std::mem::take(&mut new.address), self.takes_domains) else {
+            return Ok(false);
+        };
         if has_expired(&new, self.now) || !self.ensure_list(&tenant) {
             return Ok(false);
         }
@@ -281,7 +299,7 @@ impl<'a> Editor<'a> {
     /// Deletes entries of an address. With a filter, returns their number, and otherwise 1 if any
     /// was in effect.
     fn remove(&mut self, entry: &SuppressionKey) -> Result<u64, MachineError> {
-        let Ok(address) = normalise(&entry.address) else { return Ok(0) };
+        let Some(address) = row_name(&entry.address, self.takes_domains) else { return Ok(0) };
         let mut removed = 0;
         for name in hashed::names(self.secrets, &address) {
             removed += self.remove_row(&entry.tenant, &name)?;
@@ -354,6 +372,25 @@ mod tests {
             let query = SuppressionQuery { tenant: String::new(), transactional, addresses };
             find(state, &query, Timestamp(now)).unwrap().remove(0).unwrap_or_default().source
         })
+    }
+
+    #[test]
+    fn a_whole_domain_needs_its_format_and_is_never_learned() {
+        for (address, level, is_from_row, expected) in [
+            ("@X.example", 5, false, "any"),
+            ("@x.example", 4, false, ""),
+            ("@x.example", 5, true, ""),
+            ("*@x.example", 5, true, ""),
+            ("@example", 5, false, ""),
+        ] {
+            let add = vec![Suppression { address: address.to_owned(), ..entry("any", None) }];
+            let rows = vec![RowPosition { index: 1, n: 0 }];
+            let learned_from = is_from_row.then_some(LearnedFrom { partition: 1, rows });
+            let change = SuppressionChange { add, learned_from, ..Default::default() };
+            let (mut state, at) = (Memory::default(), EntryInfo { index: 1, proposed_at: 1 });
+            apply(&Cluster { level, ..Cluster::default() }, at, change, &mut state).unwrap();
+            assert_eq!(stopped_by(&state, 2), [expected; 2], "{address} at level {level}");
+        }
     }
 
     #[test]

@@ -4,6 +4,7 @@ mod levels;
 mod objects;
 mod options;
 mod pauses;
+mod waves;
 mod webhooks;
 
 use convoy_base::clock::Timestamp;

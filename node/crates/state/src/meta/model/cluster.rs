@@ -11,6 +11,7 @@ use convoy_message::Envelope;
 use convoy_message::learning::LearningOptions;
 use convoy_schema::objects::Tenant;
 use convoy_schema::storage as proto;
+use convoy_schema::waves::Wave;
 
 use super::operator_certs::{OperatorCertRecord, Serial};
 use super::tls::{ReportState, StsPolicy};
@@ -248,6 +249,17 @@ impl Cluster {
     #[must_use]
     pub const fn supports_objects(&self) -> bool {
         Feature::Objects.is_enabled_at(self.level)
+    }
+
+    /// The waves of refusals, in the order of their ids. Each change makes a new `Arc`.
+    #[must_use]
+    pub fn waves(&self) -> &Arc<Vec<Wave>> {
+        &self.breakers.waves
+    }
+
+    /// Replaces the waves in this copy of the metadata.
+    pub fn set_waves(&mut self, waves: Vec<Wave>) {
+        Arc::make_mut(&mut self.breakers).waves = Arc::new(waves);
     }
 
     /// The members that may lead groups and accept mail.

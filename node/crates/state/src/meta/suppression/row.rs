@@ -8,6 +8,7 @@ use convoy_base::clock::Timestamp;
 use convoy_schema::objects::{EntryFilter, Suppression, SuppressionRow};
 use prost::Message as _;
 
+use super::reply;
 use crate::meta::model::BadRow;
 
 /// The maximum number of covered entries of an address.
@@ -22,12 +23,14 @@ pub(crate) struct Item {
 }
 
 impl Item {
+    /// Tests all conditions but the domain, by which the caller has chosen the row.
     pub(crate) fn matches(&self, filter: &EntryFilter) -> bool {
         let Self { entry, import_id } = self;
         (filter.import_id.is_empty() || filter.import_id == *import_id)
             && (filter.source.is_empty() || filter.source == entry.source)
             && filter.since_ms.is_none_or(|since| entry.created_at >= since)
             && filter.until_ms.is_none_or(|until| entry.created_at < until)
+            && (filter.reply.is_empty() || reply::is_in(&filter.reply, &entry.reason))
     }
 
     /// Whether this stops at least as much mail as `other`, for at least as long.

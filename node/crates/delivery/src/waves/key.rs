@@ -1,0 +1,8 @@
+//! The keys under which waves count recipients, messages and scopes.
+
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
+
+/// A hash that is the same on all nodes of one release.
+pub(crate) fn hash(value: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
+}

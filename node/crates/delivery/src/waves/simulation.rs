@@ -1,0 +1,277 @@
+//! Runs the tallies of three nodes, the detector, the rulings and the course of waves against a
+//! simulated provider. The queue, the history and the suppression list are models.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::ops::Range;
+use std::time::Duration;
+
+use convoy_base::clock::Timestamp;
+use convoy_schema::waves::{Refusal, ReplyKind, Wave, WaveState};
+
+use super::detector::Detector;
+use super::ruling::{Answer, Before, Ruling, Transaction};
+use super::tally::Tally;
+use super::{hash, progress};
+
+const PROVIDER: &str = "provider.example";
+const COMPANY: Range<u64> = 900_000..900_300;
+const LIST: Range<u64> = 0..100_000;
+const MINUTE: Duration = Duration::from_secs(60);
+const DURATION: Duration = Duration::from_secs(12 * 3600);
+const TENANTS: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
+
+/// The cause with which the provider refuses a recipient.
+type Provider<'a> = &'a dyn Fn(u64) -> Option<&'static str>;
+type Mail = (u64, &'static str, Before);
+
+#[derive(Default)]
+struct World {
+    now: Timestamp,
+    messages: u64,
+    nodes: [Tally; 3],
+    detector: Detector,
+    waves: Vec<Wave>,
+    /// The recipients whose last mail was delivered.
+    history: HashSet<u64>,
+    held: VecDeque<Mail>,
+    untried: Vec<Mail>,
+    rechecked: Vec<Mail>,
+    suppressed: HashMap<u64, (&'static str, Timestamp)>,
+    attempts: usize,
+    delivered: usize,
+    bounced: usize,
+}
+
+fn domain(recipient: u64) -> &'static str {
+    if COMPANY.contains(&recipient) { "company.example" } else { PROVIDER }
+}
+
+fn is_among(recipient: u64, per_mille: u64, seed: u64) -> bool {
+    hash((recipient, seed)) % 1000 < per_mille
+}
+
+impl World {
+    fn after(history: impl Iterator<Item = u64>) -> Self {
+        Self { now: Timestamp(1 << 40), history: history.collect(), ..Self::default() }
+    }
+
+    fn campaign(&mut self, list: Range<u64>, size: usize, of: &[&'static str], to: Provider<'_>) {
+        let list: Vec<u64> = list.collect();
+        for (message, tenant) in list.chunks(size).zip(of.iter().cycle()) {
+            self.send(message.iter().map(|n| (*n, *tenant, Before::Untried)).collect(), to);
+        }
+    }
+
+    fn answer(&self, (recipient, _, before): Mail, provider: Provider<'_>) -> Answer<'static> {
+        let refusal = provider(recipient).map(|cause| Refusal {
+            recipient,
+            domain: domain(recipient).into(),
+            kind: Some(ReplyKind { code: 550, status: String::new(), cause: cause.into() }),
+            reply: cause.into(),
+            was_accepted: self.history.contains(&recipient),
+            is_unknown: cause == "unknown",
+        });
+        let (domain, is_delivered) = (domain(recipient).into(), refusal.is_none());
+        Answer { domain, before, reply: "", is_delivered, refusal }
+    }
+
+    fn send(&mut self, mut mail: Vec<Mail>, provider: Provider<'_>) {
+        (self.messages, self.now) = (self.messages + 1, Timestamp(self.now.0 + 2));
+        let (message, now, tenant) = (self.messages, self.now, mail[0].1);
+        let node = usize::try_from(hash(message) % 3).unwrap();
+        self.untried.extend(mail.extract_if(.., |(n, _, before)| {
+            let stops = |it: &&Wave| it.refuses_all && it.covers(PROVIDER, domain(*n), tenant);
+            let wave = self.waves.iter().find(stops).filter(|_| *before == Before::Untried);
+            wave.is_some_and(|it| !self.nodes[node].admits(it.id, hash(tenant), now))
+        }));
+        let answers = mail.iter().map(|one| self.answer(*one, provider)).collect();
+        let sent = Transaction { provider: PROVIDER, tenant, message, answers };
+        if let Some(request) = self.nodes[node].count(&sent, &self.waves, now) {
+            for wave in self.detector.count(&request, &self.waves, now, DURATION) {
+                self.begin(wave);
+            }
+        }
+        let has_news = self.nodes[node].note(&sent, &self.waves, 10 * MINUTE, now);
+        for (answer, (n, ..)) in sent.answers.iter().zip(mail) {
+            self.attempts += 1;
+            match answer.refusal.as_ref().map(|_| sent.rule(answer, &self.waves, now)) {
+                None => {
+                    self.delivered += 1;
+                    self.history.insert(n);
+                }
+                Some(Ruling::Hold(_)) => self.held.push_back((n, tenant, Before::Held)),
+                Some(Ruling::Recheck) => self.rechecked.push((n, tenant, Before::Rechecked)),
+                Some(ruling) => {
+                    self.bounced += 1;
+                    self.history.remove(&n);
+                    self.suppressed
+                        .extend((ruling == Ruling::Bounce).then_some((n, (tenant, now))));
+                }
+            }
+        }
+        if has_news {
+            self.advance();
+        }
+    }
+
+    fn begin(&mut self, wave: Wave) {
+        self.detector.forget(wave.scope.as_ref().unwrap());
+        self.suppressed.retain(|n, (tenant, at)| {
+            !wave.covers(PROVIDER, domain(*n), tenant) || at.0 < wave.first_refused_at
+        });
+        match self.waves.iter_mut().find(|old| old.id == wave.id) {
+            Some(old) => *old = wave,
+            None => self.waves.push(Wave { id: self.waves.len() as u64 + 1, ..wave }),
+        }
+    }
+
+    fn advance(&mut self) {
+        for node in &mut self.nodes {
+            for wave in self.waves.iter_mut().filter(|it| it.state() == WaveState::Active) {
+                if let Some(next) = progress::step(wave, node.take_seen(wave.id), self.now) {
+                    *wave = next;
+                }
+            }
+        }
+    }
+
+    fn wait(&mut self, minutes: u32, provider: Provider<'_>) {
+        for _ in 0..minutes {
+            self.now = self.now + MINUTE;
+            self.advance();
+            let (now, mut due) = (self.now, std::mem::take(&mut self.rechecked));
+            for wave in self.waves.iter_mut().filter(|it| progress::is_retry_due(it, now)) {
+                let at = self.held.iter().position(|it| wave.covers(PROVIDER, domain(it.0), it.1));
+                due.extend(at.and_then(|at| self.held.remove(at)));
+                *wave = match at {
+                    Some(_) => progress::retrying(wave, now),
+                    None => progress::ended(wave, WaveState::Recovered, now),
+                };
+            }
+            if !self.waves.iter().any(|wave| wave.refuses_all) {
+                due.append(&mut self.untried);
+            }
+            if !self.waves.iter().any(|wave| wave.is_active(now.0)) {
+                due.extend(self.held.drain(..));
+            }
+            due.into_iter().for_each(|one| self.send(vec![one], provider));
+        }
+    }
+}
+
+#[test]
+fn a_list_survives_an_outage_of_seven_hours() {
+    for (share, cause, size, tenants) in [
+        (1000, "bad-mailbox", 1, 1),
+        (1000, "unknown", 100, 8),
+        (300, "bad-mailbox", 50, 1),
+        (300, "policy", 1, 8),
+    ] {
+        let mut world = World::after(LIST);
+        let broken = |n| is_among(n, share, 0).then_some(cause);
+        world.campaign(LIST, size, &TENANTS[..tenants], &broken);
+        match share {
+            1000 => assert!(world.attempts < 500, "{} first attempts", world.attempts),
+            _ => assert_eq!(world.attempts, LIST.count()),
+        }
+        let (attempts, waiting) = (world.attempts, world.held.len() + world.untried.len());
+        world.wait(7 * 60, &broken);
+        let retries = world.attempts - attempts;
+        assert!(retries > 0 && retries <= 15 * world.waves.len(), "{retries} of {waiting}");
+        world.wait(40, &|_| None);
+        println!("{share} per mille: {} bounced, {retries} retries", world.bounced);
+        assert!(world.bounced <= 50, "{} bounced", world.bounced);
+        assert_eq!((world.delivered + world.bounced, world.suppressed.len()), (LIST.count(), 0));
+    }
+}
+
+#[test]
+fn few_recipients_bounce_however_the_mail_is_divided() {
+    for seed in 0..200 {
+        let (size, tenants) = ([1, 3, 10, 50, 100][seed % 5], [1, 2, 3, 8][seed % 4]);
+        let mut world = World::after(0..1500);
+        let broken = |n| is_among(n, 300, seed as u64).then_some("bad-mailbox");
+        world.campaign(0..1500, size, &TENANTS[..tenants], &broken);
+        assert!(world.bounced <= 50, "seed {seed}: {} bounced", world.bounced);
+        assert_eq!(world.suppressed.len(), 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn an_unknown_reply_needs_no_history_but_different_messages() {
+    let mut world = World::after(0..0);
+    world.campaign(0..30, 30, &["a"], &|_| Some("unknown"));
+    assert!(world.waves.is_empty());
+    world.campaign(30..1000, 1, &["a"], &|_| Some("unknown"));
+    assert_eq!((world.waves.len(), world.bounced), (1, 30));
+}
+
+#[test]
+fn in_an_ordinary_month_only_a_closed_company_has_a_wave() {
+    let mut world = World::after(COMPANY);
+    for day in 0..30 {
+        // The worst case: every dead address has received its previous mail.
+        let part = day % 5 * 20_000..(day % 5 + 1) * 20_000;
+        world.history.extend(part.clone());
+        let dead = |n| is_among(n, 5 + day * 45 / 29, day) || COMPANY.contains(&n);
+        let provider = |n| dead(n).then_some(if n % 4 == 0 { "unknown" } else { "bad-mailbox" });
+        world.campaign(part, if day % 2 == 0 { 5 } else { 100 }, &TENANTS[..3], &provider);
+        assert!(world.held.is_empty(), "day {day}");
+        if day == 10 {
+            let purchased = |n| is_among(n, 600, 0).then_some("bad-mailbox");
+            world.campaign(200_000..220_000, 1, &["d"], &purchased);
+            assert!(world.waves.is_empty());
+        }
+        let bounced = world.bounced;
+        if day == 20 {
+            world.campaign(COMPANY, 1, &["a"], &provider);
+        }
+        world.wait(24 * 60, &provider);
+        assert_eq!(world.bounced - bounced, if day == 20 { COMPANY.count() } else { 0 });
+    }
+    let [wave] = &world.waves[..] else { panic!("{:?}", world.waves) };
+    assert!(wave.state() == WaveState::Expired && !wave.covers(PROVIDER, PROVIDER, "a"));
+    assert!(!world.suppressed.keys().any(|n| COMPANY.contains(n)));
+}
+
+#[test]
+fn a_tenant_cannot_begin_a_wave_for_others() {
+    for (seed, cause) in (0..20).zip(["unknown", "bad-mailbox"].into_iter().cycle()) {
+        let mut world = World::after(0..2000);
+        let ordinary = |n| is_among(n, 20, seed).then_some(cause);
+        for n in 0..1000 {
+            world.campaign(n..n + 1, 1, &["a"], &|_| Some(cause));
+            world.campaign(1000 + n..1001 + n, 1, &["b"], &ordinary);
+        }
+        assert_eq!(world.waves.len(), 1);
+        assert!(world.held.iter().chain(&world.untried).all(|(_, tenant, _)| *tenant == "a"));
+    }
+}
+
+#[test]
+fn a_wave_that_ends_too_early_resumes_without_further_bounces() {
+    let mut world = World::after(0..3000);
+    let broken = |n| is_among(n, 300, 0).then_some("bad-mailbox");
+    world.campaign(0..3000, 1, &["a"], &broken);
+    let (bounced, ends_at) = (world.bounced, world.waves[0].ends_at);
+    world.waves[0] = progress::ended(&world.waves[0], WaveState::Recovered, world.now);
+    world.wait(5, &broken);
+    assert!(world.waves[0].is_active(world.now.0));
+    assert_eq!((world.bounced, world.waves[0].ends_at), (bounced, ends_at));
+
+    world.waves[0] = progress::ended(&world.waves[0], WaveState::Confirmed, world.now);
+    world.wait(1, &broken);
+    assert_eq!((world.waves.len(), world.delivered + world.bounced), (1, 3000));
+    assert_eq!(world.suppressed.len(), world.bounced - bounced);
+}
+
+#[test]
+fn a_wave_of_the_largest_tenant_widens_to_the_small_ones() {
+    let tenants: Vec<_> = ["a"; 100].into_iter().chain(TENANTS).collect();
+    for seed in 0..20 {
+        let mut world = World::after(0..5000);
+        world.campaign(0..5000, 1, &tenants, &|n| is_among(n, 300, seed).then_some("policy"));
+        assert!(world.bounced <= 50, "seed {seed}: {} bounced", world.bounced);
+        assert_eq!(world.suppressed.len(), 0, "seed {seed}");
+    }
+}
