@@ -128,7 +128,7 @@ async fn supervise(
                 // A queue may be waiting for a source address that has just been re-enabled.
                 if changed.iter().any(|subject| subject.source.is_some()) {
                     unsent.to_retry = shared.schedule.no_source.take();
-                    unsent.to_retry.extend(changed.iter().filter_map(|it| reenabled(&shared, it)));
+                    unsent.to_retry.extend(changed.iter().filter_map(|it| restored(&shared, it)));
                 }
                 unsent.backoff_changes = changed;
             }
@@ -139,7 +139,7 @@ async fn supervise(
 
 /// The queue for which a change has enabled a floating address. It may be waiting for the hosts
 /// that it has skipped after their refusal, and not for the address.
-fn reenabled(shared: &SharedContext, changed: &ThrottleTarget) -> Option<QueueName> {
+fn restored(shared: &SharedContext, changed: &ThrottleTarget) -> Option<QueueName> {
     let source = changed.source.filter(|it| shared.routing.egress.fails_over(*it))?;
     let (queue, _) = one_queue(&shared.config.load(), changed)?;
     (!shared.backoff.is_disabled(&queue, source)).then_some(queue)
