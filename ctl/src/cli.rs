@@ -238,7 +238,7 @@ pub(crate) enum Command {
     History(crate::commands::history::History),
     /// Count deliveries, deferrals, bounces and complaints, by provider, tenant, day and more
     #[command(after_help = crate::commands::report::EXAMPLES)]
-    Report(crate::commands::report::Report),
+    Report(Box<crate::commands::report::Report>),
     /// Print deliveries, bounces and other mail events as JSON lines
     #[command(after_help = crate::commands::events::EXAMPLES)]
     Events(crate::commands::events::Events),

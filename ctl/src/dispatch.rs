@@ -84,7 +84,7 @@ async fn run_connected(
     match command {
         Command::Status => status::status(client, output).await,
         Command::Show(what) => run_show(&connection, output, what).await,
-        Command::Report(options) => report::run(&connection, output, options).await,
+        Command::Report(options) => report::run(&connection, output, *options).await,
         Command::Why(options) => why::why(&connection, output, options).await,
         Command::List(options) => recipients::list(client, output, options).await,
         Command::Delete(options) => recipients::delete(client, output, options).await,

@@ -3,41 +3,11 @@
 use std::time::Duration;
 
 pub(crate) use convoy_schema::format::{age, kbytes, plain, time, time_zoned};
+pub(crate) use convoy_schema::moment::parse_duration;
 
 /// The text, or a dash in place of an empty one.
 pub(crate) fn or_dash(text: &str) -> String {
     if text.is_empty() { "-" } else { text }.to_owned()
-}
-
-/// Parses a duration such as `4d12h`, `90m` or `300s`. A bare number means seconds.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let wrong =
-        || format!("`{text}` is not a duration: write, for example, 30s, 15m, 12h or 4d12h");
-    let mut total: u64 = 0;
-    let mut number: Option<u64> = None;
-    for c in text.chars() {
-        if let Some(digit) = c.to_digit(10) {
-            let tens = number.unwrap_or(0).checked_mul(10).ok_or_else(wrong)?;
-            number = Some(tens.checked_add(digit.into()).ok_or_else(wrong)?);
-            continue;
-        }
-        let unit = match c.to_ascii_lowercase() {
-            's' => 1,
-            'm' => 60,
-            'h' => 3600,
-            'd' => 86_400,
-            'w' => 604_800,
-            _ => return Err(wrong()),
-        };
-        let part = number.take().and_then(|n| n.checked_mul(unit)).ok_or_else(wrong)?;
-        total = total.checked_add(part).ok_or_else(wrong)?;
-    }
-    let bare = number.filter(|_| total == 0);
-    match (bare, number, text.is_empty()) {
-        (Some(seconds), _, _) => Ok(Duration::from_secs(seconds)),
-        (None, None, false) => Ok(Duration::from_secs(total)),
-        (None, _, _) => Err(wrong()),
-    }
 }
 
 /// Formats a duration for [`parse_duration`], in the largest unit that divides it exactly.

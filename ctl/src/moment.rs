@@ -2,75 +2,19 @@
 
 use std::time::Duration;
 
-use jiff::Timestamp;
-use jiff::civil::{Date, DateTime};
+pub(crate) use convoy_schema::moment::{Moment, second};
+use convoy_schema::moment::{SYNTAX_HINT, first_second, moment_at, parse_duration};
+use jiff::civil::Date;
 use jiff::tz::TimeZone;
+use jiff::{Timestamp, ZonedDateTime};
 
-use crate::format::parse_duration;
-
-const SYNTAX_HINT: &str =
-    "write 1h for an hour ago, today, yesterday, or a date: 2026-01-31, '2026-01-31 14:30'";
-
-/// A point in time.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Moment {
-    /// A Unix timestamp in seconds.
-    Second(i64),
-    /// The beginning of a date in the format of accounting files, such as `2026-01`. It matches
-    /// every time that starts with this text.
-    Date(String),
+fn now_in(zone: TimeZone) -> ZonedDateTime {
+    Timestamp::now().to_zoned_datetime(zone)
 }
 
-/// Parses an age (`1h` is an hour ago), `today`, `yesterday`, a date prefix, an RFC 3339 time in
-/// UTC or a Unix timestamp.
+/// Parses a point in time, with `today` in local time.
 pub(crate) fn moment(text: &str) -> Result<Moment, String> {
-    moment_in(text, TimeZone::system())
-}
-
-/// Like [`moment`], where `zone` decides which day is today.
-fn moment_in(text: &str, zone: TimeZone) -> Result<Moment, String> {
-    let wrong = || SYNTAX_HINT.to_owned();
-    if matches!(text, "today" | "yesterday") {
-        let today = Timestamp::now().to_zoned_datetime(zone).date();
-        let day = if text == "today" { today } else { today.yesterday().map_err(|_| wrong())? };
-        return Ok(Moment::Date(day.to_string()));
-    }
-    if let Some(time) = text.parse::<Timestamp>().ok().filter(|_| text.ends_with('Z')) {
-        return Ok(Moment::Second(time.as_second()));
-    }
-    if text.ends_with(|c: char| c.is_ascii_alphabetic()) {
-        let ago = parse_duration(text).map_err(|_| wrong())?.as_secs();
-        let ago = i64::try_from(ago).map_err(|_| wrong())?;
-        return Ok(Moment::Second(Timestamp::now().as_second() - ago));
-    }
-    let text = text.replace('T', " ");
-    let known = |c: char| c.is_ascii_digit() || matches!(c, '-' | ':' | ' ' | '+');
-    let begins = text.len() >= 4 && text.starts_with(|c: char| c.is_ascii_digit());
-    if !begins || !text.chars().all(known) {
-        return Err(wrong());
-    }
-    // A short number, such as a bare year, is a date and not a timestamp.
-    let second = text.parse::<i64>().ok().filter(|_| text.len() > "20260131".len());
-    second.map(Moment::Second).or_else(|| date_prefix(&text).map(Moment::Date)).ok_or_else(wrong)
-}
-
-/// Returns `text` as the beginning of a date in the format of accounting files. Such dates are
-/// compared as strings, so `2026-3-5` and `20260305` must become `2026-03-05`.
-fn date_prefix(text: &str) -> Option<String> {
-    let is_prefix = |text: &String| {
-        let mut shape = text.bytes().zip("0000-00-00 00:00:00".bytes());
-        shape.all(|(byte, model)| if model == b'0' { byte.is_ascii_digit() } else { byte == model })
-    };
-    let padded = || {
-        let fields = text.split_inclusive(['-', ' ', ':']);
-        let is_short = |field: &str| field.bytes().filter(u8::is_ascii_digit).count() == 1;
-        fields.flat_map(|field| [if is_short(field) { "0" } else { "" }, field]).collect()
-    };
-    let compact = || Date::strptime("%Y%m%d", text).map(|date| date.to_string()).ok();
-    Some(text.to_owned())
-        .filter(is_prefix)
-        .or_else(|| Some(padded()).filter(is_prefix))
-        .or_else(compact)
+    moment_at(text, &now_in(TimeZone::system()))
 }
 
 /// The time that was `age` ago, in milliseconds since 1970; 0 if it was before then.
@@ -93,60 +37,41 @@ pub(crate) fn age(text: &str) -> Result<Duration, String> {
     u64::try_from(ago).map(Duration::from_secs).map_err(|_| "this time is in the future".to_owned())
 }
 
-/// Parses a point in time, with dates in UTC, into its start and end in milliseconds since 1970.
-/// They differ for a month, a day and an hour, and are never 0.
-pub(crate) fn utc_period(text: &str) -> Result<(u64, u64), String> {
-    let (first, length) = match moment_in(text, TimeZone::UTC)? {
-        Moment::Second(second) => (second, 0),
-        Moment::Date(date) => {
-            let days = |first: Date| i64::from(first.days_in_month());
-            let length = match date.len() {
-                7 => format!("{date}-01").parse::<Date>().map_or(0, days) * 86_400,
-                10 => 86_400,
-                13 => 3600,
-                _ => 0,
-            };
-            (first_second(&date, TimeZone::UTC).ok_or(SYNTAX_HINT)?, length)
-        }
-    };
-    let millis = |second: i64| u64::try_from(second).unwrap_or(0).saturating_mul(1000).max(1);
-    Ok((millis(first), millis(first + length)))
+/// The start of a search.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Since {
+    age: Duration,
+    is_local_date: bool,
+}
+
+impl Since {
+    /// Parses the same forms as [`age`].
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let is_local_date = parse_duration(text).is_err()
+            && matches!(moment(text), Ok(Moment::Date(date)) if second(&date).is_none());
+        Ok(Self { age: age(text)?, is_local_date })
+    }
+
+    pub(crate) fn millis(self) -> u64 {
+        millis_ago(self.age)
+    }
+
+    /// A sentence that names the time zone, if the start depends on it.
+    pub(crate) fn note(self) -> Option<String> {
+        let zone = now_in(TimeZone::system()).strftime("%:Q").to_string();
+        self.is_local_date.then(|| format!("Dates are in local time ({zone})."))
+    }
 }
 
 /// Parses a point in time and returns its UTC day.
 pub(crate) fn day(text: &str) -> Result<Date, String> {
-    let day = match moment_in(text, TimeZone::UTC)? {
+    let day = match moment_at(text, &now_in(TimeZone::UTC))? {
         Moment::Second(second) => {
             Timestamp::from_second(second).map(|at| at.to_zoned_datetime(TimeZone::UTC).date())
         }
         Moment::Date(date) => date.parse(),
     };
     day.map_err(|_| SYNTAX_HINT.to_owned())
-}
-
-/// Parses a time from an accounting file into a Unix timestamp. The text is a date with a time zone
-/// or, with `iso-times no`, already a timestamp.
-pub(crate) fn second(text: &str) -> Option<i64> {
-    if let Ok(second) = text.parse() {
-        return Some(second);
-    }
-    Timestamp::strptime("%Y-%m-%d %H:%M:%S%z", text).ok().map(Timestamp::as_second)
-}
-
-/// The first second covered by a date prefix, in `zone` unless the text has a time zone.
-fn first_second(date: &str, zone: TimeZone) -> Option<i64> {
-    const FIRST: &str = "0000-01-01 00:00:00";
-    let rest = match date.len() {
-        7 | 10 | 13 | 16 | 19 => &FIRST[date.len()..],
-        // A complete date with a time zone.
-        20.. => return second(date),
-        // A prefix must end after a complete field: `2026-1` could be January or the start of
-        // October.
-        _ => return None,
-    };
-    let civil = DateTime::strptime("%Y-%m-%d %H:%M:%S", format!("{date}{rest}")).ok()?;
-    let zoned = civil.to_zoned_datetime(zone).ok()?;
-    Some(zoned.timestamp().as_second())
 }
 
 #[cfg(test)]
@@ -194,12 +119,10 @@ mod tests {
     }
 
     #[test]
-    fn a_date_is_a_whole_period_and_an_age_is_not() {
-        assert_eq!(utc_period("1970-01-02"), Ok((86_400_000, 172_800_000)));
-        for (text, hours) in [("yesterday", 24), ("today", 24), ("2024-02", 29 * 24), ("1h", 0)] {
-            let (start, end) = utc_period(text).unwrap();
-            assert_eq!(end - start, hours * 3_600_000, "{text}");
-        }
+    fn only_a_date_without_an_offset_depends_on_the_time_zone() {
+        let has_note = |text: &str| Since::parse(text).unwrap().note().is_some();
+        assert!(["today", "2020-01-31 14:30"].into_iter().all(has_note));
+        assert!(!["1h", "3600", "2020-01-31 14:30:00+0100"].into_iter().any(has_note));
         assert!(age("yesterday").unwrap() > age("today").unwrap());
     }
 

@@ -204,6 +204,13 @@ impl Output {
         if self.uses_stderr { io::stderr().write_all(text.as_bytes()) } else { write_out(&text) }
     }
 
+    /// Prints remarks on text or CSV output to standard error.
+    pub(crate) fn notes(&self, notes: impl IntoIterator<Item = String>) {
+        for note in notes.into_iter().filter(|_| !self.is_machine_readable()) {
+            let _closed = writeln!(io::stderr(), "{}", plain(&note));
+        }
+    }
+
     /// Like [`Self::answer`], for the operator's own text, which must survive being saved.
     pub(crate) fn verbatim(&self, answer: &CommandOutput) -> io::Result<()> {
         if self.is_machine_readable() { self.answer(answer) } else { write_out(&to_text(answer)) }

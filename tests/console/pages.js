@@ -27,6 +27,8 @@ const PAGES = {
   jobs: ["jobs", "spring", hostileWord, "15 delivered"],
   reports: ["reports", "good.test", "busy.test"],
   month: ["reports?by=job&span=month", "spring", hostileWord],
+  compared: ["reports?by=hour,reply&compare=true&provider=busy.test", "Deferred by hour", "was 0"],
+  sources: ["sources", "127.0.0.11", "good.test", "Blocked", "Disabled for", "Listings unknown"],
   senders: ["senders", "client 127.0.0.1"],
   userMail: ["delete-user-mail?name=shop", "Delete 0 recipients of the user shop?"],
   credentials: ["credentials", "shop", "olga", "operator"],
@@ -45,7 +47,7 @@ const PAGES = {
 };
 
 /** axe is slow, so it checks the dark theme and the wide layout only on pages with many colours. */
-const AUDITED_IN_DARK = ["overview", "providers", "backoff", "configuration"];
+const AUDITED_IN_DARK = ["overview", "providers", "reports", "backoff", "configuration"];
 
 /** @param {Page} page */
 async function isDark(page) {
@@ -94,13 +96,32 @@ async function overflowing() {
 
 async function theChartsCountTheMailOfAllNodes() {
   const page = await asOperator("");
-  // Each of the three bounces adds a DSN to the 56 submitted and the 24 delivered recipients.
-  for (const [chart, total] of [["accepted", 59], ["delivered", 27], ["bounced", 3]]) {
+  // The table of outcomes does not count the DSNs of the three bounces.
+  for (const [chart, total] of [["accepted", 56], ["delivered", 24], ["bounced", 3]]) {
     await page.locator(`[data-chart=${chart}] strong:text-is("${total}")`).waitFor();
   }
   await page.locator("[data-chart=deferred] strong", { hasText: /^[1-9]/ }).waitFor();
-  assert.equal(await page.locator("figure canvas").count(), 4);
+  assert.equal(await page.locator("figure canvas").count(), 1);
+  const plot = await page.locator(".plot").boundingBox();
+  assert(plot && plot.y + plot.height < 900, "the traffic is on the first screen");
   assert.equal(await page.locator(".nodes li").count(), 3);
+}
+
+async function aRowAddsAFilterThatTheUrlKeeps() {
+  const page = await asOperator("reports?since=7d");
+  await shows(page, ".keys", "good.test");
+  await follow(page, "link", "busy.test");
+  await follow(page, "link", "Deferred");
+  await shows(page, ".keys", "127.0.0.11");
+  await page.getByText("Range, grouping and filters").click();
+  await page.getByLabel("Add a filter on").selectOption("job");
+  await page.getByLabel("With the value").fill(hostileWord);
+  await follow(page, "button", "Show");
+  await shows(page, ".filters", "Provider: busy.test", `Job: ${hostileWord}`);
+  await follow(page, "link", "Remove Provider: busy.test");
+  const kept = Object.fromEntries(new URL(page.url()).searchParams);
+  assert.deepEqual(kept, { since: "7d", sort: "deferred", job: hostileWord });
+  await shows(page, "#groups", "busy.test");
 }
 
 async function everyPageShowsItsDataAsText() {
@@ -155,6 +176,7 @@ async function theChosenThemeOutlastsThePage() {
 
 module.exports = {
   theChartsCountTheMailOfAllNodes,
+  aRowAddsAFilterThatTheUrlKeeps,
   everyPageShowsItsDataAsText,
   aQueueGroupsRepliesAndLeadsToASubject,
   aRepeatedReplyIsShownOnce,

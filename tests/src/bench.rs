@@ -23,6 +23,7 @@ pub mod objects;
 pub mod plots;
 pub mod priority;
 pub mod report;
+mod reports;
 pub mod results;
 pub mod scaling;
 pub mod scenarios;

@@ -24,6 +24,7 @@ pub mod network;
 pub mod newsletter;
 pub mod node;
 pub mod objects;
+pub mod outcomes;
 pub mod pebble;
 pub mod playground;
 pub mod ports;

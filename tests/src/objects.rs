@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use convoy_schema::admin::admin_client::AdminClient;
+use convoy_schema::backup::backups_client::BackupsClient;
 use convoy_schema::events::message_events_client::MessageEventsClient;
 use convoy_schema::machine::machines_client::MachinesClient;
 use convoy_schema::objects::credentials_client::CredentialsClient;
@@ -33,6 +34,12 @@ impl Objects {
     #[must_use]
     pub fn admin(&self) -> AdminClient<Channel> {
         AdminClient::new(self.0.clone())
+    }
+
+    /// The service for backups.
+    #[must_use]
+    pub fn backups(&self) -> BackupsClient<Channel> {
+        BackupsClient::new(self.0.clone())
     }
 
     /// The client for the condition of the nodes' machines.

@@ -1,8 +1,8 @@
 //! The `acct status` and `rotate acct` commands.
 
+mod contents;
 pub(super) mod csv_reader;
 pub(crate) mod find;
-mod normalize_reply;
 pub(crate) mod options;
 pub(crate) mod stats;
 

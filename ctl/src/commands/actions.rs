@@ -1,7 +1,5 @@
 //! The `show actions` command, which reads the replicated log of administrative actions.
 
-use std::time::Duration;
-
 use clap::Args;
 use convoy_schema::admin::{ActionsReply, ActionsRequest};
 use convoy_schema::objects::{Action, LogKind};
@@ -10,8 +8,9 @@ use serde_json::{Value, json};
 use crate::client::Client;
 use crate::commands::CommandStatus;
 use crate::format::{time, time_zoned};
+use crate::moment::Since;
 use crate::output::{CommandOutput, Output};
-use crate::{moment, table};
+use crate::table;
 
 pub(crate) const EXAMPLES: &str = "Examples:
   mtactl show actions
@@ -37,8 +36,8 @@ pub(crate) struct Actions {
     #[arg(long, value_name = "PATTERN")]
     command: Option<String>,
     /// Only actions since this time: 1h, 2026-01-31, '2026-01-31 14:30'
-    #[arg(long, value_name = "TIME", value_parser = moment::age)]
-    since: Option<Duration>,
+    #[arg(long, value_name = "TIME", value_parser = Since::parse)]
+    since: Option<Since>,
     /// Show the changes of suppression lists, and those of keys with the scope webhooks, instead
     #[arg(long)]
     suppressions: bool,
@@ -60,9 +59,10 @@ pub(crate) async fn show(mut client: Client, output: &Output, options: Actions) 
         (false, true) => LogKind::Suppressions,
         (false, false) => LogKind::General,
     };
+    output.notes(options.since.and_then(Since::note));
     let mut request = ActionsRequest {
         log: log.into(),
-        since_ms: options.since.map_or(0, moment::millis_ago),
+        since_ms: options.since.map_or(0, Since::millis),
         author: options.by.unwrap_or_default(),
         command: options.command.unwrap_or_default(),
         ..ActionsRequest::default()

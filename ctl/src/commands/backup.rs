@@ -3,6 +3,7 @@
 
 mod destination;
 mod lists;
+mod outcomes;
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -40,9 +41,9 @@ const MAX_NAMED: usize = 100;
   mtactl backup - > convoy.backup
 
 The file holds the pushed configuration with its history and passwords, pauses, back-off modes,
-disabled sources, the limits of adaptive shaping, warm-up counts, TLS state, tenants, users, keys
-and suppression lists. It holds no queued mail. --local saves the connected node's copy of the
-state, even without a quorum.")]
+disabled sources, the limits of adaptive shaping, warm-up counts, TLS state, tenants, users, keys,
+suppression lists and the data of reports. It holds no queued mail. --local saves the connected
+node's copy of the state, even without a quorum.")]
 pub(crate) struct Backup {
     /// The file to write, with mode 0600; an existing one is replaced; - for standard output
     file: PathBuf,
@@ -92,33 +93,42 @@ pub(crate) async fn backup(
     let failed = |error: io::Error| options.error(&error);
     let mut client = BackupsClient::new(connection.clone())
         .max_decoding_message_size(MAX_BACKUP_BYTES + REPLY_OVERHEAD);
-    let mut reply = client.save(SaveRequest { appends_lists: true }).await?.into_inner();
-    let addresses = match write(&connection, &reply, &mut file).await {
+    let request = SaveRequest { appends_lists: true, appends_outcomes: true };
+    let mut reply = client.save(request).await?.into_inner();
+    let (addresses, table) = match write(&connection, &reply, &mut file).await {
         Err(Error::Output(error)) => Err(failed(error)),
         written => written,
     }?;
-    reply.saved.push(suppressions(addresses));
+    reply.saved.extend([suppressions(addresses), outcomes::count(table.blocks)]);
     let bytes = file.commit().map_err(failed)?;
     let mut message = format!("Wrote {} ({bytes} bytes).", options.name());
     if reply.saved.iter().any(|count| count.key == "configurations" && count.items == 0) {
         message += " No configuration has been pushed, so the backup holds none: copy the node's \
                     own file.";
     }
-    let data =
-        json!({"file": path.to_string_lossy(), "bytes": bytes, "saved": keyed(&reply.saved)});
+    if !table.warning.is_empty() {
+        message += &format!(" Its report data may be incomplete: {}.", plain(&table.warning));
+    }
+    let data = json!({
+        "file": path.to_string_lossy(),
+        "bytes": bytes,
+        "saved": keyed(&reply.saved),
+        "outcomeWarning": table.warning,
+    });
     Ok(output.answer(&CommandOutput { text: lines("Saved", &reply.saved), data, message })?)
 }
 
-/// Writes the node's part of a backup and the suppression lists, and returns the number of their
-/// entries.
+/// Writes the node's part of a backup, the suppression lists and the outcomes. The number is that
+/// of the lists' entries.
 async fn write(
     connection: &Connection,
     reply: &SaveReply,
     file: &mut Destination,
-) -> Result<u64, Error> {
-    if reply.suppression_lists.is_empty() {
+) -> Result<(u64, outcomes::Saved), Error> {
+    let mut table = outcomes::Saved::default();
+    if reply.suppression_lists.is_empty() && !reply.has_outcomes {
         file.write_all(&reply.file)?;
-        return Ok(0);
+        return Ok((0, table));
     }
     let (mut writer, mut count) = (ListWriter::new(file, &reply.file)?, 0);
     for tenant in &reply.suppression_lists {
@@ -132,8 +142,11 @@ async fn write(
             writer.section(entries)?;
         }
     }
+    if reply.has_outcomes {
+        table = Box::pin(outcomes::save(connection.clone(), &mut writer)).await?;
+    }
     writer.finish()?;
-    Ok(count)
+    Ok((count, table))
 }
 
 fn suppressions(items: u64) -> Count {
@@ -141,24 +154,34 @@ fn suppressions(items: u64) -> Count {
 }
 
 /// Restores the suppression lists after their tenants and before the configuration, with which a
-/// new cluster begins to accept mail.
+/// new cluster begins to accept mail. The outcomes come last, because mail need not wait for them.
 async fn restore_all(connection: Connection, options: &Restore) -> Result<RestoreReply, Error> {
     let path = &options.file;
     let (head, sections) = lists::open(path).map_err(|error| file_error(path, &error))?;
     let request = RestoreRequest {
         file: head.into(),
         skip_unreachable: options.skip_unreachable,
-        before_lists: sections.is_some(),
+        before_lists: sections.as_ref().is_some_and(Sections::has_entries),
     };
     let mut client = BackupsClient::new(connection.clone())
         .max_decoding_message_size(MAX_BACKUP_BYTES + REPLY_OVERHEAD);
-    let first = client.restore(request.clone()).await?.into_inner();
-    let is_acceptable =
-        first.configuration.iter().all(|c| c.outcome() == ConfigOutcome::Acceptable);
-    let Some(sections) = sections.filter(|_| is_acceptable) else { return Ok(first) };
-    let addresses = restore_lists(connection, sections, path).await?;
-    let mut last =
-        client.restore(RestoreRequest { before_lists: false, ..request }).await?.into_inner();
+    let mut reply = client.restore(request.clone()).await?.into_inner();
+    let accepted = [ConfigOutcome::Acceptable, ConfigOutcome::Pushed];
+    let is_accepted = reply.configuration.iter().all(|c| accepted.contains(&c.outcome()));
+    let Some(mut sections) = sections.filter(|_| is_accepted) else { return Ok(reply) };
+    let mut addresses = 0;
+    if request.before_lists {
+        addresses = restore_lists(connection.clone(), &mut sections, path).await?;
+        let last = client.restore(RestoreRequest { before_lists: false, ..request }).await?;
+        reply = combine(reply, last.into_inner())?;
+    }
+    let blocks = Box::pin(outcomes::restore(connection, sections)).await?;
+    reply.restored.extend([suppressions(addresses), outcomes::count(blocks)]);
+    Ok(reply)
+}
+
+/// Adds up the replies from before and after the suppression lists.
+fn combine(first: RestoreReply, mut last: RestoreReply) -> Result<RestoreReply, Error> {
     if last.restored.is_empty() {
         return Err(Error::Local(
             "The restore is incomplete: not every node has accepted the configuration. Repeat the \
@@ -170,14 +193,13 @@ async fn restore_all(connection: Connection, options: &Restore) -> Result<Restor
         count.items += earlier.items;
     }
     last.credentials_enabled.extend(first.credentials_enabled);
-    last.restored.push(suppressions(addresses));
     Ok(last)
 }
 
 /// Imports the saved entries, and returns how many changed. The node skips those that have expired.
 async fn restore_lists(
     connection: Connection,
-    mut sections: Sections,
+    sections: &mut Sections,
     path: &Path,
 ) -> Result<u64, Error> {
     let (mut upload, mut batch) = (Upload::new(connection.clone(), false), Batch::default());

@@ -1,7 +1,6 @@
 //! The `history` command, which shows what happened to the mail that matches a search.
 
 use std::fmt::Write as _;
-use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser as NonEmpty;
 use clap::{ArgGroup, Args};
@@ -21,7 +20,7 @@ use serde_json::{Value, json};
 use crate::client::{Connection, admin_client};
 use crate::commands::CommandStatus;
 use crate::format::{time, time_zoned};
-use crate::moment;
+use crate::moment::Since;
 use crate::output::Output;
 
 pub(crate) const EXAMPLES: &str = "Examples:
@@ -61,8 +60,8 @@ pub(crate) struct History {
     #[arg(long, group = "search", value_name = "NAME", value_parser = NonEmpty::new())]
     user: Option<String>,
     /// Only recipients with an event since this time: 1h, 2026-01-31, '2026-01-31 14:30'
-    #[arg(long, value_name = "TIME", value_parser = moment::age)]
-    since: Option<Duration>,
+    #[arg(long, value_name = "TIME", value_parser = Since::parse)]
+    since: Option<Since>,
     /// Maximum number of recipients to show; 0 shows all
     #[arg(long, value_name = "N", default_value_t = 20)]
     maxitems: usize,
@@ -73,13 +72,14 @@ pub(crate) async fn history(
     output: &Output,
     options: &History,
 ) -> CommandStatus {
+    output.notes(options.since.and_then(Since::note));
     let mut request = HistoryRequest {
         rcpt: options.rcpt.clone().unwrap_or_default(),
         sender: options.sender.clone().unwrap_or_default(),
         message_id: options.message_id.clone().unwrap_or_default(),
         job: options.job.clone().unwrap_or_default(),
         tenant: options.tenant.clone().unwrap_or_default(),
-        since_ms: options.since.map_or(0, moment::millis_ago),
+        since_ms: options.since.map_or(0, Since::millis),
         ..HistoryRequest::default()
     };
     let mut left = if options.maxitems == 0 { usize::MAX } else { options.maxitems };

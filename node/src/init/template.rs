@@ -213,11 +213,13 @@ restrict-tenant-delivery yes
 fn accounting_settings(domain: &str) -> String {
     format!(
         "\
-# One CSV row for each delivery (d), bounce (b) and remote bounce (rb), in acct-directory.
+# CSV files in acct-directory: each delivery (d), bounce (b), deferral (t) and remote bounce (rb).
 <acct-file acct.csv>
-    records d, b, rb
-    record-fields d *, dlvTlsProtocol, dlvTlsCipher
-    record-fields b *, dlvTlsProtocol, dlvTlsCipher
+    records d, b, t, rb
+    record-fields d *, dlvTlsProtocol, dlvTlsCipher, tenant
+    record-fields b *, dlvTlsProtocol, dlvTlsCipher, tenant
+    record-fields t *, dlvTlsProtocol, dlvTlsCipher, tenant
+    record-fields rb *, tenant
 </acct-file>
 
 # Bounce messages go to the mailbox of the envelope sender, through the MX hosts of its domain. To

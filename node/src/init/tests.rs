@@ -81,7 +81,7 @@ fn each_subject_of_the_shared_settings_follows_one_empty_line() {
     let place = tempfile::tempdir().unwrap();
     initialize(&first(place.path())).unwrap();
     let text = fs::read_to_string(place.path().join(CONFIG_FILE)).unwrap();
-    let starts = ["All clients", "Sign mail", "Send no more", "One CSV row", "To get a"]
+    let starts = ["All clients", "Sign mail", "Send no more", "CSV files in", "To get a"]
         .map(|words| text.find(&format!("\n\n# {words}")).expect(words));
     assert!(starts.is_sorted() && !text.contains("\n\n\n"), "{text}");
 }

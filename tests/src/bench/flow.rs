@@ -59,6 +59,8 @@ pub struct Workload {
     pub has_features: bool,
     /// Whether the costs of Convoy's serial parts are read from its metrics.
     pub reads_serial_parts: bool,
+    /// The number of tenants whose outcomes are generated for reports.
+    pub tenants: u32,
 }
 
 /// What the messages of a workload contain.

@@ -139,6 +139,20 @@ const GOALS: &[(&str, &[Row])] = &[
     ),
     ("history-10m", LOOKUP),
     ("list-10m", LOOKUP),
+    (
+        "reports",
+        &[
+            ("slowest report, ms", Convoy, Absolute(Metric::Report), AtMost(1000.0)),
+            ("full scan, ms", Convoy, Absolute(Metric::FullScan), AtMost(1000.0)),
+        ],
+    ),
+    (
+        "reports-10x",
+        &[
+            ("slowest report, ms", Convoy, Absolute(Metric::Report), AtMost(10_000.0)),
+            ("full scan, ms", Convoy, Absolute(Metric::FullScan), AtMost(10_000.0)),
+        ],
+    ),
     ("backlog", BACKLOG),
     ("backlog-single", BACKLOG),
     // The bound is twice the value of `max-bytes-in-delivery`.

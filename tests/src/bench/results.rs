@@ -116,6 +116,16 @@ pub enum Metric {
     PriorityWait,
     /// The longest time that `mtactl` took to find mail, in milliseconds.
     Lookup,
+    /// The longest time that a report took, in milliseconds.
+    Report,
+    /// The time of a report that reads the detailed cells of all tenants, in milliseconds.
+    FullScan,
+    /// The detailed cells of outcomes per tenant and day.
+    Cells,
+    /// The size of the table of outcomes before compression, in MiB.
+    TableSize,
+    /// The bound of that size for as many tenants and days.
+    TableBound,
     /// 99th percentile of the latency from submission to delivery.
     TotalP99,
     /// The same without the noisy tenant.
@@ -242,6 +252,11 @@ impl Metric {
         Self::TenantWait,
         Self::PriorityWait,
         Self::Lookup,
+        Self::Report,
+        Self::FullScan,
+        Self::Cells,
+        Self::TableSize,
+        Self::TableBound,
         Self::TotalP99,
         Self::QuietP99,
         Self::P99OverQuiet,
@@ -302,6 +317,11 @@ impl Metric {
             Self::TenantWait => ("other_tenant_ms_max", "other tenant ms", 0),
             Self::PriorityWait => ("higher_priority_ms_max", "higher priority ms", 0),
             Self::Lookup => ("lookup_ms_max", "lookup ms", 0),
+            Self::Report => ("report_ms_max", "report ms", 0),
+            Self::FullScan => ("full_scan_ms", "full scan ms", 0),
+            Self::Cells => ("cells_per_tenant_day", "cells/tenant/day", 1),
+            Self::TableSize => ("table_mib", "table MiB", 0),
+            Self::TableBound => ("table_bound_mib", "bound MiB", 0),
             Self::TotalP99 => ("total_ms_p99", "total p99 ms", 1),
             Self::QuietP99 => ("quiet_total_ms_p99", "when quiet", 1),
             Self::P99OverQuiet => ("total_p99_to_quiet", "x quiet", 2),

@@ -15,6 +15,7 @@ use super::lookups;
 use super::noisy::noisy_tenant;
 use super::objects::{suppression, tenants};
 use super::priority::{self, priority};
+use super::reports::reports;
 use super::results::{Metric, Sample};
 use super::scaling::{fan_out, rate_limit};
 use super::source::Amount;
@@ -91,6 +92,8 @@ pub enum Method {
     HistoryLookup,
     /// Searches for single recipients in a backlog.
     QueueLookup,
+    /// Reports on a month of generated outcomes.
+    Reports,
 }
 
 impl Method {
@@ -116,7 +119,8 @@ impl Method {
             | Self::NoisyTenant
             | Self::HistoryCost
             | Self::HistoryLookup
-            | Self::QueueLookup => None,
+            | Self::QueueLookup
+            | Self::Reports => None,
         }
     }
 
@@ -140,6 +144,7 @@ impl Method {
             Self::HistoryCost => lookups::history_cost(stage, workload).await,
             Self::HistoryLookup => lookups::delivered(stage, workload).await,
             Self::QueueLookup => lookups::queued(stage, workload).await,
+            Self::Reports => Box::pin(reports(stage, workload)).await,
             Self::Domains => domains(stage, workload).await,
             Self::Distance => distance(stage, workload).await,
             Self::Nodes => nodes(stage, workload).await,
@@ -196,6 +201,7 @@ fn default_workload() -> Workload {
         sync_delay: None,
         has_features: false,
         reads_serial_parts: false,
+        tenants: 0,
     }
 }
 
@@ -271,6 +277,7 @@ pub fn scenarios() -> Vec<Scenario> {
         object_scenarios,
         noise_scenarios,
         history_scenarios,
+        report_scenarios,
         backlog_scenarios,
     ];
     groups.into_iter().flat_map(|group| group()).collect()
@@ -485,6 +492,18 @@ fn history_scenarios() -> Vec<Scenario> {
         Scenario { systems: &[System::Convoy, System::Convoy3], ..cost },
         one(Method::HistoryLookup, "history-10m", "ten million messages", ten_million(1)),
         one(Method::QueueLookup, "list-10m", "ten million queued recipients", ten_million(100)),
+    ]
+}
+
+fn report_scenarios() -> Vec<Scenario> {
+    let one = |name, about, tenants| {
+        // No mail is sent, but the node of a campaign gets a name server for providers' rollups.
+        let scenario = Scenario::new(name, about, Workload { tenants, ..campaign_workload() });
+        Scenario { method: Method::Reports, systems: &[System::Convoy], ..scenario }.on_request()
+    };
+    vec![
+        one("reports", "reports over 30 days, by default of 10,000 tenants", 10_000),
+        one("reports-10x", "reports over 30 days, by default of 100,000 tenants", 100_000),
     ]
 }
 

@@ -81,6 +81,11 @@ struct Arguments {
     #[arg(long, value_name = "N")]
     domains: Option<u32>,
 
+    /// Number of tenants in the scenario reports, which has a source address for every 50 and a
+    /// provider for every 5.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(100..=100_000))]
+    tenants: Option<u32>,
+
     /// Recipients per message, or per mail merge.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     recipients: Option<u32>,
@@ -220,6 +225,7 @@ fn apply_overrides(arguments: &Arguments, workload: Workload) -> Workload {
     Workload {
         sizes,
         domains: arguments.domains.unwrap_or(workload.domains),
+        tenants: arguments.tenants.unwrap_or(workload.tenants),
         sessions: arguments.sessions.unwrap_or(workload.sessions),
         per_connection: arguments.per_connection.or(workload.per_connection),
         recipients: arguments.recipients.unwrap_or(workload.recipients),

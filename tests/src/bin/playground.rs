@@ -7,8 +7,12 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::Parser;
 use convoy_tests::node::program;
+use convoy_tests::outcomes::Generator;
 use convoy_tests::playground::{DOMAINS, Domain, Incident, Playground};
 use tokio::signal::unix::{SignalKind, signal};
+
+const EARLIER_MAIL: Generator =
+    Generator { tenants: 4, sources: 2, providers: 12, days: 42, repeats: false };
 
 /// Runs three nodes with simulated providers and traffic until Ctrl-C
 #[derive(Parser)]
@@ -55,6 +59,8 @@ async fn run(incidents: &[Incident]) -> Result<()> {
 }
 
 async fn stage(playground: &mut Playground, incidents: &[Incident]) -> Result<()> {
+    EARLIER_MAIL.restore(&playground.cluster.member(0).directory).await?;
+    println!("The reports also have six weeks of generated figures.");
     for &incident in incidents {
         let story = playground.stage(incident).await?;
         println!("\nIncident: {story}\nRunbook: {}\n", incident.runbook());

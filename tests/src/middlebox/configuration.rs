@@ -51,7 +51,7 @@ pub(super) async fn shared(draw: Draw, mtad: &Path, directory: &Path, ca: &Path)
         ("require-auth yes\n", "always-allow-relaying yes\nprocess-x-virtual-mta yes\n"),
         ("include dkim.conf\n", ""),
         ("dkim-sign yes\n", delivery.as_str()),
-        ("records d, b, rb\n", "records d, b, rb, t, tq\n"),
+        ("records d, b, t, rb\n", "records d, b, rb, t, tq\n"),
         ("include providers\n", providers.as_str()),
     ] {
         ensure!(text.contains(old), "mtad init does not write {old:?}");

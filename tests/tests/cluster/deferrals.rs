@@ -106,6 +106,11 @@ async fn the_disliked_sender_and_its_job_stand_out_in_the_sum_of_all_nodes() -> 
     let partial = cluster.json(0, SHOW).await?;
     let mut missing = partial["missing"].as_array().into_iter().flatten();
     ensure!(missing.any(|gone| gone["node"] == 3), "{partial}");
+    eventually("the attempts of the dead node", async || {
+        let later = cluster.json(0, SHOW).await.ok()?;
+        (number(&later["provider"][0]["attempts"]) >= number(&all["attempts"])).then_some(())
+    })
+    .await?;
     ensure!(cluster.json(0, &[SHOW, &["--local"]].concat()).await?["missing"] == json!([]));
     Ok(())
 }

@@ -28,6 +28,7 @@ mod machines;
 mod maintenance;
 mod message_events;
 mod middlebox;
+mod outcomes;
 mod overview;
 mod pauses;
 mod pool_routing;

@@ -222,6 +222,9 @@ async fn a_tenant_reads_what_became_of_its_mail_and_nothing_of_another() -> Resu
         ("beta", "/statistics?by=provider", "name", &["one.test"]),
         ("beta", "/statistics?by=bounce_category", "name", &[]),
         ("beta", "/statistics?by=job", "tenant", &["beta"]),
+        ("acme", "/report?by=provider", "name", &["one.test", "two.test"]),
+        ("beta", "/report?by=provider", "name", &["one.test"]),
+        ("beta", "/report?by=tenant", "name", &["beta"]),
         ("operator", "/statistics?by=job", "tenant", &["acme", "beta"]),
     ] {
         assert_eq!(site.column(key, path, field).await?, set(expected), "{key} {path}");
@@ -237,9 +240,12 @@ async fn a_tenant_reads_what_became_of_its_mail_and_nothing_of_another() -> Resu
     // A new tenant with the name of a deleted one inherits nothing.
     site.node.mtactl(&words("tenant delete beta --with-credentials")).await?;
     site.add_tenant("beta").await?;
-    for path in ["/history", "/statistics?by=job"] {
+    for path in ["/history", "/statistics?by=job", "/report?by=job"] {
         assert_eq!(site.column("beta", path, "tenant").await?, set(&[]), "{path}");
     }
+    site.send("beta", "ann@one.test").await?;
+    site.wait("beta", "/statistics", counts(1, 0, 0)).await?;
+    site.wait("acme", "/statistics", counts(3, 1, 1)).await?;
     site.node.stop().await
 }
 

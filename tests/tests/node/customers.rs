@@ -11,6 +11,7 @@ use convoy_tests::dkim::DkimKeys;
 use convoy_tests::dns::{Entry, Zone};
 use convoy_tests::endpoint::Endpoint;
 use convoy_tests::node::{Node, eventually};
+use convoy_tests::outcomes::wait_for_report;
 use convoy_tests::programs::{free_port, run};
 use convoy_tests::sink::{Behaviour, Received, Sink, Tls};
 use serde_json::{Value, json};
@@ -276,6 +277,37 @@ async fn a_new_customer_keeps_its_rate_and_its_events_beside_a_careless_one() ->
     site.node.stop().await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn returned_reports_join_their_timelines_and_a_repeated_complaint_counts_once() -> Result<()>
+{
+    let site = Site::start().await?;
+    let acme = site.take_on("acme", json!({"return_path_domain": "bounces.esp.example"})).await?;
+    let mut client = site.log_in("acme").await?;
+    for name in ["ann", "bob"] {
+        send_as_acme(&mut client, name).await?;
+    }
+    let (node, options) = (&site.node.directory, "--tenant acme --by provider");
+    wait_for_report(node, options, "delivered", "2").await?;
+    let mut paths = Vec::new();
+    for to in ["ann@mail.example", "bob@mail.example"] {
+        let found = site.node.json(&["history", "--rcpt", to]).await?;
+        paths.push(format!("GET /messages/{}", text(&found["recipient"][0]["id"])?));
+    }
+    for _ in 0..2 {
+        return_reports(&site).await?;
+    }
+    for (path, kind) in paths.iter().zip(["remote_bounce", "complaint"]) {
+        eventually(kind, async || {
+            let message = site.rest(&acme, path, Value::Null, 200).await.ok()?;
+            let events = message["timelines"][0]["events"].as_array()?;
+            (events.iter().filter(|event| event["kind"] == kind).count() == 2).then_some(())
+        })
+        .await?;
+    }
+    wait_for_report(node, options, "delivered complaints", "2 1").await?;
+    site.node.stop().await
+}
+
 /// Checks the report on two tenants, each with one deferred recipient at `a.example`.
 async fn check_report(site: &Site, tenant_key: &str) -> Result<()> {
     eventually("the report", async || {
@@ -291,7 +323,9 @@ async fn check_report(site: &Site, tenant_key: &str) -> Result<()> {
     let report = site.rest(&site.admin, "GET /report", Value::Null, 200).await?;
     let item = &report["items"][0];
     ensure!(item["name"] == "a.example" && item["queued"] == 2, "{report}");
-    site.rest(&site.admin, "GET /report?tenant=acme&by=job", Value::Null, 400).await?;
+    let report = site.rest(&site.admin, "GET /report?tenant=acme&by=job", Value::Null, 200).await?;
+    ensure!(report["items"][0]["accepted"] == 1 && report["items"][1].is_null(), "{report}");
+    // The key lacks the scope `read`.
     site.rest(tenant_key, "GET /report", Value::Null, 403).await?;
     Ok(())
 }
@@ -333,6 +367,8 @@ async fn a_customer_erases_a_person_only_from_its_own_data() -> Result<()> {
     let places = ["queued_recipients", "history_events", "recent_errors"];
     ensure!(places.iter().all(|place| left[*place] == 0), "{left}");
     assert_eq!(erase(loud, true).await?, of_loud);
+    let (options, columns) = ("--provider a.example --by tenant", "name accepted deleted");
+    wait_for_report(&site.node.directory, options, columns, "acme 1 1, loud 1 0").await?;
 
     erase(&site.admin, false).await?;
     for line in ["GET /queues", "GET /events/message"] {

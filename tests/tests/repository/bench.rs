@@ -100,6 +100,14 @@ fn the_mail_of_other_tenants_arrives_beside_a_noisy_one() -> Result<()> {
 }
 
 #[test]
+fn reports_add_up_a_month_of_outcomes_within_the_disk_bound() -> Result<()> {
+    let figures = figures("--only reports --tenants 100")?;
+    let [size, bound] = ["table_mib", "table_bound_mib"].map(|it| figures[it]["median"].as_f64());
+    ensure!(size > Some(0.0) && size < bound, "{figures}");
+    Ok(())
+}
+
+#[test]
 fn a_queue_is_counted_after_a_kill() -> Result<()> {
     let figures = figures("--only restart-10m --messages 30")?;
     ensure!(figures["queued"]["median"] == 3000.0, "{figures}");

@@ -14,7 +14,7 @@ use std::path::Path;
 pub(crate) use self::column::Column;
 pub(crate) use self::dialect::text;
 use self::file::{FileReader, ReadError};
-pub(crate) use self::row::{Row, date};
+pub(crate) use self::row::{Row, date, matches_filter};
 use super::options::RowFilter;
 use crate::error::Error;
 

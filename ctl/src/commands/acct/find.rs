@@ -35,6 +35,7 @@ pub(crate) fn find(output: &Output, options: &Find) -> CommandStatus {
         None if options.csv => u64::MAX,
         None => DEFAULT_MAX_ROWS,
     };
+    output.notes(options.which.zone_note(false));
     let mut printer = Printer::new(output, options.csv);
     let mut more = false;
     let (mut shown, mut text) = (0, String::new());

@@ -118,6 +118,16 @@ pub(crate) struct RowFilter {
     pub(crate) date_order: Option<DateOrder>,
 }
 
+impl RowFilter {
+    /// A sentence that names the time zone, if the result depends on it.
+    pub(crate) fn zone_note(&self, groups_by_date: bool) -> Option<String> {
+        let has_date = self.since.iter().chain(&self.until).any(|it| matches!(it, Moment::Date(_)));
+        let note = "Dates are in the time zone of each row's timeLogged, which is the node's local \
+                    time, or UTC for a Unix timestamp.";
+        (has_date || groups_by_date).then(|| note.to_owned())
+    }
+}
+
 /// The order of day and month in a date that a spreadsheet wrote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum DateOrder {

@@ -4,11 +4,12 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 
 use convoy_schema::format::percent;
+use convoy_schema::normalize_reply::normalize_reply;
 use serde_json::{Value, json};
 
+use super::contents::{Absent, COUNTED};
 use super::csv_reader::{self, Column, Row, Skipped};
-use super::normalize_reply::normalize_reply;
-use super::options::{GroupBy, Stats};
+use super::options::{GroupBy, RowFilter, Stats};
 use crate::commands::CommandStatus;
 use crate::error::Error;
 use crate::moment::second;
@@ -109,7 +110,7 @@ impl StatsGroups {
     fn count(&mut self, row: &Row<'_>) {
         self.missing_columns.retain(|by| !row.has(column(*by)));
         // Receipt, queue and remote status records are not counted.
-        if !matches!(&*row.get(Column::Kind), "d" | "b" | "t" | "rb" | "f") {
+        if !COUNTED.contains(&&*row.get(Column::Kind)) {
             return;
         }
         let key = match &self.by[..] {
@@ -171,18 +172,32 @@ fn date_prefix(time: &str, length: usize) -> String {
 }
 
 pub(crate) fn stats(output: &Output, options: &Stats) -> CommandStatus {
-    let (answer, gaps) = count(options)?;
+    let (mut answer, gaps, notes) = count(options)?;
+    answer.data["note"] = json!(notes);
+    output.notes(notes);
     match gaps.error_message() {
         None => Ok(output.answer(&answer)?),
         Some(fault) => Err(output.fail_with(&answer, &fault)),
     }
 }
 
-fn count(options: &Stats) -> Result<(CommandOutput, Skipped), Error> {
+/// Returns the table, what was skipped, and notes on what the files lack.
+fn count(options: &Stats) -> Result<(CommandOutput, Skipped, Vec<String>), Error> {
     let mut counted = StatsGroups::new(&options.by);
     let by_date = options.by.iter().any(|by| column(*by) == Column::Logged);
-    let gaps = csv_reader::read(&options.which, by_date, |row| {
-        counted.count(row);
+    let which = &options.which;
+    let mut absent = Absent::new(which);
+    let all = RowFilter {
+        files: which.files.clone(),
+        date_order: which.date_order,
+        ..RowFilter::default()
+    };
+    let needs_dates = by_date || which.since.is_some() || which.until.is_some();
+    let gaps = csv_reader::read(&all, needs_dates, |row| {
+        absent.observe(row);
+        if csv_reader::matches_filter(which, row) {
+            counted.count(row);
+        }
         Ok(true)
     })?;
     if let Some(by) = counted.missing_columns.first()
@@ -193,7 +208,10 @@ fn count(options: &Stats) -> Result<(CommandOutput, Skipped), Error> {
             "these files have no column {name}: add it to record-fields of their <acct-file>"
         )));
     }
-    Ok((render(counted, options.maxitems), gaps))
+    // What was skipped may have had what is absent.
+    let mut notes = if gaps.error_message().is_none() { absent.notes() } else { Vec::new() };
+    notes.extend(which.zone_note(by_date));
+    Ok((render(counted, options.maxitems), gaps, notes))
 }
 
 fn render(counted: StatsGroups, max_lines: usize) -> CommandOutput {
@@ -321,7 +339,6 @@ fn data(name: &str, tally: &StatsCounters) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::acct::options::RowFilter;
     use crate::output::{to_json, to_text};
 
     const FILE: &str = "\
@@ -343,7 +360,22 @@ b,2026-01-31 11:00:00+0000,,e@yahoo.com,,x-pmta;deleted by administrator
         let options = Stats { which, by: by.to_vec(), maxitems: 1 };
         let answer = count(&options);
         std::fs::remove_file(&path).unwrap();
-        answer.map(|(answer, _)| answer)
+        answer.map(|(answer, ..)| answer)
+    }
+
+    #[test]
+    fn notes_name_the_record_types_and_columns_that_the_files_lack() {
+        let path = std::env::temp_dir().join(format!("mtactl-stats-{}-lack", std::process::id()));
+        std::fs::write(&path, FILE).unwrap();
+        let (files, vmta, rcpt) = (vec![path.clone()], Some("v".into()), Some("z@z".into()));
+        let which = RowFilter { files, vmta, rcpt, ..RowFilter::default() };
+        let counted = count(&Stats { which, by: vec![GroupBy::Day], maxitems: 1 });
+        std::fs::remove_file(&path).unwrap();
+        let notes = counted.unwrap().2;
+        assert_eq!(notes.len(), 3, "{notes:?}");
+        for (note, part) in notes.iter().zip(["of type rb.", "no column vmta", "time zone"]) {
+            assert!(note.contains(part), "{note}");
+        }
     }
 
     #[test]

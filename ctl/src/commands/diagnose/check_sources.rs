@@ -29,7 +29,8 @@ pub(crate) struct Sources {
 
 pub(crate) async fn check(mut client: Client, output: &Output, options: Sources) -> CommandStatus {
     let Sources { vmta, blocklists } = options;
-    let request = CheckSourcesRequest { vmta: vmta.unwrap_or_default(), blocklists };
+    let request =
+        CheckSourcesRequest { vmta: vmta.unwrap_or_default(), blocklists, without_lookups: false };
     let reply = client.check_sources(request).await?.into_inner();
     let all = reply.sources.len();
     let bad = reply.sources.iter().filter(|source| !source.faults.is_empty()).count();
@@ -80,7 +81,7 @@ mod tests {
             greeting: "a.example".to_owned(),
             vmtas: vec!["v1".to_owned(), "v2".to_owned()],
             names: vec!["a.example".to_owned()],
-            faults: Vec::new(),
+            ..CheckedSource::default()
         };
         let bad = CheckedSource {
             address: "192.0.2.2".to_owned(),

@@ -430,6 +430,7 @@ fn layout_source(
         layout.event_stream = config.event_stream.as_ref().map(layout::describe_event_stream);
         layout.history =
             config.history.as_ref().map(|it| layout::describe_history(it, &config.server.spool));
+        layout.outcome_days = config.report_days;
         layout::restrict_to_format(&mut layout, format);
         Arc::clone(&known.insert((config, format, Arc::new(layout))).2)
     })

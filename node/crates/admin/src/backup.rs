@@ -1,5 +1,5 @@
 //! Backup and restore of the meta group's state: the export, the file format and the restore plan.
-//! Also the import of exported mail.
+//! Also the table of outcomes, and the import of exported mail.
 
 mod check;
 mod controllers;
@@ -9,6 +9,7 @@ mod history;
 mod kind;
 mod mail;
 mod objects;
+pub(crate) mod outcomes;
 mod plan;
 mod rows;
 pub mod service;

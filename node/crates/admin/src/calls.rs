@@ -311,7 +311,7 @@ services! {
         use convoy_schema::admin::HistoryReply;
         use convoy_schema::delays::{DelaysReply, DelaysRequest};
         use crate::accounting::history;
-        use crate::lookups::{self, message, report, search::in_time};
+        use crate::lookups::{self, message, outcomes, report, search::in_time};
     } {
         Monitor: delays(DelaysRequest) -> DelaysReply
             = in_time(Box::pin(history::delays(ports, scope, request)));
@@ -320,6 +320,7 @@ services! {
             = in_time(Box::pin(history::statistics(ports, scope, request)));
         Monitor: report(ReportRequest) -> ReportReply
             = in_time(Box::pin(report::read(ports, scope, request)));
+        Monitor: outcomes(OutcomesRequest) -> OutcomesReply => outcomes::read(ports, request);
         Operator: search(SearchRequest) -> HistoryReply => lookups::logged_search(ports, request);
     }
 
@@ -460,11 +461,15 @@ services! {
 
     Backups("convoy.backup.v1.Backups") in backups:
         backup::backups_server::Backups for crate::backup::service::Service
-    {
+    where { use crate::backup::outcomes; } {
         Admin: save(SaveRequest) -> SaveReply, "backup"
-            = service.create_backup(scope == Scope::Here, request);
+            = service.create_backup(scope, request);
         Admin: restore(RestoreRequest) -> RestoreReply, "restore"
             = service.restore_backup(request, author);
         Admin: import_mail(ImportMailRequest) -> ImportMailReply => service.import_mail(request);
+        Admin: export_outcomes(ExportOutcomesRequest) -> ExportOutcomesReply
+            = outcomes::export(ports, scope, request);
+        Admin: import_outcomes(ImportOutcomesRequest) -> ImportOutcomesReply
+            => outcomes::import(ports, request);
     }
 }

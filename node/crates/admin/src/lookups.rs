@@ -2,6 +2,7 @@
 //! one tenant may see them.
 
 pub(crate) mod message;
+pub(crate) mod outcomes;
 pub(crate) mod report;
 pub(crate) mod search;
 

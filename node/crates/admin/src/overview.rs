@@ -1,12 +1,14 @@
 //! The `Overview` call: the health of the cluster, its nodes, and the providers in trouble.
 //!
 //! Each node describes itself and a bounded number of its providers. The node that was asked merges
-//! these reports with `cluster status`. It then asks the nodes that have answered for a census of
-//! one queue of each provider. Nodes are asked concurrently, and the call needs no quorum.
+//! these reports with `cluster status` and the table of outcomes. It then asks the nodes that have
+//! answered for a census of one queue of each provider. Nodes are asked concurrently, and the call
+//! needs no quorum.
 
 mod health;
 mod node;
 mod providers;
+mod recent;
 mod survey;
 mod trouble;
 
@@ -17,6 +19,7 @@ use convoy_message::attempt_stats::RECENT_WINDOW;
 use convoy_schema::admin as proto;
 use convoy_schema::finding::highest;
 
+use self::recent::Recent;
 use crate::cluster::{addresses, machines};
 use crate::ports::Ports;
 use crate::queues::state::{self, Circumstances};
@@ -40,12 +43,13 @@ pub(crate) async fn overview(ports: &Arc<Ports>, scope: Scope) -> proto::Overvie
         findings.for_each(proto::HealthFinding::complete);
         Ok(report)
     });
-    let (status, (others, _), own) =
-        tokio::join!(health::steady::status(ports, scope), others, here(ports));
+    let recent = Box::pin(Recent::read(ports));
+    let (status, (others, _), own, recent) =
+        tokio::join!(health::steady::status(ports, scope), others, here(ports), recent);
     let (pauses, window_ms) = (own.pauses, own.window_ms);
     let mut reports: health::Reports = others.into_iter().map(|(id, one)| (id.0, one)).collect();
     reports.insert(status.me, own);
-    let providers = judged_providers(ports, &reports).await;
+    let providers = judged_providers(ports, &reports, &recent).await;
     proto::OverviewReply {
         queued_recipients: reports.values().map(|one| one.queued_recipients).sum(),
         connections: reports.values().map(|one| one.connections).sum(),
@@ -61,10 +65,11 @@ pub(crate) async fn overview(ports: &Arc<Ports>, scope: Scope) -> proto::Overvie
 async fn judged_providers(
     ports: &Ports,
     reports: &health::Reports,
+    recent: &Recent,
 ) -> Vec<proto::ProviderOverview> {
     let (rows, around) =
         (reports.values().flat_map(|one| &one.providers), Circumstances::new(ports));
-    let merged = providers::merge(rows, |provider| around.is_delayed(provider));
+    let merged = providers::merge(rows, recent, |provider| around.is_delayed(provider));
     let with_mail = merged.iter().filter(|provider| provider.queued_recipients > 0);
     let queues = with_mail.map(|provider| provider.queue.clone()).collect();
     let states = state::of_names(ports, |node| reports.contains_key(&node.0), queues).await;

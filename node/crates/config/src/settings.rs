@@ -106,6 +106,8 @@ pub struct Config {
     pub event_stream: Option<AcctFile>,
     /// The message history; `None` with `history no`.
     pub history: Option<History>,
+    /// `report-retention`.
+    pub report_days: u32,
     /// `<circuit-breaker>`, in file order.
     pub circuit_breakers: Vec<CircuitBreaker>,
     /// `<bounce-processor>` and `<feedback-loop-processor>`.

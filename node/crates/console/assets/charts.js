@@ -1,106 +1,178 @@
-// Draws the traffic charts of the overview with uPlot, from the data in `#series`.
+// Draws the chart of a page with uPlot, from the data in `#series`. Its legend shows the totals, or
+// the step under the cursor, and switches series off and on.
 {
   /**
    * @typedef {object} Series
-   * @property {number} stepSeconds
-   * @property {number[]} starts The start of each step, in seconds since 1970.
-   * @property {Record<string, number[]>} counts The recipients of each step, by chart.
+   * @property {string} name
+   * @property {string} key Selects the colour. `previous` is dashed, and never stacked.
+   * @property {(number | null)[]} counts One for each step; null if it is not known.
+   *
+   * @typedef {object} Data
+   * @property {boolean} isStacked
+   * @property {string[]} bounds The start of each step and the end, as `2026-01-31 14:30`.
+   * @property {Series[]} series
    */
 
-  const FONT = "11px Inter, system-ui, sans-serif";
-  const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 1 });
-  const compact = new Intl.NumberFormat("en", { notation: "compact", maximumFractionDigits: 1 });
-  /** @type {Map<HTMLElement, import("uplot")>} */
-  const charts = new Map();
+  const FONT = "12px Inter, system-ui, sans-serif";
+  const DAY = 1440;
+  /** The possible distances between the labels of the time axis, in minutes. */
+  const TICKS = [1, 5, 10, 15, 30, 60, 120, 180, 360, 720];
+  const TICK_WIDTH = 64;
+  const whole = new Intl.NumberFormat("en");
+  const compact = new Intl.NumberFormat("en", { notation: "compact", maximumFractionDigits: 2 });
+  const date = new Intl.DateTimeFormat("en", { month: "short", day: "numeric", timeZone: "UTC" });
 
-  /** The node's offset from UTC in seconds. Its time zone applies to the whole console. */
-  const zoneOffset = () => {
-    const zone = Number(document.body.dataset.zone);
-    return Math.trunc(zone / 100) * 3600 + (zone % 100) * 60;
+  /** @type {Data} */
+  let data;
+  /** @type {import("uplot") | undefined} */
+  let chart;
+  /** @type {HTMLButtonElement[]} The legend's button for each series. */
+  let buttons = [];
+
+  /** @param {number} number Of a series. */
+  const isShown = (number) => buttons[number].ariaPressed === "true";
+  /** @param {Series} series */
+  const isArea = (series) => data.isStacked && series.key !== "previous";
+  /** @param {number} at Of a bound. The server has applied the time zone. */
+  const minutes = (at) => Date.parse(`${data.bounds[at].replace(" ", "T")}Z`) / 60000;
+
+  /** @param {import("uplot")} plot */
+  const tickDistance = (plot) => {
+    const span = minutes(data.bounds.length - 1) - minutes(0);
+    const least = (span * TICK_WIDTH) / Math.max(plot.width - TICK_WIDTH, TICK_WIDTH);
+    return TICKS.find((tick) => tick >= least) ?? Math.ceil(least / DAY) * DAY;
   };
 
-  /** @param {number} seconds Since 1970, with the node's offset added. */
-  const clock = (seconds) => new Date(seconds * 1000).toISOString().slice(11, 16);
+  /** @param {import("uplot")} plot */
+  const ticks = (plot) => {
+    const distance = tickDistance(plot);
+    const rounded = data.bounds.map((_, at) => Math.floor(minutes(at) / distance));
+    const all = [...plot.data[0]];
+    return all.filter((at) => (at ? rounded[at] > rounded[at - 1] : minutes(0) % distance === 0));
+  };
 
   /**
-   * Shows the value under the cursor, or else the latest.
-   * @param {HTMLElement} figure
-   * @param {import("uplot")} chart
+   * @param {import("uplot")} plot
+   * @param {number} at
    */
-  const showReading = (figure, chart) => {
-    const [times, rates] = chart.data;
-    const at = chart.cursor.idx ?? times.length - 1;
-    const when = chart.cursor.idx == null ? "now" : `at ${clock(times[at])}`;
-    const reading = figure.querySelector(".reading");
-    if (reading) reading.textContent = `${whole.format(rates[at] ?? 0)}/min ${when}`;
+  const tickLabel = (plot, at) => {
+    const isDate = tickDistance(plot) >= DAY || minutes(at) % DAY === 0;
+    return isDate ? date.format(minutes(at) * 60000) : data.bounds[at].slice(11, 16);
   };
 
   /**
-   * @param {HTMLElement} plot
+   * @param {HTMLElement} box
    * @returns {import("uplot").Axis[]}
    */
-  const axes = (plot) => {
-    const stroke = () => getComputedStyle(plot).outlineColor;
-    const shared = { stroke, font: FONT, ticks: { show: false } };
-    const grid = { stroke: () => getComputedStyle(plot).borderTopColor, width: 1 };
-    const incrs = [5, 10, 15, 30, 60, 120, 180, 360, 720].map((minutes) => minutes * 60);
-    const time = { incrs, size: 26, space: 64, grid: { show: false } };
+  const axes = (box) => {
+    const line = { stroke: () => getComputedStyle(box).borderTopColor, width: 1 };
+    const shared = { stroke: () => getComputedStyle(box).color, font: FONT, grid: line };
+    const incrs = [...Array(15).keys()].flatMap((power) => [1, 2, 5].map((n) => n * 10 ** power));
+    const time = { ...shared, size: 30, ticks: { ...line, size: 5 }, splits: ticks };
+    const value = { ...shared, size: 48, ticks: { show: false }, incrs };
     return [
-      { ...shared, ...time, values: (_, splits) => splits.map(clock) },
-      { ...shared, grid, size: 42, values: (_, splits) => splits.map((n) => compact.format(n)) },
+      { ...time, values: (plot, splits) => splits.map((at) => tickLabel(plot, at)) },
+      { ...value, values: (_, splits) => splits.map((n) => compact.format(n)) },
     ];
   };
 
+  /** The series' numbers in the order of drawing: a higher area lies behind a lower one. */
+  const layers = () => {
+    const all = [...data.series.keys()];
+    const areas = all.filter((number) => isArea(data.series[number]));
+    return [...areas.toReversed(), ...all.filter((number) => !areas.includes(number))];
+  };
+
+  /** @returns {import("uplot").AlignedData} */
+  const points = () => {
+    const tops = data.bounds.map(() => 0);
+    const lines = data.series.map((series, number) => {
+      const { counts } = series;
+      // A step needs a point at its end. In a line, the unfinished step would look like a drop.
+      const values = data.isStacked ? [...counts, ...counts.slice(-1)] : counts.slice(0, -1);
+      if (!isShown(number)) return values.map(() => null);
+      return isArea(series) ? values.map((count, at) => (tops[at] += count ?? 0)) : values;
+    });
+    return [[...lines[0].keys()], ...layers().map((number) => lines[number])];
+  };
+
+  const stepUnderCursor = () => {
+    if (chart?.cursor.idx == null) return null;
+    const at = Math.floor(chart.posToVal(chart.cursor.left ?? 0, "x"));
+    return data.isStacked ? Math.min(at, data.bounds.length - 2) : chart.cursor.idx;
+  };
+
+  const showReading = () => {
+    const at = stepUnderCursor();
+    const [from, until] = at == null ? [0, data.bounds.length - 1] : [at, at + 1];
+    const reading = document.querySelector(".reading");
+    if (reading) reading.textContent = `${data.bounds[from]} to ${data.bounds[until]}`;
+    data.series.forEach(({ counts }, number) => {
+      const part = counts.slice(from, until);
+      const sum = part.map(Number).reduce((a, b) => a + b, 0);
+      // Detail is removed from the oldest steps first.
+      buttons[number].children[1].textContent = part[0] == null ? "–" : whole.format(sum);
+    });
+  };
+
+  /** @param {Series} series */
+  const legendButton = ({ name, key }) => {
+    const [button, text] = [document.createElement("button"), document.createElement("span")];
+    text.textContent = button.title = name;
+    button.append(text, document.createElement("strong"));
+    button.dataset.chart = key;
+    button.ariaPressed = "true";
+    button.addEventListener("click", () => {
+      button.ariaPressed = String(button.ariaPressed !== "true");
+      chart?.setData(points());
+    });
+    return button;
+  };
+
   /**
-   * @param {HTMLElement} figure
-   * @param {HTMLElement} plot
+   * @param {number} number
+   * @returns {import("uplot").Series}
    */
-  const create = (figure, plot) => {
-    const size = () => ({ width: plot.clientWidth, height: plot.clientHeight });
-    const stroke = () => getComputedStyle(plot).color;
-    const fill = () => stroke().replace("rgb(", "rgba(").replace(")", ", 0.12)");
+  const style = (number) => {
+    const colour = () => getComputedStyle(buttons[number], "::before").color;
+    const shared = { stroke: colour, points: { show: false } };
+    if (!data.isStacked) return { ...shared, width: 2 };
+    const paths = uPlot.paths.stepped?.({ align: 1, alignGaps: 1 });
+    if (isArea(data.series[number])) return { ...shared, paths, fill: colour, width: 0 };
+    return { ...shared, paths, width: 1.25, dash: [4, 3].map((n) => n * devicePixelRatio) };
+  };
+
+  /** @param {HTMLElement} box */
+  const create = (box) => {
+    buttons = data.series.map(legendButton);
+    document.querySelector(".keys")?.replaceChildren(...buttons);
+    const size = () => ({ width: box.clientWidth, height: box.clientHeight });
     /** @type {import("uplot").Options} */
     const options = {
       ...size(),
       legend: { show: false },
-      cursor: { y: false, drag: { x: false }, sync: { key: "traffic" }, points: { show: false } },
-      scales: { x: { time: false }, y: { range: (_, __, max) => [0, Math.max(max * 1.1, 5)] } },
-      series: [{}, { stroke, fill, width: 1.5, points: { show: false } }],
-      axes: axes(plot),
-      hooks: { setCursor: [(chart) => showReading(figure, chart)] },
+      cursor: { y: false, drag: { x: false }, points: { show: false } },
+      scales: { x: { time: false }, y: { range: (_, __, max) => [0, Math.max(max * 1.05, 5)] } },
+      series: [{}, ...layers().map(style)],
+      axes: axes(box),
+      hooks: { setCursor: [showReading] },
     };
-    const chart = new uPlot(options, [[], []], plot);
-    new ResizeObserver(() => chart.setSize(size())).observe(plot);
-    charts.set(figure, chart);
-    return chart;
+    const plot = new uPlot(options, points(), box);
+    new ResizeObserver(() => plot.setSize(size())).observe(box);
+    return plot;
   };
 
-  /**
-   * @param {HTMLElement} figure
-   * @param {Series} series
-   */
-  const draw = (figure, series) => {
-    const [plot, total] = [figure.querySelector(".plot"), figure.querySelector("strong")];
-    if (!(plot instanceof HTMLElement) || !total) return;
-    const counts = series.counts[figure.dataset.chart ?? ""];
-    total.textContent = whole.format(counts.reduce((sum, count) => sum + count, 0));
-    // The last step has not ended, so it would look like a drop.
-    const offset = zoneOffset();
-    const times = series.starts.slice(0, -1).map((start) => start + offset);
-    const rates = counts.slice(0, -1).map((count) => (count * 60) / series.stepSeconds);
-    const chart = charts.get(figure) ?? create(figure, plot);
-    chart.setData([times, rates]);
-    showReading(figure, chart);
-  };
-
-  const drawAll = () => {
-    const data = document.querySelector("#series data")?.getAttribute("value");
-    if (!data) return;
-    const series = JSON.parse(data);
-    for (const figure of document.querySelectorAll("figure")) draw(figure, series);
+  const draw = () => {
+    const json = document.querySelector("#series data")?.getAttribute("value");
+    const box = document.querySelector(".plot");
+    if (!json || !(box instanceof HTMLElement)) return;
+    data = JSON.parse(json);
+    chart ??= create(box);
+    chart.setData(points());
+    showReading();
   };
 
   for (const event of ["DOMContentLoaded", "convoy:refresh", "convoy:theme"]) {
-    document.addEventListener(event, drawAll);
+    document.addEventListener(event, draw);
   }
 }

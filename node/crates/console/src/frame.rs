@@ -22,9 +22,10 @@ const fn item(path: &'static str, title: &'static str, key: char, icon: &'static
     MenuItem { path, title, key, icon }
 }
 
-pub(crate) const MENU: [MenuItem; 18] = [
+pub(crate) const MENU: [MenuItem; 19] = [
     item("", "Overview", 'o', "M3 12h4l3-8 4 16 3-8h4"),
     item("providers", "Providers", 'p', "M4 4h6v6H4zM14 4h6v6h-6zM4 14h6v6H4zM14 14h6v6h-6z"),
+    item("sources", "Source addresses", 'i', "M3 9h6v6H3zM9 12h12M9 10l11-6M9 14l11 6"),
     item("queues", "Queues", 'q', "M4 6h16M4 12h16M4 18h10"),
     item("jobs", "Jobs", 'j', "M12 3l9 5-9 5-9-5zM3 12l9 5 9-5M3 16l9 5 9-5"),
     item("messages", "Messages", 'm', "M3 5h18v14H3zM3 7l9 6 9-6"),

@@ -8,6 +8,7 @@ mod access;
 mod actions;
 mod assets;
 mod calls;
+mod chart;
 mod console;
 mod context;
 mod figures;

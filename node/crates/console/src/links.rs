@@ -7,6 +7,19 @@ pub(crate) const HOME: &str = "/console/";
 /// The parameter that names the result of an action, which the page shows once.
 pub(crate) const RESULT: &str = "result";
 
+/// One link of a switch.
+pub(crate) struct Choice {
+    pub(crate) label: String,
+    pub(crate) url: String,
+    pub(crate) is_current: bool,
+}
+
+impl Choice {
+    pub(crate) fn new(label: &str, url: String, is_current: bool) -> Self {
+        Self { label: label.to_owned(), url, is_current }
+    }
+}
+
 /// The URL of a page with those parameters that are not empty.
 pub(crate) fn page(path: &str, parameters: &[(&str, &str)]) -> String {
     let given = parameters.iter().filter(|(_, value)| !value.is_empty());

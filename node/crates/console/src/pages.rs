@@ -19,6 +19,7 @@ pub(crate) mod queues;
 mod replies;
 pub(crate) mod reports;
 pub(crate) mod senders;
+pub(crate) mod sources;
 pub(crate) mod suppression;
 pub(crate) mod tenants;
 mod timeline;

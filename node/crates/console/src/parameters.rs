@@ -1,6 +1,6 @@
 //! The parameters of a query or a form, with their limits. Performs no I/O.
 
-const MAX_PARAMETERS: usize = 16;
+const MAX_PARAMETERS: usize = 32;
 const MAX_VALUE_BYTES: usize = 4096;
 
 /// Decoded names and values.
@@ -29,6 +29,11 @@ impl Parameters {
     /// The first value of `name` with any surrounding spaces, if there is one.
     pub(crate) fn exact(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+    }
+
+    /// Every name with its exact value.
+    pub(crate) fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
     /// The value of `name`, if it is a whole number.

@@ -7,7 +7,7 @@ use crate::context::Context;
 use crate::pages::{
     action_log, addresses, certificates, configuration, confirm, credentials, health, jobs,
     message, messages, nodes, overview, pauses, providers, queue, queues, reports, senders,
-    suppression, tenants, tls, webhooks,
+    sources, suppression, tenants, tls, webhooks,
 };
 use crate::response::{self, Response};
 use crate::{actions, login};
@@ -23,6 +23,7 @@ pub(crate) async fn get(path: &str, context: &Context) -> Response {
         "messages" => messages::page(context).boxed(),
         "message" => message::page(context).boxed(),
         "reports" => reports::page(context).boxed(),
+        "sources" => sources::page(context).boxed(),
         "senders" => senders::page(context).boxed(),
         "credentials" => credentials::page(context).boxed(),
         "nodes" => nodes::page(context).boxed(),

@@ -2,7 +2,7 @@
 
 pub(crate) mod alignment;
 mod by_source;
-mod causes;
+pub(crate) mod causes;
 mod deferrals;
 mod delays;
 mod heavy_hitters;

@@ -234,6 +234,7 @@ async fn recipients_share_a_transaction_and_have_their_own_results() {
     assert_eq!(bounced.bounce_cat, "bad-mailbox");
     let later = rows.iter().find(|row| row.kind == RecordType::Transient).unwrap();
     assert_eq!(later.dsn_status, "4.2.2 (mailbox full)");
+    assert_eq!([&bounced.reply_cause, &later.reply_cause], ["bad-mailbox", "mailbox-full"]);
     let due = site.queue.inspect(|state| state.messages.values().next().unwrap().0.waiting[0].due);
     assert!(due > Timestamp::now() + Duration::from_secs(500), "retry-recipients-after");
     // The queue's status shows that retry time to operators.

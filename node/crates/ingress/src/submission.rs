@@ -458,6 +458,8 @@ impl Reception<'_> {
             transactional: wishes.transactional,
             schedule: wishes.schedule,
             hold_reason: None,
+            from_domain: String::new(),
+            tenant_created_ms: 0,
         }
     }
 

@@ -56,6 +56,10 @@ pub struct Envelope {
     pub transactional: bool,
     /// Why the recipients were put on hold when the message was stored. It stays after a release.
     pub hold_reason: Option<String>,
+    /// The domain of the `From` field, if it is not that of the sender. The store sets it.
+    pub from_domain: String,
+    /// When the tenant was created; 0 if that is not known. The store sets it.
+    pub tenant_created_ms: u64,
 }
 
 impl Envelope {
@@ -90,6 +94,8 @@ impl Envelope {
             tenant: None,
             transactional: false,
             hold_reason: None,
+            from_domain: String::new(),
+            tenant_created_ms: 0,
         }
     }
 }

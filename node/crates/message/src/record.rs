@@ -182,9 +182,19 @@ pub struct Record {
     pub signal: Option<Signal>,
     /// The copy that a report or an unsubscribe is about, if a valid token has named one.
     pub sent_copy: Option<Box<SentCopy>>,
-    /// Whether the row exists only for `learned`, `signal` or the message history, and is not
-    /// written to accounting files.
+    /// Whether the row exists only for `learned`, `signal`, the message history or the table of
+    /// outcomes, and is not written to accounting files.
     pub is_unlogged: bool,
+    /// As in the envelope. This field and the following ones are for the table of outcomes.
+    pub from_domain: String,
+    /// As in the envelope.
+    pub tenant_created_ms: u64,
+    /// As in the envelope.
+    pub transactional: bool,
+    /// The cause of the failure of an attempt at a remote host.
+    pub reply_cause: String,
+    /// Whose mail that failure is about, if its reply says so.
+    pub reply_scope: String,
 }
 
 /// The accounting fields that only inbound bounces and complaints have.
@@ -258,6 +268,11 @@ impl Record {
             signal: None,
             sent_copy: None,
             is_unlogged: false,
+            from_domain: String::new(),
+            tenant_created_ms: 0,
+            transactional: false,
+            reply_cause: String::new(),
+            reply_scope: String::new(),
         }
     }
 
@@ -282,6 +297,9 @@ impl Record {
             env_id: envelope.envid.clone().unwrap_or_default(),
             queue: [&recipient.queue.domain, "/", &recipient.queue.vmta].concat(),
             vmta_pool: envelope.vmta_pool.clone().unwrap_or_default(),
+            from_domain: envelope.from_domain.clone(),
+            tenant_created_ms: envelope.tenant_created_ms,
+            transactional: envelope.transactional,
             ..Self::new(kind, logged_at)
         };
         match &envelope.origin {

@@ -23,7 +23,7 @@ impl SenderDomains {
     #[must_use]
     pub fn of(sender: &ReversePath, header: &[u8]) -> Self {
         Self {
-            author: author(header).unwrap_or_default(),
+            author: author_other_than("", header).unwrap_or_default(),
             envelope: sender.address().map(Address::domain_key).unwrap_or_default(),
             tenant: String::new(),
         }
@@ -60,11 +60,13 @@ impl SenderDomains {
     }
 }
 
-fn author(header: &[u8]) -> Option<String> {
+/// The domain of the first address in the `From` field, unless it is `known`.
+#[must_use]
+pub fn author_other_than(known: &str, header: &[u8]) -> Option<String> {
     let field = Headers::first(header, "From")?;
     let range = from_field::domains(field.as_bytes(), 0).into_iter().next()?;
     let domain = field.get(range)?.trim_end_matches('.');
-    address::check_domain(domain).is_ok().then(|| address::domain_key(domain))
+    (domain != known && address::check_domain(domain).is_ok()).then(|| address::domain_key(domain))
 }
 
 #[cfg(test)]

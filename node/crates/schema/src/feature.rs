@@ -63,6 +63,8 @@ pub enum Feature {
     MessageEvents,
     /// Tenants, users, API keys and DKIM keys.
     Objects,
+    /// The table of outcomes, which replaces the counters of the statistics and the reports.
+    OutcomeTable,
     /// Pause rules that have a note.
     PauseNotes,
     /// The diversions of pools around blocked members.
@@ -176,7 +178,10 @@ impl Feature {
             | Self::TenantShaping
             | Self::WarmUpDays
             | Self::WebhookAttempts => 4,
-            Self::RefusalWaves | Self::SkippedEvents | Self::SuppressionDomains => 5,
+            Self::OutcomeTable
+            | Self::RefusalWaves
+            | Self::SkippedEvents
+            | Self::SuppressionDomains => 5,
         }
     }
 

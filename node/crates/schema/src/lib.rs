@@ -4,9 +4,14 @@
 //! this crate re-exports too. A new or changed type is generated here, and hides the released one.
 
 pub mod absence;
+pub mod backup_file;
 pub mod event_formats;
 pub mod feature;
 pub mod finding;
+pub mod labels;
+pub mod moment;
+pub mod normalize_reply;
+pub mod outcome_report;
 pub mod pauses;
 pub mod readings;
 pub mod redact;

@@ -2,7 +2,6 @@
 //! rows of the answer, and the notes on what it covers.
 
 use jiff::Timestamp;
-use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
 use crate::csv_cell;
@@ -151,15 +150,6 @@ impl Answer {
     /// The lines as CSV with a heading, without the total.
     #[must_use]
     pub fn csv(&self) -> String {
-        let cell = |text: &str| {
-            let text = csv_cell::escape(text.into());
-            let needs_quotes = text.contains([',', ';', '"']);
-            if needs_quotes {
-                format!("\"{}\"", text.replace('"', "\"\""))
-            } else {
-                text.into_owned()
-            }
-        };
         let mut rows = vec![CSV_COLUMNS.to_owned()];
         for line in &self.lines {
             let mut cells = vec![cell(line.name.as_deref().unwrap_or(OTHERS)), cell(&line.tenant)];
@@ -170,6 +160,13 @@ impl Answer {
         }
         rows.join("\n") + "\n"
     }
+}
+
+/// A text as a cell of CSV.
+pub(crate) fn cell(text: &str) -> String {
+    let text = csv_cell::escape(text.into());
+    let needs_quotes = text.contains([',', ';', '"']);
+    if needs_quotes { format!("\"{}\"", text.replace('"', "\"\"")) } else { text.into_owned() }
 }
 
 /// Stands for the name of the line that sums the subjects without their own row.
@@ -201,7 +198,10 @@ pub fn notes(request: &ReportRequest, reply: &ReportReply) -> Result<Vec<String>
             "an older node has answered: upgrade all nodes to select a range or name".into()
         );
     }
-    let kept = "hours are kept for 24 hours, and days for 30 days";
+    let kept = match reply.kept_days {
+        0 => "hours are kept for 24 hours, and days for 30 days".to_owned(),
+        days => format!("hours are kept for {} days, and days for {days} days", days.min(15)),
+    };
     if reply.end_ms > 0 && reply.steps.is_empty() {
         return Err(format!("no figures exist for this range: {kept}"));
     }
@@ -276,13 +276,6 @@ pub fn utc(at_ms: u64, form: &str) -> String {
     at.map(|at| at.to_zoned_datetime(TimeZone::UTC).strftime(form).to_string()).unwrap_or_default()
 }
 
-/// Parses a UTC time after 1970, such as `2026-01-31T14:30`, into milliseconds.
-#[must_use]
-pub fn parse_utc(text: &str) -> Option<u64> {
-    let time = text.parse::<DateTime>().ok()?.to_zoned_datetime(TimeZone::UTC).ok()?;
-    u64::try_from(time.timestamp().as_millisecond()).ok().filter(|ms| *ms > 0)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -322,7 +315,6 @@ mod tests {
         assert_eq!(shown.csv().lines().nth(1), Some(row));
         assert!(answer(&question, &ReportReply { end_ms: 0, ..reply("a") }).is_err());
         assert!(answer(&question, &ReportReply { steps: Vec::new(), ..reply("a") }).is_err());
-        assert_eq!(parse_utc("1970-01-02T00:01"), Some(DAY_MS + 60_000));
     }
 
     #[test]

@@ -4,8 +4,8 @@
 //!
 //! 1. `learning`, and the traits of `api` that it uses.
 //! 2. `erasure`, which spans the groups.
-//! 3. `partition`, `command` and the state of the accounting group: `history`, `statistics`,
-//!    `senders` and `events`.
+//! 3. `partition`, `command` and the state of the accounting group: `outcomes`, `history`,
+//!    `statistics`, `senders` and `events`.
 //! 4. Values: `model`, `released`, `codec`, `mail` and `lane`.
 //! 5. `meta`, the state of the meta group.
 //! 6. What all groups use, such as `person`, `machine` and `format`.
@@ -31,6 +31,7 @@ pub mod machine;
 mod mail;
 pub mod meta;
 pub mod model;
+pub mod outcomes;
 pub mod partition;
 mod person;
 pub mod planned;

@@ -4,15 +4,18 @@
 //! [`PREFIX`], the day (4 bytes), the grouping (1), the tenant and a zero byte. That row is the sum
 //! of the names that have no row of their own. The key of such a row continues with [`NAMED`] and
 //! the name. The operator's [`reports`] are counted from the same events.
+//!
+//! From format 5 on, the table of outcomes replaces both.
 
 mod facts;
 pub mod reports;
-mod sums;
+pub(crate) mod sums;
 #[cfg(test)]
 mod tests;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use convoy_base::clock::Timestamp;
 use convoy_schema::accounting::{EventDetails, RecipientEvent};
@@ -24,7 +27,7 @@ use convoy_schema::lookups::{
 use prost::Message as _;
 
 use self::facts::provider;
-pub(crate) use self::facts::{DAY_MS, Facts, HOUR_MS};
+pub(crate) use self::facts::{DAY_MS, Facts, HOUR_MS, PSEUDO_QUEUES};
 use self::sums::{MAX_NAME_BYTES, MAX_NAMES};
 use crate::machine::{Changes, MachineError, Table, View};
 use crate::search_error::SearchError;
@@ -44,7 +47,7 @@ const MAX_READ_ROWS: usize = 100_000;
 /// From this many events on, their sums are worth handing to other threads.
 const MIN_PARALLEL_EVENTS: usize = 64;
 
-fn day_of(time_ms: u64) -> u32 {
+pub(crate) fn day_of(time_ms: u64) -> u32 {
     u32::try_from(time_ms / DAY_MS).unwrap_or(u32::MAX)
 }
 
@@ -52,11 +55,11 @@ fn first_kept_day(now: Timestamp) -> u32 {
     day_of(now.0).saturating_sub(KEPT_DAYS - 1)
 }
 
-fn day_key(day: u32) -> Vec<u8> {
+pub(crate) fn day_key(day: u32) -> Vec<u8> {
     [PREFIX, &day.to_be_bytes()].concat()
 }
 
-fn tenant_key(day: u32, by: Grouping, tenant: &str) -> Vec<u8> {
+pub(crate) fn tenant_key(day: u32, by: Grouping, tenant: &str) -> Vec<u8> {
     [day_key(day).as_slice(), &[by as u8], tenant.as_bytes(), &[0]].concat()
 }
 
@@ -78,7 +81,7 @@ const fn numbers(counts: &mut Counts) -> [&mut u64; 9] {
     ]
 }
 
-fn add(sum: &mut Counts, mut more: Counts) {
+pub(crate) fn add(sum: &mut Counts, mut more: Counts) {
     for (sum, more) in numbers(sum).into_iter().zip(numbers(&mut more)) {
         *sum += *more;
     }
@@ -91,6 +94,12 @@ fn events_in(mut counts: Counts) -> u64 {
 /// The earliest time that a row is known to include.
 const fn oldest_of(row: &StoredCounts) -> u64 {
     if row.oldest_ms > 0 { row.oldest_ms } else { row.newest_ms }
+}
+
+/// The earliest time that a tenant's rows of a day are known to include; 0 if it has none.
+pub(crate) fn oldest_of_day(view: &dyn View, day: u32, tenant: &str) -> Result<u64, MachineError> {
+    let key = [tenant_key(day, Grouping::Day, tenant), vec![NAMED]].concat();
+    Ok(get(view, &key)?.as_ref().map_or(0, oldest_of))
 }
 
 fn add_row(sum: &mut StoredCounts, more: StoredCounts) {
@@ -219,11 +228,9 @@ pub fn read(
     request: &StatisticsRequest,
     now: Timestamp,
 ) -> Result<Result<StatisticsReply, SearchError>, MachineError> {
-    let last = request.last_day.unwrap_or_else(|| day_of(now.0));
-    let first = request.first_day.unwrap_or_else(|| last.saturating_sub(DEFAULT_DAYS - 1));
     let (by, mut rows_left) = (request.by(), MAX_READ_ROWS);
     let mut sums: BTreeMap<Label, Counts> = BTreeMap::new();
-    for day in first.max(first_kept_day(now))..=last.min(day_of(now.0)) {
+    for day in days(request, first_kept_day(now), now) {
         let (from, to) = range(day, by, &request.tenant);
         let rows = view.scan(Table::State, &from, &to, rows_left + 1)?;
         let Some(left) = rows_left.checked_sub(rows.len()) else {
@@ -244,8 +251,19 @@ pub fn read(
     Ok(Ok(table(sums, request)))
 }
 
+/// The days of a request, as far as they lie between `first_kept` and today.
+pub(crate) fn days(
+    request: &StatisticsRequest,
+    first_kept: u32,
+    now: Timestamp,
+) -> RangeInclusive<u32> {
+    let last = request.last_day.unwrap_or_else(|| day_of(now.0));
+    let first = request.first_day.unwrap_or_else(|| last.saturating_sub(DEFAULT_DAYS - 1));
+    first.max(first_kept)..=last.min(day_of(now.0))
+}
+
 /// The keys of one tenant, or with an empty name, of all mail.
-fn range(day: u32, by: Grouping, tenant: &str) -> (Vec<u8>, Vec<u8>) {
+pub(crate) fn range(day: u32, by: Grouping, tenant: &str) -> (Vec<u8>, Vec<u8>) {
     if tenant.is_empty() {
         let key = |grouping| [day_key(day), vec![grouping]].concat();
         return (key(by as u8), key(by as u8 + 1));
@@ -255,20 +273,26 @@ fn range(day: u32, by: Grouping, tenant: &str) -> (Vec<u8>, Vec<u8>) {
     (from, to)
 }
 
-fn label(day: u32, by: Grouping, key: &[u8]) -> Label {
+/// The tenant in a key, and the name if it has one.
+pub(crate) fn names_in(key: &[u8]) -> (String, Option<String>) {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let after_grouping = key.get(PREFIX.len() + size_of::<u32>() + 1..).unwrap_or_default();
     let mut parts = after_grouping.splitn(2, |byte| *byte == 0);
     let tenant = parts.next().unwrap_or_default();
     let name = parts.next().and_then(|rest| rest.strip_prefix(&[NAMED])).map(text);
+    (text(tenant), name)
+}
+
+fn label(day: u32, by: Grouping, key: &[u8]) -> Label {
+    let (tenant, name) = names_in(key);
     match by {
         Grouping::Day => (Some(day), None, None),
         Grouping::Provider | Grouping::BounceCategory => (None, name, None),
-        Grouping::Job => (None, name, Some(text(tenant))),
+        Grouping::Job => (None, name, Some(tenant)),
     }
 }
 
-fn table(sums: BTreeMap<Label, Counts>, request: &StatisticsRequest) -> StatisticsReply {
+pub(crate) fn table(sums: BTreeMap<Label, Counts>, request: &StatisticsRequest) -> StatisticsReply {
     let (mut total, mut rows) = (Counts::default(), Vec::new());
     for ((day, name, tenant), counts) in sums {
         add(&mut total, counts);

@@ -13,6 +13,7 @@ pub mod committer;
 pub mod database;
 pub mod entry;
 pub(crate) mod envelopes;
+pub(crate) mod frozen;
 pub(crate) mod headroom;
 pub(crate) mod integrity;
 pub(crate) mod keys;

@@ -100,7 +100,7 @@ impl<'a> Row<'a> {
 }
 
 /// Whether a row matches all conditions of the filter.
-pub(super) fn matches_filter(which: &RowFilter, row: &Row<'_>) -> bool {
+pub(crate) fn matches_filter(which: &RowFilter, row: &Row<'_>) -> bool {
     let fits = |pattern: &Option<String>, column| {
         pattern.as_ref().is_none_or(|pattern| matches(pattern, &row.get(column)))
     };

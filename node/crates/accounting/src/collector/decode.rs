@@ -1,12 +1,16 @@
-//! Decodes the new rows of a log entry into records and events of the history. That does not depend
-//! on the group's state, so it runs in parallel, and the results keep the order of the rows.
+//! Decodes the new rows of a log entry into records, events of the history and cells of the table
+//! of outcomes. That does not depend on the group's state, so it runs in parallel, and the results
+//! keep the order of the rows.
 
 use bytes::Bytes;
+use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
-use convoy_message::Record;
+use convoy_message::{Envelope, Record};
 use convoy_state::codec::{self, CollectedRow};
 use convoy_state::history::{self, NewEvents};
 use convoy_state::model::OutboxPosition;
+use convoy_state::outcomes::facts;
+use convoy_state::outcomes::writer::Batch;
 use rayon::prelude::*;
 use tracing::error;
 
@@ -35,34 +39,44 @@ impl Drop for Records {
     }
 }
 
-/// Decodes the rows of an entry in `format`. There are no events while the history is off.
+/// Decodes the rows of an entry in `format`. There are no events while the history is off, and no
+/// cells without `counted_at`: the time of the entry and the id of the log.
 pub(super) fn decode(
     rows: &[Placed<&Bytes>],
     history: &history::Writer,
     format: u32,
-) -> (Records, Option<NewEvents>) {
-    let jobs = rows.par_chunks(ROWS_PER_JOB).map(|rows| decode_job(rows, history.begin(format)));
-    let (records, parts): (Vec<_>, Vec<_>) = jobs.unzip();
+    counted_at: Option<(Timestamp, u64)>,
+) -> (Records, Option<NewEvents>, Vec<Batch>) {
+    let jobs = rows.par_chunks(ROWS_PER_JOB).map(|rows| {
+        let mut events = history.begin(format);
+        let (records, accepted) = decode_job(rows, &mut events);
+        let rows = records.iter().map(|(_, _, record)| record);
+        let batch = counted_at.map(|at| facts::of_rows(&accepted, rows, at));
+        (records, (events, batch))
+    });
+    let (records, (parts, batches)): (Vec<_>, (Vec<_>, Vec<_>)) = jobs.unzip();
     let mut events = history.begin(format);
     if let Some(events) = &mut events {
         events.extend(parts.into_iter().flatten().collect());
     }
-    (Records(records), events)
+    (Records(records), events, batches.into_iter().flatten().collect())
 }
 
+/// Returns the records, and the envelopes of the accepted messages.
 fn decode_job(
     rows: &[Placed<&Bytes>],
-    mut events: Option<NewEvents>,
-) -> (Vec<Placed<Record>>, Option<NewEvents>) {
-    let mut records = Vec::with_capacity(rows.len());
+    events: &mut Option<NewEvents>,
+) -> (Vec<Placed<Record>>, Vec<Envelope>) {
+    let (mut records, mut accepted) = (Vec::with_capacity(rows.len()), Vec::new());
     events.iter_mut().for_each(|it| it.reserve(rows.len()));
     for &(partition, at, row) in rows {
-        match (codec::read_row(row), &mut events) {
-            (Ok(CollectedRow::Acceptance(message)), Some(events)) => {
-                events.add_acceptance(partition, at.index, &message);
+        match (codec::read_row(row), &mut *events) {
+            (Ok(CollectedRow::Acceptance(message)), events) => {
+                events.iter_mut().for_each(|it| it.add_acceptance(partition, at.index, &message));
+                accepted.push(message.envelope);
             }
             (Ok(CollectedRow::Delay(report)), Some(events)) => events.add_delay(report),
-            (Ok(CollectedRow::Acceptance(_) | CollectedRow::Delay(_)), None) => {}
+            (Ok(CollectedRow::Delay(_)), None) => {}
             (Ok(CollectedRow::Record(record)), events) => {
                 events.iter_mut().for_each(|it| it.add_record(&record));
                 records.push((partition, at, record));
@@ -73,5 +87,5 @@ fn decode_job(
             ),
         }
     }
-    (records, events)
+    (records, accepted)
 }

@@ -66,6 +66,9 @@ pub(crate) fn restrict_to_format(layout: &mut wire::Layout, format: u32) {
     if lacks(Feature::History) {
         layout.history = None;
     }
+    if lacks(Feature::OutcomeTable) {
+        layout.outcome_days = 0;
+    }
 }
 
 fn describe_file(file: &AcctFile) -> wire::AcctFile {

@@ -8,14 +8,16 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
 use convoy_message::Record;
 use convoy_state::erasure;
+use convoy_state::format::Feature;
 use convoy_state::history::{self, LAYOUT_KEY};
 use convoy_state::machine::{
     Changes, CommandResult, CommittedEntry, Files, LiveBodies, MachineError, StateMachine, Table,
     View, no_bodies,
 };
+use convoy_state::outcomes::{self, facts};
 use prost::Message as _;
 
-use super::decode::{Placed, decode};
+use super::decode::{Placed, Records, decode};
 use super::event_stream::EventStream;
 use super::status::{AppliedState, RetryUntilStopped, SharedState};
 use crate::files::disk::{Disk, SystemDisk};
@@ -90,6 +92,7 @@ pub(crate) struct CollectorCore<D: Disk> {
     marks: Marks,
     events: EventStream,
     history: history::Writer,
+    outcomes: outcomes::writer::Writer,
     /// The command and row format of each configured pipe. `pipe_rows` buffers the rows for the
     /// pipes until the log entry has been written.
     pipes: Vec<(Vec<String>, Format)>,
@@ -106,6 +109,7 @@ impl<D: Disk> CollectorCore<D> {
             marks: Marks::new(),
             events: EventStream::default(),
             history: history::Writer::default(),
+            outcomes: outcomes::writer::Writer::default(),
             pipes: Vec::new(),
             pipe_rows: Vec::new(),
         }
@@ -122,6 +126,7 @@ impl<D: Disk> CollectorCore<D> {
         self.set_layout(wire::Layout::decode(layout.as_slice()).map_err(decode_error)?);
         self.events = EventStream::open(view, &self.layout)?;
         self.history = history::Writer::open(view, self.layout.history.clone())?;
+        self.outcomes = outcomes::writer::Writer::open(view)?;
         self.writer.open(self.log_id, &self.layout, &self.marks)?;
         self.written();
         Ok(())
@@ -161,6 +166,10 @@ impl<D: Disk> CollectorCore<D> {
             self.events = EventStream::open(changes, &self.layout)?;
             return Ok(Vec::new());
         }
+        if let Some(page) = &entry.outcomes {
+            self.outcomes.restore(page, Timestamp(entry.now_ms), changes)?;
+            return Ok(Vec::new());
+        }
         let log_id = *self.log_id.get_or_insert_with(|| {
             changes.put(Table::State, LOG_ID_KEY, &entry.founding.to_be_bytes());
             entry.founding
@@ -177,12 +186,9 @@ impl<D: Disk> CollectorCore<D> {
         for batch in &entry.batches {
             self.accept_batch(batch, &mut accepted, changes);
         }
-        let (records, events) = decode(&accepted, &self.history, committed.format);
+        let records = self.store_events(&accepted, committed.format, (now, log_id), changes)?;
         for (_, _, record) in records.iter().filter(|(_, _, record)| record.signal.is_some()) {
             self.shared.breakers.lock().count(record, now);
-        }
-        if let Some(events) = events {
-            self.history.append(events, (now, log_id), changes)?;
         }
         let logged = || records.iter().filter(|(_, _, record)| !record.is_unlogged);
         self.events.apply((log_id, &entry), logged().map(|(_, _, row)| row), changes)?;
@@ -205,6 +211,29 @@ impl<D: Disk> CollectorCore<D> {
             self.keep_for_pipes(&rows, entry.utc_offset_s);
         }
         Ok(Vec::new())
+    }
+
+    /// Decodes the new rows of an entry, and adds them to the history and the table of outcomes.
+    fn store_events(
+        &mut self,
+        rows: &[Placed<&Bytes>],
+        format: u32,
+        at: (Timestamp, u64),
+        changes: &mut dyn Changes,
+    ) -> Result<Records, MachineError> {
+        let has_table = Feature::OutcomeTable.is_enabled_at(format);
+        let (records, events, mut batches) =
+            decode(rows, &self.history, format, has_table.then_some(at));
+        let late = match events {
+            Some(events) => self.history.append(events, at, changes)?,
+            None => Vec::new(),
+        };
+        if has_table {
+            let all = records.iter().map(|(_, _, record)| record);
+            batches.push(facts::of_late(all, &late, at, changes)?);
+            self.outcomes.append(batches, self.layout.outcome_days, at, changes)?;
+        }
+        Ok(records)
     }
 
     /// Appends the new rows of a batch to `rows`. A batch that starts beyond its
@@ -248,6 +277,7 @@ impl<D: Disk> CollectorCore<D> {
     }
 
     pub(crate) fn written(&mut self) {
+        let due = [self.events.due(), self.history.due(), self.outcomes.due()];
         self.shared.publish(AppliedState {
             log_id: self.log_id,
             applied: self.writer.applied(),
@@ -256,7 +286,7 @@ impl<D: Disk> CollectorCore<D> {
             marks: self.marks.clone(),
             rotations: self.writer.rotations(),
             files: self.writer.file_stats(),
-            expiry_due: self.events.due().into_iter().chain(self.history.due()).min(),
+            expiry_due: due.into_iter().flatten().min(),
         });
         for (command, line) in self.pipe_rows.drain(..) {
             self.shared.pipes.feed(&command, line);

@@ -204,6 +204,7 @@ impl Collector {
             founding: state.log_id.unwrap_or_else(rand::random),
             posted: gathered.posted.iter().map(|(posted, _)| posted.clone()).collect(),
             erase: None,
+            outcomes: None,
         };
         let rotated = gathered.rotate.as_ref().map(|(rotate, _)| rotated(rotate, &state));
         if self.commit(&entry).await {
@@ -251,13 +252,14 @@ impl Collector {
     }
 }
 
-/// Undoes the changes of an outdated configuration that could delete the event stream or the
-/// history.
+/// Undoes the changes of an outdated configuration that could delete the event stream, the history
+/// or outcomes.
 fn keep_stored_records(outdated: &mut wire::Layout, current: &wire::Layout) {
     if current.event_stream.is_some() {
         outdated.event_stream.clone_from(&current.event_stream);
     }
     outdated.history.clone_from(&current.history);
+    outdated.outcome_days = current.outcome_days;
 }
 
 /// Builds the response for a sender that has sent rows up to `last`. It contains the partition's

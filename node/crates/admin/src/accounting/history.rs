@@ -42,6 +42,16 @@ pub(crate) fn check_enabled(ports: &Ports) -> Result<(), Status> {
     Ok(())
 }
 
+/// Whether the cluster has the table of outcomes, which does not depend on the history.
+pub(crate) fn has_outcomes(ports: &Ports) -> bool {
+    Feature::OutcomeTable.is_enabled_at(ports.meta.cluster().borrow().level)
+}
+
+/// Whether the collector counts every event, and if not, why.
+pub(crate) fn check_counted(ports: &Ports) -> Result<(), Status> {
+    if has_outcomes(ports) { Ok(()) } else { check_enabled(ports) }
+}
+
 pub(crate) async fn search(
     ports: &Ports,
     scope: Scope,
@@ -94,7 +104,7 @@ pub(crate) async fn search_filtered(
 }
 
 /// The lag of this node's replica. Only the collector knows that it has every collected row.
-async fn lag_of_replica(ports: &Ports) -> AccountingLag {
+pub(crate) async fn lag_of_replica(ports: &Ports) -> AccountingLag {
     let (me, mut lag) = (ports.meta.me(), AccountingLag::of(ports));
     let is_collector = (ports.cluster.groups().iter())
         .any(|it| (it.group, it.leader) == (GroupId::ACCOUNTING, Some(me)) && it.is_led(me));
@@ -137,9 +147,11 @@ pub(crate) async fn report(
     request: ReportRequest,
 ) -> Result<ReportReply, Status> {
     check_format_3(ports, "reports")?;
+    check_counted(ports)?;
     let here = async {
         let reply = replica(ports)?.report(request.clone()).await.map_err(status)?;
-        Ok(ReportReply { warning: lag_of_replica(ports).await.warning, ..reply })
+        let warning = lag_of_replica(ports).await.after(&reply.warning);
+        Ok(ReportReply { warning, ..reply })
     };
     let there = |connection: Connection| {
         let client = LookupsClient::new(connection);
@@ -147,7 +159,7 @@ pub(crate) async fn report(
         let request = request.clone();
         async move { client.report(request).await }
     };
-    Ok(read(ports, (scope, SEARCH_DEADLINE), here, there).await?.0)
+    Ok(read_replica(ports, (scope, SEARCH_DEADLINE), here, there).await?.0)
 }
 
 pub(crate) async fn statistics(
@@ -156,9 +168,11 @@ pub(crate) async fn statistics(
     request: StatisticsRequest,
 ) -> Result<StatisticsReply, Status> {
     check_format_3(ports, "statistics")?;
+    check_counted(ports)?;
     let here = async {
         let reply = replica(ports)?.statistics(request.clone()).await.map_err(status)?;
-        Ok(StatisticsReply { warning: lag_of_replica(ports).await.warning, ..reply })
+        let warning = lag_of_replica(ports).await.after(&reply.warning);
+        Ok(StatisticsReply { warning, ..reply })
     };
     let there = |connection: Connection| {
         let client = LookupsClient::new(connection);
@@ -166,7 +180,7 @@ pub(crate) async fn statistics(
         let request = request.clone();
         async move { client.statistics(request).await }
     };
-    Ok(read(ports, (scope, SEARCH_DEADLINE), here, there).await?.0)
+    Ok(read_replica(ports, (scope, SEARCH_DEADLINE), here, there).await?.0)
 }
 
 pub(crate) async fn delays(
@@ -225,7 +239,7 @@ pub(crate) async fn recipient_index(
     Ok(read(ports, (scope, deadline), async { Err(no_replica()) }, there).await?.0)
 }
 
-fn status(error: SearchError) -> Status {
+pub(crate) fn status(error: SearchError) -> Status {
     let code = match error {
         SearchError::Invalid(_) => Code::InvalidArgument,
         SearchError::Redacted => Code::FailedPrecondition,
@@ -246,7 +260,7 @@ pub(crate) fn replica(ports: &Ports) -> Result<&dyn History, Status> {
     ports.queue.history().filter(|_| is_voter).ok_or_else(no_replica)
 }
 
-/// Reads from the collector, or else from another replica, in which case the reason is returned.
+/// Like [`read_replica`], for what exists only with the history.
 async fn read<T, F>(
     ports: &Ports,
     (scope, deadline): (Scope, Duration),
@@ -257,6 +271,19 @@ where
     F: Future<Output = Result<Response<T>, Status>>,
 {
     check_enabled(ports)?;
+    Box::pin(read_replica(ports, (scope, deadline), here, there)).await
+}
+
+/// Reads from the collector, or else from another replica, in which case the reason is returned.
+pub(crate) async fn read_replica<T, F>(
+    ports: &Ports,
+    (scope, deadline): (Scope, Duration),
+    here: impl Future<Output = Result<T, Status>>,
+    there: impl Fn(Connection) -> F,
+) -> Result<(T, Option<String>), Status>
+where
+    F: Future<Output = Result<Response<T>, Status>>,
+{
     let collector = ports.meta.leader(GroupId::ACCOUNTING);
     if scope == Scope::Here || collector == Some(ports.meta.me()) {
         return Ok((here.await?, None));
@@ -288,11 +315,16 @@ async fn ask<T, F>(
 where
     F: Future<Output = Result<Response<T>, Status>>,
 {
+    // During an upgrade, a newer replica may understand a request that the collector does not.
+    let is_upgraded = has_outcomes(ports);
     let call = |connection| {
         let reply = there(connection);
         async move {
             match reply.await {
                 Err(status) if status.code() == Code::FailedPrecondition => Ok(Err(status)),
+                Err(status) if status.code() == Code::InvalidArgument && is_upgraded => {
+                    Ok(Err(status))
+                }
                 reply => reply.map(|reply| Ok(reply.into_inner())),
             }
         }

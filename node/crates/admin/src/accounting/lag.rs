@@ -77,6 +77,12 @@ impl AccountingLag {
         self.warning += reason;
     }
 
+    /// A reply's own warning, which may be empty, followed by that of the lag.
+    pub(crate) fn after(&self, own: &str) -> String {
+        let separator = if own.is_empty() || self.warning.is_empty() { "" } else { "; " };
+        format!("{own}{separator}{}", self.warning)
+    }
+
     /// The value of a reply's field `lag`.
     pub(crate) fn field(&self) -> Option<proto::AccountingLag> {
         let Self { seconds, warning } = self.clone();

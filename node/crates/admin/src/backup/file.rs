@@ -2,14 +2,14 @@
 
 use convoy_schema::backup::Backup;
 use convoy_schema::backup_file::{
-    CHECKSUM_BYTES, HEADER_BYTES, MAGIC, PLAIN, WITH_LISTS, WITH_OBJECTS,
+    CHECKSUM_BYTES, HEADER_BYTES, MAGIC, PLAIN, WITH_LISTS, WITH_OBJECTS, WITH_OUTCOMES,
 };
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
 use super::check;
 
-/// The maximum size of a backup file, without its suppression lists.
+/// The maximum size of a backup file, without its suppression lists and outcomes.
 pub const MAX_FILE_BYTES: usize = convoy_schema::MAX_BACKUP_BYTES;
 
 /// Why a backup file cannot be decoded or encoded.
@@ -25,11 +25,14 @@ pub enum BackupFileError {
     #[error("the backup is damaged: its checksum does not match")]
     Damaged,
     /// The file has an unsupported format version.
-    #[error("the backup has file version {0}, and this mtad reads versions up to {WITH_LISTS}")]
+    #[error("the backup has file version {0}, and this mtad reads versions up to {WITH_OUTCOMES}")]
     Version(u32),
     /// The caller has sent the suppression lists together with the head.
     #[error("the backup has suppression lists, which this mtactl cannot restore: use a newer one")]
     Lists,
+    /// The caller has sent the table of outcomes together with the head.
+    #[error("the backup has report data, which this mtactl cannot restore: use a newer one")]
+    Outcomes,
     /// The checksum is right, but no node would have written this content.
     #[error("the backup is invalid: {0}")]
     Invalid(String),
@@ -57,7 +60,9 @@ pub fn encode(backup: &Backup) -> Result<Vec<u8>, BackupFileError> {
 
 /// The lowest file version for a backup. A node refuses a version that it cannot restore whole.
 const fn version(backup: &Backup) -> u32 {
-    if !backup.suppression_lists.is_empty() {
+    if backup.has_outcomes {
+        WITH_OUTCOMES
+    } else if !backup.suppression_lists.is_empty() {
         WITH_LISTS
     } else if backup.objects.is_empty() && backup.recipient_secrets.is_empty() {
         PLAIN
@@ -85,7 +90,10 @@ pub fn decode(file: &[u8]) -> Result<Backup, BackupFileError> {
         WITH_LISTS if content.len() as u64 > u64::from_be_bytes(*length) => {
             return Err(BackupFileError::Lists);
         }
-        PLAIN..=WITH_LISTS => {}
+        WITH_OUTCOMES if content.len() as u64 > u64::from_be_bytes(*length) => {
+            return Err(BackupFileError::Outcomes);
+        }
+        PLAIN..=WITH_OUTCOMES => {}
         other => return Err(BackupFileError::Version(other)),
     }
     let backup =

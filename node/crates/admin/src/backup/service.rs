@@ -20,7 +20,8 @@ use tonic::{Code, Request, Response, Status};
 
 use super as backup;
 use super::{
-    Backup, Counts, MAX_FILE_BYTES, RestorePlan, Versions, dkim_keys, mail, objects, webhooks,
+    Backup, Counts, MAX_FILE_BYTES, RestorePlan, Versions, dkim_keys, mail, objects, outcomes,
+    webhooks,
 };
 use crate::actions;
 use crate::cluster::bootstrap;
@@ -29,6 +30,7 @@ use crate::config::push::is_valid;
 use crate::objects::signing_keys::sealing;
 use crate::ports::Ports;
 use crate::rpc::caller;
+use crate::rpc::fan_out::Scope;
 use crate::rpc::reply::{Reply, not_recorded, off_thread, refused};
 
 /// How long this node may take to catch up with the meta group.
@@ -73,10 +75,10 @@ impl Service {
 
     pub(crate) async fn create_backup(
         &self,
-        is_local: bool,
+        scope: Scope,
         request: proto::SaveRequest,
     ) -> Result<proto::SaveReply, Status> {
-        if !is_local {
+        if scope == Scope::Everywhere {
             let hint = "; `mtactl --local backup` saves this node's copy, which may be out of date";
             self.catch_up(hint).await?;
         }
@@ -92,10 +94,13 @@ impl Service {
                  mtactl",
             ));
         }
+        let has_outcomes =
+            request.appends_outcomes && Box::pin(outcomes::may_exist(&self.ports, scope)).await;
+        state.has_outcomes = has_outcomes;
         let saved = counts(RestorePlan::contents(&state));
         let file = off_thread(move || backup::encode(&state)).await?;
         let file = file.map_err(|error| Status::failed_precondition(error.to_string()))?;
-        Ok(proto::SaveReply { file: file.into(), saved, suppression_lists })
+        Ok(proto::SaveReply { file: file.into(), saved, suppression_lists, has_outcomes })
     }
 
     pub(crate) async fn restore_backup(
@@ -173,6 +178,9 @@ impl Service {
         }
         if plan.options.iter().flatten().any(|row| row.has_return_path()) {
             self.check_level(Feature::ReturnPaths, "a restore of return-path domains")?;
+        }
+        if saved.has_outcomes {
+            self.check_level(Feature::OutcomeTable, "a restore of report data")?;
         }
         Ok(())
     }

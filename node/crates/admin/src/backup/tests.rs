@@ -401,6 +401,7 @@ fn the_file_version_is_the_lowest_that_covers_the_content() {
     assert_eq!(version(full()), 1);
     assert_eq!(version(Backup { objects: tenant_with_objects(), ..full() }), 2);
     assert_eq!(version(Backup { suppression_lists: vec![String::new()], ..full() }), 3);
+    assert_eq!(version(Backup { has_outcomes: true, ..full() }), 4);
 }
 
 #[test]
@@ -443,10 +444,10 @@ fn every_flipped_bit_and_every_truncation_is_refused() {
 fn a_newer_file_version_is_reported() {
     let mut file = encode(&full()).unwrap();
     file.truncate(file.len() - 32);
-    file[17] = 4;
+    file[17] = 5;
     let checksum = Sha256::digest(&file);
     file.extend_from_slice(&checksum);
-    assert_eq!(decode(&file), Err(BackupFileError::Version(4)));
+    assert_eq!(decode(&file), Err(BackupFileError::Version(5)));
 }
 
 #[test]

@@ -12,7 +12,7 @@ use futures_util::{StreamExt as _, stream};
 use tonic::Status;
 
 use crate::ports::Ports;
-use crate::ports::listings::Listing;
+use crate::ports::listings::{Listing, ListingState, Listings};
 use crate::rpc::reply::refused;
 
 /// Number of addresses looked up concurrently.
@@ -37,7 +37,7 @@ pub(crate) async fn check(
     ports: &Ports,
     request: proto::CheckSourcesRequest,
 ) -> Result<proto::CheckSourcesReply, Status> {
-    let proto::CheckSourcesRequest { vmta, blocklists } = request;
+    let proto::CheckSourcesRequest { vmta, blocklists, without_lookups } = request;
     if blocklists.len() > MAX_BLOCKLISTS || blocklists.iter().any(String::is_empty) {
         return Err(refused(format_args!(
             "give at most {MAX_BLOCKLISTS} blocklists, none with an empty name"
@@ -48,14 +48,37 @@ pub(crate) async fn check(
         let hint = config.vmta_hint(&vmta);
         return Err(refused(format_args!("there is no virtual MTA `{vmta}`{hint}")));
     }
-    let dns = ports.runtime.fresh_resolver()?;
+    let dns = if without_lookups { None } else { Some(ports.runtime.fresh_resolver()?) };
+    let known = ports.monitor.listings.lock().clone();
     let checks = sources(&config, &vmta).into_iter().map(|(source, vmtas)| {
-        let (dns, blocklists) = (&*dns, &blocklists);
-        async move { look_up(dns, blocklists, source, vmtas).await }
+        let (dns, blocklists, listings) =
+            (dns.as_deref(), &blocklists, scheduled(&known, source.0));
+        async move {
+            let Some(dns) = dns else {
+                let (address, greeting) = (source.0.to_string(), source.1);
+                return proto::CheckedSource {
+                    address,
+                    greeting,
+                    vmtas,
+                    listings,
+                    ..Default::default()
+                };
+            };
+            proto::CheckedSource { listings, ..look_up(dns, blocklists, source, vmtas).await }
+        }
     });
     Ok(proto::CheckSourcesReply {
         sources: stream::iter(checks).buffered(CONCURRENT_LOOKUPS).collect().await,
     })
+}
+
+/// What the scheduled checks have found for an address.
+fn scheduled(known: &Listings, address: IpAddr) -> Vec<proto::SourceListing> {
+    let found = known.iter().filter_map(|(list, states)| {
+        let ListingState { is_listed, has_failed } = *states.get(&address)?;
+        Some(proto::SourceListing { blocklist: list.clone(), is_listed, has_failed })
+    });
+    found.collect()
 }
 
 /// Maps each source to the virtual MTAs that use it. An empty `wanted` selects all virtual MTAs.
@@ -96,7 +119,14 @@ async fn look_up(
             Listing::Unknown(why) => faults.push(format!("{list} {why}")),
         }
     }
-    proto::CheckedSource { address: address.to_string(), greeting, vmtas, names, faults }
+    proto::CheckedSource {
+        address: address.to_string(),
+        greeting,
+        vmtas,
+        names,
+        faults,
+        listings: Vec::new(),
+    }
 }
 
 /// The PTR names of an address, and the faults unless one of them resolves to the address.
@@ -276,7 +306,6 @@ mod tests {
     #[tokio::test]
     async fn a_scheduled_check_counts_only_listings_and_keeps_one_while_its_list_fails() {
         use crate::diagnose::blocklists::check;
-        use crate::ports::listings::{ListingState, Listings};
 
         // The system chooses the address of one virtual MTA, so that of the host name stands in.
         let text = "host-name one.example\n\
@@ -297,6 +326,8 @@ mod tests {
             ("slow.example", first, true, true),
         ] {
             assert_eq!(found[list][&address], ListingState { is_listed, has_failed }, "{list}");
+            let shown = proto::SourceListing { blocklist: list.to_owned(), is_listed, has_failed };
+            assert!(scheduled(&found, address).contains(&shown), "{list}");
         }
     }
 

@@ -52,7 +52,11 @@ pub(crate) async fn read(
 
 /// The names under which the mail of `name` is counted. Remote bounces and complaints count for the
 /// recipient's domain even if it is in a rollup.
-async fn names(ports: &Ports, by: Dimension, name: String) -> Result<Vec<String>, Status> {
+pub(super) async fn names(
+    ports: &Ports,
+    by: Dimension,
+    name: String,
+) -> Result<Vec<String>, Status> {
     if name.len() > MAX_NAME_BYTES {
         return Err(refused(format!("a name has at most {MAX_NAME_BYTES} bytes")));
     }

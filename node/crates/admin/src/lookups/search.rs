@@ -14,8 +14,15 @@ use crate::rpc::fan_out::{self, Scope};
 const DEADLINE: Duration = Duration::from_secs(15);
 
 pub(crate) async fn in_time<T>(read: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-    let result = tokio::time::timeout(DEADLINE, read).await;
-    result.unwrap_or_else(|_| Err(fan_out::timed_out(DEADLINE)))
+    within(DEADLINE, read).await
+}
+
+pub(super) async fn within<T>(
+    deadline: Duration,
+    read: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    let result = tokio::time::timeout(deadline, read).await;
+    result.unwrap_or_else(|_| Err(fan_out::timed_out(deadline)))
 }
 
 pub(super) async fn search(

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use convoy_schema::admin::{ProviderOverview, SourceOutcomes};
 use convoy_schema::backlog::QueueState;
 
+use super::recent::Recent;
 use super::trouble;
 
 /// Maximum number of providers in the overview of the cluster.
@@ -20,13 +21,14 @@ const SOURCES_MAX: usize = 64;
 /// are.
 pub(super) fn merge<'a>(
     rows: impl Iterator<Item = &'a ProviderOverview>,
+    recent: &Recent,
     is_delayed: impl Fn(&str) -> bool,
 ) -> Vec<ProviderOverview> {
     let mut by_name: BTreeMap<&str, Vec<&ProviderOverview>> = BTreeMap::new();
     for row in rows {
         by_name.entry(&row.name).or_default().push(row);
     }
-    let all: Vec<_> = by_name.values().map(|rows| sum(rows)).collect();
+    let all: Vec<_> = by_name.values().map(|rows| sum(rows, recent)).collect();
     let chosen = choose(all, PROVIDERS_MAX, |one| {
         let (is_in_trouble, volume) = rank(one);
         (is_in_trouble || (one.queued_recipients > 0 && is_delayed(&one.name)), volume)
@@ -53,7 +55,7 @@ pub(super) fn judge(
     shortlist(all, PROVIDERS_MAX)
 }
 
-fn sum(rows: &[&ProviderOverview]) -> ProviderOverview {
+fn sum(rows: &[&ProviderOverview], recent: &Recent) -> ProviderOverview {
     let total = |of: fn(&ProviderOverview) -> u64| rows.iter().map(|row| of(row)).sum();
     // The queue and the error come from the node that has the most trouble with the provider.
     let mut ranked = rows.to_vec();
@@ -63,7 +65,7 @@ fn sum(rows: &[&ProviderOverview]) -> ProviderOverview {
     let first = |of: fn(&ProviderOverview) -> &String| {
         ranked.iter().map(|row| of(row)).find(|text| !text.is_empty()).cloned().unwrap_or_default()
     };
-    let provider = ProviderOverview {
+    let mut provider = ProviderOverview {
         name: first(|row| &row.name),
         queued_recipients: total(|row| row.queued_recipients),
         delivered: total(|row| row.delivered),
@@ -75,6 +77,7 @@ fn sum(rows: &[&ProviderOverview]) -> ProviderOverview {
         sources: sum_sources(rows.iter().flat_map(|row| &row.sources)),
     };
     let conditions = rows.iter().flat_map(|row| trouble::named_in(&row.trouble)).collect();
+    recent.apply(&mut provider, &conditions);
     ProviderOverview { trouble: trouble::describe(&provider, &conditions), ..provider }
 }
 

@@ -1,10 +1,14 @@
 //! The `Deferrals` service: the last hour's results by provider, sender domain, job and tenant,
-//! summed over the nodes in scope, and the readings of stored replies.
+//! and the readings of stored replies. The results come from the table of outcomes, or else from
+//! the memory of the nodes in scope.
+
+mod stored;
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
+use std::time::Duration;
 
 use convoy_base::id::QueueName;
 use convoy_config::Config;
@@ -24,6 +28,9 @@ use crate::ports::Ports;
 use crate::rpc::fan_out::{self, Scope};
 use crate::rpc::reply::{Reply, off_thread, refused};
 
+/// How long the table of outcomes may take before the nodes' own counts are used.
+const TABLE_TIMEOUT: Duration = Duration::from_secs(3);
+
 pub(crate) async fn read_replies(
     ports: &Ports,
     request: Request<ReadRepliesRequest>,
@@ -42,7 +49,18 @@ pub(crate) async fn show(
     scope: Scope,
     request: ShowDeferralsRequest,
 ) -> Result<ShowDeferralsReply, Status> {
-    let wanted = CountRequest { patterns: patterns(ports, &request.provider).await? };
+    let patterns = patterns(ports, &request.provider).await?;
+    let stored = match scope {
+        Scope::Here => None,
+        Scope::Everywhere => {
+            let is_selected = selector(&patterns)?;
+            let rows = stored::rows(ports, (patterns != ["*/*"]).then_some(&is_selected));
+            tokio::time::timeout(TABLE_TIMEOUT, Box::pin(rows)).await.ok().flatten()
+        }
+    };
+    // If the table has answered, the nodes are asked for no rows. The latest attempts of a node
+    // that does not answer may not have been collected, so it is still listed as missing.
+    let wanted = CountRequest { patterns: if stored.is_some() { Vec::new() } else { patterns } };
     let others = fan_out::call_service(ports, scope, fan_out::DEADLINE, |connection| {
         let client = DeferralsClient::new(connection);
         let mut client = client.max_decoding_message_size(fan_out::MAX_REPLY_BYTES);
@@ -50,7 +68,7 @@ pub(crate) async fn show(
         async move { Ok(client.count(wanted).await?.into_inner().rows) }
     });
     let (own, (others, missing)) = tokio::join!(count(ports, &wanted), others);
-    let mut rows = own?;
+    let mut rows = stored.unwrap_or(own?);
     rows.extend(others.into_iter().flat_map(|(_, rows)| rows));
     let reply = off_thread(move || tables(rows, request.max_items)).await?;
     Ok(ShowDeferralsReply { missing, ..reply })
@@ -71,13 +89,17 @@ async fn patterns(ports: &Ports, provider: &str) -> Result<Vec<String>, Status> 
 
 /// This node's rows.
 pub(crate) async fn count(ports: &Ports, request: &CountRequest) -> Result<Vec<Row>, Status> {
-    let patterns: Result<Vec<_>, _> = request.patterns.iter().map(|it| queues_or_all(it)).collect();
-    let (patterns, delivery) = (patterns?, Arc::clone(&ports.delivery));
-    let is_selected = move |provider: &str| {
+    let (is_selected, delivery) = (selector(&request.patterns)?, Arc::clone(&ports.delivery));
+    off_thread(move || sum(delivery.last_hour(&is_selected))).await
+}
+
+/// A test of whether a provider matches any of the patterns.
+fn selector(patterns: &[String]) -> Result<impl Fn(&str) -> bool + use<>, Status> {
+    let patterns = patterns.iter().map(|it| queues_or_all(it)).collect::<Result<Vec<_>, _>>()?;
+    Ok(move |provider: &str| {
         let queue = QueueName { domain: provider.to_owned(), vmta: "*".to_owned() };
         patterns.iter().any(|pattern| pattern.matches(&queue))
-    };
-    off_thread(move || sum(delivery.last_hour(&is_selected))).await
+    })
 }
 
 /// Adds up the rows that have the same name.

@@ -157,7 +157,7 @@ impl Deletion<'_> {
 
     async fn page(&mut self, page: &[Stored]) {
         let (ports, filter, now) = (self.ports, self.filter, self.started);
-        let keeps_history = history::check_enabled(ports).is_ok();
+        let is_counted = history::check_counted(ports).is_ok();
         let (mut targets, mut logged_bytes) = (Vec::new(), 0);
         for stored in page {
             let selected: Vec<_> = filter.select(stored, now).collect();
@@ -174,7 +174,7 @@ impl Deletion<'_> {
             };
             for (waiting, recipient) in selected {
                 let is_logged = has_rows && wants_row(ports, recipient);
-                let record = (is_logged || keeps_history).then(|| Record {
+                let record = (is_logged || is_counted).then(|| Record {
                     headers: headers.clone(),
                     is_unlogged: !is_logged,
                     ..deletion(ports, &stored.envelope, waiting, now)
@@ -356,6 +356,9 @@ fn deletion(ports: &Ports, envelope: &Envelope, waiting: &OpenRecipient, now: Ti
     if envelope.origin != Origin::Internal
         && let Some(sender) = config.sender_by(&record.vmta, &record.orig)
     {
+        if let Some(old) = envelope.sender.address().filter(|_| record.from_domain.is_empty()) {
+            record.from_domain = old.domain_key();
+        }
         record.orig = sender;
     }
     let outcome = outcome();

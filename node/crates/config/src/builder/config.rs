@@ -79,6 +79,7 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
         rollups: rollups::rollups(root, &macros, diagnostics),
         host_limits: host_limits::host_limits(&global, &macros, diagnostics),
         history: history::history(&global, acct_files.iter().chain(&event_stream), diagnostics),
+        report_days: history::report_days(&global, diagnostics),
         acct_files,
         event_stream,
         processors,

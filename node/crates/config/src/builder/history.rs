@@ -1,4 +1,4 @@
-//! Builds the settings of the message history.
+//! Builds the settings of the message history and of the reports.
 
 use std::time::Duration;
 
@@ -7,6 +7,8 @@ use crate::settings::{AcctFile, History, Privacy};
 
 const MIN_AGE: Duration = Duration::from_secs(1);
 const MIN_BYTES: u64 = 1 << 20;
+const DAY_S: u64 = 86_400;
+const MAX_REPORT_DAYS: u32 = 397;
 
 /// Returns `None` if no history is kept.
 pub(super) fn history<'a>(
@@ -32,6 +34,19 @@ pub(super) fn history<'a>(
     own.flag("history").then_some(History { max_age, max_bytes, privacy })
 }
 
+/// For how many days the table of outcomes is kept.
+pub(super) fn report_days(global: &Settings, diagnostics: &mut Diagnostics) -> u32 {
+    let own = view(Scope::Global, global);
+    let seconds = own.time("report-retention").as_secs();
+    let days = u32::try_from(seconds.div_ceil(DAY_S)).unwrap_or(u32::MAX);
+    let is_valid = seconds >= DAY_S && days <= MAX_REPORT_DAYS;
+    if let Some(setting) = own.last("report-retention").filter(|_| !is_valid) {
+        let text = format!("the minimum is 1d, and the maximum is {MAX_REPORT_DAYS}d");
+        diagnostics.push(Diagnostic::error(&setting.keyword, text));
+    }
+    days
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -49,6 +64,15 @@ mod tests {
         assert_eq!(history(&hashed).unwrap().privacy, Some(Privacy::HmacSha256(b"k".to_vec())));
         let redacted = hashed + &file("c.csv", "redact X");
         assert_eq!(history(&redacted).unwrap().privacy, Some(Privacy::Redacted("X".into())));
+    }
+
+    #[test]
+    fn reports_are_kept_from_one_day_to_thirteen_months() {
+        assert_eq!(Config::from_text("history no\n").unwrap().report_days, 397);
+        for (time, days) in [("23h", None), ("1d", Some(1)), ("25h", Some(2)), ("398d", None)] {
+            let config = Config::from_text(&format!("report-retention {time}\n"));
+            assert_eq!(config.ok().map(|it| it.report_days), days, "{time}");
+        }
     }
 
     #[test]

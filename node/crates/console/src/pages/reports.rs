@@ -1,130 +1,121 @@
-//! Reports: the outcomes of mail over time, by cause, and by provider, source address, tenant or
-//! job.
+//! Reports: the outcomes of mail with any filters and grouping, as a chart and as tables.
 
+mod counters;
+pub(super) mod selection;
+pub(super) mod table;
 mod view;
 
 use askama::Template;
-use convoy_admin::calls::Lookups;
-use convoy_schema::lookups::{Dimension, ReportRequest, ReportSpan, Subject};
-use convoy_schema::report;
-use tonic::Status;
+use convoy_schema::labels::{self, LABELS, OUTCOMES};
+use convoy_schema::outcomes::Label;
+use tonic::Code;
 
-use self::view::{DIMENSIONS, OUTCOMES, Report, Selection};
-pub(super) use self::view::{dimension_named, outcome_named};
+pub(super) use self::counters::dimension_named;
+use self::selection::{GROUPINGS, Selection};
+pub(super) use self::table::outcome_named;
+use self::table::{HEADINGS, heading};
+use self::view::Report;
 use crate::context::Context;
 use crate::frame::{Frame, MENU};
+use crate::links::Choice;
 use crate::notice::{Loaded, Notice};
 use crate::response::{self, Response};
 use crate::{assets, links};
 
-const MAX_ROWS: u32 = 100;
+/// The usual values of `since`, with their labels.
+pub(super) const SPANS: [(&str, &str); 4] =
+    [("1h", "Hour"), ("24h", "24 hours"), ("7d", "7 days"), ("30d", "30 days")];
 
-/// Each span with its value in a URL and its label.
-const SPANS: [(ReportSpan, &str, &str); 3] = [
-    (ReportSpan::Day, "", "24 hours"),
-    (ReportSpan::Week, "week", "7 days"),
-    (ReportSpan::Month, "month", "30 days"),
+/// The parameter, the label and an example for each field of the form.
+const FIELDS: [(&str, &str, &str); 4] = [
+    ("since", "From", "tuesday, last-month"),
+    ("until", "Until", "2026-01-31T14:00"),
+    ("time_zone", "Time zone", "UTC"),
+    ("by", "Group by", "hour,source"),
 ];
-
-/// One link of a switch.
-struct Choice {
-    label: &'static str,
-    url: String,
-    is_current: bool,
-}
 
 #[derive(Template)]
 #[template(path = "reports.html")]
-struct ReportsPage {
+struct ReportsPage<'a> {
     frame: Frame,
-    /// What the report is about, unless that is all mail.
-    subject: Option<String>,
-    /// The URL of the report on all mail.
-    all_url: String,
-    /// The heading of the column of subjects.
-    dimension: &'static str,
-    /// The times in the form for a range, and the parameters that the form keeps.
-    since: String,
-    until: String,
-    kept: Vec<(&'static str, String)>,
+    selection: &'a Selection,
+    /// The parameters for which the form has no field.
+    kept: Vec<(&'a str, &'a str)>,
+    filter_labels: [(&'static str, &'static str); 16],
+    /// Each link removes its filter.
+    filters: Vec<Choice>,
     spans: Vec<Choice>,
-    dimensions: Vec<Choice>,
-    orders: Vec<Choice>,
+    outcomes: Vec<Choice>,
+    groupings: Vec<Choice>,
+    options: Vec<Choice>,
     report: Loaded<Report>,
 }
 
 pub(crate) async fn page(context: &Context) -> Response {
-    let given = |name: &str| context.parameters.get(name);
-    let (span, span_key, _) =
-        SPANS.into_iter().find(|it| it.1 == given("span")).unwrap_or(SPANS[0]);
-    let (by, by_key, dimension) =
-        DIMENSIONS.into_iter().find(|it| it.1 == given("by")).unwrap_or(DIMENSIONS[0]);
-    let sort = OUTCOMES.into_iter().find(|it| it.1 == given("sort"));
-    let sort_key = sort.map_or("", |it| it.1);
-    let subject = (!given("name").is_empty() || !given("none").is_empty()).then(|| Subject {
-        name: context.text("name"),
-        tenant: if by == Dimension::Job { context.text("tenant") } else { String::new() },
-    });
-    let request = ReportRequest {
-        span: span.into(),
-        by: by.into(),
-        subject: subject.clone(),
-        sort: sort.map(|it| it.0).unwrap_or_default().into(),
-        max_items: MAX_ROWS,
-        with_queued: true,
-        ..ReportRequest::default()
+    let selection = &Selection::parse(&context.parameters);
+    let report = match Box::pin(view::load(context, selection)).await {
+        Err(refusal) if refusal.code() == Code::FailedPrecondition => {
+            Box::pin(counters::load(context, selection, refusal)).await
+        }
+        report => report,
     };
-    let (since, until) = (given("since"), given("until"));
-    let range = [since, until].map(str::to_owned);
-    let selection = Selection { by, span: span_key, range, subject };
-    let report = Box::pin(load(context, request, &selection)).await.map_err(Notice::from);
-
-    let table = |by: &str, sort: &str| {
-        links::page(
-            "reports",
-            &[("by", by), ("span", span_key), ("since", since), ("until", until), ("sort", sort)],
-        )
+    let choice = |label: &str, option: &'static str, value: &str, is_current: bool| {
+        Choice::new(label, selection.with(option, value).url(), is_current)
     };
-    let choice = |label, url, is_current| Choice { label, url, is_current };
-    let spans = SPANS.map(|(_, key, label)| {
-        let other = Selection { span: key, range: Default::default(), ..selection.clone() };
-        choice(label, other.url(sort_key), key == span_key && since.is_empty() && until.is_empty())
-    });
-    let orders = [("", "All")].into_iter().chain(OUTCOMES.map(|(_, key, label)| (key, label)));
-    let kept = ["by", "sort", "name", "tenant", "none"].map(|name| (name, context.text(name)));
+    let outcomes = OUTCOMES.into_iter().zip(HEADINGS);
+    let outcomes = outcomes.filter(|_| selection.values(Label::Outcome).is_empty());
+    let groupings = GROUPINGS.map(|label| (labels::name(label), heading(label)));
+    let groupings = groupings.into_iter().chain([("hour", "Hour"), ("day", "Day")]);
+    let (question, mut kept) = (selection.question(), selection.pairs());
+    kept.retain(|pair| FIELDS.iter().all(|field| field.0 != pair.0));
     response::html(&ReportsPage {
         frame: Frame::new(context, "reports"),
-        subject: selection.subject.as_ref().map(|it| view::title(by, it)),
-        all_url: table(by_key, ""),
-        dimension,
-        since: since.to_owned(),
-        until: until.to_owned(),
-        kept: kept.into_iter().filter(|it| !it.1.is_empty()).collect(),
-        spans: spans.into(),
-        dimensions: DIMENSIONS
-            .map(|(_, key, label)| choice(label, table(key, sort_key), key == by_key))
-            .into(),
-        orders: orders
-            .map(|(key, label)| choice(label, table(by_key, key), key == sort_key))
+        selection,
+        kept,
+        filter_labels: LABELS.map(|label| (labels::name(label), heading(label))),
+        filters: selection.filters.iter().map(|filter| removal(selection, filter)).collect(),
+        spans: spans(selection),
+        outcomes: outcomes
+            .map(|(key, label)| choice(label, "sort", key, selection.charted() == Some(key)))
             .collect(),
-        report,
+        groupings: groupings
+            .map(|(key, label)| choice(label, "by", key, selection.by().contains(&key)))
+            .collect(),
+        options: vec![
+            choice(
+                "Previous period",
+                "compare",
+                if question.compare { "" } else { "true" },
+                question.compare,
+            ),
+            choice(
+                "Time to delivery",
+                "times",
+                if question.times { "false" } else { "" },
+                question.times,
+            ),
+        ],
+        report: report.map_err(Notice::from),
     })
 }
 
-/// Reads the report for the range of `selection`.
-async fn load(
-    context: &Context,
-    request: ReportRequest,
-    selection: &Selection,
-) -> Result<Report, Status> {
-    let time = |text: &str| match text {
-        "" => Ok(0),
-        text => report::parse_utc(text)
-            .ok_or_else(|| Status::invalid_argument("write a time such as 2026-01-31T14:00")),
+fn spans(selection: &Selection) -> Vec<Choice> {
+    let has_days = selection.by().iter().any(|unit| ["day", "week", "month"].contains(unit));
+    let current = match (selection.get("since"), selection.get("until")) {
+        ("", "") if has_days => "30d",
+        ("", "") => "24h",
+        (since, "") => since,
+        _ => "",
     };
-    let [since, until] = &selection.range;
-    let request = ReportRequest { since_ms: time(since)?, until_ms: time(until)?, ..request };
-    let reply = context.read(Lookups::report, request.clone()).await?;
-    let notes = report::notes(&request, &reply).map_err(Status::invalid_argument)?;
-    Ok(Report { notes, ..Report::new(&reply, selection) })
+    let open = selection.with("until", "");
+    SPANS
+        .map(|(key, label)| Choice::new(label, open.with("since", key).url(), key == current))
+        .into()
+}
+
+fn removal(selection: &Selection, filter: &(Label, String)) -> Choice {
+    let mut rest = selection.clone();
+    rest.filters.remove(filter);
+    let value = if filter.1.is_empty() { "none" } else { &filter.1 };
+    Choice::new(&format!("{}: {value}", heading(filter.0)), rest.url(), true)
 }

@@ -37,6 +37,10 @@ pub(crate) fn rewrite_sender(config: &Config, vmta: &str, envelope: &mut Envelop
     let new = config.sender_by(vmta, &envelope.sender.to_string());
     // Keep the original sender if the rewritten path would be too long.
     if let Some(new) = new.and_then(|new| ReversePath::parse(&new).ok()) {
+        // An empty `from_domain` stands for the domain of the sender.
+        if let Some(old) = envelope.sender.address().filter(|_| envelope.from_domain.is_empty()) {
+            envelope.from_domain = old.domain_key();
+        }
         envelope.sender = new;
     }
 }

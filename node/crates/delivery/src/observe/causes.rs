@@ -20,7 +20,7 @@ const HALF_LIFE_S: u64 = 3600;
 const NO_REPLY: &str = "no-reply";
 
 /// The names of a cause and a scope. The scope is empty if the reply has none.
-type Reason = (&'static str, &'static str);
+pub(crate) type Reason = (&'static str, &'static str);
 
 /// The results of attempts, counted in recipients. Only failures allocate.
 #[derive(Clone, Debug, Default)]
@@ -86,7 +86,7 @@ impl Counts {
     }
 }
 
-fn reason(outcome: &Outcome, reading: Option<Reading>) -> Reason {
+pub(crate) fn reason(outcome: &Outcome, reading: Option<Reading>) -> Reason {
     match reading {
         Some(reading) => (reading.cause.name(), reading.scope.map_or("", Scope::name)),
         None if outcome.reply.is_empty() => (NO_REPLY, ""),

@@ -1,5 +1,6 @@
 //! One attempt at one message, and the connection over which it was made.
 
+use std::collections::BTreeMap;
 use std::slice;
 
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use convoy_state::model::{Excerpt, OpenRecipient};
 use convoy_tls::policy::PolicyInput;
 
 use super::reason_codec::Reason;
+use crate::observe::causes;
 
 /// The connection details of a delivery attempt.
 #[derive(Clone, Debug, Default)]
@@ -52,6 +54,8 @@ pub(crate) struct DeliveryPath {
     pub(crate) is_extra: bool,
     /// When the recipients that a wave of refusals holds are due.
     pub(crate) held_until: Option<Timestamp>,
+    /// The cause and scope of each failure at a remote host, by the number of the recipient.
+    pub(crate) failures: BTreeMap<u16, causes::Reason>,
 }
 
 /// One attempt at one message.

@@ -82,6 +82,9 @@ pub(crate) fn of_recipient(
         record.first_attempt_at = waiting.first_attempt_at.or(Some(now));
     }
     fill_path(&mut record, path);
+    if let Some(&(cause, scope)) = path.failures.get(&waiting.recipient) {
+        (record.reply_cause, record.reply_scope) = (cause.to_owned(), scope.to_owned());
+    }
     if let Some(situation) = path.situation {
         let applied = situation.applied_to(stored.envelope.require_tls);
         applied.word().clone_into(&mut record.dlv_tls_policy);

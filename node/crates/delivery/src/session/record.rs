@@ -6,6 +6,7 @@ pub(super) mod pending;
 pub(super) mod stalls;
 mod waves;
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::{Arc, Once};
@@ -13,7 +14,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_config::DomainSettings;
-use convoy_config::model::reply_table::Echoes;
+use convoy_config::model::reply_table::{Echoes, Reading};
 use convoy_message::sender_domains::SenderDomains;
 use convoy_message::{Class, Outcome, Outcomes};
 use convoy_smtp::client::{Failure, Phase, RcptResult};
@@ -27,6 +28,7 @@ use super::outgoing::{LoadedBatch, PreparedMessage};
 use crate::backoff::ModeTrigger;
 use crate::messages::{Batch, BatchEnd};
 use crate::observe::alignment::Alignment;
+use crate::observe::causes;
 use crate::outcome::attempt::{Attempt, DeliveryPath};
 use crate::outcome::classify::QueueFailure;
 use crate::outcome::in_flight::InFlightGuard;
@@ -236,13 +238,16 @@ pub(crate) async fn report(
     let confirmed =
         is_confirmed.then(|| Box::new(DeliveryPath { is_unconfirmed: false, ..path.clone() }));
     let path = confirmed.as_deref().unwrap_or(path);
-    let mut held_until = None;
+    let mut failed = None;
     if path.dlv_type == "smtp" {
-        held_until = waves::apply(session, loaded, &mut outcomes).await;
+        let held_until = waves::apply(session, loaded, &mut outcomes).await;
         count_results(session, loaded, &outcomes);
+        let failures = failures(session, loaded, &outcomes);
+        if held_until.is_some() || !failures.is_empty() {
+            failed = Some(Box::new(DeliveryPath { held_until, failures, ..path.clone() }));
+        }
     }
-    let held = held_until.map(|_| Box::new(DeliveryPath { held_until, ..path.clone() }));
-    let path = held.as_deref().unwrap_or(path);
+    let path = failed.as_deref().unwrap_or(path);
     let delivered = outcomes.iter().filter(|(_, outcome, _)| outcome.class == Class::Delivered);
     let domains = delivered.map(|(i, ..)| loaded.address(*i).domain_key());
     session.shared.schedule.stalls.delivered(&session.queue, domains);
@@ -263,17 +268,36 @@ pub(crate) async fn report(
     record(session, &settings, batch, loaded, results).await
 }
 
+/// The reading of a negative reply.
+fn reading(
+    session: &SessionContext,
+    loaded: &LoadedBatch,
+    (i, outcome, _): &IndexedOutcome,
+) -> Option<Reading> {
+    let is_refused = outcome.class != Class::Delivered && !outcome.reply.is_empty();
+    is_refused.then(|| match loaded.reactions.get(*i) {
+        Some(reaction) => reaction.reading,
+        // The server refused the connection, and has seen nothing of the message.
+        None => session.config.read_reply(&outcome.reply, &Echoes::default()),
+    })
+}
+
+/// See [`DeliveryPath::failures`].
+fn failures(
+    session: &SessionContext,
+    loaded: &LoadedBatch,
+    outcomes: &[IndexedOutcome],
+) -> BTreeMap<u16, causes::Reason> {
+    let failed =
+        outcomes.iter().filter(|(_, it, _)| it.class != Class::Delivered && !it.mta.is_empty());
+    let reason = |it: &IndexedOutcome| causes::reason(&it.1, reading(session, loaded, it));
+    failed.map(|it| (loaded.waiting[it.0].recipient, reason(it))).collect()
+}
+
 /// Counts the attempts by sender and by the cause of their replies.
 fn count_results(session: &SessionContext, loaded: &LoadedBatch, outcomes: &[IndexedOutcome]) {
-    let results = outcomes.iter().filter(|(_, _, counts)| *counts).map(|(i, outcome, _)| {
-        let is_refused = outcome.class != Class::Delivered && !outcome.reply.is_empty();
-        let reading = || match loaded.reactions.get(*i) {
-            Some(reaction) => reaction.reading,
-            // The server refused the connection, and has seen nothing of the message.
-            None => session.config.read_reply(&outcome.reply, &Echoes::default()),
-        };
-        (outcome, is_refused.then(reading))
-    });
+    let counted = outcomes.iter().filter(|(_, _, counts)| *counts);
+    let results = counted.map(|it| (&it.1, reading(session, loaded, it)));
     let counters = &session.shared.observer.status.counters;
     let senders = SenderDomains::of(loaded.stored_sender(), &loaded.body);
     counters.count_results(&session.queue, &loaded.stored.envelope, &senders, results);

@@ -233,7 +233,7 @@ impl Reception<'_> {
                     RecordType::RemoteStatus
                 }
             };
-            let mut row = self.row(kind, &report.original, &token)?;
+            let mut row = self.row(kind, &report.original);
             let mut harm = None;
             row.rcpt.clone_from(&reported.recipient);
             if row.rcpt.is_empty() {
@@ -267,18 +267,16 @@ impl Reception<'_> {
                 harm,
                 ..ReportFields::default()
             }));
-            Some(row)
+            row
         };
-        report.recipients.iter().enumerate().filter_map(row).collect()
+        report.recipients.iter().enumerate().map(row).collect()
     }
 
     /// The accounting rows for a complaint: one per recipient, or a single row if the provider
     /// redacted the recipients.
     fn complaint_records(&self, complaint: &Complaint, came_to: &Address) -> Vec<Record> {
         let token = token(&complaint.original);
-        let Some(mut row) = self.row(RecordType::FeedbackLoop, &complaint.original, &token) else {
-            return Vec::new();
-        };
+        let mut row = self.row(RecordType::FeedbackLoop, &complaint.original);
         row.orig.clone_from(&complaint.sender);
         if row.orig.is_empty() {
             row.orig = came_to.unquoted().into_owned();
@@ -306,27 +304,16 @@ impl Reception<'_> {
         complaint.recipients.iter().map(to).collect()
     }
 
-    /// Creates a row with the known details of the original message, if any accounting file logs
-    /// this record type, a history is kept or the report returns a token.
-    fn row(
-        &self,
-        kind: RecordType,
-        original: &report::OriginalHeader,
-        token: &str,
-    ) -> Option<Record> {
+    /// Creates a row with the known details of the original message.
+    fn row(&self, kind: RecordType, original: &report::OriginalHeader) -> Record {
         let is_unlogged = !self.config.wants_records(kind);
-        if is_unlogged && token.is_empty() && self.config.history.is_none() {
-            return None;
-        }
         let mut headers = original.values(self.config.accounting_headers(kind));
-        if self.config.history.is_some() {
-            // The history finds the original message by this header.
-            headers.extend(original.values(&["Message-ID".to_owned()]));
-        }
+        // This header leads to the original message, and shows that a complaint is repeated.
+        headers.extend(original.values(&["Message-ID".to_owned()]));
         for (_, value) in &mut headers {
             *value = recipient_token::mask(value).into_owned();
         }
-        Some(Record { message: Some(self.id), headers, is_unlogged, ..Record::new(kind, self.at) })
+        Record { message: Some(self.id), headers, is_unlogged, ..Record::new(kind, self.at) }
     }
 }
 

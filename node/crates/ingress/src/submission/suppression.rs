@@ -47,8 +47,9 @@ pub(crate) async fn apply(
         }
         let level = deps.map_or(0, |deps| deps.meta.cluster().borrow().level);
         let keeps_history = Feature::History.is_enabled_at(level) && config.history.is_some();
+        let keeps_all = keeps_history || Feature::OutcomeTable.is_enabled_at(level);
         let is_needed = |row: &Record| row.learned.is_some() || row.signal.is_some();
-        records.retain(|row| keeps_history || !row.is_unlogged || is_needed(row));
+        records.retain(|row| keeps_all || !row.is_unlogged || is_needed(row));
     }
     let tenant = envelope.tenant.as_deref().unwrap_or_default();
     if let Some(deps) = deps.filter(|deps| deps.lists.may_have_entries(tenant)) {
@@ -94,6 +95,7 @@ fn verify_report(cluster: &Cluster, config: &Config, records: &mut [Record]) {
             continue;
         }
         row.tenant.clone_from(&sent.tenant);
+        row.tenant_created_ms = cluster.directory.tenant_created_at(&sent.tenant);
         if Feature::MessageEvents.is_enabled_at(cluster.level) {
             row.sent_copy = Some(Box::new(sent_copy(&sent)));
         }

@@ -67,7 +67,7 @@ struct StatisticsChoice {
 
 /// Numbers of recipients.
 #[derive(Serialize, ToSchema)]
-struct ResultCounts {
+pub(super) struct ResultCounts {
     accepted: u64,
     delivered: u64,
     /// The number of deferred attempts.

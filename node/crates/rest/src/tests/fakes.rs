@@ -23,8 +23,8 @@ use convoy_schema::jobs::{
     TenantMail,
 };
 use convoy_schema::lookups::{
-    FoundMessage, MessageLookup, ReportReply, ReportRequest, SearchRequest, StatisticsReply,
-    StatisticsRequest, StatisticsRow,
+    FoundMessage, MessageLookup, OutcomesReply, OutcomesRequest, ReportReply, ReportRequest,
+    SearchRequest, StatisticsReply, StatisticsRequest, StatisticsRow,
 };
 use convoy_schema::machine::{ListMachinesReply, ListMachinesRequest, Machine};
 use convoy_schema::objects::*;
@@ -244,6 +244,8 @@ fake! { Lookups in lookups:
     message(MessageLookup) -> FoundMessage = FoundMessage::default();
     statistics(StatisticsRequest) -> StatisticsReply = statistics();
     report(ReportRequest) -> ReportReply = ReportReply::default();
+    outcomes(OutcomesRequest) -> OutcomesReply =
+        OutcomesReply { warning: "n2 is slow".into(), ..OutcomesReply::default() };
     delays(delays::DelaysRequest) -> delays::DelaysReply = delays::DelaysReply::default();
 }
 

@@ -31,6 +31,28 @@ async fn a_tenants_key_asks_only_for_its_own_mail_since_the_tenant_was_created()
 }
 
 #[tokio::test]
+async fn every_request_for_a_tenants_report_is_confined_to_it() {
+    let site = Site::new();
+    for (query, count) in [("", 1), ("by=tenant", 1), ("tenant=acme&by=day&compare=true", 2)] {
+        let report = site.ask("acme-read", &format!("GET /report?{query}")).await.body;
+        assert!(report["notes"].to_string().contains("recent events may be missing"), "{report}");
+        let calls = std::mem::take(&mut *site.fake.calls.lock().unwrap());
+        assert_eq!(calls.len(), count, "{query}");
+        for request in calls.into_iter().map(|call| call.request) {
+            assert!(request.contains(r#"label: Tenant, values: ["acme"]"#), "{request}");
+            assert!(request.contains(&format!("not_before_ms: {ACME_CREATED_MS}")), "{request}");
+        }
+    }
+    for query in ["tenant=other", "tenant=acme,other", "by=pool", "pool=p"] {
+        let reply = site.ask("acme-read", &format!("GET /report?{query}")).await;
+        assert_eq!(reply.error(), (403, "permission_denied"), "{query}");
+        assert!(site.call().is_none(), "{query}");
+    }
+    assert_eq!(site.ask("monitor", "GET /report?pool=p,q&by=hour,source").await.status, 200);
+    assert!(site.call().unwrap().request.contains(r#"values: ["p", "q"] }], by: [Source]"#));
+}
+
+#[tokio::test]
 async fn days_are_dates_and_only_an_operator_learns_why_counts_are_late() {
     let site = Site::new();
     let page = site.ask("acme-read", "GET /statistics?from=1970-01-02&to=2024-10-04").await.body;

@@ -63,7 +63,7 @@ monitor | Deferrals.show | provider: "d", max_items: 5 | GET /deferrals?provider
 monitor+read | Lookups.message | id: "m" | GET /messages/m
 operator+read | Lookups.search | rcpt: "r", sender: "s", message_id: "m", job: "j" | GET /history?recipient=r&sender=s&message_id=m&job_id=j
 monitor+read | Lookups.statistics | by: BounceCategory | GET /statistics?by=bounce_category
-monitor | Lookups.report | by: Job | GET /report?by=job
+monitor+read | Lookups.report | by: Job | GET /report?by=job
 monitor+read | Jobs.show | tenant: "a", job_id: "j" | GET /mail?tenant=a&job_id=j
 operator+control | Jobs.control | action: Pause | POST /mail/pause {"tenant":"a","job_id":"j"}
 operator+control | Jobs.control | action: Resume | POST /mail/resume {"tenant":"a","job_id":"j"}

@@ -1,14 +1,19 @@
-//! What administration and delivery need from the message history.
+//! What administration and delivery need from the message history and the table of outcomes.
 
 use convoy_schema::admin::{
     HistoryReply, RecipientIndexReply, Timeline, TrafficReply, TrafficSpan,
 };
+use convoy_schema::backup::{ExportOutcomesReply, ExportOutcomesRequest};
 use convoy_schema::delays::{DelayReport, DelaysReply};
 use convoy_schema::events::MessageEventPage;
-use convoy_schema::lookups::{ReportReply, ReportRequest, StatisticsReply, StatisticsRequest};
+use convoy_schema::lookups::{
+    OutcomesReply, OutcomesRequest, ReportReply, ReportRequest, StatisticsReply, StatisticsRequest,
+};
+use convoy_schema::outcomes::Blocks;
 use convoy_schema::senders::{ListSendersReply, ListSendersRequest};
 use futures_util::future::BoxFuture;
 
+use super::delivery::ReportError;
 use crate::history::{EventQuery, EventsError, Query, SearchError};
 
 /// Tells from the history, on any node, which recipients have recently accepted mail.
@@ -30,7 +35,7 @@ pub trait History: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(EventsError::NotStarted)))
     }
 
-    /// See [`crate::statistics::read`]. The default implementation has no statistics.
+    /// See [`crate::outcomes::views::statistics`]. The default implementation has none.
     fn statistics(
         &self,
         _request: StatisticsRequest,
@@ -38,9 +43,32 @@ pub trait History: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(SearchError::NotStarted)))
     }
 
-    /// See [`crate::statistics::reports::read`]. The default implementation has no reports.
+    /// See [`crate::outcomes::views::report`]. The default implementation has no reports.
     fn report(&self, _request: ReportRequest) -> BoxFuture<'_, Result<ReportReply, SearchError>> {
         Box::pin(std::future::ready(Err(SearchError::NotStarted)))
+    }
+
+    /// See [`crate::outcomes::read::read`]. The default implementation has no table.
+    fn outcomes(
+        &self,
+        _request: OutcomesRequest,
+    ) -> BoxFuture<'_, Result<OutcomesReply, SearchError>> {
+        Box::pin(std::future::ready(Err(SearchError::NotStarted)))
+    }
+
+    /// See [`crate::outcomes::transfer::export`]. Before the first page, the collector folds the
+    /// journal into the table.
+    fn export_outcomes(
+        &self,
+        _request: ExportOutcomesRequest,
+    ) -> BoxFuture<'_, Result<ExportOutcomesReply, SearchError>> {
+        Box::pin(std::future::ready(Err(SearchError::NotStarted)))
+    }
+
+    /// Restores a valid page, and returns the number of blocks that the table lacked. Only the
+    /// collector can do this, and only once the table exists.
+    fn import_outcomes(&self, _page: Blocks) -> BoxFuture<'_, Result<u64, ReportError>> {
+        Box::pin(std::future::ready(Err(ReportError::LostLeadership)))
     }
 
     /// See [`crate::history::delays::read`]. The default implementation has no delays.

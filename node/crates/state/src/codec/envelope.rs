@@ -68,6 +68,8 @@ pub fn envelope(e: &Envelope) -> proto::Envelope {
         dated_when_sent: e.dated_when_sent,
         tenant: e.tenant.clone(),
         hold_reason: e.hold_reason.clone(),
+        from_domain: e.from_domain.clone(),
+        tenant_created_ms: e.tenant_created_ms,
         transactional: e.transactional,
         schedule: e.schedule.iter().flat_map(|schedule| schedule.spans()).map(span).collect(),
     }
@@ -119,6 +121,8 @@ pub fn read_envelope(bytes: &[u8]) -> Result<Envelope> {
         dated_when_sent: e.dated_when_sent,
         tenant: e.tenant,
         hold_reason: e.hold_reason,
+        from_domain: e.from_domain,
+        tenant_created_ms: e.tenant_created_ms,
         transactional: e.transactional,
         schedule: Schedule::new(e.schedule.into_iter().map(read_span).collect()).map(Box::new),
     })

@@ -89,6 +89,11 @@ pub fn encode_record(r: Record) -> Bytes {
         dlv_tls_group: r.dlv_tls_group,
         dmarc_alignment: r.dmarc_alignment,
         possible_duplicate: r.possible_duplicate,
+        from_domain: r.from_domain,
+        tenant_created_ms: r.tenant_created_ms,
+        transactional: r.transactional,
+        reply_cause: r.reply_cause,
+        reply_scope: r.reply_scope,
         headers: r.headers.into_iter().map(header).collect(),
         report: r.report.map(|facts| proto::ReportFacts {
             format: facts.format,
@@ -224,6 +229,11 @@ pub(super) fn from_fields(r: proto::Record) -> Result<Record> {
         dlv_tls_group: r.dlv_tls_group,
         dmarc_alignment: r.dmarc_alignment,
         possible_duplicate: r.possible_duplicate,
+        from_domain: r.from_domain,
+        tenant_created_ms: r.tenant_created_ms,
+        transactional: r.transactional,
+        reply_cause: r.reply_cause,
+        reply_scope: r.reply_scope,
         headers: read_headers(r.headers),
         report: r.report.map(|facts| {
             Box::new(ReportFields {

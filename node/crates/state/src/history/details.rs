@@ -9,8 +9,10 @@ use convoy_schema::text_codec::OwnFailure;
 
 use crate::codec;
 
-/// The queues in which the mail to a bounce or FBL processor ends.
-const PROCESSOR_QUEUES: [&str; 2] = ["{bounceprocessor}/", "{feedbackloop}/"];
+/// Whether this is the domain of a queue in which the mail to a bounce or FBL processor ends.
+pub(crate) fn is_processor_queue(domain: &str) -> bool {
+    matches!(domain, "{bounceprocessor}" | "{feedbackloop}")
+}
 
 /// The details of a record. `value` prepares the text of an accounting column for storage.
 pub(super) fn of(
@@ -54,10 +56,10 @@ fn submitter(record: &Record, value: &impl Fn(&str, &str) -> String) -> Submitte
     }
 }
 
-fn event_type(kind: Kind, record: &Record) -> EventType {
+pub(crate) fn event_type(kind: Kind, record: &Record) -> EventType {
     // Only mail that the cluster has generated has no submitting client.
     let is_submitted = !record.src_mta.is_empty()
-        && !PROCESSOR_QUEUES.iter().any(|queue| record.queue.starts_with(queue));
+        && !record.queue.split_once('/').is_some_and(|(domain, _)| is_processor_queue(domain));
     let own = || OwnFailure::of_diagnostic(&record.dsn_diag);
     let is_suppressed =
         || record.dlv_destination_ip.is_empty() && own() == Some(OwnFailure::Suppressed);

@@ -32,6 +32,8 @@ pub struct NewEvents {
     has_copies: bool,
     /// Whether it knows submitted senders, and the count in a VERP address.
     has_senders: bool,
+    /// Whether it has the table of outcomes in place of the statistics, and reports with an id.
+    pub(super) has_outcomes: bool,
     pub(super) events: Vec<RecipientEvent>,
     pub(super) delays: Vec<DelayReport>,
     /// The partition, log index and number of each accepted message.
@@ -48,6 +50,7 @@ impl NewEvents {
             has_generations: Feature::TenantGenerations.is_enabled_at(format),
             has_copies: Feature::ArchiveCopies.is_enabled_at(format),
             has_senders: Feature::SubmittedSenders.is_enabled_at(format),
+            has_outcomes: Feature::OutcomeTable.is_enabled_at(format),
             events: Vec::new(),
             delays: Vec::new(),
             accepted: Vec::new(),
@@ -149,28 +152,13 @@ impl NewEvents {
 
     /// Adds the event of an accounting record, if it has one.
     pub fn add_record(&mut self, record: &Record) {
-        let kind = match record.kind {
-            // An unsubscribe has no kind, since it is part of no timeline.
-            RecordType::Receipt if self.has_details && record.sent_copy.is_some() => {
-                Kind::Unspecified
-            }
-            // A receipt record repeats the acceptance, and a queue's failure is about no message.
-            RecordType::Receipt | RecordType::TransientQueue => return,
-            RecordType::Delivery => Kind::Delivered,
-            RecordType::Transient => Kind::Deferred,
-            RecordType::Bounce
-                if OwnFailure::of_diagnostic(&record.dsn_diag) == Some(OwnFailure::Deleted) =>
-            {
-                Kind::Deleted
-            }
-            RecordType::Bounce => Kind::Bounced,
-            RecordType::RemoteBounce => Kind::RemoteBounce,
-            RecordType::RemoteStatus => Kind::RemoteStatus,
-            RecordType::FeedbackLoop => Kind::Complaint,
-        };
-        let mut returned = record.headers.iter().filter(|_| is_report_kind(kind));
-        let message_id = returned.find(|(name, _)| name.eq_ignore_ascii_case("Message-ID"));
-        let message_id = message_id.map_or("", |(_, value)| header_message_id(value));
+        let Some(kind) = kind_of(record) else { return };
+        // The deletion of an erased recipient names no message, and is only counted.
+        let is_erased = self.has_outcomes && kind == Kind::Deleted && record.message.is_none();
+        if is_erased || (kind == Kind::Unspecified && !self.has_details) {
+            return;
+        }
+        let message_id = if is_report_kind(kind) { reported_message_id(record) } else { "" };
         self.events.push(self.event(kind, record, message_id));
     }
 
@@ -185,7 +173,11 @@ impl NewEvents {
             text[..text.floor_char_boundary(MAX_VALUE_BYTES)].to_owned()
         };
         // The id in a report's record is that of the report, not of the message that it is about.
-        let id = record.message.filter(|_| !is_report_kind(kind));
+        let id = if is_report_kind(kind) {
+            record.sent_copy.as_ref().filter(|_| self.has_outcomes).and_then(|copy| copy.message)
+        } else {
+            record.message
+        };
         RecipientEvent {
             id: id.map(codec::message_id).unwrap_or_default(),
             message_id: value("header_Message-ID", message_id),
@@ -211,6 +203,39 @@ impl NewEvents {
         };
         Some(privacy.redactor(&named).redact("orig", Cow::Borrowed(&record.orig)).into_owned())
     }
+}
+
+/// The kind of a record's event, if it has one.
+pub(crate) fn kind_of(record: &Record) -> Option<Kind> {
+    Some(match record.kind {
+        // An unsubscribe has no kind, since it is part of no timeline.
+        RecordType::Receipt if record.sent_copy.is_some() => Kind::Unspecified,
+        // A receipt record repeats the acceptance, and a queue's failure is about no message.
+        RecordType::Receipt | RecordType::TransientQueue => return None,
+        RecordType::Delivery => Kind::Delivered,
+        RecordType::Transient => Kind::Deferred,
+        RecordType::Bounce
+            if OwnFailure::of_diagnostic(&record.dsn_diag) == Some(OwnFailure::Deleted) =>
+        {
+            Kind::Deleted
+        }
+        RecordType::Bounce => Kind::Bounced,
+        RecordType::RemoteBounce => Kind::RemoteBounce,
+        RecordType::RemoteStatus => Kind::RemoteStatus,
+        RecordType::FeedbackLoop => Kind::Complaint,
+    })
+}
+
+/// Whether the record is that of a report or an unsubscribe.
+pub(crate) fn is_late(record: &Record) -> bool {
+    // The kind of a bounce takes a search in its reply.
+    record.kind != RecordType::Bounce && kind_of(record).is_some_and(details::is_late_kind)
+}
+
+/// The Message-ID that a report returns; may be empty.
+pub(crate) fn reported_message_id(record: &Record) -> &str {
+    let found = record.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("Message-ID"));
+    found.map_or("", |(_, value)| header_message_id(value))
 }
 
 /// What happened. `value` prepares the text of an accounting column for storage.

@@ -17,7 +17,7 @@ use siphasher::sip::SipHasher13;
 
 use super::chunk;
 use super::details::annotation;
-use super::event::time;
+use super::event::{is_report, time};
 use super::index::Index;
 use super::keys::{CHUNK_EVENTS, Position, SEGMENT_CHUNKS};
 use super::reader::open;
@@ -257,6 +257,11 @@ fn describe(
     Ok(events)
 }
 
+/// Whether the event is a report or an unsubscribe.
+fn is_late(event: &RecipientEvent) -> bool {
+    event.id.is_empty() || is_report(event)
+}
+
 /// The id of the message that an event belongs to; may be empty.
 fn message_of(event: &RecipientEvent) -> &Bytes {
     event.details.as_ref().filter(|_| event.id.is_empty()).map_or(&event.id, |it| &it.about)
@@ -290,7 +295,7 @@ impl<'a> Acceptances<'a> {
             let accepted_ms = event.details.as_ref().map_or(0, |it| it.accepted_ms);
             let (since_ms, last) = match codec::read_message_id(id) {
                 // A late event comes from another partition, and so can precede the acceptance.
-                Ok(about) if event.id.is_empty() => (accepted_ms.min(about.time().0), index.end()),
+                Ok(about) if is_late(event) => (accepted_ms.min(about.time().0), index.end()),
                 _ => (accepted_ms, *at),
             };
             let chunk =
@@ -336,7 +341,7 @@ fn complete(
     let (details, happened) = (event.details.clone(), event.event.clone());
     let (details, happened) = (details.unwrap_or_default(), happened.unwrap_or_default());
     let message_id = id_text(message_of(event)).unwrap_or_default();
-    let is_late = event.id.is_empty();
+    let is_late = is_late(event);
     // What a report says about the message is less reliable than its acceptance.
     let own = acceptance.filter(|_| is_late).unwrap_or(event);
     let (reply, feedback_type) = match details.r#type() {

@@ -39,10 +39,12 @@ pub(super) enum Field {
     Category,
     Hour,
     Day,
+    /// The recipient that the token of a report names. Format 5.
+    ReportedRcpt,
 }
 
 impl Field {
-    const ALL: [Self; 16] = [
+    const ALL: [Self; 17] = [
         Self::Id,
         Self::Rcpt,
         Self::Sender,
@@ -59,6 +61,7 @@ impl Field {
         Self::Category,
         Self::Hour,
         Self::Day,
+        Self::ReportedRcpt,
     ];
 
     /// The field's value in the spelling in which it is compared; `None` if the event has none.
@@ -76,6 +79,8 @@ impl Field {
                 &event.message_id
             }
             Self::Rcpt => &event.rcpt,
+            Self::ReportedRcpt if event.id.is_empty() => return None,
+            Self::ReportedRcpt => &event.details.as_ref()?.recipient,
             Self::Job => &event.job,
             Self::Tenant => &event.tenant,
             Self::User => &event.details.as_ref().and(event.event.as_ref())?.user,
@@ -102,7 +107,7 @@ impl Field {
         if !text.bytes().any(|byte| byte.is_ascii_uppercase() || byte == b'"' || byte > 0x7f) {
             return Cow::Borrowed(text.as_bytes());
         }
-        if !matches!(self, Self::Rcpt | Self::Sender) {
+        if !matches!(self, Self::Rcpt | Self::ReportedRcpt | Self::Sender) {
             return Cow::Owned(text.to_ascii_lowercase().into_bytes());
         }
         let address = unquoted(text).to_ascii_lowercase();

@@ -1,9 +1,8 @@
 //! Gathers all events of one recipient of one message.
 //!
-//! Attempts have the id of their message. A bounce or complaint that arrives by mail has only the
-//! Message-ID header that it returns, so it belongs to the last acceptance with that header.
+//! Attempts have the id of their message, and so has a bounce or complaint that returns a token.
+//! Other reports have only the Message-ID header, so they belong to the last acceptance with it.
 
-use convoy_schema::accounting::RecipientEvent;
 use convoy_schema::admin::{HistoryEventKind as Kind, Timeline};
 
 use super::event::{is_report, kind};
@@ -24,29 +23,33 @@ pub(super) fn events_of(
     reader: &mut Reader<'_>,
     found: &Found,
 ) -> Result<Vec<Found>, MachineError> {
-    let member = match is_report(&found.1) {
+    let member = match is_report(&found.1) && found.1.id.is_empty() {
         true => acceptance_of_report(reader, found)?,
         false => Some(found.clone()),
     };
-    let mut events = match member {
-        Some((_, member)) if !member.id.is_empty() => own_events(reader, &member)?,
-        Some(_) | None => Vec::new(),
+    let Some((_, member)) = member.filter(|(_, member)| !member.id.is_empty()) else {
+        return Ok(vec![found.clone()]);
     };
+    // A report may name another address than its token does, or none.
+    let reported = member.details.as_ref().filter(|_| is_report(&member));
+    let rcpt = reported.map_or(&member.rcpt, |details| &details.recipient);
+    let mut events = own_events(reader, &member.id, rcpt)?;
+    let first_segment = events.last().map_or(reader.bounds.first, |(at, _)| at.segment);
     if let Some(acceptance) = events.last().filter(|(_, it)| kind(it) == Kind::Accepted).cloned() {
         events.extend(reports_of(reader, &acceptance)?);
     }
+    let terms = vec![Term::id(&member.id), Term::new(Field::ReportedRcpt, rcpt)];
+    let with_token = Scan::new(terms, reader.end(), first_segment);
+    events.extend(newest(reader, with_token, MAX_REPORTS)?);
     events.push(found.clone());
     events.sort_by_key(|(at, _)| *at);
     events.dedup_by_key(|(at, _)| *at);
     Ok(events)
 }
 
-/// The events with the id and recipient of `member`, from the newest back to the acceptance.
-fn own_events(
-    reader: &mut Reader<'_>,
-    member: &RecipientEvent,
-) -> Result<Vec<Found>, MachineError> {
-    let mut scan = reader.scan(vec![Term::new(Field::Rcpt, &member.rcpt), Term::id(&member.id)]);
+/// A recipient's events other than reports, from the newest back to the acceptance.
+fn own_events(reader: &mut Reader<'_>, id: &[u8], rcpt: &str) -> Result<Vec<Found>, MachineError> {
+    let mut scan = reader.scan(vec![Term::new(Field::Rcpt, rcpt), Term::id(id)]);
     let mut events = Vec::new();
     while events.len() < MAX_READ_EVENTS
         && let Some(found) = reader.step(&mut scan)?
@@ -55,12 +58,12 @@ fn own_events(
             // Redaction can give several recipients one name, and they may begin a segment earlier.
             scan.first_segment = scan.first_segment.max(at.segment.saturating_sub(1));
         }
-        events.extend(found);
+        events.extend(found.into_iter().filter(|(_, event)| !is_report(event)));
     }
     Ok(events)
 }
 
-/// The newest reports about an accepted recipient.
+/// The newest reports without a token about an accepted recipient.
 fn reports_of(reader: &mut Reader<'_>, acceptance: &Found) -> Result<Vec<Found>, MachineError> {
     let (accepted_at, accepted) = acceptance;
     let message_id = Term::new(Field::ReportedMessageId, &accepted.message_id);
@@ -72,7 +75,7 @@ fn reports_of(reader: &mut Reader<'_>, acceptance: &Found) -> Result<Vec<Found>,
         reports.extend(newest(reader, all, MAX_REPORTS)?);
     }
     let mut own = Vec::new();
-    for report in reports.into_iter().filter(|(at, _)| at > accepted_at) {
+    for report in reports.into_iter().filter(|(at, it)| at > accepted_at && it.id.is_empty()) {
         if acceptance_of_report(reader, &report)?.is_some_and(|(at, _)| at == *accepted_at) {
             own.push(report);
         }
@@ -120,9 +123,12 @@ fn newest(
     Ok(matches)
 }
 
-/// The timeline of `events`, which are in order. It is named after the first.
+/// The timeline of `events`, which are in order. It is named after the acceptance, which a
+/// report from another partition can precede, or else after the first event.
 pub(super) fn timeline(mut events: Vec<Found>) -> Timeline {
-    let first = events.first().map(|(_, first)| first.clone()).unwrap_or_default();
+    let accepted = events.iter().find(|(_, event)| kind(event) == Kind::Accepted);
+    let first =
+        accepted.or_else(|| events.first()).map(|(_, first)| first.clone()).unwrap_or_default();
     let omitted = events.len().saturating_sub(2 * SHOWN_EVENTS);
     if omitted > 0 {
         events.drain(SHOWN_EVENTS..SHOWN_EVENTS + omitted);

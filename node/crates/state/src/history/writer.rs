@@ -75,7 +75,7 @@ impl Writer {
     }
 
     /// Stores the events of one entry and enforces the limits. `random` is the same on all
-    /// replicas.
+    /// replicas. Returns the reports and unsubscribes, in order, with what their messages add.
     ///
     /// # Errors
     ///
@@ -85,8 +85,8 @@ impl Writer {
         new: NewEvents,
         (now, random): (Timestamp, u64),
         changes: &mut dyn Changes,
-    ) -> Result<(), MachineError> {
-        let Some(settings) = &self.settings else { return Ok(()) };
+    ) -> Result<Vec<RecipientEvent>, MachineError> {
+        let Some(settings) = &self.settings else { return Ok(Vec::new()) };
         let bounds = self.bounds.get_or_insert_with(|| HistoryBounds {
             hash_key: random,
             kept_since_ms: now.0,
@@ -99,17 +99,21 @@ impl Writer {
         for (partition, index, number) in new.accepted {
             cover(&mut bounds.coverage, partition, index, number);
         }
-        let mut events = new.events;
+        let (mut events, mut late) = (new.events, Vec::<RecipientEvent>::new());
         if new.has_details {
             // Late events come last, since the messages that they are about may be in this entry.
-            let mut late: Vec<_> = events.extract_if(.., |it| is_late_kind(kind(it))).collect();
-            statistics::count(&events, (now, new.has_generations), changes)?;
+            late.extend(events.extract_if(.., |it| is_late_kind(kind(it))));
+            if !new.has_outcomes {
+                statistics::count(&events, (now, new.has_generations), changes)?;
+            }
             senders::count(&events, now, changes)?;
             add_events(bounds, settings, events, (now, new.has_shares), changes)?;
             attribute(changes, bounds, &mut late)?;
-            statistics::count(&late, (now, new.has_generations), changes)?;
+            if !new.has_outcomes {
+                statistics::count(&late, (now, new.has_generations), changes)?;
+            }
             senders::count(&late, now, changes)?;
-            events = late;
+            events = late.clone();
         }
         add_events(bounds, settings, events, (now, new.has_shares), changes)?;
         let mut thinned_bytes = 0;
@@ -120,7 +124,7 @@ impl Writer {
             }
         }
         changes.put(Table::State, keys::BOUNDS, &bounds.encode_to_vec());
-        Ok(())
+        Ok(late)
     }
 
     /// When an entry is needed to close or remove a segment.

@@ -4,8 +4,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator};
+use convoy_message::address::Address;
+use convoy_message::{Envelope, Origin, Record, RecordType};
 use convoy_schema::storage as proto;
+use convoy_schema::text_codec::DELETED;
 use prost::Message;
 
 use crate::machine::{Changes, MachineError, Row, Table, View};
@@ -26,6 +30,8 @@ pub struct Queued {
     pub at: Locator,
     /// Its encoded id.
     pub id: Bytes,
+    /// Its encoded envelope.
+    pub envelope: Bytes,
     /// The open recipients who are the person.
     pub own: Vec<u16>,
     /// Whether it has other open recipients.
@@ -45,6 +51,43 @@ impl Queued {
     pub fn names(&self, person: &Person, text: &[u8]) -> bool {
         if self.has_erasable { person.is_anywhere_in(text) } else { person.is_in(text) }
     }
+}
+
+/// The record by which the table of outcomes counts an erased recipient as deleted. It names no
+/// message, and its addresses have no local parts. Mail that the cluster has generated needs none.
+#[must_use]
+pub fn deletion(
+    person: &Person,
+    envelope: &Envelope,
+    number: u16,
+    now: Timestamp,
+) -> Option<Record> {
+    let number = usize::from(number);
+    let recipient =
+        envelope.recipients.get(number).filter(|_| envelope.origin != Origin::Internal)?;
+    let whole = Record::of(RecordType::Bounce, now, envelope, number);
+    let without_local = |address: &Address| format!("@{}", address.domain());
+    let masked = |mut text: String| {
+        person.mask_in(&mut text, true);
+        text
+    };
+    Some(Record {
+        orig: envelope.sender.address().map(without_local).unwrap_or_default(),
+        rcpt: without_local(&recipient.address),
+        job_id: masked(whole.job_id),
+        src_mta: masked(whole.src_mta),
+        dsn_diag: format!("x-pmta;{DELETED}"),
+        is_unlogged: true,
+        queued_at: whole.queued_at,
+        queue: whole.queue,
+        vmta: whole.vmta,
+        vmta_pool: whole.vmta_pool,
+        tenant: whole.tenant,
+        tenant_created_ms: whole.tenant_created_ms,
+        from_domain: whole.from_domain,
+        transactional: whole.transactional,
+        ..Record::new(RecordType::Bounce, now)
+    })
 }
 
 /// One page of a partition's messages.
@@ -75,7 +118,7 @@ pub fn page(
         let envelope: proto::Envelope = decode(&row.envelope)?;
         if person.covers(envelope.tenant(), envelope.received_at) {
             let open = open_recipients(view, at)?;
-            page.messages.push(examine(person, at, &envelope, &open, row.shared));
+            page.messages.push(examine(person, at, &envelope, &open, row));
         }
     }
     Ok(page)
@@ -97,7 +140,7 @@ fn examine(
     at: Locator,
     envelope: &proto::Envelope,
     open: &BTreeMap<u16, String>,
-    shared: Option<proto::SharedBody>,
+    row: proto::MessageRow,
 ) -> Queued {
     let texts = [envelope.sender(), envelope.envid(), envelope.job(), envelope.hold_reason()];
     let mut found = Queued {
@@ -107,7 +150,8 @@ fn examine(
         has_others: false,
         has_erasable: false,
         needs_address: false,
-        shared,
+        envelope: row.envelope,
+        shared: row.shared,
     };
     for (number, recipient) in (0..=u16::MAX).zip(&envelope.recipients) {
         match open.get(&number) {

@@ -1,7 +1,7 @@
 //! The released signatures of the encoding functions whose types have grown since.
 
 use bytes::Bytes;
-use convoy_schema::released::storage as proto;
+use convoy_schema::released::{convert, storage as proto};
 use convoy_schema::storage;
 
 use super::{AttemptReport, Envelope, OpenRecipient, Operation, PauseRules, Record, Submission};
@@ -10,7 +10,7 @@ use crate::codec::{self, Unreadable};
 /// Encodes an envelope.
 #[must_use]
 pub fn envelope(envelope: &Envelope) -> proto::Envelope {
-    codec::envelope(&envelope.clone().into())
+    convert(&codec::envelope(&envelope.clone().into()))
 }
 
 /// Decodes an envelope.

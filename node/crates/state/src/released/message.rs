@@ -38,7 +38,7 @@ frozen! {
         tenant: Option<String>,
         transactional: bool,
         hold_reason: Option<String>,
-    }
+    } + added { from_domain, tenant_created_ms }
 
     #[derive(Clone, Debug, PartialEq, Eq)]
     Recipient for convoy_message::Recipient {
@@ -94,7 +94,9 @@ frozen! {
         learned: Option<Box<Learned>>,
         signal: Option<Signal>,
         is_unlogged: bool,
-    } + added { sent_copy } by [sent_copy::into_headers, sent_copy::out_of_headers]
+    } + added {
+        sent_copy, from_domain, tenant_created_ms, transactional, reply_cause, reply_scope
+    } by [sent_copy::into_headers, sent_copy::out_of_headers]
 }
 
 fn priority_byte(given: Option<Given>) -> Option<u8> {

@@ -10,7 +10,7 @@ use convoy_schema::lookups::{Dimension, Outcome};
 
 pub(crate) const DAY_MS: u64 = 86_400_000;
 /// The domains of the queues in which recipients wait without being sent.
-const PSEUDO_QUEUES: [&str; 3] = ["{suppressed:", "{malformed}", "{scheduled}"];
+pub(crate) const PSEUDO_QUEUES: [&str; 3] = ["{suppressed:", "{malformed}", "{scheduled}"];
 pub(crate) const HOUR_MS: u64 = 3_600_000;
 
 /// An event that reports count.

@@ -39,9 +39,9 @@ const SWEPT_KEY: &[u8] = b"reports-swept";
 /// most [`MAX_NAMES`] of them, so that it cannot displace those of the others.
 const MAX_SUBJECTS: u32 = 2000;
 /// The most causes that a reply lists separately.
-const SHOWN_CAUSES: usize = 200;
+pub(crate) const SHOWN_CAUSES: usize = 200;
 
-const DIMENSIONS: [Dimension; 5] = [
+pub(crate) const DIMENSIONS: [Dimension; 5] = [
     Dimension::Unspecified,
     Dimension::Provider,
     Dimension::Source,
@@ -51,18 +51,18 @@ const DIMENSIONS: [Dimension; 5] = [
 
 /// A length of time by which events are summed.
 #[derive(Clone, Copy)]
-struct Step {
+pub(crate) struct Step {
     code: u8,
-    length_ms: u64,
+    pub(crate) length_ms: u64,
     /// How many are kept, including the current one.
     kept: u32,
 }
 
-const HOUR: Step = Step { code: b'h', length_ms: HOUR_MS, kept: 24 };
-const DAY: Step = Step { code: b'd', length_ms: DAY_MS, kept: 30 };
+pub(crate) const HOUR: Step = Step { code: b'h', length_ms: HOUR_MS, kept: 24 };
+pub(crate) const DAY: Step = Step { code: b'd', length_ms: DAY_MS, kept: 30 };
 
 impl Step {
-    fn number(self, time_ms: u64) -> u32 {
+    pub(crate) fn number(self, time_ms: u64) -> u32 {
         u32::try_from(time_ms / self.length_ms).unwrap_or(u32::MAX)
     }
 
@@ -71,12 +71,17 @@ impl Step {
         self.number(now.0).saturating_sub(count - 1)
     }
 
-    fn key(self, number: u32, dimension: Dimension) -> Vec<u8> {
+    pub(crate) fn key(self, number: u32, dimension: Dimension) -> Vec<u8> {
         [PREFIX, &[self.code], &number.to_be_bytes(), &[dimension as u8]].concat()
     }
 }
 
-fn subject_key(rest_key: &[u8], dimension: Dimension, tenant: &str, name: &str) -> Vec<u8> {
+pub(crate) fn subject_key(
+    rest_key: &[u8],
+    dimension: Dimension,
+    tenant: &str,
+    name: &str,
+) -> Vec<u8> {
     let tenant = if dimension == Dimension::Job { tenant } else { "" };
     let mut key = [rest_key, &[NAMED], tenant.as_bytes(), &[0], name.as_bytes()].concat();
     if dimension == Dimension::Provider {
@@ -177,8 +182,20 @@ fn sweep(now: Timestamp, changes: &mut dyn Changes) -> Result<(), MachineError> 
     Ok(())
 }
 
-/// The step of a report, the numbers of its steps, and whether earlier ones are no longer kept.
-fn range(request: &ReportRequest, now: Timestamp) -> (Step, Range<u32>, bool) {
+/// The steps of a report.
+pub(crate) struct Steps {
+    pub(crate) step: Step,
+    pub(crate) numbers: Range<u32>,
+    /// Earlier ones were asked for, but are no longer kept.
+    starts_late: bool,
+}
+
+/// Chooses the steps of a report. `oldest` returns the number of the first one that is kept.
+pub(crate) fn range(
+    request: &ReportRequest,
+    now: Timestamp,
+    oldest: impl Fn(Step) -> u32,
+) -> Steps {
     let (usual, count) = match request.span() {
         ReportSpan::Day => (HOUR, HOUR.kept),
         ReportSpan::Week => (DAY, 7),
@@ -198,8 +215,9 @@ fn range(request: &ReportRequest, now: Timestamp) -> (Step, Range<u32>, bool) {
         ReportStep::Unspecified | ReportStep::Day => DAY,
     };
     let last_ms = request.until_ms.checked_sub(1).map_or(now.0, |ms| ms.min(now.0));
-    let (first, oldest) = (step.number(since_ms), step.first_of(step.kept, now));
-    (step, first.max(oldest)..step.number(last_ms).saturating_add(1), first < oldest)
+    let (first, oldest) = (step.number(since_ms), oldest(step));
+    let numbers = first.max(oldest)..step.number(last_ms).saturating_add(1);
+    Steps { step, numbers, starts_late: first < oldest }
 }
 
 /// Builds a report. It reads at most [`MAX_SUBJECTS`] rows for each step.
@@ -212,14 +230,14 @@ pub fn read(
     request: &ReportRequest,
     now: Timestamp,
 ) -> Result<ReportReply, MachineError> {
-    let (step, numbers, starts_late) = range(request, now);
-    let (all, mut may_lack_events) = (Subject::default(), false);
+    let range = range(request, now, |step| step.first_of(step.kept, now));
+    let (step, all, mut may_lack_events) = (range.step, Subject::default(), false);
     let (dimension, subject) = match &request.subject {
         Some(subject) => (request.by(), subject),
         None => (Dimension::Unspecified, &all),
     };
     let (mut total, mut steps, mut sums) = (StoredFigures::default(), Vec::new(), BTreeMap::new());
-    for number in numbers.clone() {
+    for number in range.numbers.clone() {
         let rest_key = step.key(number, request.by());
         let row = if request.names.is_empty() {
             if dimension != request.by() {
@@ -235,24 +253,46 @@ pub fn read(
         add_row(&mut total, &row, SHOWN_CAUSES);
         steps.push(row.figures.unwrap_or_default());
     }
-    total.causes.sort_by_key(|cause| Reverse(cause.count));
-    for cause in &mut total.causes {
-        description(&cause.status).unwrap_or_default().clone_into(&mut cause.description);
+    Ok(Found { total, steps, rows: sums, may_lack_events }.into_reply(request, &range, now))
+}
+
+/// The figures of a report, before they are sorted.
+#[derive(Default)]
+pub(crate) struct Found {
+    pub(crate) total: StoredFigures,
+    pub(crate) steps: Vec<Figures>,
+    /// By the part of the key that names the subject, which is empty for all others.
+    pub(crate) rows: BTreeMap<Vec<u8>, Figures>,
+    pub(crate) may_lack_events: bool,
+}
+
+impl Found {
+    pub(crate) fn into_reply(
+        self,
+        request: &ReportRequest,
+        range: &Steps,
+        now: Timestamp,
+    ) -> ReportReply {
+        let (mut causes, step_ms) = (self.total.causes, range.step.length_ms);
+        causes.sort_by_key(|cause| Reverse(cause.count));
+        for cause in &mut causes {
+            description(&cause.status).unwrap_or_default().clone_into(&mut cause.description);
+        }
+        ReportReply {
+            start_ms: u64::from(range.numbers.start) * step_ms,
+            end_ms: (u64::from(range.numbers.end) * step_ms).min(now.0),
+            starts_late: range.starts_late,
+            may_lack_events: self.may_lack_events,
+            step_ms,
+            steps: self.steps,
+            total: Some(self.total.figures.unwrap_or_default()),
+            causes,
+            total_rows: self.rows.len() as u64,
+            rows: rows(self.rows, request),
+            delay_bounds_ms: DELAY_BOUNDS_S.map(|bound| bound * 1000).into(),
+            ..ReportReply::default()
+        }
     }
-    Ok(ReportReply {
-        start_ms: u64::from(numbers.start) * step.length_ms,
-        end_ms: (u64::from(numbers.end) * step.length_ms).min(now.0),
-        starts_late,
-        may_lack_events,
-        step_ms: step.length_ms,
-        steps,
-        total: Some(total.figures.unwrap_or_default()),
-        causes: total.causes,
-        total_rows: sums.len() as u64,
-        rows: rows(sums, request),
-        delay_bounds_ms: DELAY_BOUNDS_S.map(|bound| bound * 1000).into(),
-        ..ReportReply::default()
-    })
 }
 
 /// Adds the rows of one step and dimension to `sums`, by the rest of their keys.
@@ -318,13 +358,15 @@ fn rows(sums: BTreeMap<Vec<u8>, Figures>, request: &ReportRequest) -> Vec<Report
     sums.into_iter().map(row).collect()
 }
 
-fn subject_of(key: &[u8]) -> Option<Subject> {
+pub(crate) fn subject_of(key: &[u8]) -> Option<Subject> {
     let text = String::from_utf8_lossy(key.strip_prefix(&[NAMED])?);
     let (tenant, name) = text.split_once('\0')?;
     Some(Subject { name: name.to_owned(), tenant: tenant.to_owned() })
 }
 
-fn description(code: &str) -> Option<&'static str> {
+/// The meaning of an enhanced status code.
+#[must_use]
+pub fn description(code: &str) -> Option<&'static str> {
     let (class, rest) = code.split_once('.')?;
     let (subject, detail) = rest.split_once('.')?;
     Some(status::text(Status(class.parse().ok()?, subject.parse().ok()?, detail.parse().ok()?)))

@@ -9,7 +9,7 @@ use super::facts::Facts;
 pub(super) const MAX_NAMES: u32 = 500;
 pub(super) const MAX_NAME_BYTES: usize = 255;
 /// The upper bounds of the buckets for the time to delivery, in seconds. They are part of format 3.
-pub(super) const DELAY_BOUNDS_S: [u64; 16] =
+pub(crate) const DELAY_BOUNDS_S: [u64; 16] =
     [1, 2, 5, 10, 30, 60, 120, 300, 600, 1800, 3600, 7200, 14_400, 28_800, 86_400, 172_800];
 /// The most causes that a stored row counts separately. Remote servers choose the status codes.
 pub(super) const STORED_CAUSES: usize = 32;
@@ -49,7 +49,7 @@ pub(super) fn add_row(sum: &mut StoredFigures, more: &StoredFigures, max_causes:
     }
 }
 
-pub(super) fn add_figures(sum: &mut Figures, more: &Figures) {
+pub(crate) fn add_figures(sum: &mut Figures, more: &Figures) {
     sum.delivered += more.delivered;
     sum.deferred += more.deferred;
     sum.bounced += more.bounced;
@@ -64,7 +64,12 @@ fn cause_of(count: &CauseCount) -> Cause<'_> {
 }
 
 /// A cause for which there is no room is added to the rest of its outcome.
-fn add_cause(causes: &mut Vec<CauseCount>, cause: Cause<'_>, count: u64, max_causes: usize) {
+pub(crate) fn add_cause(
+    causes: &mut Vec<CauseCount>,
+    cause: Cause<'_>,
+    count: u64,
+    max_causes: usize,
+) {
     let (outcome, category, status) = cause;
     let is_rest = category.is_empty() && status.is_empty();
     let has_room = causes.len() < max_causes && category.len() + status.len() <= MAX_CAUSE_BYTES;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use convoy_base::clock::{Instant, monotonic};
+use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::{GroupId, Locator};
 use convoy_schema::erasure::{EraseRows, Findings, Place, StepResult};
 use convoy_schema::{accounting, storage as proto};
@@ -237,9 +237,12 @@ impl Run<'_> {
     async fn message(&mut self, message: Queued) -> Result<()> {
         let at = message.at;
         if !message.own.is_empty() && !self.dry_run {
-            // An accounting row would write the address again.
-            let target =
-                |recipient: &u16| Target { locator: at, recipient: *recipient, record: None };
+            let is_counted = self.queue.supports(Feature::OutcomeTable);
+            let envelope = codec::read_envelope(&message.envelope).ok().filter(|_| is_counted);
+            let record = |number| {
+                queue::deletion(&self.person, envelope.as_ref()?, number, Timestamp::now())
+            };
+            let target = |it: &u16| Target { locator: at, recipient: *it, record: record(*it) };
             let targets: Vec<Target> = message.own.iter().map(target).collect();
             // The withdrawal lasts until the deletion is applied.
             let withdrawal = (self.withdraw)(&targets);

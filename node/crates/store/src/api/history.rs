@@ -1,29 +1,44 @@
-//! The message history: announces stored messages to it, and reads this node's replica.
+//! The message history and the table of outcomes: announces stored messages to them, and reads this
+//! node's replica.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::fair_share::{Party, Policy, Pool};
 use convoy_base::id::GroupId;
 use convoy_base::serial::{Part, Scope};
+use convoy_schema::accounting::Entry;
 use convoy_schema::admin::{
     HistoryReply, RecipientIndexReply, Timeline, TrafficReply, TrafficSpan,
 };
+use convoy_schema::backup::{ExportOutcomesReply, ExportOutcomesRequest};
 use convoy_schema::delays::{DelayReport, DelaysReply};
 use convoy_schema::events::MessageEventPage;
-use convoy_schema::lookups::{ReportReply, ReportRequest, StatisticsReply, StatisticsRequest};
+use convoy_schema::lookups::{
+    OutcomesReply, OutcomesRequest, ReportReply, ReportRequest, StatisticsReply, StatisticsRequest,
+};
+use convoy_schema::outcomes::{Blocks, Label};
 use convoy_schema::senders::{ListSendersReply, ListSendersRequest};
-use convoy_state::api::{DeliverySource, History};
+use convoy_state::api::{DeliverySource, History, Propose, ReportError};
 use convoy_state::command::Draft;
 use convoy_state::format::Feature;
 use convoy_state::history::{self, EventQuery, EventsError, Query, SearchError, traffic};
 use convoy_state::machine::{MachineError, View};
 use convoy_state::model::Submission;
-use convoy_state::statistics::{self, reports};
+use convoy_state::outcomes::read::{self, Created};
+use convoy_state::outcomes::{layout, transfer, views};
 use convoy_state::{codec, senders};
 use futures_util::future::BoxFuture;
+use prost::Message as _;
 
+use super::reads::StateReader;
 use crate::queue::{HistoryAccess, Queue};
+
+/// The start of every key of the table of outcomes.
+const OUTCOME_KEYS: &[u8] = b"o/";
+/// How long a change of the table of outcomes may take. Without a quorum, it never ends.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Queue {
     /// Passes new messages and their results to the history whenever `is_configured` returns true
@@ -37,17 +52,24 @@ impl Queue {
         });
     }
 
+    /// Whether the collector needs a row for every event, for the history or the table of outcomes.
     pub(crate) fn keeps_history(&self) -> bool {
+        (self.history.get().is_some() && self.supports(Feature::OutcomeTable)) || self.has_history()
+    }
+
+    /// Whether the events of single messages are stored.
+    pub(crate) fn has_history(&self) -> bool {
         self.history.get().is_some_and(|it| (it.is_configured)()) && self.supports(Feature::History)
     }
 
-    /// Makes a command that stores `mail` announce it to the history, if one is kept.
+    /// Makes a command that stores `mail` announce it to the collector, if that needs it.
     pub(crate) fn with_history(&self, draft: Draft, mail: &Submission) -> Draft {
         if !self.keeps_history() {
             return draft;
         }
         let draft = draft.with_history(mail);
-        if self.supports(Feature::MessageEvents) { draft.with_annotation(mail) } else { draft }
+        let is_annotated = self.has_history() && self.supports(Feature::MessageEvents);
+        if is_annotated { draft.with_annotation(mail) } else { draft }
     }
 
     async fn search_replica<T: Send + 'static>(
@@ -55,11 +77,47 @@ impl Queue {
         party: Party,
         search: impl FnOnce(&dyn View) -> Result<T, MachineError> + Send + 'static,
     ) -> Option<T> {
+        self.read_in_turn(party, move |state| search(state.view())).await
+    }
+
+    /// Sums the table of outcomes, or the earlier counters if there is no table yet.
+    async fn sum_outcomes<T, F>(&self, party: Party, sum: F) -> Result<T, SearchError>
+    where
+        T: Send + 'static,
+        F: FnOnce(&dyn View, &Created, Timestamp) -> Result<Result<T, SearchError>, MachineError>
+            + Send
+            + 'static,
+    {
+        let directory = self.meta.cluster.borrow().directory.clone();
+        let created: Created = Arc::new(move |tenant: &str| directory.tenant_created_at(tenant));
+        let found = self.read_in_turn(party, move |state| {
+            // In a changing view, a fold of the journal would count events twice or not at all.
+            let frozen = state.view.freeze(OUTCOME_KEYS);
+            let view: &dyn View =
+                if layout::state(&frozen)?.is_some() { &frozen } else { state.view() };
+            sum(view, &created, Timestamp::now())
+        });
+        found.await.unwrap_or(Err(SearchError::NotStarted))
+    }
+
+    /// Folds the journal into the table of outcomes, and restores `page`.
+    async fn commit_outcomes(&self, page: Blocks, now: Timestamp) -> Result<(), ReportError> {
+        let entry = Entry { outcomes: Some(page), now_ms: now.0, ..Entry::default() };
+        let applied = Propose::propose(self, GroupId::ACCOUNTING, entry.encode_to_vec().into());
+        let applied = tokio::time::timeout(COMMIT_TIMEOUT, applied).await;
+        applied.unwrap_or(Err(ReportError::LostLeadership)).map(drop)
+    }
+
+    async fn read_in_turn<T: Send + 'static>(
+        &self,
+        party: Party,
+        search: impl FnOnce(&StateReader<'_>) -> Result<T, MachineError> + Send + 'static,
+    ) -> Option<T> {
         let turn = self.history.get()?.searches.acquire(&party, 1).await;
         let found = self.read(GroupId::ACCOUNTING, move |state| {
             // The search continues if the caller stops waiting, and so must keep its turn.
             let _turn = turn;
-            search(state.view()).map(Some)
+            search(state).map(Some)
         });
         found.await
     }
@@ -82,7 +140,7 @@ impl History for Queue {
 
     fn add_delays(&self, reports: Vec<DelayReport>) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            if !self.keeps_history() || !self.supports(Feature::MessageEvents) {
+            if !self.has_history() || !self.supports(Feature::MessageEvents) {
                 return true;
             }
             let Some((group, _)) = DeliverySource::led(self).into_iter().next() else {
@@ -113,16 +171,65 @@ impl History for Queue {
         &self,
         request: StatisticsRequest,
     ) -> BoxFuture<'_, Result<StatisticsReply, SearchError>> {
-        let (party, now) = (Party::of(Some(&request.tenant)), Timestamp::now());
-        let found = self.search_replica(party, move |view| statistics::read(view, &request, now));
-        Box::pin(async move { found.await.unwrap_or(Err(SearchError::NotStarted)) })
+        let party = Party::of(Some(&request.tenant));
+        Box::pin(self.sum_outcomes(party, move |view, created, now| {
+            views::statistics(view, &request, created, now)
+        }))
     }
 
     fn report(&self, request: ReportRequest) -> BoxFuture<'_, Result<ReportReply, SearchError>> {
-        let now = Timestamp::now();
-        let found =
-            self.search_replica(Party::Operator, move |view| reports::read(view, &request, now));
-        Box::pin(async move { found.await.ok_or(SearchError::NotStarted) })
+        Box::pin(self.sum_outcomes(Party::Operator, move |view, created, now| {
+            views::report(view, &request, created, now)
+        }))
+    }
+
+    fn outcomes(
+        &self,
+        request: OutcomesRequest,
+    ) -> BoxFuture<'_, Result<OutcomesReply, SearchError>> {
+        let tenants = request.filters.iter().rfind(|filter| filter.label() == Label::Tenant);
+        let party = Party::of(tenants.and_then(|it| it.values.first()).map(String::as_str));
+        Box::pin(self.sum_outcomes(party, move |view, created, now| {
+            read::read(view, &request, created, now)
+        }))
+    }
+
+    fn export_outcomes(
+        &self,
+        request: ExportOutcomesRequest,
+    ) -> BoxFuture<'_, Result<ExportOutcomesReply, SearchError>> {
+        Box::pin(async move {
+            let state = self.read(GroupId::ACCOUNTING, |state| layout::state(state.view())).await;
+            let (state, token) = (state.unwrap_or_default(), request.page_token);
+            let lacks_journal = token.is_empty()
+                && state.journal_first < state.journal_next
+                && self.commit_outcomes(Blocks::default(), Timestamp::now()).await.is_err();
+            let page =
+                self.search_replica(Party::Operator, move |view| transfer::export(view, &token));
+            let mut page = page.await.ok_or(SearchError::NotStarted)?;
+            if state.is_carrying {
+                page.warning = "the figures from before the upgrade are being converted".into();
+            } else if lacks_journal {
+                page.warning = "the last minute of events is missing".into();
+            }
+            Ok(page)
+        })
+    }
+
+    fn import_outcomes(&self, page: Blocks) -> BoxFuture<'_, Result<u64, ReportError>> {
+        Box::pin(async move {
+            Propose::leads(self, GroupId::ACCOUNTING).ok_or(ReportError::LostLeadership)?;
+            let now = Timestamp::now();
+            let found = self.search_replica(Party::Operator, move |view| {
+                let missing = transfer::missing(view, &page, now)?.len() as u64;
+                Ok(layout::state(view)?.map(|_| (missing, page)))
+            });
+            let (missing, page) = found.await.flatten().ok_or(ReportError::LostLeadership)?;
+            if missing > 0 {
+                self.commit_outcomes(page, now).await?;
+            }
+            Ok(missing)
+        })
     }
 
     fn senders(&self, request: ListSendersRequest) -> BoxFuture<'_, ListSendersReply> {

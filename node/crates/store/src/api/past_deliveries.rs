@@ -51,7 +51,7 @@ impl Queue {
 impl PastDeliveries for Queue {
     fn were_delivered(&self, addresses: Vec<String>) -> BoxFuture<'_, Option<Vec<bool>>> {
         Box::pin(async move {
-            if !self.keeps_history() {
+            if !self.has_history() {
                 return Some(vec![false; addresses.len()]);
             }
             let mut answers = Vec::with_capacity(addresses.len());

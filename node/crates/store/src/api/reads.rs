@@ -46,7 +46,7 @@ const SCRUB_ROWS: usize = 256;
 pub(crate) struct StateReader<'a> {
     pub(super) database: &'a Database,
     pub(super) group: GroupId,
-    view: Overlay<'a>,
+    pub(super) view: Overlay<'a>,
 }
 
 fn decode<M: Message + Default>(bytes: &[u8]) -> Result<M> {

@@ -94,7 +94,8 @@ impl Inbox for Queue {
             }
             let group =
                 self.partition_for(MessageId::generate(), 0).ok_or(SubmitError::NoQuorum)?;
-            let mut draft = Draft::records(&[record]);
+            let tenant_created_ms = self.tenant_created_at(&record.tenant);
+            let mut draft = Draft::records(&[Record { tenant_created_ms, ..record }]);
             draft.format = Feature::MessageEvents.level();
             let proposed = self.propose(group, draft, AckWhen::Committed).await;
             proposed.map(drop).map_err(|_| SubmitError::Unknown)
@@ -154,6 +155,7 @@ impl Queue {
         }
         self.warn_of_ignored_priority(&submission.envelope);
         self.fit_priorities(&mut submission.envelope);
+        self.label(&mut submission);
         let id = submission.envelope.id;
         let logged = submission.records.iter().flat_map(|record| &record.headers);
         let logged_bytes: usize = logged.map(|(_, value)| value.len()).sum();

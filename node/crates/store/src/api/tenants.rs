@@ -7,6 +7,9 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, MessageId, NodeId};
+use convoy_message::Origin;
+use convoy_message::address::Address;
+use convoy_message::sender_domains::author_other_than;
 use convoy_schema::machine::Cause;
 use convoy_schema::objects::Tenant;
 use convoy_schema::peer::peer_client::PeerClient;
@@ -94,7 +97,21 @@ impl Queue {
         }
     }
 
-    fn tenant_created_at(&self, tenant: &str) -> u64 {
+    /// Sets the fields of an envelope that the table of outcomes needs. Imported mail loses those
+    /// of its former cluster.
+    pub(super) fn label(&self, Submission { envelope, body, .. }: &mut Submission) {
+        (envelope.from_domain, envelope.tenant_created_ms) = (String::new(), 0);
+        if envelope.origin == Origin::Internal || !self.supports(Feature::OutcomeTable) {
+            return;
+        }
+        let sender = envelope.sender.address().map_or("", Address::domain);
+        envelope.from_domain = author_other_than(sender, body).unwrap_or_default();
+        if let Some(tenant) = &envelope.tenant {
+            envelope.tenant_created_ms = self.tenant_created_at(tenant);
+        }
+    }
+
+    pub(super) fn tenant_created_at(&self, tenant: &str) -> u64 {
         let directory = self.meta.cluster.borrow().directory.clone();
         directory.tenant_created_at(tenant)
     }

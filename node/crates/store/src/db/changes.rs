@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::ops::Bound;
 
-use convoy_state::machine::{BodyPart, Table};
+use convoy_state::machine::{BodyPart, Row, Table};
 
 use super::StoreError;
 
@@ -148,6 +148,39 @@ impl TableChanges {
                 KeyChange::Gone => self.delete(key),
             }
         }
+    }
+
+    /// A copy that has the same effect on the keys that begin with `start`.
+    pub(super) fn copy_of(&self, start: &[u8]) -> Self {
+        let mut copy = Self { ranges: self.ranges.clone(), ..Self::default() };
+        let points = self.points.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
+        for (key, change) in points.take_while(|(key, _)| key.starts_with(start)) {
+            match change.value() {
+                Some(value) => copy.put(key.clone(), value.to_vec()),
+                None => copy.delete(key.clone()),
+            }
+        }
+        copy
+    }
+
+    /// The rows that [`Self::each`] visits, until their number or size reaches its limit.
+    pub(super) fn page(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        below: impl FnOnce(&mut Visit<'_>) -> Result<(), StoreError>,
+        limit: usize,
+        max_bytes: usize,
+    ) -> Result<Vec<Row>, StoreError> {
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut take = |key: &[u8], value: &[u8]| {
+            rows.push(Row { key: key.to_vec(), value: value.to_vec() });
+            bytes += key.len() + value.len();
+            rows.len() < limit && bytes < max_bytes
+        };
+        self.each(from, to, below, &mut take)?;
+        rows.truncate(limit);
+        Ok(rows)
     }
 
     /// Visits the rows with `from <= key < to` in key order, merging these changes with the rows

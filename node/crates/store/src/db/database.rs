@@ -26,8 +26,7 @@ use convoy_state::damage::{DamageLog, FileKind};
 use convoy_state::machine::{BodyPart, Row, Table};
 use prost::Message;
 use rocksdb::{
-    Cache, ColumnFamily, DB, Direction, FlushOptions, IteratorMode, ReadOptions, WriteBatch,
-    WriteOptions,
+    Cache, ColumnFamily, DB, FlushOptions, IteratorMode, ReadOptions, WriteBatch, WriteOptions,
 };
 
 use super::ballast::Ballast;
@@ -435,20 +434,34 @@ impl DbSnapshot<'_> {
         limit: usize,
         bytes: usize,
     ) -> Result<Vec<Row>, StoreError> {
+        let (mut rows, mut size) = (Vec::new(), 0);
+        self.each(family, from, to, |key, value| {
+            let has_room = rows.len() < limit && size < bytes;
+            if has_room {
+                size += key.len() + value.len();
+                rows.push(Row { key: key.to_vec(), value: value.to_vec() });
+            }
+            has_room
+        })?;
+        Ok(rows)
+    }
+
+    /// Like [`Database::each`].
+    pub(crate) fn each(
+        &self,
+        family: Family,
+        from: &[u8],
+        to: &[u8],
+        mut visit: impl FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StoreError> {
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(to.to_vec());
-        let start = IteratorMode::From(from, Direction::Forward);
-        let family = self.database.family(family);
-        let (mut rows, mut size) = (Vec::new(), 0);
-        for row in self.snapshot.iterator_cf_opt(family, options, start) {
-            if rows.len() >= limit || size >= bytes {
-                break;
-            }
-            let (key, value) = row.map_err(self.database.failed("scanning a snapshot"))?;
-            size += key.len() + value.len();
-            rows.push(Row { key: key.into_vec(), value: value.into_vec() });
+        let mut rows = self.snapshot.raw_iterator_cf_opt(self.database.family(family), options);
+        rows.seek(from);
+        while rows.item().is_some_and(|(key, value)| visit(key, value)) {
+            rows.next();
         }
-        Ok(rows)
+        rows.status().map_err(self.database.failed("scanning a snapshot"))
     }
 }
 

@@ -9,6 +9,7 @@ use convoy_state::machine::{BodyPart, Changes, MachineError, Row, Table, View};
 
 use super::changes::{StateChanges, Visit};
 use super::database::{Database, DbSnapshot, Family};
+use super::frozen::FrozenView;
 use super::write_back::WriteBackCache;
 use super::{StoreError, keys};
 
@@ -44,6 +45,11 @@ impl<'a> Overlay<'a> {
 
     fn full(&self, key: &[u8]) -> Vec<u8> {
         [self.prefix.as_slice(), key].concat()
+    }
+
+    /// The applied rows of [`Table::State`] whose keys begin with `start`, as they are now.
+    pub(crate) fn freeze(&self, start: &[u8]) -> FrozenView<'a> {
+        FrozenView::new(self.database, self.recent.as_deref(), self.prefix, start)
     }
 
     /// Writes the changes without syncing. Only for a database on which no applier runs.
@@ -113,15 +119,7 @@ impl View for Overlay<'_> {
             Some(recent) => recent.each(from, to, written, visit),
             None => written(visit),
         };
-        let (mut rows, mut bytes) = (Vec::new(), 0);
-        let mut take = |key: &[u8], value: &[u8]| {
-            rows.push(Row { key: key.to_vec(), value: value.to_vec() });
-            bytes += key.len() + value.len();
-            rows.len() < limit && bytes < max_bytes
-        };
-        self.changes.of(table).each(from, to, older, &mut take)?;
-        rows.truncate(limit);
-        Ok(rows)
+        Ok(self.changes.of(table).page(from, to, older, limit, max_bytes)?)
     }
 }
 

@@ -15,7 +15,10 @@ fn shares_are_judged_from_the_sums_and_conditions_from_any_node() {
         (row("a", 5, 0, ""), row("a", 0, 0, "hosts unavailable"), "hosts unavailable"),
         (row("a", 0, 0, "paused"), row("a", 0, 0, "in back-off, paused"), "in back-off, paused"),
     ] {
-        assert_eq!(merge([&one, &other].into_iter(), |_| false)[0].trouble, expected);
+        assert_eq!(
+            merge([&one, &other].into_iter(), &Recent::default(), |_| false)[0].trouble,
+            expected
+        );
     }
 }
 
@@ -24,7 +27,7 @@ fn the_queue_and_error_are_those_of_the_node_in_trouble() {
     let with =
         |row, text: &str| ProviderOverview { queue: text.into(), last_error: text.into(), ..row };
     let rows = [with(row("a", 900, 9, ""), "calm"), with(row("a", 0, 0, "paused"), "troubled")];
-    let merged = merge(rows.iter(), |_| false).remove(0);
+    let merged = merge(rows.iter(), &Recent::default(), |_| false).remove(0);
     assert_eq!((merged.queue.as_str(), merged.last_error.as_str()), ("troubled", "troubled"));
 }
 
@@ -32,7 +35,7 @@ fn the_queue_and_error_are_those_of_the_node_in_trouble() {
 fn dead_domains_come_first_but_leave_room_for_the_busiest() {
     let dead = (0..500).map(|n| row(&format!("dead{n}"), 0, 1, "hosts unavailable"));
     let busy = (0..500).map(|n| row(&format!("busy{n}"), 100 + n, 0, ""));
-    let merged = merge(dead.chain(busy).collect::<Vec<_>>().iter(), |_| false);
+    let merged = merge(dead.chain(busy).collect::<Vec<_>>().iter(), &Recent::default(), |_| false);
     let in_trouble = merged.iter().take_while(|one| !one.trouble.is_empty()).count();
     assert_eq!((merged.len(), in_trouble, merged[30].name.as_str()), (50, 30, "busy499"));
 }
@@ -46,7 +49,8 @@ fn a_small_throttled_provider_is_judged_among_many_busier_ones() {
         (0..500).map(|n| row(&format!("busy{n}"), 100, 0, "")).chain([slow]).collect();
     let trouble = vec![convoy_schema::backlog::Trouble::Blocked.into()];
     let state = QueueState { queue, trouble, last_error: "421 no".into(), ..QueueState::default() };
-    let first = judge(merge(rows.iter(), |name| name == "slow"), &[state]).remove(0);
+    let first =
+        judge(merge(rows.iter(), &Recent::default(), |name| name == "slow"), &[state]).remove(0);
     assert_eq!((&*first.name, &*first.trouble, &*first.last_error), ("slow", "blocked", "421 no"));
 }
 
@@ -59,7 +63,7 @@ fn failing_addresses_are_kept_when_there_are_too_many() {
         ..SourceOutcomes::default()
     };
     let row = ProviderOverview { sources: (1..=200).map(source).collect(), ..row("a", 1, 0, "") };
-    let sources = merge([&row, &row].into_iter(), |_| false).remove(0).sources;
+    let sources = merge([&row, &row].into_iter(), &Recent::default(), |_| false).remove(0).sources;
     assert_eq!((sources.len(), sources[0].delivered), (SOURCES_MAX, 398));
     assert_eq!(sources[SOURCES_MAX - 1], SourceOutcomes { deferred: 2, ..source(200) });
 }

@@ -5,7 +5,7 @@ use super::*;
 #[tokio::test]
 async fn check_sources_limits_the_number_of_blocklists() {
     let mut node = Fixture::start(0).await;
-    let request = |blocklists| proto::CheckSourcesRequest { vmta: String::new(), blocklists };
+    let request = |blocklists| proto::CheckSourcesRequest { blocklists, ..Default::default() };
     let lists = |count| vec!["list.example".to_owned(); count];
     node.client.check_sources(request(lists(20))).await.unwrap();
     for too_many_or_none in [lists(21), vec![String::new()]] {

@@ -1,4 +1,4 @@
-//! Top-level directives of the message history.
+//! Top-level directives of the message history and of the reports.
 
 use super::shorthand::{BOOLEAN, GLOBAL, SIZE, TIME};
 use crate::schema::directive::Directive;
@@ -29,5 +29,14 @@ pub(super) const TABLE: &[Directive] = &[
             "The size of the history before compression, at least 1M. Beyond it, the oldest \
              events are removed. Each replica of the accounting group has a copy in its spool. \
              The default is 4G, or a tenth of the size of the spool's file system if that is less.",
+        ),
+    Directive::new("report-retention", GLOBAL, TIME)
+        .default("397d")
+        .since("convoy 0.5")
+        .example("report-retention 90d")
+        .doc(
+            "How long the figures of mtactl report are kept, from 1d to 397d, rounded up to whole \
+             days. A shorter time deletes the older figures. They are kept with history no as \
+             well. Requires cluster format version (level) 5.",
         ),
 ];

@@ -1,386 +1,251 @@
-//! Turns a report into charts and tables whose figures link to their messages. Performs no I/O.
+//! Reads the chart and the tables of a report from the table of outcomes.
 
-use convoy_schema::format;
+use std::cmp::Reverse;
+
+use convoy_admin::calls::Lookups;
+use convoy_base::clock::Timestamp;
+use convoy_schema::labels::{self, BOUNCED, DEFERRED, OUTCOMES, REMOTE_BOUNCE};
 use convoy_schema::lookups::{
-    CauseCount, Dimension, Figures, Outcome, ReportReply, ReportRow, Subject,
+    Dimension, OutcomeGroup, OutcomesReply, OutcomesRequest, ReportRequest,
 };
+use convoy_schema::outcome_report::{Line, Plan, Question};
+use convoy_schema::outcomes::Label;
+use convoy_schema::report;
+use tonic::Status;
 
+use super::selection::Selection;
+use super::table::{self, HEADINGS, Layout, OTHERS, Table};
+use crate::chart::{self, Chart, TIME_FORMAT};
+use crate::context::Context;
 use crate::figures::Figure as _;
-use crate::links;
+use crate::notice::{Loaded, Notice};
 
-/// Each dimension with its value in a URL, which is also its parameter in a search, and its label.
-pub(super) const DIMENSIONS: [(Dimension, &str, &str); 4] = [
-    (Dimension::Provider, "provider", "Provider"),
-    (Dimension::Source, "source", "Source address"),
-    (Dimension::Tenant, "tenant", "Tenant"),
-    (Dimension::Job, "job", "Job"),
-];
-
-/// Each outcome with its value in a URL and its label.
-pub(super) const OUTCOMES: [(Outcome, &str, &str); 5] = [
-    (Outcome::Delivered, "delivered", "Delivered"),
-    (Outcome::Deferred, "deferred", "Deferred"),
-    (Outcome::Bounced, "bounced", "Bounced"),
-    (Outcome::RemoteBounce, "remote-bounce", "Remote bounces"),
-    (Outcome::Complaint, "complaint", "Complaints"),
-];
-
-/// The percentiles of the time to delivery, with their labels.
-const PERCENTILES: [(u64, &str); 2] = [(50, "Median time"), (95, "95th percentile")];
-/// The height of a chart and the width of a step in it, in the units of its `viewBox`.
-const HEIGHT: u64 = 100;
-const STEP_WIDTH: usize = 10;
-
-pub(in crate::pages) fn dimension_named(key: &str) -> Option<Dimension> {
-    DIMENSIONS.into_iter().find(|it| it.1 == key).map(|it| it.0)
-}
-
-pub(in crate::pages) fn outcome_named(key: &str) -> Option<Outcome> {
-    OUTCOMES.into_iter().find(|it| it.1 == key).map(|it| it.0)
-}
-
-/// The value in a URL and the label of a dimension.
-fn names_of(by: Dimension) -> (&'static str, &'static str) {
-    DIMENSIONS.into_iter().find(|it| it.0 == by).map(|it| (it.1, it.2)).unwrap_or_default()
-}
-
-fn name(by: Dimension, subject: &Subject) -> String {
-    let none = format!("No {}", names_of(by).1.to_lowercase());
-    let name = if subject.name.is_empty() { &none } else { &subject.name };
-    if subject.tenant.is_empty() { name.clone() } else { format!("{name} ({})", subject.tenant) }
-}
-
-pub(super) fn title(by: Dimension, subject: &Subject) -> String {
-    let name = name(by, subject);
-    if subject.name.is_empty() { name } else { format!("{} {name}", names_of(by).1) }
-}
-
-/// The mail that a report or a part of it covers.
-#[derive(Clone)]
-pub(super) struct Selection {
-    pub(super) by: Dimension,
-    /// The span's value in a URL.
-    pub(super) span: &'static str,
-    /// The start and the end of a free range as in a URL, each empty if it is not given.
-    pub(super) range: [String; 2],
-    pub(super) subject: Option<Subject>,
-}
-
-impl Selection {
-    /// The URL of the report.
-    pub(super) fn url(&self, sort: &str) -> String {
-        let mut parameters = vec![("by", names_of(self.by).0), ("span", self.span), ("sort", sort)];
-        parameters.extend([("since", self.range[0].as_str()), ("until", self.range[1].as_str())]);
-        if let Some(Subject { name, tenant }) = &self.subject {
-            let none = if name.is_empty() { "1" } else { "" };
-            parameters.extend([
-                ("name", name.as_str()),
-                ("tenant", tenant.as_str()),
-                ("none", none),
-            ]);
-        }
-        links::page("reports", &parameters)
-    }
-
-    /// The URL of the search for its messages in a period that also meet `more`.
-    fn search(&self, (from_ms, until_ms): Period, more: &[(&str, &str)]) -> String {
-        let mut own = Vec::new();
-        if let Some(Subject { name, tenant }) = &self.subject {
-            own.push((names_of(self.by).0, name.as_str()));
-            own.extend((self.by == Dimension::Job).then_some(("tenant", tenant.as_str())));
-        }
-        let none: Vec<_> = own.iter().filter(|it| it.1.is_empty()).map(|it| it.0).collect();
-        let (none, from) = (none.join(","), from_ms.to_string());
-        let until = until_ms.map(|ms| ms.to_string()).unwrap_or_default();
-        let rest = [("none", none.as_str()), ("from", from.as_str()), ("until", until.as_str())];
-        links::page("messages", &[more, &own[..], &rest[..]].concat())
-    }
-}
-
-/// A start, and an end unless that is the present.
-type Period = (u64, Option<u64>);
-
-/// A figure.
-#[derive(Clone)]
-pub(super) struct Cell {
-    pub(super) label: &'static str,
-    pub(super) text: String,
-    /// Its messages. Empty if it has none, or if no search selects them.
-    pub(super) url: String,
-    /// Its share of the delivered and bounced recipients; empty if that says nothing.
-    pub(super) share: String,
-    /// What a chart shows for it.
-    value: u64,
-}
-
-/// The figures of a subject or a step.
-pub(super) struct Line {
-    pub(super) name: String,
-    /// The report on the subject, if it has one.
-    pub(super) url: String,
-    pub(super) cells: Vec<Cell>,
-}
-
-pub(super) struct CauseLine {
-    /// The CSS class and the label of the outcome.
-    pub(super) badge: (&'static str, &'static str),
-    pub(super) category: String,
-    pub(super) status: String,
-    pub(super) count: Cell,
-}
-
-pub(super) struct Bar {
-    pub(super) x: usize,
-    pub(super) y: u64,
-    pub(super) height: u64,
-    pub(super) title: String,
-    pub(super) url: String,
-}
-
-pub(super) struct Chart {
-    /// Selects the colour.
-    pub(super) key: &'static str,
-    pub(super) total: Cell,
-    /// The text of the highest bar; empty if there is none.
-    pub(super) peak: String,
-    pub(super) bars: Vec<Bar>,
-}
+pub(super) const MAX_GROUPS: u32 = 100;
+/// With a unit of time, a group has many rows.
+const MAX_ROWS_OVER_TIME: usize = 500;
+/// The style sheet has as many colours.
+const MAX_SERIES: u32 = 8;
+const MAX_QUEUED_PROVIDERS: usize = 5;
+const HOUR_MS: u64 = 3_600_000;
 
 pub(super) struct Report {
-    pub(super) warning: String,
+    pub(super) warnings: Vec<Notice>,
+    pub(super) title: String,
+    /// As JSON, unless it is empty.
+    pub(super) chart: Loaded<Option<String>>,
     /// What the report covers.
     pub(super) notes: Vec<String>,
-    /// The width of the charts' `viewBox`, and the names of their first and last steps.
-    pub(super) width: usize,
-    pub(super) first: String,
-    pub(super) last: String,
-    /// `hour` or `day`.
-    pub(super) step: &'static str,
-    pub(super) charts: Vec<Chart>,
-    pub(super) total: Vec<Cell>,
-    pub(super) rows: Vec<Line>,
-    /// The number of subjects that are not shown.
-    pub(super) omitted_rows: u64,
-    pub(super) causes: Vec<CauseLine>,
-    /// The steps in which something happened, the newest first.
-    pub(super) steps: Vec<Line>,
+    pub(super) groups: Table,
+    pub(super) causes: Option<Table>,
 }
 
-impl Report {
-    pub(super) fn new(reply: &ReportReply, selection: &Selection) -> Self {
-        let until_ms = (!selection.range[1].is_empty()).then_some(reply.end_ms);
-        let (bounds, whole) = (reply.delay_bounds_ms.as_slice(), (reply.start_ms, until_ms));
-        let is_hourly = reply.step_ms < 86_400_000;
-        let step = |(number, figures): (u64, &Figures)| {
-            let start_ms = reply.start_ms + number * reply.step_ms;
-            let period = (start_ms, Some(start_ms + reply.step_ms));
-            // A step starts at a whole hour or day in UTC, which need not be one in local time.
-            let name = start_ms.time().get(..16).unwrap_or_default().to_owned();
-            Line {
-                name,
-                url: String::new(),
-                cells: cells(figures, bounds, Some(selection), period),
-            }
-        };
-        let mut steps: Vec<Line> = (0..).zip(&reply.steps).map(step).collect();
-        let all = reply.total.clone().unwrap_or_default();
-        let is_own = selection.subject.is_none() || selection.by == Dimension::Provider;
-        let total = cells(&all, bounds, Some(selection), whole);
-        let total = with_queued(total, reply.queued.filter(|_| is_own));
-        let keys = OUTCOMES.map(|it| it.1).into_iter().enumerate();
-        let charts = keys.chain([(total.len() - 1, "time")]);
-        let charts = charts.map(|(column, key)| chart(key, column, &total, &steps)).collect();
-        let name = |line: Option<&Line>| line.map(|line| line.name.clone()).unwrap_or_default();
-        let (first, last) = (name(steps.first()), name(steps.last()));
-        steps.retain(|line| line.cells.iter().any(|cell| cell.value > 0));
-        steps.reverse();
-        Self {
-            warning: reply.warning.clone(),
-            notes: Vec::new(),
-            width: reply.steps.len() * STEP_WIDTH,
-            first,
-            last,
-            step: if is_hourly { "hour" } else { "day" },
-            charts,
-            total,
-            rows: reply.rows.iter().map(|row| line(row, bounds, selection, whole)).collect(),
-            omitted_rows: reply.total_rows.saturating_sub(reply.rows.len() as u64),
-            causes: reply.causes.iter().map(|it| cause(it, &all, selection, whole)).collect(),
-            steps,
-        }
+pub(super) async fn load(context: &Context, selection: &Selection) -> Result<Report, Status> {
+    let now_ms = Timestamp::now().as_millis();
+    let own_unit = selection.by().into_iter().find(|name| labels::parse(name).is_none());
+    let sort = selection.sort().filter(|_| own_unit.is_none());
+    let max_items = if sort.is_some() { 0 } else { MAX_GROUPS };
+    let question = Question { max_items, ..selection.question() };
+    let plan = question.plan(now_ms).map_err(Status::invalid_argument)?;
+    let since_ms = plan.request.bounds_ms.first().copied().unwrap_or_default();
+    let unit = own_unit.unwrap_or_else(|| unit_for(now_ms.saturating_sub(since_ms)));
+    let (replies, chart, causes, queued) = tokio::join!(
+        Box::pin(read(context, &plan)),
+        Box::pin(load_chart(context, chart_question(selection, since_ms, unit), now_ms)),
+        Box::pin(load_causes(context, selection, plan.request.clone())),
+        Box::pin(queued_note(context, selection, now_ms)),
+    );
+    let (mut reply, previous) = replies?;
+    let warning = Some(std::mem::take(&mut reply.warning)).filter(|text| !text.is_empty());
+    let mut warnings = Vec::from_iter(warning.map(|it| Notice::warning(format!("Warning: {it}."))));
+    let causes = causes.map_err(|status| warnings.push(status.into())).ok();
+    let mut answer = plan.answer(&reply, previous.as_ref());
+    if let Some(at) = sort {
+        answer.lines.sort_by_key(|line| Reverse(labels::numbers(&line.counts)[at]));
+    } else if own_unit.is_some() {
+        answer.lines.sort_by_key(|line| Reverse(line.since_ms));
+    }
+    let max_rows = if own_unit.is_some() { MAX_ROWS_OVER_TIME } else { MAX_GROUPS as usize };
+    let layout = Layout { selection, by: &answer.labels, total: &answer.total, max_rows };
+    let time = |line: &Line| own_unit.map(|_| line.cells.first().cloned().unwrap_or_default());
+    let groups = layout.table(&answer.lines, time);
+    answer.notes.extend(queued);
+    let (title, chart) = (title(selection, unit), chart.map_err(Notice::from));
+    Ok(Report { warnings, title, chart, notes: answer.notes, groups, causes })
+}
+
+/// The finest unit that is kept for a time this long ago.
+const fn unit_for(age_ms: u64) -> &'static str {
+    match age_ms.div_ceil(HOUR_MS) {
+        0..=3 => "minute",
+        4..=337 => "hour",
+        _ => "day",
     }
 }
 
-const fn count_of(figures: &Figures, outcome: Outcome) -> u64 {
-    match outcome {
-        Outcome::Unspecified => 0,
-        Outcome::Delivered => figures.delivered,
-        Outcome::Deferred => figures.deferred,
-        Outcome::Bounced => figures.bounced,
-        Outcome::RemoteBounce => figures.remote_bounces,
-        Outcome::Complaint => figures.complaints,
+pub(super) fn title(selection: &Selection, unit: &str) -> String {
+    let shown = selection.charted().map_or_else(|| selection.values(Label::Outcome), |it| vec![it]);
+    let only = OUTCOMES.iter().position(|outcome| shown == [*outcome]);
+    format!("{} by {unit}", only.map_or("Outcomes", |at| HEADINGS[at]))
+}
+
+/// The replies for the range and for the one before it.
+async fn read(
+    context: &Context,
+    plan: &Plan,
+) -> Result<(OutcomesReply, Option<OutcomesReply>), Status> {
+    let reply = context.read(Lookups::outcomes, plan.request.clone()).await?;
+    let Some(request) = plan.previous.clone() else { return Ok((reply, None)) };
+    Ok((reply, Some(context.read(Lookups::outcomes, request).await?)))
+}
+
+fn chart_question(selection: &Selection, since_ms: u64, unit: &str) -> Question {
+    let mut question = selection.question();
+    question.by.retain(|name| name != unit);
+    question.by.push(unit.to_owned());
+    question.filters.extend(selection.charted().map(|it| labels::filter(Label::Outcome, &[it])));
+    // The default start depends on the unit.
+    if question.since.is_empty() && unit == "day" {
+        question.since = report::utc(since_ms, "%Y-%m-%dT%H:%M:%SZ");
     }
+    Question { compare: true, times: false, max_items: MAX_SERIES, ..question }
 }
 
-/// The outcomes, and then the percentiles. Without a selection, they have no links.
-fn cells(
-    figures: &Figures,
-    bounds_ms: &[u64],
-    selection: Option<&Selection>,
-    period: Period,
-) -> Vec<Cell> {
-    let search = |more: &[(&str, &str)]| selection.map(|it| it.search(period, more));
-    let counts = OUTCOMES.map(|(outcome, key, label)| {
-        let (value, finished) = (count_of(figures, outcome), figures.delivered + figures.bounced);
-        let has_share = value > 0 && finished > 0 && outcome != Outcome::Deferred;
-        Cell {
-            label,
-            text: value.grouped(),
-            url: search(&[("outcome", key)]).filter(|_| value > 0).unwrap_or_default(),
-            share: if has_share { percent(value, finished) } else { String::new() },
-            value,
-        }
-    });
-    let times = PERCENTILES.map(|(percentile, label)| {
-        let none =
-            Cell { label, text: "–".into(), url: String::new(), share: String::new(), value: 0 };
-        let Some(bucket) = bucket_of(&figures.delays, percentile) else { return none };
-        let lower_ms = bucket.checked_sub(1).and_then(|at| bounds_ms.get(at)).copied();
-        let (text, value) = match (bounds_ms.get(bucket), lower_ms.unwrap_or_default()) {
-            (Some(upper_ms), _) => (format!("≤ {}", upper_ms.period()), *upper_ms),
-            (None, lower_ms) => (format!("> {}", lower_ms.period()), 2 * lower_ms),
-        };
-        let slower = lower_ms.map(|ms| ms.to_string()).unwrap_or_default();
-        let url = search(&[("outcome", "delivered"), ("slower", slower.as_str())]);
-        Cell { text, url: url.unwrap_or_default(), value, ..none }
-    });
-    counts.into_iter().chain(times).collect()
-}
-
-/// Puts the number of queued recipients beside the share of deliveries, which leaves them out.
-fn with_queued(mut cells: Vec<Cell>, queued: Option<u64>) -> Vec<Cell> {
-    if let Some(count) = queued.filter(|count| *count > 0) {
-        let share = &mut cells[0].share;
-        let comma = if share.is_empty() { "" } else { ", " };
-        *share = format!("{share}{comma}{} still queued", count.grouped());
+async fn load_chart(
+    context: &Context,
+    question: Question,
+    now_ms: u64,
+) -> Result<Option<String>, Status> {
+    let mut plan = question.plan(now_ms).map_err(Status::invalid_argument)?;
+    if let Some(previous) = &mut plan.previous {
+        previous.by.clear();
     }
-    cells
+    let (reply, previous) = read(context, &plan).await?;
+    let chart = stacked(&plan.request, &reply, &previous.unwrap_or_default());
+    Ok(chart.map(|chart| chart.json(true, |ms| plan.time(ms, TIME_FORMAT))))
 }
 
-fn percent(part: u64, whole: u64) -> String {
-    format!("{}%", format::percent(part, whole))
-}
-
-/// The bucket that has the delivery at a percentile, unless there are no deliveries.
-fn bucket_of(delays: &[u64], percentile: u64) -> Option<usize> {
-    let (rank, mut seen) = ((delays.iter().sum::<u64>() * percentile).div_ceil(100).max(1), 0_u64);
-    delays.iter().position(|count| {
-        seen += count;
-        seen >= rank
-    })
-}
-
-fn chart(key: &'static str, column: usize, total: &[Cell], steps: &[Line]) -> Chart {
-    let used = steps.iter().enumerate().map(|(number, line)| (number, line, &line.cells[column]));
-    let used: Vec<_> = used.filter(|(.., cell)| cell.value > 0).collect();
-    let peak = used.iter().map(|(.., cell)| *cell).max_by_key(|cell| cell.value);
-    let bar = |(number, line, cell): (usize, &Line, &Cell)| {
-        // A small value stays visible beside a large one.
-        let height = (cell.value * HEIGHT / peak.map_or(1, |peak| peak.value)).max(2);
-        let (title, url) = (format!("{}: {}", line.name, cell.text), cell.url.clone());
-        Bar { x: number * STEP_WIDTH + 1, y: HEIGHT - height, height, title, url }
+/// A series for each group, for the rest, and for the previous total. `None` without any event.
+fn stacked(
+    request: &OutcomesRequest,
+    reply: &OutcomesReply,
+    previous: &OutcomesReply,
+) -> Option<Chart> {
+    let events = |reply: &OutcomesReply, group: Option<&OutcomeGroup>| -> Vec<u64> {
+        chart::steps(reply, group).iter().map(|counts| counts.iter().sum::<u64>()).collect()
     };
-    Chart {
-        key,
-        total: total[column].clone(),
-        peak: peak.map(|cell| cell.text.clone()).unwrap_or_default(),
-        bars: used.into_iter().map(bar).collect(),
+    let has_any = |counts: &[u64]| counts.iter().any(|count| *count > 0);
+    let mut rest = events(reply, reply.total.as_ref());
+    let before = events(previous, previous.total.as_ref());
+    if !has_any(&rest) && !has_any(&before) {
+        return None;
     }
+    let (mut chart, by) = (Chart::new(reply.bounds_ms.clone()), Vec::from_iter(request.by()));
+    let named = reply.groups.iter().filter(|it| it.values.iter().all(|value| value.name.is_some()));
+    for (number, group) in named.enumerate() {
+        let counts = events(reply, Some(group));
+        for (left, count) in rest.iter_mut().zip(&counts) {
+            *left = left.saturating_sub(*count);
+        }
+        let name = table::names(&by, &table::line_of(group, &[])).join(" / ");
+        chart.add(if by.is_empty() { "Total" } else { &name }, &number.to_string(), counts);
+    }
+    if has_any(&rest) {
+        chart.add(OTHERS, "rest", rest);
+    }
+    if has_any(&before) {
+        // A step that is now kept only as part of a longer one cannot be compared.
+        let length = |step: &[u64]| step[1].saturating_sub(step[0]);
+        let longest = reply.bounds_ms.windows(2).map(length).max().unwrap_or_default();
+        let fits =
+            previous.bounds_ms.windows(2).map(|step| (1..=2 * longest).contains(&length(step)));
+        chart.add(
+            "Previous period",
+            "previous",
+            fits.zip(before).map(|(fits, count)| fits.then_some(count)),
+        );
+    }
+    Some(chart)
 }
 
-fn line(row: &ReportRow, bounds_ms: &[u64], all: &Selection, period: Period) -> Line {
-    let own =
-        row.subject.is_some().then(|| Selection { subject: row.subject.clone(), ..all.clone() });
-    let figures = row.figures.clone().unwrap_or_default();
-    Line {
-        name: row.subject.as_ref().map_or_else(|| "All others".into(), |it| name(all.by, it)),
-        url: own.as_ref().map(|own| own.url("")).unwrap_or_default(),
-        cells: with_queued(cells(&figures, bounds_ms, own.as_ref(), period), row.queued),
-    }
+async fn load_causes(
+    context: &Context,
+    selection: &Selection,
+    mut request: OutcomesRequest,
+) -> Result<Table, Status> {
+    let by = [Label::Category, Label::Status];
+    request.filters.push(labels::filter(Label::Outcome, &[DEFERRED, BOUNCED, REMOTE_BOUNCE]));
+    (request.by, request.max_items, request.with_delays) = (by.map(i32::from).into(), 0, false);
+    let reply = context.read(Lookups::outcomes, request).await?;
+    let lines: Vec<_> =
+        reply.groups.iter().map(|it| table::line_of(it, &reply.bounds_ms)).collect();
+    let total = table::line_of(&reply.total.unwrap_or_default(), &reply.bounds_ms);
+    let layout = Layout { selection, by: &by, total: &total, max_rows: MAX_GROUPS as usize };
+    Ok(layout.table(&lines, |_| None))
 }
 
-fn cause(cause: &CauseCount, all: &Figures, selection: &Selection, period: Period) -> CauseLine {
-    let CauseCount { category, status, description, count, .. } = cause;
-    let key = OUTCOMES.into_iter().find(|it| it.0 == cause.outcome()).map_or("", |it| it.1);
-    let badge = match cause.outcome() {
-        Outcome::Deferred => ("warning", "Deferred"),
-        Outcome::RemoteBounce => ("critical", "Remote bounce"),
-        _ => ("critical", "Bounced"),
+/// Says where mail still waits: a provider that refuses every connection has no outcome.
+async fn queued_note(context: &Context, selection: &Selection, now_ms: u64) -> Option<String> {
+    let name = match selection.values(Label::Provider)[..] {
+        [only] => only.to_owned(),
+        _ => String::new(),
     };
-    let is_rest = category.is_empty() && status.is_empty();
-    let more = [("outcome", key), ("category", category.as_str()), ("status", status.as_str())];
-    CauseLine {
-        badge,
-        category: if is_rest { "All others".to_owned() } else { category.clone() },
-        status: format!("{status} {description}").trim().to_owned(),
-        count: Cell {
-            label: "Count",
-            text: count.grouped(),
-            url: if is_rest { String::new() } else { selection.search(period, &more) },
-            share: percent(*count, count_of(all, cause.outcome())),
-            value: *count,
-        },
-    }
+    let is_own = selection.filters.len() == usize::from(!name.is_empty());
+    let request = ReportRequest {
+        by: Dimension::Provider.into(),
+        name,
+        since_ms: now_ms.saturating_sub(HOUR_MS),
+        with_queued: true,
+        ..ReportRequest::default()
+    };
+    let reply = if is_own { context.read(Lookups::report, request).await.ok() } else { None };
+    let Some(reply) = reply.filter(|reply| !reply.lacks_queues) else {
+        return Some("Recipients that are still queued are in no percentage.".to_owned());
+    };
+    let all = reply.queued.filter(|count| *count > 0)?.of("recipient");
+    let mut rows: Vec<_> =
+        reply.rows.into_iter().filter_map(|row| row.queued.zip(row.subject)).collect();
+    rows.sort_by_key(|(count, _)| Reverse(*count));
+    let most = rows.iter().take(MAX_QUEUED_PROVIDERS).filter(|(count, _)| *count > 0);
+    let most: Vec<_> =
+        most.map(|(count, it)| format!("{} for {}", count.grouped(), it.name)).collect();
+    Some(format!("Still queued, and in no percentage: {all} ({}).", most.join(", ")))
 }
 
 #[cfg(test)]
 mod tests {
+    use convoy_schema::lookups::{Counts, LabelValue, PeriodSum};
+    use serde_json::{Value, json};
+
     use super::*;
 
-    #[test]
-    fn a_percentile_is_in_the_bucket_that_reaches_it() {
-        for (delays, expected) in [
-            (&[][..], [None, None]),
-            (&[0, 1], [Some(1), Some(1)]),
-            (&[50, 45, 5], [Some(0), Some(1)]),
-            (&[49, 45, 0, 6], [Some(1), Some(3)]),
-        ] {
-            assert_eq!([50, 95].map(|percentile| bucket_of(delays, percentile)), expected);
+    fn group(name: Option<&str>, counts: [u64; 3]) -> OutcomeGroup {
+        let sum = |(period, deferred)| {
+            let counts = Some(Counts { deferred, ..Counts::default() });
+            PeriodSum { period, counts, delays: Vec::new() }
+        };
+        OutcomeGroup {
+            values: vec![LabelValue { name: name.map(str::to_owned) }],
+            periods: (0..).zip(counts).map(sum).collect(),
+            is_former_tenant: false,
         }
     }
 
     #[test]
-    fn a_figure_links_to_exactly_its_messages() {
-        let figures =
-            Figures { delivered: 3, bounced: 1, delays: vec![2, 0, 1], ..Figures::default() };
-        let row =
-            |subject| ReportRow { subject, figures: Some(figures.clone()), queued: Some(400) };
-        let job = Subject { name: "a&b".into(), tenant: String::new() };
-        let reply = ReportReply {
-            start_ms: 3_600_000,
-            step_ms: 3_600_000,
-            steps: vec![figures.clone(), Figures::default()],
-            total: Some(figures.clone()),
-            rows: vec![row(Some(job)), row(None)],
-            delay_bounds_ms: vec![1000, 2000],
-            ..ReportReply::default()
+    fn the_series_add_up_and_only_like_steps_are_compared() {
+        let request = OutcomesRequest { by: vec![Label::Job.into()], ..OutcomesRequest::default() };
+        let reply = |bounds_ms: [u64; 4]| OutcomesReply {
+            bounds_ms: bounds_ms.into(),
+            groups: vec![group(None, [0, 4, 1]), group(Some("a"), [0, 1, 2])],
+            total: Some(group(None, [0, 7, 3])),
+            ..OutcomesReply::default()
         };
-        let range = Default::default();
-        let all = Selection { by: Dimension::Job, span: "", range, subject: None };
-        let report = Report::new(&reply, &all);
-        assert_eq!(report.rows[0].cells[0].share, "75.0%, 400 still queued");
-        let texts: Vec<_> = report.total.iter().map(|cell| cell.text.as_str()).collect();
-        assert_eq!(texts, ["3", "0", "1", "0", "0", "≤ 1s", "> 2s"]);
-        assert_eq!((report.total[2].share.as_str(), report.steps.len()), ("25.0%", 1));
-        for (url, expected) in [
-            (&report.total[6].url, "outcome=delivered&slower=2000&from=3600000"),
-            (&report.rows[0].cells[2].url, "outcome=bounced&job=a%26b&none=tenant&from=3600000"),
-            (&report.charts[0].bars[0].url, "outcome=delivered&from=3600000&until=7200000"),
-        ] {
-            assert_eq!(*url, format!("/console/messages?{expected}"));
-        }
-        assert_eq!(report.rows[0].url, "/console/reports?by=job&name=a%26b");
-        assert!(report.total[1].url.is_empty());
-        assert!(report.rows[1].cells.iter().all(|cell| cell.url.is_empty()));
+        let chart = stacked(&request, &reply([50, 50, 51, 52]), &reply([0, 0, 24, 25])).unwrap();
+        let shown: Value = serde_json::from_str(&chart.json(true, |ms| ms.to_string())).unwrap();
+        let expected = json!([
+            {"name": "a", "key": "0", "counts": [1, 2]},
+            {"name": "All others", "key": "rest", "counts": [6, 1]},
+            {"name": "Previous period", "key": "previous", "counts": [null, 3]},
+        ]);
+        assert_eq!((&shown["bounds"], &shown["series"]), (&json!(["50", "51", "52"]), &expected));
     }
 }

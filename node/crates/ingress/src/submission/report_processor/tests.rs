@@ -283,12 +283,10 @@ fn recipients_without_a_processor_are_unaffected() {
 }
 
 #[test]
-fn rows_that_no_accounting_file_logs_are_created_only_for_the_history() {
+fn rows_that_no_accounting_file_logs_are_created_even_without_a_history() {
     let text = "<bounce-processor>\n<address-list>\n domain b.example\n</address-list>\n\
                 </bounce-processor>\n";
     let config = Config::from_text(&format!("history no\n{text}")).unwrap();
-    assert!(accept(&config, &["a@b.example"], fixture!("postfix")).records.is_empty());
-    let config = Config::from_text(text).unwrap();
     let rows = accept(&config, &["a@b.example"], fixture!("postfix")).records;
     assert!(!rows.is_empty() && rows.iter().all(|row| row.is_unlogged));
 }

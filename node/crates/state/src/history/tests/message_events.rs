@@ -364,3 +364,33 @@ fn below_format_4_a_full_history_loses_its_oldest_events() {
     flood(&mut replica, &loud);
     assert!(replica.types("quiet").is_empty());
 }
+
+#[test]
+fn a_report_with_a_token_is_in_the_timeline_of_the_tokens_recipient_only() {
+    let bob = "bob@example.org";
+    for (named, header) in [(ANN, ""), ("", ""), ("x@example.org", ""), (bob, "<a@example.com>")] {
+        let mut replica = Replica::new(settings());
+        replica.format = Feature::OutcomeTable.level();
+        let message = replica.message("acme", "a", &[ANN, bob], "");
+        replica.store(std::slice::from_ref(&message));
+        replica.submit("acme", "a");
+        replica.wait(11);
+        let complaint = Record {
+            rcpt: named.into(),
+            headers: vec![("Message-ID".into(), header.into())],
+            ..verified_complaint(&message.envelope, "abuse", replica.now)
+        };
+        replica.apply(|events| events.add_record(&complaint));
+        let [own, other, later] = [
+            "ann@example.org: accepted complaint",
+            "bob@example.org: accepted",
+            "ann@example.org: accepted",
+        ];
+        let id = message.envelope.id.to_string();
+        assert_eq!(replica.find(|it| it.message_id = id), [own, other], "{named}");
+        assert_eq!(replica.find(|it| it.tenant = "acme".into()), [own, later, other], "{named}");
+        assert!(replica.find(|it| it.rcpt = ANN.into()).contains(&own.to_owned()), "{named}");
+        let event = replica.read_all(of("acme")).pop().unwrap();
+        assert_eq!(event.sender, message.envelope.sender.to_string());
+    }
+}

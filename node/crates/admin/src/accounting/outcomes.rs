@@ -1,0 +1,93 @@
+//! Reads the table of outcomes, from the same replica as the history.
+
+use std::time::Duration;
+
+use convoy_base::clock::Timestamp;
+use convoy_schema::labels;
+use convoy_schema::lookups::lookups_client::LookupsClient;
+use convoy_schema::lookups::{Counts, LabelFilter, OutcomeGroup, OutcomesReply, OutcomesRequest};
+use convoy_schema::outcomes::Label;
+use tonic::Status;
+
+use super::history::{self, lag_of_replica, read_replica, replica, status};
+use crate::ports::Ports;
+use crate::rpc::fan_out::{self, Connection, Scope};
+
+/// Timeout for another node's work on the table.
+pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
+
+pub(crate) fn check_enabled(ports: &Ports) -> Result<(), Status> {
+    if history::has_outcomes(ports) {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(
+        "the table of outcomes needs format 5: upgrade all nodes, then run `mtactl cluster \
+         upgrade --finish`",
+    ))
+}
+
+/// Answers a request whose filters have their values as they are stored.
+pub(crate) async fn read(
+    ports: &Ports,
+    scope: Scope,
+    request: OutcomesRequest,
+) -> Result<OutcomesReply, Status> {
+    check_enabled(ports)?;
+    let here = async {
+        let reply = replica(ports)?.outcomes(request.clone()).await.map_err(status)?;
+        let warning = lag_of_replica(ports).await.after(&reply.warning);
+        Ok(OutcomesReply { warning, ..reply })
+    };
+    let there = |connection: Connection| {
+        let client = LookupsClient::new(connection);
+        let mut client = client.max_decoding_message_size(fan_out::MAX_REPLY_BYTES);
+        let request = request.clone();
+        async move { client.outcomes(request).await }
+    };
+    Ok(read_replica(ports, (scope, DEADLINE), here, there).await?.0)
+}
+
+/// The results of a group of attempts at remote hosts.
+pub(crate) struct Attempts<const N: usize> {
+    /// `None` stands for the values that are not counted separately, and for a former tenant.
+    pub(crate) values: [Option<String>; N],
+    pub(crate) counts: Counts,
+}
+
+impl<const N: usize> Attempts<N> {
+    fn of(group: OutcomeGroup, by: [Label; N]) -> Self {
+        let OutcomeGroup { values, is_former_tenant, periods } = group;
+        let mut names = values.into_iter().map(|value| value.name);
+        let is_named = |label: Label| label != Label::Tenant || !is_former_tenant;
+        Self {
+            values: by.map(|label| names.next().flatten().filter(|_| is_named(label))),
+            counts: labels::sum(&periods).counts.unwrap_or_default(),
+        }
+    }
+}
+
+/// The attempts of the last `window`. `None` if the table cannot be read, is behind, or does not
+/// have the whole window in detail. The nodes' own counts are better then.
+pub(crate) async fn recent_attempts<const N: usize>(
+    ports: &Ports,
+    window: Duration,
+    by: [Label; N],
+    filter: Option<LabelFilter>,
+) -> Option<Vec<Attempts<N>>> {
+    let mut filters = vec![labels::filter(Label::Attempted, &[labels::YES])];
+    filters.extend(filter);
+    // The range ends in the future, because the replica reads its clock later than this node.
+    let (now, window) = (Timestamp::now().0, window.as_secs() * 1000);
+    let since = now.saturating_sub(window);
+    let request = OutcomesRequest {
+        bounds_ms: vec![since, now + window],
+        filters,
+        by: by.map(i32::from).to_vec(),
+        ..OutcomesRequest::default()
+    };
+    let reply = Box::pin(read(ports, Scope::Everywhere, request)).await.ok()?;
+    let has_minutes = reply.bounds_ms.first()?.abs_diff(since) < 60_000;
+    let is_covered = reply.kept_days > 0 && reply.carried_until_ms == 0 && has_minutes;
+    (is_covered && reply.warning.is_empty())
+        .then(|| reply.groups.into_iter().map(|group| Attempts::of(group, by)).collect())
+}

@@ -1,0 +1,91 @@
+//! The providers' recent results and replies, from the table of outcomes.
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+
+use convoy_message::attempt_stats::RECENT_WINDOW;
+use convoy_schema::admin::ProviderOverview;
+use convoy_schema::backlog::Trouble;
+use convoy_schema::labels;
+use convoy_schema::lookups::Counts;
+use convoy_schema::outcomes::Label;
+
+use super::trouble;
+use crate::accounting::outcomes::{Attempts, recent_attempts};
+use crate::ports::Ports;
+
+/// How long the overview waits for the table before it uses the nodes' own counts.
+const TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Each provider's results by reply. The reply is empty for deliveries and for rare replies.
+#[derive(Default)]
+pub(super) struct Recent(HashMap<String, Vec<(String, Counts)>>);
+
+impl Recent {
+    pub(super) async fn read(ports: &Ports) -> Self {
+        let read = recent_attempts(ports, RECENT_WINDOW, [Label::Provider, Label::Reply], None);
+        let groups = tokio::time::timeout(TIMEOUT, read).await.ok().flatten();
+        let mut recent = Self::default();
+        for Attempts { values: [provider, reply], counts } in groups.unwrap_or_default() {
+            let Some(provider) = provider else { continue };
+            recent.0.entry(provider).or_default().push((reply.unwrap_or_default(), counts));
+        }
+        recent
+    }
+
+    /// Replaces the counts of a provider that the table names. If too much of its mail fails, its
+    /// error becomes the commonest reply of those failures.
+    pub(super) fn apply(&self, provider: &mut ProviderOverview, conditions: &BTreeSet<Trouble>) {
+        let Some(replies) = self.0.get(&provider.name.to_ascii_lowercase()) else { return };
+        let total = |of: fn(&Counts) -> u64| replies.iter().map(|(_, it)| of(it)).sum::<u64>();
+        provider.delivered = total(|it| it.delivered);
+        provider.deferred = total(|it| it.deferred);
+        provider.bounced = total(|it| it.bounced);
+        // A failed connection is no recipient's outcome, so only the nodes know its error.
+        if conditions.contains(&Trouble::Unreachable) {
+            return;
+        }
+        let high = trouble::high_shares(provider.delivered, provider.deferred, provider.bounced);
+        let failures = high.flat_map(|(_, outcome)| {
+            replies.iter().map(move |(reply, it)| {
+                (if outcome == labels::DEFERRED { it.deferred } else { it.bounced }, reply)
+            })
+        });
+        let commonest = failures.filter(|(count, reply)| *count > 0 && !reply.is_empty()).max();
+        if let Some((_, reply)) = commonest {
+            provider.last_error.clone_from(reply);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_quoted_reply_is_the_commonest_of_the_outcome_whose_share_is_too_high() {
+        for (name, delivered, condition, expected) in [
+            ("A.test", 0, None, (25, "421 later")),
+            ("a.test", 0, Some(Trouble::Backoff), (25, "421 later")),
+            ("a.test", 100, None, (25, "550 spam")),
+            ("a.test", 1000, None, (25, "latest")),
+            ("a.test", 0, Some(Trouble::Unreachable), (25, "latest")),
+            ("b.test", 0, None, (7, "latest")),
+        ] {
+            let replies = [
+                ("", delivered, 0, 0),
+                ("421 later", 0, 30, 0),
+                ("550 spam", 0, 0, 24),
+                ("552 full", 0, 0, 1),
+            ];
+            let replies = replies.map(|(reply, delivered, deferred, bounced)| {
+                (reply.to_owned(), Counts { delivered, deferred, bounced, ..Counts::default() })
+            });
+            let recent = Recent(HashMap::from([("a.test".to_owned(), replies.to_vec())]));
+            let (name, last_error) = (name.to_owned(), "latest".to_owned());
+            let mut one = ProviderOverview { name, last_error, bounced: 7, ..Default::default() };
+            recent.apply(&mut one, &condition.into_iter().collect());
+            assert_eq!((one.bounced, one.last_error.as_str()), expected);
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Normalization of SMTP replies: masks the parts that vary between messages, so that replies can
+//! be grouped and name no recipient.
+//!
+//! Every replica of the table of outcomes stores the result, so a change of it needs a new format.
+
+use std::net::IpAddr;
+
+const MAX_BYTES: usize = 200;
+/// A word that mixes letters and digits and has at least this length is masked: it is probably an
+/// id, or the name of one host in a large pool.
+const MIN_ID_WORD_LEN: usize = 10;
+/// A number with at least this many digits is taken to be an id or a time.
+const MIN_ID_DIGITS: usize = 5;
+
+/// Replaces addresses, local parts and ids in an SMTP reply about `rcpt` with `*`, so that
+/// equivalent replies become equal. The result has at most 200 bytes and no control character.
+#[must_use]
+pub fn normalize_reply(reply: &str, rcpt: &str) -> String {
+    let mailbox = rcpt.rsplit_once('@').map_or(rcpt, |(mailbox, _)| mailbox).trim_matches('"');
+    let reply = reply.strip_prefix("smtp;").unwrap_or(reply).replace("%40", "@");
+    let mut reply = mark(&reply.replace(char::is_control, " "), mailbox);
+    if let Some((untagged, _)) = mailbox.split_once('+') {
+        reply = mark(&reply, untagged);
+    }
+    let mut gist = String::new();
+    for piece in without_local_parts(&reply).split_inclusive(|c: char| !is_word_char(c)) {
+        let word = piece.trim_end_matches(|c: char| !is_word_char(c) || ".:-".contains(c));
+        gist.push_str(if is_variable(word, mailbox) { "*" } else { word });
+        gist.push_str(&piece[word.len()..]);
+    }
+    gist.truncate(gist.floor_char_boundary(MAX_BYTES));
+    gist
+}
+
+/// Replaces `mailbox` with `@`, which makes the word around it count as an address.
+fn mark(reply: &str, mailbox: &str) -> String {
+    // A short number also occurs inside status codes.
+    if mailbox.len() <= 3 && !mailbox.contains(is_letter) {
+        return reply.to_owned();
+    }
+    let joins = |c: char| c.is_ascii_alphanumeric();
+    let (mut marked, mut copied) = (String::new(), 0);
+    for (start, _) in reply.to_ascii_lowercase().match_indices(&mailbox.to_ascii_lowercase()) {
+        let end = start + mailbox.len();
+        if !reply[..start].ends_with(joins) && !reply[end..].starts_with(joins) {
+            marked.extend([&reply[copied..start], "@"]);
+            copied = end;
+        }
+    }
+    marked + &reply[copied..]
+}
+
+/// Removes the quoted string or the atoms before each `@` (RFC 5321 4.1.2).
+fn without_local_parts(mut reply: &str) -> String {
+    let is_atom_char = |c: char| is_word_char(c) || "!#$%&'*/=?^`{|}~".contains(c);
+    let mut kept = String::new();
+    while let Some((before, after)) = reply.split_once('@') {
+        kept.push_str(before);
+        let quote = kept.strip_suffix('"').and_then(|quoted| quoted.rfind('"'));
+        let start = quote.filter(|at| !kept[..*at].ends_with(is_word_char)).unwrap_or_else(|| {
+            let atoms = &kept[kept.trim_end_matches(is_atom_char).len()..];
+            kept.len() - atoms.trim_start_matches(['\'', '`']).len()
+        });
+        kept.truncate(start);
+        kept.push('@');
+        reply = after;
+    }
+    kept + reply
+}
+
+/// Unicode's tables of letters are not used, because they differ between compilers.
+const fn is_letter(c: char) -> bool {
+    c.is_ascii_alphabetic() || !c.is_ascii()
+}
+
+/// Whether the character can be part of an address or an id.
+fn is_word_char(c: char) -> bool {
+    is_letter(c) || c.is_ascii_digit() || "@.:-_+".contains(c)
+}
+
+/// Whether the word is likely to vary from message to message.
+fn is_variable(word: &str, mailbox: &str) -> bool {
+    let digits = word.bytes().filter(u8::is_ascii_digit).count();
+    let is_status = word.len() <= "550-5.7.708".len() && word.matches('.').count() == 2;
+    let is_id = match word.contains(|c: char| c.is_ascii_alphabetic()) {
+        true => digits > 0 && word.len() >= MIN_ID_WORD_LEN,
+        false => digits >= MIN_ID_DIGITS && !is_status,
+    };
+    let is_mailbox = !word.is_empty() && word == mailbox;
+    is_id || is_mailbox || word.contains('@') || word.parse::<IpAddr>().is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_and_ids_in_replies_are_masked() {
+        for (reply, expected) in [
+            ("smtp;250 2.0.0 OK: queued as 4X1Yz25kQSz9rxj", "250 2.0.0 OK: queued as *"),
+            ("smtp;550 5.1.1 <ann@example.com>: User ann unknown", "550 5.1.1 <*>: User * unknown"),
+            (
+                "smtp;421 4.7.0 [TSS04] Messages from 192.0.2.1 temporarily deferred",
+                "421 4.7.0 [TSS04] Messages from * temporarily deferred",
+            ),
+            (
+                "smtp;550-5.7.1 [2001:db8::7] Our system (S3140). 550 5.7.1 \
+                 https://support.example/mail/?p=Unsolicited d9443c01a7336-1f4b2e.12 - gsmtp",
+                "550-5.7.1 [*] Our system (S3140). 550 5.7.1 \
+                 https://support.example/mail/?p=Unsolicited * - gsmtp",
+            ),
+            ("x-pmta;timed out while connecting", "x-pmta;timed out while connecting"),
+            ("smtp;451 try again, session 1234567.", "451 try again, session *."),
+            ("", ""),
+        ] {
+            assert_eq!(normalize_reply(reply, "Ann@example.com"), expected);
+        }
+    }
+
+    #[test]
+    fn no_form_of_a_local_part_remains() {
+        for mailbox in ["q", "Jo", "1", "o'brien", "ann+shop", "a/b=c", "jürgen", "\"ann lee\""] {
+            let rcpt = format!("{mailbox}@example.com");
+            let bare = format!("550 5.1.1 user {} unknown", mailbox.trim_matches('"'));
+            assert_eq!(normalize_reply(&bare, &rcpt), "550 5.1.1 user * unknown");
+            for known in [rcpt.as_str(), "other@example.com"] {
+                assert_eq!(normalize_reply(&format!("550 <{rcpt}>"), known), "550 <*>", "{rcpt}");
+            }
+        }
+        for (reply, expected) in [
+            ("550 <b-ann+shop=example.com@b.example> refused", "550 <*> refused"),
+            ("550 'bob%40example.com'\tis ANN, not Anna", "550 '*' is *, not Anna"),
+            ("550-5.7.708 at 12:30:59 from 192.0.2.1:25", "550-5.7.708 at * from *"),
+        ] {
+            assert_eq!(normalize_reply(reply, "ann+shop@example.com"), expected);
+        }
+    }
+
+    #[test]
+    fn long_replies_are_truncated_between_characters() {
+        assert_eq!(normalize_reply(&"€".repeat(MAX_BYTES), ""), "€".repeat(MAX_BYTES / 3));
+    }
+}

@@ -1,0 +1,157 @@
+//! Tests of the ranges of questions, and of the tables of their answers.
+
+use super::*;
+use crate::labels;
+use crate::lookups::{Counts, LabelValue, OutcomeGroup, OutcomesReply, PeriodSum};
+use crate::outcomes::Label;
+
+/// Tuesday, 2026-03-31 12:00:00.5 UTC. Europe's clocks went forward two days before.
+const NOW_MS: u64 = 1_774_958_400_500;
+
+/// A question from words such as `since=today`.
+fn question(words: &str) -> Question {
+    let mut question = Question::default();
+    for word in words.split_whitespace() {
+        match word.split_once('=') {
+            None => question.compare = true,
+            Some(("since", text)) => question.since = text.into(),
+            Some(("until", text)) => question.until = text.into(),
+            Some(("zone", text)) => question.time_zone = text.into(),
+            Some(("by", text)) => question.by = text.split(',').map(String::from).collect(),
+            Some((label, value)) => {
+                question.filters.push(labels::filter(labels::parse(label).unwrap(), &[value]));
+            }
+        }
+    }
+    question
+}
+
+fn plan(words: &str) -> Plan {
+    question(words).plan(NOW_MS).unwrap()
+}
+
+fn utc(bounds_ms: &[u64]) -> String {
+    Vec::from_iter(bounds_ms.iter().map(|ms| crate::report::utc(*ms, "%m-%d %H:%M"))).join(", ")
+}
+
+#[test]
+fn a_name_or_date_is_a_whole_period_in_the_time_zone() {
+    for (time, zone, expected) in [
+        ("yesterday", "", "03-30 00:00, 03-31 00:00"),
+        ("Tuesday", "", "03-31 00:00, 04-01 00:00"),
+        ("wednesday", "-08:00", "03-25 08:00, 03-26 08:00"),
+        ("sunday", "Europe/Berlin", "03-28 23:00, 03-29 22:00"),
+        ("last-week", "", "03-23 00:00, 03-30 00:00"),
+        ("last-month", "+05:45", "01-31 18:15, 02-28 18:15"),
+        ("last-month", "+13:00", "02-28 11:00, 03-31 11:00"),
+        ("2025-12", "", "12-01 00:00, 01-01 00:00"),
+        ("2026-3-5T14", "+05:45", "03-05 08:15, 03-05 09:15"),
+    ] {
+        let plan = plan(&format!("since={time} until={time} zone={zone}"));
+        assert_eq!(utc(&plan.request.bounds_ms), expected, "{time} {zone}");
+    }
+    assert_eq!(utc(&plan("").request.bounds_ms), "03-30 13:00, 03-31 13:00");
+}
+
+#[test]
+fn the_previous_period_is_whole_units_earlier() {
+    for (words, expected) in [
+        ("since=this-week", "03-23 00:00, 03-24 12:00"),
+        ("since=this-month", "02-01 00:00, 03-01 00:00"),
+        ("since=last-month until=last-month", "01-01 00:00, 02-01 00:00"),
+        ("since=1d by=day", "03-29 12:00, 03-30 00:00, 03-30 12:00"),
+        ("since=90m", "03-31 09:00, 03-31 10:30"),
+    ] {
+        let previous = plan(&format!("{words} compare")).previous.unwrap();
+        assert_eq!(utc(&previous.bounds_ms), expected, "{words}");
+    }
+    for zone in ["UTC", "Europe/Berlin", "America/Havana", "Australia/Lord_Howe"] {
+        for (month, by) in (1..=12).flat_map(|it| ["hour", "day", "week"].map(|by| (it, by))) {
+            let range = format!("since=2025-{month:02} until=2025-{month:02}");
+            let plan = plan(&format!("{range} zone={zone} by={by} compare"));
+            let [now, before] = [plan.request, plan.previous.unwrap()].map(|it| it.bounds_ms);
+            assert_eq!(now.len(), before.len());
+            assert!([now, before].iter().all(|it| it.is_sorted_by(|a, b| a < b)), "{zone} {range}");
+        }
+    }
+}
+
+#[test]
+fn mistakes_are_refused() {
+    for words in [
+        "since=soon",
+        "since=today until=yesterday",
+        "since=9999999999999999",
+        "since=7d by=minute",
+        "by=hour,day",
+        "by=colour",
+        "zone=Mars",
+        "outcome=bounce",
+        "transactional=maybe",
+    ] {
+        assert!(question(words).plan(NOW_MS).is_err(), "{words}");
+    }
+}
+
+#[test]
+fn only_released_questions_use_the_released_call() {
+    for words in ["", "by=job since=7d", "tenant=a by=day", "since=2026-03-01T00:00:00.5-01:00"] {
+        assert!(question(words).as_released(NOW_MS).is_some(), "{words}");
+    }
+    for words in ["tenant=a by=job", "pool=a", "by=day,job", "zone=UTC", "until=monday", "compare"]
+    {
+        assert!(question(words).as_released(NOW_MS).is_none(), "{words}");
+    }
+    let day = question("since=1970-01-02 until=1970-01-02").as_released(NOW_MS).unwrap();
+    assert_eq!((day.since_ms, day.until_ms), (86_400_000, 172_800_000));
+}
+
+fn group(name: Option<&str>, period: u32, accepted: u64) -> OutcomeGroup {
+    let counts = Some(Counts { accepted, ..Counts::default() });
+    OutcomeGroup {
+        values: vec![LabelValue { name: name.map(String::from) }],
+        is_former_tenant: false,
+        periods: vec![PeriodSum { period, counts, delays: Vec::new() }],
+    }
+}
+
+fn reply(groups: Vec<OutcomeGroup>) -> OutcomesReply {
+    let periods = groups.iter().flat_map(|group| group.periods.clone()).collect();
+    let total = Some(OutcomeGroup { periods, ..OutcomeGroup::default() });
+    OutcomesReply { total_groups: groups.len() as u64, groups, total, ..OutcomesReply::default() }
+}
+
+#[test]
+fn a_comparison_has_the_groups_of_both_periods() {
+    let plan = plan("since=yesterday by=tenant,day compare");
+    let former = OutcomeGroup { is_former_tenant: true, ..group(Some("a"), 0, 2) };
+    let now = reply(vec![group(Some("a"), 1, 5), former]);
+    let before = reply(vec![group(Some("b"), 0, 7), group(Some("a"), 1, 3)]);
+    let answer = plan.answer(&now, Some(&before));
+    let shown = |it: &Line| {
+        format!("{}: {} {}", it.name, it.counts.accepted, it.previous.unwrap().accepted)
+    };
+    let expected = ["2026-03-30 / a (former): 2 0", "2026-03-30 / b: 0 7", "2026-03-31 / a: 5 3"];
+    assert_eq!(Vec::from_iter(answer.lines.iter().map(shown)), expected);
+    assert_eq!(shown(&answer.total), ": 7 10");
+    assert_eq!(answer.labels, [Label::Tenant]);
+    let cut = plan.answer(&OutcomesReply { total_groups: 3, ..now }, Some(&before));
+    assert_eq!(cut.lines.len(), 2);
+    assert_eq!(cut.notes.last().unwrap(), "Only 2 of 3 groups are shown.");
+}
+
+#[test]
+fn an_answer_says_what_is_rounded_and_summed() {
+    let plan = plan("since=2026-02 until=2026-02 zone=+01:00 by=reply");
+    let bounds_ms = plan.request.bounds_ms.iter().map(|ms| ms + 3_600_000).collect();
+    let groups = vec![group(Some("=a,b"), 0, 2), group(None, 0, 1)];
+    let answer = plan.answer(&OutcomesReply { bounds_ms, undecided: 4, ..reply(groups) }, None);
+    assert_eq!(answer.notes[0], "Counted from 2026-02-01 01:00 to 2026-03-01 01:00 +01:00.");
+    for part in ["were rounded", "(all others)", "Up to 4 more"] {
+        assert!(answer.notes.concat().contains(part), "{:?}", answer.notes);
+    }
+    let csv = plan.csv(&answer);
+    assert!(csv.starts_with("name,reply,since,until,accepted,delivered,"), "{csv}");
+    let row = r#""'=a,b","'=a,b",2026-02-01T01:00:00+01:00,2026-03-01T01:00:00+01:00,2,0,"#;
+    assert!(csv.contains(row), "{csv}");
+}
