@@ -51,7 +51,7 @@ impl Seen {
         std::mem::replace(self, Self { refused_run, ..Self::default() })
     }
 
-    /// Takes back what could not be stored.
+    /// Restores the counts that could not be stored.
     pub(super) fn restore(&mut self, earlier: Self) {
         if !self.has_accepted {
             self.refused_run = self.refused_run.max(earlier.refused_run);
