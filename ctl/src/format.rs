@@ -30,6 +30,10 @@ pub(crate) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// Follows counts of all mail in the queues, which exceed those of `report`. It fits 80 columns.
+pub(crate) const ALL_MAIL_NOTE: &str =
+    "Totals include DSNs and reports, sent or received; bounced includes suppressed.";
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,6 +6,7 @@ mod simple;
 
 use std::time::Duration;
 
+use convoy_schema::lookups::Dimension;
 use convoy_schema::lookups::lookups_client::LookupsClient;
 use convoy_schema::outcome_report::Plan;
 use convoy_schema::report::Question;
@@ -21,6 +22,8 @@ use crate::output::{CommandOutput, Output};
 
 /// Maximum size of a reply. All jobs of a month can exceed tonic's default.
 const MAX_REPLY_BYTES: usize = 256 << 20;
+const ALL_OUTCOMES: &str =
+    "Add --time-zone UTC for the accepted, suppressed and deleted recipients.";
 
 pub(crate) async fn run(
     connection: &Connection,
@@ -39,7 +42,7 @@ pub(crate) async fn run(
     if question.by.is_empty() {
         question.by.push("provider".to_owned());
     }
-    let plan = question.plan(now_ms).map_err(Error::Local)?;
+    let plan = question.plan(now_ms).map_err(Error::Local)?.with_checked_names().with_queued();
     show_outcomes(client, output, &plan, is_csv).await
 }
 
@@ -52,6 +55,9 @@ async fn show_simple(
     let request = question.request().map_err(Error::Local)?;
     let reply = client.report(request.clone()).await?.into_inner();
     let answer = question.answer(&request, &reply).map_err(Error::Local)?;
+    if reply.kept_days > 0 && (is_csv || request.by() == Dimension::Tenant) {
+        output.notes([ALL_OUTCOMES.to_owned()]);
+    }
     if is_csv {
         output.notes(answer.notes.iter().cloned());
         return Ok(output.raw(&answer.csv())?);

@@ -96,6 +96,7 @@ fn render(reply: &ListSendersReply) -> CommandOutput {
             senders.len(),
             time(*usual_since_ms)
         ));
+        lines.push("Bounced includes remote bounces.".to_owned());
     }
     if let Some(first) = senders.first().filter(|first| first.is_unusual()) {
         lines.push(format!("The {}.\nIf this is spam: {}", first.finding(), first.next_step()));
@@ -167,6 +168,7 @@ mod tests {
             text(Sender { stopped: true, ..unusual }).contains("delete --user 'a b' --dry-run")
         );
         let quiet = text(quiet);
+        assert!(quiet.contains("includes remote bounces"), "{quiet}");
         assert!(quiet.contains("20/min") && quiet.contains("1 of 3") && !quiet.contains("spam"));
     }
 

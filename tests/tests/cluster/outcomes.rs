@@ -160,3 +160,33 @@ async fn restored_outcomes_count_once_beside_those_of_the_new_node() -> Result<(
     }
     new.stop().await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_report_has_the_queued_mail_of_tenants_and_helps_with_mistyped_names() -> Result<()> {
+    let (directory, (_sink, config)) = (TempDir::new()?, receiver().await?);
+    let node = Node::start(directory.path(), &(config + LISTENER)).await?;
+    for (tenant, client, to) in [("acme", ACME, "slow*@inbox.test"), ("beta", BETA, "b*@b.test")] {
+        node.mtactl(&["tenant", "create", tenant]).await?;
+        send(node.listeners[0], client, "v1", to, 2).await?;
+    }
+    for (options, columns, expected) in [
+        ("--by tenant --time-zone UTC", "name accepted delivered queued", "acme 2 0 2, beta 2 2 0"),
+        ("--provider INBOX.test. --sender Shop.example.", "name deferred", "inbox.test 2"),
+    ] {
+        wait_for_report(directory.path(), options, columns, expected).await?;
+    }
+    for (line, expected) in [
+        ("report --provider inbox", "Did you mean inbox.test?"),
+        ("report --provider inbox --provider b.test", "Did you mean inbox.test?"),
+        ("report --provider inbox --tenant beta", "A report by provider lists the names."),
+        ("report --tenant acne --by source", "Did you mean acme?"),
+        ("report --cause rates", "choose from unknown, greylisting"),
+        ("report --category spam", "choose from bad-configuration, bad-connection"),
+        ("report --category virus-related", "No mail matches"),
+    ] {
+        let words: Vec<&str> = line.split(' ').collect();
+        let said = format!("{:?}", node.mtactl(&words).await);
+        ensure!(said.contains(expected), "{line}: {said}");
+    }
+    node.stop().await
+}

@@ -296,11 +296,11 @@ async fn returned_reports_join_their_timelines_and_a_repeated_complaint_counts_o
     for _ in 0..2 {
         return_reports(&site).await?;
     }
-    for (path, kind) in paths.iter().zip(["remote_bounce", "complaint"]) {
+    for (path, (kind, shown)) in paths.iter().zip([("remote_bounce", 2), ("complaint", 1)]) {
         eventually(kind, async || {
             let message = site.rest(&acme, path, Value::Null, 200).await.ok()?;
             let events = message["timelines"][0]["events"].as_array()?;
-            (events.iter().filter(|event| event["kind"] == kind).count() == 2).then_some(())
+            (events.iter().filter(|event| event["kind"] == kind).count() == shown).then_some(())
         })
         .await?;
     }

@@ -21,6 +21,7 @@ impl Absent {
             (&which.orig, Column::Orig),
             (&which.jobid, Column::Job),
             (&which.vmta, Column::Vmta),
+            (&which.tenant, Column::Tenant),
             (&which.category, Column::Category),
             (&which.answer, Column::Answer),
         ];

@@ -26,13 +26,14 @@ const STATS_EXAMPLES: &str = "Examples:
 
 Columns:
   bounced %     bounces as a share of deliveries plus bounces
-  later         asynchronous bounces, which came back by mail
+  remote        remote bounces, which came back by mail
   complaints %  complaints as a share of deliveries
   secs          average seconds from receipt to delivery
   deleted       recipients that an operator deleted; without the field dsnDiag, they are bounces
+  suppressed    recipients that a suppression list stopped; this needs dsnDiag too
 
 Only records that the files contain are counted: add t, rb and f to `records` to get failed
-attempts, asynchronous bounces and complaints. If several files hold the same records, pass only
+attempts, remote bounces and complaints. If several files hold the same records, pass only
 one of them.
 
 --by reply is the same as --by answer. SMTP replies that differ only in addresses and ids are
@@ -101,6 +102,9 @@ pub(crate) struct RowFilter {
     /// Only this virtual MTA
     #[arg(long, value_name = "NAME")]
     pub(crate) vmta: Option<String>,
+    /// Only this tenant
+    #[arg(long, value_name = "NAME")]
+    pub(crate) tenant: Option<String>,
     /// Only this bounce category
     #[arg(long, value_name = "NAME")]
     pub(crate) category: Option<String>,
@@ -141,13 +145,13 @@ pub(crate) enum DateOrder {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum AcctRecordType {
     /// Delivered
-    #[value(name = "d", alias = "delivery")]
+    #[value(name = "d", aliases = ["delivery", "delivered"])]
     Delivery,
-    /// Bounced
-    #[value(name = "b", alias = "bounce")]
+    /// Bounced, suppressed or deleted
+    #[value(name = "b", aliases = ["bounce", "bounced"])]
     Bounce,
     /// Attempt that failed temporarily
-    #[value(name = "t", alias = "transient")]
+    #[value(name = "t", aliases = ["transient", "deferred"])]
     Transient,
     /// Temporary failure of a whole queue
     #[value(name = "tq", alias = "transient-queue")]
@@ -155,14 +159,14 @@ pub(crate) enum AcctRecordType {
     /// Received
     #[value(name = "r", alias = "receipt")]
     Receipt,
-    /// Asynchronous bounce, which came back by mail
+    /// Remote bounce, which came back by mail
     #[value(name = "rb", alias = "remote-bounce")]
     RemoteBounce,
     /// Other DSN that came back by mail
     #[value(name = "rs", alias = "remote-status")]
     RemoteStatus,
     /// FBL complaint
-    #[value(name = "f", alias = "feedback-loop")]
+    #[value(name = "f", aliases = ["feedback-loop", "complaint"])]
     FeedbackLoop,
 }
 
@@ -187,6 +191,14 @@ impl AcctRecordType {
 pub(crate) enum GroupBy {
     /// Domain of the recipient
     Domain,
+    /// Domain of the queue, which may be a rollup
+    Provider,
+    /// Tenant
+    Tenant,
+    /// Domain of the envelope sender
+    EnvelopeSender,
+    /// Pool of the virtual MTA
+    Pool,
     /// Virtual MTA
     Vmta,
     /// Job
@@ -198,7 +210,7 @@ pub(crate) enum GroupBy {
     /// Status code
     Status,
     /// SMTP reply
-    #[value(alias = "reply")]
+    #[value(name = "reply", alias = "answer")]
     Answer,
     /// Source address
     Source,

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 
 use convoy_schema::format::percent;
 use convoy_schema::normalize_reply::normalize_reply;
+use convoy_schema::text_codec::OwnFailure;
 use serde_json::{Value, json};
 
 use super::contents::{Absent, COUNTED};
@@ -25,6 +26,8 @@ const OTHERS: &str = "(others)";
 const SEPARATOR: &str = "\u{1f}";
 /// The `dsnDiag` of a recipient that an operator has deleted.
 const DELETED: &str = "x-pmta;deleted by administrator";
+const UNLIKE_REPORT: &str = "Unlike `mtactl report`, this counts the records of DSNs, of other \
+                             generated mail and of repeated complaints, but no erased recipients.";
 
 /// The counters of one group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,6 +36,8 @@ struct StatsCounters {
     bounced: u64,
     /// Recipients that an operator has deleted. Their rows have the type of a bounce.
     deleted: u64,
+    /// Recipients that a suppression list has stopped. Their rows have that type too.
+    suppressed: u64,
     /// Attempts that failed temporarily.
     deferred: u64,
     /// Asynchronous bounces, which came back by mail.
@@ -55,6 +60,7 @@ impl StatsCounters {
                 }
             }
             "b" if row.get(Column::Answer).starts_with(DELETED) => self.deleted += 1,
+            "b" if is_suppressed(row) => self.suppressed += 1,
             "b" => self.bounced += 1,
             "t" => self.deferred += 1,
             "rb" => self.async_bounces += 1,
@@ -67,6 +73,7 @@ impl StatsCounters {
         self.delivered += other.delivered;
         self.bounced += other.bounced;
         self.deleted += other.deleted;
+        self.suppressed += other.suppressed;
         self.deferred += other.deferred;
         self.async_bounces += other.async_bounces;
         self.complaints += other.complaints;
@@ -76,9 +83,15 @@ impl StatsCounters {
 
     /// Total number of rows counted.
     const fn rows(&self) -> u64 {
-        let finished = self.delivered + self.bounced + self.deleted;
+        let finished = self.delivered + self.bounced + self.suppressed + self.deleted;
         finished + self.deferred + self.async_bounces + self.complaints
     }
+}
+
+/// A remote server that gives the same reply has bounced the recipient.
+fn is_suppressed(row: &Row<'_>) -> bool {
+    row.get(Column::DestinationIp).is_empty()
+        && OwnFailure::of_diagnostic(&row.get(Column::Answer)) == Some(OwnFailure::Suppressed)
 }
 
 /// Seconds between two timestamps of an accounting file.
@@ -136,7 +149,10 @@ const fn column(by: GroupBy) -> Column {
         GroupBy::Domain => Column::Rcpt,
         GroupBy::Vmta => Column::Vmta,
         GroupBy::Job => Column::Job,
-        GroupBy::Queue => Column::Queue,
+        GroupBy::Provider | GroupBy::Queue => Column::Queue,
+        GroupBy::Tenant => Column::Tenant,
+        GroupBy::EnvelopeSender => Column::Orig,
+        GroupBy::Pool => Column::Pool,
         GroupBy::Category => Column::Category,
         GroupBy::Status => Column::Status,
         GroupBy::Answer => Column::Answer,
@@ -150,13 +166,18 @@ const fn column(by: GroupBy) -> Column {
 fn key<'a>(row: &'a Row<'_>, by: GroupBy) -> Cow<'a, str> {
     let value = row.get(column(by));
     match by {
-        GroupBy::Domain => {
-            convoy_schema::idn::to_ascii(value.rsplit_once('@').map_or("", |(_, of)| of)).into()
-        }
+        GroupBy::Domain | GroupBy::EnvelopeSender => domain_of(&value).into(),
+        GroupBy::Provider => match value.split_once('/') {
+            Some((domain, _)) if !domain.starts_with('{') => domain.to_owned().into(),
+            // A report has no queue, and a pseudo-queue is no provider.
+            _ => domain_of(&row.get(Column::Rcpt)).into(),
+        },
         GroupBy::Answer => normalize_reply(&value, &row.get(Column::Rcpt)).into(),
         GroupBy::Day => date_prefix(&row.time_logged(), "2026-01-31".len()).into(),
         GroupBy::Hour => date_prefix(&row.time_logged(), "2026-01-31 14".len()).into(),
         GroupBy::Vmta
+        | GroupBy::Pool
+        | GroupBy::Tenant
         | GroupBy::Job
         | GroupBy::Queue
         | GroupBy::Category
@@ -164,6 +185,10 @@ fn key<'a>(row: &'a Row<'_>, by: GroupBy) -> Cow<'a, str> {
         | GroupBy::Source
         | GroupBy::Tls => value,
     }
+}
+
+fn domain_of(address: &str) -> String {
+    convoy_schema::idn::to_ascii(address.rsplit_once('@').map_or("", |(_, domain)| domain))
 }
 
 fn date_prefix(time: &str, length: usize) -> String {
@@ -211,6 +236,7 @@ fn count(options: &Stats) -> Result<(CommandOutput, Skipped, Vec<String>), Error
     // What was skipped may have had what is absent.
     let mut notes = if gaps.error_message().is_none() { absent.notes() } else { Vec::new() };
     notes.extend(which.zone_note(by_date));
+    notes.extend((!counted.lines.is_empty()).then(|| UNLIKE_REPORT.to_owned()));
     Ok((render(counted, options.maxitems), gaps, notes))
 }
 
@@ -231,7 +257,8 @@ fn render(counted: StatsGroups, max_lines: usize) -> CommandOutput {
         max_lines => lines.truncate(max_lines),
     }
     let titles: Vec<&str> = by.iter().map(|by| title(*by)).collect();
-    let headings: Vec<_> = titles.iter().map(|title| (*title, Align::Left)).collect();
+    let heading = |by: GroupBy| if by == GroupBy::Answer { "reply" } else { title(by) };
+    let headings: Vec<_> = by.iter().map(|by| (heading(*by), Align::Left)).collect();
     let mut table = Table::new(&order_cells(
         &by,
         &headings,
@@ -267,16 +294,17 @@ fn render(counted: StatsGroups, max_lines: usize) -> CommandOutput {
 }
 
 /// Headings of the counter columns.
-const COUNTER_HEADINGS: [&str; 9] = [
+const COUNTER_HEADINGS: [&str; 10] = [
     "delivered",
     "bounced",
     "bounced %",
     "deferred",
-    "later",
+    "remote",
     "complaints",
     "complaints %",
     "secs",
     "deleted",
+    "suppressed",
 ];
 
 /// Orders the cells of a table row: the keys, then the counters, and an SMTP reply last.
@@ -286,9 +314,14 @@ fn order_cells<T: Clone>(by: &[GroupBy], names: &[T], figures: &[T]) -> Vec<T> {
     [before, figures, behind].concat()
 }
 
+/// The name of a grouping in JSON and XML.
 const fn title(by: GroupBy) -> &'static str {
     match by {
         GroupBy::Domain => "domain",
+        GroupBy::Provider => "provider",
+        GroupBy::Tenant => "tenant",
+        GroupBy::EnvelopeSender => "envelope-sender",
+        GroupBy::Pool => "pool",
         GroupBy::Vmta => "vmta",
         GroupBy::Job => "job",
         GroupBy::Queue => "queue",
@@ -313,6 +346,7 @@ fn counter_cells(tally: &StatsCounters) -> [String; COUNTER_HEADINGS.len()] {
         hundredths(tally.complaints, tally.delivered),
         tally.seconds.checked_div(tally.timed).map(|s| s.to_string()).unwrap_or_default(),
         tally.deleted.to_string(),
+        tally.suppressed.to_string(),
     ]
 }
 
@@ -327,7 +361,9 @@ fn data(name: &str, tally: &StatsCounters) -> Value {
     json!({
         "name": name,
         "delivered": tally.delivered,
-        "bounced": tally.bounced,
+        // As released, this key includes the suppressed recipients.
+        "bounced": tally.bounced + tally.suppressed,
+        "bouncedSuppressed": tally.suppressed,
         "deleted": tally.deleted,
         "deferred": tally.deferred,
         "bouncedLater": tally.async_bounces,
@@ -381,9 +417,12 @@ b,2026-01-31 11:00:00+0000,,e@yahoo.com,,x-pmta;deleted by administrator
     #[test]
     fn rows_are_grouped_by_domain() {
         let expected = "\
-domain     delivered  bounced  bounced %  deferred  later  complaints  complaints %  secs  deleted
-yahoo.com          2        1       33.3         0      0           1         50.00    15        1
-total              2        1       33.3         1      0           1         50.00    15        1
+domain     delivered  bounced  bounced %  deferred  remote  complaints  complaints %  secs  \
+deleted  suppressed
+yahoo.com          2        1       33.3         0       0           1         50.00    15        \
+1           0
+total              2        1       33.3         1       0           1         50.00    15        \
+1           0
 1 of 2 lines shown.
 ";
         let answer = counted(&[GroupBy::Domain], "domain").unwrap();
@@ -396,11 +435,12 @@ total              2        1       33.3         1      0           1         50
     #[test]
     fn grouping_by_several_columns_puts_replies_last() {
         let expected = "\
-domain     delivered  bounced  bounced %  deferred  later  complaints  complaints %  secs  \
-deleted  answer
-yahoo.com          2        0        0.0         0      0           0          0.00    15        \
-0  250 ok
-total              2        1       33.3         1      0           1         50.00    15        1
+domain     delivered  bounced  bounced %  deferred  remote  complaints  complaints %  secs  \
+deleted  suppressed  reply
+yahoo.com          2        0        0.0         0       0           0          0.00    15        \
+0           0  250 ok
+total              2        1       33.3         1       0           1         50.00    15        \
+1           0
 1 of 5 lines shown.
 ";
         let answer = counted(&[GroupBy::Answer, GroupBy::Domain], "several").unwrap();
@@ -409,6 +449,31 @@ total              2        1       33.3         1      0           1         50
         let line = &answer.data["line"][0];
         assert_eq!((&line["domain"], &line["answer"]), (&json!("yahoo.com"), &json!("250 ok")));
         assert_eq!(line["name"], "yahoo.com, 250 ok");
+    }
+
+    #[test]
+    fn groups_and_outcomes_have_the_names_of_the_report() {
+        let listed = r#""smtp;550 5.7.1 recipient is in suppression list ""global""""#;
+        let file = format!(
+            "type,tenant,orig,rcpt,queue,vmtaPool,dlvDestinationIp,dsnDiag\n\
+             b,shop,n@S.example,a@x.example,{{suppressed:global}}/v,p,,{listed}\n\
+             b,shop,n@s.example,b@y.example,x.example/v,p,192.0.2.1,{listed}\n\
+             b,news,n@s.example,c@x.example,x.example/v,p,,{listed}\n"
+        );
+        let path = std::env::temp_dir().join(format!("mtactl-stats-{}-names", std::process::id()));
+        std::fs::write(&path, file).unwrap();
+        let (files, tenant) = (vec![path.clone()], Some("shop".into()));
+        let which = RowFilter { files, tenant, ..RowFilter::default() };
+        let by = ["tenant", "provider", "pool", "envelope-sender"]
+            .map(|name| <GroupBy as clap::ValueEnum>::from_str(name, false).unwrap());
+        let counted = count(&Stats { which, by: by.into(), maxitems: 0 });
+        std::fs::remove_file(&path).unwrap();
+        let (answer, _, notes) = counted.unwrap();
+        let cells: Vec<_> = answer.text.lines().nth(1).unwrap().split_whitespace().collect();
+        assert_eq!(cells.join(" "), "shop x.example p s.example 0 1 100.0 0 0 0 0 1");
+        assert_eq!(answer.data["all"]["bounced"], 2);
+        assert_eq!(answer.data["all"]["bouncedSuppressed"], 1);
+        assert_eq!(notes.last().unwrap(), UNLIKE_REPORT);
     }
 
     #[test]

@@ -16,7 +16,7 @@ use self::balance::{difference, mail_cells, mail_columns};
 use crate::client::Client;
 use crate::commands::CommandStatus;
 use crate::commands::status::damage_text;
-use crate::format::{millis, parse_duration, plain};
+use crate::format::{ALL_MAIL_NOTE, millis, parse_duration, plain};
 use crate::missing;
 use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Table};
@@ -38,7 +38,8 @@ audit checks that:
 
 The exit code is 1 if a check fails, or if a node has a damaged file that is not yet repaired.
 
-The table of tenants has the 20 with the most mail. --json, --xml and --dom list all of them.
+The table of tenants has the 20 with the most mail. --json, --xml and --dom list all of them. A
+tenant's figures include those of deleted tenants of the same name.
 
 The bodies column counts the stored parts that were read. It includes the shared texts of
 campaigns, which outlive their messages by up to two minutes.
@@ -188,8 +189,13 @@ fn text_with(reply: &AuditReply, has_all_tenants: bool) -> String {
     );
     let duplicates = possible_duplicates(reply, &total(reply))
         .map_or_else(|| "not counted below cluster level 2".to_owned(), |n| n.to_string());
-    let text =
-        format!("{}\n{tenants}{}\nPossible duplicates: {duplicates}\n", mail.text(), kept.text());
+    let text = format!(
+        "{}\n{tenants}{}\n{ALL_MAIL_NOTE}\n\
+         Recipients that were deleted with a DSN count as bounced.\n\
+         Possible duplicates: {duplicates}\n",
+        mail.text(),
+        kept.text()
+    );
     text + &findings_text(reply) + &incomplete_text(reply) + &missing::text(&reply.missing)
 }
 
@@ -310,6 +316,8 @@ partition  bodies  rows made  acknowledged  waiting  equal replicas
 p0              2         17            12        5  n1 n2 n3
 total           2         17            12        5
 
+Totals include DSNs and reports, sent or received; bounced includes suppressed.
+Recipients that were deleted with a DSN count as bounced.
 Possible duplicates: not counted below cluster level 2
 ";
         assert_eq!(text(&reply(&[])), expected);

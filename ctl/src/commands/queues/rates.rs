@@ -10,7 +10,7 @@ use super::options::{Rates, RatesBy};
 use super::why::of_all_vmtas;
 use crate::client::Client;
 use crate::commands::CommandStatus;
-use crate::format::duration;
+use crate::format::{ALL_MAIL_NOTE, duration};
 use crate::missing;
 use crate::output::{CommandOutput, Output};
 use crate::table::Columns;
@@ -43,7 +43,7 @@ fn render(by: RatesBy, reply: &RatesReply) -> CommandOutput {
     let end = reply.end.clone().unwrap_or_default();
     let window = duration(Duration::from_millis(reply.window_ms));
     let footer = format!(
-        "{} of {} lines shown: recipients per minute, in the last {window}.\n",
+        "{} of {} lines shown: recipients per minute, in the last {window}.\n{ALL_MAIL_NOTE}\n",
         end.shown, end.total
     );
     let rate = |rate: &Rate| data(rate, reply.window_ms);
@@ -105,6 +105,7 @@ yahoo.rollup     1200.0       4.8      0.0
 a.example           0.4       0.2      0.0
 total            1200.4       5.0      0.2
 2 of 3 lines shown: recipients per minute, in the last 5m.
+Totals include DSNs and reports, sent or received; bounced includes suppressed.
 missing: n3: connection refused
 ";
         let answer = render(RatesBy::Domain, &reply);

@@ -46,6 +46,10 @@ pub(super) fn table(plan: &Plan, answer: &Answer) -> String {
             table = table.right("previous", |line| previous(line)[at]);
         }
     }
+    if plan.request.with_queued {
+        let queued = |line: &Line| line.queued.map_or_else(|| "-".to_owned(), |it| it.to_string());
+        table = table.right("queued", queued);
+    }
     if plan.request.with_delays {
         for (at, heading) in ["median", "p95", "p99"].into_iter().enumerate() {
             table = table.right(heading, |line| delay(line.times_ms.map(|times| times[at])));
@@ -94,7 +98,7 @@ fn line_data(plan: &Plan, answer: &Answer, line: &Line) -> Value {
     data["labels"] = values.into();
     data["since"] = time(line.since_ms).into();
     data["until"] = time(line.until_ms).into();
-    data["queued"] = Value::Null;
+    data["queued"] = line.queued.into();
     data["previous"] = line.previous.as_ref().map(counts_data).into();
     for (at, key) in ["p50Ms", "p95Ms", "p99Ms"].into_iter().enumerate() {
         data[key] = line.times_ms.map(|times| times[at]).into();

@@ -12,7 +12,7 @@ use super::link::Link;
 use super::tables::{self, SERIES, level_name, span_name};
 use crate::commands::CommandStatus;
 use crate::error::Error;
-use crate::format::plain;
+use crate::format::{ALL_MAIL_NOTE, plain};
 use crate::output::{CommandOutput, Output};
 
 /// The traffic of a span, or the reason why there is none.
@@ -69,8 +69,9 @@ fn text(reply: &OverviewReply, traffic: &[Traffic]) -> String {
         };
         format!("Last {}: {counts}", span_name(*span))
     };
-    let parts =
-        [health, nodes, traffic.iter().map(of_span).collect(), tables::providers(reply, false)];
+    let note = traffic.iter().any(|(_, it)| it.is_ok()).then(|| ALL_MAIL_NOTE.to_owned());
+    let spans = traffic.iter().map(of_span).chain(note).collect();
+    let parts = [health, nodes, spans, tables::providers(reply, false)];
     parts.map(|lines| lines.join("\n") + "\n").join("\n")
 }
 
@@ -144,6 +145,7 @@ node  health  state  partitions  queued  connections  name
 
 Last hour: 6 accepted, 0 delivered, 0 deferred, 2 bounced
 Last day: no?ne
+Totals include DSNs and reports, sent or received; bounced includes suppressed.
 
 No provider is in trouble.
 ";

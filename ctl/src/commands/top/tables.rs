@@ -105,7 +105,7 @@ pub(super) fn providers(reply: &OverviewReply, narrow: bool) -> Vec<String> {
     if !narrow {
         columns.extend([&delivered, "deferred", "bounced"].map(|name| (name, Align::Right)));
     }
-    columns.extend([("trouble", Align::Left), ("last error", Align::Left)]);
+    columns.extend([("trouble", Align::Left), ("reply or error", Align::Left)]);
     let mut table = Table::new(&columns);
     for provider in in_trouble {
         table.cells(&provider_cells(provider, narrow));

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::causes::Causes;
 use super::state::State;
 use super::tables;
-use crate::format::{age, plain};
+use crate::format::{ALL_MAIL_NOTE, age, plain};
 
 /// From this many columns, the providers are shown with their outcomes.
 const WIDE: u16 = 140;
@@ -39,6 +39,11 @@ pub(super) fn draw(frame: &mut Frame<'_>, state: &State, now: Instant) {
     frame.render_widget(fit(findings, rows.findings), rows.findings);
     frame.render_widget(fit(nodes, rows.nodes).style(old), rows.nodes);
     charts::draw(frame, rows.charts, state);
+    if matches!(state.traffic, Some(Ok(_))) && !rows.charts.is_empty() {
+        let y = rows.charts.bottom();
+        let gap = Rect { y, height: rows.providers.y - y, ..area };
+        frame.render_widget(Line::from(ALL_MAIL_NOTE).dim(), gap);
+    }
     frame.render_widget(fit(providers, rows.providers).style(old), rows.providers);
     let keys = format!("q quit  h hour  d day  {}", plain(&state.place));
     frame.render_widget(Line::from(keys).dim(), rows.keys);

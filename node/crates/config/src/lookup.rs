@@ -286,6 +286,15 @@ impl Config {
         self.rewriting_by(vmta)?.sender(sender)
     }
 
+    /// The built-in and the configured bounce categories, in alphabetical order.
+    #[must_use]
+    pub fn bounce_category_names(&self) -> Vec<&str> {
+        let mut names = self.rules.categories.names();
+        names.sort_unstable();
+        names.dedup();
+        names
+    }
+
     /// The first bounce category whose pattern matches `status;diagnostic`.
     #[must_use]
     pub fn bounce_category(&self, text: &str) -> &str {

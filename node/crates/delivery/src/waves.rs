@@ -18,6 +18,7 @@ pub(crate) mod ruling;
 mod simulation;
 pub(crate) mod tally;
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -56,12 +57,14 @@ pub(crate) struct Waves {
     pub(crate) news: Notify,
     /// Used while this node leads the meta group. It stays locked until a new wave is stored.
     detector: tokio::sync::Mutex<Detector>,
+    /// Whether the latest change of a row has failed.
+    is_failing: AtomicBool,
 }
 
 impl Waves {
     pub(crate) fn new(cluster: watch::Receiver<Arc<Cluster>>) -> Self {
-        let (ports, tally, news, detector) = Default::default();
-        Self { cluster, ports, tally, news, detector }
+        let (ports, tally, news, detector, is_failing) = Default::default();
+        Self { cluster, ports, tally, news, detector, is_failing }
     }
 
     pub(crate) fn are_on(&self, config: &Config) -> bool {
@@ -107,7 +110,11 @@ impl Waves {
     /// Stores a changed row and logs the end of a wave. Returns whether the row was stored.
     pub(crate) async fn change(&self, wave: Wave) -> bool {
         let (id, state, scope) = (wave.id, wave.state(), wave.scope.clone().unwrap_or_default());
-        let is_stored = self.store(wave).await == Ok(true);
+        let stored = self.store(wave).await;
+        if let Some(error) = first_failure(&self.is_failing, &stored) {
+            tracing::warn!("cannot update wave {id} of refusals at {scope}, retrying: {error}");
+        }
+        let is_stored = stored == Ok(true);
         if is_stored && state != WaveState::Active {
             let end = if state == WaveState::Expired { "expired" } else { "ended" };
             tracing::info!("wave {id} of refusals at {scope} has {end}");
@@ -119,4 +126,24 @@ impl Waves {
 /// When the mail that `wave` holds is due, unless it is brought forward.
 pub(crate) fn due_time(wave: &Wave) -> Timestamp {
     Timestamp(wave.ends_at) + DUE_SPREAD.mul_f64(rand::random())
+}
+
+/// The error, unless the previous change failed too: changes are retried several times a second.
+fn first_failure<'a>(is_failing: &AtomicBool, stored: &'a Result<bool, String>) -> Option<&'a str> {
+    let was_failing = is_failing.swap(stored.is_err(), Ordering::Relaxed);
+    stored.as_ref().err().filter(|_| !was_failing).map(String::as_str)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_first_of_consecutive_failures_is_logged() {
+        let is_failing = AtomicBool::new(false);
+        let results = [Ok(false), Err("a".into()), Err("b".into()), Ok(true), Err("c".into())];
+        let logged: Vec<_> =
+            results.iter().filter_map(|it| first_failure(&is_failing, it)).collect();
+        assert_eq!(logged, ["a", "c"]);
+    }
 }

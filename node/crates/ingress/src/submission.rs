@@ -460,6 +460,7 @@ impl Reception<'_> {
             hold_reason: None,
             from_domain: String::new(),
             tenant_created_ms: 0,
+            is_imported: false,
         }
     }
 

@@ -308,6 +308,21 @@ pub fn domain_key(domain: &str) -> String {
     }
 }
 
+/// As [`domain_key`] for a name that needs no mapping but that of ASCII case. It uses no Unicode
+/// tables, which differ between builds, so replicas can store the result.
+#[must_use]
+pub fn stable_domain_key(domain: &str) -> String {
+    let lower = domain.to_ascii_lowercase();
+    if lower.is_ascii() || lower.len() > MAX_DOMAIN_BYTES {
+        return lower;
+    }
+    let encode = |label: &str| match idna::punycode::encode_str(label) {
+        Some(code) if !label.is_ascii() => format!("xn--{code}"),
+        _ => label.to_owned(),
+    };
+    lower.split('.').map(encode).collect::<Vec<_>>().join(".")
+}
+
 /// Validates a host name or address literal, as used in `EHLO` and after `@`.
 ///
 /// Underscores are allowed, because they occur in practice and do no harm.

@@ -60,6 +60,8 @@ pub struct Envelope {
     pub from_domain: String,
     /// When the tenant was created; 0 if that is not known. The store sets it.
     pub tenant_created_ms: u64,
+    /// Whether another cluster has accepted the message.
+    pub is_imported: bool,
 }
 
 impl Envelope {
@@ -96,6 +98,7 @@ impl Envelope {
             hold_reason: None,
             from_domain: String::new(),
             tenant_created_ms: 0,
+            is_imported: false,
         }
     }
 }

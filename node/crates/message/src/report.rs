@@ -155,6 +155,12 @@ impl OriginalHeader {
         self.0.is_empty()
     }
 
+    /// The domain of the `From` field; empty if there is none.
+    #[must_use]
+    pub fn author_domain(&self) -> String {
+        crate::sender_domains::author_other_than("", &self.0).unwrap_or_default()
+    }
+
     /// The names and values of those of `names` that are present.
     #[must_use]
     pub fn values(&self, names: &[String]) -> Vec<(String, String)> {

@@ -62,9 +62,15 @@ impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Segment
     }
 }
 
-/// Replaces the introduction of axum's message, which speaks of Rust types.
+/// Replaces the parts of axum's message that speak of Rust types.
 fn invalid(part: &str, rejection: &str) -> Error {
-    let cause = rejection.split_once(": ").map_or(rejection, |(_, cause)| cause);
+    let mut cause = rejection.split_once(": ").map_or(rejection, |(_, cause)| cause).to_owned();
+    for bits in [8, 16, 32, 64] {
+        for (kind, least) in [("a nonzero u", 1), ("u", 0)] {
+            let range = format!("expected a number from {least} to {}", u64::MAX >> (64 - bits));
+            cause = cause.replace(&format!("expected {kind}{bits}"), &range);
+        }
+    }
     Error::invalid(format!("invalid {part}: {cause}"))
 }
 

@@ -60,6 +60,8 @@ pub const OUTCOMES: [&str; 9] = [
 pub const YES: &str = "yes";
 /// The opposite of [`YES`].
 pub const NO: &str = "no";
+/// The cause of a failure without a reply, such as a timeout or a closed connection.
+pub const NO_REPLY: &str = "no-reply";
 
 /// The name that users know a label by.
 #[must_use]

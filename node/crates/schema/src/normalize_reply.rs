@@ -3,7 +3,11 @@
 //!
 //! Every replica of the table of outcomes stores the result, so a change of it needs a new format.
 
+mod names;
+
 use std::net::IpAddr;
+
+use self::names::Names;
 
 const MAX_BYTES: usize = 200;
 /// A word that mixes letters and digits and has at least this length is masked: it is probably an
@@ -22,11 +26,14 @@ pub fn normalize_reply(reply: &str, rcpt: &str) -> String {
     if let Some((untagged, _)) = mailbox.split_once('+') {
         reply = mark(&reply, untagged);
     }
-    let mut gist = String::new();
+    let (mut gist, names) = (String::new(), Names::of(mailbox));
     for piece in without_local_parts(&reply).split_inclusive(|c: char| !is_word_char(c)) {
         let word = piece.trim_end_matches(|c: char| !is_word_char(c) || ".:-".contains(c));
-        gist.push_str(if is_variable(word, mailbox) { "*" } else { word });
+        gist.push_str(if is_variable(word, mailbox) || names.occur_in(word) { "*" } else { word });
         gist.push_str(&piece[word.len()..]);
+        if gist.len() >= MAX_BYTES {
+            break;
+        }
     }
     gist.truncate(gist.floor_char_boundary(MAX_BYTES));
     gist
@@ -134,6 +141,27 @@ mod tests {
         ] {
             assert_eq!(normalize_reply(reply, "ann+shop@example.com"), expected);
         }
+    }
+
+    #[test]
+    fn no_spelling_of_the_words_of_a_local_part_remains() {
+        let check = |mailbox: &str, name: &str| {
+            let gist = normalize_reply(
+                &format!("550 User {name} has left"),
+                &format!("{mailbox}@x.example"),
+            );
+            assert_eq!(gist.replace("* *", "*"), "550 User * has left", "{mailbox} {name}");
+        };
+        for mailbox in ["zelda.smith", "Smith_Zelda7", "user-zelda-smith+shop"] {
+            for name in ["Zelda Smith", "SMITH zelda", "ZeldaSmith", "zsmith", "“Zélda”", "smith-z"]
+            {
+                check(mailbox, name);
+            }
+        }
+        check("zeldasmith", "Zelda Smith");
+        check("annlee", "Ann Lee");
+        check("juergen.weiss", "JÜRGEN Weiß");
+        check("иван.петров", "Иван Петров");
     }
 
     #[test]

@@ -10,6 +10,7 @@ use crate::lookups::{
 };
 
 const DAY_MS: u64 = 86_400_000;
+pub(crate) const IN_FUTURE: &str = "the range begins in the future";
 const CSV_COLUMNS: &str =
     "name,tenant,since,until,delivered,deferred,bounced,remote_bounces,complaints,queued";
 
@@ -113,11 +114,14 @@ impl Question {
             figures: figures.cloned().unwrap_or_default(),
             queued: None,
         };
-        let subject = |row: &ReportRow| Line {
-            name: row.subject.as_ref().map(|it| it.name.clone()),
-            tenant: row.subject.as_ref().map(|it| it.tenant.clone()).unwrap_or_default(),
-            queued: row.queued,
-            ..line(row.figures.as_ref())
+        let subject = |row: &ReportRow| {
+            let (mut name, mut tenant) = row.subject.clone().map(|it| (it.name, it.tenant)).unzip();
+            let owner = if request.by() == Dimension::Job { &mut tenant } else { &mut name };
+            if let Some(owner) = owner.as_mut().filter(|_| row.is_former_tenant) {
+                owner.push_str(" (former)");
+            }
+            let tenant = tenant.unwrap_or_default();
+            Line { name, tenant, queued: row.queued, ..line(row.figures.as_ref()) }
         };
         let step = |(number, figures): (u64, &Figures)| {
             let start_ms = since_ms + number * reply.step_ms;
@@ -203,6 +207,9 @@ pub fn notes(request: &ReportRequest, reply: &ReportReply) -> Result<Vec<String>
         days => format!("hours are kept for {} days, and days for {days} days", days.min(15)),
     };
     if reply.end_ms > 0 && reply.steps.is_empty() {
+        if request.since_ms >= reply.end_ms {
+            return Err(IN_FUTURE.to_owned());
+        }
         return Err(format!("no figures exist for this range: {kept}"));
     }
     let [start, end] = [reply.start_ms, end_ms(reply)].map(|ms| utc(ms, "%Y-%m-%d %H:%M"));
@@ -212,6 +219,9 @@ pub fn notes(request: &ReportRequest, reply: &ReportReply) -> Result<Vec<String>
     }
     if reply.starts_late {
         notes.push(format!("The range asked for begins before the kept data: {kept}."));
+    }
+    if reply.uncounted_until_ms > 0 {
+        notes.push(uncounted_note(&utc(reply.uncounted_until_ms, "%Y-%m-%d %H:%M UTC")));
     }
     if !request.name.is_empty() {
         notes.push(name_note(request, reply));
@@ -233,6 +243,21 @@ pub fn notes(request: &ReportRequest, reply: &ReportReply) -> Result<Vec<String>
     Ok(notes)
 }
 
+pub(crate) fn uncounted_note(until: &str) -> String {
+    format!(
+        "Before {until}, nothing was counted while the history was off. Mail that was queued then \
+         has an outcome but no acceptance."
+    )
+}
+
+/// What to try instead of a name that matches nothing.
+pub(crate) fn name_advice(kind: &str, candidates: &[String]) -> String {
+    match candidates {
+        [] => format!("A report by {kind} lists the names."),
+        _ => format!("Did you mean {}?", candidates.join(" or ")),
+    }
+}
+
 fn name_note(request: &ReportRequest, reply: &ReportReply) -> String {
     let (kind, name) = (dimension_name(request.by()), &request.name);
     let shown = |it: &Subject| match it.tenant.as_str() {
@@ -242,7 +267,7 @@ fn name_note(request: &ReportRequest, reply: &ReportReply) -> String {
     let found: Vec<_> =
         reply.rows.iter().filter_map(|row| row.subject.as_ref()).map(shown).collect();
     if found.is_empty() {
-        let advice = format!("A report by {kind} lists the names.");
+        let advice = name_advice(kind, &reply.candidates);
         return format!("No {kind} named {name} has mail in this range. {advice}");
     }
     let more = if reply.total_rows > found.len() as u64 { " and more" } else { "" };
@@ -288,7 +313,12 @@ mod tests {
             end_ms: 2 * DAY_MS,
             step_ms: DAY_MS,
             steps: vec![figures.clone()],
-            rows: vec![ReportRow { subject, figures: Some(figures), queued: Some(400) }],
+            rows: vec![ReportRow {
+                subject,
+                figures: Some(figures),
+                queued: Some(400),
+                is_former_tenant: false,
+            }],
             total_rows: 1,
             queued: Some(400),
             ..ReportReply::default()
@@ -328,5 +358,16 @@ mod tests {
         assert!(unknown.notes[1].starts_with("No provider named gmail.com"));
         question.by = Some(Rows::Subjects(Dimension::Job));
         assert!(question.request().is_err());
+    }
+
+    #[test]
+    fn a_former_tenant_and_a_future_range_are_named() {
+        let by = Some(Rows::Subjects(Dimension::Tenant));
+        let (question, mut former) = (Question { by, ..Question::default() }, reply("a"));
+        former.rows[0].is_former_tenant = true;
+        assert!(answer(&question, &former).unwrap().csv().contains("\na (former),,"));
+        let future = Question { since_ms: 9 * DAY_MS, ..question };
+        let refused = answer(&future, &ReportReply { steps: Vec::new(), ..former });
+        assert_eq!(refused.err().as_deref(), Some(IN_FUTURE));
     }
 }

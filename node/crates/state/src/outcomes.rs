@@ -16,6 +16,7 @@ pub mod fold;
 pub mod layout;
 mod plan;
 pub mod read;
+mod rollups;
 mod scan;
 #[cfg(test)]
 mod storage_tests;

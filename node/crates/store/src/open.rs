@@ -29,8 +29,8 @@ use crate::raft::group::Timing;
 /// The database layout version that this binary reads and writes. The contents of rows are
 /// versioned separately, by format.
 pub(crate) const LAYOUT: u32 = 1;
-/// The number of reader threads.
-const READERS: usize = 4;
+/// The number of reader threads. Reports occupy up to three, and searches one.
+const READERS: usize = 7;
 
 /// The components of an opened store, before Raft is started on it.
 pub(crate) struct Opened {

@@ -156,6 +156,8 @@ pub(crate) struct HistoryAccess {
     /// One search runs at a time, so that the other reader threads stay free for delivery.
     /// Tenants take turns.
     pub(crate) searches: Pool,
+    /// Reports can take seconds, so they have their own turns.
+    pub(crate) reports: Pool,
     /// Lookups of earlier deliveries also run one at a time, but do not wait for searches.
     pub(crate) deliveries: Arc<tokio::sync::Mutex<DeliveryLookup>>,
 }

@@ -16,12 +16,15 @@ pub(crate) enum Column {
     Job,
     Queue,
     Tls,
+    Tenant,
+    Pool,
+    DestinationIp,
     /// The `X-job` header, which holds the job in FBL complaints and other reports about a message.
     JobHeader,
 }
 
 /// Column names as in header lines, in the order of [`Column`].
-pub(super) const NAMES: [&str; 14] = [
+pub(super) const NAMES: [&str; 17] = [
     "type",
     "timeLogged",
     "timeQueued",
@@ -35,6 +38,9 @@ pub(super) const NAMES: [&str; 14] = [
     "jobId",
     "queue",
     "dlvTlsProtocol",
+    "tenant",
+    "vmtaPool",
+    "dlvDestinationIp",
     "header_X-job",
 ];
 

@@ -114,6 +114,7 @@ pub(crate) fn matches_filter(which: &RowFilter, row: &Row<'_>) -> bool {
         && is_address(&which.orig, Column::Orig)
         && fits(&which.jobid, Column::Job)
         && fits(&which.vmta, Column::Vmta)
+        && fits(&which.tenant, Column::Tenant)
         && fits(&which.category, Column::Category)
         && fits(&which.answer, Column::Answer)
 }

@@ -95,8 +95,8 @@ delivered         0         0
 deferred          0         0
 
 bounced           0         0
-
-provider in trouble  queued  trouble      last error
+Totals include DSNs and reports, sent or received; bounced includes suppressed.
+provider in trouble  queued  trouble      reply or error
 slow.example             40  in back-off  421 ?[2Jbusy
 
 

@@ -10,7 +10,7 @@ use convoy_state::codec::{self, CollectedRow};
 use convoy_state::history::{self, NewEvents};
 use convoy_state::model::OutboxPosition;
 use convoy_state::outcomes::facts;
-use convoy_state::outcomes::writer::Batch;
+use convoy_state::outcomes::writer::{Batch, Writer};
 use rayon::prelude::*;
 use tracing::error;
 
@@ -44,12 +44,14 @@ impl Drop for Records {
 pub(super) fn decode(
     rows: &[Placed<&Bytes>],
     history: &history::Writer,
+    outcomes: &Writer,
     format: u32,
     counted_at: Option<(Timestamp, u64)>,
 ) -> (Records, Option<NewEvents>, Vec<Batch>) {
     let jobs = rows.par_chunks(ROWS_PER_JOB).map(|rows| {
         let mut events = history.begin(format);
-        let (records, accepted) = decode_job(rows, &mut events);
+        let (records, mut accepted) = decode_job(rows, &mut events);
+        accepted.retain(|mail| !outcomes.has_restored(mail));
         let rows = records.iter().map(|(_, _, record)| record);
         let batch = counted_at.map(|at| facts::of_rows(&accepted, rows, at));
         (records, (events, batch))

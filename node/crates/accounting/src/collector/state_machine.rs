@@ -170,6 +170,7 @@ impl<D: Disk> CollectorCore<D> {
             self.outcomes.restore(page, Timestamp(entry.now_ms), changes)?;
             return Ok(Vec::new());
         }
+        let ran_without_table = self.log_id.is_some() && self.outcomes.due().is_none();
         let log_id = *self.log_id.get_or_insert_with(|| {
             changes.put(Table::State, LOG_ID_KEY, &entry.founding.to_be_bytes());
             entry.founding
@@ -187,6 +188,9 @@ impl<D: Disk> CollectorCore<D> {
             self.accept_batch(batch, &mut accepted, changes);
         }
         let records = self.store_events(&accepted, committed.format, (now, log_id), changes)?;
+        if ran_without_table && self.layout.history.is_none() {
+            self.outcomes.mark_uncounted(now, changes);
+        }
         for (_, _, record) in records.iter().filter(|(_, _, record)| record.signal.is_some()) {
             self.shared.breakers.lock().count(record, now);
         }
@@ -223,7 +227,7 @@ impl<D: Disk> CollectorCore<D> {
     ) -> Result<Records, MachineError> {
         let has_table = Feature::OutcomeTable.is_enabled_at(format);
         let (records, events, mut batches) =
-            decode(rows, &self.history, format, has_table.then_some(at));
+            decode(rows, &self.history, &self.outcomes, format, has_table.then_some(at));
         let late = match events {
             Some(events) => self.history.append(events, at, changes)?,
             None => Vec::new(),

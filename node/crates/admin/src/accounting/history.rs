@@ -28,6 +28,28 @@ use crate::rpc::fan_out::{self, Connection, Scope, admin_client};
 /// Timeout for another node's search, which may have to wait for earlier ones.
 const SEARCH_DEADLINE: Duration = Duration::from_secs(5);
 
+/// Reads counts through [`read_replica`], and adds that replica's lag to their `warning`. The
+/// method has the same name in the gRPC client and in [`History`].
+macro_rules! read_counts {
+    ($ports:ident, $route:expr, $client:ident::$method:ident, $request:ident) => {{
+        use $crate::accounting::history::{lag_of_replica, read_replica, replica, status};
+        use $crate::rpc::fan_out::{Connection, MAX_REPLY_BYTES};
+        let here = async {
+            let mut reply = replica($ports)?.$method($request.clone()).await.map_err(status)?;
+            reply.warning = lag_of_replica($ports).await.after(&reply.warning);
+            Ok(reply)
+        };
+        let there = |connection: Connection| {
+            let mut client = $client::new(connection).max_decoding_message_size(MAX_REPLY_BYTES);
+            let request = $request.clone();
+            async move { client.$method(request).await }
+        };
+        let (reply, _) = read_replica($ports, $route, here, there).await?;
+        Ok(reply)
+    }};
+}
+pub(crate) use read_counts;
+
 /// Whether the cluster keeps a history, and if not, why.
 pub(crate) fn check_enabled(ports: &Ports) -> Result<(), Status> {
     if ports.runtime.config().history.is_none() {
@@ -109,15 +131,18 @@ pub(crate) async fn lag_of_replica(ports: &Ports) -> AccountingLag {
     let is_collector = (ports.cluster.groups().iter())
         .any(|it| (it.group, it.leader) == (GroupId::ACCOUNTING, Some(me)) && it.is_led(me));
     if !is_collector {
-        lag.add(&match ports.accounting.figures().await.here.applied_ms {
-            0 => format!("the copy on {me} is empty"),
-            at => {
-                let age = format::age(Timestamp::now().since(Timestamp(at)).as_secs());
-                format!("the copy on {me} was last updated {age} ago")
-            }
-        });
+        let applied_ms = ports.accounting.figures().await.here.applied_ms;
+        lag.add(&format!("the copy on {me} {}", state_of_copy(applied_ms, Timestamp::now())));
     }
     lag
+}
+
+fn state_of_copy(applied_ms: u64, now: Timestamp) -> String {
+    match (applied_ms, now.since(Timestamp(applied_ms)).as_secs()) {
+        (0, _) => "is empty".to_owned(),
+        (_, 0) => "has answered instead of the collector".to_owned(),
+        (_, age_s) => format!("was last updated {} ago", format::age(age_s)),
+    }
 }
 
 pub(crate) async fn traffic(
@@ -148,18 +173,7 @@ pub(crate) async fn report(
 ) -> Result<ReportReply, Status> {
     check_format_3(ports, "reports")?;
     check_counted(ports)?;
-    let here = async {
-        let reply = replica(ports)?.report(request.clone()).await.map_err(status)?;
-        let warning = lag_of_replica(ports).await.after(&reply.warning);
-        Ok(ReportReply { warning, ..reply })
-    };
-    let there = |connection: Connection| {
-        let client = LookupsClient::new(connection);
-        let mut client = client.max_decoding_message_size(fan_out::MAX_REPLY_BYTES);
-        let request = request.clone();
-        async move { client.report(request).await }
-    };
-    Ok(read_replica(ports, (scope, SEARCH_DEADLINE), here, there).await?.0)
+    read_counts!(ports, (scope, SEARCH_DEADLINE), LookupsClient::report, request)
 }
 
 pub(crate) async fn statistics(
@@ -169,18 +183,7 @@ pub(crate) async fn statistics(
 ) -> Result<StatisticsReply, Status> {
     check_format_3(ports, "statistics")?;
     check_counted(ports)?;
-    let here = async {
-        let reply = replica(ports)?.statistics(request.clone()).await.map_err(status)?;
-        let warning = lag_of_replica(ports).await.after(&reply.warning);
-        Ok(StatisticsReply { warning, ..reply })
-    };
-    let there = |connection: Connection| {
-        let client = LookupsClient::new(connection);
-        let mut client = client.max_decoding_message_size(fan_out::MAX_REPLY_BYTES);
-        let request = request.clone();
-        async move { client.statistics(request).await }
-    };
-    Ok(read_replica(ports, (scope, SEARCH_DEADLINE), here, there).await?.0)
+    read_counts!(ports, (scope, SEARCH_DEADLINE), LookupsClient::statistics, request)
 }
 
 pub(crate) async fn delays(
@@ -332,4 +335,15 @@ where
     let (answers, missing) = fan_out::call_service_at(ports, deadline, wanted, call).await;
     let reason = || missing.first().map_or("no answer", |gone| &gone.reason).to_owned();
     answers.into_iter().next().map(|(_, answer)| answer).ok_or_else(reason)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Timestamp, state_of_copy};
+
+    #[test]
+    fn only_an_old_copy_has_an_age() {
+        assert!(!state_of_copy(5001, Timestamp(6000)).contains("ago"));
+        assert_eq!(state_of_copy(1000, Timestamp(6000)), "was last updated 5s ago");
+    }
 }

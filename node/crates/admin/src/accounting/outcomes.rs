@@ -9,9 +9,9 @@ use convoy_schema::lookups::{Counts, LabelFilter, OutcomeGroup, OutcomesReply, O
 use convoy_schema::outcomes::Label;
 use tonic::Status;
 
-use super::history::{self, lag_of_replica, read_replica, replica, status};
+use super::history::{self, read_counts};
 use crate::ports::Ports;
-use crate::rpc::fan_out::{self, Connection, Scope};
+use crate::rpc::fan_out::Scope;
 
 /// Timeout for another node's work on the table.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
@@ -33,18 +33,7 @@ pub(crate) async fn read(
     request: OutcomesRequest,
 ) -> Result<OutcomesReply, Status> {
     check_enabled(ports)?;
-    let here = async {
-        let reply = replica(ports)?.outcomes(request.clone()).await.map_err(status)?;
-        let warning = lag_of_replica(ports).await.after(&reply.warning);
-        Ok(OutcomesReply { warning, ..reply })
-    };
-    let there = |connection: Connection| {
-        let client = LookupsClient::new(connection);
-        let mut client = client.max_decoding_message_size(fan_out::MAX_REPLY_BYTES);
-        let request = request.clone();
-        async move { client.outcomes(request).await }
-    };
-    Ok(read_replica(ports, (scope, DEADLINE), here, there).await?.0)
+    read_counts!(ports, (scope, DEADLINE), LookupsClient::outcomes, request)
 }
 
 /// The results of a group of attempts at remote hosts.
@@ -88,6 +77,6 @@ pub(crate) async fn recent_attempts<const N: usize>(
     let reply = Box::pin(read(ports, Scope::Everywhere, request)).await.ok()?;
     let has_minutes = reply.bounds_ms.first()?.abs_diff(since) < 60_000;
     let is_covered = reply.kept_days > 0 && reply.carried_until_ms == 0 && has_minutes;
-    (is_covered && reply.warning.is_empty())
+    (is_covered && reply.uncounted_until_ms == 0 && reply.warning.is_empty())
         .then(|| reply.groups.into_iter().map(|group| Attempts::of(group, by)).collect())
 }

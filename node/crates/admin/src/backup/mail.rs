@@ -102,6 +102,7 @@ fn adapt(
             None => release.push(number),
         }
     }
+    envelope.is_imported = true;
     let earlier = envelope.hold_reason.take();
     if release.len() == mail.held.len() {
         release.clear();

@@ -13,12 +13,12 @@ use convoy_schema::outcomes::Blocks;
 use convoy_state::outcomes::transfer;
 use tonic::{Code, Request, Response, Status};
 
-use crate::accounting::history::{self, lag_of_replica, read_replica, replica, status};
+use crate::accounting::history::{self, read_counts, read_replica, replica};
 use crate::accounting::outcomes::{DEADLINE, check_enabled};
 use crate::actions;
 use crate::ports::Ports;
 use crate::rpc::caller;
-use crate::rpc::fan_out::{self, Connection, Scope};
+use crate::rpc::fan_out::{Connection, Scope};
 use crate::rpc::reply::{Reply, not_recorded, off_thread, refused};
 
 /// How long an import waits for a collector, and how often it tries. The groups of a new cluster
@@ -42,18 +42,7 @@ pub(crate) async fn export(
     request: ExportOutcomesRequest,
 ) -> Result<ExportOutcomesReply, Status> {
     check_enabled(ports)?;
-    let here = async {
-        let page = replica(ports)?.export_outcomes(request.clone()).await.map_err(status)?;
-        let warning = lag_of_replica(ports).await.after(&page.warning);
-        Ok(ExportOutcomesReply { warning, ..page })
-    };
-    let there = |connection: Connection| {
-        let client = BackupsClient::new(connection);
-        let mut client = client.max_decoding_message_size(fan_out::MAX_REPLY_BYTES);
-        let request = request.clone();
-        async move { client.export_outcomes(request).await }
-    };
-    Ok(read_replica(ports, (scope, DEADLINE), here, there).await?.0)
+    read_counts!(ports, (scope, DEADLINE), BackupsClient::export_outcomes, request)
 }
 
 pub(crate) async fn import(

@@ -6,10 +6,14 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use convoy_schema::admin::DomainsRequest;
-use convoy_schema::lookups::{Dimension, Figures, ReportReply, ReportRequest, ReportRow, Subject};
+use convoy_schema::lookups::{
+    Dimension, Figures, OutcomesRequest, ReportReply, ReportRequest, ReportRow, Subject,
+};
+use convoy_schema::outcomes::Label;
 use convoy_state::meta::queue_pattern::QueuePattern;
 use tonic::Status;
 
+use super::unmatched;
 use crate::accounting::history;
 use crate::ports::Ports;
 use crate::queues::selection::Selection;
@@ -33,12 +37,12 @@ pub(crate) async fn read(
     let name = std::mem::take(&mut request.name);
     let with_queued = std::mem::take(&mut request.with_queued);
     if !name.is_empty() {
-        request.names = Box::pin(names(ports, request.by(), name)).await?;
+        request.names = Box::pin(names(ports, request.by(), name.clone())).await?;
     }
     if request.names.len() > MAX_NAMES {
         return Err(refused(format!("a report selects at most {MAX_NAMES} names")));
     }
-    let counted = Box::pin(history::report(ports, scope, request.clone()));
+    let counted = Box::pin(count(ports, scope, request.clone(), name));
     if !with_queued {
         return counted.await;
     }
@@ -48,6 +52,36 @@ pub(crate) async fn read(
     let queued = domains.rows.into_iter().map(|row| (row.name, row.recipients)).collect();
     add_queued(&mut reply, &request, queued);
     Ok(reply)
+}
+
+/// Reads the figures, and similar names if `name` has none.
+async fn count(
+    ports: &Ports,
+    scope: Scope,
+    request: ReportRequest,
+    name: String,
+) -> Result<ReportReply, Status> {
+    let mut reply = Box::pin(history::report(ports, scope, request.clone())).await?;
+    if name.is_empty() || !reply.rows.is_empty() {
+        return Ok(reply);
+    }
+    let label = match request.by() {
+        Dimension::Unspecified | Dimension::Provider => Label::Provider,
+        Dimension::Source => Label::Source,
+        Dimension::Tenant => Label::Tenant,
+        Dimension::Job => Label::Job,
+    };
+    let bounds_ms = vec![reply.start_ms, reply.end_ms];
+    let range = OutcomesRequest { bounds_ms, ..OutcomesRequest::default() };
+    let filter = (label, vec![(name, request.names)]);
+    let found = Box::pin(unmatched::find(ports, scope, &range, filter)).await?;
+    reply.candidates = found.into_iter().flat_map(|it| it.candidates).collect();
+    Ok(reply)
+}
+
+/// A domain without its trailing dot.
+pub(super) fn without_root(domain: &str) -> &str {
+    domain.strip_suffix('.').filter(|rest| !rest.is_empty()).unwrap_or(domain)
 }
 
 /// The names under which the mail of `name` is counted. Remote bounces and complaints count for the
@@ -71,8 +105,9 @@ pub(super) async fn names(
             Err(refused("a provider is one domain or rollup, such as gmail.com"))
         }
         Dimension::Provider => {
+            let name = without_root(&name);
             let pattern = QueuePattern::parse_idn(&format!("{name}/*")).map_err(refused)?;
-            let own = pattern.single_domain().unwrap_or(&name).to_owned();
+            let own = pattern.single_domain().unwrap_or(name).to_owned();
             let selection = Selection::resolve(ports, pattern).await;
             let shared = selection.shared().iter().filter_map(QueuePattern::single_domain);
             let mut names: Vec<String> = shared.map(str::to_owned).chain([own]).collect();
@@ -108,6 +143,7 @@ fn add_queued(reply: &mut ReportReply, request: &ReportRequest, mut queued: BTre
             subject: Some(Subject { name, tenant: String::new() }),
             figures: Some(Figures::default()),
             queued: Some(count),
+            is_former_tenant: false,
         }));
         if request.max_items > 0 {
             reply.rows.truncate(request.max_items as usize);

@@ -54,6 +54,15 @@ impl BounceCategories {
         if self.has_success { SUCCESS } else { "" }
     }
 
+    /// The built-in and the configured categories, with repetitions.
+    pub(crate) fn names(&self) -> Vec<&str> {
+        let builtin = BUILTIN.iter().flat_map(|(_, patterns)| *patterns);
+        let mut names: Vec<&str> = builtin.map(|(_, category)| *category).collect();
+        names.extend(self.rules.iter().flatten().map(|rule| rule.category.as_str()));
+        names.push(OTHER);
+        names
+    }
+
     /// The default list, used when there is no `<bounce-category-patterns>`.
     pub(crate) fn builtin() -> Arc<Self> {
         LazyLock::force(&BUILTIN_RULES);

@@ -9,6 +9,7 @@ use convoy_config::model::reply_table::{Cause, Reading, Scope};
 use convoy_message::attempt_stats::OTHER;
 use convoy_message::{Class, Outcome, Outcomes};
 use convoy_schema::deferrals::{CauseCount, Dimension, Row};
+use convoy_schema::labels::NO_REPLY;
 
 use super::heavy_hitters::HeavyHitters;
 
@@ -16,8 +17,6 @@ use super::heavy_hitters::HeavyHitters;
 const PROVIDERS_MAX: usize = 50;
 /// The half-life of the counts that decide which providers are named.
 const HALF_LIFE_S: u64 = 3600;
-/// The cause of a failure without a reply, such as a timeout or a closed connection.
-const NO_REPLY: &str = "no-reply";
 
 /// The names of a cause and a scope. The scope is empty if the reply has none.
 pub(crate) type Reason = (&'static str, &'static str);

@@ -313,7 +313,13 @@ impl Reception<'_> {
         for (_, value) in &mut headers {
             *value = recipient_token::mask(value).into_owned();
         }
-        Record { message: Some(self.id), headers, is_unlogged, ..Record::new(kind, self.at) }
+        Record {
+            message: Some(self.id),
+            headers,
+            is_unlogged,
+            from_domain: original.author_domain(),
+            ..Record::new(kind, self.at)
+        }
     }
 }
 

@@ -176,8 +176,8 @@ struct OutcomeItem {
     bounced: u64,
     remote_bounces: u64,
     complaints: u64,
-    /// The recipients that are queued now. Only a simple report has them, for providers and for
-    /// all mail.
+    /// The recipients that are queued now. A simple report has them for providers and all mail,
+    /// and any other report by tenant alone for its first 100 tenants.
     queued: Option<u64>,
     /// The value of each name in `by`, without the period. A value is null for the sum of those
     /// that are not counted separately.
@@ -243,7 +243,7 @@ async fn get_report(
     if question.by.is_empty() {
         question.by.push("provider".to_owned());
     }
-    let plan = question.plan(now_ms).map_err(Error::invalid)?;
+    let plan = question.plan(now_ms).map_err(Error::invalid)?.with_checked_names().with_queued();
     let reply = read(&caller, &plan.request).await?;
     let previous = match &plan.previous {
         Some(request) => Some(read(&caller, request).await?),
@@ -275,7 +275,8 @@ async fn read(caller: &Caller, request: &OutcomesRequest) -> Result<OutcomesRepl
     if has_pool && caller.tenant.is_some() {
         return Err(ErrorCode::PermissionDenied.because("a tenant's API key cannot read pools"));
     }
-    let request = OutcomesRequest { not_before_ms: caller.created_ms, ..request.clone() };
+    let mut request = OutcomesRequest { not_before_ms: caller.created_ms, ..request.clone() };
+    request.checked.retain(|label| caller.tenant.is_none() || *label != i32::from(Label::Tenant));
     let mut reply = caller.call(Lookups::outcomes, request).await?;
     if reply.groups.iter().map(|group| group.periods.len()).sum::<usize>() > MAX_LINES {
         return Err(Error::invalid(format!(
@@ -330,7 +331,7 @@ fn item(answer: &Answer, line: &Line) -> OutcomeItem {
         bounced: line.counts.bounced,
         remote_bounces: line.counts.remote_bounces,
         complaints: line.counts.complaints,
-        queued: None,
+        queued: line.queued,
         labels: Some(names.zip(line.values.iter().cloned()).collect()),
         former_tenant: Some(line.is_former_tenant),
         accepted: Some(line.counts.accepted),

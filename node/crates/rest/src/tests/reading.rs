@@ -40,6 +40,7 @@ async fn every_request_for_a_tenants_report_is_confined_to_it() {
         assert_eq!(calls.len(), count, "{query}");
         for request in calls.into_iter().map(|call| call.request) {
             assert!(request.contains(r#"label: Tenant, values: ["acme"]"#), "{request}");
+            assert!(request.contains("checked: []"), "{request}");
             assert!(request.contains(&format!("not_before_ms: {ACME_CREATED_MS}")), "{request}");
         }
     }
@@ -84,4 +85,10 @@ async fn a_job_with_a_tenant_never_reaches_the_calls_for_all_tenants() {
     let queue = r#"POST /pauses {"kind":"queue","name":"*/*","tenant":"a"}"#;
     assert_eq!(site.ask("operator", queue).await.error(), (400, "invalid_request"));
     assert!(site.call().is_none());
+}
+
+#[tokio::test]
+async fn a_number_out_of_range_is_explained_without_its_type() {
+    let refusal = Site::new().ask("monitor", "GET /report?max_items=0").await.body.to_string();
+    assert!(refusal.contains("expected a number from 1 to 65535"), "{refusal}");
 }

@@ -39,6 +39,8 @@ pub struct Line {
     pub previous: Option<Counts>,
     /// The 50th, 95th and 99th percentile of the time to delivery.
     pub times_ms: Option<[u64; 3]>,
+    /// The tenant's recipients that are queued now; see [`Plan::with_queued`].
+    pub queued: Option<u64>,
 }
 
 /// A report as a table.
@@ -124,7 +126,9 @@ impl Plan {
             if let Some(&[since_ms, until_ms]) = bounds.get(period..period + 2)
                 && since_ms < until_ms
             {
-                lines.push(self.named(figures(sums, since_ms, until_ms), period, groups[group].0));
+                let line = self.named(figures(sums, since_ms, until_ms), period, groups[group].0);
+                let queued = reply.queued.get(&line.name).copied();
+                lines.push(Line { queued, ..line });
             }
         }
         let totals = [Some(reply), previous].map(|it| periods(it.and_then(|it| it.total.as_ref())));
@@ -195,6 +199,7 @@ impl Plan {
         if self.previous.is_some() {
             heading.extend(COUNT_NAMES.map(|name| format!("previous_{name}")));
         }
+        heading.extend(self.request.with_queued.then(|| "queued".to_owned()));
         let text = |number: u64| number.to_string();
         let time = |at_ms| self.time(at_ms, "%Y-%m-%dT%H:%M:%S%:z").replace("+00:00", "Z");
         let mut rows = vec![heading.join(",")];
@@ -207,6 +212,7 @@ impl Plan {
                 row.extend(line.times_ms.map(|times| times.map(text)).unwrap_or_default());
             }
             row.extend(line.previous.iter().flat_map(numbers).map(text));
+            row.extend(self.request.with_queued.then(|| line.queued.map(text).unwrap_or_default()));
             rows.push(row.join(","));
         }
         rows.join("\n") + "\n"

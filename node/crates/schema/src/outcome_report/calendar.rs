@@ -11,6 +11,8 @@ use crate::moment::{Moment, first_second, moment_at};
 pub(super) const MINUTE_MS: u64 = 60_000;
 /// The year 3000.
 const LATEST_MS: u64 = 32_503_680_000_000;
+/// No time zone is further from UTC.
+const MAX_OFFSET_S: i32 = 14 * 3600;
 const WEEKDAYS: [&str; 7] =
     ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
 
@@ -77,9 +79,14 @@ impl Calendar {
             "" | "UTC" => Ok(TimeZone::UTC),
             "local" => Ok(TimeZone::system()),
             _ if zone.starts_with(['+', '-']) => DateTimeParser::new().parse_time_zone(zone),
-            _ => TimeZone::get(zone),
+            // In a URL, an unescaped `+` becomes a space.
+            _ if zone.trim_start().starts_with(|c: char| c.is_ascii_digit()) => {
+                return Self::new(&format!("+{}", zone.trim_start()));
+            }
+            _ => TimeZone::get(&zone.replace(' ', "+")),
         };
-        found.map(Self).map_err(|_| {
+        let exists = |it: &Self| it.at(0).offset().seconds().abs() <= MAX_OFFSET_S;
+        found.ok().map(Self).filter(exists).ok_or_else(|| {
             format!(
                 "unknown time zone {zone:?}: write, for example, Europe/Berlin, +05:45 or local"
             )
@@ -169,7 +176,8 @@ impl Calendar {
 
     /// Parses an RFC 3339 time or a [`Moment`].
     pub(super) fn moment(&self, text: &str, now_ms: u64) -> Option<Period> {
-        if let Ok(at) = text.parse::<Timestamp>() {
+        let from_url = text.replace(' ', "+");
+        if let Ok(at) = text.parse::<Timestamp>().or_else(|_| from_url.parse::<Timestamp>()) {
             return Some(Period { start_ms: saturated(at.as_millisecond()), unit: None });
         }
         let (second, unit) = match moment_at(text, &self.at(now_ms)).ok()? {

@@ -2,8 +2,9 @@
 
 use super::calendar::MINUTE_MS;
 use super::question::Plan;
+use crate::labels;
 use crate::lookups::{OutcomesReply, OutcomesRequest};
-use crate::report::OTHERS;
+use crate::report::{OTHERS, name_advice, uncounted_note};
 
 const MINUTE: &str = "%Y-%m-%d %H:%M";
 const MINUTE_AND_ZONE: &str = "%Y-%m-%d %H:%M %:Q";
@@ -23,11 +24,20 @@ impl Plan {
         previous: Option<&OutcomesReply>,
     ) -> Vec<String> {
         let mut notes = self.coverage(&self.request, reply);
+        if !reply.rollups.is_empty() {
+            notes.push(format!("Covers all domains of the provider {}.", reply.rollups.join(", ")));
+        }
         if reply.total.as_ref().is_none_or(|total| total.periods.is_empty()) {
             notes.push("No mail matches in this range.".to_owned());
         }
+        for unmatched in &reply.unmatched {
+            let (kind, value) = (labels::name(unmatched.label()), &unmatched.value);
+            let advice = name_advice(kind, &unmatched.candidates);
+            notes.push(format!("Nothing here is counted under the {kind} {value}. {advice}"));
+        }
         if let Some((request, reply)) = self.previous.as_ref().zip(previous) {
-            let earlier = self.coverage(request, reply);
+            let mut earlier = self.coverage(request, reply);
+            earlier.retain(|note| !notes.contains(note));
             notes.extend(earlier.iter().map(|note| format!("Previous period: {note}")));
         }
         if !reply.warning.is_empty() {
@@ -57,6 +67,9 @@ impl Plan {
                 "The range asked for begins before the kept data: figures are kept for {} days.",
                 reply.kept_days
             ));
+        }
+        if reply.uncounted_until_ms > 0 {
+            notes.push(uncounted_note(&self.time(reply.uncounted_until_ms, MINUTE_AND_ZONE)));
         }
         if reply.carried_until_ms > 0 {
             notes.push(format!(

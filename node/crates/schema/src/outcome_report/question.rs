@@ -120,7 +120,7 @@ impl Question {
             by: labels.iter().map(|label| i32::from(*label)).collect(),
             max_items: self.max_items,
             with_delays: self.times,
-            not_before_ms: 0,
+            ..OutcomesRequest::default()
         };
         let shift = since.unit.max(unit).unwrap_or(Unit::Minute);
         let previous = self.compare.then(|| OutcomesRequest {
@@ -178,6 +178,9 @@ impl Question {
         } else {
             calendar.period(&self.since, now_ms)?
         };
+        if since.start_ms > now_ms {
+            return Err(report::IN_FUTURE.to_owned());
+        }
         if since.start_ms >= until_ms {
             return Err("the range must begin before it ends".to_owned());
         }
@@ -218,6 +221,25 @@ fn earlier(calendar: &Calendar, unit: Unit, bounds_ms: &[u64]) -> Vec<u64> {
 }
 
 impl Plan {
+    /// Also asks which names in the filters match nothing, and for similar ones.
+    #[must_use]
+    pub fn with_checked_names(mut self) -> Self {
+        let fixed = [Label::Outcome, Label::Transactional, Label::Attempted];
+        let named = self.request.filters.iter().filter(|it| !fixed.contains(&it.label()));
+        self.request.checked = named.map(|filter| filter.label).collect();
+        self
+    }
+
+    /// Also asks for the queued recipients, if each line has all mail of a tenant up to now.
+    #[must_use]
+    pub fn with_queued(mut self) -> Self {
+        self.request.with_queued = self.labels == [Label::Tenant]
+            && self.unit.is_none()
+            && self.request.bounds_ms.last() > Some(&self.now_ms)
+            && self.request.filters.iter().all(|filter| filter.label() == Label::Tenant);
+        self
+    }
+
     /// Formats a time in the question's zone, with a format of `strftime`.
     #[must_use]
     pub fn time(&self, at_ms: u64, form: &str) -> String {

@@ -86,6 +86,9 @@ fn mistakes_are_refused() {
         "by=hour,day",
         "by=colour",
         "zone=Mars",
+        "zone=+25:00",
+        "zone=-14:01",
+        "since=2030-01 until=2030-02",
         "outcome=bounce",
         "transactional=maybe",
     ] {
@@ -154,4 +157,26 @@ fn an_answer_says_what_is_rounded_and_summed() {
     assert!(csv.starts_with("name,reply,since,until,accepted,delivered,"), "{csv}");
     let row = r#""'=a,b","'=a,b",2026-02-01T01:00:00+01:00,2026-03-01T01:00:00+01:00,2,0,"#;
     assert!(csv.contains(row), "{csv}");
+}
+
+#[test]
+fn a_plus_may_have_become_a_space() {
+    for (since, zone) in [("2026-03-02", " 05:45"), ("2026-03-02T00:00:00 05:45", "")] {
+        let asked = Question { since: since.into(), time_zone: zone.into(), ..Question::default() };
+        assert_eq!(utc(&asked.plan(NOW_MS).unwrap().request.bounds_ms[..1]), "03-01 18:15");
+    }
+}
+
+#[test]
+fn a_comparison_has_each_note_once() {
+    let rounded = OutcomesReply {
+        bounds_ms: vec![0, 1],
+        rollups: vec!["google.rollup".into()],
+        uncounted_until_ms: 1,
+        ..OutcomesReply::default()
+    };
+    let notes = plan("compare").answer(&rounded, Some(&rounded)).notes.concat();
+    for part in ["were rounded", "google.rollup", "history was off"] {
+        assert_eq!(notes.matches(part).count(), 1, "{notes}");
+    }
 }

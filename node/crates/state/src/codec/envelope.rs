@@ -70,6 +70,7 @@ pub fn envelope(e: &Envelope) -> proto::Envelope {
         hold_reason: e.hold_reason.clone(),
         from_domain: e.from_domain.clone(),
         tenant_created_ms: e.tenant_created_ms,
+        is_imported: e.is_imported,
         transactional: e.transactional,
         schedule: e.schedule.iter().flat_map(|schedule| schedule.spans()).map(span).collect(),
     }
@@ -123,6 +124,7 @@ pub fn read_envelope(bytes: &[u8]) -> Result<Envelope> {
         hold_reason: e.hold_reason,
         from_domain: e.from_domain,
         tenant_created_ms: e.tenant_created_ms,
+        is_imported: e.is_imported,
         transactional: e.transactional,
         schedule: Schedule::new(e.schedule.into_iter().map(read_span).collect()).map(Box::new),
     })

@@ -106,6 +106,10 @@ fn complete(event: &mut RecipientEvent, acceptance: &RecipientEvent) {
     details.about.clone_from(&acceptance.id);
     details.accepted_ms = time(acceptance).0;
     details.submitter = acceptance.details.as_ref().and_then(|it| it.submitter.clone());
+    if let Some(known) = &acceptance.details {
+        details.sender_domain.clone_from(&known.sender_domain);
+        details.tenant_created_ms = known.tenant_created_ms;
+    }
     if details.recipient.is_empty() {
         details.recipient.clone_from(&acceptance.rcpt);
     }

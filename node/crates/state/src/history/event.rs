@@ -93,6 +93,13 @@ impl NewEvents {
             if let Some(submitter) = event.details.as_mut().and_then(|it| it.submitter.as_mut()) {
                 submitter.api_key.clone_from(&annotation.api_key);
             }
+            if let Some(details) = event.details.as_mut().filter(|_| self.has_outcomes) {
+                details.tenant_created_ms = envelope.tenant_created_ms;
+                details.sender_domain = match envelope.sender.address() {
+                    Some(sender) if envelope.from_domain.is_empty() => sender.domain().to_owned(),
+                    _ => envelope.from_domain.clone(),
+                };
+            }
             if self.has_senders {
                 event.submitted_sender = self.hidden_sender(&annotation.submitted_sender, &record);
             }

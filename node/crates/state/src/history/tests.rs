@@ -181,6 +181,19 @@ fn from_format_4_the_submitted_sender_finds_every_recipient() {
 }
 
 #[test]
+fn a_repeated_complaint_is_shown_once() {
+    let mut replica = Replica::new(settings());
+    replica.accept("j", &["a@example.org", "b@example.org"]);
+    for rcpt in ["a@example.org", "a@example.org", "b@example.org"] {
+        replica.report(RecordType::FeedbackLoop, rcpt, "<m1@example.com>");
+        assert_eq!(
+            replica.find(|it| it.rcpt = rcpt.into()),
+            [format!("{rcpt}: accepted complaint")]
+        );
+    }
+}
+
+#[test]
 fn a_report_joins_only_the_recipient_that_it_is_about() {
     let mut replica = Replica::new(settings());
     replica.accept("j", &["a@example.org", "b@example.org"]);

@@ -3,6 +3,8 @@
 //! Attempts have the id of their message, and so has a bounce or complaint that returns a token.
 //! Other reports have only the Message-ID header, so they belong to the last acceptance with it.
 
+use std::collections::BTreeSet;
+
 use convoy_schema::admin::{HistoryEventKind as Kind, Timeline};
 
 use super::event::{is_report, kind};
@@ -129,6 +131,14 @@ pub(super) fn timeline(mut events: Vec<Found>) -> Timeline {
     let accepted = events.iter().find(|(_, event)| kind(event) == Kind::Accepted);
     let first =
         accepted.or_else(|| events.first()).map(|(_, first)| first.clone()).unwrap_or_default();
+    // A repeated complaint is shown once. Its reply is the feedback type.
+    let mut seen = BTreeSet::new();
+    events.retain(|(_, found)| {
+        found
+            .event
+            .as_ref()
+            .is_none_or(|it| it.kind() != Kind::Complaint || seen.insert(it.reply.clone()))
+    });
     let omitted = events.len().saturating_sub(2 * SHOWN_EVENTS);
     if omitted > 0 {
         events.drain(SHOWN_EVENTS..SHOWN_EVENTS + omitted);

@@ -7,11 +7,11 @@
 mod tests;
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use convoy_base::clock::Timestamp;
-use convoy_message::address::{Address, domain_key};
+use convoy_message::address::{Address, stable_domain_key};
 use convoy_message::{Envelope, Origin, Recipient, Record};
 use convoy_schema::accounting::RecipientEvent;
 use convoy_schema::admin::HistoryEventKind;
@@ -24,9 +24,9 @@ use convoy_schema::normalize_reply::normalize_reply;
 use convoy_schema::outcomes::{KeyedBlock, Label, Projection, Step};
 
 use super::block::{self, OTHERS, Sums};
-use super::complaints;
 use super::layout::{self, Key};
 use super::writer::Batch;
+use super::{complaints, rollups};
 use crate::history::{event_type, is_late, is_processor_queue, kind_of};
 use crate::machine::{Changes, MachineError};
 use crate::statistics::PSEUDO_QUEUES;
@@ -46,8 +46,17 @@ pub fn of_rows<'a>(
         let counted = envelope.recipients.iter().filter(|it| !is_processor_queue(&it.queue.domain));
         facts.extend(counted.map(|recipient| Fact::of_acceptance(envelope, recipient)));
     }
-    facts.extend(records.filter(|it| !is_late(it)).filter_map(Fact::of_result));
-    batch(&facts, at)
+    let mut pairs = BTreeSet::new();
+    for record in records.filter(|it| !is_late(it)) {
+        let Some(fact) = Fact::of_result(record) else { continue };
+        let (domain, provider) = (domain_of(&record.rcpt), &fact.values[Label::Provider as usize]);
+        if provider.ends_with(rollups::ENDING) && !domain.is_empty() {
+            pairs.insert([canonical(domain), provider.clone()]);
+        }
+        facts.push(fact);
+    }
+    let rollups = pairs.into_iter().map(|pair| pair.map(Cow::into_owned)).collect();
+    Batch { rollups, ..batch(&facts, at) }
 }
 
 /// The cells of the late ones among an entry's records. `events` has the history's event of each of
@@ -147,7 +156,14 @@ impl<'a> Fact<'a> {
             fact.set(Label::Tenant, &event.tenant);
             fact.set_job(&event.job, recipient);
         }
-        let found = event.and_then(|it| it.details.as_ref()).map(|it| Timestamp(it.accepted_ms));
+        let details = event.and_then(|it| it.details.as_ref());
+        // The address to which a report returns says nothing about the author.
+        let author = details.map(|it| &it.sender_domain).filter(|it| !it.is_empty());
+        fact.set(Label::Sender, canonical(author.unwrap_or(&record.from_domain)));
+        if fact.generation == 0 {
+            fact.generation = details.map_or(0, |it| it.tenant_created_ms);
+        }
+        let found = details.map(|it| Timestamp(it.accepted_ms));
         let sent = record.sent_copy.as_ref().map(|copy| copy.at);
         fact.accepted_at = found.filter(|at| at.0 > 0).or(sent).unwrap_or(fact.at);
         fact
@@ -203,7 +219,7 @@ impl<'a> Fact<'a> {
     fn set_job(&mut self, job: &'a str, recipient: &(impl ToString + ?Sized)) {
         let is_personal = job.contains('@')
             && job.to_ascii_lowercase().contains(&recipient.to_string().to_ascii_lowercase());
-        self.set(Label::Job, if is_personal { OTHERS } else { job });
+        self.set(Label::Job, if is_personal || has_address(job) { OTHERS } else { job });
     }
 }
 
@@ -223,6 +239,16 @@ fn outcome_of(record: &Record) -> Option<&'static str> {
     })
 }
 
+/// Whether `@` or `%40` is followed by something like a domain name, unlike in `news@2026.01`.
+fn has_address(text: &str) -> bool {
+    let Some(at) = text.find(['@', '%']) else { return false };
+    let is_letter = |c: char| c.is_ascii_alphabetic() || !c.is_ascii();
+    let tail = text[at..].replace("%40", "@");
+    tail.split('@')
+        .skip(1)
+        .any(|domain| domain.split('.').skip(1).any(|it| it.starts_with(is_letter)))
+}
+
 fn domain_of(address: &str) -> &str {
     address.rsplit_once('@').map_or("", |(_, domain)| domain)
 }
@@ -230,7 +256,7 @@ fn domain_of(address: &str) -> &str {
 /// A domain in lower-case A-labels.
 fn canonical(domain: &str) -> Cow<'_, str> {
     if domain.bytes().any(|byte| byte.is_ascii_uppercase() || !byte.is_ascii()) {
-        Cow::Owned(domain_key(domain))
+        Cow::Owned(stable_domain_key(domain))
     } else {
         Cow::Borrowed(domain)
     }

@@ -71,9 +71,15 @@ pub fn read(
         kept_days: state.kept_days,
         starts_late: request.bounds_ms[0] < plan::first_kept_ms(&state, now),
         carried_until_ms: if has_carried { state.carried_until_ms } else { 0 },
+        uncounted_until_ms: uncounted_until_ms(&state, plan.bounds_ms[0]),
         warning: warning(&state),
         ..sums
     }))
+}
+
+/// The time before which a range lacks events because the history was off, or 0.
+pub(super) const fn uncounted_until_ms(state: &TableState, since_ms: u64) -> u64 {
+    if since_ms < state.uncounted_until_ms { state.uncounted_until_ms } else { 0 }
 }
 
 /// Why events may be missing; empty if none are.

@@ -13,6 +13,7 @@ use rayon::prelude::*;
 use super::block::{self, OTHERS, Values};
 use super::layout::{self, Key};
 use super::plan::Plan;
+use super::rollups::Rollups;
 use crate::machine::{MachineError, Row, Table, View};
 use crate::search_error::SearchError;
 use crate::undecodable::decode_or_log;
@@ -37,7 +38,8 @@ pub(super) fn sum(
     created: &Created,
 ) -> Result<Result<OutcomesReply, SearchError>, MachineError> {
     let filters = request.filters.iter().map(|it| (it.label(), it.values.as_slice())).collect();
-    let query = Query { request, plan, created, filters, by: request.by().collect() };
+    let rollups = Rollups::of_query(view, request)?;
+    let query = Query { request, plan, created, filters, by: request.by().collect(), rollups };
     let mut groups = Groups::default();
     for keyed in journal {
         query.add_block(&keyed.key, keyed.block.as_ref(), &mut groups);
@@ -71,6 +73,7 @@ struct Query<'a> {
     created: &'a Created,
     filters: Vec<(Label, &'a [String])>,
     by: Vec<Label>,
+    rollups: Rollups,
 }
 
 impl Query<'_> {
@@ -139,7 +142,9 @@ impl Query<'_> {
             return;
         }
         let (sums, mut name) = (groups.periods.entry(period).or_default(), String::new());
-        for cell in block::cells(block, key.projection) {
+        let start_ms = key.start_ms();
+        for mut cell in block::cells(block, key.projection) {
+            cell.values[Label::Provider as usize] = self.rollups.provider(&cell.values, start_ms);
             match self.matches(&cell.values) {
                 Some(true) => {
                     name.clear();

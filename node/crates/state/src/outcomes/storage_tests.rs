@@ -42,7 +42,11 @@ fn batch(key: Key<'_>, outcome: &str, count: u64) -> Batch {
     let mut sums = Sums::default();
     sums.add(values(outcome, key.tenant, Label::Job, "news"), count, &[[count, count]]);
     let block = Some(sums.encode(key.projection, key.start_ms()));
-    Batch { blocks: vec![KeyedBlock { key: key.encode().into(), block }], cells: 1 }
+    Batch {
+        blocks: vec![KeyedBlock { key: key.encode().into(), block }],
+        cells: 1,
+        ..Batch::default()
+    }
 }
 
 /// Applies an entry as after a restart.
@@ -234,6 +238,23 @@ fn a_restore_counts_no_event_twice() {
 }
 
 #[test]
+fn only_imported_mail_from_before_a_restored_backup_is_already_counted() {
+    let (mut saved, mut memory) = (table(1), table(2));
+    append(&mut saved, Vec::new(), 0, START + MINUTE);
+    let page = transfer::export(&saved, b"").unwrap().page.unwrap();
+    let is_counted = |state: &Memory, is_imported: bool, at_ms: u64| {
+        let mut mail = crate::testing::envelope(1, &["ann@x.example"]);
+        (mail.is_imported, mail.received_at) = (is_imported, Timestamp(at_ms));
+        Writer::open(state).unwrap().has_restored(&mail)
+    };
+    assert!(!is_counted(&memory, true, START));
+    Writer::open(&memory).unwrap().restore(&page, Timestamp(START + HOUR), &mut memory).unwrap();
+    assert!(is_counted(&memory, true, START + MINUTE));
+    assert!(!is_counted(&memory, true, START + MINUTE + 1));
+    assert!(!is_counted(&memory, false, START));
+}
+
+#[test]
 fn an_export_has_each_intact_block_once_and_no_other_row() {
     let mut memory = table(1);
     let value =
@@ -255,7 +276,7 @@ fn an_export_has_each_intact_block_once_and_no_other_row() {
 fn malformed_blocks_are_not_restored() {
     let good = batch(key("shop", START), DELIVERED, 1).blocks.remove(0);
     let is_taken = |keyed: KeyedBlock| {
-        let page = Blocks { blocks: vec![keyed], carried_until_ms: 0 };
+        let page = Blocks { blocks: vec![keyed], ..Blocks::default() };
         let missing = transfer::missing(&Memory::default(), &page, Timestamp(START)).unwrap();
         assert_eq!(missing.len(), usize::from(transfer::is_valid(&page)));
         !missing.is_empty()

@@ -22,7 +22,7 @@ const MAX_PAGE_BYTES: usize = 3 << 20;
 ///
 /// Fails if the store cannot be read.
 pub fn export(view: &dyn View, page_token: &[u8]) -> Result<ExportOutcomesReply, MachineError> {
-    let carried_until_ms = layout::state(view)?.map_or(0, |state| state.carried_until_ms);
+    let state = layout::state(view)?.unwrap_or_default();
     let (mut reply, mut blocks, mut bytes) = (ExportOutcomesReply::default(), Vec::new(), 0);
     let mut next = page_token.clamp(BLOCKS[0], BLOCKS[1]).to_vec();
     for row in view.page(Table::State, &next, BLOCKS[1], PAGE_ROWS, PAGE_BYTES)? {
@@ -42,7 +42,10 @@ pub fn export(view: &dyn View, page_token: &[u8]) -> Result<ExportOutcomesReply,
     if !view.scan(Table::State, &next, BLOCKS[1], 1)?.is_empty() {
         reply.next_page_token = next.into();
     }
-    reply.page = Some(Blocks { blocks, carried_until_ms });
+    let counted_until_ms =
+        if blocks.is_empty() { 0 } else { state.journal_since_ms.max(state.restored_until_ms) };
+    reply.page =
+        Some(Blocks { blocks, carried_until_ms: state.carried_until_ms, counted_until_ms });
     Ok(reply)
 }
 

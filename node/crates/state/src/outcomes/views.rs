@@ -69,7 +69,12 @@ pub fn report(
         let rows = rows(&subjects?.groups, request.by());
         let reply =
             Found { rows, ..totals(&causes, numbers.len()) }.into_reply(request, &range, now);
-        Ok(ReportReply { kept_days: state.kept_days, warning: read::warning(&state), ..reply })
+        Ok(ReportReply {
+            kept_days: state.kept_days,
+            uncounted_until_ms: read::uncounted_until_ms(&state, reply.start_ms),
+            warning: read::warning(&state),
+            ..reply
+        })
     }))
 }
 
@@ -161,8 +166,12 @@ fn totals(causes: &OutcomesReply, steps: usize) -> Found {
 fn rows(groups: &[OutcomeGroup], by: Dimension) -> BTreeMap<Vec<u8>, Figures> {
     let mut rows = BTreeMap::new();
     for group in groups {
-        let tenant = value(group, 1).unwrap_or_default();
-        let key = value(group, 0).map(|name| reports::subject_key(&[], by, tenant, name));
+        let [name, tenant] = [0_usize, 1].map(|at| group.values.get(at)?.name.as_deref());
+        let key = name.map(|name| {
+            let mut key = reports::subject_key(&[], by, tenant.unwrap_or_default(), name);
+            key.extend(group.is_former_tenant.then_some(reports::FORMER));
+            key
+        });
         let row: &mut Figures = rows.entry(key.unwrap_or_default()).or_default();
         group.periods.iter().for_each(|sum| add_figures(row, &figures(sum)));
     }

@@ -2,10 +2,12 @@
 //! removes expired blocks.
 
 use convoy_base::clock::Timestamp;
+use convoy_message::Envelope;
 use convoy_schema::outcomes::{Blocks, KeyedBlock, Step, TableState};
 use prost::Message as _;
 
 use super::layout::{self, PROJECTIONS, STATE_KEY, journal_key, length_ms, period_key, period_of};
+use super::rollups::Rollups;
 use super::{carry, fold, transfer};
 use crate::machine::{Changes, MachineError, Table, View};
 
@@ -20,12 +22,15 @@ pub struct Batch {
     pub blocks: Vec<KeyedBlock>,
     /// The number of their cells.
     pub cells: u64,
+    /// Recipient domains, each with the rollup in which it has had a result.
+    pub rollups: Vec<[String; 2]>,
 }
 
 /// The writer of the table. It holds nothing that is not stored.
 #[derive(Debug, Default)]
 pub struct Writer {
     state: Option<TableState>,
+    rollups: Rollups,
 }
 
 impl Writer {
@@ -35,7 +40,7 @@ impl Writer {
     ///
     /// Fails if the store cannot be read.
     pub fn open(view: &dyn View) -> Result<Self, MachineError> {
-        Ok(Self { state: layout::state(view)? })
+        Ok(Self { state: layout::state(view)?, rollups: Rollups::read(view)? })
     }
 
     /// Counts the events of an entry, and does the work that is [due](Self::due). The first call
@@ -46,7 +51,7 @@ impl Writer {
     /// Fails if the store cannot be read.
     pub fn append(
         &mut self,
-        batches: Vec<Batch>,
+        mut batches: Vec<Batch>,
         kept_days: u32,
         (now, log_id): (Timestamp, u64),
         changes: &mut dyn Changes,
@@ -60,8 +65,13 @@ impl Writer {
             carry::step(log_id, changes)?;
             state.is_carrying = carry::is_needed(changes)?;
         }
+        for pair in batches.iter_mut().flat_map(|it| std::mem::take(&mut it.rollups)) {
+            self.rollups.learn(pair, period_of(Step::Day, now.0), changes);
+        }
         if state.swept_hour != hour_of(now) {
             sweep(&mut state, now, changes);
+            let today = period_of(Step::Day, expiry_time(&state, now).0);
+            self.rollups.remove_before(today.saturating_sub(state.kept_days), changes);
         }
         extend_journal(&mut state, batches, now, changes);
         // A clock that was set back must not postpone the fold.
@@ -95,8 +105,22 @@ impl Writer {
             }
         }
         state.carried_until_ms = state.carried_until_ms.max(page.carried_until_ms.min(now.0));
+        state.restored_until_ms = state.restored_until_ms.max(page.counted_until_ms.min(now.0));
         self.save(state, changes);
         Ok(())
+    }
+
+    /// Records that events before `now` went uncounted. Does nothing before the table has started.
+    pub fn mark_uncounted(&mut self, now: Timestamp, changes: &mut dyn Changes) {
+        if let Some(state) = self.state {
+            self.save(TableState { uncounted_until_ms: now.0, ..state }, changes);
+        }
+    }
+
+    /// Whether a restored backup has already counted the acceptance of this message.
+    #[must_use]
+    pub fn has_restored(&self, mail: &Envelope) -> bool {
+        mail.is_imported && self.state.is_some_and(|it| mail.received_at.0 <= it.restored_until_ms)
     }
 
     /// When the table needs an entry even if there are no events.
@@ -180,6 +204,7 @@ fn fold_journal(
     }
     state.journal_first = state.journal_next;
     state.journal_cells = 0;
+    state.journal_since_ms = now.0;
     Ok(())
 }
 

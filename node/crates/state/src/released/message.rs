@@ -38,7 +38,7 @@ frozen! {
         tenant: Option<String>,
         transactional: bool,
         hold_reason: Option<String>,
-    } + added { from_domain, tenant_created_ms }
+    } + added { from_domain, tenant_created_ms, is_imported }
 
     #[derive(Clone, Debug, PartialEq, Eq)]
     Recipient for convoy_message::Recipient {

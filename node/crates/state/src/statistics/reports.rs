@@ -351,12 +351,16 @@ fn rows(sums: BTreeMap<Vec<u8>, Figures>, request: &ReportRequest) -> Vec<Report
         sums.truncate(request.max_items as usize);
     }
     let row = |(key, figures): (Vec<u8>, Figures)| ReportRow {
-        subject: subject_of(&key),
+        subject: subject_of(key.strip_suffix(&[FORMER]).unwrap_or(&key)),
+        is_former_tenant: key.ends_with(&[FORMER]),
         figures: Some(figures),
         queued: None,
     };
     sums.into_iter().map(row).collect()
 }
+
+/// Follows the key of a former tenant's subject in [`Found`]. UTF-8 never has this byte.
+pub(crate) const FORMER: u8 = 0xff;
 
 pub(crate) fn subject_of(key: &[u8]) -> Option<Subject> {
     let text = String::from_utf8_lossy(key.strip_prefix(&[NAMED])?);

@@ -40,6 +40,16 @@ const OUTCOME_KEYS: &[u8] = b"o/";
 /// How long a change of the table of outcomes may take. Without a quorum, it never ends.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Three reports run at a time, but only one of each party.
+fn report_turns() -> Pool {
+    Pool::new(3, Policy::Headroom(0))
+}
+
+/// Only a tenant's key sets `not_before_ms`. The operator does not wait for that tenant's reports.
+fn asking_party(tenant: Option<&str>, not_before_ms: u64) -> Party {
+    Party::of(tenant.filter(|_| not_before_ms > 0))
+}
+
 impl Queue {
     /// Passes new messages and their results to the history whenever `is_configured` returns true
     /// and the cluster's format allows it.
@@ -48,6 +58,7 @@ impl Queue {
         self.history.get_or_init(|| HistoryAccess {
             is_configured,
             searches: Pool::new(1, Policy::Turns),
+            reports: report_turns(),
             deliveries: Arc::default(),
         });
     }
@@ -77,7 +88,8 @@ impl Queue {
         party: Party,
         search: impl FnOnce(&dyn View) -> Result<T, MachineError> + Send + 'static,
     ) -> Option<T> {
-        self.read_in_turn(party, move |state| search(state.view())).await
+        self.read_in_turn(&self.history.get()?.searches, party, move |state| search(state.view()))
+            .await
     }
 
     /// Sums the table of outcomes, or the earlier counters if there is no table yet.
@@ -90,7 +102,8 @@ impl Queue {
     {
         let directory = self.meta.cluster.borrow().directory.clone();
         let created: Created = Arc::new(move |tenant: &str| directory.tenant_created_at(tenant));
-        let found = self.read_in_turn(party, move |state| {
+        let turns = &self.history.get().ok_or(SearchError::NotStarted)?.reports;
+        let found = self.read_in_turn(turns, party, move |state| {
             // In a changing view, a fold of the journal would count events twice or not at all.
             let frozen = state.view.freeze(OUTCOME_KEYS);
             let view: &dyn View =
@@ -110,10 +123,11 @@ impl Queue {
 
     async fn read_in_turn<T: Send + 'static>(
         &self,
+        turns: &Pool,
         party: Party,
         search: impl FnOnce(&StateReader<'_>) -> Result<T, MachineError> + Send + 'static,
     ) -> Option<T> {
-        let turn = self.history.get()?.searches.acquire(&party, 1).await;
+        let turn = turns.acquire(&party, 1).await;
         let found = self.read(GroupId::ACCOUNTING, move |state| {
             // The search continues if the caller stops waiting, and so must keep its turn.
             let _turn = turn;
@@ -171,7 +185,7 @@ impl History for Queue {
         &self,
         request: StatisticsRequest,
     ) -> BoxFuture<'_, Result<StatisticsReply, SearchError>> {
-        let party = Party::of(Some(&request.tenant));
+        let party = asking_party(Some(&request.tenant), request.not_before_ms);
         Box::pin(self.sum_outcomes(party, move |view, created, now| {
             views::statistics(view, &request, created, now)
         }))
@@ -188,7 +202,8 @@ impl History for Queue {
         request: OutcomesRequest,
     ) -> BoxFuture<'_, Result<OutcomesReply, SearchError>> {
         let tenants = request.filters.iter().rfind(|filter| filter.label() == Label::Tenant);
-        let party = Party::of(tenants.and_then(|it| it.values.first()).map(String::as_str));
+        let tenant = tenants.and_then(|it| it.values.first()).map(String::as_str);
+        let party = asking_party(tenant, request.not_before_ms);
         Box::pin(self.sum_outcomes(party, move |view, created, now| {
             read::read(view, &request, created, now)
         }))
@@ -244,5 +259,21 @@ impl History for Queue {
         Box::pin(
             self.read(GroupId::ACCOUNTING, move |state| traffic::read(state.view(), span, now)),
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_tenants_reports_wait_only_for_each_other() {
+        let turns = report_turns();
+        let requests = [("a", 1), ("a", 1), ("a", 1), ("b", 1), ("a", 0)]
+            .map(|(tenant, created_ms)| turns.request(&asking_party(Some(tenant), created_ms), 1));
+        let running = requests.each_ref().map(|it| it.ready().now_or_never().is_some());
+        assert_eq!(running, [true, false, false, true, true]);
     }
 }

@@ -102,6 +102,7 @@ impl Queue {
     pub(super) fn label(&self, Submission { envelope, body, .. }: &mut Submission) {
         (envelope.from_domain, envelope.tenant_created_ms) = (String::new(), 0);
         if envelope.origin == Origin::Internal || !self.supports(Feature::OutcomeTable) {
+            envelope.is_imported = false;
             return;
         }
         let sender = envelope.sender.address().map_or("", Address::domain);

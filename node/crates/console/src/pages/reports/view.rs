@@ -45,7 +45,7 @@ pub(super) async fn load(context: &Context, selection: &Selection) -> Result<Rep
     let sort = selection.sort().filter(|_| own_unit.is_none());
     let max_items = if sort.is_some() { 0 } else { MAX_GROUPS };
     let question = Question { max_items, ..selection.question() };
-    let plan = question.plan(now_ms).map_err(Status::invalid_argument)?;
+    let plan = question.plan(now_ms).map_err(Status::invalid_argument)?.with_checked_names();
     let since_ms = plan.request.bounds_ms.first().copied().unwrap_or_default();
     let unit = own_unit.unwrap_or_else(|| unit_for(now_ms.saturating_sub(since_ms)));
     let (replies, chart, causes, queued) = tokio::join!(
@@ -173,6 +173,7 @@ async fn load_causes(
     mut request: OutcomesRequest,
 ) -> Result<Table, Status> {
     let by = [Label::Category, Label::Status];
+    request.checked.clear();
     request.filters.push(labels::filter(Label::Outcome, &[DEFERRED, BOUNCED, REMOTE_BOUNCE]));
     (request.by, request.max_items, request.with_delays) = (by.map(i32::from).into(), 0, false);
     let reply = context.read(Lookups::outcomes, request).await?;

@@ -107,6 +107,7 @@ fn a_bounce_is_logged_and_discarded() {
     let expected = Record {
         message: Some(MessageId(1)),
         orig: to.to_owned(),
+        from_domain: "sender.example".to_owned(),
         rcpt: "user@example.org".to_owned(),
         orcpt: "rfc822;User@example.org".to_owned(),
         dsn_action: "failed".to_owned(),

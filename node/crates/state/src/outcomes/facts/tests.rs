@@ -1,14 +1,23 @@
 //! Tests of what is counted, and under which labels.
 
-use convoy_base::id::MessageId;
+use std::sync::Arc;
+
+use convoy_base::id::{GroupId, MessageId};
 use convoy_message::annotation::SentCopy;
 use convoy_message::{RecordType, ReportFields};
-use convoy_schema::accounting::EventDetails;
+use convoy_schema::accounting::{Annotation, EventDetails, HistorySettings};
 use convoy_schema::erasure::Subject;
+use convoy_schema::labels::{filter, numbers, sum};
+use convoy_schema::lookups::OutcomesRequest;
 
 use super::*;
+use crate::codec::Acceptance;
 use crate::erasure::{Person, queue};
+use crate::format::Feature;
+use crate::history;
 use crate::machine::Memory;
+use crate::outcomes::read::{Created, read};
+use crate::outcomes::writer::Writer;
 use crate::statistics::DAY_MS;
 use crate::testing::envelope;
 
@@ -128,4 +137,84 @@ fn an_erased_recipient_counts_as_deleted_without_its_address() {
     let labels = [Label::Outcome, Label::Tenant, Label::Provider, Label::Sender];
     let batch = of_rows(&[], [record].iter(), AT);
     assert_eq!(shown(&batch, &labels), ["1 deleted shop x.example sender.example"]);
+}
+
+#[test]
+fn a_job_names_no_other_recipient() {
+    for (job, is_kept) in [
+        ("for-bob@y.example-2", false),
+        ("bob%40y.example", false),
+        ("news@2026.01", true),
+        ("50%.off", true),
+    ] {
+        let mail = Envelope { job: Some(job.into()), ..submitted(&["ann@x.example"]) };
+        let expected = format!("1 {}", if is_kept { job } else { OTHERS });
+        assert_eq!(shown(&of_rows(&[mail], std::iter::empty(), AT), &[Label::Job]), [expected]);
+    }
+}
+
+#[test]
+fn domains_are_encoded_without_unicode_tables() {
+    assert_eq!(canonical("Bücher.Example"), "xn--bcher-kva.example");
+    assert_eq!(canonical("BÜcher.example"), "xn--bcher-2pa.example");
+}
+
+#[test]
+fn a_domain_is_reported_under_its_rollup_while_its_mail_goes_there() {
+    let (mut state, mut writer) = (Memory::default(), Writer::default());
+    let created: Created = Arc::new(|_| 0);
+    let mut mail = submitted(&["ann@x.example", "bob@y.example"]);
+    for (day, queue, [rolled_up, own]) in
+        [(1, "big.rollup/v1", [3, 0]), (2, "x.example/v1", [1, 2]), (40, "x.example/v1", [0, 3])]
+    {
+        let now = Timestamp(day * DAY_MS + 5000);
+        mail.received_at = now;
+        let records = [
+            Record { queue: queue.into(), ..Record::of(RecordType::Delivery, now, &mail, 0) },
+            Record { logged_at: now, ..complaint(None, "", "ann@x.example") },
+        ];
+        let early = of_rows(std::slice::from_ref(&mail), records.iter(), (now, 7));
+        let late = of_late(records.iter(), &[], (now, 7), &mut state).unwrap();
+        writer.append(vec![early, late], 0, (now, 7), &mut state).unwrap();
+        let events = |name: &str, filters| -> u64 {
+            let (bounds_ms, by) = (vec![day * DAY_MS, now.0], vec![i32::from(Label::Provider)]);
+            let request = OutcomesRequest { bounds_ms, filters, by, ..OutcomesRequest::default() };
+            let groups = read(&state, &request, &created, now).unwrap().unwrap().groups;
+            let named = groups.into_iter().filter(|it| it.values[0].name.as_deref() == Some(name));
+            named.flat_map(|it| numbers(&sum(&it.periods).counts.unwrap())).sum()
+        };
+        let found = ["big.rollup", "x.example", "y.example"].map(|it| events(it, Vec::new()));
+        assert_eq!(found, [rolled_up, own, 1], "{day}");
+        assert_eq!(events("big.rollup", vec![filter(Label::Provider, &["big.rollup"])]), rolled_up);
+    }
+}
+
+#[test]
+fn a_report_without_a_token_has_the_author_and_the_generation_of_its_message() {
+    let mut state = Memory::default();
+    let settings = HistorySettings { max_bytes: 1 << 30, max_age_ms: DAY_MS, privacy: None };
+    let mut writer = history::Writer::open(&state, Some(settings)).unwrap();
+    let mut events = writer.begin(Feature::OutcomeTable.level()).unwrap();
+    for (number, author) in [(1_u64, "former.example"), (2, "")] {
+        let mut envelope = submitted(&["ann@x.example"]);
+        (envelope.id, envelope.tenant_created_ms) = (MessageId(number.into()), number);
+        envelope.from_domain = author.into();
+        let (message_id, annotation) = (format!("{number}@b"), Annotation::default());
+        let acceptance = Acceptance { envelope, message_id, number, annotation };
+        events.add_acceptance(GroupId(2), number, &acceptance);
+    }
+    let records = ["1@b", "2@b", "3@b"].map(|id| Record {
+        orig: "b@return.example".into(),
+        from_domain: "quoted.example".into(),
+        ..complaint(None, id, "ann@x.example")
+    });
+    for record in &records {
+        events.add_record(record);
+    }
+    let late = writer.append(events, AT, &mut state).unwrap();
+    let batch = of_late(records.iter(), &late, AT, &mut state).unwrap();
+    let expected = ["1 former.example", "1 quoted.example", "1 sender.example"];
+    assert_eq!(shown(&batch, &[Label::Sender]), expected);
+    let generations = batch.blocks.iter().map(|it| Key::parse(&it.key).unwrap().generation);
+    assert_eq!(generations.collect::<Vec<_>>(), [0, 1, 2]);
 }

@@ -34,7 +34,7 @@ fn delivery(at_ms: u64, (tenant, generation): (&str, u64), job: &str) -> KeyedBl
 fn table(blocks: &[KeyedBlock]) -> Memory {
     let (mut state, mut writer) = (Memory::default(), Writer::default());
     for cells in [1 << 20, 1] {
-        let batch = Batch { blocks: blocks.to_vec(), cells };
+        let batch = Batch { blocks: blocks.to_vec(), cells, ..Batch::default() };
         writer.append(vec![batch], 0, (NOW, 1), &mut state).unwrap();
     }
     state
@@ -159,5 +159,14 @@ fn a_malformed_or_excessive_request_is_refused() {
         OutcomesRequest { filters, ..request(&[1, 2], &[]) },
     ] {
         assert!(check(&request).is_err(), "{request:?}");
+    }
+}
+
+#[test]
+fn only_a_range_that_begins_before_the_counting_says_so() {
+    let mut state = table(&[]);
+    Writer::open(&state).unwrap().mark_uncounted(Timestamp(TODAY_MS), &mut state);
+    for (since_ms, expected) in [(TODAY_MS - DAY_MS, TODAY_MS), (TODAY_MS, 0)] {
+        assert_eq!(answer(&state, &request(&[since_ms, NOW.0], &[])).uncounted_until_ms, expected);
     }
 }

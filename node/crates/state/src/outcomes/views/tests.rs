@@ -138,10 +138,12 @@ fn a_new_tenant_does_not_inherit_the_carried_figures_of_its_name() {
     let (state, created) = (upgraded(0), created_at(NOW.0 + 1));
     let request = ReportRequest { by: Dimension::Tenant.into(), ..ReportRequest::default() };
     let rows = report(&state, &request, &created, NOW).unwrap().unwrap().rows;
-    let mut names: Vec<_> =
-        rows.iter().map(|row| row.subject.as_ref().map(|it| it.name.as_str())).collect();
+    let mut names: Vec<_> = rows
+        .iter()
+        .map(|row| (row.subject.as_ref().unwrap().name.as_str(), row.is_former_tenant))
+        .collect();
     names.sort_unstable();
-    assert_eq!(names, [None, Some(""), Some("ab")]);
+    assert_eq!(names, [("", false), ("a", true), ("ab", false)]);
     let own = StatisticsRequest { tenant: "a".into(), ..StatisticsRequest::default() };
     assert_eq!(statistics(&state, &own, &created, NOW).unwrap().unwrap().total_rows, 0);
 }
