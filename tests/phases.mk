@@ -5,7 +5,8 @@
 TESTS_external-clusters := (binary(cluster) & test(/^console::/)) | (binary(tutorial) & test(/^clean_machines_/))
 TESTS_external := package(convoy-tests) & test(/^(packages|prometheus|kubernetes|rest_api)::/) \
   | test(/^inbound_tls::(testssl|sslyze)_/) | test(/^interoperation::(exim|opensmtpd|nodemailer)_/) \
-  | test(=preflight::dmarc_results_agree_with_mail_dmarc_and_checkdmarc)
+  | test(/^notifications::alertmanager_/) \
+  | test(/^migration::postfix_/) | test(=preflight::dmarc_results_agree_with_mail_dmarc_and_checkdmarc)
 EXTERNAL := ($(TESTS_external-clusters)) | ($(TESTS_external))
 
 # The tests that start no mtad.

@@ -54,7 +54,7 @@ CHECK_PACKAGES := valgrind openssl python3 python3-venv python3-yaml bsdextrauti
   iproute2 util-linux protobuf-compiler git
 TEST_PACKAGES := $(CHECK_PACKAGES) swaks libnet-ssleay-perl libdigest-hmac-perl postfix opendkim rspamd \
   haproxy bind9 bind9-utils bind9-dnsutils nftables pebble msmtp
-EXTERNAL_PACKAGES := chromium gdb libmail-dmarc-perl
+EXTERNAL_PACKAGES := chromium gdb libmail-dmarc-perl prometheus-alertmanager
 # For network partitions, per-node disks, moving addresses and the load balancer.
 CHAOS_PACKAGES := iproute2 nftables mount util-linux keepalived haproxy
 export DEBIAN_FRONTEND := noninteractive

@@ -5,6 +5,7 @@ mod help;
 pub(crate) mod names;
 pub(crate) mod shell;
 mod show;
+mod suggest;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -38,7 +39,7 @@ use crate::commands::tls::cert::Cert;
 use crate::commands::tls::options::Tls;
 use crate::commands::tls::sts::Sts;
 use crate::commands::tls::tlsrpt::Tlsrpt;
-use crate::commands::{tenant, tls, wave, webhook};
+use crate::commands::{notify, tenant, tls, wave, webhook};
 use crate::output::OutputFormat;
 
 const ABOUT: &str = "Administers a Convoy node or cluster";
@@ -135,7 +136,8 @@ impl Cli {
         words: impl IntoIterator<Item = T>,
     ) -> Result<Self, clap::Error> {
         let words: Vec<OsString> = words.into_iter().map(Into::into).collect();
-        let matches = help::parse::<Self>(&words)?;
+        let matches =
+            help::parse::<Self>(&words).map_err(|error| suggest::add::<Self>(error, &words))?;
         let mut cli = Self::from_arg_matches(&matches)?;
         cli.names = names_in(&matches);
         let typed = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
@@ -226,9 +228,13 @@ pub(crate) enum Command {
     Schedule(Schedule),
     /// Reload the configuration on all nodes; a node that finds an error keeps its current one
     #[command(
-        after_help = "Examples:\n  mtactl config check && mtactl reload\n  mtactl --local reload"
+        after_help = "Examples:\n  mtactl reload --dry-run\n  mtactl reload\n  mtactl --local reload"
     )]
-    Reload,
+    Reload {
+        /// Only check the files, and show what would change for the queued mail
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Rotate the accounting files or the log file
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl rotate acct\n  mtactl rotate log")]
@@ -283,6 +289,9 @@ pub(crate) enum Command {
     /// List the waves of refusals whose mail waits, confirm one, or hold a reply
     #[command(subcommand, infer_subcommands = true, after_help = wave::EXAMPLES)]
     Wave(wave::Command),
+    /// Test the notifications of findings, or silence a finding
+    #[command(subcommand, infer_subcommands = true, after_help = notify::EXAMPLES)]
+    Notify(notify::Command),
     /// Add, remove, check, import or export addresses that get no mail
     #[command(subcommand, infer_subcommands = true, after_help = suppress::EXAMPLES)]
     Suppress(Suppress),

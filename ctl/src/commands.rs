@@ -15,6 +15,7 @@ pub(crate) mod erase;
 pub(crate) mod events;
 pub(crate) mod history;
 pub(crate) mod import_mail;
+pub(crate) mod notify;
 pub(crate) mod queues;
 pub(crate) mod report;
 pub(crate) mod senders;

@@ -21,8 +21,8 @@ use crate::commands::queues::{
 use crate::commands::tls::{cert, sts, tlsrpt};
 use crate::commands::{
     CommandStatus, acct, actions, address, backup, cluster, config, control, diagnose, erase,
-    events, history, import_mail, queues, report, senders, status, support_bundle, suppress,
-    tenant, tls, top, wave, webhook,
+    events, history, import_mail, notify, queues, report, senders, status, support_bundle,
+    suppress, tenant, tls, top, wave, webhook,
 };
 use crate::error::Error;
 use crate::output::Output;
@@ -42,8 +42,8 @@ pub(crate) async fn run(cli: Cli, output: &mut Output) -> CommandStatus {
             let destination = options.destination(output)?;
             backup::backup(connect().await?, output, options, destination).await
         }
-        Command::Cluster(Cluster::Members(Members::Status { check: true })) => {
-            members::check::run(connect(), output).await
+        Command::Cluster(Cluster::Members(Members::Status { check: true, all_findings })) => {
+            members::check::run(connect(), output, *all_findings).await
         }
         Command::SendTest(_) if cli.local => {
             let text = "any node may deliver the test message: leave out --local";
@@ -95,7 +95,7 @@ async fn run_connected(
         Command::Disable(what) => sources::disable(client, output, what).await,
         Command::Enable(what) => sources::enable(client, output, what).await,
         Command::Schedule(options) => pause::schedule(client, output, options).await,
-        Command::Reload => config::reload(client, output).await,
+        Command::Reload { dry_run } => config::reload(client, output, dry_run).await,
         Command::Config(what) => run_config(client, output, what).await,
         Command::Check(what) => spf::check(client, output, what).await,
         Command::Preflight(options) => preflight::run(client, output, options).await,
@@ -131,6 +131,7 @@ async fn run_connected(
         Command::Apikey(what) => api_key::run(connection, output, &what).await,
         Command::Webhook(what) => webhook::run(connection, output, &what).await,
         Command::Wave(what) => wave::run(connection, output, what).await,
+        Command::Notify(what) => notify::run(connection, output, what).await,
         Command::Suppress(what) => suppress::run(connection, output, what).await,
         Command::Dkim(what) => dkim::run(connection, output, &what).await,
         // `run` handles these commands itself.

@@ -4,7 +4,7 @@
 //!
 //! Each layer imports only from those after it:
 //!
-//! 1. `unmatched` and `dispatch` run a command line.
+//! 1. `effect`, `unmatched` and `dispatch` run a command line.
 //! 2. `cli` joins the commands into one command line, and parses it.
 //! 3. `commands` has the options, requests and output of each command.
 //! 4. The other modules serve any command: the connection, errors, output, files and times.
@@ -17,7 +17,9 @@ mod client;
 mod commands;
 mod deadline;
 mod dispatch;
+mod effect;
 mod error;
+mod findings;
 mod format;
 mod missing;
 mod moment;
@@ -47,7 +49,7 @@ fn main() -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return report(&mut output, &Error::Local(error.to_string())),
     };
-    match runtime.block_on(unmatched::run(cli, &mut output)) {
+    match runtime.block_on(effect::run(cli, &mut output)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => report(&mut output, &error),
     }

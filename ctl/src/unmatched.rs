@@ -29,8 +29,11 @@ const SEARCH_TIME: Duration = Duration::from_secs(3);
 pub(crate) async fn run(mut cli: Cli, output: &mut Output) -> Result<(), Error> {
     let mut names = std::mem::take(&mut cli.names);
     let target = Target::of(cli.socket.clone(), cli.node.clone(), cli.credentials.clone()).ok();
-    let (local, says_so) =
-        (cli.local, matches!(cli.command, Command::Why(_) | Command::History(_)));
+    let local = cli.local;
+    let says_so = matches!(
+        cli.command,
+        Command::Why(_) | Command::History(_) | Command::Suppress(_) | Command::Wave(_)
+    );
     let has_paused = matches!(cli.command, Command::Pause(_));
     let result = Box::pin(dispatch::run(cli, output)).await;
     let Some(target) = target else { return result };

@@ -29,7 +29,7 @@ const TASKS: &[(&str, &[&str])] = &[
     ("Block or erase recipients", &["suppress", "erase"]),
     ("Sign and encrypt mail", &["dkim", "cert", "tls", "sts", "tlsrpt"]),
     ("Read the accounting records", &["acct", "events", "audit"]),
-    ("Run the cluster", &["cluster", "drain", "address"]),
+    ("Run the cluster", &["cluster", "drain", "address", "notify"]),
     ("Back up and recover", &["backup", "restore", "import-mail"]),
     ("Maintain nodes", &["rotate", "clear", "reset", "support-bundle"]),
     ("Set up your shell", &["completions", "man"]),

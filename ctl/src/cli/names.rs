@@ -87,6 +87,7 @@ const ARGUMENTS: &[(&str, &str, Kind)] = &[
     ("resume job", "id", Kind::PausedJob),
     ("resume tenant", "name", Kind::Tenant),
     ("resume user", "name", Kind::User),
+    ("wave", "target", Kind::Domain),
     ("tenant", "name", Kind::Tenant),
     ("user", "name", Kind::User),
     ("apikey", "name", Kind::ApiKey),

@@ -188,6 +188,7 @@ fn render(reply: &ListAddressesReply) -> CommandOutput {
 
 fn note(range: &AddressRange) -> String {
     match range.assigned_node {
+        _ if range.trial_origin > 0 => format!("on trial: no mail left on n{}", range.trial_origin),
         0 => String::new(),
         next if next != range.node => format!("assigned to n{next}"),
         _ if range.manual => "moved by hand".to_owned(),
@@ -202,7 +203,8 @@ fn data(range: &AddressRange) -> impl Iterator<Item = Value> {
         json!({
             "address": address, "group": group, "state": state_name(range),
             "node": node_name(range.node), "assignedNode": node_name(range.assigned_node),
-            "since": time_zoned(range.since_ms), "manual": range.manual, "problem": range.problem,
+            "since": time_zoned(range.since_ms), "manual": range.manual,
+            "trialOrigin": node_name(range.trial_origin), "problem": range.problem,
         })
     })
 }
@@ -330,6 +332,8 @@ mod tests {
         assert_eq!([&second["group"], &second["node"]], ["192.0.2.2", "n2"]);
         assert_eq!([&last["state"], &last["node"]], [&json!("unowned"), &Value::Null]);
         assert_eq!(summary(&[]), "");
+        let on_trial = AddressRange { trial_origin: 1, ..range(&[1], Held, 2, 2) };
+        assert_eq!(note(&on_trial), "on trial: no mail left on n1");
     }
 
     #[test]

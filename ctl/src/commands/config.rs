@@ -1,6 +1,7 @@
 //! The `reload` and `config check` commands.
 
 pub(crate) mod bundle;
+mod effects;
 pub(crate) mod options;
 pub(crate) mod push;
 pub(crate) mod settings;
@@ -23,10 +24,13 @@ use crate::format::plain;
 use crate::missing;
 use crate::output::{CommandOutput, Output};
 
-pub(crate) async fn reload(mut client: Client, output: &Output) -> CommandStatus {
+pub(crate) async fn reload(mut client: Client, output: &Output, dry_run: bool) -> CommandStatus {
+    if dry_run {
+        return preview_reload(client, output).await;
+    }
     let reply = client.reload(ReloadRequest {}).await?.into_inner();
     let refused = not_reloaded(&reply);
-    let answer = render_reload(&reply);
+    let answer = render_reload(&reply, false);
     if refused.is_empty() {
         return Ok(output.answer(&answer)?);
     }
@@ -39,6 +43,21 @@ pub(crate) async fn reload(mut client: Client, output: &Output) -> CommandStatus
         }
     );
     Err(output.fail_with(&answer, &message))
+}
+
+async fn preview_reload(mut client: Client, output: &Output) -> CommandStatus {
+    let request = ConfigCheckRequest { what: None, previews_reload: true };
+    let too_old = "this version of mtad has no preview; `mtactl config check` checks its file";
+    let reply = client.config_check(request).await?.into_inner().reload;
+    let reply = reply.ok_or_else(|| Error::Local(too_old.to_owned()))?;
+    let (refused, mut answer) = (not_reloaded(&reply).join(", "), render_reload(&reply, true));
+    if !refused.is_empty() {
+        let message = format!("Nothing was changed. A reload would fail on {refused}.");
+        return Err(output.fail_with(&answer, &message));
+    }
+    let part = if reply.shared_version == 0 { "" } else { "node-local " };
+    answer.message = format!("The {part}configuration can be reloaded. Nothing was changed.");
+    Ok(output.answer(&answer)?)
 }
 
 /// Names of the nodes that did not apply the configuration or did not respond.
@@ -69,7 +88,7 @@ fn reloaded(reply: &ReloadReply) -> String {
 }
 
 /// Renders the diagnostics of all nodes. Those of other nodes are prefixed with the node's name.
-fn render_reload(reply: &ReloadReply) -> CommandOutput {
+fn render_reload(reply: &ReloadReply, is_preview: bool) -> CommandOutput {
     let mut answer = render(&reply.diagnostics, Ok(&reloaded(reply)));
     if reply.shared_version != 0 {
         answer.data["sharedVersion"] = reply.shared_version.into();
@@ -87,6 +106,9 @@ fn render_reload(reply: &ReloadReply) -> CommandOutput {
         answer.data["others"] = reply.others.iter().map(of).collect();
         answer.data["missing"] = missing::data(&reply.missing);
     }
+    let others = reply.others.iter().map(|other| other.effects.as_ref());
+    let nodes = others.chain([reply.effects.as_ref()]).chain(reply.missing.iter().map(|_| None));
+    effects::append(&mut answer, nodes, is_preview);
     answer
 }
 
@@ -95,7 +117,7 @@ pub(crate) async fn check(
     output: &Output,
     file: Option<PathBuf>,
 ) -> CommandStatus {
-    let request = ConfigCheckRequest { what: Some(source(file)?) };
+    let request = ConfigCheckRequest { what: Some(source(file)?), previews_reload: false };
     let reply = client.config_check(request).await?.into_inner();
     let verdict =
         if reply.valid { Ok("Configuration is valid.") } else { Err("Configuration has errors.") };
@@ -192,19 +214,21 @@ mod tests {
 
     #[test]
     fn a_reload_names_the_nodes_that_did_not_apply_it() {
-        let other = |node, applied, diagnostics| NodeReload { node, applied, diagnostics };
+        let other =
+            |node, applied, diagnostics| NodeReload { node, applied, diagnostics, effects: None };
         let broken = finding(Severity::Error, "/c", 1, "odd");
         let reply = ReloadReply {
             applied: true,
             diagnostics: Vec::new(),
             others: vec![other(2, false, vec![broken]), other(3, true, Vec::new())],
             missing: vec![convoy_schema::admin::Missing { node: 4, reason: "gone".into() }],
+            effects: None,
             shared_version: 3,
             shared_files: vec!["cluster.conf".into(), "lists/gone".into()],
         };
         assert!(reloaded(&reply).contains("version 3: changes to its files (cluster.conf, lists/"));
         assert_eq!(not_reloaded(&reply), ["n2", "n4"]);
-        let answer = render_reload(&reply);
+        let answer = render_reload(&reply, false);
         assert_eq!(answer.text, "n2: /c:1:3: error: odd\nmissing: n4: gone\n");
         assert_eq!(answer.data["others"][0]["applied"], false);
         assert!(not_reloaded(&ReloadReply { applied: true, ..ReloadReply::default() }).is_empty());

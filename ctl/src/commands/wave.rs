@@ -89,12 +89,14 @@ pub(crate) async fn run(connection: Connection, output: &Output, what: Command) 
         Command::Confirm { target } => {
             let reason = format!("no active wave matches {}", plain(&target));
             let reply = client.confirm_waves(ConfirmWavesRequest { target }).await?;
+            output.check_names_if(reply.get_ref().waves.is_empty());
             changed(reply.get_ref(), CONFIRMED, &reason)
         }
         Command::Hold { target, reply, tenant, duration } => {
             let duration_ms = duration.map_or(0, millis);
             let request = HoldReplyRequest { provider: target, text: reply, tenant, duration_ms };
             let reply = client.hold_reply(request).await?.into_inner();
+            output.check_names_if(true);
             let reason = match has_active(&reply.waves) {
                 true => "this reply is already held",
                 false => "the hold has just ended; repeat the command",

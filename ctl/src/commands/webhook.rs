@@ -95,7 +95,7 @@ pub(crate) struct Versioned {
 #[derive(Args, Debug)]
 struct Settings {
     /// Types of event, separated by commas: injection, delivery, delay, bounce, out_of_band,
-    /// spam_complaint, list_unsubscribe, policy_rejection; or all, as for a new webhook
+    /// spam_complaint, list_unsubscribe, policy_rejection, pause; or all, as for a new webhook
     #[arg(long, value_name = "TYPES", value_delimiter = ',')]
     events: Option<Vec<String>>,
     /// Format of the events; convoy for a new webhook

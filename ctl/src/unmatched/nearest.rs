@@ -79,10 +79,15 @@ fn nearest_queue<'a>(
     Some((new_domain, new_vmta)).filter(|new| *new != (domain, vmta))
 }
 
-/// The nearest candidate if `part` matches none, and otherwise `part`.
+/// If `part` matches no candidate, the one whose first label it is, or else the nearest.
 fn corrected<'a>(part: &'a str, candidates: impl Iterator<Item = &'a str> + Clone) -> &'a str {
-    let is_known = candidates.clone().any(|candidate| matches_address(part, candidate));
-    if is_known { part } else { nearest(&to_ascii(part), candidates).unwrap_or(part) }
+    if candidates.clone().any(|candidate| matches_address(part, candidate)) {
+        return part;
+    }
+    let name = to_ascii(part);
+    let start = format!("{}.", name.to_lowercase());
+    let completed = candidates.clone().find(|candidate| candidate.starts_with(&start));
+    completed.or_else(|| nearest(&name, candidates)).unwrap_or(part)
 }
 
 /// A queue pattern in the form of the argument that it corrects.
@@ -142,6 +147,9 @@ mod tests {
             (Kind::Queue, "yahoo.com/bills", Some("yahoo.com/news")),
             (Kind::Domain, "hotmail.com/out1", Some("hotmail.com/{default}")),
             (Kind::Queue, "*/out1", None),
+            (Kind::Domain, "Yahoo", Some("yahoo.com")),
+            (Kind::Queue, "yahoo", Some("yahoo.com/*")),
+            (Kind::Domain, "hot", None),
             (Kind::Domain, "gmail.com", None),
             (Kind::Domain, "YAHOO.com", None),
             (Kind::Domain, "bücher.example", None),

@@ -8,4 +8,5 @@ pub(crate) mod dns;
 pub(crate) mod event_webhooks;
 pub(crate) mod health;
 pub(crate) mod hooks;
+pub(crate) mod notifications;
 pub(crate) mod webhooks;

@@ -4,6 +4,7 @@ pub(crate) mod certificates;
 pub mod check;
 pub(crate) mod diagnostic;
 mod dsn_template;
+mod readable;
 pub(crate) mod reload;
 mod sealing_key;
 pub mod split;

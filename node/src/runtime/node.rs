@@ -152,8 +152,11 @@ impl Node {
         let in_force = controls.reloader.in_force.subscribe();
         tasks.until_drained.push(addresses::spawn(&components, &controls.run_state, in_force));
 
-        let operator =
-            OperatorServices::new(&ports, &components.queue, &components.ingress, webhooks);
+        let notifications = Arc::new(components.notifications(&ports));
+        let notifying = notifications.notify(convoy_admin::renew_findings);
+        tasks.until_shutdown.push(components.runtime.spawn(notifying));
+        let Components { queue, ingress, .. } = &components;
+        let operator = OperatorServices::new(&ports, queue, ingress, webhooks, notifications);
         let services = Services::start(
             &components,
             &controls,

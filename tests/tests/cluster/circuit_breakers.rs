@@ -130,6 +130,9 @@ async fn a_bad_list_is_stopped_early_and_other_mail_is_not() -> Result<()> {
     let login = format!("Authorization: Bearer {}\r\n\r\n", key["token"].as_str().context("key")?);
     has_all(&http(port, "GET /api/v1/actions?automatic=true", &login).await?, &[job, evidence])?;
     has_all(&http(port, "GET /api/v1/pauses", &login).await?, &["\"tenant\":\"acme\""])?;
+    has_all(&node.mtactl(&["top"]).await?, &["BreakerTripped", job, evidence, resume])?;
+    has_all(&http(port, "GET /api/v1/findings", &login).await?, &["BreakerTripped", resume])?;
+    has_all(&http(port, "GET /console/", "\r\n").await?, &["BreakerTripped job", evidence])?;
     let both = "GET /api/v1/actions?automatic=true&suppressions=true";
     has_all(&http(port, both, &login).await?, &["HTTP/1.1 400"])?;
     let mut page = String::new();

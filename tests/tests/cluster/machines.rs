@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use convoy_tests::cluster::{Cluster, ClusterSpec};
-use convoy_tests::node::eventually;
+use convoy_tests::disk::SmallDisk;
+use convoy_tests::node::{Node, eventually};
 use convoy_tests::shim::{DAY_MS, Hang, Shim};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
@@ -171,4 +172,32 @@ async fn a_warning_about_space_names_what_fills_the_disk() -> Result<()> {
     fill("rows-old.csv", 232)?;
     wait_for(&cluster, STATUS, |text| taken_by(text, "accounting files", "delete-after")).await?;
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_accounting_disk_is_the_headline_until_there_is_space() -> Result<()> {
+    let (directory, rows) = (TempDir::new()?, TempDir::new()?);
+    let disk = SmallDisk::mount(rows.path(), 1)?;
+    let config = format!(
+        "{CONFIG}smtp-listener 127.0.0.1:0\n<acct-file {}/acct.csv>\n records r\n</acct-file>\n",
+        rows.path().display()
+    );
+    let node = Node::start(directory.path(), &config).await?;
+    disk.fill()?;
+    let top = eventually("the finding", async || {
+        // The first rows may fit into the file's last block.
+        node.submit("ann@a.example", "").await.ok()?;
+        node.mtactl(&["top"]).await.ok().filter(|text| text.contains("AccountingBlocked n1"))
+    })
+    .await?;
+    let headline = top.lines().next().unwrap_or_default();
+    ensure!(headline.contains("n1 cannot write its accounting files"), "{top}");
+    ensure!(top.contains("No space left") && top.contains("mtactl acct status"), "{top}");
+
+    disk.free()?;
+    eventually("its end", async || {
+        node.mtactl(&["top"]).await.ok().filter(|text| !text.contains("AccountingBlocked"))
+    })
+    .await?;
+    node.stop().await
 }

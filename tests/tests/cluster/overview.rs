@@ -76,8 +76,25 @@ async fn check_providers(cluster: &Cluster) -> Result<()> {
     };
     assert_eq!(big["source"], json!([source(GOOD, 2, 0), source(BLOCKED, 0, 1)]));
     // The nodes warn for as long as another test fills their disk quickly.
-    let healthy = "All 3 nodes are up; the cluster can lose any 1.";
-    top(cluster, healthy, |overview| overview["headline"] == healthy).await.map(drop)
+    let overview = top(cluster, "good health", |overview| overview["level"] == "ok").await?;
+    let headline = "The cluster is running, but mail to slow.test is in trouble: 100% deferred.";
+    assert_eq!(overview["headline"], headline);
+    Ok(())
+}
+
+/// Waits until these nodes give the same start for the worst provider, and returns it.
+async fn common_start(cluster: &Cluster, nodes: &[u8]) -> Result<Value> {
+    eventually("one start time", async || {
+        let mut starts = Vec::new();
+        for node in nodes {
+            let overview = cluster.json(*node, &["top"]).await.ok()?;
+            let all = overview["allFindings"].as_array()?;
+            starts.push(all.iter().find(|it| it["subject"] == "slow.test")?["since"].clone());
+        }
+        starts.dedup();
+        if starts.len() == 1 { starts.pop() } else { None }
+    })
+    .await
 }
 
 /// Checks that all tools say since when the third node is down, and give the same next step.
@@ -95,6 +112,8 @@ async fn check_dead_node(cluster: &Cluster) -> Result<()> {
     let check = check.args(["cluster", "status", "--check"]).output().await?;
     assert_eq!(check.status.code(), Some(2));
     let status = cluster.mtactl(0, &["cluster", "status"]).await?;
+    ensure!(status.contains(&format!("\nwarning: {said}")), "{status}");
+    ensure!(status.contains("[critical: NodeDown n3, since"), "{status}");
     for text in [status, cluster.mtactl(0, &["top"]).await?, String::from_utf8(check.stdout)?] {
         ensure!(text.contains(&said) && text.matches(step).count() == 1, "{text}");
         ensure!(!text.contains("replace"), "{text}");
@@ -111,6 +130,11 @@ async fn top_shows_providers_in_trouble_a_dead_node_and_a_lost_quorum() -> Resul
     let mut cluster = Cluster::bootstrap(spec).await?;
     cluster.wait_redundant().await?;
     check_providers(&cluster).await?;
+    let since = common_start(&cluster, &[0]).await?;
+    // The times are shown in seconds.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let common = common_start(&cluster, &[2, 1, 0]).await?;
+    ensure!(common.as_str() <= since.as_str(), "{common} is after {since}");
     let expected = json!({"accepted": 33, "delivered": 2, "deferred": 30, "bounced": 0});
     top(&cluster, "the traffic", |overview| overview["traffic"]["hour"] == expected).await?;
 

@@ -109,12 +109,13 @@ fn zone(key_record: String) -> HashMap<&'static str, Entry> {
     zone
 }
 
-/// A self-signed certificate with its key. It is valid for 90 days, of which 3 are left.
-fn expiring_certificate(name: &str) -> Result<String> {
+/// A self-signed certificate with its key. It is valid for 90 days.
+fn certificate(name: &str, age_days: u32) -> Result<String> {
     let (key, day) = (rcgen::KeyPair::generate()?, Duration::from_secs(86_400));
     let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(Timestamp::now().as_secs());
     let mut parameters = rcgen::CertificateParams::new([name.to_owned()])?;
-    (parameters.not_before, parameters.not_after) = (now - day * 87, now + day * 3);
+    let start = now - day * age_days;
+    (parameters.not_before, parameters.not_after) = (start, start + day * 90);
     Ok(parameters.self_signed(&key)?.pem() + &key.serialize_pem())
 }
 
@@ -125,7 +126,7 @@ async fn doctor_names_the_fix_for_each_finding() -> Result<()> {
     let (code, output) = mtactl(at, "doctor").await?;
     assert!(code == 3 && output.contains("systemctl enable --now mtad"));
     let key = at.join("key.pem");
-    std::fs::write(&key, expiring_certificate("other.example")?)?;
+    std::fs::write(&key, certificate("other.example", 87)?)?;
     let tls = format!("smtp-server-tls-certificate {}\n", key.display());
     let _node = site.start(&format!("{tls}<source 0/0>\n allow-starttls yes\n</source>\n")).await?;
 
@@ -163,6 +164,16 @@ async fn doctor_names_the_fix_for_each_finding() -> Result<()> {
         assert!(code == 1 && output.lines().count() == 1, "{line}");
     }
     assert!(site.sink.messages().is_empty());
+
+    for (age_days, expected) in [(91, "CertificateExpired"), (87, "CertificateExpiring")] {
+        std::fs::write(&key, certificate("mta.example", age_days)?)?;
+        assert_eq!(mtactl(at, "cert reload").await?.0, 0);
+        let (_, report) = json(at, "top").await?;
+        let found =
+            items(&report["allFindings"]).find(|it| text(&it["subject"]).ends_with("key.pem"));
+        assert_eq!(found.map(|it| text(&it["name"])), Some(expected));
+        assert!(!report["finding"].to_string().contains("key.pem"), "it is advisory");
+    }
     Ok(())
 }
 
@@ -200,6 +211,44 @@ async fn a_scheduled_check_exports_the_listed_source_addresses() -> Result<()> {
     .await?;
     assert!(metrics.contains("{blocklist=\"bl.example\",result=\"clear\"} 1"), "{metrics}");
     node.wait_for_log("source address 127.0.0.2 is listed by bl.example").await
+}
+
+#[tokio::test]
+async fn all_views_show_the_same_advisory_findings() -> Result<()> {
+    let site = Site::new().await?;
+    let more = "health-listener 127.0.0.1:0\nsource-blocklists bl.example\n\
+                <virtual-mta two>\n smtp-source-host 127.0.0.2\n</virtual-mta>\n\
+                <acct-file |/bin/false>\n records r\n</acct-file>\n";
+    let old = site.config.replace("</source>", " default-virtual-mta old\n</source>");
+    let old = format!("smtp-listener 127.0.0.1:0\n{old}<virtual-mta old>\n</virtual-mta>\n");
+    let node = Node::start(site.directory.path(), &old).await?;
+    node.mtactl(&["pause", "queue", "*/old"]).await?;
+    node.submit("ann@inbox.example", "").await?;
+    node.stop().await?;
+    let (node, at) = (site.start(more).await?, site.directory.path());
+    node.submit("bob@inbox.example", "").await?;
+    let advisory = |report: &Value| -> Vec<[String; 3]> {
+        let found = items(&report["allFindings"]).filter(|it| it["advisory"] == true);
+        found.map(|it| ["name", "subject", "since"].map(|key| text(&it[key]).to_owned())).collect()
+    };
+    let names = ["MailStranded", "SourceListed", "PipeFailing"];
+    let expected = eventually("the findings", async || {
+        let (code, report) = json(at, "cluster status --check").await.ok()?;
+        let found = advisory(&report);
+        (code == 0 && found.iter().map(|it| it[0].as_str()).eq(names)).then_some(found)
+    })
+    .await?;
+    for view in ["top", "cluster status", "doctor"] {
+        assert_eq!(advisory(&json(at, view).await?.1)[..2], expected[..2], "{view}");
+        assert!(mtactl(at, view).await?.1.contains("127.0.0.2 is listed by bl.example"), "{view}");
+    }
+    assert_eq!(mtactl(at, "cluster status --check --all-findings").await?.0, 1);
+    assert!(mtactl(at, "check sources").await?.1.contains("listed by bl.example"));
+    let series = r#"{name="MailStranded",severity="warning",subject="old"}"#;
+    assert!(node.get_health("/metrics").await?.contains(series));
+    node.mtactl(&["delete", "--queue", "*/old"]).await?;
+    assert_eq!(advisory(&json(at, "top").await?.1)[0], expected[1]);
+    node.stop().await
 }
 
 #[tokio::test]

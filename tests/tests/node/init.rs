@@ -57,6 +57,7 @@ impl Site {
         let site =
             Self::new(directory, "--domain Example.COM. --host-name mx1.example.com").await?;
         let port = sink.address.port();
+        site.append("ip-connection-limit 127.0.0.1 20\n")?;
         site.append(&format!("<domain *>\n smtp-hosts [127.0.0.1]:{port}\n</domain>\n"))?;
         Ok(site)
     }

@@ -1,15 +1,16 @@
 //! Runs the configuration and commands of the guides for leaving Postfix and for moving one pool
 //! from PowerMTA, with the real msmtp.
 
+use std::net::Ipv4Addr;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use convoy_base::clock::Timestamp;
 use convoy_tests::client::Client;
-use convoy_tests::dns;
 use convoy_tests::node::{Node, eventually, program};
-use convoy_tests::programs::run;
+use convoy_tests::programs::{free_port, run, try_run};
 use convoy_tests::sink::{Behaviour, Received, Sink, Tls};
+use convoy_tests::{dns, signature};
 use tempfile::TempDir;
 
 const POSTFIX: &str = include_str!("../../../docs/how-to/migrate-from-postfix.md");
@@ -66,7 +67,14 @@ async fn delivered(sink: &Sink, to: &str) -> Result<Received> {
 #[tokio::test(flavor = "multi_thread")]
 async fn cron_and_php_send_through_msmtp_as_the_postfix_guide_says() -> Result<()> {
     let (sink, directory) = (Sink::start(Behaviour::new(Tls::NotOffered)).await?, TempDir::new()?);
-    let node = start(directory.path(), &sink, block(POSTFIX, "<source")?).await?;
+    let lines = format!(
+        "{}{}domain-key s,example.com,{}\n<domain *>\n dkim-sign yes\n</domain>\n\
+         relay-domain example.net\n<source 127.0.0.2>\n require-auth no\n</source>\n",
+        block(POSTFIX, "<source")?,
+        block(POSTFIX, "origin-domain")?,
+        signature::write_key(directory.path())?.display()
+    );
+    let node = start(directory.path(), &sink, &lines).await?;
     let aliases = directory.path().join("aliases");
     std::fs::write(&aliases, block(POSTFIX, "default:")?)?;
     let settings = block(POSTFIX, "account")?
@@ -83,16 +91,112 @@ async fn cron_and_php_send_through_msmtp_as_the_postfix_guide_says() -> Result<(
         shell(&node, command).await?;
     }
     follow(&node, POSTFIX).await?;
-    for (to, from, subject) in [
-        ("ops@example.com", "cron@example.com", "Subject: From cron"),
-        ("ann@example.org", "shop@example.com", "Subject: From PHP"),
+    for (to, client) in [("bob", 1), ("inbound@example.net", 2)] {
+        let source = Ipv4Addr::new(127, 0, 0, client);
+        let mut session = Client::connect_from(source, node.listeners[0]).await?;
+        session.ehlo().await?;
+        let from = if client == 1 { "www" } else { "www@example.org" };
+        ensure!(session.message(from, &[to], "From: <www>\n\nhello").await?.code == 250);
+    }
+    for (to, from, author) in [
+        ("ops@example.com", "cron@example.com", "root@example.com (Cron Daemon)"),
+        ("ann@example.org", "shop@example.com", "shop@example.com"),
+        ("bob@example.com", "www@example.com", "<www@example.com>"),
+        ("inbound@example.net", "www@example.org", "<www>"),
     ] {
         let message = delivered(&sink, to).await?;
         let text = String::from_utf8_lossy(&message.data);
         assert!(message.mail.contains(from), "{}", message.mail);
-        assert!(text.contains(subject) && text.contains(&format!("From: {from}")), "{text}");
+        assert!(text.contains(&format!("From: {author}")), "{text}");
+        assert_eq!(text.contains("d=example.com"), author.contains('@'), "{text}");
     }
     node.stop().await
+}
+
+#[tokio::test]
+async fn postfix_and_convoy_agree_on_each_row_of_the_guide() -> Result<()> {
+    let tests = convoy_tests::package_directory().display().to_string();
+    let script = format!("{tests}/postfix_guide/main.py");
+    let guide = format!("{tests}/../docs/how-to/migrate-from-postfix.md");
+    let (mtad, port) = (program("mtad").display().to_string(), free_port()?.to_string());
+    run("python3", &["-B", &script, &guide, &mtad, &port]).await.map(drop)
+}
+
+/// The result of `mtad --check-config` for a file with this text.
+async fn check(directory: &Path, text: &str) -> Result<(bool, String)> {
+    let (mtad, file) = (program("mtad"), directory.join("config"));
+    std::fs::write(&file, text)?;
+    try_run(&mtad.to_string_lossy(), &["--check-config", &file.to_string_lossy()]).await
+}
+
+#[tokio::test]
+async fn the_check_explains_postfix_parameters_and_literal_translations() -> Result<()> {
+    let directory = TempDir::new()?;
+    let table = POSTFIX.split("\n\n").find(|text| text.starts_with('|')).context("no table")?;
+    let cells = table.lines().filter_map(|row| row.split('|').nth(1));
+    let names = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2));
+    let names: Vec<&str> = names.filter(|name| *name != "master.cf").collect();
+    for ending in [" = x\n", "=x\n"] {
+        let (is_valid, said) = check(directory.path(), &names.join(ending)).await?;
+        let explained = said.matches("is a Postfix parameter: use").count();
+        ensure!(!is_valid && explained == names.len(), "{said}");
+    }
+
+    let initial = "log-file log\nsmtp-listener 127.0.0.1:25\n\
+                   <source 0/0>\n require-auth yes\n allow-unencrypted-plain-auth yes\n</source>\n";
+    let literal = "<source 10/8>\n always-allow-relaying yes\n max-message-size 25\n</source>\n\
+                   <domain *>\n smtp-hosts relay.example\n</domain>\n";
+    let advised = [block(POSTFIX, "<source")?, block(POSTFIX, "<domain")?].concat();
+    for (lines, warns) in [(literal, true), (advised.as_str(), false)] {
+        let (is_valid, said) = check(directory.path(), &[initial, lines].concat()).await?;
+        for help in ["require-auth no", "25M", "queue-to {relay}"] {
+            ensure!(is_valid && said.contains(help) == warns, "{said}");
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_check_gives_the_commands_that_make_keys_readable() -> Result<()> {
+    let directory = TempDir::new()?;
+    let here = directory.path().display();
+    let shell = async |line: &str| try_run("sh", &["-ec", &format!("cd '{here}'; {line}")]).await;
+    let mtad = program("mtad").display().to_string();
+    let (is_ready, said) = shell(
+        "umask 077; chmod 755 .; mkdir spool private; chown 65534:65534 spool
+         openssl genpkey -algorithm ed25519 -out dkim; openssl rand -base64 32 >private/sealing
+         openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=a \
+           -keyout tls -out public
+         touch included config; chmod 644 public config",
+    )
+    .await?;
+    ensure!(is_ready, "{said}");
+    let config = format!(
+        "spool {here}/spool\nsmtp-listener 127.0.0.1:465 tls=yes\ninclude included\n\
+         domain-key s,example.com,{here}/dkim\nsealing-key-file {here}/private/sealing\n\
+         smtp-server-tls-certificate {here}/public\nsmtp-server-tls-key {here}/tls\n"
+    );
+    let (_, said) = check(directory.path(), &config).await?;
+    for name in ["included", "dkim", "private/sealing", "tls", "public"] {
+        let is_named = said.contains(&format!("cannot read {here}/{name}"));
+        ensure!(is_named == (name != "public"), "{said}");
+    }
+
+    // The user may have no access to the directory of the program.
+    let as_user = format!(
+        "setpriv --reuid 65534 --regid 65534 --clear-groups /proc/self/fd/3 \
+         --check-config config 3<'{mtad}'"
+    );
+    // The included file hides the keys, and the directory hides the mode of the key in it.
+    for count in [1, 3, 1, 0] {
+        let (is_valid, said) = shell(&as_user).await?;
+        let commands: Vec<&str> = said.split('`').filter(|it| it.starts_with("chgrp")).collect();
+        ensure!(commands.len() == count && is_valid == (count == 0), "{said}");
+        ensure!(shell(&commands.join("\n")).await?.0);
+    }
+    let (_, said) = check(directory.path(), &config).await?;
+    ensure!(!said.contains("cannot read"), "{said}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

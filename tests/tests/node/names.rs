@@ -5,7 +5,7 @@ use convoy_tests::node::{Node, program};
 use tempfile::TempDir;
 use tokio::process::Command;
 
-const CONFIG: &str = "smtp-listener 127.0.0.1:0\n\
+const CONFIG: &str = "smtp-listener 127.0.0.1:0\nhold-refusal-waves yes\n\
     <source 127.0.0.1>\n always-allow-relaying yes\n process-x-job yes\n\
     default-virtual-mta news\n</source>\n\
     <virtual-mta news>\n</virtual-mta>\n<virtual-mta billing>\n</virtual-mta>\n\
@@ -39,6 +39,11 @@ async fn a_name_that_matches_nothing_is_reported_and_keeps_the_exit_code() -> Re
         ("show domains --vmta new", 0, "did you mean news?"),
         ("why shpo.example", 0, "did you mean shop.example?"),
         ("why bob@shpo.example", 0, "did you mean bob@shop.example?"),
+        ("suppress remove --provider shop", 0, "did you mean shop.example?"),
+        ("show deferrals shop", 0, "did you mean shop.example?"),
+        ("set shaping shop --smtp-out 1", 1, "did you mean shop.example?"),
+        ("wave confirm shop", 0, "did you mean shop.example?"),
+        ("wave hold shop --reply unknown", 0, "did you mean shop.example?"),
         ("why sprnig", 0, "did you mean spring?"),
         ("list --jobid sprng", 0, "no job with queued mail matches sprng; did you mean spring?"),
         ("delete --jobid winter", 0, "no job with queued mail matches winter"),
@@ -62,7 +67,9 @@ async fn a_name_that_matches_nothing_is_reported_and_keeps_the_exit_code() -> Re
         "resume job spring",
         "delete --jobid spring",
     ] {
-        assert_eq!(run(&node, line).await?, (Some(0), String::new()), "{line}");
+        let (exit, said) = run(&node, line).await?;
+        let about_names = said.split("Still queued:").next();
+        assert_eq!((exit, about_names), (Some(0), Some("")), "{line}");
     }
     node.stop().await
 }

@@ -45,12 +45,14 @@ async fn a_held_reply_is_shown_until_it_is_confirmed() -> Result<()> {
     for line in ["wave list", "top", "why a.example", "why gone@a.example", &format!("why {id}")] {
         prints(&node, line, &["held by", "UNKNOWN", "ends by", "mtactl wave confirm 1"]).await?;
     }
+    prints(&node, "why a.example", &["schedule 'big.example/*' --retry-recipients"]).await?;
     let why = node.json(&["why", "a.example"]).await?;
     let state = &why["queue"][0]["queueState"];
     ensure!(state["waiting"][0]["cause"] == "wave" && state["trouble"][0] == "wave", "{state}");
     let top = node.json(&["top"]).await?;
     ensure!(top["wave"][0]["provider"] == "big.example", "{top}");
     ensure!(!top["finding"].to_string().contains("wave"), "{top}");
+    ensure!(top["allFindings"][0]["name"] == "RefusalWave", "{top}");
 
     prints(&node, "wave confirm other.example", &["Nothing was changed"]).await?;
     prints(&node, "wave confirm a.example", &["confirmed at", "one last attempt"]).await?;

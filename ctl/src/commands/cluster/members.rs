@@ -13,6 +13,7 @@ use convoy_schema::absence::Absence;
 use convoy_schema::addresses::AddressRange;
 use convoy_schema::admin as proto;
 use convoy_schema::admin::{ClusterGroup, ClusterMember, ClusterStatusReply, MemberStanding};
+use convoy_schema::finding::Kind;
 use convoy_schema::machine::{ListMachinesReply, Silence};
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -24,13 +25,14 @@ use crate::commands::{CommandStatus, address};
 use crate::deadline::Deadline;
 use crate::error::Error;
 use crate::format::{parse_duration, parse_node, plain, time_zoned};
-use crate::missing;
 use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Columns, Table};
+use crate::{findings, missing};
 
 const STATUS_EXAMPLES: &str = "Examples:
   mtactl cluster status
   mtactl cluster status --check
+  mtactl cluster status --check --all-findings
   mtactl --json cluster status
 
 `Can lose` lists the nodes and zones that could fail right now, disks included, without any mail
@@ -74,6 +76,9 @@ pub(crate) enum Members {
         /// Print only the health, and exit with 0 (OK), 1 (warning), 2 (critical) or 3 (unknown)
         #[arg(long)]
         check: bool,
+        /// Let the findings about sending, accounting and certificates count for the exit code
+        #[arg(long, requires = "check")]
+        all_findings: bool,
     },
     /// Make a node transfer all its leadership and stop accepting mail
     #[command(after_help = DRAIN_EXAMPLES)]
@@ -147,7 +152,14 @@ pub(crate) async fn run(connection: Connection, output: &Output, what: Members) 
     let mut client = admin_client(connection.clone());
     match what {
         // `--check` also reports a failure to connect, so `dispatch` runs it itself.
-        Members::Status { .. } => Ok(output.answer(&describe(connection).await?)?),
+        Members::Status { .. } if !output.is_machine_readable() => {
+            Ok(output.answer(&describe(connection).await?)?)
+        }
+        // Scripts poll this, so they get the node's latest findings instead of a new survey.
+        Members::Status { .. } => {
+            let reply = fetch_status(&mut client).await?;
+            Ok(output.answer(&render(connection, &reply).await?)?)
+        }
         Members::Drain { node, timeout } => drain(connection, output, node, timeout).await,
         Members::Undrain { node } => {
             set_member_state(&mut client, node, MemberStanding::MemberActive, false).await?;
@@ -181,10 +193,20 @@ pub(crate) async fn run(connection: Connection, output: &Output, what: Members) 
 
 /// Fetches and renders the result of `cluster status`.
 pub(crate) async fn describe(connection: Connection) -> Result<CommandOutput, Error> {
-    let reply = fetch_status(&mut admin_client(connection.clone())).await?;
+    let mut client = admin_client(connection.clone());
+    let listing = Box::pin(findings::fetch(client.clone()));
+    let (reply, all) = tokio::join!(fetch_status(&mut client), listing);
+    let reply = reply?;
+    render(connection, &ClusterStatusReply { all_findings: all?, ..reply }).await
+}
+
+async fn render(
+    connection: Connection,
+    reply: &ClusterStatusReply,
+) -> Result<CommandOutput, Error> {
     let machines = machines::fetch(connection.clone()).await?;
-    let text = text(&reply, &machines, &address::fetch(connection).await?);
-    Ok(CommandOutput::data(text, data(&reply, &machines)))
+    let text = text(reply, &machines, &address::fetch(connection).await?);
+    Ok(CommandOutput::data(text, data(reply, &machines)))
 }
 
 async fn set_member_state(
@@ -336,8 +358,7 @@ fn text(
         "" => "No cluster: this is a standalone node".to_owned(),
         name => format!("Cluster {}", plain(name)),
     };
-    let warnings: String =
-        reply.warnings.iter().map(|w| format!("warning: {}\n", plain(w))).collect();
+    let warnings = findings::as_warnings(&reply.all_findings) + &other_warnings(reply);
     format!(
         "{name}, asked n{}\n\n{}\n{}\n{}{}{}\n{}\n{}\n{}{warnings}{}{}{}",
         reply.me,
@@ -355,8 +376,21 @@ fn text(
     )
 }
 
-/// One line for each member that does not answer, with the next step.
+/// The warnings that the list lacks, because they were brief or the node is older.
+fn other_warnings(reply: &ClusterStatusReply) -> String {
+    let listed = reply.findings.iter().filter(|one| {
+        reply.all_findings.iter().any(|it| it.name == one.name && it.subject == one.subject)
+    });
+    let listed: BTreeSet<&String> = listed.map(|one| &one.text).collect();
+    let others = reply.warnings.iter().filter(|text| !listed.contains(text));
+    others.map(|text| format!("warning: {}\n", plain(text))).collect()
+}
+
+/// One line for each member that does not answer, with the next step, unless the list has them.
 fn absences(reply: &ClusterStatusReply, silences: &[Silence]) -> String {
+    if reply.all_findings.iter().any(|it| it.is(Kind::NodeDown) || it.is(Kind::NodeStarting)) {
+        return String::new();
+    }
     let absent = reply.members.iter().filter_map(|member| Absence::of(member, reply, silences));
     absent.map(|absence| plain(&absence.to_string()) + "\n").collect()
 }
@@ -515,6 +549,7 @@ fn data(reply: &ClusterStatusReply, machines: &ListMachinesReply) -> Value {
         "canLoseZones": reply.can_lose_zones,
         "machine": machines.iter().map(machines::data).collect::<Vec<_>>(),
         "warning": reply.warnings,
+        "allFindings": findings::data(&reply.all_findings),
         "missing": missing::data(&reply.missing),
     })
 }

@@ -86,7 +86,7 @@ pub(crate) struct PushOptions {
     /// Reason for the change, shown by `config history`
     #[arg(long, value_name = "TEXT")]
     pub(crate) comment: Option<String>,
-    /// Check the configuration on every node without applying it
+    /// Only check the configuration on every node, and show what would change for the queued mail
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Push even if some nodes are unreachable; they apply the version when they return

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::bundle::BundleBuilder;
 use super::options::PushOptions;
-use super::{finding_json, line};
+use super::{effects, finding_json, line};
 use crate::client::Client;
 use crate::commands::CommandStatus;
 use crate::error::Error;
@@ -69,11 +69,16 @@ pub(crate) async fn rollback(
 
 pub(crate) fn print_result(output: &Output, reply: &ConfigPushReply) -> CommandStatus {
     let verdict = summary(reply);
-    let answer = CommandOutput {
+    let mut answer = CommandOutput {
         text: text(reply),
         data: data(reply),
         message: verdict.clone().unwrap_or_default(),
     };
+    let is_preview = reply.outcome() == ConfigOutcome::Acceptable;
+    if is_preview || reply.outcome() == ConfigOutcome::Pushed {
+        let nodes = reply.members.iter().map(|member| member.effects.as_ref());
+        effects::append(&mut answer, nodes, is_preview);
+    }
     match verdict {
         Ok(_) => Ok(output.answer(&answer)?),
         Err(message) => Err(output.fail_with(&answer, &message)),

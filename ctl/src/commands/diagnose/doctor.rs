@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::commands::CommandStatus;
+use crate::findings;
 use crate::format::plain;
 use crate::output::{CommandOutput, Output};
 
@@ -57,7 +58,14 @@ pub(crate) async fn run(mut client: Client, output: &Output, options: Doctor) ->
         let _closed = writeln!(io::stderr(), "Checking, for up to 30 seconds.");
     }
     let reply = client.doctor(request).await?.into_inner();
-    let (answer, message) = (CommandOutput::data(text(&reply), data(&reply)), summary(&reply));
+    let (mut answer, mut message) =
+        (CommandOutput::data(text(&reply), data(&reply)), summary(&reply));
+    let all = findings::fetch(client).await?;
+    answer.data["allFindings"] = findings::data(&all);
+    if !all.is_empty() {
+        answer.text += &format!("\nFindings of the cluster:\n{}\n", findings::text(&all));
+        message += &format!(" The cluster has {} finding(s).", all.len());
+    }
     match reply.status() {
         DoctorStatus::Ok | DoctorStatus::Warning => {
             Ok(output.answer(&CommandOutput { message, ..answer })?)

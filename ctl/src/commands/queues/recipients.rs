@@ -31,7 +31,7 @@ const ROWS_PER_TABLE: usize = 1000;
 /// Maximum number of queues listed by `delete --dry-run`.
 const QUEUES_SHOWN: usize = 20;
 
-fn conditions(filter: Filter, unknown: bool) -> Conditions {
+pub(crate) fn conditions(filter: Filter, unknown: bool) -> Conditions {
     let age_ms = filter.older_than.map_or(0, |age| age.as_millis());
     Conditions {
         queue: filter.queue.unwrap_or_default(),
@@ -50,7 +50,10 @@ fn conditions(filter: Filter, unknown: bool) -> Conditions {
 }
 
 /// Adds what an older node needs to apply all conditions.
-async fn adapt(client: &mut Client, filter: &mut Option<Conditions>) -> Result<(), Error> {
+pub(super) async fn adapt(
+    client: &mut Client,
+    filter: &mut Option<Conditions>,
+) -> Result<(), Error> {
     if let Some(filter) = filter.as_mut().filter(|filter| !filter.user.is_empty())
         && !Feature::FilterUser.is_enabled_at(client::cluster_level(client).await?)
     {

@@ -71,9 +71,9 @@ pub(crate) struct ShowShaping {
 
 /// The controllers that `set shaping` and `reset shaping` change.
 #[derive(Args, Debug)]
-struct Controllers {
+pub(crate) struct Controllers {
     /// A domain, a rollup or a pattern with *
-    provider: String,
+    pub(crate) provider: String,
     /// Only the limits of this source address
     #[arg(long, value_name = "IP", group = "subject")]
     source: Option<IpAddr>,
@@ -89,7 +89,7 @@ const FIXED: [&str; 3] = ["msg_rate", "smtp_out", "duration"];
 #[command(group = ArgGroup::new("fixed").args(FIXED).multiple(true).required(true))]
 pub(crate) struct SetShaping {
     #[command(flatten)]
-    controllers: Controllers,
+    pub(crate) controllers: Controllers,
     /// Recipient rate for each address or domain: 10/s, 600/m, 5000/h; by default unchanged
     #[arg(long, value_name = "RATE", value_parser = parse_hourly_rate)]
     msg_rate: Option<u64>,
@@ -105,7 +105,7 @@ pub(crate) struct SetShaping {
 #[derive(Args, Debug)]
 pub(crate) struct ResetShaping {
     #[command(flatten)]
-    controllers: Controllers,
+    pub(crate) controllers: Controllers,
     /// Only the limit on the messages of a connection
     #[arg(long, group = "subject")]
     per_connection: bool,

@@ -3,6 +3,7 @@
 
 mod answer;
 mod mail;
+pub(crate) mod remaining;
 pub(crate) mod states;
 mod subject;
 
@@ -247,6 +248,10 @@ fn explain_queue(row: &QueueRow, asked: &str, found: &QueueDetails) -> String {
     let mut text = plain(first.trim_end()) + "\n";
     let mut line = |entry: String| text.push_str(&format!("    {entry}\n"));
     state.into_iter().flat_map(states::details).for_each(|entry| line(plain(&entry)));
+    // A wave names its command itself, and the advice has the last word on a retry.
+    let groups = state.into_iter().flat_map(|state| &state.waiting);
+    let groups = groups.filter(|group| group.cause() != Cause::Wave && !row.avoids_retry());
+    groups.filter_map(states::override_line).for_each(|entry| line(plain(&entry)));
     for pause in &row.pauses {
         line(convoy_schema::format::pause(pause));
         for note in convoy_schema::format::breaker_notes(pause) {

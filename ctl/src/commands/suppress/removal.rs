@@ -39,8 +39,8 @@ impl Removal {
         mut filter: EntryFilter,
     ) -> CommandStatus {
         let Self { provider, all_lists, dry_run } = self;
-        let provider = provider.unwrap_or_default();
-        if !provider.is_empty() {
+        let (by_provider, provider) = (provider.is_some(), provider.unwrap_or_default());
+        if by_provider {
             check_domain_level(&connection, "a selection by provider").await?;
         }
         let by_receiver =
@@ -62,6 +62,11 @@ impl Removal {
         } else {
             counts.remove(&connection, request).await
         };
+        if by_provider && counts.removed == 0 {
+            notes += " --provider takes the full name of a domain or rollup, such as yahoo.com; \
+                      `mtactl report` lists them.";
+            output.check_names_if(true);
+        }
         match result {
             Ok(()) => counts.report(output, list.as_deref(), dry_run, &notes),
             Err(status) if counts.removed == 0 || dry_run => Err(status.into()),

@@ -25,15 +25,6 @@ pub(super) struct Causes {
 }
 
 impl Causes {
-    /// The finding about the first unusual sender that still submits, and the next step.
-    pub(super) fn alarm_lines(&self) -> Vec<String> {
-        let sender = self.senders.iter().find(|it| it.is_unusual() && !it.stopped);
-        let lines = |it: &Sender| {
-            vec![format!("{}.", it.finding()), format!("Next, if it is spam: {}", it.next_step())]
-        };
-        sender.map(lines).unwrap_or_default()
-    }
-
     /// One line for each queue whose provider is still in trouble, and the next step.
     pub(super) fn queue_lines(&self, overview: &OverviewReply) -> Vec<String> {
         let troubled = tables::troubled_queues(overview);

@@ -12,6 +12,7 @@ use super::link::Link;
 use super::tables::{self, SERIES, level_name, span_name};
 use crate::commands::CommandStatus;
 use crate::error::Error;
+use crate::findings;
 use crate::format::{ALL_MAIL_NOTE, plain};
 use crate::output::{CommandOutput, Output};
 
@@ -39,9 +40,6 @@ fn with_causes(
     overview: &OverviewReply,
     causes: &Causes,
 ) -> CommandOutput {
-    let alarm: String = causes.alarm_lines().iter().map(|line| format!("\n{line}")).collect();
-    let end_of_findings = answer.text.find("\n\n").unwrap_or_default();
-    answer.text.insert_str(end_of_findings, &alarm);
     for lines in [causes.queue_lines(overview), causes.sender_lines()] {
         if !lines.is_empty() {
             answer.text += &format!("\n{}\n", lines.join("\n"));
@@ -58,7 +56,7 @@ fn sums(traffic: &TrafficReply) -> [(&'static str, u64); 4] {
 
 fn text(reply: &OverviewReply, traffic: &[Traffic]) -> String {
     let mut health = vec![tables::headline(reply)];
-    health.extend(reply.findings.iter().map(tables::finding));
+    health.extend(findings::of(reply).iter().map(findings::line));
     health.extend(tables::waves(reply));
     let mut nodes = tables::nodes(&reply.nodes, &reply.missing);
     nodes.push(tables::totals(reply));
@@ -93,6 +91,7 @@ fn data(reply: &OverviewReply, traffic: &[Traffic]) -> Value {
         "level": level(reply.level),
         "headline": reply.headline,
         "finding": reply.findings.iter().map(finding).collect::<Value>(),
+        "allFindings": findings::data(&reply.all_findings),
         "node": reply.nodes.iter().map(node).collect::<Value>(),
         "queuedRecipients": reply.queued_recipients,
         "connections": reply.connections,

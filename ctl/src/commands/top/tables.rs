@@ -4,8 +4,7 @@
 use std::time::Duration;
 
 use convoy_schema::admin::{
-    HealthFinding, HealthLevel, NodeOverview, OverviewReply, ProviderOverview, TrafficSpan,
-    TrafficStep,
+    HealthLevel, NodeOverview, OverviewReply, ProviderOverview, TrafficSpan, TrafficStep,
 };
 use convoy_schema::waves::Wave;
 
@@ -44,10 +43,6 @@ pub(super) fn level_name(number: i32) -> &'static str {
 
 pub(super) fn headline(reply: &OverviewReply) -> String {
     format!("{}: {}", level_name(reply.level), plain(&reply.headline))
-}
-
-pub(super) fn finding(finding: &HealthFinding) -> String {
-    format!("{}: {}", level_name(finding.level).to_lowercase(), plain(&finding.text))
 }
 
 /// The latest waves of refusals, and the number of the others.

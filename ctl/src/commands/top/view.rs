@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::causes::Causes;
 use super::state::State;
 use super::tables;
+use crate::findings;
 use crate::format::{ALL_MAIL_NOTE, age, plain};
 
 /// From this many columns, the providers are shown with their outcomes.
@@ -28,7 +29,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, state: &State, now: Instant) {
     let reply = state.overview.as_ref().map(|(reply, _)| reply);
     let findings = match &state.failure {
         Some(reason) => wrap(&plain(reason), area.width, style.bold()),
-        None => reply.map(|reply| findings(reply, &state.causes, area.width)).unwrap_or_default(),
+        None => reply.map(|reply| finding_lines(reply, area.width)).unwrap_or_default(),
     };
     let nodes = reply.map(nodes).unwrap_or_default();
     let providers = reply.map(|reply| mail(reply, &state.causes, area.width)).unwrap_or_default();
@@ -62,7 +63,10 @@ fn banner(state: &State, now: Instant) -> (String, Style) {
             let age = age(now.saturating_duration_since(*at).as_secs());
             (format!("NO ANSWER: health is unknown, figures are {age} old. Reconnecting."), alarm)
         }
-        (Some((reply, _)), None) => (tables::headline(reply), colour(reply.level)),
+        (Some((reply, _)), None) => {
+            let levels = reply.all_findings.iter().map(|one| one.level);
+            (tables::headline(reply), colour(levels.fold(reply.level, i32::max)))
+        }
     }
 }
 
@@ -92,12 +96,11 @@ fn wrap(text: &str, width: u16, style: Style) -> Vec<Line<'static>> {
     lines.into_iter().map(|line| Line::styled(line, style)).collect()
 }
 
-fn findings(reply: &OverviewReply, causes: &Causes, width: u16) -> Vec<Line<'static>> {
-    let lines = |one: &HealthFinding| wrap(&tables::finding(one), width, colour(one.level));
+fn finding_lines(reply: &OverviewReply, width: u16) -> Vec<Line<'static>> {
+    let lines = |one: &HealthFinding| wrap(&findings::line(one), width, colour(one.level));
     let warning = colour(HealthLevel::Warning.into());
-    let alarm = causes.alarm_lines().into_iter().chain(tables::waves(reply));
-    let alarm = alarm.flat_map(|line| wrap(&line, width, warning));
-    reply.findings.iter().flat_map(lines).chain(alarm).collect()
+    let waves = tables::waves(reply).into_iter().flat_map(|line| wrap(&line, width, warning));
+    findings::of(reply).iter().flat_map(lines).chain(waves).collect()
 }
 
 /// The totals and the table of nodes. The least healthy come first, in case not all fit.

@@ -334,6 +334,13 @@ impl Accounting {
         self.webhooks.stats()
     }
 
+    /// Why this node cannot write its files. Unlike [`Self::status`], this does not read the store.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn write_error(&self) -> Option<String> {
+        self.shared.error()
+    }
+
     /// The pipes that this node feeds, or for which it has lost rows. `node` is not set.
     #[doc(hidden)]
     #[must_use]

@@ -416,6 +416,15 @@ services! {
             = signing_keys::delete(ports, request);
     }
 
+    Notifications("convoy.notifications.v1.Notifications") in notifications:
+        notifications::notifications_server::Notifications for crate::notifications::Service
+    where { use crate::notifications::{show, silences}; } {
+        Monitor: show(ShowRequest) -> ShowReply = ready(Ok(show(ports)));
+        Operator: test(TestRequest) -> TestReply, "notify test" = service.send_test();
+        Operator: set_silence(SetSilenceRequest) -> SetSilenceReply, "notify"
+            = silences::set(ports, scope, request, author);
+    }
+
     Webhooks("convoy.webhooks.v1.Webhooks") in webhooks:
         webhooks::webhooks_server::Webhooks for crate::webhooks::Service
     where { use convoy_schema::objects::{DeleteReply, ListRequest}; } {

@@ -81,6 +81,7 @@ mod tests {
     impl calls::signing_keys::Methods for Callers {}
     impl calls::suppression_entries::Methods for Callers {}
     impl calls::suppressions::Methods for Callers {}
+    impl calls::notifications::Methods for Callers {}
     impl calls::webhooks::Methods for Callers {}
     impl calls::tenants::Methods for Callers {
         fn suspend(&self, request: Request<NameRequest>) -> Pending<'_, TenantReply> {
@@ -110,6 +111,7 @@ mod tests {
             suppression_entries: callers.clone(),
             suppressions: callers.clone(),
             webhooks: callers.clone(),
+            notifications: callers.clone(),
             warm_ups: callers.clone(),
             backups: callers.clone(),
         });

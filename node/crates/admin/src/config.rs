@@ -2,6 +2,7 @@
 
 pub(crate) mod bundles;
 mod diff;
+pub(crate) mod effects;
 pub mod floating;
 pub mod ineffective;
 pub(crate) mod push;

@@ -43,7 +43,7 @@ fn failing_webhooks(
     let problem = |name: String, since: u64, error: &str, command: &str| {
         let text = format!("the {name} has been failing since {}: {error}", time(since));
         let step = format!("repair its endpoint, and see `mtactl {command}`");
-        Kind::WebhookFailing.of(name, text).with_step(&step)
+        Kind::WebhookFailing.of(name, text).since(since).with_step(&step)
     };
     let mut problems = Vec::new();
     for (file, status) in of_accounting.iter().filter(|(_, it)| has_lasted(it.failing_ms)) {

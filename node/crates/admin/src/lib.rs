@@ -10,8 +10,8 @@
 //! 1. Entry points: `web`, `client`, `access`, the table `calls`, `api_version` and `service`.
 //! 2. Subjects that combine others: `backup`, `node`, `overview`, `diagnose`, `lookups`, `senders`,
 //!    `erasure`.
-//! 3. `external`, then `queues` and `webhooks`, then `cluster`, `config`, `objects`, `accounting`
-//!    and `tls`.
+//! 3. `external`, then `queues`, `webhooks` and `notifications`, then `cluster`, `config`,
+//!    `objects`, `accounting` and `tls`.
 //! 4. `actions`, which records commands, and the texts that it shares with the subjects.
 //! 5. `rpc` and `http`, which carry calls, and `ports`.
 //!
@@ -33,6 +33,7 @@ mod external;
 mod http;
 mod lookups;
 pub mod node;
+pub mod notifications;
 pub mod objects;
 mod overview;
 pub mod ports;
@@ -53,6 +54,7 @@ pub use self::diagnose::blocklists::run as check_blocklists;
 pub use self::diagnose::preflight::sources::is_public;
 pub use self::erasure::Service as ErasureService;
 pub use self::objects::suppressions::withdrawal::run as withdraw_suppressions;
+pub use self::overview::{renew as renew_findings, watch as watch_findings};
 pub use self::ports::Ports;
 pub use self::queues::jobs::Service as JobService;
 pub use self::queues::pause::expiry::run as end_expired_pauses;

@@ -1,29 +1,40 @@
-//! The `Overview` call: the health of the cluster, its nodes, and the providers in trouble.
+//! The `Overview` call: the findings of the cluster, its nodes, and the providers in trouble.
 //!
 //! Each node describes itself and a bounded number of its providers. The node that was asked merges
 //! these reports with `cluster status` and the table of outcomes. It then asks the nodes that have
 //! answered for a census of one queue of each provider. Nodes are asked concurrently, and the call
 //! needs no quorum.
 
+mod accounting;
 mod health;
+mod keys;
+mod list;
 mod node;
 mod providers;
+mod receivers;
 mod recent;
+mod relevance;
+mod sending;
 mod survey;
 mod trouble;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use convoy_base::clock::Timestamp;
 use convoy_message::attempt_stats::RECENT_WINDOW;
 use convoy_schema::admin as proto;
 use convoy_schema::finding::highest;
+use futures_util::future::BoxFuture;
 
 use self::recent::Recent;
+use self::relevance::Relevance;
 use crate::cluster::{addresses, machines};
+use crate::notifications;
+use crate::objects::signing_keys::sealing;
 use crate::ports::Ports;
 use crate::queues::state::{self, Circumstances};
-use crate::queues::{pause, waves};
+use crate::queues::{pause, shaping, waves};
 use crate::rpc::fan_out::{self, Scope};
 
 /// How long a node waits for its queued recipients to be counted after startup or a snapshot.
@@ -31,6 +42,29 @@ const COUNT_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long a node waits for the survey of its queues. Together with [`COUNT_TIMEOUT`] it is below
 /// [`fan_out::DEADLINE`], so that a slow node still reports its health.
 const SURVEY_TIMEOUT: Duration = Duration::from_millis(1400);
+/// How often a node renews its list of findings if no client asks for the overview.
+const WATCH_INTERVAL: Duration = Duration::from_secs(10);
+/// The most findings from one source that a node reports.
+const REPORTED_MAX: usize = 500;
+
+/// Asks all nodes for their findings, and makes the result this node's latest list.
+#[must_use]
+pub fn renew(ports: &Arc<Ports>) -> BoxFuture<'_, proto::OverviewReply> {
+    Box::pin(overview(ports, Scope::Everywhere))
+}
+
+/// Keeps this node's list of findings current, until it is dropped.
+pub async fn watch(ports: Arc<Ports>) {
+    tokio::time::sleep(WATCH_INTERVAL).await;
+    loop {
+        let left = WATCH_INTERVAL.saturating_sub(ports.monitor.findings.age());
+        if left.is_zero() {
+            renew(&ports).await;
+        } else {
+            tokio::time::sleep(left).await;
+        }
+    }
+}
 
 /// The overview of the nodes in `scope`.
 pub(crate) async fn overview(ports: &Arc<Ports>, scope: Scope) -> proto::OverviewReply {
@@ -50,7 +84,7 @@ pub(crate) async fn overview(ports: &Arc<Ports>, scope: Scope) -> proto::Overvie
     let mut reports: health::Reports = others.into_iter().map(|(id, one)| (id.0, one)).collect();
     reports.insert(status.me, own);
     let providers = judged_providers(ports, &reports, &recent).await;
-    proto::OverviewReply {
+    let mut reply = proto::OverviewReply {
         queued_recipients: reports.values().map(|one| one.queued_recipients).sum(),
         connections: reports.values().map(|one| one.connections).sum(),
         pauses,
@@ -58,7 +92,69 @@ pub(crate) async fn overview(ports: &Arc<Ports>, scope: Scope) -> proto::Overvie
         providers,
         waves: waves::active(ports),
         ..health::assess(&status, &machines::silences(ports), &reports, addresses::findings(ports))
-    }
+    };
+    reply.all_findings = all_findings(ports, &reply, &reports);
+    reply.headline = health::headline(&status, &reply.nodes, &reply.all_findings);
+    notifications::silences::mark(ports, &mut reply.all_findings);
+    ports.monitor.findings.publish(&reply);
+    reply
+}
+
+/// The findings about health in `reply`, and the advisory ones.
+fn all_findings(
+    ports: &Ports,
+    reply: &proto::OverviewReply,
+    reports: &health::Reports,
+) -> Vec<proto::HealthFinding> {
+    let mut found = reply.findings.clone();
+    let of_nodes = reports.values().flat_map(|report| &report.all_findings);
+    found.extend(of_nodes.filter(|one| one.is_advisory).cloned());
+    found.extend(receiver_findings(ports, reply));
+    found.extend(keys::different_keys(reports));
+    // Several nodes report one listing, which must be weighed once.
+    let mut found = list::merge(found);
+    receivers::weigh_listings(&mut found, reports.values().flat_map(|report| &report.providers));
+    let mut all = list::shorten(list::merge(found));
+    // Another call may have published a list since this node made its report.
+    let own = ports.monitor.findings.starts();
+    let starts = reports.values().flat_map(|report| &report.starts).chain(&own);
+    list::set_starts(&mut all, starts, Timestamp::now().as_millis());
+    all
+}
+
+fn receiver_findings(ports: &Ports, reply: &proto::OverviewReply) -> Vec<proto::HealthFinding> {
+    let (config, waves) = (ports.runtime.config(), waves::rows(ports));
+    let relevance = Relevance::new(&config, &waves, Timestamp::now());
+    let current = reply
+        .providers
+        .iter()
+        .map(|one| relevance.current(one, |queue| sending::is_stranded(ports, &config, queue)));
+    let (providers, controllers) = (current.collect::<Vec<_>>(), shaping::controllers(ports));
+    receivers::findings(&providers, &reply.waves, &controllers, &|at, ip| {
+        relevance.is_in_use(at, ip)
+    })
+}
+
+/// This node's advisory findings. Other nodes may report the same ones.
+fn shared_findings(ports: &Ports) -> Vec<proto::HealthFinding> {
+    let of_listings = sending::listings(&ports.monitor.listings.lock());
+    let sources = [
+        of_listings,
+        sending::stranded(ports),
+        sending::paused_by_breakers(ports),
+        sending::reported_by_breakers(ports),
+        accounting::findings(ports),
+        keys::findings(ports),
+        notifications::findings(ports),
+    ];
+    sources.into_iter().flat_map(|found| found.into_iter().take(REPORTED_MAX)).collect()
+}
+
+/// Runs work that is linear in the number of queues, which is too long for an async worker.
+async fn in_time<T: Send + 'static>(ports: &Arc<Ports>, work: fn(&Ports) -> T) -> Option<T> {
+    let ports = Arc::clone(ports);
+    let working = tokio::task::spawn_blocking(move || work(&ports));
+    tokio::time::timeout(SURVEY_TIMEOUT, working).await.ok()?.ok()
 }
 
 /// The providers in the nodes' reports, with the trouble that the state of each one's queue shows.
@@ -79,17 +175,22 @@ async fn judged_providers(
 /// This node's report. It lists the node as missing if its figures are incomplete.
 async fn here(ports: &Arc<Ports>) -> proto::OverviewReply {
     let is_counted = tokio::time::timeout(COUNT_TIMEOUT, ports.queue.counted()).await.is_ok();
-    // The survey is linear in the number of queues, which is too long for an async worker.
-    let shared = Arc::clone(ports);
-    let surveying = tokio::task::spawn_blocking(move || survey::survey(&shared));
-    let survey = tokio::time::timeout(SURVEY_TIMEOUT, surveying).await.ok().and_then(Result::ok);
-    let is_complete = is_counted && survey.is_some();
+    let (survey, shared, of_senders) = tokio::join!(
+        in_time(ports, survey::survey),
+        in_time(ports, shared_findings),
+        sending::unusual_senders(ports)
+    );
+    let is_complete = is_counted && survey.is_some() && shared.is_some();
     let survey::Survey { queued_recipients, providers } = survey.unwrap_or_default();
     let (refusing, of_machine) = (machines::own_refusal(ports), machines::own_findings(ports));
     let (mut own, mut findings) =
         node::assess(ports.cluster.me(), &ports.runtime.figures(), refusing, of_machine);
     let external_findings = crate::external::findings(ports);
     findings.extend(external_findings.iter().cloned());
+    let mut all_findings =
+        list::merge([findings.clone(), shared.unwrap_or_default(), of_senders].concat());
+    let starts = ports.monitor.findings.starts();
+    list::set_starts(&mut all_findings, starts.iter(), Timestamp::now().as_millis());
     own.queued_recipients = queued_recipients;
     own.connections = ports.delivery.connections().current;
     proto::OverviewReply {
@@ -105,5 +206,8 @@ async fn here(ports: &Arc<Ports>) -> proto::OverviewReply {
         nodes: vec![own],
         external_findings,
         waves: waves::active(ports),
+        all_findings,
+        starts,
+        sealing_key: Some(sealing::ids_here(ports).ids.into_iter().next().unwrap_or_default()),
     }
 }

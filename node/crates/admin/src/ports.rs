@@ -5,6 +5,7 @@ pub(crate) mod access_quota;
 mod bootstrap;
 mod certificates;
 pub(crate) mod dkim_faults;
+mod findings;
 pub(crate) mod listings;
 mod monitor;
 mod recurrence;
@@ -542,6 +543,15 @@ pub enum CheckSource {
     Text(String),
 }
 
+/// A configuration that has been loaded but not applied.
+#[derive(Debug)]
+pub struct Candidate {
+    /// Its errors and warnings.
+    pub diagnostics: Vec<proto::Diagnostic>,
+    /// The settings, if it could be loaded.
+    pub config: Option<Arc<Config>>,
+}
+
 /// The node's status, configuration and lifecycle.
 pub trait RuntimePort: Send + Sync + 'static {
     /// A snapshot of the node's status.
@@ -590,6 +600,16 @@ pub trait RuntimePort: Send + Sync + 'static {
     /// Checks a proposed shared configuration together with the node's local file, without applying
     /// it.
     fn verify(&self, shared: Bundle) -> BoxFuture<'_, Result<Vec<proto::Diagnostic>, Refusal>>;
+
+    /// Loads what a push of `shared`, or else a reload, would apply. The default implementation
+    /// only checks it.
+    fn candidate(&self, shared: Option<Bundle>) -> BoxFuture<'_, Result<Candidate, Refusal>> {
+        let checking = match shared {
+            Some(shared) => self.verify(shared),
+            None => self.check(CheckSource::Running),
+        };
+        Box::pin(async move { Ok(Candidate { diagnostics: checking.await?, config: None }) })
+    }
 
     /// The version of the shared configuration that the node runs with.
     fn in_force(&self) -> watch::Receiver<ActiveConfigVersion>;
@@ -704,6 +724,11 @@ pub trait AccountingPort: Send + Sync + 'static {
     /// The webhooks that this node posts to, by accounting file. Does not wait for the store.
     fn webhooks(&self) -> BTreeMap<String, proto::AcctWebhook> {
         BTreeMap::new()
+    }
+
+    /// Why this node cannot write its files. Does not wait for the store.
+    fn write_error(&self) -> Option<String> {
+        None
     }
 
     /// The pipes that this node feeds, or for which it has lost rows. `node` is not set.

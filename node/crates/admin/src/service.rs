@@ -116,7 +116,7 @@ pub(crate) async fn config_check(
     request: Request<proto::ConfigCheckRequest>,
 ) -> Reply<proto::ConfigCheckReply> {
     control::may_check(&request)?;
-    reply(control::config_check(ports, request.into_inner())).await
+    reply(control::config_check(ports, Scope::of(&request), request.into_inner())).await
 }
 
 pub(crate) async fn config_show(

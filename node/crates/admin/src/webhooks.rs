@@ -9,6 +9,7 @@ mod changes;
 mod context;
 mod edit;
 mod pace;
+mod pauses;
 mod poster;
 mod secrets;
 mod sender;
@@ -142,6 +143,7 @@ impl Service {
             // A page with all these lists could exceed the size limit of a reply.
             if let Some(status) = &mut webhook.status {
                 status.skipped_events.clear();
+                status.posted_pauses.clear();
             }
             webhook
         };

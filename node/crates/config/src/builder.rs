@@ -25,6 +25,7 @@ mod host_limits;
 mod included_headers;
 mod learning;
 pub(crate) mod listener;
+mod notify;
 pub(crate) mod pattern_list;
 mod privacy;
 mod processors;

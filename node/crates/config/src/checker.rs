@@ -10,7 +10,7 @@ use crate::model::bounce_categories::CategoryRule;
 use crate::position::Text;
 use crate::schema::directive::{Directive, Scope, Support};
 use crate::schema::directives::SECTIONS;
-use crate::schema::table;
+use crate::schema::{postfix, table};
 use crate::syntax::lexer;
 use crate::syntax::parser::{Item, Section, Statement, place};
 use crate::syntax::value::{self, Rate, Value, ValueError};
@@ -21,6 +21,9 @@ const RECORDS: &str = "records";
 
 /// The placeholder that manuals print for omitted lines. Files copied from a manual may contain it.
 const ELLIPSIS: &str = "...";
+
+/// A size below this that has no unit is hardly meant in bytes.
+const MIN_BARE_SIZE: u64 = 10_000;
 
 /// A directive with its checked values.
 #[derive(Clone)]
@@ -134,6 +137,7 @@ impl Checker<'_> {
             match setting(row, scope, &current) {
                 Ok((setting, rest)) => {
                     self.warn_if_directive_ignored(row, scope, &setting);
+                    self.warn_if_unit_missing(&setting);
                     section.settings.push(setting);
                     statement = self.trailing_statement(row, scope, &rest);
                 }
@@ -177,7 +181,7 @@ impl Checker<'_> {
             };
             let shown = name.split_once('=').map_or(name, |(key, _)| key);
             let error = Diagnostic::error(keyword, format!("unknown directive `{shown}`"));
-            return Err(error.with_optional_help(help));
+            return Err(error.with_optional_help(postfix::help(shown, help)));
         }
         let places: Vec<_> = elsewhere.into_iter().map(|scope| place(*scope)).collect();
         let message = format!("`{name}` is not allowed {}", place(scope));
@@ -239,6 +243,19 @@ impl Checker<'_> {
         for support in [row.support, present.support] {
             if let Support::Moot(why) = support {
                 self.warn_no_op(present.name.to_owned(), why, keyword);
+            }
+        }
+    }
+
+    fn warn_if_unit_missing(&mut self, setting: &Setting) {
+        for (value, text) in setting.values.iter().zip(&setting.texts) {
+            let size = text.as_str().trim_matches('"').split('/').next().unwrap_or_default();
+            if matches!(value, Value::Size(_) | Value::DataRate(_))
+                && let Ok(n @ 1..MIN_BARE_SIZE) = size.parse::<u64>()
+            {
+                let message = format!("{} has no unit: this means {n} bytes", setting.row.name);
+                let help = format!("write {n}K, {n}M or {n}G, or {n}B if bytes are intended");
+                self.diagnostics.warning_with_help(text, message, &help);
             }
         }
     }

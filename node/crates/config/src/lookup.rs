@@ -1,6 +1,7 @@
 //! Lookup methods of `Config`, through which the rest of the node gets its effective settings.
 
 mod next_hops;
+mod removed;
 mod replies;
 
 use std::net::{IpAddr, Ipv4Addr};

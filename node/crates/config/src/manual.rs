@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use crate::diagnostic::did_you_mean;
 use crate::schema::directive::{Applies, ConfigPlacement, Directive, Scope, Support, TagArgument};
 use crate::schema::directives::SECTIONS;
-use crate::schema::table;
+use crate::schema::{postfix, table};
 use crate::syntax::parser::place;
 use crate::syntax::value::syntax;
 
@@ -150,7 +150,7 @@ pub fn describe(name: &str) -> Result<String, String> {
     }
     if description.is_empty() {
         let near = did_you_mean(name, table::all().map(|row| row.name));
-        let near = near.map(|n| format!(": {n}")).unwrap_or_default();
+        let near = postfix::help(name, near).map(|n| format!(": {n}")).unwrap_or_default();
         return Err(format!("there is no directive `{name}`{near}"));
     }
     Ok(description)

@@ -22,6 +22,7 @@ pub mod learning;
 pub(crate) mod limits;
 pub mod logins;
 pub mod monitor;
+pub mod notify;
 pub mod pattern_list;
 pub mod processors;
 pub mod pseudo_queues;

@@ -2,5 +2,6 @@
 
 pub mod directive;
 pub mod directives;
+pub(crate) mod postfix;
 pub mod record_fields;
 pub(crate) mod table;

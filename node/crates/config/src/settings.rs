@@ -68,6 +68,9 @@ pub struct Config {
     pub retries_from_other_node: bool,
     /// `refusal-wave-max-duration`; `None` without `hold-refusal-waves`.
     pub(crate) refusal_waves: Option<std::time::Duration>,
+    /// `origin-domain`.
+    #[doc(hidden)]
+    pub origin_domain: Option<String>,
     /// `worker-threads`: the number of cores that the thread pools assume.
     pub worker_threads: Option<std::num::NonZero<usize>>,
     /// The addresses that the cluster moves between its nodes.
@@ -76,6 +79,8 @@ pub struct Config {
     pub learning: Learning,
     /// The scheduled blocklist checks of the source addresses.
     pub source_blocklists: crate::model::blocklists::SourceBlocklists,
+    /// The targets of notifications.
+    pub notify: Vec<crate::model::notify::Target>,
     /// What an email service provider adds to, and reads from, its customers' mail.
     pub esp: Esp,
     /// `<smtp-user>` by name.

@@ -24,7 +24,10 @@ pub(crate) fn masked_value(value: &str) -> String {
 }
 
 fn replace_in_words(text: &str, mask: fn(&str) -> String) -> String {
-    let is_url_directive = text.split_whitespace().any(|word| word.ends_with("-url"));
+    let precedes_url = |word: &str| {
+        word.ends_with("-url") || matches!(word, "slack" | "mattermost" | "alertmanager")
+    };
+    let is_url_directive = text.split_whitespace().any(precedes_url);
     let shown = |word: &str| {
         let start = after_scheme(word).or_else(|| is_url_directive.then_some(0));
         start.map_or_else(|| word.to_owned(), |start| replace(word, start, mask))

@@ -40,18 +40,21 @@
     control.closest("form")?.outerHTML ?? control.getAttribute("href") ?? control.className;
 
   /**
-   * Replaces the content of an element, and keeps the focus and the scroll position within it.
+   * Replaces the content of an element, and keeps its focus, scroll position and open details.
    * @param {Element} old
    * @param {Element} fresh
    */
   const replace = (old, fresh) => {
+    for (const { id } of old.querySelectorAll("details[id][open]")) {
+      fresh.querySelector(`#${id}`)?.setAttribute("open", "");
+    }
     if (old.innerHTML === fresh.innerHTML) return;
     const active = document.activeElement;
     const focused = active && active !== old && old.contains(active) ? identity(active) : null;
     const scrolled = old.querySelector(".scroll")?.scrollLeft ?? 0;
     old.replaceChildren(...fresh.childNodes);
     old.querySelector(".scroll")?.scrollTo(scrolled, 0);
-    const controls = [...old.querySelectorAll("a, button, [tabindex]")];
+    const controls = [...old.querySelectorAll("a, button, summary, [tabindex]")];
     const same = controls.find((control) => identity(control) === focused);
     if (same instanceof HTMLElement) same.focus({ preventScroll: true });
   };

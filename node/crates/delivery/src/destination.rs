@@ -24,7 +24,6 @@ mod rollup;
 mod screening;
 mod session_events;
 mod shaping;
-mod skipped_hosts;
 mod tenancy;
 mod throttled;
 mod turns;
@@ -52,7 +51,6 @@ use self::lanes::Lanes;
 use self::pacer_request::Pacing;
 use self::pool::SessionPool;
 use self::ramp_up::{BACKLOG_BATCHES, RampUp};
-use self::skipped_hosts::SkippedHosts;
 use self::waits::ReportedDelays;
 use crate::backoff::EffectiveSettings;
 use crate::bulk::probe_search::Probing;
@@ -63,6 +61,7 @@ use crate::limits::{Applicant, Owner, Permit};
 use crate::messages::{FromSession, Idle, Refresh, SessionEvent, TryNow, WorkAvailable};
 use crate::queue_limits::QueueLimits;
 use crate::queue_limits::narrow::NarrowLimits;
+use crate::route::skipped_hosts::SkippedHosts;
 use crate::schedule::due_queues::QueueSchedule;
 use crate::schedule::reconnects;
 
@@ -461,7 +460,7 @@ impl Destination {
             number,
             destination: ctx.address().recipient(),
             failures: self.failures,
-            skipped: self.skipped_hosts.skipped(monotonic()),
+            skipped: self.skipped_hosts.snapshot(monotonic()),
             connects: self.limits.connects.clone(),
             counted: self.limits.charged_upfront.clone(),
             permit: Arc::new(permit),

@@ -360,6 +360,7 @@ impl Delivery {
 
     /// Immediately retries a queue that is waiting because its hosts were unreachable.
     pub fn wake(&self, queue: QueueName) {
+        self.shared.routing.mx_cache.retry_failures();
         self.notify_scheduler(RetryNow(queue));
     }
 

@@ -3,7 +3,8 @@
 //!
 //! The leader of the meta group decides each diversion (`decision`) and commits it (`leader`).
 //! Every node then routes by that replicated state (`routes`), both new mail and the mail that
-//! already waits at a blocked member (`mover`).
+//! already waits at a blocked member (`mover`). In every pool, the mover also spreads the mail of
+//! a virtual MTA that is no longer configured over the members.
 
 mod decision;
 pub(crate) mod leader;
@@ -21,6 +22,7 @@ use convoy_state::meta::queue_pattern::PauseMatcher;
 
 use self::routes::Routes;
 use crate::context::SharedContext;
+use crate::route::plan;
 
 /// The recipients of a new message that are diverted, by index, each with its new queue.
 pub(crate) fn divert_new(
@@ -60,13 +62,37 @@ impl<'a> Router<'a> {
     /// The queue to which a recipient of the pool is diverted. Paused mail stays, because it would
     /// otherwise be sent from a queue that the pause does not cover.
     fn target(&self, pool: &str, recipient: &Recipient) -> Option<QueueName> {
-        let queue_at = |vmta: &str| {
-            let own = recipient.address.domain_key();
-            let domain = self.shared.routing.mx_cache.queue_domain(self.config, &own, vmta);
-            QueueName { domain, vmta: vmta.to_owned() }
-        };
-        let target = self.routes().target(pool, &recipient.queue, queue_at)?;
+        let target =
+            self.routes().target(pool, &recipient.queue, |vmta| self.queue_at(recipient, vmta))?;
         self.pauses.recipient_paused_by(recipient).is_none().then_some(target)
+    }
+
+    /// The queue for a recipient of a pool whose virtual MTA has been removed. `turn` selects among
+    /// the members that can send to its domain, or among all if none can. Paused mail stays.
+    fn replacement(
+        &self,
+        envelope: &Envelope,
+        recipient: &Recipient,
+        turn: usize,
+    ) -> Option<QueueName> {
+        if self.pauses.recipient_paused_by(recipient).is_some() {
+            return None;
+        }
+        let members = self.config.pool_members(envelope).iter();
+        let (able, unable): (Vec<_>, Vec<_>) =
+            members.map(|vmta| self.queue_at(recipient, vmta)).partition(|queue| {
+                plan::can_send(self.config, &queue.vmta, self.shared.routing.egress.as_ref())
+                    && self.routes().block(queue).is_none()
+                    && self.pauses.paused_by(queue).is_none()
+            });
+        let queues = if able.is_empty() { unable } else { able };
+        queues.get(turn % queues.len().max(1)).cloned()
+    }
+
+    fn queue_at(&self, recipient: &Recipient, vmta: &str) -> QueueName {
+        let own = recipient.address.domain_key();
+        let domain = self.shared.routing.mx_cache.queue_domain(self.config, &own, vmta);
+        QueueName { domain, vmta: vmta.to_owned() }
     }
 }
 

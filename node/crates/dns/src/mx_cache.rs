@@ -77,6 +77,8 @@ pub struct MxCache {
     resolver: Arc<dyn Resolve>,
     second: OnceLock<ChooseResolver>,
     entries: Mutex<HashMap<String, MxCacheEntry>>,
+    /// A failure that is not fresh beyond this time precedes the last forced retry.
+    failure_cutoff: Mutex<Instant>,
     requests: mpsc::Sender<String>,
 }
 
@@ -85,7 +87,9 @@ impl MxCache {
     pub fn new(resolver: Arc<dyn Resolve>) -> (Arc<Self>, impl Future<Output = ()> + use<>) {
         let (wanted, asked) = mpsc::channel(PENDING_MAX);
         let (second, entries) = (OnceLock::new(), Mutex::default());
-        let mx_cache = Arc::new(Self { resolver, second, entries, requests: wanted });
+        let failure_cutoff = Mutex::new(monotonic());
+        let mx_cache =
+            Arc::new(Self { resolver, second, entries, failure_cutoff, requests: wanted });
         let lookups = run_lookups(Arc::clone(&mx_cache), asked);
         (mx_cache, lookups)
     }
@@ -176,9 +180,10 @@ impl MxCache {
     }
 
     fn fresh(&self, domain: &str) -> Option<MxLookupResult> {
+        let cutoff = *self.failure_cutoff.lock();
         let known = self.entries.lock();
         let known = known.get(domain).filter(|known| monotonic() < known.fresh_until)?;
-        known.answer.clone()
+        known.answer.clone().filter(|answer| answer.is_ok() || known.fresh_until > cutoff)
     }
 
     /// The first records that either resolver finds, or else the better of their errors.
@@ -215,6 +220,11 @@ impl MxCache {
             MxCacheEntry { answer: known, fresh_until: now + MX_CACHE_TTL, pending_until: now },
         );
         answer
+    }
+
+    /// Makes the lookups that have failed so far be repeated when their result is next needed.
+    pub fn retry_failures(&self) {
+        *self.failure_cutoff.lock() = monotonic() + MX_CACHE_TTL;
     }
 
     /// Clears the cache.

@@ -431,7 +431,7 @@ fn request(
 ) -> Result<Request<Full<Bytes>>, String> {
     let mut request = Request::post(&to.url.path)
         .body(Full::new(body))
-        .map_err(|error| format!("{}: {error}", to.url))?;
+        .map_err(|error| format!("the URL at {}: {error}", to.url.authority()))?;
     let mut own = |name: HeaderName, value: &str| {
         let value = HeaderValue::from_str(value).map_err(|error| error.to_string())?;
         request.headers_mut().insert(name, value);

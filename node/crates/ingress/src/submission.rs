@@ -35,7 +35,7 @@ use convoy_message::received::{self, Protocol, ReceivedInfo};
 use convoy_message::schedule::Timing;
 use convoy_message::{
     Envelope, Notify, Origin, Recipient, Record, RecordType, RequireTls, Ret, Schedule, TlsInfo,
-    from_field,
+    bare_names, from_field,
 };
 use convoy_smtp::command::RcptTo;
 use convoy_smtp::reply::Reply;
@@ -141,7 +141,7 @@ impl Reception<'_> {
         amendments: Option<&Amendments>,
     ) -> Result<Submission, Reply> {
         self.qualify_address(&mut incoming);
-        if let Some(body) = with_repaired_header(&incoming.body) {
+        if let Some(body) = self.with_corrected_header(&incoming) {
             incoming.body = body;
         }
         let settings = &incoming.settings;
@@ -211,7 +211,7 @@ impl Reception<'_> {
     ///
     /// See [`Self::compose`].
     pub(crate) fn check(&self, incoming: &Incoming) -> Result<(), Reply> {
-        let repaired = with_repaired_header(&incoming.body);
+        let repaired = self.with_corrected_header(incoming);
         let headers = header(&repaired.as_ref().unwrap_or(&incoming.body)[HEADROOM_BYTES..])?;
         self.message_options(incoming, &headers).map(drop)
     }
@@ -688,6 +688,22 @@ impl Reception<'_> {
         if let ReversePath::Address(sender) = &mut incoming.mail.path {
             qualify_address(self.config, &incoming.settings, sender);
         }
+    }
+
+    /// Returns a copy of a message and its headroom if its header needs a repair, or has names that
+    /// `origin-domain` completes.
+    fn with_corrected_header(&self, incoming: &Incoming) -> Option<BytesMut> {
+        let repaired = with_repaired_header(&incoming.body);
+        let is_trusted = incoming.user.is_some() || incoming.settings.always_allow_relaying;
+        let domain = self.config.origin_domain.as_deref().filter(|_| is_trusted);
+        let completed = domain.and_then(|domain| {
+            let body: &[u8] = repaired.as_ref().unwrap_or(&incoming.body);
+            let (headroom, message) = body.split_at(HEADROOM_BYTES);
+            let headers = header(message).ok()?;
+            let section = bare_names::completed(&headers, domain)?;
+            Some(Bytes::from([headroom, &section, &message[headers.section().len()..]].concat()))
+        });
+        completed.map(BytesMut::from).or(repaired)
     }
 
     /// Resolves a bare `<postmaster>` to the configured postmaster address, or else to the

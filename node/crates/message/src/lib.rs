@@ -7,6 +7,7 @@
 pub mod address;
 pub mod annotation;
 pub mod attempt_stats;
+pub mod bare_names;
 pub mod dsn;
 pub mod encoded_words;
 pub mod envelope;

@@ -12,6 +12,7 @@ mod diversions;
 mod dkim_keys;
 mod erasures;
 mod events;
+mod findings;
 mod history;
 mod machines;
 mod message_events;
@@ -94,6 +95,7 @@ pub(crate) fn all() -> Routes {
         webhooks::routes(),
         status::routes(),
         machines::routes(),
+        findings::routes(),
         addresses::routes(),
         queues::routes(),
         queue_states::routes(),

@@ -122,6 +122,7 @@ impl Site {
             suppression_entries: fake.clone(),
             suppressions: fake.clone(),
             webhooks: fake.clone(),
+            notifications: fake.clone(),
             warm_ups: fake.clone(),
             backups: fake.clone(),
             admin: fake.clone(),

@@ -15,8 +15,8 @@ use crate::events::{EventType, MessageEvent};
 const MIN_PARALLEL_EVENTS: usize = 32;
 
 impl EventType {
-    /// The types that an event can have.
-    pub const ALL: [Self; 8] = [
+    /// The types that an event can have: those of messages, and then `Pause`.
+    pub const ALL: [Self; 9] = [
         Self::Injection,
         Self::Delivery,
         Self::Delay,
@@ -25,7 +25,14 @@ impl EventType {
         Self::SpamComplaint,
         Self::ListUnsubscribe,
         Self::PolicyRejection,
+        Self::Pause,
     ];
+
+    /// The types that the history has.
+    pub const OF_MESSAGES: [Self; 8] = {
+        let [of_messages @ .., _] = Self::ALL;
+        of_messages
+    };
 
     /// The name by which a user chooses the type.
     #[must_use]
@@ -40,6 +47,7 @@ impl EventType {
             Self::SpamComplaint => "spam_complaint",
             Self::ListUnsubscribe => "list_unsubscribe",
             Self::PolicyRejection => "policy_rejection",
+            Self::Pause => "pause",
         }
     }
 
@@ -86,7 +94,8 @@ impl EventFormat {
     #[must_use]
     pub const fn types(self) -> &'static [EventType] {
         match self {
-            Self::Convoy | Self::SparkPost => &EventType::ALL,
+            Self::Convoy => &EventType::ALL,
+            Self::SparkPost => &EventType::OF_MESSAGES,
             Self::Listmonk => &listmonk::TYPES,
         }
     }
@@ -150,13 +159,14 @@ fn given(text: &str) -> Option<&str> {
 }
 
 /// A time in RFC 3339 format; `None` for 0.
-fn time(at_ms: u64) -> Option<String> {
+#[must_use]
+pub fn time(at_ms: u64) -> Option<String> {
     let at = i64::try_from(at_ms).ok().filter(|at| *at > 0)?;
     jiff::Timestamp::from_millisecond(at).ok().map(|at| format!("{at:.3}"))
 }
 
 fn convoy(event: &MessageEvent) -> Value {
-    json!({
+    let mut value = json!({
         "id": event.id,
         "type": event.r#type().name(),
         "time": time(event.at_ms),
@@ -182,7 +192,16 @@ fn convoy(event: &MessageEvent) -> Value {
         "unverified": event.unverified,
         "possible_duplicate": event.possible_duplicate,
         "copy": event.copy,
-    })
+    });
+    if let Some(pause) = &event.pause {
+        value["pause"] = json!({
+            "scope": pause.scope,
+            "name": pause.name,
+            "breaker_reason": given(&pause.breaker_reason),
+            "until": time(pause.until_ms),
+        });
+    }
+    value
 }
 
 #[cfg(test)]

@@ -61,6 +61,8 @@ pub enum Feature {
     /// Message events: their details in the history, the annotations of messages, and the ids of
     /// messages in recipient tokens.
     MessageEvents,
+    /// Silences, the record of sent notifications, and the `pause` events of webhooks.
+    Notifications,
     /// Tenants, users, API keys and DKIM keys.
     Objects,
     /// The table of outcomes, which replaces the counters of the statistics and the reports.
@@ -178,7 +180,8 @@ impl Feature {
             | Self::TenantShaping
             | Self::WarmUpDays
             | Self::WebhookAttempts => 4,
-            Self::OutcomeTable
+            Self::Notifications
+            | Self::OutcomeTable
             | Self::RefusalWaves
             | Self::SkippedEvents
             | Self::SuppressionDomains => 5,
@@ -203,6 +206,7 @@ pub fn level_of_meta_command(command: &Kind) -> Option<u32> {
             Feature::ReturnPaths
         }
         Kind::ChangeOptions(_) | Kind::SuppressAsTenant(_) => Feature::ObjectOptions,
+        Kind::ChangeNotifications(_) => Feature::Notifications,
         Kind::ChangeWebhooks(_) => Feature::Webhooks,
         Kind::EditSuppressions(_) => Feature::SuppressionUndo,
         Kind::Erase(_) => Feature::Erasure,

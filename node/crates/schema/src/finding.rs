@@ -2,6 +2,7 @@
 //! shows its text.
 
 use crate::admin::{ClusterStatusReply, HealthFinding, HealthLevel};
+use crate::format::time;
 
 /// What separates a finding's evidence from its next step, where both are one text.
 pub(crate) const NEXT_STEP: &str = "; next: ";
@@ -45,16 +46,32 @@ kinds! {
         Warning: AddressWithoutFailover, AddressMoving, PreferredNodeUnknown;
     }
     External { Warning: WebhookFailing, DkimRecordWrong; }
+    Sending {
+        Warning: SourceListed, SourceBlocked, ProviderInTrouble, RefusalWave, BreakerTripped,
+            MailStranded, SenderUnusual;
+    }
+    Operations {
+        Critical: AccountingBlocked, CertificateExpired;
+        Warning: AccountingBehind, PipeFailing, CertificateExpiring, CertificateFaulty,
+            CertificateRefused, AcmeFailing, SealingKeyNeeded, SealingKeysDiffer,
+            BlocklistUnanswered, NotificationFailing;
+    }
+}
+
+/// The names of all kinds.
+pub fn names() -> impl Iterator<Item = &'static str> {
+    KINDS.iter().map(|(name, ..)| *name)
 }
 
 impl Kind {
     /// A finding of this kind, without a next step.
     #[must_use]
     pub fn of(self, subject: impl ToString, evidence: impl Into<String>) -> HealthFinding {
-        let (name, level, _) = KINDS[self as usize];
+        let (name, level, area) = KINDS[self as usize];
         let (name, subject, evidence) = (name.to_owned(), subject.to_string(), evidence.into());
         let (level, text) = (level.into(), evidence.clone());
-        HealthFinding { level, text, name, subject, evidence, next_step: String::new() }
+        let is_advisory = matches!(area, Area::Sending | Area::Operations);
+        HealthFinding { level, text, name, subject, evidence, is_advisory, ..Default::default() }
     }
 }
 
@@ -65,6 +82,39 @@ impl HealthFinding {
         let separator = if self.area() == Some(Area::Address) { "; " } else { NEXT_STEP };
         let text = format!("{}{separator}{step}", self.evidence);
         Self { text, next_step: step.to_owned(), ..self }
+    }
+
+    /// Sets the start, for a fault that has a record of it.
+    #[must_use]
+    pub fn since(self, since_ms: u64) -> Self {
+        Self { since_ms, ..self }
+    }
+
+    /// Sets the number of recipients that the fault harms.
+    #[must_use]
+    pub fn harming(self, recipients: u64) -> Self {
+        Self { recipients, ..self }
+    }
+
+    /// The level as a word. One that this version does not know counts as critical.
+    #[must_use]
+    pub fn severity(&self) -> &'static str {
+        match HealthLevel::try_from(self.level) {
+            Ok(HealthLevel::Ok) => "ok",
+            Ok(HealthLevel::Warning) => "warning",
+            Ok(HealthLevel::Critical) | Err(_) => "critical",
+        }
+    }
+
+    /// The name, the subject, the start and any silence, to be shown beside the text.
+    #[must_use]
+    pub fn caption(&self) -> String {
+        let identity = format!("{} {}", self.name, self.subject);
+        let caption = format!("{}, since {}", identity.trim_end(), time(self.since_ms));
+        match self.silenced_until_ms {
+            0 => caption,
+            until => format!("{caption}, silenced until {}", time(until)),
+        }
     }
 
     /// Whether the finding is of `kind`.
@@ -111,7 +161,7 @@ mod tests {
         let critical = "\
             NoMajority NoLeader LogStalled NoNodeAccepts NodeDown NodeRefusing DiskFull \
             DiskStalled UplinkDown ResolverDown SmartHostDown FilterDown SealingKeyMissing \
-            AddressUnowned";
+            AddressUnowned AccountingBlocked CertificateExpired";
         let warning = "\
             NoRedundancy MailUncounted ReplicasMoving ReplicaBehind ReplicaOutOfSync \
             ReplicasFlapping MixedVersions ZoneIneffective ZoneMissing NodeStarting NodeDraining \
@@ -119,7 +169,10 @@ mod tests {
             ConfigurationRefused StoreDamaged StoreRepairing ClockWrong ClockJumped \
             ClockUnconfirmed DiskFilling LinkSlow LinkCut CloneRefused DestinationUnreachable \
             OptionalFilterDown DependencyDown AddressWithoutFailover AddressMoving \
-            PreferredNodeUnknown WebhookFailing DkimRecordWrong";
+            PreferredNodeUnknown WebhookFailing DkimRecordWrong SourceListed SourceBlocked \
+            ProviderInTrouble RefusalWave BreakerTripped MailStranded SenderUnusual \
+            AccountingBehind PipeFailing CertificateExpiring CertificateFaulty CertificateRefused \
+            AcmeFailing SealingKeyNeeded SealingKeysDiffer BlocklistUnanswered NotificationFailing";
         for (level, names) in [(HealthLevel::Critical, critical), (HealthLevel::Warning, warning)] {
             let found: Vec<_> = KINDS.iter().filter(|it| it.1 == level).map(|it| it.0).collect();
             assert_eq!(found.join(" "), names);

@@ -60,6 +60,7 @@ impl QueueState {
             "limit": self.limit.as_ref().map(Limit::data),
             "drainSeconds": self.drain_s,
             "expiring": self.expiring,
+            "pastExpiry": self.past_expiry,
             "oldestSeconds": self.oldest_s,
             "trouble": self.trouble().map(Trouble::name).collect::<Vec<_>>(),
             "lastError": self.last_error,
@@ -86,6 +87,7 @@ impl Waiting {
             "until": time_zoned(self.until_ms),
             "text": self.text,
             "command": self.command,
+            "overrideCommand": self.override_command,
         })
     }
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::format::{plain, time, time_zoned};
+use crate::format::{plain, shell_word, time, time_zoned};
 use crate::waves::{Wave, WaveState};
 
 impl Wave {
@@ -19,13 +19,17 @@ impl Wave {
         plain(&format!("Refusal wave {} ({scope}), {state}: {}", self.id, self.evidence))
     }
 
-    /// The reply and, while the wave is active, what happens next and the command that ends it.
+    /// The reply and, while the wave is active, what happens next and the commands that end it.
     #[must_use]
     pub fn details(&self) -> Vec<String> {
         let label = if self.is_manual() { "replies that contain" } else { "reply" };
         let mut lines = vec![format!("{label}: {}", plain(&self.reply))];
         if self.state() == WaveState::Active {
             lines.push(self.outlook());
+            let queues = shell_word(&plain(&format!("{}/*", self.provider())));
+            lines.push(format!(
+                "if the provider has recovered: mtactl schedule {queues} --retry-recipients"
+            ));
             lines.push(format!("only if the refusals are real: mtactl wave confirm {}", self.id));
         }
         let withdrawn = self.withdrawn.filter(|count| *count > 0);

@@ -83,6 +83,8 @@ pub struct View {
     pub addresses: BTreeMap<IpAddr, AddressStatus>,
     /// This node and those that it has heard from recently.
     pub nodes: BTreeMap<NodeId, NodeStatus>,
+    /// The groups that are moving on trial, with the node on which their mail has failed.
+    pub trials: BTreeMap<String, NodeId>,
     /// How many addresses this node has acquired since it started.
     pub acquired: u64,
     /// How many addresses this node has given up in order.

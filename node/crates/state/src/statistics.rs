@@ -116,7 +116,7 @@ fn counts_of(event: &RecipientEvent, details: &EventDetails) -> Option<Counts> {
     let is_deleted = event.event.as_ref().is_some_and(|it| it.kind() == HistoryEventKind::Deleted);
     let mut counts = Counts::default();
     let number = match details.r#type() {
-        EventType::Unspecified => return None,
+        EventType::Unspecified | EventType::Pause => return None,
         EventType::Injection => &mut counts.accepted,
         EventType::Delivery => &mut counts.delivered,
         EventType::Delay => &mut counts.deferred,

@@ -8,7 +8,7 @@ use arc_swap::ArcSwap;
 use convoy_accounting::{Accounting, FoundRow, RotateError, WebhookStats};
 use convoy_admin::node::window::Tally;
 use convoy_admin::ports::{
-    AccountingPort, AcctRows, CheckSource, ConnectionCounts, HealthPort, IngressPort,
+    AccountingPort, AcctRows, Candidate, CheckSource, ConnectionCounts, HealthPort, IngressPort,
     LocalAcctStatus, NodeSnapshot, Refusal, RunState, RuntimePort,
 };
 use convoy_base::clock::Timestamp;
@@ -19,7 +19,6 @@ use convoy_cluster::floating::Driver;
 use convoy_cluster::membership::reconciler::Reconciler;
 use convoy_config as config;
 use convoy_config::model::domain_keys::DomainKey;
-use convoy_config::settings::{Rate, SourceHost};
 use convoy_config::{ActiveConfigVersion, Config};
 use convoy_dns::Resolve;
 use convoy_dns::hickory::SystemResolver;
@@ -39,7 +38,7 @@ use crate::runtime::cluster::admission::Admission;
 use crate::runtime::cluster::description::Describer;
 use crate::runtime::cluster::lost_spool::recorder;
 use crate::runtime::cluster::reconciler;
-use crate::runtime::config::check::{self, Shared};
+use crate::runtime::config::check;
 use crate::runtime::config::reload::Reloader;
 use crate::runtime::config::versions;
 use crate::runtime::log::Log;
@@ -148,6 +147,10 @@ impl AccountingPort for AccountingAdapter {
             LocalAcctStatus { collector, here }
         }
         .boxed()
+    }
+
+    fn write_error(&self) -> Option<String> {
+        self.accounting.write_error()
     }
 
     fn pipes(&self) -> Vec<proto::AcctPipe> {
@@ -336,14 +339,14 @@ impl RuntimePort for RuntimeAdapter {
         &self,
         bundle: config::Bundle,
     ) -> BoxFuture<'_, Result<Vec<proto::Diagnostic>, Refusal>> {
-        let path = self.reloader.path.clone();
-        async move {
-            let shared = Shared { bundle, version: None };
-            let checked =
-                check::on_blocking_thread(move || check::read(&path, Some(&shared))).await?;
-            Ok(self.reloader.findings(&checked).await)
-        }
-        .boxed()
+        async move { Ok(self.candidate(Some(bundle)).await?.diagnostics) }.boxed()
+    }
+
+    fn candidate(
+        &self,
+        shared: Option<config::Bundle>,
+    ) -> BoxFuture<'_, Result<Candidate, Refusal>> {
+        self.reloader.candidate(shared).boxed()
     }
 
     fn in_force(&self) -> watch::Receiver<ActiveConfigVersion> {
@@ -406,29 +409,8 @@ fn vmta_settings(config: &Config, domain: &str, vmta: &str) -> Vec<proto::Settin
         let members = config.pools.get(vmta).into_iter().flat_map(|pool| &pool.members);
         return members.map(|member| setting("virtual-mta", member.clone())).collect();
     };
-    let hosts = vmta.source_hosts.iter().map(|SourceHost { address, host_name, way }| {
-        let name = host_name.as_ref().map(|name| format!(" {name}")).unwrap_or_default();
-        let by = way.as_ref().map(|way| format!(" by proxy {}", way.server)).unwrap_or_default();
-        format!("{address}{name}{by}")
-    });
-    let mut settings = vec![
-        setting("cold-virtual-mta", vmta.cold.join(", ")),
-        setting("host-name", vmta.host_name.clone().unwrap_or_default()),
-        setting(
-            "max-smtp-out",
-            vmta.max_smtp_out.map_or_else(|| "unlimited".to_owned(), |n| n.to_string()),
-        ),
-        setting(
-            "max-smtp-data-volume-rate",
-            vmta.max_smtp_data_volume_rate.map_or_else(|| "unlimited".to_owned(), rate),
-        ),
-        setting(
-            "max-smtp-msg-rate",
-            vmta.max_smtp_msg_rate.map_or_else(|| "unlimited".to_owned(), rate),
-        ),
-        setting("rewrite-list", vmta.rewrite_list.clone().unwrap_or_default()),
-        setting("smtp-source-host", hosts.collect::<Vec<_>>().join(", ")),
-    ];
+    let own = config.show_vmta(&vmta.name).into_iter();
+    let mut settings: Vec<_> = own.map(|(name, value)| setting(name, value)).collect();
     if domain == "*" {
         let key = |key: &DomainKey| {
             let DomainKey { selector, domains, file, position, .. } = key;
@@ -438,11 +420,6 @@ fn vmta_settings(config: &Config, domain: &str, vmta: &str) -> Vec<proto::Settin
         settings.extend(config.domain_keys.of(&vmta.name).map(key));
     }
     settings
-}
-
-/// Formats a rate in configuration syntax.
-fn rate(rate: Rate) -> String {
-    format!("{}/{}s", rate.events, rate.period.as_secs())
 }
 
 #[cfg(test)]

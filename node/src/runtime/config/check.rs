@@ -1,6 +1,7 @@
 //! Loading and validation of a configuration together with the files that it names, for startup,
 //! reload and `mtad --check-config`.
 
+use std::cell::RefCell;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -12,7 +13,7 @@ use convoy_config::{Bundle, Config, Diagnostic, Files, Loaded, Severity, SystemF
 use convoy_http::config_check;
 use convoy_tls as tls;
 
-use super::{dsn_template, sealing_key, writable};
+use super::{dsn_template, readable, sealing_key, writable};
 use crate::runtime::print_line;
 use crate::runtime::servers::sink;
 
@@ -38,13 +39,13 @@ pub struct Shared {
 /// `None`, `path` may hold only the node's part, with the shared part to follow later.
 #[must_use]
 pub fn read(path: &Path, shared: Option<&Shared>) -> Checked {
-    read_with(path, &SystemFiles, shared, Severity::Error)
+    read_with(path, &NodeFiles::default(), shared, Severity::Error)
 }
 
 /// Like [`read`], for a node that another process will run. Directories that cannot be written are
 /// only warnings, because the service manager may create them.
 pub(crate) fn read_for_service(path: &Path, shared: Option<&Shared>) -> Checked {
-    read_with(path, &SystemFiles, shared, Severity::Warning)
+    read_with(path, &NodeFiles::default(), shared, Severity::Warning)
 }
 
 /// The errors in the keys, certificates and other files that a configuration names. [`read`] does
@@ -60,7 +61,12 @@ pub(crate) fn file_errors(path: &Path, shared: &Shared) -> Vec<Diagnostic> {
 /// Loads a configuration from a string. Included files are read from this machine.
 #[must_use]
 pub fn read_text(text: &str, shared: Option<&Shared>) -> Checked {
-    read_with(Path::new(TEXT), &TextAndSystem(text), shared, Severity::Error)
+    read_with(
+        Path::new(TEXT),
+        &NodeFiles { text: Some(text), ..NodeFiles::default() },
+        shared,
+        Severity::Error,
+    )
 }
 
 /// Loads the node-local settings in `path` without checking the files that they name. Returns
@@ -73,19 +79,31 @@ pub fn read_local(path: &Path) -> Option<Config> {
 /// The file name that diagnostics show for a configuration given as a string.
 const TEXT: &str = "(text)";
 
-/// A file system in which a string stands in for the main file.
-struct TextAndSystem<'a>(&'a str);
+/// This machine's files, with advice in the errors about permissions.
+#[derive(Default)]
+struct NodeFiles<'a> {
+    /// The content of [`TEXT`].
+    text: Option<&'a str>,
+    /// The files that have been read.
+    loaded: RefCell<Vec<PathBuf>>,
+}
 
-impl Files for TextAndSystem<'_> {
+fn with_advice(error: io::Error, path: &Path) -> io::Error {
+    let Some(advice) = readable::own_advice(path) else { return error };
+    io::Error::new(error.kind(), format!("{error}: {advice}"))
+}
+
+impl Files for NodeFiles<'_> {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        if path == Path::new(TEXT) {
-            return Ok(self.0.as_bytes().to_vec());
+        if let Some(text) = self.text.filter(|_| path == Path::new(TEXT)) {
+            return Ok(text.as_bytes().to_vec());
         }
-        SystemFiles.read(path)
+        self.loaded.borrow_mut().push(path.to_owned());
+        SystemFiles.read(path).map_err(|error| with_advice(error, path))
     }
 
     fn check_included(&self, path: &Path) -> io::Result<()> {
-        SystemFiles.check_included(path)
+        SystemFiles.check_included(path).map_err(|error| with_advice(error, path))
     }
 
     fn glob(&self, pattern: &Path) -> io::Result<Vec<PathBuf>> {
@@ -132,6 +150,7 @@ fn check_referenced_files(loaded: Loaded, unwritable: Severity) -> Checked {
     diagnostics.extend(writable::check(&config, unwritable));
     let pickup = config.server.pickup.iter();
     diagnostics.extend(pickup.flat_map(|pickup| writable::check_pickup(pickup, unwritable)));
+    readable::explain(&config, &mut diagnostics);
     let refused = diagnostics.iter().any(Diagnostic::is_error);
     Checked { config: (!refused).then_some(config), diagnostics }
 }
@@ -159,10 +178,15 @@ fn check_fixed_listeners(config: &Config) -> Vec<Diagnostic> {
 /// true if the configuration is usable.
 #[must_use]
 pub fn print(path: &Path, shared: Option<&Path>) -> bool {
+    let files = NodeFiles::default();
     let mut loaded = match shared {
+        // A node gets the shared files from the cluster, so it need not be able to read them.
         Some(shared) => config::load_both(path, shared, &SystemFiles),
-        None => config::load_own(path, &SystemFiles),
+        None => config::load_own(path, &files),
     };
+    if let Some(config) = &loaded.config {
+        loaded.diagnostics.extend(readable::check_as_root(config, path, &files.loaded.take()));
+    }
     loaded.diagnostics.extend(shared.and_then(push_refusal));
     // Unwritable directories are only warnings here, because the check may run as a different user
     // from the node.

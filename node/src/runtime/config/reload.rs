@@ -9,10 +9,10 @@ use convoy_admin::config::floating::{
 };
 use convoy_admin::config::{ineffective, shared_files};
 use convoy_admin::objects::tenants::missing_filters;
-use convoy_admin::ports::Refusal;
+use convoy_admin::ports::{Candidate, Refusal};
 use convoy_cluster::egress::Tunnels;
 use convoy_cluster::floating;
-use convoy_config::{ActiveConfigVersion, Config, Diagnostic, SystemFiles};
+use convoy_config::{ActiveConfigVersion, Bundle, Config, Diagnostic, SystemFiles};
 use convoy_delivery::Delivery;
 use convoy_dns::hickory::SystemResolver;
 use convoy_ingress::Ingress;
@@ -24,7 +24,7 @@ use tokio::sync::watch;
 use tracing::{error, info, warn};
 
 use super::certificates::CertificateState;
-use super::check::{self, Checked};
+use super::check::{self, Checked, Shared};
 use super::versions;
 use crate::runtime::log::{Log, LogSettings};
 use crate::runtime::open_files;
@@ -69,23 +69,42 @@ impl Reloader {
             findings.extend(of_rollups.iter().map(to_proto));
         }
         findings.extend(not_reopened);
-        for file in edited {
+        edited.iter().for_each(|finding| warn!("{}", finding.text));
+        findings.extend(edited);
+        Ok(findings)
+    }
+
+    /// Loads what a push of `pushed`, or else a reload, would apply.
+    pub(crate) async fn candidate(&self, pushed: Option<Bundle>) -> Result<Candidate, Refusal> {
+        let (path, is_reload) = (self.path.clone(), pushed.is_none());
+        let shared = match pushed {
+            Some(bundle) => Some(Shared { bundle, version: None }),
+            None => versions::active(&*self.queue)?,
+        };
+        let checked =
+            check::on_blocking_thread(move || check::read(&path, shared.as_ref())).await?;
+        let mut diagnostics = self.findings(&checked).await;
+        let config = checked.config.map(Arc::new);
+        if is_reload && let Some(config) = &config {
+            diagnostics.extend(restart_needed(&self.started_with, config));
+            diagnostics.extend(self.edited_shared_files().await?);
+        }
+        Ok(Candidate { diagnostics, config })
+    }
+
+    /// Warns of the files on this node that differ from their copies in the shared configuration.
+    async fn edited_shared_files(&self) -> Result<Vec<proto::Diagnostic>, Refusal> {
+        let Some(shared) = versions::active(&*self.queue)? else { return Ok(Vec::new()) };
+        let path = self.path.clone();
+        let compare = move || shared_files::edited(&shared.bundle, &path, &SystemFiles);
+        let warning = |file: String| {
             let text = format!(
                 "{file} is not reloaded: it differs from its copy in the shared configuration, \
                  which only `mtactl config push` changes"
             );
-            warn!("{text}");
-            findings.push(general(proto::Severity::Warning, text));
-        }
-        Ok(findings)
-    }
-
-    /// The files on this node that differ from their copies in the shared configuration.
-    async fn edited_shared_files(&self) -> Result<Vec<String>, Refusal> {
-        let Some(shared) = versions::active(&*self.queue)? else { return Ok(Vec::new()) };
-        let path = self.path.clone();
-        let compare = move || shared_files::edited(&shared.bundle, &path, &SystemFiles);
-        check::on_blocking_thread(compare).await
+            general(proto::Severity::Warning, text)
+        };
+        Ok(check::on_blocking_thread(compare).await?.into_iter().map(warning).collect())
     }
 
     /// Reloads whenever a new version of the shared configuration is applied on this node.

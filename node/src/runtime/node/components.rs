@@ -8,7 +8,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use arc_swap::ArcSwap;
 use convoy_accounting::{Accounting, AccountingSetup, BreakerSetup};
-use convoy_admin::{Ports, webhooks};
+use convoy_admin::{Ports, notifications, webhooks};
 use convoy_base::id::QueueName;
 use convoy_cluster::dependencies::{Monitor, MonitorDeps};
 use convoy_cluster::egress::{self, Tunnels};
@@ -38,6 +38,7 @@ use crate::runtime::adapters::dependencies::ComponentsAdapter;
 use crate::runtime::adapters::dns::Resolvers;
 use crate::runtime::adapters::event_webhooks::EventWebhookAdapter;
 use crate::runtime::adapters::hooks::HookAdapter;
+use crate::runtime::adapters::notifications::NotificationAdapter;
 use crate::runtime::adapters::webhooks::WebhookAdapter;
 use crate::runtime::cluster::dedup::{self, Announcer};
 use crate::runtime::cluster::in_doubt::{InDoubtTracking, start_in_doubt_tracking};
@@ -172,6 +173,16 @@ impl Components {
             machine: Arc::clone(&self.machine),
         };
         webhooks::Service::new(Arc::clone(ports), Arc::new(transport))
+    }
+
+    /// The service that sends notifications of findings.
+    pub(super) fn notifications(&self, ports: &Arc<Ports>) -> notifications::Service {
+        let transport = NotificationAdapter {
+            config: Arc::clone(&self.config),
+            posting: HttpPoster::new(Arc::clone(&self.resolvers.default)),
+            inbox: self.queue.clone(),
+        };
+        notifications::Service::new(Arc::clone(ports), Arc::new(transport))
     }
 
     /// The task of the circuit breakers.

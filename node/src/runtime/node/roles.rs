@@ -67,6 +67,7 @@ pub(super) fn spawn(
     tasks.push(runtime.spawn(accounting.measure_lag()));
     tasks.push(runtime.spawn(convoy_admin::measure_files(Arc::clone(admin_ports))));
     tasks.push(runtime.spawn(convoy_admin::check_blocklists(Arc::clone(admin_ports))));
+    tasks.push(runtime.spawn(convoy_admin::watch_findings(Arc::clone(admin_ports))));
     tasks
 }
 

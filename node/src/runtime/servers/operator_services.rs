@@ -19,6 +19,7 @@ use convoy_schema::events::message_events_server::MessageEventsServer;
 use convoy_schema::jobs::jobs_server::JobsServer;
 use convoy_schema::lookups::lookups_server::LookupsServer;
 use convoy_schema::machine::machines_server::MachinesServer;
+use convoy_schema::notifications::notifications_server::NotificationsServer;
 use convoy_schema::objects::credentials_server::CredentialsServer;
 use convoy_schema::objects::signing_keys_server::SigningKeysServer;
 use convoy_schema::objects::tenants_server::TenantsServer;
@@ -38,7 +39,7 @@ use super::submission;
 pub(super) const SUBMISSION: &str = "convoy.submission.v1.Submission";
 
 /// Convoy's services that are meant for clients. The others are protocols between nodes.
-pub(super) const PUBLIC: [&str; 20] = [
+pub(super) const PUBLIC: [&str; 21] = [
     "convoy.addresses.v1.Addresses",
     "convoy.admin.v1.Admin",
     "convoy.backlog.v1.QueueStates",
@@ -50,6 +51,7 @@ pub(super) const PUBLIC: [&str; 20] = [
     "convoy.jobs.v1.Jobs",
     "convoy.lookups.v1.Lookups",
     "convoy.machine.v1.Machines",
+    "convoy.notifications.v1.Notifications",
     "convoy.objects.v1.Credentials",
     "convoy.objects.v1.SigningKeys",
     "convoy.objects.v1.SuppressionEntries",
@@ -83,6 +85,7 @@ impl OperatorServices {
         queue: &Arc<Queue>,
         ingress: &Arc<Ingress>,
         webhooks: Arc<admin::webhooks::Service>,
+        notifications: Arc<admin::notifications::Service>,
     ) -> Self {
         let directory = ports.meta.cluster().borrow().directory.clone();
         let ports = || Arc::clone(ports);
@@ -111,6 +114,7 @@ impl OperatorServices {
             .add_service(suppressions::server(Arc::clone(&suppressions)))
             .add_service(WarmUpsServer::new(commands.clone()))
             .add_service(WebhooksServer::from_arc(Arc::clone(&webhooks)))
+            .add_service(NotificationsServer::from_arc(Arc::clone(&notifications)))
             .add_service(HealthServer::new(NodeHealth(ports())));
         submission::add_service(&mut grpc, ingress);
         if let Err(reason) = add_reflection(&mut grpc) {
@@ -134,6 +138,7 @@ impl OperatorServices {
             suppression_entries: suppressions.clone(),
             suppressions,
             webhooks,
+            notifications,
             backups,
             warm_ups: admin.clone(),
             admin,

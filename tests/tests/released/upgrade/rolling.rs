@@ -238,6 +238,7 @@ impl<'a> Upgrade<'a> {
         for node in 0..3 {
             let status = self.access(node)?.mtactl(&["cluster", "status"]).await?;
             let found = status.lines().find(|line| line.starts_with(warning));
+            let found = found.and_then(|line| line.split("; next: ").next());
             ensure!(found == expected.as_deref(), "expected {expected:?} on node {node}: {status}");
         }
         Ok(())

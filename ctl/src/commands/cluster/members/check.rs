@@ -8,6 +8,7 @@ use serde_json::json;
 use crate::client::{Connection, admin_client};
 use crate::commands::CommandStatus;
 use crate::error::Error;
+use crate::findings;
 use crate::format::plain;
 use crate::output::{CommandOutput, Output};
 
@@ -19,10 +20,15 @@ const TIMEOUT: Duration = Duration::from_secs(9);
 pub(crate) async fn run(
     connecting: impl Future<Output = Result<Connection, Error>>,
     output: &Output,
+    all_findings: bool,
 ) -> CommandStatus {
     let asking = async {
         let mut client = admin_client(connecting.await?);
-        Ok::<_, Error>(client.overview(OverviewRequest {}).await?.into_inner())
+        let mut reply = client.overview(OverviewRequest {}).await?.into_inner();
+        if all_findings {
+            count_advisory(&mut reply);
+        }
+        Ok::<_, Error>(reply)
     };
     let late = |_| Err(Error::Local(format!("mtad did not answer in {} s", TIMEOUT.as_secs())));
     let reply = tokio::time::timeout(TIMEOUT, Box::pin(asking)).await.unwrap_or_else(late);
@@ -30,6 +36,17 @@ pub(crate) async fn run(
     let printed = output.answer(&answer);
     // A closed pipe must not hide the result.
     if code == 0 { Ok(printed?) } else { Err(Error::Unhealthy(code)) }
+}
+
+/// Raises the level to that of the most severe finding, and makes that finding the headline.
+fn count_advisory(reply: &mut OverviewReply) {
+    let all = &reply.all_findings;
+    let level = all.iter().map(|one| one.level).fold(reply.level, i32::max);
+    // The node's headline is about the first finding.
+    if let Some(at @ 1..) = all.iter().position(|one| one.level == level) {
+        reply.headline = format!("Needs attention: {}.", all[at].evidence);
+    }
+    reply.level = level;
 }
 
 /// The exit code and the name of a level. One that this version does not know counts as critical.
@@ -42,21 +59,30 @@ fn grade(level: i32) -> (u8, &'static str) {
 }
 
 fn render(reply: Result<OverviewReply, Error>) -> (u8, CommandOutput) {
-    let ((code, level), headline, findings) = match reply {
-        Ok(reply) => (grade(reply.level), reply.headline, reply.findings),
-        Err(error) => ((UNKNOWN, "unknown"), error.to_string(), Vec::new()),
+    let ((code, level), reply) = match reply {
+        Ok(reply) => (grade(reply.level), reply),
+        Err(error) => (
+            (UNKNOWN, "unknown"),
+            OverviewReply { headline: error.to_string(), ..Default::default() },
+        ),
     };
-    let line = |one: &HealthFinding| format!("{}: {}\n", grade(one.level).1, plain(&one.text));
-    let finding = |one: &HealthFinding| json!({"level": grade(one.level).1, "text": one.text});
-    let first = format!("{}: {}\n", level.to_uppercase(), plain(&headline));
-    let text: String = [first].into_iter().chain(findings.iter().map(line)).collect();
-    let findings: Vec<_> = findings.iter().map(finding).collect();
-    let data = json!({"level": level, "headline": headline, "finding": findings});
+    let finding = |one: &HealthFinding| json!({"level": one.severity(), "text": one.text});
+    let all = findings::of(&reply);
+    let text =
+        format!("{}: {}\n{}", level.to_uppercase(), plain(&reply.headline), findings::text(all));
+    let data = json!({
+        "level": level,
+        "headline": reply.headline,
+        "finding": reply.findings.iter().map(finding).collect::<Vec<_>>(),
+        "allFindings": findings::data(&reply.all_findings),
+    });
     (code, CommandOutput::data(text, data))
 }
 
 #[cfg(test)]
 mod tests {
+    use convoy_schema::finding::Kind;
+
     use super::*;
 
     #[test]
@@ -75,6 +101,19 @@ mod tests {
         ] {
             let (code, answer) = render(reply);
             assert_eq!((code, answer.text.as_str()), expected);
+        }
+    }
+
+    #[test]
+    fn the_headline_names_the_cause_of_the_level() {
+        for (first, expected) in
+            [(Kind::BreakerTripped, "Needs attention: b."), (Kind::NodeDown, "A.")]
+        {
+            let all_findings = vec![first.of("", "a"), Kind::CertificateExpired.of("", "b")];
+            let mut reply =
+                OverviewReply { headline: "A.".into(), all_findings, ..Default::default() };
+            count_advisory(&mut reply);
+            assert_eq!((reply.level, reply.headline.as_str()), (2, expected));
         }
     }
 }

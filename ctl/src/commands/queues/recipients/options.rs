@@ -42,7 +42,7 @@ keeps its age. Mail in flight is not moved; after `pause queue`, none is in flig
 uses the old virtual MTA: set reroute-to-virtual-mta in its <domain> to move that too.";
 
 /// Options that select queued recipients.
-#[derive(Args, Debug)]
+#[derive(Args, Clone, Debug)]
 pub(crate) struct Filter {
     #[arg(long, value_name = "DOMAIN[/VMTA]", help = QUEUE_PATTERN_HELP)]
     pub(crate) queue: Option<String>,

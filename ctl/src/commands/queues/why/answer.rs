@@ -4,11 +4,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use convoy_schema::admin::{HistoryEvent, HistoryEventKind as Kind, ListRow, Timeline};
+use convoy_schema::admin::{Filter, HistoryEvent, HistoryEventKind as Kind, ListRow, Timeline};
 use convoy_schema::backlog::QueueState;
-use convoy_schema::format::{history_event, shell_word};
-use convoy_schema::idn;
+use convoy_schema::format::{history_event, pause, shell_word};
 use convoy_schema::waves::Wave;
+use convoy_schema::{idn, tree};
 use serde_json::{Value, json};
 
 use super::mail::Mail;
@@ -23,15 +23,19 @@ use crate::output::CommandOutput;
 const GROUPS_MAX: usize = 10;
 
 /// Queued recipients of one queue that wait for the same thing.
-struct Group<'a> {
+pub(super) struct Group<'a> {
     first: &'a ListRow,
     count: usize,
+    /// The filter that has selected them.
+    filter: Option<&'a Filter>,
 }
 
 pub(super) fn render(mail: &Mail) -> CommandOutput {
-    let groups = groups(&mail.queued);
+    let filter = mail.subject.filter();
+    let groups = groups(&mail.queued, filter.as_ref());
     let mut lines = vec![first_line(mail, &groups)];
     lines.extend(queued_lines(mail, &groups).into_iter().map(|line| format!("    {line}")));
+    lines.extend(mail.pauses.iter().map(|it| format!("    {}", pause(it))));
     lines.extend(history_lines(mail));
     let mut text: String = lines.iter().map(|line| plain(line) + "\n").collect();
     let timelines = if mail.subject.is_bulk() { &[][..] } else { timelines(mail) };
@@ -45,6 +49,7 @@ pub(super) fn render(mail: &Mail) -> CommandOutput {
         "subject": {"type": kind, "name": name},
         "waiting": groups.iter().map(group_data).collect::<Value>(),
         "more": mail.end.more,
+        "pause": mail.pauses.iter().map(tree::pause).collect::<Value>(),
         "queue": mail.states.iter().map(queue_data).collect::<Value>(),
         "recipient": timelines.iter().map(|it| history::data(it, &mail.notes)).collect::<Value>(),
         "recent": results(self::timelines(mail)).into_iter().collect::<Value>(),
@@ -59,12 +64,13 @@ fn timelines(mail: &Mail) -> &[Timeline] {
 }
 
 /// The groups of `rows`, the largest first.
-fn groups(rows: &[ListRow]) -> Vec<Group<'_>> {
+pub(super) fn groups<'a>(rows: &'a [ListRow], filter: Option<&'a Filter>) -> Vec<Group<'a>> {
     let mut groups = BTreeMap::new();
     for row in rows {
         // The command that releases a recipient has its address.
         let next = if row.held { "" } else { row.next.as_str() };
-        groups.entry((&row.queue, next)).or_insert(Group { first: row, count: 0 }).count += 1;
+        groups.entry((&row.queue, next)).or_insert(Group { first: row, count: 0, filter }).count +=
+            1;
     }
     let mut groups: Vec<_> = groups.into_values().collect();
     groups.sort_by_key(|group| Reverse(group.count));
@@ -75,19 +81,39 @@ impl Group<'_> {
     /// Completes "it waits".
     fn next(&self) -> String {
         let ListRow { held, queue, next, .. } = self.first;
-        match *held && self.count > 1 {
-            true => format!("until it is released: mtactl list --queue {}", shell_word(queue)),
-            false => next.clone(),
+        if !*held || self.count == 1 {
+            return next.clone();
         }
+        let Some(mut filter) = self.filter.cloned() else {
+            return format!("until it is released: mtactl show message {}", self.first.message);
+        };
+        if filter.queue.is_empty() {
+            filter.queue.clone_from(queue);
+        }
+        format!("until it is released: mtactl list{} --maxitems 0 --release", options(&filter))
     }
 
-    fn text(&self) -> String {
+    pub(super) fn text(&self) -> String {
         let ListRow { message, rcpt, queue, .. } = self.first;
         match self.count {
             1 => format!("message {message} to {rcpt} waits in {queue} {}", self.next()),
             count => format!("each of {count} recipients in {queue} waits {}", self.next()),
         }
     }
+}
+
+/// The options of `list` for `filter`, each after a space.
+pub(super) fn options(filter: &Filter) -> String {
+    let age = match filter.older_than_ms / 1000 {
+        0 => String::new(),
+        seconds => format!("{seconds}s"),
+    };
+    let Filter { queue, orig, rcpt, tenant, user, job_id, env_id, .. } = filter;
+    let names = ["queue", "sender", "rcpt", "tenant", "user", "job", "envid", "older-than"];
+    let all = names.into_iter().zip([queue, orig, rcpt, tenant, user, job_id, env_id, &age]);
+    let given = all.filter(|(_, value)| !value.is_empty());
+    let words = given.map(|(name, value)| format!(" --{name} {}", shell_word(value)));
+    words.chain(filter.unknown.then(|| " --unknown".to_owned())).collect()
 }
 
 fn first_line(mail: &Mail, groups: &[Group<'_>]) -> String {
@@ -253,6 +279,7 @@ mod tests {
             states: Vec::new(),
             history: Ok(HistoryReply { timelines, ..HistoryReply::default() }),
             notes: Notes::default(),
+            pauses: Vec::new(),
         }
     }
 

@@ -7,12 +7,13 @@ use std::time::Duration;
 use convoy_schema::admin::list_item::Item;
 use convoy_schema::admin::{
     Filter, HistoryReply, ListDone, ListRequest, ListRow, MessageReply, MessageRequest,
+    PausesRequest,
 };
 use convoy_schema::backlog::QueueState;
 use convoy_schema::jobs::ListJobsRequest;
 use convoy_schema::jobs::jobs_client::JobsClient;
-use convoy_schema::objects::GetRequest;
 use convoy_schema::objects::tenants_client::TenantsClient;
+use convoy_schema::objects::{GetRequest, Pause};
 use tokio::time::{Instant, timeout_at};
 use tonic::Code;
 
@@ -45,6 +46,8 @@ pub(super) struct Mail {
     /// The most recently active recipients, or why the history cannot be read.
     pub(super) history: Result<HistoryReply, String>,
     pub(super) notes: Notes,
+    /// The pauses of a job or a tenant, which also stop its later mail.
+    pub(super) pauses: Vec<Pause>,
 }
 
 impl Mail {
@@ -64,7 +67,7 @@ pub(super) async fn fetch(
     let recent = if subject.is_bulk() { RECENT_MAX } else { max_items };
     let history = search(&mut client, &subject, recent).await;
     let (mut queued, end) = match subject.filter() {
-        Some(filter) => sample(&mut client, filter).await?,
+        Some(filter) => sample(&mut client, filter, SEARCH_TIME).await?,
         None => of_messages(&mut client, subject.parts().1, history.as_ref().ok()).await?,
     };
     if matches!(subject, Subject::Recipient(_)) {
@@ -80,7 +83,10 @@ pub(super) async fn fetch(
         Ok(found) if !subject.is_bulk() => Notes::fetch(connection, &found.timelines).await,
         Ok(_) | Err(_) => Notes::default(),
     };
-    Ok(Mail { subject, queued, end, states, history, notes })
+    let pauses = client.pauses(PausesRequest {}).await.map(|reply| reply.into_inner().pauses);
+    let pauses = pauses.into_iter().flatten().filter(|pause| subject.is_paused_by(pause));
+    let pauses = pauses.take(max_items as usize).collect();
+    Ok(Mail { subject, queued, end, states, history, notes, pauses })
 }
 
 /// The job with this name if it has queued or recent mail, or else the tenant. This scans no queue.
@@ -116,11 +122,15 @@ async fn search(client: &mut Client, subject: &Subject, most: u32) -> Result<His
 }
 
 /// The first queued recipients that match, as far as they are found in time.
-async fn sample(client: &mut Client, filter: Filter) -> Result<(Vec<ListRow>, ListDone), Error> {
+pub(super) async fn sample(
+    client: &mut Client,
+    filter: Filter,
+    time: Duration,
+) -> Result<(Vec<ListRow>, ListDone), Error> {
     let max_items = SAMPLE_MAX.into();
     let request = ListRequest { filter: Some(filter), max_items, ..ListRequest::default() };
     let mut items = client.list(request).await?.into_inner();
-    let (mut rows, deadline) = (Vec::new(), Instant::now() + SEARCH_TIME);
+    let (mut rows, deadline) = (Vec::new(), Instant::now() + time);
     while let Ok(item) = timeout_at(deadline, items.message()).await {
         match item?.ok_or_else(truncated_reply)?.item {
             Some(Item::Row(row)) => rows.push(row),
@@ -189,7 +199,7 @@ fn open_recipients(message: &MessageReply) -> Vec<ListRow> {
     .collect()
 }
 
-fn largest_queues(rows: &[ListRow], most: usize) -> Vec<&str> {
+pub(super) fn largest_queues(rows: &[ListRow], most: usize) -> Vec<&str> {
     let mut counts = BTreeMap::<&str, usize>::new();
     rows.iter().for_each(|row| *counts.entry(&row.queue).or_default() += 1);
     let mut queues: Vec<_> = counts.into_iter().collect();

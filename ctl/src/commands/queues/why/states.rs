@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use convoy_schema::admin::{ListEnd, QueueRow, QueuesRequest};
 use convoy_schema::backlog::queue_states_client::QueueStatesClient;
-use convoy_schema::backlog::{QueueState, QueueStatesReply};
+use convoy_schema::backlog::{Cause, QueueState, QueueStatesReply, Waiting};
 use convoy_schema::waves::Wave;
 use tonic::Status;
 
@@ -91,13 +91,28 @@ pub(super) fn details(state: &QueueState) -> Vec<String> {
     ];
     let facts: Vec<_> = facts.into_iter().flatten().collect();
     lines.extend((!facts.is_empty()).then(|| facts.join("; ")));
+    if state.past_expiry > 0 {
+        lines.push(format!(
+            "{} are past bounce-after: a failure that only one node has seen gets an extra hour",
+            state.count(state.past_expiry)
+        ));
+    }
     lines.extend(state.waves.iter().flat_map(Wave::lines));
     lines
 }
 
+/// The command that releases a group against a provider's reply, with its condition.
+pub(super) fn override_line(group: &Waiting) -> Option<String> {
+    let condition = match group.cause() {
+        Cause::Wave => "to send now, if the provider has recovered",
+        _ => "to send now, only if the provider has lifted its limit or block",
+    };
+    (!group.override_command.is_empty()).then(|| format!("{condition}: {}", group.override_command))
+}
+
 #[cfg(test)]
 mod tests {
-    use convoy_schema::backlog::{Trouble, Waiting};
+    use convoy_schema::backlog::Trouble;
 
     use super::*;
 

@@ -1,6 +1,8 @@
 //! Decides what the argument of `why` names. Performs no I/O.
 
 use convoy_schema::admin::{Filter, HistoryRequest};
+use convoy_schema::objects::{Pause, PauseTarget};
+use convoy_schema::wildcard::matches;
 
 /// The length of Convoy's message id, and the letters that it does not use.
 const ID_BYTES: usize = 26;
@@ -62,6 +64,18 @@ impl Subject {
     /// Whether the subject has so many recipients that they are counted instead of listed.
     pub(super) const fn is_bulk(&self) -> bool {
         matches!(self, Self::Job(_) | Self::Tenant(_))
+    }
+
+    /// Whether `pause` names this job or tenant, or a job of this tenant.
+    pub(super) fn is_paused_by(&self, pause: &Pause) -> bool {
+        match (self, pause.target()) {
+            (Self::Job(id), PauseTarget::Job) => matches(&pause.name, id),
+            (Self::Tenant(name), PauseTarget::Job) => pause.tenant.as_ref() == Some(name),
+            (Self::Tenant(name), PauseTarget::Tenant | PauseTarget::SuspendedTenant) => {
+                pause.name == *name
+            }
+            _ => false,
+        }
     }
 
     /// The filter for its queued recipients. There is none for a message.

@@ -121,7 +121,6 @@ fn the_cause_of_a_provider_and_an_unusual_sender_fit_into_80_by_24() {
     let unusual = screen(&state, 80, 24);
     let row = unusual.lines().rfind(|line| line.starts_with("user app?"));
     assert!(row.is_some_and(|row| row.contains(" 900 ") && row.ends_with("unusual")), "{unusual}");
-    assert!(unusual.contains("Next, if it is spam: mtactl user revoke "), "{unusual}");
 }
 
 #[test]

@@ -238,7 +238,7 @@ impl Service {
         let bundle = Bundle::new(Configuration::from(active.clone()).files).map_err(refused)?;
         let cluster = self.queue.cluster().borrow().clone();
         push::check_level(&cluster, &bundle)?;
-        let members = push::verify_everywhere(&self.ports, &cluster, &bundle).await;
+        let members = push::verify_everywhere(&self.ports, &cluster, &bundle, false).await;
         let outcome = verdict(&members, skip_unreachable).into();
         Ok(Some(ConfigPushReply { outcome, version: active.version, members, missing: Vec::new() }))
     }

@@ -134,7 +134,7 @@ fn find_group(floating: &Floating, target: &str) -> Result<Arc<AddressGroup>, St
 }
 
 /// The member with the id or the name `text`.
-fn find_node(cluster: &Cluster, text: &str) -> Result<NodeId, Status> {
+pub(crate) fn find_node(cluster: &Cluster, text: &str) -> Result<NodeId, Status> {
     let named = cluster.members.iter().filter(|(node, it)| {
         names_member(text, **node, &it.name)
             || names_member(text, **node, cluster.shown_name(**node))

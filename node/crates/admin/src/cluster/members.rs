@@ -36,6 +36,7 @@ pub(crate) async fn status(ports: &Ports, scope: Scope) -> proto::ClusterStatusR
     reply.warn(warnings);
     if scope == Scope::Everywhere {
         reply.warn(addresses::findings(ports));
+        reply.all_findings.clone_from(&ports.monitor.findings.latest().all_findings);
     }
     reply
 }

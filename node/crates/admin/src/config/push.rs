@@ -23,8 +23,8 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 use super::bundles::{bundle, missing};
-use super::versions;
-use crate::ports::Ports;
+use super::{effects, versions};
+use crate::ports::{Candidate, Ports};
 use crate::rpc::reply::off_thread;
 
 /// Timeout for a member's check of a configuration.
@@ -197,8 +197,10 @@ pub(crate) async fn verify(
     request: proto::ConfigVerifyRequest,
 ) -> Result<proto::ConfigVerifyReply, Status> {
     let given = proto::ConfigBundle { files: request.files, asked: Vec::new() };
-    let diagnostics = ports.runtime.verify(bundle(Some(given))?).await?;
-    Ok(proto::ConfigVerifyReply { diagnostics })
+    let shared = bundle(Some(given))?;
+    let Candidate { diagnostics, config } = ports.runtime.candidate(Some(shared)).await?;
+    let effects = effects::of(ports, config, request.is_preview).await;
+    Ok(proto::ConfigVerifyReply { diagnostics, effects })
 }
 
 /// Waits until this node has tried to activate a version.
@@ -225,7 +227,7 @@ async fn execute(ports: &Ports, plan: PushPlan) -> Result<proto::ConfigPushReply
     let cluster = ports.meta.cluster().borrow().clone();
     check_level(&cluster, &plan.bundle)?;
     let active = cluster.configuration.as_ref().map_or(0, |c| c.version);
-    let mut members = verify_everywhere(ports, &cluster, &plan.bundle).await;
+    let mut members = verify_everywhere(ports, &cluster, &plan.bundle, plan.dry_run).await;
     let silent = members.iter().any(|member| !member.unreachable.is_empty());
     let same =
         cluster.configuration.as_ref().is_some_and(|c| c.files.as_slice() == plan.bundle.files());
@@ -320,6 +322,7 @@ pub(crate) async fn verify_everywhere(
     ports: &Ports,
     cluster: &Cluster,
     bundle: &Bundle,
+    is_preview: bool,
 ) -> Vec<proto::ConfigMember> {
     let me = ports.meta.me();
     let files: Arc<Vec<_>> = Arc::new(bundle.files().to_vec());
@@ -328,19 +331,28 @@ pub(crate) async fn verify_everywhere(
         .iter()
         .filter(|(node, member)| **node != me && member.standing != MemberLifecycle::Removing)
         .map(|(node, _)| (*node, cluster.shown_name(*node).to_owned()))
-        .map(|(node, name)| verify_there(ports, node, name, Arc::clone(&files)));
-    let (mut here, others) = tokio::join!(verify_here(ports, me, bundle.clone()), join_all(others));
+        .map(|(node, name)| verify_there(ports, node, name, Arc::clone(&files), is_preview));
+    let (mut here, others) =
+        tokio::join!(verify_here(ports, me, bundle.clone(), is_preview), join_all(others));
     if cluster.members.len() > 1 {
         cluster.shown_name(me).clone_into(&mut here.name);
     }
     std::iter::once(here).chain(others).collect()
 }
 
-async fn verify_here(ports: &Ports, me: NodeId, bundle: Bundle) -> proto::ConfigMember {
+async fn verify_here(
+    ports: &Ports,
+    me: NodeId,
+    bundle: Bundle,
+    is_preview: bool,
+) -> proto::ConfigMember {
     let name = ports.runtime.figures().host_name;
     let mut member = proto::ConfigMember { node: me.0, name, ..Default::default() };
-    match ports.runtime.verify(bundle).await {
-        Ok(diagnostics) => member.diagnostics = diagnostics,
+    match ports.runtime.candidate(Some(bundle)).await {
+        Ok(Candidate { diagnostics, config }) => {
+            member.diagnostics = diagnostics;
+            member.effects = effects::of(ports, config, is_preview).await;
+        }
         Err(refusal) => member.unreachable = refusal.to_string(),
     }
     member
@@ -351,16 +363,18 @@ async fn verify_there(
     node: NodeId,
     name: String,
     files: Arc<Vec<(String, String)>>,
+    is_preview: bool,
 ) -> proto::ConfigMember {
     let mut member = proto::ConfigMember { node: node.0, name, ..Default::default() };
     let file = |(name, text): &(String, String)| proto::ConfigFile {
         name: name.clone(),
         text: text.clone(),
     };
-    let request = proto::ConfigVerifyRequest { files: files.iter().map(file).collect() };
+    let request =
+        proto::ConfigVerifyRequest { files: files.iter().map(file).collect(), is_preview };
     let asked = async move |mut client: AdminClient<Channel>| client.config_verify(request).await;
     match call_peer(ports, node, VERIFY_DEADLINE, asked).await {
-        Ok(reply) => member.diagnostics = reply.diagnostics,
+        Ok(reply) => (member.diagnostics, member.effects) = (reply.diagnostics, reply.effects),
         Err(reason) => member.unreachable = reason,
     }
     member

@@ -64,7 +64,9 @@ pub(crate) async fn check(
                     ..Default::default()
                 };
             };
-            proto::CheckedSource { listings, ..look_up(dns, blocklists, source, vmtas).await }
+            let mut checked = look_up(dns, blocklists, source, vmtas).await;
+            checked.faults.extend(scheduled_faults(&listings, blocklists));
+            proto::CheckedSource { listings, ..checked }
         }
     });
     Ok(proto::CheckSourcesReply {
@@ -79,6 +81,13 @@ fn scheduled(known: &Listings, address: IpAddr) -> Vec<proto::SourceListing> {
         Some(proto::SourceListing { blocklist: list.clone(), is_listed, has_failed })
     });
     found.collect()
+}
+
+/// The listings in the blocklists other than those that have just been `asked`.
+fn scheduled_faults(listings: &[proto::SourceListing], asked: &[String]) -> Vec<String> {
+    let listed = listings.iter().filter(|it| it.is_listed).map(|it| it.blocklist.as_str());
+    let others = listed.filter(|list| !asked.iter().any(|zone| zone.ends_with(*list)));
+    others.map(|list| format!("listed by {list} at the last scheduled check")).collect()
 }
 
 /// Maps each source to the virtual MTAs that use it. An empty `wanted` selects all virtual MTAs.

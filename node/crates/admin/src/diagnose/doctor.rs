@@ -30,6 +30,7 @@ use tokio::sync::Semaphore;
 use tonic::Status;
 
 use self::call::Call;
+pub(crate) use self::certificates::judge_acme;
 use self::findings::Check;
 use crate::cluster::{machines, members};
 use crate::external;
@@ -98,7 +99,7 @@ async fn check_node(call: &Call<'_>) -> Vec<DoctorFinding> {
     found
         .extend(reply_patterns::judge_cluster(config, ports.meta.cluster().borrow().members.len()));
     let acme = ports.certificates.acme();
-    found.extend(acme.iter().flat_map(|acme| certificates::judge_acme(acme, Timestamp::now())));
+    found.extend(acme.iter().flat_map(|acme| judge_acme(acme, Timestamp::now())));
     found.extend(other_dkim_records(call, &dkim));
     found.extend(external::webhooks(ports).iter().map(|one| Check::Webhooks.of_health(one, "")));
     found

@@ -41,6 +41,7 @@ pub(crate) async fn trace(
     let queue = ports.delivery.home(asked.clone()).await;
     let request = proto::TraceRequest { queue: queue.to_string(), ..request };
     let lines = ports.delivery.trace(queue.clone())?;
+    ports.delivery.wake(queue.clone());
     if request.retry_recipients {
         let pattern = QueuePattern::parse(&request.queue).map_err(refused)?;
         let now = Timestamp::now();
@@ -57,7 +58,6 @@ pub(crate) async fn trace(
             .into_iter()
             .map(|gone| format!("connections of n{} cannot be traced: {}", gone.node, gone.reason)),
     );
-    ports.delivery.wake(queue);
     let own = ReceiverStream::new(lines)
         .map(|(at, text)| Ok(proto::TraceLine { at_ms: at.as_millis(), text }));
     let mut all: Vec<BoxStream<'static, Result<proto::TraceLine, Status>>> = vec![own.boxed()];

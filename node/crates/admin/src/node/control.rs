@@ -10,8 +10,9 @@ use convoy_schema::admin as proto;
 use convoy_schema::idn;
 use tonic::{Request, Status};
 
+use crate::config::effects;
 use crate::config::push::is_valid;
-use crate::ports::{CheckSource, Ports};
+use crate::ports::{Candidate, CheckSource, Ports};
 use crate::rpc::caller;
 use crate::rpc::fan_out::{self, Scope};
 
@@ -51,10 +52,36 @@ pub(crate) async fn reload(ports: &Ports, scope: Scope) -> Result<proto::ReloadR
         Ok(peer.reload(proto::ReloadRequest {}).await?.into_inner())
     });
     let (own, (others, missing)) = tokio::join!(reload_here(ports), others);
+    Ok(with_others(ports, own?, others, missing))
+}
+
+/// What a reload would do on all nodes in `scope`. It is part of `config check`, so that an older
+/// node cannot take it for a reload.
+async fn preview_reload(ports: &Ports, scope: Scope) -> Result<proto::ReloadReply, Status> {
+    let others = fan_out::call_all(ports, scope, RELOAD_DEADLINE, |mut peer| async move {
+        let request = proto::ConfigCheckRequest { what: None, previews_reload: true };
+        let proto::ConfigCheckReply { valid, diagnostics, reload } =
+            peer.config_check(request).await?.into_inner();
+        Ok(proto::ReloadReply { applied: valid, diagnostics, ..reload.unwrap_or_default() })
+    });
+    let (own, (others, missing)) = tokio::join!(ports.runtime.candidate(None), others);
+    let Candidate { diagnostics, config } = own?;
+    let (applied, effects) = (is_valid(&diagnostics), effects::of(ports, config, true).await);
+    let own = proto::ReloadReply { applied, diagnostics, effects, ..Default::default() };
+    Ok(with_others(ports, own, others, missing))
+}
+
+fn with_others(
+    ports: &Ports,
+    own: proto::ReloadReply,
+    others: Vec<(NodeId, proto::ReloadReply)>,
+    missing: Vec<proto::Missing>,
+) -> proto::ReloadReply {
     let other = |(node, reply): (NodeId, proto::ReloadReply)| proto::NodeReload {
         node: node.0,
         applied: reply.applied,
         diagnostics: reply.diagnostics,
+        effects: reply.effects,
     };
     let others = others.into_iter().map(other).collect();
     let cluster = ports.meta.cluster().borrow().clone();
@@ -62,7 +89,7 @@ pub(crate) async fn reload(ports: &Ports, scope: Scope) -> Result<proto::ReloadR
     let shared_version = shared.map_or(0, |shared| shared.version);
     let files = shared.into_iter().flat_map(|shared| &shared.files);
     let shared_files = files.map(|(name, _)| name.clone()).collect();
-    Ok(proto::ReloadReply { others, missing, shared_version, shared_files, ..own? })
+    proto::ReloadReply { others, missing, shared_version, shared_files, ..own }
 }
 
 async fn reload_here(ports: &Ports) -> Result<proto::ReloadReply, Status> {
@@ -76,7 +103,8 @@ async fn reload_here(ports: &Ports) -> Result<proto::ReloadReply, Status> {
             "configuration not reloaded: it has errors"
         }
     );
-    Ok(proto::ReloadReply { applied, diagnostics, ..proto::ReloadReply::default() })
+    let effects = effects::of(ports, applied.then(|| ports.runtime.config()), false).await;
+    Ok(proto::ReloadReply { applied, diagnostics, effects, ..proto::ReloadReply::default() })
 }
 
 /// Checks that the caller may make this `config check` request. Checking the running configuration
@@ -93,16 +121,22 @@ pub(crate) fn may_check(request: &Request<proto::ConfigCheckRequest>) -> Result<
 /// Checks a configuration without applying it.
 pub(crate) async fn config_check(
     ports: &Ports,
+    scope: Scope,
     request: proto::ConfigCheckRequest,
 ) -> Result<proto::ConfigCheckReply, Status> {
     use proto::config_check_request::What;
+    if request.previews_reload {
+        let reload = preview_reload(ports, scope).await?;
+        let (valid, diagnostics) = (reload.applied, reload.diagnostics.clone());
+        return Ok(proto::ConfigCheckReply { valid, diagnostics, reload: Some(reload) });
+    }
     let source = match request.what {
         Some(What::Text(text)) => CheckSource::Text(text),
         Some(What::Path(path)) if !path.is_empty() => CheckSource::File(PathBuf::from(path)),
         Some(What::Path(_)) | None => CheckSource::Running,
     };
     let diagnostics = ports.runtime.check(source).await?;
-    Ok(proto::ConfigCheckReply { valid: is_valid(&diagnostics), diagnostics })
+    Ok(proto::ConfigCheckReply { valid: is_valid(&diagnostics), diagnostics, reload: None })
 }
 
 /// Rotates accounting files.

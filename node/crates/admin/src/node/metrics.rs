@@ -1,12 +1,13 @@
 //! Node metrics in the Prometheus text exposition format.
 //!
 //! All labels are bounded: only the largest providers, virtual MTAs and tenants are named, and no
-//! address or job, so the number of series does not grow with the mail.
+//! recipient, so the number of series does not grow with the mail.
 
 mod addresses;
 mod blocklists;
 mod causes;
 mod dkim_records;
+mod findings;
 mod labelled;
 mod machine;
 mod queue_states;
@@ -61,6 +62,7 @@ pub(crate) fn text(figures: &MetricsSnapshot) -> String {
     tunnels(&mut page, figures.node.tunnels);
     addresses::write(&mut page, figures.node.node, &figures.floating);
     blocklists::write(&mut page, &figures.listings);
+    findings::write(&mut page, &figures.findings);
     groups(&mut page, &figures.groups);
     stalls(&mut page, &figures.stalls);
     certificates(&mut page, figures);
@@ -466,6 +468,7 @@ mod tests {
     pub(super) fn figures() -> MetricsSnapshot {
         MetricsSnapshot {
             listings: blocklists::tests::listings(),
+            findings: vec![convoy_schema::finding::Kind::NodeDown.of("n3", "").since(4000)],
             now: Timestamp(86_400_000),
             version: "1.2.3",
             node: NodeSnapshot {
@@ -646,7 +649,7 @@ mod tests {
             assert!(text.lines().any(|l| l == line), "{line} is missing in\n{text}");
         }
         let samples = text.lines().filter(|line| !line.starts_with('#')).count();
-        assert_eq!(samples, 195, "{text}");
+        assert_eq!(samples, 196, "{text}");
     }
 
     #[test]

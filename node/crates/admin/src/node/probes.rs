@@ -1,7 +1,8 @@
 //! Health checks and metrics over HTTP (`health-listener`), for load balancers and monitoring.
 //!
 //! It serves three read-only paths. There is no authentication, so it reveals only totals about
-//! mail, and the names of the largest providers, virtual MTAs, tenants and senders.
+//! mail, the names of the largest providers, virtual MTAs, tenants and senders, and the subjects of
+//! findings.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -176,6 +177,7 @@ impl HealthSite {
             machine: ports.meta.health().own(),
             floating: ports.meta.floating().view(),
             listings,
+            findings: ports.monitor.findings.latest().all_findings.clone(),
             shaping: crate::queues::shaping::controllers(ports),
             readiness: self.readiness(),
             groups: self.health.groups(),

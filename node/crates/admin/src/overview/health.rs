@@ -37,7 +37,9 @@ pub(super) fn assess(
     for member in &status.members {
         let report = reports.get(&member.node);
         let absence = Absence::of(member, status, silences);
-        let of_node = member_findings(NodeId(member.node), absence.as_ref(), report);
+        let silence = silences.iter().find(|silence| silence.node == member.node);
+        let since_ms = silence.map_or(0, |silence| silence.since_ms);
+        let of_node = member_findings(NodeId(member.node), absence.as_ref(), since_ms, report);
         let node = node_row(status, member, absence.as_ref(), report, highest(&of_node));
         if !is_complete(report) {
             missing.push(node.name.clone());
@@ -84,11 +86,13 @@ fn uncounted(status: &ClusterStatusReply) -> Option<HealthFinding> {
 fn member_findings(
     node: NodeId,
     absence: Option<&Absence>,
+    absent_since_ms: u64,
     report: Option<&OverviewReply>,
 ) -> Vec<HealthFinding> {
     if let Some(absence) = absence {
         let kind = if absence.is_starting { Kind::NodeStarting } else { Kind::NodeDown };
-        return vec![kind.of(node, &absence.statement).with_step(&absence.next_step)];
+        let finding = kind.of(node, &absence.statement).since(absent_since_ms);
+        return vec![finding.with_step(&absence.next_step)];
     }
     let mut findings = report.map(|report| report.findings.clone()).unwrap_or_default();
     findings.retain(|one| report.is_none_or(|report| !report.external_findings.contains(one)));
@@ -162,8 +166,8 @@ fn names(nodes: impl Iterator<Item = u64>) -> String {
     nodes.map(|node| format!("n{node}")).collect::<Vec<_>>().join(" ")
 }
 
-/// `findings` must have the most severe first.
-fn headline(
+/// `findings` must have the most harmful first.
+pub(super) fn headline(
     status: &ClusterStatusReply,
     nodes: &[NodeOverview],
     findings: &[HealthFinding],
@@ -180,7 +184,10 @@ fn headline(
         (0, Some(first)) => {
             // The details are left to the finding.
             let statement = first.evidence.split("; ").next().unwrap_or_default();
-            format!("Needs attention: {statement}.")
+            match findings.iter().all(|one| one.is_advisory) {
+                true => format!("The cluster is running, but {statement}."),
+                false => format!("Needs attention: {statement}."),
+            }
         }
         (0, None) if all < 2 => "The only node is up; its mail has no other replica.".to_owned(),
         (0, None) => {

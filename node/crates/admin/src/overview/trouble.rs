@@ -25,17 +25,26 @@ const SEPARATOR: &str = ", ";
 
 /// All reasons why the provider is in trouble; empty if it is not.
 pub(super) fn describe(provider: &ProviderOverview, conditions: &BTreeSet<Trouble>) -> String {
-    let conditions = conditions.iter().map(|one| one.text().to_owned());
+    let named = conditions.iter().map(|one| one.text().to_owned());
     let shares = high_shares(provider.delivered, provider.deferred, provider.bounced);
     let shares = shares.map(|(percent, outcome)| format!("{percent}% {outcome}"));
-    let others_deliver = provider.sources.iter().any(|source| source.delivered > 0);
-    let is_refused = |source: &SourceOutcomes| {
-        let has_failed = source.deferred + source.bounced >= MIN_SOURCE_FAILURES;
-        others_deliver && has_failed && source.delivered == 0 && !source.is_disabled
-    };
-    let refused = sources(provider, is_refused, "failing");
+    let refused = sources(provider, |source| is_refused(provider, conditions, source), "failing");
     let disabled = sources(provider, |source| source.is_disabled, "disabled");
-    conditions.chain(shares).chain(refused).chain(disabled).collect::<Vec<_>>().join(SEPARATOR)
+    named.chain(shares).chain(refused).chain(disabled).collect::<Vec<_>>().join(SEPARATOR)
+}
+
+/// Whether an address fails while others deliver. During a wave of refusals, that depends only on
+/// which recipients each address has had.
+pub(super) fn is_refused(
+    provider: &ProviderOverview,
+    conditions: &BTreeSet<Trouble>,
+    source: &SourceOutcomes,
+) -> bool {
+    source.deferred + source.bounced >= MIN_SOURCE_FAILURES
+        && source.delivered == 0
+        && !source.is_disabled
+        && !conditions.contains(&Trouble::Wave)
+        && provider.sources.iter().any(|other| other.delivered > 0)
 }
 
 /// The shares of deferrals and bounces that are too high, in percent and with their names.

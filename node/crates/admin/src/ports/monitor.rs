@@ -19,6 +19,7 @@ pub struct Monitor {
     pub(crate) listings: Mutex<super::listings::Listings>,
     /// The DKIM records that are missing or wrong, those of the operator first.
     pub(crate) dkim_faults: Mutex<Vec<super::dkim_faults::DkimFault>>,
+    pub(crate) findings: super::findings::Findings,
     pub(crate) samples: Mutex<super::samples::Samples>,
 }
 

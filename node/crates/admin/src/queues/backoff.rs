@@ -72,6 +72,13 @@ impl Modes {
         setting.is_some_and(|setting| setting.holds_at(self.now, None))
     }
 
+    /// Whether a reply has disabled `source` for the queue or, without one, has caused back-off.
+    pub(crate) fn is_by_reply(&self, queue: &QueueName, source: Option<IpAddr>) -> bool {
+        let setting =
+            self.restraints.last_word(queue, source).filter(|it| it.holds_at(self.now, None));
+        setting.is_some_and(|it| quoted_reply(it.since, &it.reason).is_some())
+    }
+
     /// Whether the queue has source addresses, and all of them are disabled for it.
     pub(crate) fn lacks_sources(&self, queue: &QueueName) -> bool {
         let hosts = source_hosts(&self.config, queue);

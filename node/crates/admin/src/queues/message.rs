@@ -12,7 +12,7 @@ use convoy_message::sender_domains::SenderDomains;
 use convoy_message::{Origin, Outcome, Recipient};
 use convoy_schema::admin as proto;
 use convoy_schema::backlog::{Cause, QueueState};
-use convoy_schema::format::is_by_breaker;
+use convoy_schema::format::{is_by_breaker, shell_word};
 use convoy_schema::shaping::{Scope as ControllerScope, ScopedController};
 use convoy_schema::text_codec::{NEXT_ATTEMPT, RESUMED};
 use convoy_schema::waves::Wave;
@@ -386,9 +386,12 @@ fn why_not_now(
         let echoes = Echoes::default().with_addresses(addresses);
         let mut replies = waiting.last.iter().map(|it| &it.reply).chain(error.map(|it| &it.1));
         let must_wait = replies.any(|it| advice::calls_for_waiting(around.config, it, &echoes));
-        let verb = if must_wait { "why" } else { "schedule" };
+        let mut groups = around.state.iter().flat_map(|state| &state.waiting);
+        let due = groups.find(|it| matches!(it.cause(), Cause::Unreachable | Cause::NoSource));
+        let due = due.filter(|it| !must_wait && !it.command.is_empty());
+        let command = due.map_or_else(|| format!("mtactl why {queue}"), |it| it.command.clone());
         let error = error.map(|(_, text)| format!(" ({text})")).unwrap_or_default();
-        return format!("until its queue is tried again at {until}{error}: mtactl {verb} {queue}");
+        return format!("until its queue is tried again at {until}{error}: {command}");
     }
     if let Some(controller) = around.controller {
         return for_controller(&controller.describe_subject(), recipient);
@@ -422,7 +425,7 @@ pub(crate) fn waiting_for(
     let (queue, command) = (&recipient.queue, &group.command);
     match group.cause() {
         Cause::Held => {
-            let address = &recipient.address;
+            let address = shell_word(&recipient.address.to_string());
             let reason = first_hold(stored, waiting).map(|it| format!(" ({it})"));
             let reason = reason.unwrap_or_default();
             format!(

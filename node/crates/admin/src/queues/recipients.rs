@@ -1,7 +1,7 @@
 //! The `list` call on queued recipients. It runs on this node first, then on each other node in
 //! sequence.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -170,6 +170,7 @@ async fn list_here(
     let mut done = proto::ListDone::default();
     'pages: while let Some(page) = walk.next().await {
         let (mut targets, mut holds) = (Vec::new(), Vec::new());
+        let mut woken = HashSet::new();
         for stored in &page {
             for (waiting, recipient) in filter.select(stored, now) {
                 if done.recipients + targets.len() as u64 >= most {
@@ -190,6 +191,13 @@ async fn list_here(
                 } else {
                     targets.push(target(stored, waiting));
                     holds.extend(hold_report(action, stored, waiting, recipient));
+                }
+                // End the skips of hosts, but not the wait of a whole queue with its other mail.
+                if action == proto::ListAction::ScheduleNow
+                    && !queue_errors.contains_key(&recipient.queue)
+                    && woken.insert(&recipient.queue)
+                {
+                    ports.delivery.wake(recipient.queue.clone());
                 }
             }
         }

@@ -73,13 +73,14 @@ async fn schedule_here(
     };
     let mut scheduled: BTreeSet<QueueName> =
         matching.iter().filter(waiting_queue).cloned().collect();
+    // This comes first, or the recipients would be deferred by the failures that a queue remembers.
+    for name in &matching {
+        ports.delivery.wake(name.clone());
+    }
     let recipients = match request.wake_only {
         true => 0,
         false => make_due(ports, &pattern, request.retry_recipients, now, &mut scheduled).await?,
     };
-    for name in &matching {
-        ports.delivery.wake(name.clone());
-    }
     // A scheduled queue is missing from `matching` if it received its mail after the queues were
     // listed, so add it.
     matching.extend(scheduled.iter().cloned());

@@ -144,6 +144,7 @@ pub(crate) async fn fix_selected(
         duration_ms @ ..=MAX_DURATION_MS => now + duration_ms,
         _ => return Err(refused("limits can be fixed for at most 365d, or until a reset")),
     };
+    let provider = filter.provider.clone();
     let selector = Selector::for_change(ports, filter).await?;
     if selector.select(&controllers(ports), &ports.runtime.config()).is_empty() {
         let hint = match scope == ControllerScope::SourceAddress {
@@ -153,7 +154,8 @@ pub(crate) async fn fix_selected(
             }
             false => "A domain has a controller only after the provider has throttled it",
         };
-        let text = format!("no controller matches: see `mtactl show shaping`. {hint}");
+        let text =
+            format!("no controller matches at {provider}: see `mtactl show shaping`. {hint}");
         return Err(Status::not_found(text));
     }
     change(ports, &selector, |old| {

@@ -9,6 +9,7 @@ pub(super) mod census;
 mod derive;
 mod facts;
 mod limit;
+mod release;
 mod wording;
 
 use convoy_base::id::{NodeId, QueueName};

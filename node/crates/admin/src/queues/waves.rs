@@ -52,7 +52,7 @@ impl Summary for WaveChangeReply {
     }
 }
 
-fn rows(ports: &Ports) -> Arc<Vec<Wave>> {
+pub(crate) fn rows(ports: &Ports) -> Arc<Vec<Wave>> {
     Arc::clone(ports.meta.cluster().borrow().waves())
 }
 

@@ -20,7 +20,7 @@ use super::skipped::Skipped;
 pub(super) const MAX_BATCH: u64 = 500;
 /// How many accepted requests the status lists, and how many failed ones.
 const LISTED_ATTEMPTS: usize = 5;
-const BACKOFF: Backoff =
+pub(super) const BACKOFF: Backoff =
     Backoff { first: Duration::from_secs(1), longest: Duration::from_secs(60) };
 
 /// `webhook-max-backlog` and `webhook-max-backlog-age`.
@@ -209,6 +209,11 @@ impl Backlog {
         self.progress.status.posted += events;
         self.progress.status.posted_at = now.0;
         self.recover();
+    }
+
+    /// The ids of the `pause` events that the endpoint has accepted.
+    pub(super) const fn posted_pauses(&mut self) -> &mut Vec<String> {
+        &mut self.progress.status.posted_pauses
     }
 
     /// Adds an attempt to the status. Successes do not displace failures.

@@ -4,14 +4,16 @@ use std::sync::Arc;
 
 use convoy_base::fair_share::Permit;
 use convoy_base::id::GroupId;
-use convoy_schema::events::{MessageEvent, MessageEventPage, ReadEventsRequest};
+use convoy_schema::events::{EventType, MessageEvent, MessageEventPage, ReadEventsRequest};
 use convoy_schema::objects::Tenant;
 use convoy_schema::webhooks::StoredWebhook;
 use convoy_state::history::{EventQuery, EventsError};
 use convoy_state::meta::webhooks::{value, version};
 use convoy_state::webhook_policy::Failure;
+use tokio::sync::watch;
 
 use super::backlog::Limits;
+use super::pauses::PauseEvents;
 use super::sender::Sender;
 use super::settings;
 use crate::accounting::history;
@@ -38,6 +40,9 @@ pub(super) trait Context {
     ) -> Result<u16, Failure>;
     /// Whether this node is still to post this version. The supervisor notices a change later.
     fn is_current(&self) -> bool;
+    /// The events of the pauses in force that the webhook selects.
+    fn pauses(&self) -> Vec<MessageEvent>;
+
     fn has_history(&self) -> bool;
     fn limits(&self) -> Limits;
     fn level(&self) -> u32;
@@ -47,6 +52,7 @@ pub(super) struct NodeContext {
     pub(super) ports: Arc<Ports>,
     pub(super) sender: Arc<Sender>,
     pub(super) stored: Arc<StoredWebhook>,
+    pub(super) pauses: watch::Receiver<PauseEvents>,
 }
 
 pub(super) fn is_collector(ports: &Ports) -> bool {
@@ -94,6 +100,15 @@ impl Context for NodeContext {
         let webhook = value(&self.stored);
         let stored = directory(&self.ports).webhook(&webhook.tenant, &webhook.name);
         is_collector(&self.ports) && stored.is_some_and(|it| version(&it) == version(&self.stored))
+    }
+
+    fn pauses(&self) -> Vec<MessageEvent> {
+        let webhook = value(&self.stored);
+        let is_chosen = settings::types(webhook).contains(&EventType::Pause);
+        let created_at = webhook.revision.unwrap_or_default().created_at;
+        let mut events = self.pauses.borrow().get(&webhook.tenant).cloned().unwrap_or_default();
+        events.retain(|event| is_chosen && event.at_ms >= created_at);
+        events
     }
 
     fn has_history(&self) -> bool {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use convoy_schema::event_formats::EventFormat;
+use convoy_schema::events::EventType;
 use convoy_schema::objects::DeleteReply;
 use convoy_schema::webhooks::webhook_change::Edit;
 use convoy_schema::webhooks::{
@@ -17,7 +18,7 @@ use super::changes::commit;
 use super::sender::Sender;
 use super::{secrets, settings};
 use crate::accounting::history;
-use crate::objects::commit::{check_tenant, directory};
+use crate::objects::commit::{check_feature, check_tenant, directory};
 use crate::objects::names::MAX_NAME_BYTES;
 use crate::ports::Ports;
 
@@ -97,6 +98,13 @@ fn check_settings(ports: &Ports, webhook: &Webhook) -> Result<(), Status> {
             "the format listmonk needs cluster level 4: upgrade all nodes, then run \
              `mtactl cluster upgrade --finish`",
         ));
+    }
+    if webhook.events.iter().any(|name| name == EventType::Pause.name()) {
+        check_feature(ports, Feature::Notifications, "pause events")?;
+        if webhook.tenant.is_empty() || webhook.format != EventFormat::Convoy.name() {
+            let text = "only a tenant's webhook with the format convoy gets pause events";
+            return Err(Status::invalid_argument(text));
+        }
     }
     settings::check(webhook)
 }

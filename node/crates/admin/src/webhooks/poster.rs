@@ -17,7 +17,7 @@ use convoy_state::webhook_policy::{Failure, Fault};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::backlog::{Backlog, MAX_BATCH, Progress};
+use super::backlog::{BACKOFF, Backlog, MAX_BATCH, Progress};
 use super::context::{Context, ReadResult};
 use super::pace::{Next, Pace};
 use super::skipped::Schedule;
@@ -39,6 +39,8 @@ pub(super) struct Poster<C> {
     backlog: Backlog,
     pace: Pace,
     retries: Schedule,
+    /// How often in a row `pause` events have failed, and when to try them again.
+    pause_retry: (u32, Instant),
     progress: watch::Sender<Progress>,
     /// The pause between two looks for new events.
     interval: watch::Receiver<Duration>,
@@ -64,6 +66,7 @@ impl<C: Context> Poster<C> {
             backlog,
             pace: Pace::new(),
             retries,
+            pause_retry: (0, monotonic()),
             progress,
             interval,
             ahead_since: None,
@@ -117,6 +120,7 @@ impl<C: Context> Poster<C> {
     /// Makes the requests that are due, and returns whether there is more to do. Skipped events go
     /// first for as long as the endpoint accepts them.
     async fn step(&mut self) -> Result<bool, Failure> {
+        Box::pin(self.post_pauses()).await;
         if self.retries.is_due(monotonic())
             && let Some(index) = self.backlog.skipped.choose(Timestamp::now())
         {
@@ -129,6 +133,29 @@ impl<C: Context> Poster<C> {
             self.retries.failed(&failure, began.elapsed(), monotonic());
         }
         Box::pin(self.post()).await
+    }
+
+    /// Posts the new `pause` events. They have their own back-off, because an endpoint that refuses
+    /// this type must still get the others.
+    async fn post_pauses(&mut self) {
+        let (mut events, (failures, retry_at)) = (self.context.pauses(), self.pause_retry);
+        let posted = self.backlog.posted_pauses();
+        posted.retain(|id| events.iter().any(|event| event.id == *id));
+        events.retain(|event| !posted.contains(&event.id));
+        if events.is_empty() || monotonic() < retry_at {
+            return;
+        }
+        let slot = self.context.slot(failures > 0).await;
+        if !self.context.is_current() {
+            return;
+        }
+        if let Err(failure) = Box::pin(self.send(slot, &events)).await {
+            let wait = BACKOFF.pause(failures + 1, failure.retry_after);
+            self.pause_retry = (failures + 1, monotonic() + wait);
+        } else {
+            self.pause_retry = (0, retry_at);
+            self.backlog.posted_pauses().extend(events.into_iter().map(|event| event.id));
+        }
     }
 
     /// Posts a skipped event again. Fails if it stays in the list.

@@ -13,6 +13,7 @@ use tokio::task::JoinHandle;
 
 use super::backlog::Progress;
 use super::context::{NodeContext, is_collector};
+use super::pauses::{self, PauseEvents};
 use super::poster::Poster;
 use super::sender::Sender;
 use crate::objects::commit::directory;
@@ -47,14 +48,16 @@ struct Supervisor {
     /// The posters by the id and key of their webhooks. One restore gives many the same id.
     running: HashMap<(u64, String), Running>,
     interval: watch::Sender<Duration>,
+    pauses: watch::Sender<PauseEvents>,
     idle_saved_at: Instant,
 }
 
 /// Runs until it is dropped.
 pub(super) async fn run(ports: Arc<Ports>, sender: Arc<Sender>) {
     let (running, interval) = (HashMap::new(), watch::Sender::new(INTERVAL));
+    let pauses = watch::Sender::default();
     let mut supervisor =
-        Supervisor { ports, sender, running, interval, idle_saved_at: monotonic() };
+        Supervisor { ports, sender, running, interval, pauses, idle_saved_at: monotonic() };
     loop {
         tokio::time::sleep(INTERVAL).await;
         supervisor.reconcile();
@@ -69,7 +72,11 @@ impl Supervisor {
         if !is_collector(&self.ports) {
             return;
         }
-        for stored in directory(&self.ports).all_webhooks() {
+        let webhooks = directory(&self.ports).all_webhooks();
+        if !webhooks.is_empty() {
+            self.pauses.send_replace(pauses::current(&self.ports));
+        }
+        for stored in webhooks {
             let key = (stored.id, key_of(&stored));
             let running = match before.remove(&key) {
                 Some(mut old) if version(&old.stored) == version(&stored) => {
@@ -91,6 +98,7 @@ impl Supervisor {
             ports: Arc::clone(&self.ports),
             sender: Arc::clone(&self.sender),
             stored: Arc::clone(&stored),
+            pauses: self.pauses.subscribe(),
         };
         let poster =
             Poster::new(context, Arc::clone(&stored), publisher, self.interval.subscribe());

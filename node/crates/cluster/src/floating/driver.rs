@@ -344,6 +344,7 @@ impl Driver {
     }
 
     fn publish(&self, state: &mut State, now: Instant) {
+        let trials = state.planner.records.trials();
         let State { owner, config, locator, reports, counts, .. } = state;
         let configured = config.addresses.iter().map(|(address, group)| (*address, &group.name));
         let removed = owner.addresses().filter(|(address, _)| config.group_of(*address).is_none());
@@ -351,6 +352,6 @@ impl Driver {
         let (time, addresses) = ((now, Timestamp::now()), configured.chain(removed));
         let view = locator.view(time, &self.live.view(), addresses, reports, &assignments);
         let [acquired, released, lost] = *counts;
-        self.live.publish(View { acquired, released, lost, ..view });
+        self.live.publish(View { trials, acquired, released, lost, ..view });
     }
 }

@@ -153,6 +153,14 @@ impl Records {
         Some(Sending { now_ms, records, requested })
     }
 
+    /// The groups whose trial is running, with the node that each has left.
+    pub(super) fn trials(&self) -> BTreeMap<String, NodeId> {
+        let all =
+            self.entries.iter().filter_map(|(group, it)| Some((group, it.record.trial.as_ref()?)));
+        let running = all.filter(|(_, trial)| trial.phase() == TrialPhase::Running);
+        running.map(|(group, trial)| (group.clone(), NodeId(trial.origin))).collect()
+    }
+
     /// Whether `group` has recently left `node` on a trial that has not failed.
     pub(super) fn has_left(&self, now: Instant, group: &str, node: NodeId) -> bool {
         self.entries.get(group).and_then(|it| it.record.trial.as_ref()).is_some_and(|trial| {

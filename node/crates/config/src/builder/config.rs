@@ -9,7 +9,7 @@ use convoy_message::RecordType;
 use super::{
     acct_file, acme, address_set, api, blocklists, circuit_breakers, cluster_timing, cold_vmta,
     content_filter, dns, domain_keys, dummy_smtp, egress, esp, floating, history, host_limits,
-    included_headers, learning, listener, pattern_list, processors, refusal_waves, replies,
+    included_headers, learning, listener, notify, pattern_list, processors, refusal_waves, replies,
     rewriting, rollups, sections, server, source, user, view, virtual_mta, web, webhook,
 };
 use crate::checker::{Checked, Setting};
@@ -60,9 +60,11 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
         acme: acme::acme(&global, diagnostics),
         cluster_timing: cluster_timing::cluster_timing(&global, diagnostics),
         retries_from_other_node: view(Scope::Global, &global).flag("retry-from-other-node"),
+        origin_domain: view(Scope::Global, &global).text("origin-domain"),
         worker_threads: std::num::NonZero::new(worker_threads as usize),
         floating: Arc::new(floating::floating(&global, &server, diagnostics)),
         source_blocklists: blocklists::source_blocklists(&global, diagnostics),
+        notify: notify::targets(&global, diagnostics),
         learning: learning::learning(&global, diagnostics),
         refusal_waves: refusal_waves::max_duration(&global, diagnostics),
         esp: esp::esp(root, &global, diagnostics),

@@ -30,6 +30,7 @@ mod learning;
 mod listener;
 mod lists;
 mod logging;
+mod notify;
 mod processors;
 mod proxy;
 mod sealing;
@@ -84,6 +85,7 @@ pub const TABLES: &[&[Directive]] = &[
     history::TABLE,
     learning::TABLE,
     blocklists::TABLE,
+    notify::TABLE,
     sealing::TABLE,
     webhooks::TABLE,
     virtual_mta::MEMBERS,

@@ -434,7 +434,8 @@ fn credentials_need_a_verified_certificate() {
 #[test]
 fn credentials_must_stay_with_their_smart_host() {
     let login = "auth-username u; auth-password p; smtp-tls-ca-file /ca";
-    let relay = format!("smtp-hosts relay.example; {login}");
+    let route = "smtp-hosts relay.example; max-smtp-out unlimited";
+    let relay = format!("{route}; {login}");
     let (all, direct) = (domain("*", &relay), domain("a.example", "smtp-hosts \"\""));
     let to = |hosts| [("auth-password", hosts)];
     check(&[&all, &direct], &to("the MX hosts for a.example"));
@@ -442,7 +443,7 @@ fn credentials_must_stay_with_their_smart_host() {
     check(&[&all, &vmta("v", &domain("*", "smtp-hosts \"\""))], &to("in virtual MTA v"));
     check(&[&domain("[*.]a.example", &relay), &direct], &to("the MX hosts for a.example"));
     check(&[&domain("*", login)], &to("the MX hosts for any domain"));
-    let routes = domain("*", "smtp-hosts relay.example") + &direct;
+    let routes = domain("*", route) + &direct;
     check(&[&routes, &vmta("v", &domain("*", login))], &to("for a.example in virtual MTA v"));
 
     check(&[&all], &[]);
@@ -482,4 +483,64 @@ fn a_default_is_not_cited_as_a_line() {
     let loaded = load(Path::new("config"), &MemoryFiles::default().with("config", text));
     let shown = printed(&loaded.diagnostics);
     assert!(shown.contains("add retry-recipients-after with a shorter time"), "{shown}");
+}
+
+#[test]
+fn mail_from_the_hosts_address_beside_a_pool() {
+    let pool =
+        vmta("a", "smtp-source-host 192.0.2.1") + &section("virtual-mta-pool p", "virtual-mta a");
+    let smtp = source("10.0.0.0/8", "always-allow-relaying yes; default-virtual-mta p");
+    let listener = section("transmissions-api-listener 127.0.0.1:443", "tls-certificate /c");
+    let http = section("transmissions-api", &format!("api-key k; {listener}"));
+    for (more, what) in [
+        (String::new(), "HTTP mail and DSNs leave"),
+        (source("{transmissions-api}", "default-virtual-mta p"), "default DSNs leave"),
+        (source("0/0", "suppress-local-dsn yes"), "HTTP mail leaves"),
+    ] {
+        check(&[&pool, &smtp, &http, &more], &[("default-virtual-mta", what)]);
+    }
+    for fix in
+        [vmta("{default}", "smtp-source-host 192.0.2.1"), domain("*", "reroute-to-virtual-mta p")]
+    {
+        check(&[&pool, &smtp, &http, &fix], &[]);
+    }
+}
+
+#[test]
+fn a_trusted_network_must_not_inherit_require_auth() {
+    let login = "require-auth yes; allow-unencrypted-plain-auth yes";
+    let (all, warned) = (source("0/0", login), [("always-allow-relaying", "gets 530")]);
+    for network in ["127.0.0.1", "10/8", "2001:db8::/32"] {
+        check(&[&all, &relaying(network)], &warned);
+        for own in ["require-auth no", "require-auth yes"] {
+            check(&[&all, &relaying(network), &source(network, own)], &[]);
+        }
+    }
+    check(&[&all, &relaying("{auth}")], &[]);
+    check(&["smtp-listener 0/0:587 source=in\n", &source("in", login), &relaying("10/8")], &[]);
+}
+
+#[test]
+fn the_limits_of_a_relay_need_one_queue() {
+    let (route, at) = ("smtp-hosts r.example", |limit| [("smtp-hosts", limit)]);
+    for pattern in ["*", "*.example", "[*.]a.example"] {
+        check(&[&domain(pattern, route)], &at("max-smtp-out applies to each"));
+        check(&[&vmta("v", &domain(pattern, route))], &at("max-smtp-out applies to each"));
+        check(&[&domain(pattern, "queue-to {relay}"), &domain("{relay}", route)], &[]);
+    }
+    let local = domain("*", "smtp-hosts [127.0.0.1]:26");
+    check(&[&local, &domain("*", "max-smtp-out 2")], &at("max-smtp-out"));
+    check(&[&local, &domain("*", "max-msg-rate 9/m")], &at("max-msg-rate"));
+    check(&[&local], &[]);
+    check(&[&domain("any.example", route)], &[]);
+    check(&[&domain("*", route), "mx-connection-limit r.example 2\n"], &[]);
+}
+
+#[test]
+fn a_small_size_needs_a_unit() {
+    check(&[&source("0/0", "max-message-size 25")], &[("max-message-size", "25 bytes")]);
+    check(&[&domain("*", "max-data-volume-rate 500/h")], &[("max-data", "500 bytes")]);
+    for size in ["25M", "25B", "0", "unlimited", "10240000"] {
+        check(&[&source("0/0", &format!("max-message-size {size}"))], &[]);
+    }
 }

@@ -9,11 +9,13 @@
 pub(crate) mod all;
 mod clients;
 mod encryption;
+mod host_address;
 mod logins;
 mod queues;
 mod shared_queues;
 mod signing;
 mod submission;
+mod trusted_networks;
 mod unused;
 
 use std::collections::BTreeMap;

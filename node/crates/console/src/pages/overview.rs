@@ -6,7 +6,7 @@ use askama::Template;
 use convoy_admin::calls::{Admin, Lookups};
 use convoy_base::clock::Timestamp;
 use convoy_schema::admin::{
-    HealthFinding, OverviewReply, OverviewRequest, ProviderOverview, TrafficRequest, TrafficSpan,
+    HealthLevel, OverviewReply, OverviewRequest, ProviderOverview, TrafficRequest, TrafficSpan,
 };
 use convoy_schema::labels::OUTCOMES;
 use convoy_schema::lookups::OutcomesRequest;
@@ -94,9 +94,13 @@ async fn steps_of_history(
     Ok(bounds_ms.windows(2).map(sum).collect())
 }
 
-/// Whether the headline already has the statement of a finding.
-fn is_headline(overview: &OverviewReply, finding: &HealthFinding) -> bool {
-    overview.headline.contains(health::statement_and_step(finding).0)
+/// The label of the findings after the first three, which must not hide that some are critical.
+fn folded(overview: &OverviewReply) -> String {
+    let rest = overview.all_findings.get(3..).unwrap_or_default();
+    match rest.iter().filter(|it| it.level() == HealthLevel::Critical).count() {
+        0 => format!("{} more", rest.len()),
+        critical => format!("{} more, {critical} critical", rest.len()),
+    }
 }
 
 fn in_trouble(overview: &OverviewReply) -> Vec<&ProviderOverview> {

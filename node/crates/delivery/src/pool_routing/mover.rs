@@ -1,4 +1,5 @@
-//! Moves the pool mail that waits at a blocked member to the substitute.
+//! Moves the pool mail that waits at a blocked member to the substitute, and the pool mail of a
+//! removed virtual MTA to the remaining members.
 //!
 //! Mail that did not come through the pool or whose sender is throttled stays, and there may be a
 //! lot of it. A queue is therefore scanned in full only when its diversions, the configuration, the
@@ -19,7 +20,7 @@ use futures_util::{StreamExt as _, stream};
 
 use super::Router;
 use crate::bulk::no_source_ip::{PAGE_ROWS, next_page};
-use crate::bulk::scan::move_report;
+use crate::bulk::scan::{move_report, spread_index};
 use crate::context::SharedContext;
 use crate::store::claims::Claim;
 use crate::store::commit::commit_reports;
@@ -28,20 +29,25 @@ use crate::store::commit::commit_reports;
 /// round took, up to the maximum.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
+/// For how long rounds continue after the last sign of work. Each looks at all queues, and new work
+/// reaches the scheduler's index a little later than the mover.
+const IDLE_AFTER: Duration = Duration::from_secs(60);
 /// How many messages are processed concurrently.
 const CONCURRENCY: usize = 64;
 /// A time after all due times.
 const END: Timestamp = Timestamp(u64::MAX);
 
-/// Notes new work in queues whose virtual MTA is blocked.
+/// Notes new work in queues whose virtual MTA is blocked or removed.
 pub(crate) fn on_new_work(shared: &SharedContext, wakes: &[Wake]) {
-    let cluster = shared.backoff.cluster();
-    if cluster.diversions.is_empty() {
-        return;
-    }
-    let mut new_work = shared.schedule.diverted_work.0.lock();
+    let (cluster, config) = (shared.backoff.cluster(), shared.config.load());
     for Wake { queue, group, due, .. } in wakes {
-        if cluster.diversions.matching(&queue.domain).any(|it| it.blocked.contains(&queue.vmta)) {
+        let is_blocked = !cluster.diversions.is_empty()
+            && cluster
+                .diversions
+                .matching(&queue.domain)
+                .any(|it| it.blocked.contains(&queue.vmta));
+        if is_blocked || config.strands(queue) {
+            let mut new_work = shared.schedule.diverted_work.0.lock();
             let earliest = new_work.entry((queue.clone(), *group)).or_insert(END);
             *earliest = (*earliest).min(*due);
         }
@@ -65,14 +71,22 @@ type ProgressTable = HashMap<(QueueName, GroupId), Progress>;
 pub(crate) async fn run(shared: &SharedContext) {
     let mut pauses = shared.store.pause_rules.clone();
     let (mut config, mut progress) = (shared.config.load_full(), ProgressTable::new());
+    let mut active_at = monotonic();
     loop {
         let (began, current) = (monotonic(), shared.config.load_full());
         if pauses.has_changed().unwrap_or(false) || !Arc::ptr_eq(&config, &current) {
             pauses.mark_unchanged();
             progress.clear();
+            active_at = began;
         }
         config = current;
-        progress = round(shared, &config, progress).await;
+        let has_new_work = !shared.schedule.diverted_work.0.lock().is_empty();
+        if has_new_work || !progress.is_empty() || !shared.backoff.cluster().diversions.is_empty() {
+            active_at = began;
+        }
+        if began - active_at < IDLE_AFTER {
+            progress = round(shared, &config, progress).await;
+        }
         tokio::time::sleep((monotonic() - began).clamp(MIN_PAUSE, MAX_PAUSE)).await;
     }
 }
@@ -103,22 +117,22 @@ fn throttled_senders(shared: &SharedContext, provider: &str) -> BTreeSet<String>
     rows.map(|row| row.key().into_owned()).collect()
 }
 
-/// This node's queues whose pool mail is diverted, with the versions of their diversions.
+/// This node's queues whose pool mail must move, with the versions of their diversions.
 fn diverted_queues(shared: &SharedContext, config: &Config) -> Vec<(QueueName, Vec<u64>)> {
     let cluster = shared.backoff.cluster();
     let diversions = Arc::clone(&cluster.diversions);
-    if diversions.is_empty() {
-        return Vec::new();
-    }
-    let is_matched = |queue: &QueueName| diversions.matching(&queue.domain).next().is_some();
+    let is_matched = |queue: &QueueName| {
+        config.strands(queue) || diversions.matching(&queue.domain).next().is_some()
+    };
     let queues = shared.schedule.due_queues.lock().find(is_matched);
     let router = Router::new(shared, config, cluster);
     let with_versions = |queue: QueueName| {
         let pools = diversions.matching(&queue.domain).map(|one| &one.pool);
         let leaving = pools.filter_map(|pool| router.routes().leaving(pool, &queue));
         let versions: Vec<u64> = leaving.map(|diversion| diversion.version).collect();
-        let is_diverted = !versions.is_empty() && router.pauses.paused_by(&queue).is_none();
-        is_diverted.then_some((queue, versions))
+        let must_move = (!versions.is_empty() || config.strands(&queue))
+            && router.pauses.paused_by(&queue).is_none();
+        must_move.then_some((queue, versions))
     };
     queues.into_iter().filter_map(with_versions).collect()
 }
@@ -185,16 +199,22 @@ impl Scan<'_> {
         let envelope = &stored.envelope;
         let pool = envelope.vmta_pool.as_ref().filter(|_| !router.pauses.holds(envelope));
         let Some(pool) = pool else { return unmoved };
+        let is_removed = router.config.strands(self.queue);
         let with_target = |waiting: &OpenRecipient| {
             let recipient = stored.recipient(waiting.recipient);
             let is_here = recipient.queue == *self.queue && !waiting.held;
-            Some((waiting.recipient, router.target(pool, recipient).filter(|_| is_here)?))
+            let turn = spread_index(*locator, waiting.recipient);
+            let target = match is_removed {
+                true => router.replacement(envelope, recipient, turn),
+                false => router.target(pool, recipient),
+            };
+            Some((waiting.recipient, target.filter(|_| is_here)?))
         };
         let targets: HashMap<_, _> = stored.waiting.iter().filter_map(with_target).collect();
-        if targets.is_empty() || self.is_throttled(router, &claim).await {
+        if targets.is_empty() || !is_removed && self.is_throttled(router, &claim).await {
             return unmoved;
         }
-        // The retry delay came from the blocked member. Only a schedule still applies.
+        // The retry delay came from the previous member. Only a schedule still applies.
         let next = |waiting: &OpenRecipient| {
             let due = if envelope.schedule.is_none() { router.now } else { waiting.due };
             (targets[&waiting.recipient].clone(), due)

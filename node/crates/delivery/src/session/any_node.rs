@@ -194,7 +194,7 @@ impl Opening<'_> {
             return (is_default && may_change).then_some(true);
         }
         path.is_unconfirmed = true;
-        let skips_hosts = !session.skipped.is_empty() || !self.purpose.tried.is_empty();
+        let skips_hosts = session.skipped.had_hosts() || !self.purpose.tried.is_empty();
         let fault = *first.fault.lock();
         if fault == NodeFault::Throttling
             || (is_routed && skips_hosts && first.path().host.is_none())

@@ -1,6 +1,6 @@
 //! The parameters of one session, and its channel to the destination that started it.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use actix::Recipient;
@@ -9,7 +9,7 @@ use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::{NodeId, QueueName};
 use convoy_config::settings::SourceHost;
 use convoy_config::{Config, DomainSettings};
-use convoy_message::{Envelope, Outcome, RequireTls};
+use convoy_message::{Envelope, RequireTls};
 use convoy_state::activity::EventKind;
 use convoy_state::lane::Lane;
 use convoy_state::meta::queue_pattern::PauseMatcher;
@@ -23,6 +23,7 @@ use crate::queue_limits::SourceLimits;
 use crate::route::nodes::{NodePath, Observation};
 use crate::route::plan;
 use crate::route::pool_members::OtherNodes;
+use crate::route::skipped_hosts::SkipSnapshot;
 use crate::tls::policy_lookup::PolicyLookup;
 
 /// The parameters with which a session is started.
@@ -46,7 +47,7 @@ pub(crate) struct SessionContext {
     /// them.
     pub(crate) failures: u32,
     /// Hosts to skip for now, each with its refusal if it gave one.
-    pub(crate) skipped: Vec<(SocketAddr, Option<Outcome>)>,
+    pub(crate) skipped: SkipSnapshot,
     /// The queue's limits on the rate of new connections.
     pub(crate) connects: Vec<LimitSpec>,
     /// The limits to which the destination has already charged the first connection.

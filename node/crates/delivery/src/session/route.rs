@@ -343,8 +343,8 @@ fn narrow(
     let planned = candidates.len();
     let mut refusal = None;
     candidates.retain(|candidate| {
-        let skipped = session.skipped.iter().find(|(host, _)| *host == candidate.address);
-        if let Some((_, Some(earlier))) = skipped {
+        let skipped = session.skipped.get(candidate.address, monotonic());
+        if let Some(earlier) = skipped.and_then(|it| it.refusal.as_ref()) {
             refusal = Some(earlier.clone());
         }
         skipped.is_none() && !purpose.tried.contains(&candidate.address)

@@ -41,7 +41,8 @@ const MX_HOSTS: [(&str, &str); 12] = [
     ("other.test", "mx.other.test"),
 ];
 
-const LISTS: &str = "<mx-rollup-list>\n mx mx.big.test big.rollup\n \
+const LISTS: &str = "<smtp-pattern-list skip>\n reply /listed/ skip-mx\n</smtp-pattern-list>\n\
+    <mx-rollup-list>\n mx mx.big.test big.rollup\n \
     mx *.mail.test mail.rollup rollup-by-ip\n mx *.apart.test apart.rollup\n \
     mx mx.multi.test multi.rollup multi-domain\n \
     mx *.hosted.test hosted.rollup separate-hosts\n</mx-rollup-list>\n\
@@ -397,4 +398,21 @@ async fn the_tls_policy_of_a_domain_applies_only_to_its_own_mail() {
     assert_eq!(site.row("third@b.test").await.kind, RecordType::Delivery);
     let sent = sink.messages().into_iter().flat_map(|message| message.recipients);
     assert_eq!(sent.collect::<Vec<_>>(), ["u@a.test", "third@b.test"]);
+}
+
+#[actix_rt::test]
+async fn a_forced_retry_contacts_the_host_that_a_running_session_skips() {
+    let rcpt = vec![("first@", "451 4.3.0 listed")];
+    let sink = Sink::start(Behaviour { rcpt, ..Behaviour::default() }).await;
+    let site = Harness::start(&sink, FakePolicies::default(), "smtp-pattern-list skip");
+    for rcpt in ["first@e.test", "second@e.test"] {
+        site.queue.submit(to(&[rcpt]));
+        assert_eq!(site.row(rcpt).await.kind, RecordType::Transient);
+    }
+    site.delivery.wake("apart.rollup".parse().unwrap());
+    // Mail for another queue passes the scheduler after the retry.
+    for rcpt in ["bystander@a.test", "third@e.test"] {
+        site.queue.submit(to(&[rcpt]));
+        assert_eq!(site.row(rcpt).await.kind, RecordType::Delivery);
+    }
 }

@@ -218,3 +218,17 @@ async fn the_own_answer_stands_if_no_second_resolver_is_available() {
         assert_eq!(cache.of("a.test").await.unwrap()[0].host, "a.test");
     }
 }
+
+#[tokio::test]
+async fn a_forced_retry_repeats_only_failed_lookups() {
+    let resolver = FakeResolver::new(Err(DnsError::Temporary("no answer".to_owned())));
+    let (mx_cache, _) = MxCache::new(resolver.clone());
+    assert!(mx_cache.answer("a.test").await.is_err());
+    resolver.set_answer(mx_records(&[(10, "mx.big.test")]));
+    assert!(mx_cache.answer("a.test").await.is_err());
+    for _ in 0..2 {
+        mx_cache.retry_failures();
+        assert!(mx_cache.answer("a.test").await.is_ok());
+        assert_eq!(resolver.query_count(), 2);
+    }
+}

@@ -29,6 +29,10 @@ impl Policy for RelayRules {
         self.0.suppressed_by(settings, recipient.local(), domain).map(str::to_owned)
     }
 
+    fn origin_domain(&self) -> Option<&str> {
+        self.0.origin_domain.as_deref()
+    }
+
     fn is_being_set_up(&self) -> bool {
         self.0.server.relay_debug
     }

@@ -76,9 +76,9 @@ struct MessageEventPage {
 
 fn types(list: Option<Text>) -> Result<Vec<i32>> {
     let number = |name: &str| {
-        let known = EventType::parse(name).map(i32::from);
+        let known = EventType::OF_MESSAGES.into_iter().find(|it| it.name() == name).map(i32::from);
         known.ok_or_else(|| {
-            let all = EventType::ALL.map(EventType::name).join(", ");
+            let all = EventType::OF_MESSAGES.map(EventType::name).join(", ");
             Error::invalid(format!("unknown event type {name:?}; expected: {all}"))
         })
     };

@@ -84,6 +84,7 @@ macro_rules! fake {
 }
 
 impl calls::backups::Methods for Fake {}
+impl calls::notifications::Methods for Fake {}
 impl calls::warm_ups::Methods for Fake {}
 
 fn tenant() -> TenantReply {
@@ -317,6 +318,7 @@ macro_rules! fake_queue {
 
 fake_queue! {
     status(StatusRequest) -> admin::StatusReply = empty;
+    overview(OverviewRequest) -> admin::OverviewReply = empty;
     queues(QueuesRequest) -> Stream<admin::QueueItem> = queues;
     jobs(JobsRequest) -> Stream<admin::JobItem> = jobs;
     preflight(PreflightRequest) -> admin::PreflightReply = empty;

@@ -53,6 +53,7 @@ operator+webhooks | Webhooks.test | name: "w" | POST /webhooks/w/test
 operator+webhooks | Webhooks.retry | name: "w" | POST /webhooks/w/retry
 monitor | Admin.status | StatusRequest | GET /status
 monitor | Machines.list | ListMachinesRequest | GET /machines
+monitor | Admin.overview | OverviewRequest | GET /findings
 monitor | Addresses.list | ListAddressesRequest | GET /addresses
 admin | Addresses.assign | target: "out", node: "n2" | POST /addresses/move {"target":"out","node":2}
 admin | Addresses.rebalance | RebalanceRequest | POST /addresses/rebalance

@@ -189,6 +189,11 @@ pub trait Policy: Send + Sync {
         None
     }
 
+    /// The domain for a trusted client's addresses that have none, if it is not the host name.
+    fn origin_domain(&self) -> Option<&str> {
+        None
+    }
+
     /// Whether relaying is still being set up. If so, a denied recipient gets a temporary error
     /// instead of a permanent one.
     fn is_being_set_up(&self) -> bool {

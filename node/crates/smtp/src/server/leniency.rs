@@ -33,7 +33,8 @@ impl Server {
         } else {
             BadRecipients::Reject
         };
-        LenientParser { host_name: &self.setup.host_name, bad_recipients }
+        let host_name = self.setup.policy.origin_domain().unwrap_or(&self.setup.host_name);
+        LenientParser { host_name, bad_recipients }
     }
 
     pub(super) fn parse_command(&self, line: &[u8]) -> Result<Command, CommandError> {

@@ -19,6 +19,7 @@ pub mod keys;
 mod level;
 mod machine;
 mod members;
+mod notifications;
 mod objects;
 mod operator_certs;
 mod options;
@@ -229,6 +230,9 @@ impl StateMachine for MetaMachine {
             Some(Kind::SuppressAsTenant(change)) => self.suppress_as_tenant(at, change, changes),
             Some(Kind::EditSuppressions(edit)) => self.edit_suppressions(at, edit, changes),
             Some(Kind::ChangeWebhooks(change)) => Ok(self.change_webhooks(at, change, changes)),
+            Some(Kind::ChangeNotifications(change)) => {
+                Ok(self.change_notifications(at, change, changes))
+            }
             Some(Kind::PutWave(wave)) => self.put_wave(at, wave, changes),
             Some(Kind::Erase(command)) => self.erase(at, &command, changes),
             Some(_) | None => {

@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
+use convoy_schema::notifications::NotificationState;
 use convoy_schema::objects::{ApiKey, DkimKey, Pause, Tenant};
 use convoy_schema::pauses::PauseType;
 use parking_lot::RwLock;
@@ -59,6 +60,12 @@ impl Directory {
     #[must_use]
     pub fn warm_up_set_at(&self) -> u64 {
         self.contents.read().warm_up_set_at
+    }
+
+    /// The silences, and the findings that each target of notifications knows.
+    #[must_use]
+    pub fn notifications(&self) -> Arc<NotificationState> {
+        Arc::clone(&self.contents.read().notifications)
     }
 
     /// The number of objects of one kind.

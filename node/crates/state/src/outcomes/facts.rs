@@ -227,7 +227,7 @@ impl<'a> Fact<'a> {
 fn outcome_of(record: &Record) -> Option<&'static str> {
     let kind = kind_of(record)?;
     Some(match event_type(kind, record) {
-        EventType::Unspecified | EventType::Injection => return None,
+        EventType::Unspecified | EventType::Pause | EventType::Injection => return None,
         EventType::Delivery => DELIVERED,
         EventType::Delay => DEFERRED,
         EventType::Bounce if kind == HistoryEventKind::Deleted => DELETED,

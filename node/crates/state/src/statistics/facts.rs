@@ -40,6 +40,7 @@ impl<'a> Facts<'a> {
             EventType::OutOfBand => Outcome::RemoteBounce,
             EventType::SpamComplaint => Outcome::Complaint,
             EventType::Unspecified
+            | EventType::Pause
             | EventType::Injection
             | EventType::Bounce
             | EventType::PolicyRejection

@@ -93,6 +93,7 @@ impl Survey {
             assigned_node: status.assigned.map_or(0, |node| node.0),
             since_ms: of_owner.map_or(status.since, |assignment| assignment.since).as_millis(),
             manual: assignment.is_some_and(|assignment| assignment.manual),
+            trial_origin: self.view.trials.get(&*status.group).map_or(0, |node| node.0),
             can_move: !matches!(status.state, AddressState::Static(_))
                 && node.is_some_and(|node| self.view.can_move(&status.group, node)),
             problem: problem.map(|it| format!("{}; {}", it.cause, it.fix)).unwrap_or_default(),

@@ -41,15 +41,15 @@ fn unavailable(groups: &Groups<'_>, reachable: &BTreeSet<NodeId>) -> Vec<HealthF
         let (all, these) = (stuck.len() == groups.len(), names(&stuck));
         let what = if all { "no mail is accepted or sent" } else { "their mail waits" };
         let text = format!("no majority answers for {these}: {what} until more nodes are back");
-        warnings.push(Kind::NoMajority.of(these, text));
+        warnings.push(Kind::NoMajority.of("", text));
     }
     let (headless, stalled) = (names(headless), names(stalled));
     if !headless.is_empty() {
-        warnings.push(Kind::NoLeader.of(&headless, format!("no leader yet for {headless}")));
+        warnings.push(Kind::NoLeader.of("", format!("no leader yet for {headless}")));
     }
     if !stalled.is_empty() {
         let text = format!("the log of {stalled} does not commit");
-        warnings.push(Kind::LogStalled.of(stalled, text));
+        warnings.push(Kind::LogStalled.of("", text));
     }
     warnings
 }
@@ -66,7 +66,7 @@ fn moving(cluster: &Cluster, groups: &Groups<'_>) -> Vec<HealthFinding> {
         }
     }
     let warning = |(to, groups): (String, String)| {
-        Kind::ReplicasMoving.of(&groups, format!("replicas are moving to {to}: {groups}"))
+        Kind::ReplicasMoving.of("", format!("replicas are moving to {to}: {groups}"))
     };
     moving.iter().map(|(to, groups)| (names(to), names(groups))).map(warning).collect()
 }

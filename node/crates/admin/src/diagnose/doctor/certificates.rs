@@ -44,7 +44,7 @@ pub(super) fn judge(
 
 /// Reports a failed or overdue order, which would otherwise go unnoticed until the certificate
 /// nears its end.
-pub(super) fn judge_acme(acme: &AcmeStatus, now: Timestamp) -> Vec<DoctorFinding> {
+pub(crate) fn judge_acme(acme: &AcmeStatus, now: Timestamp) -> Vec<DoctorFinding> {
     let failed = (!acme.last_error.is_empty()).then(|| {
         let detail = format!("the ACME order failed: {}", acme.last_error);
         let fix = "check that each acme-host-name leads to an acme-listener on port 80 and that \

@@ -9,12 +9,13 @@ use crate::node::process_metrics;
 use crate::ports::dkim_faults::DkimFault;
 
 /// The source files that export metrics.
-const SOURCES: [&str; 12] = [
+const SOURCES: [&str; 13] = [
     include_str!("../metrics.rs"),
     include_str!("addresses.rs"),
     include_str!("blocklists.rs"),
     include_str!("causes.rs"),
     include_str!("dkim_records.rs"),
+    include_str!("findings.rs"),
     include_str!("labelled.rs"),
     include_str!("machine.rs"),
     include_str!("queue_states.rs"),

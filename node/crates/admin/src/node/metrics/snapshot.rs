@@ -26,6 +26,7 @@ pub(crate) struct MetricsSnapshot {
     pub(crate) machine: MachineReport,
     pub(crate) floating: Arc<View>,
     pub(crate) listings: crate::ports::listings::Listings,
+    pub(crate) findings: Vec<proto::HealthFinding>,
     pub(crate) shaping: Arc<Controllers>,
     pub(crate) readiness: Result<(), String>,
     pub(crate) groups: Vec<Leadership>,

@@ -142,13 +142,18 @@ pub(crate) fn warnings_here(ports: &Ports) -> Vec<String> {
 pub(crate) fn warnings_of(nodes: &[proto::StatusReply]) -> Vec<String> {
     let mut warnings: Vec<_> =
         nodes.iter().flat_map(|node| node.sealing_warnings.clone()).collect();
-    if nodes.windows(2).any(|pair| pair[0].sealing_key != pair[1].sealing_key) {
-        let key = |node: &proto::StatusReply| match node.sealing_key.as_str() {
-            "" => format!("n{} has none", node.node),
-            id => format!("n{} has {id}", node.node),
-        };
-        let keys: Vec<_> = nodes.iter().map(key).collect();
-        warnings.push(format!("sealing-key-file differs between the nodes: {}", keys.join(", ")));
-    }
+    let keys: Vec<_> = nodes.iter().map(|node| (node.node, node.sealing_key.as_str())).collect();
+    warnings.extend(difference(&keys));
     warnings
+}
+
+/// A warning if these nodes do not seal with the same key.
+pub(crate) fn difference(keys: &[(u64, &str)]) -> Option<String> {
+    let named = keys.iter().map(|(node, id)| match *id {
+        "" => format!("n{node} has none"),
+        id => format!("n{node} has {id}"),
+    });
+    let named = named.collect::<Vec<_>>().join(", ");
+    let differs = keys.windows(2).any(|pair| pair[0].1 != pair[1].1);
+    differs.then(|| format!("sealing-key-file differs between the nodes: {named}"))
 }

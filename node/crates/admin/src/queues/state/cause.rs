@@ -66,13 +66,14 @@ fn paused(envelope: &Envelope, recipient: &Recipient, pauses: &PauseMatcher) -> 
         return Some(queue_pause(pattern.to_string(), 1));
     }
     if let Some(job) = pauses.job_paused_by(envelope.job.as_deref().unwrap_or_default()) {
-        return pause(Cause::JobPaused, job, format!("mtactl resume job '{job}'"));
+        let command = format!("mtactl resume job '{}'", job.replace('\'', r"'\''"));
+        return pause(Cause::JobPaused, job, command);
     }
     if let Some(tripped) = pauses.tripped_job(envelope) {
         return pause(Cause::JobPaused, &tripped.name, resume_command(&tripped));
     }
     if let Some(tenant) = envelope.tenant.as_deref().filter(|name| pauses.is_tenant_held(name)) {
-        return pause(Cause::TenantPaused, tenant, format!("mtactl tenant show {tenant}"));
+        return pause(Cause::TenantPaused, tenant, format!("mtactl tenant resume {tenant}"));
     }
     if let Some((mail, tenant)) = pauses.own_pause(envelope).zip(envelope.tenant.as_deref()) {
         let subject = match mail {

@@ -99,6 +99,7 @@ impl<'a> Node<'a> {
     fn tally(&self, queue: &QueueName, sample: &[Sampled], now: Timestamp) -> Option<QueueCensus> {
         let bounce_after = self.config.queue(&queue.domain, &queue.vmta).bounce_after;
         let mut tally = Tally::new(&self.pauses, &self.waves, bounce_after, now);
+        tally.without_vmta = self.config.strands(queue).then_some(&*self.config);
         sample.iter().for_each(|sampled| tally.add(queue, sampled));
         let mut census = tally.census()?;
         if census.is_estimate {
@@ -205,6 +206,8 @@ struct Tally<'a> {
     waves: &'a [Wave],
     bounce_after: Duration,
     now: Timestamp,
+    /// The configuration, if it lacks the queue's virtual MTA.
+    without_vmta: Option<&'a Config>,
     groups: Vec<(Waiting, f64)>,
     untried: f64,
     expiries: BTreeMap<u64, f64>,
@@ -220,7 +223,17 @@ impl<'a> Tally<'a> {
         now: Timestamp,
     ) -> Self {
         let (groups, untried, expiries, rest) = Default::default();
-        Self { pauses, waves, bounce_after, now, groups, untried, expiries, rest }
+        Self {
+            pauses,
+            waves,
+            bounce_after,
+            now,
+            without_vmta: None,
+            groups,
+            untried,
+            expiries,
+            rest,
+        }
     }
 
     fn add(&mut self, queue: &QueueName, Sampled { message, weight }: &Sampled) {
@@ -230,8 +243,16 @@ impl<'a> Tally<'a> {
             if open.held || recipient.queue != *queue {
                 continue;
             }
-            let waiting =
+            let mut waiting =
                 cause::of(&message.envelope, (open, recipient), self.pauses, self.waves, self.now);
+            if matches!(waiting.cause(), Cause::Sending | Cause::Retry)
+                && self
+                    .without_vmta
+                    .is_some_and(|it| !it.pool_members(&message.envelope).is_empty())
+            {
+                let subject = message.envelope.vmta_pool.clone().unwrap_or_default();
+                waiting = Waiting { subject, ..group(Cause::Sending, 1) };
+            }
             self.note(&message.envelope, open, waiting.cause(), *weight);
             match self.groups.iter_mut().find(|(known, _)| cause::is_same(known, &waiting)) {
                 Some((known, sum)) => {

@@ -10,7 +10,7 @@ use convoy_schema::backlog::{Cause, Limit, LimitKind, QueueCensus, QueueState, T
 use super::cause::{group, merge, queue_pause};
 use super::facts::Facts;
 use super::limit::{self, Demand};
-use super::wording;
+use super::{release, wording};
 
 /// How many groups of one cause name their subject. The smaller ones are combined.
 const NAMED_SUBJECTS: usize = 3;
@@ -32,6 +32,7 @@ pub(super) fn state(census: &QueueCensus, facts: &Facts) -> QueueState {
         last_error: census.last_error.clone(),
         last_error_ms: census.last_error_ms,
         waves: facts.waves.clone(),
+        past_expiry: census.expiries.get(&0).copied().unwrap_or(0),
         ..QueueState::default()
     };
     if state.last_error.is_empty() {
@@ -60,6 +61,7 @@ pub(super) fn state(census: &QueueCensus, facts: &Facts) -> QueueState {
             group.set_cause(Cause::Limit);
         }
         (group.text, group.command) = wording::of(group, limit, census, facts);
+        release::add(group, limit, facts);
     }
     state
 }
@@ -76,6 +78,8 @@ fn groups(census: &QueueCensus, facts: &Facts) -> Vec<Waiting> {
         let one = match (cause, &facts.paused_by) {
             (Cause::Held, _) => one,
             (_, Some(pattern)) => queue_pause(pattern.clone(), count),
+            // Mail that moves within its pool does not wait with this queue.
+            (Cause::Sending, None) if !one.subject.is_empty() => one,
             (Cause::Sending, None) if facts.lacks_sources => group(Cause::NoSource, count),
             (Cause::Sending, None) if is_unreachable => {
                 Waiting { until_ms: census.retry_ms, ..group(Cause::Unreachable, count) }

@@ -1,24 +1,28 @@
 //! What the configuration and the replicated state say about a queue. Every node knows these facts,
 //! so they are not part of a census.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_config::Config;
+use convoy_config::settings::DeliveryType;
 use convoy_schema::shaping::Controller;
 use convoy_schema::shaping::controller::Phase;
 use convoy_schema::waves::Wave;
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::meta::shaping::Controllers;
 
-use crate::ports::Ports;
+use crate::ports::{DeliveryPort, Ports, SourcePlace};
 use crate::queues::backoff::{Modes, source_hosts};
 use crate::queues::{shaping, waves};
 
 /// How many waves are reported for a queue. The protocol documents this number.
 const MAX_WAVES: usize = 10;
+/// How many disabled addresses a command for one queue enables.
+const MAX_DISABLED: usize = 2;
 
 /// The facts about one queue.
 #[derive(Clone, Debug, Default)]
@@ -30,6 +34,16 @@ pub(super) struct Facts {
     pub(super) is_in_backoff: bool,
     /// Whether the queue has source addresses, and all are disabled for it.
     pub(super) lacks_sources: bool,
+    /// Some of those addresses or, if the system chooses, of any that are disabled for the queue.
+    pub(super) disabled: Vec<Source>,
+    /// Whether a reply has caused back-off mode or has disabled one of these addresses.
+    pub(super) is_restricted_by_reply: bool,
+    /// The command that moves the mail, if its virtual MTA is no longer configured.
+    pub(super) reroute: Option<String>,
+    /// The queue's first source address, if no node that is up has any of them.
+    pub(super) absent: Option<IpAddr>,
+    /// The controllers of all providers, if the queue has adaptive shaping.
+    pub(super) controllers: Option<Arc<Controllers>>,
     /// The addresses that the queue can use. Empty if the system chooses and none is shaped.
     pub(super) sources: Vec<Source>,
     /// The queue's cluster-wide connection limit, and the directive that sets it.
@@ -47,6 +61,12 @@ pub(super) struct Facts {
     pub(super) waves: Vec<Wave>,
 }
 
+impl Facts {
+    pub(super) fn provider(&self) -> &str {
+        self.queue.split('/').next().unwrap_or_default()
+    }
+}
+
 /// A source address with what adaptive shaping has learned about it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Source {
@@ -58,7 +78,10 @@ pub(super) struct Source {
 /// A snapshot of the replicated state, for looking up the facts of many queues.
 pub(crate) struct Circumstances {
     config: Arc<Config>,
+    delivery: Arc<dyn DeliveryPort>,
     modes: Modes,
+    /// The addresses that are disabled for some queue.
+    disabled: BTreeSet<IpAddr>,
     pauses: PauseMatcher,
     controllers: Arc<Controllers>,
     waves: Vec<Wave>,
@@ -66,9 +89,12 @@ pub(crate) struct Circumstances {
 
 impl Circumstances {
     pub(crate) fn new(ports: &Ports) -> Self {
+        let modes = Modes::new(ports);
         Self {
             config: ports.runtime.config(),
-            modes: Modes::new(ports),
+            delivery: Arc::clone(&ports.delivery),
+            disabled: modes.restricted().filter_map(|target| target.source).collect(),
+            modes,
             pauses: PauseMatcher::new(&ports.queue.pause_rules()),
             controllers: shaping::controllers(ports),
             waves: waves::active(ports),
@@ -110,12 +136,21 @@ impl Circumstances {
             is_blocked: controller
                 .is_some_and(|it| matches!(it.phase, Some(Phase::BlockedSince(_)))),
         };
+        let disabled = self.disabled(queue);
+        let mut restrictions = disabled.iter().copied().map(Some).chain([None]);
+        let learned =
+            |ip: &IpAddr| (*ip, self.controllers.get(&queue.domain, *ip).filter(|_| is_shaped));
         Facts {
             queue: queue.to_string(),
             now: Timestamp::now(),
             paused_by: self.pauses.paused_by(queue).map(ToString::to_string),
             is_in_backoff: backoff.is_some(),
             lacks_sources: self.modes.lacks_sources(queue),
+            disabled: disabled.iter().map(learned).map(source).collect(),
+            is_restricted_by_reply: restrictions.any(|it| self.modes.is_by_reply(queue, it)),
+            reroute: self.config.strands(queue).then(|| self.config.reroute_command(&queue.vmta)),
+            absent: self.absent(queue).filter(|_| settings.delivery_type == DeliveryType::Smtp),
+            controllers: is_shaped.then(|| Arc::clone(&self.controllers)),
             sources: sources.into_iter().map(source).collect(),
             max_connections: self.modes.max_connections(queue),
             messages_per_connection: settings.max_msg_per_connection,
@@ -128,6 +163,23 @@ impl Circumstances {
             avoids_retry,
             waves: self.waves_of(&queue.domain).take(MAX_WAVES).cloned().collect(),
         }
+    }
+
+    fn absent(&self, queue: &QueueName) -> Option<IpAddr> {
+        let hosts = source_hosts(&self.config, queue);
+        let is_nowhere = |address| self.delivery.locate(address) == SourcePlace::Nowhere;
+        let are_absent = hosts.iter().all(|host| host.way.is_none() && is_nowhere(host.address));
+        hosts.first().filter(|_| are_absent).map(|host| host.address)
+    }
+
+    /// The first of the disabled addresses without which the queue may be unable to send.
+    fn disabled(&self, queue: &QueueName) -> Vec<IpAddr> {
+        let hosts = source_hosts(&self.config, queue);
+        if self.modes.lacks_sources(queue) {
+            return hosts.iter().map(|host| host.address).take(MAX_DISABLED).collect();
+        }
+        let applies = |ip: &IpAddr| hosts.is_empty() && self.modes.is_disabled(queue, *ip);
+        self.disabled.iter().copied().filter(applies).take(MAX_DISABLED).collect()
     }
 
     /// The enabled addresses of a queue with their controllers. If the configuration names none,

@@ -16,13 +16,16 @@ pub(super) fn of(
     facts: &Facts,
 ) -> (String, String) {
     let (queue, subject, until) = (&facts.queue, &group.subject, Timestamp(group.until_ms));
-    let retry = |option: &str| match facts.avoids_retry {
-        true => String::new(),
-        false => format!("mtactl schedule {queue}{option}"),
-    };
     let (list, why) = (format!("mtactl list --queue '{queue}'"), format!("mtactl why '{queue}'"));
+    if let (Cause::Unreachable | Cause::Retry, Some(address)) = (group.cause(), facts.absent) {
+        let text = format!("for the source address {address}, which no running node has");
+        return (text, "mtactl doctor".to_owned());
+    }
     match group.cause() {
         Cause::Unspecified => ("for an operator".to_owned(), why),
+        Cause::Sending | Cause::Limit if !subject.is_empty() => {
+            (format!("for the automatic move within the pool {subject}"), String::new())
+        }
         Cause::Sending if census.untried.is_none() => ("for an attempt".to_owned(), why),
         Cause::Sending => due(None, census, facts),
         Cause::Limit => due(limit, census, facts),
@@ -30,13 +33,17 @@ pub(super) fn of(
             "for a source address, because none is enabled".to_owned(),
             format!("mtactl show disabled sources {queue}"),
         ),
+        Cause::Unreachable | Cause::Retry if facts.reroute.is_some() => (
+            "for a virtual MTA that is no longer configured".to_owned(),
+            facts.reroute.clone().unwrap_or_default(),
+        ),
         Cause::Unreachable if until > facts.now => {
-            (format!("until the queue is tried again at {until}"), retry(""))
+            (format!("until the queue is tried again at {until}"), String::new())
         }
         Cause::Unreachable => ("for a host that takes mail".to_owned(), String::new()),
         Cause::Retry => {
             let first = if group.recipients > 1 { ", the first" } else { "" };
-            (format!("for the next attempt{first} at {until}"), retry(" --retry-recipients"))
+            (format!("for the next attempt{first} at {until}"), String::new())
         }
         Cause::Wave => {
             let text = match subject.as_str() {
@@ -57,7 +64,7 @@ pub(super) fn of(
         // A content filter may have held them, so the reasons come before the release.
         Cause::Held => (
             "until released from hold (list without --release shows the reasons)".to_owned(),
-            format!("{list} --release"),
+            format!("{list} --maxitems 0 --release"),
         ),
     }
 }
@@ -112,5 +119,5 @@ fn paused(kind: &str, group: &Waiting) -> (String, String) {
 }
 
 fn show_shaping(facts: &Facts) -> String {
-    format!("mtactl show shaping {}", facts.queue.split('/').next().unwrap_or_default())
+    format!("mtactl show shaping {}", facts.provider())
 }

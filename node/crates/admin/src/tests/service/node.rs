@@ -30,7 +30,7 @@ async fn configuration_errors_are_returned_with_their_location() {
     assert_eq!((reply.diagnostics[1].line, reply.diagnostics[1].column), (11, 3));
 
     use proto::config_check_request::What;
-    let check = |what| proto::ConfigCheckRequest { what };
+    let check = |what| proto::ConfigCheckRequest { what, previews_reload: false };
     for (what, expected) in [
         (None, Some(true)),
         (Some(What::Path(String::new())), Some(true)),

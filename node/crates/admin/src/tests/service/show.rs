@@ -278,7 +278,7 @@ async fn a_limit_is_named_after_the_directive_of_the_current_mode() {
             Backoff,
             "backoff-max-smtp-out",
             "for a free connection, limited by backoff-max-smtp-out 2: \
-             mtactl show limits 'yahoo.com/vm1'",
+             mtactl set queue --mode=normal yahoo.com/vm1",
         ),
     ] {
         let pattern = "*/vm1".to_owned();

@@ -20,6 +20,7 @@ struct Simulation {
     events: BTreeSet<u64>,
     /// The history has removed the events before this one.
     oldest: u64,
+    pauses: Vec<MessageEvent>,
     is_readable: bool,
     level: u32,
     endpoint: RefCell<Endpoint>,
@@ -66,6 +67,10 @@ impl Context for &Simulation {
         true
     }
 
+    fn pauses(&self) -> Vec<MessageEvent> {
+        self.pauses.clone()
+    }
+
     fn has_history(&self) -> bool {
         true
     }
@@ -84,6 +89,7 @@ impl Simulation {
         Self {
             events: (0..events).collect(),
             oldest: 0,
+            pauses: Vec::new(),
             is_readable: true,
             level: Feature::SkippedEvents.level(),
             endpoint: RefCell::new(endpoint),
@@ -148,6 +154,18 @@ fn unreliable(seed: u64) -> Endpoint {
         }
         if is_up || requests > 300 { 200 } else { status }
     })
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_pause_event_delays_no_other_and_is_accepted_once() {
+    let mut simulation = Simulation::new(3, refusing(400, |event| event == 99));
+    simulation.pauses.push(MessageEvent { id: "99".into(), ..MessageEvent::default() });
+    simulation.run(1).await;
+    simulation.endpoint = RefCell::new(refusing(400, |_| false));
+    for _collector in 0..2 {
+        simulation.run(1).await;
+    }
+    assert_eq!(*simulation.accepted.borrow(), [0, 1, 2, 99]);
 }
 
 #[tokio::test(start_paused = true)]

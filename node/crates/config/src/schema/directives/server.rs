@@ -31,6 +31,15 @@ pub(super) const IDENTITY: &[Directive] = &[
         "Suffix that auto-qualify-domain appends to an address whose domain has no dot. The \
          default is the part of host-name after the first dot.",
     ),
+    Directive::new("origin-domain", GLOBAL, HOST)
+        .since("convoy 0.5")
+        .example("origin-domain example.com")
+        .doc(
+            "Domain for addresses that have none, such as cron's \"root\", in mail from clients \
+             that have always-allow-relaying or have authenticated. It completes the envelope and \
+             the headers From, Sender, Reply-To, To and Cc, before the message is signed. Without \
+             this directive, the envelope is completed with host-name and headers are not changed.",
+        ),
     Directive::new("postmaster", GLOBAL, EMAIL)
         .repeated()
         .since("3.0")

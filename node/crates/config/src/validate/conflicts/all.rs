@@ -1,7 +1,8 @@
 //! Runs the checks of all subjects.
 
 use super::{
-    clients, encryption, logins, queues, report, shared_queues, signing, submission, unused,
+    clients, encryption, host_address, logins, queues, report, shared_queues, signing, submission,
+    trusted_networks, unused,
 };
 use crate::checker::Checked;
 use crate::diagnostic::{Diagnostic, Diagnostics};
@@ -12,8 +13,10 @@ pub(crate) fn check(root: &Checked, config: &Config, diagnostics: &mut Diagnosti
     if let Some(clients) = clients::all(config) {
         encryption::check(root, config, &clients, diagnostics);
         logins::check(root, config, &clients, diagnostics);
+        trusted_networks::check(config, diagnostics);
     }
     submission::check(root, config, diagnostics);
+    report(host_address::check(root, config), diagnostics);
     signing::check(root, config, diagnostics);
     queues::check(root, config, diagnostics);
     shared_queues::check(config, diagnostics);

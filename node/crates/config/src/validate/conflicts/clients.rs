@@ -112,7 +112,7 @@ pub(super) fn all(config: &Config) -> Option<Vec<Client<'_>>> {
 }
 
 /// A network and all networks that contain it, in order of precedence. `0/0` contains IPv6 too.
-fn enclosing(network: IpNet) -> impl Iterator<Item = IpNet> {
+pub(super) fn enclosing(network: IpNet) -> impl Iterator<Item = IpNet> {
     let everything = network.addr().is_ipv6().then(|| IpNet::V4(Ipv4Net::default()));
     std::iter::successors(Some(network), IpNet::supernet).chain(everything)
 }

@@ -2,6 +2,7 @@
 //! combination of the sections that matter to a rule.
 
 mod credentials;
+mod relay_limits;
 mod rules;
 mod samples;
 
@@ -19,6 +20,7 @@ use crate::syntax::network::DomainPattern;
 
 pub(super) fn check(root: &Checked, config: &Config, diagnostics: &mut Diagnostics) {
     credentials::check(config, diagnostics);
+    relay_limits::check(config, diagnostics);
     let facts = Facts::of(root, config);
     let is_used = |rule: &&Rule| rule.directives.iter().any(|name| config.rules.domains.has(name));
     for rule in RULES.iter().filter(is_used) {

@@ -5,6 +5,7 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
+use convoy_base::clock::monotonic;
 use convoy_config::settings::SourceHost;
 use convoy_dns::mx_route::{Candidate, Route, Wait};
 
@@ -90,7 +91,7 @@ impl<'a> LateHosts<'a> {
         }
         let skipped = &self.session.skipped;
         let resolved = added.len();
-        added.retain(|one| skipped.iter().all(|(address, _)| *address != one.address));
+        added.retain(|one| skipped.get(one.address, monotonic()).is_none());
         added.retain(|one| !self.purpose.tried.contains(&one.address));
         self.some_skipped |= added.len() < resolved;
         Some(added)

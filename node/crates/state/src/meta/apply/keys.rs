@@ -57,6 +57,8 @@ pub(super) fn diversion(diversion: &Diversion) -> Vec<u8> {
     [DIVERSIONS, diversion.provider.as_bytes(), b"/", diversion.pool.as_bytes()].concat()
 }
 
+/// The key of the silences and the record of sent notifications.
+pub(super) const NOTIFICATIONS: &[u8] = b"cluster/notifications";
 /// The key prefix of the waves of refusals.
 pub(super) const WAVES: &[u8] = b"cluster/wave/";
 /// The key of the last id that a wave was given.

@@ -44,6 +44,7 @@ pub(super) fn open(view: &dyn View, directory: &Directory) -> Result<(), Machine
     options::open(view, &mut contents)?;
     contents.suppression_lists = suppression::open(view)?;
     contents.webhooks = super::webhooks::open(view)?;
+    contents.notifications = super::notifications::open(view)?;
     contents.warm_up_set_at = number(view, keys::WARM_UP_SET_AT)?.unwrap_or(0);
     *directory.contents().write() = contents;
     Ok(())

@@ -1,6 +1,7 @@
 mod breakers;
 mod floating;
 mod levels;
+mod notifications;
 mod objects;
 mod options;
 mod pauses;

@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use convoy_schema::notifications::NotificationState;
 use convoy_schema::objects::object_change::{Delete, Edit, edit};
 use convoy_schema::objects::stored_object::Object as Any;
 use convoy_schema::objects::stored_options::Options;
@@ -221,6 +222,7 @@ pub struct Contents {
     /// The tenants whose suppression lists have had an entry; the empty name is the global list.
     pub(crate) suppression_lists: BTreeSet<String>,
     pub(crate) webhooks: Webhooks,
+    pub(crate) notifications: Arc<NotificationState>,
     pub(crate) warm_up_set_at: u64,
 }
 

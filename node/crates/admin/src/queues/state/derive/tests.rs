@@ -50,6 +50,11 @@ fn a_shaped_backlog_waits_for_the_rate_and_not_for_a_retry() {
     let state = state(&census(137, 13), &shaped(&[Some(20)], true));
     assert_eq!(state.headline(), "137 of 150 recipient(s) wait for adaptive shaping at 20/h");
     assert_eq!(state.waiting[0].command, "mtactl show shaping a.example");
+    let reset = "mtactl reset shaping a.example --source 192.0.2.1";
+    let retry = format!("{reset} && mtactl schedule {QUEUE} --retry-recipients");
+    assert_eq!(state.waiting[0].override_command, reset);
+    assert_eq!(state.waiting[1].override_command, retry);
+    assert_eq!(state.waiting[1].command, "");
     assert_eq!((state.drain_s, state.expiring), (Some(27_000), 0));
     assert_eq!(state.trouble_text(), "blocked");
     let estimate = QueueState { is_estimate: true, expiring: 12, ..state };
@@ -167,7 +172,7 @@ fn a_cause_of_the_whole_queue_replaces_those_of_its_recipients() {
         groups.map(|one| (one.recipients, one.command)).collect()
     };
     let (held, retry) =
-        ("mtactl list --queue 'a.example/v' --release", "mtactl schedule a.example/v");
+        ("mtactl list --queue 'a.example/v' --maxitems 0 --release", "mtactl schedule a.example/v");
     let own_retry = format!("{retry} --retry-recipients");
     for (facts, expected) in [
         (facts(), vec![(5, retry), (2, own_retry.as_str()), (1, held)]),
@@ -194,4 +199,28 @@ fn throttled_domains_are_judged_by_their_own_rates_and_small_groups_are_combined
     assert_eq!((state.headline().as_str(), state.drain_s), (main, Some(18_000)));
     assert_eq!((state.waiting.len(), state.trouble_text().as_str()), (4, "throttled"));
     assert_eq!(state.recipients_with(Cause::Throttled), 150);
+}
+
+#[test]
+fn mail_in_its_extra_hour_is_counted() {
+    let census = QueueCensus { expiries: [(0, 2), (60, 3)].into(), ..census(0, 5) };
+    assert_eq!(state(&census, &facts()).past_expiry, 2);
+}
+
+#[test]
+fn only_mail_without_a_pool_needs_a_reroute() {
+    let mut census = QueueCensus { retry_ms: 9000, ..census(5, 0) };
+    census.waiting.push(Waiting { subject: "news".to_owned(), ..group(Cause::Sending, 2) });
+    let found = state(&census, &Facts { reroute: Some("reroute".to_owned()), ..facts() }).waiting;
+    let steps: Vec<_> = found.iter().map(|it| (it.recipients, it.command.as_str())).collect();
+    assert_eq!(steps, [(5, "reroute"), (2, "")]);
+}
+
+#[test]
+fn no_retry_is_suggested_while_no_node_has_the_source_address() {
+    let census = QueueCensus { retry_ms: 9000, ..census(5, 2) };
+    let found = state(&census, &Facts { absent: Some([192, 0, 2, 9].into()), ..facts() }).waiting;
+    let steps: Vec<_> = found.iter().map(|it| it.command.as_str()).collect();
+    assert_eq!(steps, ["mtactl doctor"; 2]);
+    assert!(found[0].text.contains("192.0.2.9"), "{found:?}");
 }

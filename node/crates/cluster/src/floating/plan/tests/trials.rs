@@ -98,6 +98,10 @@ fn a_successful_trial_avoids_a_hindered_node_and_outlasts_a_restart_of_the_plann
     cluster.fail(&[10]);
     assert_eq!(cluster.run(6), "3 3 1");
     assert!(cluster.observers[0].records.fails_on(cluster.world.now, "a", NodeId(1)));
+    assert_eq!(
+        Vec::from_iter(cluster.observers[0].records.trials()),
+        [("a".to_owned(), NodeId(1))]
+    );
     cluster.world.planner = Planner::new(NodeId(1));
     cluster.send(1, &[10], None);
     cluster.run(2);

@@ -1,0 +1,209 @@
+//! The tasks that notify the targets. Each target has its own, so a slow one delays no other.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_base::clock::{Instant, monotonic};
+use convoy_base::id::GroupId;
+use convoy_config::model::notify::{Channel, Target};
+use convoy_schema::admin::{HealthFinding, OverviewReply};
+use convoy_schema::finding::Kind;
+use convoy_schema::notifications::{NotificationChange, TargetState, notification_change};
+use convoy_schema::storage::command::Kind::ChangeNotifications;
+use convoy_state::webhook_policy::Backoff;
+use futures_util::future::BoxFuture;
+use sha2::{Digest as _, Sha256};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tracing::{debug, info, warn};
+
+use super::sender::Sender;
+use super::silences;
+use super::tracker::{Notification, Tracker};
+use crate::objects::commit::directory;
+use crate::ports::Ports;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// How long a new leader waits for the record of its predecessor's last notification.
+const TAKEOVER_WAIT: Duration = Duration::from_secs(5);
+/// How often Alertmanager gets the ongoing findings again. It forgets them when it restarts.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+const BACKOFF: Backoff = Backoff { first: INTERVAL, longest: Duration::from_secs(60) };
+
+/// Asks all nodes for their current findings.
+pub type RenewFindings = fn(&Arc<Ports>) -> BoxFuture<'_, OverviewReply>;
+
+/// Starts the tasks of each target that appears in the configuration, until it is dropped.
+pub(super) async fn run(sender: Sender, renew: RenewFindings) {
+    let mut running: Vec<(Target, JoinSet<()>)> = Vec::new();
+    loop {
+        let targets = sender.ports.runtime.config().notify.clone();
+        running.retain(|(target, _)| targets.contains(target));
+        for target in targets {
+            if running.iter().all(|(other, _)| *other != target) {
+                let mut tasks = JoinSet::new();
+                tasks.spawn(Notifier::new(&sender, &target).for_cluster(renew));
+                if is_http(&target) {
+                    tasks.spawn(Notifier::new(&sender, &target).without_quorum());
+                }
+                running.push((target, tasks));
+            }
+        }
+        sleep(INTERVAL).await;
+    }
+}
+
+const fn is_http(target: &Target) -> bool {
+    !matches!(target.channel, Channel::Mail(_))
+}
+
+/// The replicated state of a target.
+pub(super) fn stored(ports: &Ports, target: &Target) -> TargetState {
+    let address = match &target.channel {
+        Channel::Mail(address) => format!("mail {address}"),
+        Channel::Chat(url) => format!("chat {}{}", url.authority(), url.path),
+        Channel::Alertmanager(url) => format!("alertmanager {}{}", url.authority(), url.path),
+    };
+    let id = Sha256::digest(address).iter().fold(0_u64, |id, byte| (id << 8) | u64::from(*byte));
+    let state = directory(ports).notifications();
+    let found = state.targets.iter().find(|other| other.id == id).cloned();
+    TargetState { id, ..found.unwrap_or_default() }
+}
+
+/// Whether this node leads the meta group and has its quorum.
+fn is_leader(ports: &Ports) -> bool {
+    let me = ports.meta.me();
+    ports.meta.leader(GroupId::META) == Some(me)
+        && ports.cluster.groups().iter().any(|it| it.group == GroupId::META && it.is_led(me))
+}
+
+struct Notifier {
+    sender: Sender,
+    target: Target,
+    tracker: Tracker,
+    state: TargetState,
+    failures: u32,
+    retry_at: Instant,
+    refresh_at: Instant,
+}
+
+impl Notifier {
+    fn new(sender: &Sender, target: &Target) -> Self {
+        Self {
+            sender: sender.clone(),
+            target: target.clone(),
+            tracker: Tracker::new(target.delay),
+            state: TargetState::default(),
+            failures: 0,
+            retry_at: monotonic(),
+            refresh_at: monotonic(),
+        }
+    }
+
+    /// Follows the findings, and sends them while this node is the leader. Below format 5 nothing
+    /// is stored, and the state stays in memory.
+    async fn for_cluster(mut self, renew: RenewFindings) {
+        let ports = self.sender.ports.clone();
+        let (mut replicated, mut leads_since) = (TargetState::default(), None);
+        loop {
+            sleep(INTERVAL).await;
+            let latest = stored(&ports, &self.target);
+            if latest != replicated {
+                self.state.clone_from(&latest);
+                replicated = latest;
+            }
+            let (overview, now) = (ports.monitor.findings.latest(), monotonic());
+            leads_since = is_leader(&ports).then_some(leads_since.unwrap_or(now));
+            if overview.nodes.is_empty() {
+                continue;
+            }
+            let mut due = self.observe_cluster(&overview);
+            if leads_since.is_none_or(|since| now < since + TAKEOVER_WAIT) {
+                continue;
+            }
+            // The latest list can be older than a repair, such as the return of the quorum.
+            if self.retry_at <= now && due.as_ref().is_some_and(|due| !due.begun.is_empty()) {
+                let fresh = renew(&ports).await;
+                due = self.observe_cluster(&fresh);
+            }
+            if is_leader(&ports) {
+                self.send(due).await;
+                if self.state != replicated {
+                    self.save().await;
+                }
+            }
+        }
+    }
+
+    fn observe_cluster(&mut self, overview: &OverviewReply) -> Option<Notification> {
+        let wanted = overview.all_findings.iter().filter(|it| self.wants(it)).cloned().collect();
+        self.observe(wanted, &overview.missing)
+    }
+
+    /// A target is not notified of its own failure, nor of what [`Self::without_quorum`] sends.
+    fn wants(&self, finding: &HealthFinding) -> bool {
+        if finding.is(Kind::NoMajority) {
+            return !is_http(&self.target);
+        }
+        !finding.is(Kind::NotificationFailing) || finding.subject != self.target.name
+    }
+
+    /// Reports a lost quorum, which needs neither a leader nor the store. Among the nodes that
+    /// reach each other, the one with the lowest id does so, and it also reports the end.
+    async fn without_quorum(mut self) {
+        let me = self.sender.ports.meta.me();
+        loop {
+            sleep(INTERVAL).await;
+            let overview = self.sender.ports.monitor.findings.latest();
+            let is_first = overview
+                .nodes
+                .iter()
+                .all(|it| it.id >= me.0 || overview.missing.contains(&it.name));
+            let lost = overview.all_findings.iter().find(|it| it.is(Kind::NoMajority));
+            let lost = lost.filter(|_| is_first || !self.state.announced.is_empty());
+            let own = lost.map(|it| HealthFinding { subject: me.to_string(), ..it.clone() });
+            let due = self.observe(Vec::from_iter(own), &[]);
+            self.send(due).await;
+        }
+    }
+
+    fn observe(&mut self, mut all: Vec<HealthFinding>, missing: &[String]) -> Option<Notification> {
+        silences::mark(&self.sender.ports, &mut all);
+        self.tracker.step(monotonic(), all, missing, &self.state.announced)
+    }
+
+    /// Sends a notification if the target needs it and is not in back-off.
+    async fn send(&mut self, due: Option<Notification>) {
+        let (now, name) = (monotonic(), &self.target.name);
+        let Some(due) = due.filter(|_| self.retry_at <= now) else { return };
+        let is_refresh = matches!(self.target.channel, Channel::Alertmanager(_))
+            && !due.ongoing.is_empty()
+            && self.refresh_at <= now;
+        if due.has_changes() || is_refresh {
+            if let Err(failure) = self.sender.send(&self.target, &due).await {
+                if self.failures == 0 {
+                    warn!("cannot notify target {name}, will retry: {}", failure.text);
+                }
+                self.failures = self.failures.saturating_add(1);
+                self.retry_at = monotonic() + BACKOFF.pause(self.failures, failure.retry_after);
+                self.state.error = failure.text;
+                return;
+            }
+            self.refresh_at = now + REFRESH_INTERVAL;
+        }
+        if due.has_changes() {
+            info!("notified target {name}: {} begun, {} ended", due.begun.len(), due.ended.len());
+            self.state.announced = due.announced();
+        }
+        self.failures = 0;
+        self.state.error.clear();
+    }
+
+    async fn save(&self) {
+        let kind = Some(notification_change::Kind::Target(self.state.clone()));
+        let command = ChangeNotifications(NotificationChange { kind });
+        if let Err(error) = self.sender.ports.meta.propose_command(command).await {
+            debug!("cannot replicate the state of notifications, will retry: {error}");
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! The forms of a notification: mail, a chat message, and alerts. Performs no I/O.
+
+use std::time::Duration;
+
+use convoy_base::clock::Timestamp;
+use convoy_schema::admin::HealthFinding;
+use convoy_schema::event_formats::time;
+use convoy_schema::format::{plain, time_zoned};
+use serde_json::{Value, json};
+
+use super::tracker::Notification;
+
+/// Alertmanager ends an alert that is not repeated within this time.
+const ALERT_LIFETIME: Duration = Duration::from_secs(900);
+const MAX_TEXT_BYTES: usize = 600;
+/// Mattermost splits a message of more than 16,383 characters.
+const MAX_CHAT_BYTES: usize = 15_000;
+
+/// A text as it may leave the cluster: one short line, without mail addresses or chat mentions.
+fn public(text: &str) -> String {
+    let words = text.split(' ').map(|word| if word.contains('@') { "***" } else { word });
+    let text = plain(&words.collect::<Vec<_>>().join(" "));
+    text[..text.floor_char_boundary(MAX_TEXT_BYTES)].to_owned()
+}
+
+/// The first line, which is also the subject of a mail. It has no text from a finding but a name.
+pub(super) fn title(host: &str, notification: &Notification) -> String {
+    let part = |(findings, verb): (&Vec<HealthFinding>, &str)| match findings.as_slice() {
+        [] => None,
+        [only] => Some(format!("{}{verb}", only.name)),
+        [first, others @ ..] => Some(format!("{} and {} more{verb}", first.name, others.len())),
+    };
+    let parts = [(&notification.begun, ""), (&notification.ended, " ended")];
+    let parts: Vec<_> = parts.into_iter().filter_map(part).collect();
+    format!("Convoy at {host}: {}", parts.join("; "))
+}
+
+/// The lines about the findings that have begun or ended.
+pub(super) fn lines(notification: &Notification) -> Vec<String> {
+    let named = |it: &HealthFinding| public(format!("{} {}", it.name, it.subject).trim_end());
+    let mut lines = Vec::new();
+    for finding in &notification.begun {
+        let (level, since) = (finding.severity().to_uppercase(), time_zoned(finding.since_ms));
+        lines.push(format!("{level} {}, since {since}", named(finding)));
+        lines.push(format!("  {}", public(&finding.evidence)));
+        if !finding.next_step.is_empty() {
+            lines.push(format!("  Next: {}", public(&finding.next_step)));
+        }
+    }
+    lines.extend(notification.ended.iter().map(|finding| format!("ENDED {}", named(finding))));
+    lines
+}
+
+/// The body for an incoming webhook of Slack or Mattermost.
+pub(super) fn chat(host: &str, notification: &Notification) -> Value {
+    let text = format!("{}\n{}", title(host, notification), lines(notification).join("\n"));
+    let mut text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+    if text.len() > MAX_CHAT_BYTES {
+        text.truncate(text[..text.floor_char_boundary(MAX_CHAT_BYTES)].rfind('\n').unwrap_or(0));
+        text += "\nThe rest is left out: see `mtactl cluster status`.";
+    }
+    json!({ "text": text })
+}
+
+/// The body for Alertmanager. Its labels identify an alert, so they are the same on every node.
+pub(super) fn alerts(
+    cluster: &str,
+    notification: &Notification,
+    now: Timestamp,
+    ended_at: Timestamp,
+) -> Value {
+    let alert = |finding: &HealthFinding, end: Timestamp| {
+        json!({
+            "labels": {
+                "alertname": finding.name,
+                "severity": finding.severity(),
+                "subject": public(&finding.subject),
+                "service": "convoy",
+                "cluster": cluster,
+            },
+            "annotations": {
+                "summary": public(&finding.evidence),
+                "description": public(&finding.next_step),
+            },
+            "startsAt": time(finding.since_ms.min(end.0)),
+            "endsAt": time(end.0),
+        })
+    };
+    let firing = notification.begun.iter().chain(&notification.ongoing);
+    let ended = notification.ended.iter().map(|finding| alert(finding, ended_at));
+    firing.map(|finding| alert(finding, now + ALERT_LIFETIME)).chain(ended).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_schema::finding::Kind;
+
+    use super::*;
+
+    #[test]
+    fn no_form_has_an_address_and_a_chat_message_is_bounded() {
+        let text = format!("<!channel> 550 <ann@a.example> {}", "é".repeat(400));
+        let finding = Kind::WebhookFailing.of(&text, &text).with_step(&text);
+        let all = Notification { begun: vec![finding; 20], ..Notification::default() };
+        let message = chat("mta", &all).to_string();
+        assert!(message.len() < 16_000 && message.contains("left out") && !message.contains('<'));
+        let posted = alerts("c", &all, Timestamp(1), Timestamp(1)).to_string();
+        for form in [message, posted, lines(&all).concat()] {
+            assert!(form.contains("550 ***") && !form.contains("a.example"), "{form}");
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! Decides when a target is notified of which findings. Performs no I/O.
+//!
+//! An episode of a finding ends only when the finding has been absent for the target's delay. It is
+//! announced when the finding has been present for that long in total. A brief fault thus causes no
+//! notification, and one that keeps returning causes one.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use convoy_base::clock::Instant;
+use convoy_schema::admin::{HealthFinding, HealthLevel};
+use convoy_schema::notifications::Announced;
+
+/// The longest time for which a change waits for others to join its notification.
+const MAX_GROUP_WAIT: Duration = Duration::from_secs(30);
+/// Further findings wait until some of these have ended.
+const MAX_ANNOUNCED: usize = 500;
+
+/// The content of one notification.
+#[derive(Debug, Default)]
+pub(super) struct Notification {
+    /// The most harmful first.
+    pub(super) begun: Vec<HealthFinding>,
+    /// The findings that were announced earlier and have not ended.
+    pub(super) ongoing: Vec<HealthFinding>,
+    pub(super) ended: Vec<HealthFinding>,
+}
+
+impl Notification {
+    pub(super) const fn has_changes(&self) -> bool {
+        !self.begun.is_empty() || !self.ended.is_empty()
+    }
+
+    /// What the target knows once it has accepted this notification.
+    pub(super) fn announced(&self) -> Vec<Announced> {
+        let brief = |finding: &HealthFinding| Announced {
+            name: finding.name.clone(),
+            subject: finding.subject.clone(),
+            is_critical: finding.level() == HealthLevel::Critical,
+            since: finding.since_ms,
+        };
+        self.ongoing.iter().chain(&self.begun).map(brief).collect()
+    }
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
+enum Presence {
+    /// The list may lack the finding only because it is shortened, or a node does not answer.
+    #[default]
+    Unknown,
+    SeenAt(Instant),
+    AbsentSince(Instant),
+    Ended,
+}
+
+#[derive(Default)]
+struct Episode {
+    presence: Presence,
+    present_for: Duration,
+    /// The finding as it was last seen, and the nodes that were missing then.
+    finding: HealthFinding,
+    missing: Vec<String>,
+}
+
+/// The episodes of the findings for one target.
+pub(super) struct Tracker {
+    delay: Duration,
+    /// By name and subject.
+    episodes: BTreeMap<(String, String), Episode>,
+    /// Since when there has been a change that the target does not know.
+    changed_at: Option<Instant>,
+}
+
+impl Tracker {
+    pub(super) const fn new(delay: Duration) -> Self {
+        Self { delay, episodes: BTreeMap::new(), changed_at: None }
+    }
+
+    /// Takes the current findings, which lack those of the `missing` nodes. Returns what to send to
+    /// a target that knows `announced`, or `None` while a change waits for others.
+    pub(super) fn step(
+        &mut self,
+        now: Instant,
+        findings: Vec<HealthFinding>,
+        missing: &[String],
+        announced: &[Announced],
+    ) -> Option<Notification> {
+        for known in announced {
+            self.episodes.entry((known.name.clone(), known.subject.clone())).or_default();
+        }
+        self.observe(now, findings, missing);
+        let notification = self.compare(announced);
+        self.changed_at = notification.has_changes().then_some(self.changed_at.unwrap_or(now));
+        let wait = MAX_GROUP_WAIT.min(self.delay / 4);
+        self.changed_at.is_none_or(|at| at + wait <= now).then_some(notification)
+    }
+
+    fn observe(&mut self, now: Instant, findings: Vec<HealthFinding>, missing: &[String]) {
+        // An entry without a subject stands for those of its name that the list leaves out.
+        let summaries = findings.iter().filter(|finding| finding.subject.is_empty());
+        let shortened: Vec<_> = summaries.map(|finding| finding.name.clone()).collect();
+        for finding in findings {
+            let key = (finding.name.clone(), finding.subject.clone());
+            let episode = self.episodes.entry(key).or_default();
+            if let Presence::SeenAt(before) = episode.presence {
+                episode.present_for += now - before;
+            }
+            episode.presence = Presence::SeenAt(now);
+            (episode.finding, episode.missing) = (finding, missing.to_vec());
+        }
+        for ((name, _), episode) in &mut self.episodes {
+            let is_visible = !shortened.contains(name)
+                && missing.iter().all(|node| episode.missing.contains(node));
+            episode.presence = match episode.presence {
+                Presence::SeenAt(at) if at == now => continue,
+                Presence::SeenAt(_) | Presence::Unknown if is_visible => Presence::AbsentSince(now),
+                Presence::SeenAt(_) | Presence::Unknown => Presence::Unknown,
+                Presence::AbsentSince(at) if now < at + self.delay => continue,
+                Presence::AbsentSince(_) | Presence::Ended => Presence::Ended,
+            };
+        }
+    }
+
+    /// Compares the episodes with what the target knows, and forgets those that are finished.
+    fn compare(&mut self, announced: &[Announced]) -> Notification {
+        let mut next = Notification::default();
+        self.episodes.retain(|(name, subject), episode| {
+            let has_ended = episode.presence == Presence::Ended;
+            let known = announced.iter().find(|it| it.name == *name && it.subject == *subject);
+            if let Some(known) = known {
+                let list = if has_ended { &mut next.ended } else { &mut next.ongoing };
+                list.push(as_announced(&episode.finding, known));
+            } else if matches!(episode.presence, Presence::SeenAt(_))
+                && episode.present_for >= self.delay
+                && episode.finding.silenced_until_ms == 0
+            {
+                next.begun.push(episode.finding.clone());
+            }
+            known.is_some() || !has_ended
+        });
+        next.begun.sort_by_key(|finding| Reverse((finding.level, finding.recipients)));
+        next.begun.truncate(MAX_ANNOUNCED.saturating_sub(next.ongoing.len()));
+        next
+    }
+}
+
+/// A finding with the identity under which the target knows it. This node may never have seen it.
+fn as_announced(latest: &HealthFinding, known: &Announced) -> HealthFinding {
+    let Announced { name, subject, is_critical, since } = known.clone();
+    let level = if is_critical { HealthLevel::Critical } else { HealthLevel::Warning };
+    HealthFinding { name, subject, level: level.into(), since_ms: since, ..latest.clone() }
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_base::clock::monotonic;
+    use convoy_schema::finding::Kind;
+    use rand::rngs::StdRng;
+    use rand::{RngExt as _, SeedableRng as _};
+
+    use super::*;
+
+    /// Plays one word a second, with a delay of 4 seconds. A letter is a finding. With `?` a node
+    /// is missing, with `~` all is silenced, with `!` the target is down, and `^` is a restart.
+    fn play(script: &str) -> String {
+        let (delay, mut now) = (Duration::from_secs(4), monotonic());
+        let (mut tracker, mut announced, mut sent) = (Tracker::new(delay), Vec::new(), Vec::new());
+        for word in script.split(' ') {
+            now += Duration::from_secs(1);
+            if word.contains('^') {
+                tracker = Tracker::new(delay);
+            }
+            let silenced_until_ms = u64::from(word.contains('~'));
+            let finding = |c: char| HealthFinding { silenced_until_ms, ..Kind::DiskFull.of(c, "") };
+            let findings = word.chars().filter(char::is_ascii_lowercase).map(finding).collect();
+            let missing = Vec::from_iter(word.contains('?').then(|| "n2".to_owned()));
+            let due = tracker.step(now, findings, &missing, &announced);
+            if let Some(due) = due.filter(|due| due.has_changes() && !word.contains('!')) {
+                let begun = due.begun.iter().map(|it| format!("+{}", it.subject));
+                let ended = due.ended.iter().map(|it| format!("-{}", it.subject));
+                sent.push(begun.chain(ended).collect::<String>());
+                announced = due.announced();
+            }
+        }
+        sent.join(" ")
+    }
+
+    #[test]
+    fn only_lasting_changes_are_sent() {
+        for (script, expected) in [
+            ("a a a a . . . . . . a a a a . .", ""),
+            ("a a a a a a . . . . . . . .", "+a -a"),
+            ("a a a . . a a a a . . a . . . a . .", "+a"),
+            ("a ab ab ab ab ab ab b . . . . . . .", "+a+b -a-b"),
+            ("a a a a a a ^ a a a a a a a", "+a"),
+            ("a a a a a a ^ . . . . . .", "+a -a"),
+            ("a a a a a a ? ? ? ? ? ? ? ?", "+a"),
+            ("a a a a a a a? ? ? ? ? ? ? ?", "+a -a"),
+            ("a~ a~ a~ a~ a~ a~ a~ . . . . . . .", ""),
+            ("a~ a~ a~ a~ a~ a~ a~ a a", "+a"),
+            ("a a a a a a a~ ~ ~ ~ ~ ~ ~", "+a -a"),
+            ("a a a a a a ! ! ! ! ! ! ! ! ! .", "+a -a"),
+        ] {
+            assert_eq!(play(script), expected, "{script}");
+        }
+    }
+
+    #[test]
+    fn every_beginning_gets_exactly_one_end() {
+        let words = ["a ", "a ", ". ", ". ", "a? ", "? ", "a~ ", "a! ", "! ", "^ ", "a^ "];
+        for seed in 0..200 {
+            let (mut random, mut script) = (StdRng::seed_from_u64(seed), "a ".repeat(7));
+            for _ in 0..30 {
+                let word = words[random.random_range(0..words.len())];
+                script += &word.repeat(random.random_range(1..9));
+            }
+            let sent = play(&(script + ". . . . . . ."));
+            assert!(!sent.is_empty() && sent.replace("+a -a", "").trim().is_empty(), "{seed}");
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! One node's findings about sending. It counts only the mail of the partitions that it leads.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use convoy_base::id::{GroupId, QueueName};
+use convoy_config::Config;
+use convoy_config::model::pseudo_queues::sends_nothing;
+use convoy_config::settings::DeliveryType;
+use convoy_schema::admin::HealthFinding;
+use convoy_schema::finding::Kind;
+use convoy_schema::format::{is_by_breaker, resume_command};
+use convoy_schema::senders::{ListSendersRequest, Sender};
+
+use crate::ports::listings::Listings;
+use crate::ports::{Ports, SourcePlace};
+use crate::queues::backoff::source_hosts;
+use crate::queues::pause;
+use crate::rpc::fan_out::Scope;
+
+/// How long the list of senders may take, which a stalled disk blocks.
+const SENDERS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The results of the scheduled blocklist checks.
+pub(super) fn listings(listings: &Listings) -> Vec<HealthFinding> {
+    let mut findings = Vec::new();
+    for (list, states) in listings {
+        for (address, _) in states.iter().filter(|(_, state)| state.is_listed) {
+            let evidence = format!("source address {address} is listed by {list}");
+            let step = "find the cause with `mtactl show senders`, then ask the list for removal";
+            findings
+                .push(Kind::SourceListed.of(format!("{address} {list}"), evidence).with_step(step));
+        }
+        if states.values().any(|state| state.has_failed) {
+            let evidence = format!("the blocklist {list} gives no usable answer");
+            let step = format!("run `mtactl check sources --blocklist {list}`");
+            findings.push(Kind::BlocklistUnanswered.of(list, evidence).with_step(&step));
+        }
+    }
+    findings
+}
+
+/// Whether the queue's virtual MTA is not configured, or no node has one of its source addresses.
+pub(super) fn is_stranded(ports: &Ports, config: &Config, queue: &QueueName) -> bool {
+    let hosts = source_hosts(config, queue);
+    if hosts.is_empty() {
+        return config.strands(queue);
+    }
+    let connects = || {
+        let settings = config.queue(&queue.domain, &queue.vmta);
+        settings.delivery_type == DeliveryType::Smtp && settings.reroute_to.is_none()
+    };
+    let is_nowhere = |address| ports.delivery.locate(address) == SourcePlace::Nowhere;
+    hosts.iter().all(|host| host.way.is_none() && is_nowhere(host.address))
+        && !sends_nothing(&queue.domain)
+        && connects()
+}
+
+/// One finding for each virtual MTA that has stranded mail.
+pub(super) fn stranded(ports: &Ports) -> Vec<HealthFinding> {
+    let (config, mut counts) = (ports.runtime.config(), BTreeMap::<String, u64>::new());
+    for (queue, stats) in ports.queue.queues() {
+        if stats.recipients > 0 && is_stranded(ports, &config, &queue) {
+            *counts.entry(queue.vmta).or_default() += stats.recipients;
+        }
+    }
+    let finding = |(vmta, recipients): (String, u64)| {
+        let (fault, step) = if config.vmtas.contains_key(&vmta) {
+            let step = format!(
+                "add the address to a node or correct smtp-source-host, then run \
+                 `mtactl schedule '*/{vmta}'`"
+            );
+            ("has no source address on a node that is up", step)
+        } else {
+            let command = config.reroute_command(&vmta);
+            ("is not configured", format!("configure it again, or run `{command}`"))
+        };
+        let evidence = format!("mail is stranded, because the virtual MTA {vmta} {fault}");
+        Kind::MailStranded.of(vmta, evidence).harming(recipients).with_step(&step)
+    };
+    counts.into_iter().map(finding).collect()
+}
+
+/// The jobs and tenants that circuit breakers have paused.
+pub(super) fn paused_by_breakers(ports: &Ports) -> Vec<HealthFinding> {
+    let pauses: Vec<_> = pause::list::all(ports).into_iter().filter(is_by_breaker).collect();
+    if pauses.is_empty() {
+        return Vec::new();
+    }
+    let (jobs, tenants) = (ports.queue.tenant_jobs(), ports.queue.queued_by_tenant());
+    let mut queued = HashMap::<(&str, &str), u64>::new();
+    queued.extend(
+        jobs.iter().map(|(job, it)| ((job.tenant.as_str(), job.id.as_str()), it.recipients)),
+    );
+    queued.extend(tenants.iter().map(|(tenant, recipients)| ((&**tenant, ""), *recipients)));
+    let mut findings = Vec::new();
+    for pause in &pauses {
+        let name = pause.name.as_str();
+        let (tenant, job) = pause.tenant.as_deref().map_or((name, ""), |tenant| (tenant, name));
+        let (subject, note) =
+            (breaker_subject(tenant, job), pause.note.clone().unwrap_or_default());
+        let evidence = format!("a circuit breaker has paused {subject}; {}", note.reason);
+        let step = format!("check its mail, then run `{}`", resume_command(pause));
+        let finding = Kind::BreakerTripped.of(subject, evidence).since(note.since).with_step(&step);
+        findings.push(finding.harming(queued.get(&(tenant, job)).copied().unwrap_or(0)));
+    }
+    findings
+}
+
+/// The jobs and tenants that circuit breakers have only reported.
+pub(super) fn reported_by_breakers(ports: &Ports) -> Vec<HealthFinding> {
+    let cluster = ports.meta.cluster().borrow().clone();
+    let findings = cluster.breakers.warnings(ports.meta.now().0).map(|trip| {
+        let subject = breaker_subject(&trip.tenant, &trip.job);
+        let evidence = format!(
+            "{subject} has tripped a circuit breaker; rule {}: {}",
+            trip.rule, trip.evidence
+        );
+        let finding = Kind::BreakerTripped.of(subject, evidence).since(trip.at);
+        finding.with_step("run `mtactl show actions --automatic`")
+    });
+    findings.collect()
+}
+
+fn breaker_subject(tenant: &str, job: &str) -> String {
+    match (tenant, job) {
+        (_, "") => format!("tenant {tenant}"),
+        ("", _) => format!("job {job}"),
+        (_, _) => format!("job {job} of tenant {tenant}"),
+    }
+}
+
+/// The senders that submit far more than usual, if this node is the collector.
+pub(super) async fn unusual_senders(ports: &Ports) -> Vec<HealthFinding> {
+    if ports.meta.leader(GroupId::ACCOUNTING) != Some(ports.meta.me()) {
+        return Vec::new();
+    }
+    let listing = crate::senders::list(ports, Scope::Here, ListSendersRequest::default());
+    let reply = tokio::time::timeout(SENDERS_TIMEOUT, Box::pin(listing)).await;
+    let senders = reply.ok().and_then(Result::ok).unwrap_or_default().senders;
+    let finding = |one: &Sender| {
+        let finding =
+            Kind::SenderUnusual.of(format!("{} {}", one.kind().name(), one.name), one.finding());
+        let step = format!("if it is spam: {}", one.next_step());
+        finding.since(one.unusual_since_ms).with_step(&step)
+    };
+    senders.iter().filter(|one| one.is_unusual() && !one.stopped).map(finding).collect()
+}
