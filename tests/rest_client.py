@@ -12,6 +12,7 @@ from datetime import UTC, datetime
 from convoy_client import AuthenticatedClient, models
 from convoy_client.api.api_keys import create_api_key, delete_api_key, revoke_api_key
 from convoy_client.api.dkim_keys import create_dkim_key, get_dkim_key
+from convoy_client.api.history import get_report_csv
 from convoy_client.api.queues import get_status, list_jobs, list_queues, pause_queues
 from convoy_client.api.recipients import (
     delete_recipients,
@@ -125,6 +126,7 @@ def queue():
     [paused] = call(200, list_queues, paused=True).items
     assert paused.name == "a.example/{default}", paused
     assert "spring" in [job.id for job in call(200, list_jobs).items]
+    assert "deferred" in call(200, get_report_csv, by="job").splitlines()[0].split(",")
     job = models.RecipientFilter(job_id="spring")
     assert call(200, hold_recipients, body=models.Selection(filter_=job)).changed == 1
     [held] = call(200, list_recipients, recipient="ann@*").items

@@ -66,7 +66,7 @@ def main(path: str, mtad: str, port: str, *chosen: str) -> int:
                             site.start_convoy(mtad, settings)
                         case.check(site)
                         print(f"ok: {name} with {server}", flush=True)
-                    except Exception:
+                    except Exception:  # noqa: BLE001 (reported below; the other rows still run)
                         failures += 1
                         log = (site.here / "log").read_text()[-2000:]
                         print(f"FAILED: {name} with {server}\n{traceback.format_exc()}{log}")

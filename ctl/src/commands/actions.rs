@@ -38,7 +38,7 @@ pub(crate) struct Actions {
     /// Only actions since this time: 1h, 2026-01-31, '2026-01-31 14:30'
     #[arg(long, value_name = "TIME", value_parser = Since::parse)]
     since: Option<Since>,
-    /// Show the changes of suppression lists, and those of keys with the scope webhooks, instead
+    /// Show the changes of suppression lists, and the commands of customers' keys, instead
     #[arg(long)]
     suppressions: bool,
     /// Show what the cluster did by itself, such as pausing a job or moving an address, and why

@@ -1,19 +1,30 @@
-//! The `erase` command, which removes one person's address from the store of all nodes.
+//! The `erase` command, which removes people's addresses from the store of all nodes.
+
+use std::io;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use convoy_schema::erasure::erasures_client::ErasuresClient;
 use convoy_schema::erasure::{EraseReply, EraseRequest, Findings, Subject};
+use convoy_schema::feature::Feature;
 use serde_json::json;
+use tonic::Status;
 
-use crate::client::Connection;
+use crate::client::{Connection, admin_client, cluster_level};
 use crate::commands::CommandStatus;
+use crate::commands::suppress::import::{all_addresses, open};
+use crate::error::Error;
 use crate::format::plain;
 use crate::output::{CommandOutput, Output};
+
+const MAX_ADDRESSES: usize = 10_000;
 
 pub(crate) const EXAMPLES: &str = "Examples:
   mtactl erase ann@example.com --dry-run
   mtactl erase ann@example.com --tenant acme
+  mtactl erase ann@example.com bob@example.com
+  mtactl erase --file people.csv
 
 Deletes the person's queued mail, and replaces the address in the history, the events and the
 action log. Suppression entries stay in force. Mail to others is never deleted or edited.";
@@ -21,8 +32,12 @@ action log. Suppression entries stay in force. Mail to others is never deleted o
 /// Options of `erase`.
 #[derive(Args, Debug)]
 pub(crate) struct Erase {
-    /// The person's address
-    address: String,
+    /// The person's address, or up to 10,000 addresses
+    #[arg(required_unless_present = "file")]
+    address: Vec<String>,
+    /// Erase all addresses of a list, in any format of `suppress import`; - is standard input
+    #[arg(long, value_name = "PATH", conflicts_with = "address")]
+    file: Option<PathBuf>,
     /// Only in the data of this tenant
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     tenant: Option<String>,
@@ -33,7 +48,22 @@ pub(crate) struct Erase {
 
 pub(crate) async fn run(connection: Connection, output: &Output, options: &Erase) -> CommandStatus {
     let tenant = options.tenant.clone().unwrap_or_default();
-    let subject = Subject { address: options.address.clone(), tenant, not_before_ms: 0 };
+    let mut subject = Subject { tenant, ..Subject::default() };
+    let addresses = match &options.file {
+        Some(path) => read_list(path).await?,
+        None => options.address.clone(),
+    };
+    if let [only] = &addresses[..] {
+        subject.address.clone_from(only);
+    } else {
+        let level = cluster_level(&mut admin_client(connection.clone())).await?;
+        if !Feature::ErasureByOwnership.is_enabled_at(level) {
+            let text = "erasing a list needs format 5: upgrade all nodes, then run `mtactl cluster \
+                        upgrade --finish`";
+            return Err(Status::failed_precondition(text).into());
+        }
+        subject.addresses = addresses;
+    }
     let request = EraseRequest { subject: Some(subject), dry_run: options.dry_run };
     let reply = ErasuresClient::new(connection).erase(request).await?.into_inner();
     let answer = render(&reply, options.dry_run);
@@ -46,6 +76,14 @@ pub(crate) async fn run(connection: Connection, output: &Output, options: &Erase
          repeat the command"
     );
     Err(output.fail_with(&answer, &text))
+}
+
+/// Reads on another thread, so that a slow pipe does not stall the connection.
+async fn read_list(path: &Path) -> Result<Vec<String>, Error> {
+    let failed = |error: io::Error| Error::file(path, format!("{error}. Nothing was erased"));
+    let (input, _) = open(path).map_err(failed)?;
+    let reading = tokio::task::spawn_blocking(move || all_addresses(input, MAX_ADDRESSES));
+    reading.await.map_err(io::Error::other).flatten().map_err(failed)
 }
 
 fn render(reply: &EraseReply, dry_run: bool) -> CommandOutput {
@@ -161,5 +199,21 @@ mod tests {
         assert!(text.contains("may remain elsewhere.\n  p1 on n2: why\n"), "{text}");
         assert!(!text.contains("Old copies") && !text.contains("nothing to erase."), "{text}");
         assert!(render(&EraseReply::default(), false).text.contains("Old copies"));
+    }
+
+    #[test]
+    fn a_list_is_read_whole_or_not_at_all() {
+        let read = |text: &str| all_addresses(text.as_bytes(), 2).map_err(|it| it.to_string());
+        for text in
+            ["\u{feff}a@x.example\rb@x.example\r", "name;email\nA;a@x.example\nB;b@x.example"]
+        {
+            assert_eq!(read(text).unwrap(), ["a@x.example", "b@x.example"]);
+        }
+        assert_eq!(read("\n").unwrap_err(), "the list is empty");
+        for bad in ["bob", "x.example", "*@x.example"] {
+            let error = read(&format!("a@x.example\n{bad}\n")).unwrap_err();
+            assert!(error.starts_with("line 2") && !error.contains("--domains"), "{error}");
+        }
+        assert!(read("a@x.example\nb@x.example\nc@x.example").unwrap_err().contains("at most 2"));
     }
 }

@@ -2,7 +2,7 @@
 
 mod entry;
 mod export;
-mod import;
+pub(super) mod import;
 mod progress;
 mod reader;
 mod removal;

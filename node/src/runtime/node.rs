@@ -157,6 +157,7 @@ impl Node {
         tasks.until_shutdown.push(components.runtime.spawn(notifying));
         let Components { queue, ingress, .. } = &components;
         let operator = OperatorServices::new(&ports, queue, ingress, webhooks, notifications);
+        operator.serve_sparkpost_routes(&components.ingress, components.runtime.clone());
         let services = Services::start(
             &components,
             &controls,

@@ -232,7 +232,7 @@ async fn a_tenant_reads_what_became_of_its_mail_and_nothing_of_another() -> Resu
     check_reports(&site).await?;
     site.add_key("sender", "--tenant acme --scope send,suppress").await?;
     for (key, path) in
-        [("beta", "/history?tenant=acme"), ("beta", "/jobs"), ("sender", delivered.as_str())]
+        [("beta", "/history?tenant=acme"), ("beta", "/queues"), ("sender", delivered.as_str())]
     {
         assert_eq!(site.get(key, path).await?.0, 403, "{key} {path}");
     }

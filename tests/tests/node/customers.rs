@@ -378,3 +378,48 @@ async fn a_customer_erases_a_person_only_from_its_own_data() -> Result<()> {
     site.node.wait_for_log("erase --tenant acme: finished; found 1 queued recipient(s)").await?;
     site.node.stop().await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_customer_erases_a_list_beside_an_operator_and_cannot_hide_its_sender() -> Result<()> {
+    const SENDER: &str = "news@acme.example";
+    const PERSON: &str = "quirin+x@a.example";
+    let site = Site::start().await?;
+    let reader = site.take_on("acme", json!({})).await?;
+    let key = json!({"name": "control", "tenant": "acme", "scopes": ["control"]});
+    let key = text(&site.rest(&site.admin, "POST /api-keys", key, 201).await?["token"])?;
+    let mut client = site.log_in("acme").await?;
+    let of_bob = "help@acme.example QUIRIN%2Bx%40a.example";
+    for (to, note) in [(PERSON, "Mr Quirin"), ("bob@a.example", of_bob), (SENDER, "test")] {
+        let options = json!({"metadata": {"note": note}, "tags": [note]});
+        let message = format!("From: {SENDER}\nX-MSYS-API: {options}\n\nhello");
+        ensure!(client.message(SENDER, &[to], &message).await?.code == 250);
+    }
+    let delivered = async || {
+        let history = site.node.mtactl(&["history", "--sender", SENDER]).await.ok()?;
+        (history.matches("delivered").count() == 3).then_some(())
+    };
+    eventually("the deliveries", async || delivered().await).await?;
+    site.node.mtactl(&["delete", "--tenant", "acme", "--sender", SENDER]).await?;
+
+    let mut list = Vec::from([PERSON, SENDER, "help@acme.example"].map(str::to_owned));
+    list.extend((0..2000).map(|n| format!("p{n}@a.example")));
+    let (found, ..) = tokio::try_join!(
+        Box::pin(site.rest(&key, "POST /erasures", json!({"addresses": list}), 200)),
+        Box::pin(site.rest(&site.admin, "POST /erasures", json!({"address": "c@a.example"}), 200)),
+        Box::pin(site.node.mtactl(&["erase", "d@a.example", "e@a.example"])),
+    )?;
+    ensure!(found["history_events"] == 5 && found["incomplete"] == false, "{found}");
+    let events = site.rest(&reader, "GET /events/message", Value::Null, 200).await?.to_string();
+    ensure!(!events.to_lowercase().contains("quirin"), "{events}");
+    ensure!(events.contains("help@acme.example erased@erased.invalid"), "{events}");
+    delivered().await.context("the history has lost the sender")?;
+    let actions = site.node.mtactl(&["show", "actions"]).await?;
+    ensure!(actions.contains(SENDER), "{actions}");
+    site.node.mtactl(&["history", "--rcpt", PERSON]).await?;
+    eventually("the operator's search, as it was given", async || {
+        let log = site.node.mtactl(&["show", "actions", "--access"]).await.ok()?;
+        log.contains(PERSON).then_some(())
+    })
+    .await?;
+    site.node.stop().await
+}

@@ -40,6 +40,8 @@ async fn a_bundle_describes_the_node_without_secrets_recipients_or_bodies() -> R
     drop(client);
     node.wait_for_log("planted body").await?;
     node.mtactl(&["suppress", "add", "planted-gone@inbox.example"]).await?;
+    node.mtactl(&["history", "--job", "planted"]).await.ok();
+    node.wait_for_log("planted: searched").await?;
 
     let path = directory.path().join("support.txt");
     let file = path.to_str().context("the path is not UTF-8")?;

@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::entry::{counted, list_name, stored};
 use super::progress::{Progress, TERMINAL_INTERVAL};
 use super::reader::rows::Wanted;
-use super::reader::{ListReader, Notes, Stops};
+use super::reader::{DOMAIN_HINT, ListReader, Notes, Stops};
 use super::sorter::{RUN_BYTES, Sorter};
 use super::transfer::{Batch, Skipped, Upload};
 use crate::commands::CommandStatus;
@@ -188,8 +188,27 @@ async fn transfer(
     ended.await.map_err(io::Error::other).flatten().map_err(failed)
 }
 
+/// Reads up to `max` addresses for a command that must miss no one, so every line must be readable.
+pub(crate) fn all_addresses(input: impl Read, max: usize) -> io::Result<Vec<String>> {
+    let mut reader = ListReader::new(input, Suppression::default(), Wanted::All)?;
+    let mut addresses = Vec::new();
+    while let Some((_, entry)) = reader.next()? {
+        if addresses.len() == max {
+            return Err(io::Error::other(format!("a list has at most {max} addresses")));
+        }
+        addresses.push(entry.address);
+    }
+    let notes = reader.into_notes();
+    let fault = match notes.skipped.first.iter().chain(&notes.domains.first).next() {
+        Some((line, why)) => format!("line {line}: {}", plain(why.trim_end_matches(DOMAIN_HINT))),
+        None if addresses.is_empty() => "the list is empty".to_owned(),
+        None => return Ok(addresses),
+    };
+    Err(io::Error::other(fault))
+}
+
 /// Opens the input, and returns its size, which is 0 if it is unknown.
-fn open(path: &Path) -> io::Result<(Box<dyn Read + Send>, u64)> {
+pub(crate) fn open(path: &Path) -> io::Result<(Box<dyn Read + Send>, u64)> {
     if path == Path::new("-") {
         return Ok((Box::new(io::stdin()), 0));
     }

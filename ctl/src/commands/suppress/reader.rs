@@ -31,7 +31,7 @@ use super::transfer::Skipped;
 const MAX_TEXT_CHARS: usize = 1000;
 /// What word processors and keyboards put in place of an apostrophe.
 const APOSTROPHES: [char; 5] = ['\u{2019}', '\u{2018}', '\u{2bc}', '\u{b4}', '\u{2032}'];
-const DOMAIN_HINT: &str = ": if the whole domain is meant, add --domains";
+pub(super) const DOMAIN_HINT: &str = ": if the whole domain is meant, add --domains";
 const YES: [&str; 3] = ["yes", "true", "1"];
 
 enum Input<'a> {

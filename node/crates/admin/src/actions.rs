@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use convoy_schema::admin::{ActionsReply, ActionsRequest, ObjectsAwaitRequest};
 use convoy_schema::format::plain;
-use convoy_schema::objects::{Action as Row, ActionLog, LogKind};
+use convoy_schema::objects::{Action as Row, ActionLog, LogKind, TenantAction};
+use convoy_schema::storage::command::Kind;
+use convoy_state::api::{Meta, ReportError};
 use convoy_state::format::Feature;
 use convoy_state::meta::model::Change;
 use futures_util::StreamExt as _;
@@ -26,6 +28,7 @@ use self::result::Progress;
 pub(crate) use self::result::{Summary, changed};
 use crate::ports::Ports;
 use crate::rpc::fan_out::Scope;
+use crate::rpc::gate::Turn;
 use crate::rpc::reply::{Reply, Stream, refused, stream};
 use crate::rpc::{applied, caller};
 
@@ -35,13 +38,16 @@ const RECORD_WAIT: Duration = Duration::from_secs(2);
 const MAX_TEXT_BYTES: usize = 1000;
 const DEFAULT_ITEMS: u32 = 100;
 const MAX_ITEMS: u32 = 1000;
-/// The longest pattern that selects actions. Each is compared with up to 20,000 texts.
+/// The longest pattern that selects actions. Each is compared with all entries of a log.
 const MAX_PATTERN_BYTES: usize = 200;
 
 /// A command in progress. If it is dropped without a result, it is recorded as interrupted.
 pub(crate) struct Action {
     ports: Arc<Ports>,
     author: String,
+    /// The tenant whose key has given the command, or empty.
+    tenant: String,
+    _turn: Option<Turn>,
     log: ActionLog,
     /// `None` if the call is not an action, or its result has been recorded.
     command: Option<String>,
@@ -63,10 +69,13 @@ impl Action {
             Some(_) => caller::name(request).await,
             None => String::new(),
         };
-        Self { ports: Arc::clone(ports), author, log: Q::LOG, command }
+        let tenant = caller::tenant(request).unwrap_or_default().to_owned();
+        let log = if tenant.is_empty() { Q::LOG } else { ActionLog::Suppressions };
+        let turn = request.extensions().get::<Turn>().cloned();
+        Self { ports: Arc::clone(ports), author, tenant, _turn: turn, log, command }
     }
 
-    /// Records the command in the log of suppression changes, which customers' keys can fill.
+    /// Records the command in the log of suppression changes, as those of tenants are.
     pub(crate) const fn in_second_log(mut self) -> Self {
         self.log = ActionLog::Suppressions;
         self
@@ -97,7 +106,7 @@ impl Action {
         start: impl FnOnce() -> Result<Stream<T>, Status> + Send,
     ) -> Reply<Stream<T>> {
         let Some(command) = &self.command else { return start().map(Response::new) };
-        record(&self.ports, self.log, &self.author, command, "started").await;
+        record_for(&self.ports, &self.tenant, self.log, &self.author, command, "started").await;
         let mut progress = match start() {
             Ok(progress) => progress,
             Err(status) => {
@@ -129,7 +138,7 @@ impl Action {
 
     async fn end(&mut self, result: String) {
         if let Some(command) = self.command.take() {
-            record(&self.ports, self.log, &self.author, &command, &result).await;
+            record_for(&self.ports, &self.tenant, self.log, &self.author, &command, &result).await;
         }
     }
 }
@@ -141,7 +150,10 @@ impl Drop for Action {
         };
         let (ports, log, author) = (Arc::clone(&self.ports), self.log, self.author());
         let result = "interrupted: the client disconnected; the command may have taken effect";
-        runtime.spawn(async move { record(&ports, log, &author, &command, result).await });
+        let tenant = std::mem::take(&mut self.tenant);
+        runtime.spawn(async move {
+            record_for(&ports, &tenant, log, &author, &command, result).await;
+        });
     }
 }
 
@@ -149,9 +161,20 @@ fn failure(status: &Status) -> String {
     format!("failed: {}", status.message())
 }
 
-/// Logs an action and replicates it.
+/// Logs an action that is not a tenant's, and replicates it.
 pub(crate) async fn record(
     ports: &Arc<Ports>,
+    log: ActionLog,
+    author: &str,
+    command: &str,
+    result: &str,
+) {
+    record_for(ports, "", log, author, command, result).await;
+}
+
+async fn record_for(
+    ports: &Arc<Ports>,
+    tenant: &str,
     log: ActionLog,
     author: &str,
     command: &str,
@@ -165,16 +188,26 @@ pub(crate) async fn record(
     let node = ports.meta.me().0;
     let row = Row { log: log.into(), node, author, command, result, ..Row::default() };
     // The task goes on if the wait ends.
-    let _late =
-        tokio::time::timeout(RECORD_WAIT, tokio::spawn(replicate(Arc::clone(ports), row))).await;
+    let task = tokio::spawn(replicate(Arc::clone(ports), tenant.to_owned(), row));
+    let _late = tokio::time::timeout(RECORD_WAIT, task).await;
 }
 
-async fn replicate(ports: Arc<Ports>, row: Row) {
+async fn replicate(ports: Arc<Ports>, tenant: String, row: Row) {
     let command = row.command.clone();
-    match ports.meta.change_at(Change::add_action(row)).await {
-        Ok((_, index)) => drop(applied::applied_here(&ports, ObjectsAwaitRequest { index }).await),
+    match append(&*ports.meta, tenant, row).await {
+        Ok(index) => drop(applied::applied_here(&ports, ObjectsAwaitRequest { index }).await),
         Err(error) => tracing::warn!("the action log may lack the command {command}: {error}"),
     }
+}
+
+/// Commits an entry, as one of `tenant` unless that is empty, and returns its Raft log index.
+async fn append(meta: &dyn Meta, tenant: String, row: Row) -> Result<u64, ReportError> {
+    let level = meta.cluster().borrow().level;
+    if tenant.is_empty() || !Feature::TenantActions.is_enabled_at(level) {
+        return Ok(meta.change_at(Change::add_action(row)).await?.1);
+    }
+    let command = Kind::AddTenantAction(TenantAction { tenant, action: Some(row) });
+    Ok(meta.propose_command(command).await?.1)
 }
 
 fn one_line(text: &str) -> String {

@@ -36,6 +36,8 @@ pub(crate) type Entry = (&'static str, &'static str, Option<Role>);
 //   = FUTURE            `request` is the message, and the future yields the reply or a `Status`.
 //   , "VERB" = FUTURE   The same, recorded in the action log as a command by `author`.
 //   => FUTURE           `request` is tonic's `Request`, and the future yields its `Response`.
+//
+// A tenant's key can make a call only if its `Cost` follows the role in brackets.
 services! {
     // The variables that the rows can use.
     |service, ports, scope, is_tenant, author, request|
@@ -268,7 +270,7 @@ services! {
     where { use crate::queues::{deferrals, replies}; } {
         Monitor: show(ShowDeferralsRequest) -> ShowDeferralsReply
             = deferrals::show(ports, scope, request);
-        Monitor: read_replies(ReadRepliesRequest) -> ReadRepliesReply
+        Monitor[Read]: read_replies(ReadRepliesRequest) -> ReadRepliesReply
             => deferrals::read_replies(ports, request);
         Monitor: explain_reply(ExplainReplyRequest) -> ReplyExplanation
             = replies::explain(ports, request);
@@ -280,12 +282,15 @@ services! {
         jobs::jobs_server::Jobs for crate::JobService
     where {
         use convoy_schema::admin::{PauseAwaitReply, SwitchReply};
-        use crate::queues::own_mail;
+        use crate::queues::{own_mail, scheduled};
     } {
-        Monitor: list(ListJobsRequest) -> ListJobsReply => service.list(request);
+        Monitor[Scan]: list(ListJobsRequest) -> ListJobsReply => service.list(request);
+        Monitor[Scan]: list_scheduled(ListScheduledRequest) -> ListScheduledReply
+            = scheduled::list(ports, scope, &request);
         Operator: pause(PauseJobRequest) -> SwitchReply => service.pause(request);
-        Monitor: show(TenantMail) -> MailState => service.show(request);
-        Operator: control(ControlRequest) -> ControlReply => service.control(request);
+        Monitor[Queue]: show(TenantMail) -> MailState => service.show(request);
+        Operator[of_control(request.get_ref())]: control(ControlRequest) -> ControlReply
+            => service.control(request);
         Node: control_await(TenantMail) -> PauseAwaitReply = own_mail::applied_here(ports, request);
         Node: pause_await(PauseJobRequest) -> PauseAwaitReply => service.pause_await(request);
     }
@@ -313,15 +318,17 @@ services! {
         use crate::accounting::history;
         use crate::lookups::{self, message, outcomes, report, search::in_time};
     } {
-        Monitor: delays(DelaysRequest) -> DelaysReply
+        Monitor[Read]: delays(DelaysRequest) -> DelaysReply
             = in_time(Box::pin(history::delays(ports, scope, request)));
-        Monitor: message(MessageLookup) -> FoundMessage = message::find(ports, scope, request);
-        Monitor: statistics(StatisticsRequest) -> StatisticsReply
+        Monitor[Read]: message(MessageLookup) -> FoundMessage
+            = message::find(ports, scope, request);
+        Monitor[Read]: statistics(StatisticsRequest) -> StatisticsReply
             = in_time(Box::pin(history::statistics(ports, scope, request)));
         Monitor: report(ReportRequest) -> ReportReply
             = in_time(Box::pin(report::read(ports, scope, request)));
-        Monitor: outcomes(OutcomesRequest) -> OutcomesReply => outcomes::read(ports, request);
-        Operator: search(SearchRequest) -> HistoryReply => lookups::logged_search(ports, request);
+        Monitor[Read]: outcomes(OutcomesRequest) -> OutcomesReply => outcomes::read(ports, request);
+        Operator[Read]: search(SearchRequest) -> HistoryReply
+            => lookups::logged_search(ports, request);
     }
 
     Senders("convoy.senders.v1.Senders") in senders:
@@ -346,7 +353,7 @@ services! {
     Erasures("convoy.erasure.v1.Erasures") in erasures:
         erasure::erasures_server::Erasures for crate::ErasureService
     {
-        Admin: erase(EraseRequest) -> EraseReply => service.erase(request);
+        Admin[Erase]: erase(EraseRequest) -> EraseReply => service.erase(request);
         Node: erase_here(EraseStep) -> StepResult => service.erase_here(request);
     }
 
@@ -354,14 +361,15 @@ services! {
     MessageEvents("convoy.events.v1.MessageEvents") in events:
         events::message_events_server::MessageEvents for crate::Service
     where { use crate::accounting::message_events; } {
-        Operator: read(ReadEventsRequest) -> MessageEventPage
+        Operator[Read]: read(ReadEventsRequest) -> MessageEventPage
             => message_events::read_with_lag(ports, request);
     }
 
     Tenants("convoy.objects.v1.Tenants") in tenants:
         objects::tenants_server::Tenants for crate::Service
     where { use crate::objects::tenants; } {
-        Monitor: get(GetRequest) -> TenantReply = tenants::get(ports, &request.name, is_tenant);
+        Monitor[Read]: get(GetRequest) -> TenantReply
+            = tenants::get(ports, &request.name, is_tenant);
         Monitor: list(ListRequest) -> TenantPage => tenants::list(ports, request);
         Operator: suspend(NameRequest) -> TenantReply, "tenant suspend"
             = tenants::suspend(ports, request, author);
@@ -373,6 +381,8 @@ services! {
             => tenants::create_or_update(ports, request);
         Admin: delete(DeleteTenantRequest) -> DeleteReply, "tenant delete"
             = tenants::delete(ports, request);
+        Admin[Create]: add_sender_domain(SenderDomainRequest) -> SenderDomainReply,
+            "sender-domain add" = tenants::sender_domains::add(ports, request);
     }
 
     Credentials("convoy.objects.v1.Credentials") in credentials:
@@ -402,11 +412,11 @@ services! {
     SigningKeys("convoy.objects.v1.SigningKeys") in signing_keys:
         objects::signing_keys_server::SigningKeys for crate::Service
     where { use crate::objects::signing_keys::{self, add}; } {
-        Monitor: get(GetRequest) -> DkimKeyReply => signing_keys::get(ports, request);
-        Monitor: list(ListRequest) -> DkimKeyPage => signing_keys::list(ports, request);
-        Operator: verify(NameRequest) -> DkimKeyReply, "dkim verify"
+        Monitor[Read]: get(GetRequest) -> DkimKeyReply => signing_keys::get(ports, request);
+        Monitor[Read]: list(ListRequest) -> DkimKeyPage => signing_keys::list(ports, request);
+        Operator[Change]: verify(NameRequest) -> DkimKeyReply, "dkim verify"
             = signing_keys::verify(ports, request);
-        Admin: create(CreateDkimKeyRequest) -> DkimKeyReply, "dkim create"
+        Admin[Create]: create(CreateDkimKeyRequest) -> DkimKeyReply, "dkim create"
             = signing_keys::create(ports, request, is_tenant);
         Admin: import(ImportDkimKeyRequest) -> DkimKeyReply, "dkim import"
             = add::import(ports, request);
@@ -428,24 +438,26 @@ services! {
     Webhooks("convoy.webhooks.v1.Webhooks") in webhooks:
         webhooks::webhooks_server::Webhooks for crate::webhooks::Service
     where { use convoy_schema::objects::{DeleteReply, ListRequest}; } {
-        Monitor: get(WebhookRequest) -> WebhookReply => service.get(request);
-        Monitor: list(ListRequest) -> WebhookPage => service.list(request);
-        Operator: test(WebhookRequest) -> TestWebhookReply => service.test(request);
-        Operator: retry(WebhookRequest) -> RetryWebhookReply => service.retry(request);
-        Admin: create(CreateWebhookRequest) -> WebhookReply => service.create(request);
-        Admin: update(UpdateWebhookRequest) -> WebhookReply => service.update(request);
-        Admin: delete(WebhookRequest) -> DeleteReply => service.delete(request);
+        Monitor[Read]: get(WebhookRequest) -> WebhookReply => service.get(request);
+        Monitor[Read]: list(ListRequest) -> WebhookPage => service.list(request);
+        Operator[Change]: test(WebhookRequest) -> TestWebhookReply => service.test(request);
+        Operator[Change]: retry(WebhookRequest) -> RetryWebhookReply => service.retry(request);
+        Admin[Change]: create(CreateWebhookRequest) -> WebhookReply => service.create(request);
+        Admin[Change]: update(UpdateWebhookRequest) -> WebhookReply => service.update(request);
+        Admin[Change]: delete(WebhookRequest) -> DeleteReply => service.delete(request);
     }
 
     // Suppression lists reveal addresses, so reading them needs the same role as `Admin::list`.
     Suppressions("convoy.objects.v1.Suppressions") in suppressions:
         objects::suppressions_server::Suppressions for crate::objects::suppressions::Service
     {
-        Operator: add(AddSuppressionsRequest) -> AddSuppressionsReply => service.add(request);
-        Operator: import(AddSuppressionsRequest) -> AddSuppressionsReply => service.import(request);
-        Operator: remove(RemoveSuppressionsRequest) -> RemoveSuppressionsReply
+        Operator[Add]: add(AddSuppressionsRequest) -> AddSuppressionsReply => service.add(request);
+        Operator[Add]: import(AddSuppressionsRequest) -> AddSuppressionsReply
+            => service.import(request);
+        Operator[Remove]: remove(RemoveSuppressionsRequest) -> RemoveSuppressionsReply
             => service.remove(request);
-        Operator: check(CheckSuppressionRequest) -> CheckSuppressionReply => service.check(request);
+        Operator[Read]: check(CheckSuppressionRequest) -> CheckSuppressionReply
+            => service.check(request);
         Operator: list(ListSuppressionsRequest) -> SuppressionPage => service.list(request);
     }
 
@@ -453,10 +465,10 @@ services! {
         objects::suppression_entries_server::SuppressionEntries
         for crate::objects::suppressions::Service
     {
-        Operator: import(ImportEntriesRequest) -> ImportEntriesReply
+        Operator[Add]: import(ImportEntriesRequest) -> ImportEntriesReply
             => service.import_entries(request);
-        Operator: select(SelectEntriesRequest) -> SelectedEntries => service.select(request);
-        Operator: remove(RemoveEntriesRequest) -> RemoveEntriesReply
+        Operator[Read]: select(SelectEntriesRequest) -> SelectedEntries => service.select(request);
+        Operator[Remove]: remove(RemoveEntriesRequest) -> RemoveEntriesReply
             => service.remove_entries(request);
     }
 

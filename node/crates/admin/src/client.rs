@@ -8,6 +8,7 @@ use tonic::{Request, Response, Status};
 
 use crate::calls::{Call, Services};
 use crate::rpc::caller::FromTenant;
+use crate::rpc::redaction::SeesRecipients;
 
 /// Makes calls on behalf of one authenticated caller.
 #[derive(Clone)]
@@ -15,20 +16,27 @@ pub struct Client {
     services: Arc<Services>,
     name: String,
     role: Role,
-    is_tenant: bool,
+    sees_recipients: bool,
+    tenant: Option<String>,
 }
 
 impl Client {
     /// Creates the client of the caller `name`, who has `role`.
     #[must_use]
     pub const fn new(services: Arc<Services>, name: String, role: Role) -> Self {
-        Self { services, name, role, is_tenant: false }
+        Self { services, name, role, sees_recipients: false, tenant: None }
     }
 
-    /// States whether the caller is a tenant, to whose calls the tenant's options apply.
+    /// Names the caller's tenant, if it has one. Its state, quotas and options then apply.
     #[must_use]
-    pub fn of_tenant(self, is_tenant: bool) -> Self {
-        Self { is_tenant, ..self }
+    pub fn of_tenant(self, tenant: Option<&str>) -> Self {
+        Self { tenant: tenant.map(str::to_owned), ..self }
+    }
+
+    /// States whether the caller sees recipients even with the role `monitor`.
+    #[must_use]
+    pub fn seeing_recipients(self, sees_recipients: bool) -> Self {
+        Self { sees_recipients, ..self }
     }
 
     /// Makes a call.
@@ -44,8 +52,11 @@ impl Client {
         }
         let mut request = Request::new(message);
         request.extensions_mut().insert(Peer::Operator { name: self.name.clone(), role });
-        if self.is_tenant {
-            request.extensions_mut().insert(FromTenant);
+        if let Some(tenant) = &self.tenant {
+            request.extensions_mut().insert(FromTenant(tenant.clone()));
+        }
+        if self.sees_recipients {
+            request.extensions_mut().insert(SeesRecipients);
         }
         (call.start)(&self.services, request).await.map(Response::into_inner)
     }

@@ -1,4 +1,4 @@
-//! The `Erasures` service, which erases one person on all nodes. Neither its replies nor its
+//! The `Erasures` service, which erases people on all nodes. Neither its replies nor its
 //! actions have the address.
 
 use std::collections::BTreeSet;
@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::id::{GroupId, NodeId};
+use convoy_config::text::visible;
 use convoy_schema::admin::Missing;
 use convoy_schema::erasure::erasures_client::ErasuresClient;
 use convoy_schema::erasure::{EraseReply, EraseRequest, EraseStep, StepResult, Subject};
 use convoy_state::api::{Erase, ErasureStep, Withdraw};
-use convoy_state::erasure::{self, Person};
+use convoy_state::erasure::{self, Owned, Person};
 use convoy_state::format::Feature;
+use convoy_state::meta::suppression::normalise;
 use convoy_state::model::Target;
 use tokio::sync::Mutex;
 use tonic::{Request, Response, Status};
@@ -25,7 +27,9 @@ use crate::rpc::reply::{Reply, refused};
 
 /// How long another node may take for a step. It reads every queued body.
 const STEP_DEADLINE: Duration = Duration::from_secs(6 * 3600);
+const MAX_ADDRESSES: usize = 10_000;
 
+const FAILED: &str = "the erasure has failed: repeat it";
 const OUT_OF_REACH: [&str; 6] = [
     "accounting files, and the batches that an <acct-file> has yet to post",
     "log files, backups, exported mail and pickup directories",
@@ -36,38 +40,58 @@ const OUT_OF_REACH: [&str; 6] = [
 ];
 const SILENT_NODE: &str = "the recent errors in the memory of a node that did not answer: repeat \
     the erasure when it is back, unless it has restarted";
-const OUT_OF_A_TENANTS_REACH: [&str; 3] = [
+const OUT_OF_A_TENANTS_REACH: [&str; 4] = [
     "the data of other tenants and of the operator, such as the global suppression list",
+    "a queued DSN to a sender without VERP, which belongs to no tenant and is not counted",
     "records of the event stream without the field `tenant`, which is not a default field: only \
      an erasure without a tenant covers them",
     "stored replies that explain a queue's delay or an automatic action: only an erasure without \
      a tenant covers them",
 ];
 
+const TOO_MANY_SENDERS: &str = "the DSNs to some VERP senders, because the tenant has too many: \
+    only an erasure without a tenant covers them";
+const OUT_OF_A_KEYS_REACH: &str = "submitted senders, the commands of operators, and an address \
+    for which the tenant has no queued mail, event or suppression entry";
+
 /// The service of a node's admin API that erases a person.
 #[derive(Clone)]
 pub struct Service {
     pub(crate) ports: Arc<Ports>,
     store: Arc<dyn Erase>,
-    /// A node directs one erasure at a time.
+    /// A node directs one erasure at a time, in the order of arrival. The gate lets one of each
+    /// tenant wait for this lock, and `operators` one of all operators.
     turn: Arc<Mutex<()>>,
+    operators: Arc<Mutex<()>>,
 }
 
 impl Service {
     /// Creates the service on top of `ports` and the node's store.
     #[must_use]
     pub fn new(ports: Arc<Ports>, store: Arc<dyn Erase>) -> Self {
-        Self { ports, store, turn: Arc::default() }
+        Self { ports, store, turn: Arc::default(), operators: Arc::default() }
     }
 
-    fn person(&self, request: &EraseRequest) -> Result<Arc<Person>, Status> {
-        if !Feature::Erasure.is_enabled_at(self.ports.meta.cluster().borrow().level) {
-            return Err(Status::failed_precondition(
-                "erasing needs format 4: upgrade all nodes, then run `mtactl cluster upgrade \
+    async fn person(
+        &self,
+        subject: Subject,
+        read: fn(&Subject) -> Result<Person, Status>,
+    ) -> Result<Arc<Person>, Status> {
+        let feature = Feature::of_erasure(Some(&subject));
+        if !self.has(feature) {
+            let what = if feature == Feature::Erasure { "erasing" } else { "erasing a list" };
+            return Err(Status::failed_precondition(format!(
+                "{what} needs format {}: upgrade all nodes, then run `mtactl cluster upgrade \
                  --finish`",
-            ));
+                feature.level()
+            )));
         }
-        checked(&request.subject.clone().unwrap_or_default()).map(Arc::new)
+        let checking = tokio::task::spawn_blocking(move || read(&subject).map(Arc::new));
+        checking.await.map_err(|_| Status::internal(FAILED))?
+    }
+
+    fn has(&self, feature: Feature) -> bool {
+        feature.is_enabled_at(self.ports.meta.cluster().borrow().level)
     }
 
     /// Runs a step on this node. Its memory follows the partitions, whose mail would fill it again,
@@ -77,7 +101,8 @@ impl Service {
         let withdraw: Withdraw = Arc::new(move |targets: &[Target]| delivery.withdraw(targets));
         let mut result = self.store.erase(Arc::clone(&person), step, withdraw).await;
         if step.partitions {
-            if !step.dry_run {
+            let has_deleted = result.findings.as_ref().is_some_and(|it| it.queued_recipients > 0);
+            if !step.dry_run && (has_deleted || !person.subject().by_tenant) {
                 *self.ports.monitor.samples.lock() = Samples::default();
             }
             let delivery = Arc::clone(&self.ports.delivery);
@@ -91,40 +116,93 @@ impl Service {
         result
     }
 
-    async fn everywhere(&self, request: EraseRequest) -> Result<EraseReply, Status> {
-        let person = self.person(&request)?;
-        let mut reply = EraseReply::default();
-        let mut out_of_reach = Vec::from(OUT_OF_REACH.map(str::to_owned));
-        for partitions in [true, false] {
-            let step = EraseStep { request: Some(request.clone()), partitions };
-            let call = move |connection: Connection| {
-                let step = step.clone();
-                async move {
-                    let reply = ErasuresClient::new(connection).erase_here(step).await;
-                    reply.map(Response::into_inner)
-                }
-            };
-            let step = ErasureStep { partitions, dry_run: request.dry_run };
-            let own = Box::pin(self.here(Arc::clone(&person), step));
-            let others = fan_out::call_service(&self.ports, Scope::Everywhere, STEP_DEADLINE, call);
-            // A node that does not answer leaves a group unfinished only if no other node leads it.
-            let (own, (mut results, missing)) = tokio::join!(own, Box::pin(others));
-            if partitions && !missing.is_empty() {
-                out_of_reach.insert(0, SILENT_NODE.to_owned());
+    /// Runs a step on all nodes, and returns what it has found to be the tenant's.
+    async fn step(&self, person: &Arc<Person>, step: ErasureStep, reply: &mut EraseReply) -> Owned {
+        let ErasureStep { partitions, find_recipients, dry_run } = step;
+        let request = Some(EraseRequest { subject: Some(person.subject().clone()), dry_run });
+        let call = move |connection: Connection| {
+            let step = EraseStep { request: request.clone(), partitions, find_recipients };
+            async move {
+                let reply = ErasuresClient::new(connection).erase_here(step).await;
+                reply.map(Response::into_inner)
             }
-            results.insert(0, (self.ports.meta.me(), own));
-            add_step(&mut reply, results, &missing);
+        };
+        let own = Box::pin(self.here(Arc::clone(person), step));
+        let others = fan_out::call_service(&self.ports, Scope::Everywhere, STEP_DEADLINE, call);
+        // A node that does not answer leaves a group unfinished only if no other node leads it.
+        let (own, (mut results, missing)) = tokio::join!(own, Box::pin(others));
+        if partitions && !missing.is_empty() {
+            reply.out_of_reach.push(SILENT_NODE.to_owned());
+        }
+        results.insert(0, (self.ports.meta.me(), own));
+        let mut found = Owned::default();
+        for (_, result) in &results {
+            let recipients = result.recipients.iter().cloned().collect();
+            let verp_senders = result.verp_senders.iter().cloned().collect();
+            found.add(Owned { recipients, verp_senders });
+        }
+        add_step(reply, results, &missing);
+        found
+    }
+
+    async fn everywhere(
+        &self,
+        request: EraseRequest,
+        is_tenant: bool,
+    ) -> Result<EraseReply, Status> {
+        let mut subject = request.subject.unwrap_or_default();
+        subject.verp_senders.clear();
+        tidy(&mut subject.address);
+        subject.addresses.iter_mut().for_each(tidy);
+        let is_format_5 = self.has(Feature::ErasureByOwnership);
+        if is_format_5 && subject.addresses.is_empty() {
+            subject.addresses.push(std::mem::take(&mut subject.address));
+        }
+        subject.by_tenant = is_format_5 && is_tenant;
+        let mut person = self.person(subject.clone(), checked).await?;
+        let _turn = self.turn.lock().await;
+        let mut reply = EraseReply::default();
+        let step = ErasureStep { dry_run: request.dry_run, ..ErasureStep::default() };
+        let search = ErasureStep { find_recipients: true, ..step };
+        let is_for_tenant = is_format_5 && !subject.tenant.is_empty();
+        if is_for_tenant {
+            // The partitions need the senders to recognise queued DSNs.
+            let owned =
+                self.step(&person, ErasureStep { dry_run: true, ..search }, &mut reply).await;
+            subject.verp_senders = Vec::from_iter(owned.verp_senders);
+            person = self.person(subject.clone(), checked).await?;
+        }
+        self.step(&person, ErasureStep { partitions: true, ..step }, &mut reply).await;
+        reply.out_of_reach.extend(OUT_OF_REACH.map(str::to_owned));
+        if is_for_tenant {
+            // By now, the outboxes have passed on the latest events.
+            let owned = self.step(&person, search, &mut reply).await;
+            if owned.verp_senders.len() >= Owned::MAX_SENDERS {
+                reply.out_of_reach.push(TOO_MANY_SENDERS.to_owned());
+            }
+            subject.verp_senders = Vec::from_iter(owned.verp_senders);
+            if subject.by_tenant {
+                subject.addresses = Vec::from_iter(owned.recipients);
+                reply.out_of_reach.push(OUT_OF_A_KEYS_REACH.to_owned());
+            }
+            // The last step removes the rows by which a repeated erasure would know the recipients.
+            if (reply.unfinished.is_empty() || !is_tenant) && !subject.addresses.is_empty() {
+                let recipients = self.person(subject, normalised).await?;
+                self.step(&recipients, step, &mut reply).await;
+            }
+        } else {
+            self.step(&person, step, &mut reply).await;
         }
         let count = reply.findings.as_ref().map_or(0, |found| found.in_flight);
         if count > 0 {
             let what =
                 format!("mail for {count} recipient(s) that was in flight and may still arrive");
-            out_of_reach.insert(0, what);
+            reply.out_of_reach.insert(0, what);
         }
         if !person.subject().tenant.is_empty() {
-            out_of_reach.extend(OUT_OF_A_TENANTS_REACH.map(str::to_owned));
+            reply.out_of_reach.extend(OUT_OF_A_TENANTS_REACH.map(str::to_owned));
         }
-        Ok(EraseReply { out_of_reach, ..reply })
+        Ok(reply)
     }
 }
 
@@ -135,12 +213,12 @@ fn add_step(reply: &mut EraseReply, results: Vec<(NodeId, StepResult)>, missing:
     for number in left {
         let group = GroupId(number);
         let cause = results.iter().find_map(|(node, it)| Some((node, it.causes.get(&number)?)));
-        reply.unfinished.push(group.to_string());
+        push_once(&mut reply.unfinished, group.to_string());
         if let Some((node, cause)) = cause {
-            reply.causes.push(format!("{group} on {node}: {cause}"));
+            push_once(&mut reply.causes, format!("{group} on {node}: {cause}"));
             continue;
         }
-        reply.causes.push(format!("{group}: no leader has reported a result"));
+        push_once(&mut reply.causes, format!("{group}: no leader has reported a result"));
         for Missing { node, reason } in missing {
             push_once(&mut reply.causes, format!("n{node} did not answer: {reason}"));
         }
@@ -160,22 +238,58 @@ fn push_once(lines: &mut Vec<String>, line: String) {
     }
 }
 
+/// Removes padding and invisible characters, which are valid in a local part and would therefore
+/// name someone else. Text in double quotes is taken literally.
+fn tidy(address: &mut String) {
+    let parts = address.split('"').enumerate().map(|(at, part)| match at % 2 {
+        0 => visible(part).replace(|c: char| c.is_whitespace() && !c.is_ascii(), ""),
+        _ => part.to_owned(),
+    });
+    let text = Vec::from_iter(parts).join("\"");
+    text.trim().clone_into(address);
+}
+
 fn checked(subject: &Subject) -> Result<Person, Status> {
+    match &subject.addresses[..] {
+        [] => check(&subject.address).map_err(refused)?,
+        _ if !subject.address.is_empty() => {
+            return Err(refused("give an address or a list, not both"));
+        }
+        [only] => check(only).map_err(refused)?,
+        list if list.len() > MAX_ADDRESSES => {
+            return Err(refused(format_args!("a list has at most {MAX_ADDRESSES} addresses")));
+        }
+        list => {
+            for (number, address) in (1..).zip(list) {
+                check(address).map_err(|why| refused(format_args!("address {number}: {why}")))?;
+            }
+        }
+    }
+    normalised(subject)
+}
+
+/// For a subject that has been checked before. It may have lost the quotes around `*` and `?`.
+fn normalised(subject: &Subject) -> Result<Person, Status> {
+    Person::new(subject).map_err(refused)
+}
+
+fn check(address: &str) -> Result<(), String> {
+    if address.is_empty() {
+        return Err("the address or the list is empty".to_owned());
+    }
     // Both characters are valid in a local part.
-    let unquoted = subject.address.rsplit('"').next().unwrap_or_default();
-    if unquoted.contains(['*', '?']) {
-        return Err(refused(
-            "patterns are not supported: give one address. If it has * or ?, put its local part \
-             in double quotes",
-        ));
+    if address.rsplit('"').next().unwrap_or_default().contains(['*', '?']) {
+        let text = "patterns are not supported: give one address. If it has * or ?, put its local \
+                    part in double quotes";
+        return Err(text.to_owned());
     }
-    let person =
-        Person::new(subject).map_err(|error| refused(format_args!("invalid address: {error}")))?;
+    // The replicas parse the normalised address.
+    let address = normalise(address).and_then(|it| normalise(&it));
     // Hashing the name of a suppression entry a second time would put the entry out of force.
-    if person.subject().address.ends_with("@erased.invalid") {
-        return Err(refused("this address stands for one that is already erased"));
+    if address.map_err(|error| format!("invalid address: {error}"))?.ends_with("@erased.invalid") {
+        return Err("this address stands for one that is already erased".to_owned());
     }
-    Ok(person)
+    Ok(())
 }
 
 impl Service {
@@ -183,46 +297,31 @@ impl Service {
         if Scope::of(&request) == Scope::Here {
             return Err(refused("an erasure covers all nodes: leave out --local"));
         }
-        let turn = Arc::clone(&self.turn).try_lock_owned().map_err(|_| {
-            Status::resource_exhausted("this node is running another erasure: try again later")
-        })?;
         let is_tenant = caller::is_tenant(&request);
+        let turn =
+            if is_tenant { None } else { Some(Arc::clone(&self.operators).lock_owned().await) };
         let action = Action::begin(&self.ports, "erase", &request).await;
-        let action = if is_tenant { action.in_second_log() } else { action };
         let (service, request) = (self.clone(), request.into_inner());
         // The task goes on if the client disconnects.
         let task = tokio::spawn(action.run(async move {
             let _turn = turn;
-            Box::pin(service.everywhere(request)).await
+            Box::pin(service.everywhere(request, is_tenant)).await
         }));
-        task.await.map_err(|_| Status::internal("the erasure has failed: repeat it"))?
+        task.await.map_err(|_| Status::internal(FAILED))?
     }
 
     pub(crate) async fn erase_here(&self, request: Request<EraseStep>) -> Reply<StepResult> {
-        let EraseStep { request, partitions } = request.into_inner();
+        let EraseStep { request, partitions, find_recipients } = request.into_inner();
         let request = request.unwrap_or_default();
-        let person = self.person(&request)?;
-        let step = ErasureStep { partitions, dry_run: request.dry_run };
+        let person = self.person(request.subject.unwrap_or_default(), normalised).await?;
+        let step = ErasureStep { partitions, find_recipients, dry_run: request.dry_run };
         Ok(Response::new(Box::pin(self.here(person, step)).await))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use convoy_config::Config;
-    use futures_util::future::BoxFuture;
-    use tonic::Code;
-
     use super::*;
-    use crate::testing::{Runtime, ports};
-
-    struct EmptyStore;
-
-    impl Erase for EmptyStore {
-        fn erase(&self, _: Arc<Person>, _: ErasureStep, _: Withdraw) -> BoxFuture<'_, StepResult> {
-            Box::pin(std::future::ready(StepResult::default()))
-        }
-    }
 
     #[test]
     fn a_pattern_and_an_erased_address_are_refused() {
@@ -237,13 +336,17 @@ mod tests {
         assert_eq!(check("\"a*b\"@x.example"), None);
     }
 
-    #[tokio::test]
-    async fn a_second_erasure_is_refused_at_once() {
-        let runtime = Arc::new(Runtime::new(Config::from_text("").unwrap()));
-        let service = Service::new(Arc::new(ports(runtime)), Arc::new(EmptyStore));
-        let _first = Arc::clone(&service.turn).try_lock_owned().unwrap();
-        let status = service.erase(Request::new(EraseRequest::default())).await.unwrap_err();
-        assert_eq!(status.code(), Code::ResourceExhausted);
+    #[test]
+    fn a_list_is_bounded_and_its_error_names_no_address() {
+        let error = |address: &str, list: &[&str]| {
+            let addresses = list.iter().copied().map(str::to_owned).collect();
+            let subject = Subject { address: address.into(), addresses, ..Subject::default() };
+            checked(&subject).err().unwrap().message().to_owned()
+        };
+        assert!(error("a@x.example", &["b@x.example"]).contains("not both"));
+        assert!(error("", &["a@x.example"].repeat(MAX_ADDRESSES + 1)).contains("at most"));
+        let text = error("", &["a@x.example", "quirin@"]);
+        assert!(text.starts_with("address 2: invalid") && !text.contains("quirin"), "{text}");
     }
 
     #[test]
@@ -251,6 +354,8 @@ mod tests {
         let [moved, failed, leaderless] = [0, 1, 2].map(GroupId::partition);
         let result = |left: &[GroupId], begun: GroupId, memory_left| StepResult {
             findings: None,
+            recipients: Vec::new(),
+            verp_senders: Vec::new(),
             left: left.iter().map(|group| group.0).collect(),
             causes: [(begun.0, "why".to_owned())].into(),
             memory_left,
@@ -269,5 +374,19 @@ mod tests {
             "memory of n1: the search was aborted",
         ];
         assert_eq!(reply.causes, expected);
+    }
+
+    #[test]
+    fn invisible_characters_are_removed_unless_they_are_quoted() {
+        let tidied = |mut address: String| {
+            tidy(&mut address);
+            address
+        };
+        for c in ['\u{feff}', '\u{200b}', '\u{200d}', '\u{202a}', '\u{ad}', '\u{a0}', '\x1a'] {
+            assert_eq!(tidied(format!("{c} a{c}nn{c}@x.example{c}\r")), "ann@x.example");
+            let quoted = format!("\"{c}ann\"@x.example");
+            assert_eq!(tidied(format!("{c}{quoted}")), quoted);
+            assert!(check(&tidied(c.into())).unwrap_err().contains("list is empty"));
+        }
     }
 }

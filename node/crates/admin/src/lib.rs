@@ -46,7 +46,7 @@ pub mod web;
 mod webhook_url;
 pub mod webhooks;
 
-pub use self::actions::access_log::record_refusal;
+pub use self::actions::access_log::{record_key_refusal, record_refusal};
 pub use self::api_version::{API_KEY, CheckApi, check_api, server};
 pub use self::cluster::machines::file_space::run as measure_files;
 pub use self::cluster::machines::{Unwritable, disks_stall_all_partitions, own_refusal};

@@ -3,6 +3,7 @@
 
 pub(crate) mod access_quota;
 mod bootstrap;
+pub(crate) mod call_quota;
 mod certificates;
 pub(crate) mod dkim_faults;
 mod findings;

@@ -20,6 +20,7 @@ pub(crate) mod recipients;
 pub(crate) mod replies;
 mod reroute;
 pub(crate) mod schedule;
+pub(crate) mod scheduled;
 pub(crate) mod selection;
 pub(crate) mod shaping;
 pub(crate) mod show;

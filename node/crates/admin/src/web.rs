@@ -52,11 +52,13 @@ use self::responses::{
     add_security_headers, media_type, on_blocking_pool, redirect, redirect_to_https, status_code,
 };
 pub use self::rest_api::{API_PREFIX, RestPort};
+use self::show::Replies;
 use self::token_clients::LOGGED_MAX;
 pub use self::token_clients::{Client, ProxyUser, Refused};
 use crate::actions::access_log;
 use crate::http::{HttpRequest, HttpResponse, Listener, Mount, PLAIN, Site, reply};
 use crate::ports::Ports;
+use crate::rpc::redaction::Redact as _;
 
 /// Maximum number of bytes that `http-log-data` logs of a body.
 const DATA_MAX: usize = 64 * 1024;
@@ -188,13 +190,18 @@ impl Pages {
             return self.handle_command(asked, role, &config.server).await;
         }
         let token = (role >= command::REQUIRED_ROLE).then(|| self.token_for(asked, &config.server));
-        let is_foreign = commands_post::is_foreign(asked, &config.server);
+        let replies = commands_post::replies_for(asked, &config.server);
         match request::route(asked.uri.path(), asked.uri.query().unwrap_or_default()) {
             Route::Page(ask)
-                if is_foreign
+                if replies == Replies::Removed
                     && (ask.form == ResponseFormat::Html || ask.topic == Topic::Recipients) =>
             {
                 reply(StatusCode::FORBIDDEN, PLAIN, format!("{FOREIGN_HOST}\n"))
+            }
+            Route::Page(ask) if replies == Replies::Redacted && ask.topic == Topic::Recipients => {
+                let line = format!("{} {}", asked.method, asked.uri.path());
+                access_log::record_refusal(&self.ports, &author(asked, &web.access), &line);
+                reply(StatusCode::FORBIDDEN, PLAIN, "this needs the role operator\n".to_owned())
             }
             Route::Page(ask) => {
                 if ask.topic == Topic::Recipients {
@@ -207,7 +214,7 @@ impl Pages {
                 let encrypted = asked.encrypted;
                 let work = async move {
                     let web = &config.server.web;
-                    render(&ports, &ask, encrypted, web, token.as_deref(), is_foreign).await
+                    render(&ports, &ask, encrypted, web, token.as_deref(), replies).await
                 };
                 on_blocking_pool(permits, Box::pin(work)).await
             }
@@ -224,7 +231,7 @@ async fn render(
     encrypted: bool,
     web: &WebMonitor,
     token: Option<&str>,
-    is_foreign: bool,
+    replies: Replies,
 ) -> HttpResponse {
     let kind = media_type(ask.form);
     let mut found = match data::find(ports, ask, web).await {
@@ -237,9 +244,11 @@ async fn render(
             };
         }
     };
-    match &mut found {
-        PageData::Queues(listed) if is_foreign => listed.remove_replies(),
-        PageData::Domains(listed) if is_foreign => listed.remove_replies(),
+    match (&mut found, replies) {
+        (PageData::Queues(listed), Replies::Removed) => listed.remove_replies(),
+        (PageData::Domains(listed), Replies::Removed) => listed.remove_replies(),
+        (PageData::Queues(listed), Replies::Redacted) => listed.rows.redact(),
+        (PageData::Domains(listed), Replies::Redacted) => listed.rows.redact(),
         _ => {}
     }
     if ask.form != ResponseFormat::Html {

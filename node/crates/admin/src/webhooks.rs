@@ -79,7 +79,7 @@ impl Service {
         key.is_some_and(|key| KeyScope::Webhooks.is_held_by(&key.value))
     }
 
-    /// Begins an action. Those of customers must not displace the commands of operators.
+    /// Begins an action. Keys with the scope `webhooks` use the second log, even without a tenant.
     async fn begin<Q: Arguments + Sync>(&self, verb: &str, request: &Request<Q>) -> Action {
         let action = Action::begin(&self.ports, verb, request).await;
         if self.is_self_service(request) { action.in_second_log() } else { action }

@@ -98,7 +98,7 @@ impl Console {
         };
         // A page that only leaves out a part is no refusal: the visitor has not asked for it.
         if calls.denied_all() || (is_post && calls.denied_any()) {
-            response.extensions_mut().insert(Refused { author });
+            response.extensions_mut().insert(Refused { author, tenant: String::new() });
         }
         response
     }

@@ -213,7 +213,7 @@ impl Delivery {
     /// the address in the replies that wait to be stored as evidence.
     #[must_use]
     pub fn erase(&self, person: &Person, dry_run: bool) -> u64 {
-        if !dry_run {
+        if !dry_run && !person.subject().by_tenant {
             self.shared.shaping.erase(person);
             self.shared.warm_up.erase(person);
             self.shared.observer.delays.erase(person);

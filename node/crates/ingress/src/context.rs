@@ -30,7 +30,7 @@ use crate::admission::bytes::Class;
 use crate::admission::memory::MemoryMonitor;
 use crate::admission::refused_keys::RefusedKeys;
 use crate::admission::{Admission, ByteLease};
-use crate::deps::IngressDeps;
+use crate::deps::{IngressDeps, StartManagementRequest};
 use crate::filter::{Chain, FilterServers, ScanDeps, Scanned};
 use crate::metrics::Counters;
 use crate::policy::auth::{AuthFailures, CertificateUsers, Logins};
@@ -114,6 +114,7 @@ pub(crate) struct IngressContext {
     pub(crate) mx_cache: Option<Arc<MxCache>>,
     pub(crate) phase: watch::Receiver<Phase>,
     pub(crate) track_address: OnceLock<TrackAddress>,
+    pub(crate) management: OnceLock<StartManagementRequest>,
     pub(crate) commit_timeouts: CommitTimeouts,
     connections: AtomicU64,
     /// Incremented each time a configuration is applied.
@@ -202,6 +203,7 @@ impl IngressContext {
             mx_cache,
             phase,
             track_address: OnceLock::new(),
+            management: OnceLock::new(),
             commit_timeouts: patience,
             connections: AtomicU64::new(0),
             generation: AtomicU64::new(0),

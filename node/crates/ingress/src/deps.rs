@@ -2,16 +2,25 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use convoy_dns::Resolve;
 use convoy_dns::mx_cache::MxCache;
+use convoy_schema::objects::ApiKey;
 use convoy_state::meta::model::Cluster;
+use hyper::{Request, StatusCode};
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 
 use crate::filter::hook::HookClient;
 use crate::submission::dedup::DedupPeers;
 use crate::submission::suppression::SuppressionDeps;
 use crate::submission::warm_up::WarmUpDeps;
 use crate::vmta::{FindDiverted, IsAddressUsable};
+
+/// Starts a request of SparkPost's API other than a submission. The task yields the status and the
+/// JSON of the response. There is none while the node stops.
+pub type StartManagementRequest =
+    Box<dyn Fn(ApiKey, Request<Bytes>) -> Option<JoinHandle<(StatusCode, String)>> + Send + Sync>;
 
 /// The services from the rest of the node that ingress depends on.
 pub struct IngressDeps {

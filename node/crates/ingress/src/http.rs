@@ -18,6 +18,7 @@ pub(crate) mod grpc;
 mod json_values;
 mod lines;
 mod link_attributes;
+mod management;
 mod message_data;
 mod mime_builder;
 mod options;
@@ -70,6 +71,7 @@ use self::response::ApiResponse;
 use crate::accepted::{AcceptedConnection, ListenerState};
 use crate::address_watch::{AddressWatch, FIRST_MESSAGE_WAIT};
 use crate::admission;
+use crate::admission::bytes::Class;
 use crate::admission::connections::ConnectionSlot;
 use crate::context::{IngressContext, Phase, Unconfirmed};
 use crate::policy::auth::FAILURE_DELAY;
@@ -295,8 +297,23 @@ impl ApiConnection {
         body: Incoming,
     ) -> ApiResponse {
         let settings = api_source_settings(config, client);
+        let is_management = Self::is_management(head);
+        if is_management
+            && let Some(key) = credential::key_object(config, &self.shared.directory, &head.headers)
+        {
+            let tenant = Some(key.tenant.as_str()).filter(|name| !name.is_empty());
+            let party = admission::party(tenant, true, &settings, client);
+            self.slot.assign(party.clone());
+            let _busy = self.slot.busy();
+            let lease = self.shared.lease(party, Class::Request);
+            return Box::pin(self.manage(head, body, lease)).await;
+        }
         let field = head.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes);
         match authorize(&self.shared, config, &settings, client, field) {
+            Ok(_) if is_management => {
+                let _ended = timeout(LINGER, discard_body(body)).await;
+                Self::needs_key_object()
+            }
             Ok(credential) => {
                 let tenant = credential.tenant.as_deref();
                 self.slot.assign(admission::party(tenant, true, &settings, client));

@@ -74,7 +74,7 @@ use self::accepted::{ListenerProtocol, ListenerState};
 use self::admission::memory;
 pub use self::admission::memory::Usage as MemoryUsage;
 use self::context::{CommitTimeouts, IngressContext, Phase};
-pub use self::deps::IngressDeps;
+pub use self::deps::{IngressDeps, StartManagementRequest};
 pub use self::http::grpc::{GrpcBody, GrpcCaller, GrpcRefusal, MAX_GRPC_REQUEST_BYTES};
 use self::http::grpc::{GrpcEndpoint, party_of_key};
 pub use self::metrics::{Counters, IngressStats};
@@ -258,6 +258,12 @@ impl Ingress {
         self.shared.certificate_users.store(Arc::new(users));
         self.shared.reconfigured();
         Ok(())
+    }
+
+    /// Makes the HTTP listeners serve the rest of SparkPost's API. Only the first call has an
+    /// effect.
+    pub fn serve_management(&self, start: StartManagementRequest) {
+        self.shared.management.get_or_init(|| start);
     }
 
     /// Makes new connections end when their local address moves away. Only the first call has an

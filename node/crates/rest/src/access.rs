@@ -11,7 +11,7 @@ use axum::http::{HeaderMap, Method};
 use convoy_admin::access::role_of_key;
 use convoy_admin::calls::{Call, Services, SuppressionEntries, Suppressions};
 use convoy_admin::client;
-use convoy_admin::web::{Client, ProxyUser};
+use convoy_admin::web::{Client, ProxyUser, Refused};
 use convoy_base::clock::Timestamp;
 use convoy_base::id::Role;
 use convoy_schema::objects::{ApiKey, KeyScope, Tenant};
@@ -129,7 +129,7 @@ impl Key {
         })
     }
 
-    fn new(directory: &Directory, key: ApiKey) -> Self {
+    pub(crate) fn new(directory: &Directory, key: ApiKey) -> Self {
         let revision = directory.get::<Tenant>(&key.tenant).and_then(|it| it.value.revision);
         Self { key, created_ms: revision.map_or(0, |revision| revision.created_at) }
     }
@@ -149,7 +149,7 @@ impl Key {
             let text = format!("this needs an API key with the scope {}", needed.scopes());
             ErrorCode::PermissionDenied.because(text)
         })?;
-        Ok(Grant { name: self.author(), role, tenant, created_ms: self.created_ms })
+        Ok(Grant { name: self.author(), role, has_scope, tenant, created_ms: self.created_ms })
     }
 }
 
@@ -177,11 +177,11 @@ impl Identity {
         Ok(Self::User(user))
     }
 
-    /// The name of the caller in the action log.
-    pub(crate) fn author(&self) -> String {
+    /// The caller, as the access log records it with a refusal.
+    pub(crate) fn refused(&self) -> Refused {
         match self {
-            Self::Key(key) => key.author(),
-            Self::User(user) => user.author.clone(),
+            Self::Key(key) => Refused { author: key.author(), tenant: key.key.tenant.clone() },
+            Self::User(user) => Refused { author: user.author.clone(), tenant: String::new() },
         }
     }
 
@@ -194,9 +194,13 @@ impl Identity {
                 let text = format!("this needs the role {needed}, and you have the role {role}");
                 Err(ErrorCode::PermissionDenied.because(text))
             }
-            Self::User(ProxyUser { author, role }) => {
-                Ok(Grant { name: author.clone(), role: *role, tenant: None, created_ms: 0 })
-            }
+            Self::User(ProxyUser { author, role }) => Ok(Grant {
+                name: author.clone(),
+                role: *role,
+                has_scope: false,
+                tenant: None,
+                created_ms: 0,
+            }),
         }
     }
 }
@@ -206,6 +210,8 @@ impl Identity {
 pub(crate) struct Grant {
     pub(crate) name: String,
     role: Role,
+    /// Whether the key has the route's [`TenantScope`].
+    has_scope: bool,
     tenant: Option<String>,
     created_ms: u64,
 }
@@ -224,9 +230,9 @@ pub(crate) struct Caller {
 
 impl Caller {
     pub(crate) fn new(grant: Grant, services: Arc<Services>) -> Self {
-        let Grant { name, role, tenant, created_ms } = grant;
-        let client = client::Client::new(services, name.clone(), role);
-        Self { client: client.of_tenant(tenant.is_some()), name, tenant, created_ms }
+        let Grant { name, role, has_scope, tenant, created_ms } = grant;
+        let client = client::Client::new(services, name.clone(), role).seeing_recipients(has_scope);
+        Self { client: client.of_tenant(tenant.as_deref()), name, tenant, created_ms }
     }
 
     /// The tenant that a request is about: the caller's own, or else the one that it names. The

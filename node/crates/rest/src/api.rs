@@ -6,13 +6,14 @@ use std::time::Duration;
 use axum::body::{Body, HttpBody};
 use axum::extract::DefaultBodyLimit;
 use axum::http::header::{AUTHORIZATION, CACHE_CONTROL, CONNECTION, CONTENT_TYPE};
-use axum::http::{HeaderValue, Method, Request};
+use axum::http::{HeaderValue, Method, Request, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use axum::{BoxError, Router};
 use bytes::Bytes;
 use convoy_admin::calls::Services;
-use convoy_admin::web::{Client, ProxyUser, Refused, RestPort};
+use convoy_admin::web::{Client, ProxyUser, RestPort};
+use convoy_schema::objects::ApiKey;
 use convoy_state::meta::directory::Directory;
 use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
@@ -22,8 +23,8 @@ use tower::ServiceExt as _;
 
 use crate::access::{Identity, Key, lapsed_key};
 use crate::error::{Error, ErrorCode, Result};
-use crate::routes;
 use crate::timeouts::Timeouts;
+use crate::{routes, sparkpost};
 
 const DESCRIPTION_PATH: &str = "/api/v1/openapi.json";
 
@@ -37,6 +38,7 @@ const KEY_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The REST API of a node.
 pub struct Api {
     router: Router,
+    sparkpost: Router,
     directory: Directory,
     body_timeout: Duration,
 }
@@ -56,13 +58,16 @@ impl Api {
         let (router, description) = routes::all().split_for_parts();
         let json = Bytes::from(description.to_json().expect("a description is plain data"));
         let describe = async move || ([(CONTENT_TYPE, "application/json")], json);
+        let backend = Arc::new(routes::Backend::new(services, timeouts));
         let router = router
             .route(DESCRIPTION_PATH, get(describe))
             .fallback(unknown_path)
             .method_not_allowed_fallback(unknown_method)
             .layer(DefaultBodyLimit::disable())
-            .with_state(Arc::new(routes::Backend::new(services, timeouts)));
-        Self { router, directory, body_timeout: timeouts.body }
+            .with_state(Arc::clone(&backend));
+        let sparkpost =
+            sparkpost::routes().layer(DefaultBodyLimit::max(MAX_BODY_BYTES)).with_state(backend);
+        Self { router, sparkpost, directory, body_timeout: timeouts.body }
     }
 
     /// Handles one request.
@@ -84,7 +89,7 @@ impl Api {
             Some(Err(_)) => lapsed_key(&self.directory, &head.headers),
             _ => None,
         };
-        let author = key.as_ref().and_then(|key| key.as_ref().ok()).map(Identity::author);
+        let refused = key.as_ref().and_then(|key| key.as_ref().ok()).map(Identity::refused);
         let limits = match key {
             Some(Ok(_)) => (MAX_BODY_BYTES, self.body_timeout),
             _ => ANONYMOUS_BODY_LIMITS,
@@ -117,8 +122,8 @@ impl Api {
             head.extensions.insert(lapsed);
         }
         let is_denied = head.extensions.get::<ErrorCode>() == Some(&ErrorCode::PermissionDenied);
-        if let Some(author) = author.filter(|_| is_denied) {
-            head.extensions.insert(Refused { author });
+        if let Some(refused) = refused.filter(|_| is_denied) {
+            head.extensions.insert(refused);
         }
         if is_unread {
             head.headers.insert(CONNECTION, HeaderValue::from_static("close"));
@@ -126,6 +131,17 @@ impl Api {
         // Every response body is in memory, so reading it cannot fail.
         let body = body.collect().await.unwrap_or_default().to_bytes();
         Response::from_parts(head, Full::new(body))
+    }
+
+    /// Handles a request in SparkPost's format, whose `key` the caller has authenticated.
+    pub async fn respond_as_sparkpost(
+        &self,
+        key: ApiKey,
+        mut request: Request<Bytes>,
+    ) -> (StatusCode, String) {
+        request.extensions_mut().insert(Identity::Key(Box::new(Key::new(&self.directory, key))));
+        let Ok(response) = self.sparkpost.clone().oneshot(request.map(Body::from)).await;
+        sparkpost::render(response).await
     }
 
     /// Runs the route of a request, as long as `check` finds its key valid. A change that has begun

@@ -17,11 +17,14 @@ pub(crate) struct ErrorResponse {
 }
 
 /// Why a request failed.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 pub(crate) struct Error {
     code: ErrorCode,
     /// An explanation for people. Its wording may change.
     message: String,
+    /// The seconds until a quota is renewed.
+    #[serde(skip)]
+    retry_after: Option<u64>,
 }
 
 /// The kind of an error, for programs.
@@ -50,7 +53,7 @@ pub(crate) enum ErrorCode {
 impl ErrorCode {
     /// An error of this kind.
     pub(crate) fn because(self, message: impl Into<String>) -> Error {
-        Error { code: self, message: message.into() }
+        Error { code: self, message: message.into(), retry_after: None }
     }
 
     const fn status(self) -> StatusCode {
@@ -80,6 +83,10 @@ impl Error {
         ErrorCode::InvalidRequest.because(message)
     }
 
+    pub(crate) const fn code(&self) -> ErrorCode {
+        self.code
+    }
+
     pub(crate) fn message(&self) -> &str {
         &self.message
     }
@@ -100,24 +107,32 @@ impl From<Status> for Error {
             Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled => ErrorCode::Unavailable,
             Code::Ok | Code::Unknown | Code::Internal | Code::DataLoss => ErrorCode::Internal,
         };
-        code.because(status.message())
+        let wait = status.metadata().get("retry-after");
+        let retry_after = wait.and_then(|it| it.to_str().ok()?.parse::<u64>().ok());
+        Self { retry_after, ..code.because(status.message()) }
     }
 }
 
-/// The response carries the [`ErrorCode`] as an extension.
+/// The response carries the error and its [`ErrorCode`] as extensions.
 impl IntoResponse for Error {
     fn into_response(self) -> Response {
         let code = self.code;
-        let mut response = (code.status(), Json(ErrorResponse { error: self })).into_response();
+        let mut response =
+            (code.status(), Json(ErrorResponse { error: self.clone() })).into_response();
         let header = match code {
-            ErrorCode::Unauthenticated => Some((WWW_AUTHENTICATE, "Bearer")),
-            ErrorCode::Unavailable => Some((RETRY_AFTER, "1")),
+            ErrorCode::Unauthenticated => {
+                Some((WWW_AUTHENTICATE, HeaderValue::from_static("Bearer")))
+            }
+            ErrorCode::Unavailable => {
+                Some((RETRY_AFTER, HeaderValue::from(self.retry_after.unwrap_or(1))))
+            }
             _ => None,
         };
         if let Some((name, value)) = header {
-            response.headers_mut().insert(name, HeaderValue::from_static(value));
+            response.headers_mut().insert(name, value);
         }
         response.extensions_mut().insert(code);
+        response.extensions_mut().insert(self);
         response
     }
 }

@@ -9,6 +9,7 @@ mod error;
 mod extract;
 mod operation;
 mod routes;
+mod sparkpost;
 mod timeouts;
 mod values;
 

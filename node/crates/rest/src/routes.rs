@@ -26,6 +26,7 @@ mod recipients;
 mod report;
 mod scan;
 mod self_service;
+mod sender_domains;
 mod senders;
 mod shaping;
 mod statistics;
@@ -113,6 +114,7 @@ pub(crate) fn all() -> Routes {
         statistics::routes(),
         report::routes(),
         self_service::routes(),
+        sender_domains::routes(),
         erasures::routes(),
         transmissions::routes(),
         preflight::routes(),

@@ -1,5 +1,6 @@
 //! What each format has added. The node and `mtactl` both check it against the cluster level.
 
+use crate::erasure::Subject;
 use crate::storage::command::Kind;
 
 /// Something that a cluster can do only from a certain level on, because older versions would not
@@ -31,6 +32,8 @@ pub enum Feature {
     Duplicates,
     /// Erasing a person, and the hashed addresses in suppression lists.
     Erasure,
+    /// Erasing a list of addresses, the free text of their events, and only a tenant's recipients.
+    ErasureByOwnership,
     /// The stream of accounting events.
     EventStream,
     /// Mail that a content filter puts on hold.
@@ -104,6 +107,8 @@ pub enum Feature {
     SuppressionDomains,
     /// The imports of suppression entries, covered entries, and removal by a filter.
     SuppressionUndo,
+    /// Entries of the action logs that displace only those of their own tenant.
+    TenantActions,
     /// What tells a tenant's statistics, rates and circuit breakers from those of a deleted tenant
     /// of the same name.
     TenantGenerations,
@@ -182,10 +187,19 @@ impl Feature {
             | Self::WebhookAttempts => 4,
             Self::Notifications
             | Self::OutcomeTable
+            | Self::ErasureByOwnership
             | Self::RefusalWaves
             | Self::SkippedEvents
-            | Self::SuppressionDomains => 5,
+            | Self::SuppressionDomains
+            | Self::TenantActions => 5,
         }
+    }
+
+    /// The feature that an erasure of this subject needs.
+    #[must_use]
+    pub fn of_erasure(subject: Option<&Subject>) -> Self {
+        let is_list = subject.is_some_and(|it| !it.addresses.is_empty());
+        if is_list { Self::ErasureByOwnership } else { Self::Erasure }
     }
 
     /// Whether this feature exists at `level`, which is the cluster level or the format of an entry
@@ -201,6 +215,7 @@ impl Feature {
 #[must_use]
 pub fn level_of_meta_command(command: &Kind) -> Option<u32> {
     let feature = match command {
+        Kind::AddTenantAction(_) => Feature::TenantActions,
         Kind::AssignAddresses(_) => Feature::FloatingAddresses,
         Kind::ChangeOptions(change) if change.options.iter().any(|row| row.has_return_path()) => {
             Feature::ReturnPaths
@@ -209,7 +224,7 @@ pub fn level_of_meta_command(command: &Kind) -> Option<u32> {
         Kind::ChangeNotifications(_) => Feature::Notifications,
         Kind::ChangeWebhooks(_) => Feature::Webhooks,
         Kind::EditSuppressions(_) => Feature::SuppressionUndo,
-        Kind::Erase(_) => Feature::Erasure,
+        Kind::Erase(command) => Feature::of_erasure(command.subject.as_ref()),
         Kind::HoldWarmUp(_) => Feature::WarmUpHolds,
         Kind::PutWave(_) => Feature::RefusalWaves,
         Kind::SetWarmUpDay(_) => Feature::WarmUpDays,

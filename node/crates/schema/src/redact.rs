@@ -30,18 +30,25 @@ pub fn sentence(line: &str) -> String {
     if let Some(shown) = logged_command(line) {
         return shown;
     }
-    redact(line, |word, rest| reply_codes(word, rest).or_else(|| keyword(word)))
+    redact(line, |word, rest| {
+        reply_codes(word, rest).or_else(|| route(word)).or_else(|| keyword(word))
+    })
 }
 
-/// The author and the name of a command in a line `command by AUTHOR: COMMAND: RESULT`.
+/// The author and the name of a command in a line `command by AUTHOR: COMMAND: RESULT`, or of
+/// a search or a refused request in such a line that begins with `access`.
 fn logged_command(line: &str) -> Option<String> {
-    let (author, rest) = line.strip_prefix("command by ")?.split_once(": ")?;
+    let (log, rest) = line.split_once(" by ").filter(|it| matches!(it.0, "command" | "access"))?;
+    let (author, rest) = rest.split_once(": ")?;
     let is_name = |word: &&str| {
         word.starts_with(|c: char| c.is_ascii_lowercase())
             && word.chars().all(|c| c.is_ascii_lowercase() || c == '-')
     };
-    let name: Vec<_> = rest.split(": ").next()?.split(' ').take(2).take_while(is_name).collect();
-    Some(format!("command by {}: {} {CUT}", values(author), name.join(" ")))
+    // A second word would be what was searched for.
+    let words = if log == "access" || rest.starts_with("erase ") { 1 } else { 2 };
+    let name: Vec<_> =
+        rest.split(": ").next()?.split(' ').take(words).take_while(is_name).collect();
+    Some(format!("{log} by {}: {} {CUT}", values(author), name.join(" ")))
 }
 
 /// Given a word and the rest of the line, `last` returns what to show if the line must end there.
@@ -75,6 +82,12 @@ fn reply_codes(word: &str, rest: &str) -> Option<String> {
     let next = after.strip_prefix('-').or_else(|| rest.split(' ').next()).unwrap_or_default();
     let is_status = next.split('.').map(|part| part.parse::<u16>().is_ok()).eq([true; 3]);
     Some(if is_status { format!("{code} {next}") } else { code.to_owned() })
+}
+
+/// The route of a REST path that goes on with what was looked up.
+fn route(word: &str) -> Option<String> {
+    let (route, _) = word.strip_prefix("/api/v1/")?.split_once('/')?;
+    Some(format!("/api/v1/{}", masked(route)))
 }
 
 fn keyword(word: &str) -> Option<String> {
@@ -177,6 +190,10 @@ mod tests {
             ("held Subject: Your results", "held subject"),
             ("the command said: hello", "the command"),
             ("command by root: dkim rotate a.example: done", "command by root: dkim rotate"),
+            ("command by root: erase lindqvist: failed", "command by root: erase"),
+            ("access by root: history --job lindqvist: searched", "access by root: history"),
+            ("access by user eve: list lindqvist: refused", "access by user eve: list"),
+            ("GET /api/v1/suppressions/lindqvist 400", "GET /api/v1/suppressions"),
             ("command by root: erase ann@example.org: done", "command by root: erase"),
             ("command by ann@example.org: reload: done", "command by ***: reload"),
         ] {

@@ -217,8 +217,9 @@ impl Draft {
 
     /// A command that erases a person from rows of a partition or of the meta group.
     pub fn erase(command: EraseRows) -> Self {
+        let format = Feature::of_erasure(command.subject.as_ref()).level();
         let kind = proto::command::Kind::Erase(command);
-        Self { format: Feature::Erasure.level(), ..Self::new(kind, Vec::new(), 0) }
+        Self { format, ..Self::new(kind, Vec::new(), 0) }
     }
 
     /// A command that replaces the recipe of a message by chunks that were stored earlier.

@@ -10,12 +10,13 @@ pub(crate) mod tests;
 use bytes::Bytes;
 use convoy_schema::accounting::HistoryChunk;
 use convoy_schema::delays::StoredDelays;
-use convoy_schema::erasure::{EraseRows, Findings, Place};
+use convoy_schema::erasure::{EraseRows, Findings, Place, Subject};
 
 use crate::machine::{BodyPart, Changes, MachineError, Row, Table, View};
 use crate::meta::apply::erasure as meta;
 pub use crate::partition::erasure as queue;
-pub use crate::person::rows::MARK;
+use crate::person::VERP_PLACEHOLDER;
+pub use crate::person::rows::{MARK, Owned};
 use crate::person::rows::{PAGE_BYTES, Rows, erase_rows, key_after};
 pub use crate::person::{PLACEHOLDER, Person};
 use crate::undecodable::decode_or_log;
@@ -55,6 +56,8 @@ pub enum Obstacle {
 pub struct Page {
     /// The rows that have the address.
     pub keys: Vec<Bytes>,
+    /// The subject of the command for these rows.
+    pub subject: Subject,
     /// The number of items in them that have it.
     pub count: u64,
     /// Set if erasing `keys` may leave the address in this page.
@@ -73,15 +76,44 @@ pub fn find(
     let Some(rows) = rows(place) else { return Ok(Page::default()) };
     let read = view.page(rows.table, from.max(rows.from), rows.to, PAGE_ROWS, PAGE_BYTES)?;
     let mut page = Page { next: key_after(&read), ..Page::default() };
+    let mut found: Vec<u8> = Vec::new();
     for row in read {
         if person.may_be_in(&row.key) || person.may_be_in(&row.value) {
             let count = (rows.erase)(person, &row, &mut DryRun(view))?;
             page.count += count;
             page.obstacle = page.obstacle.or(obstacle(view, person, place, &row, count)?);
-            page.keys.extend((count > 0).then(|| Bytes::from(row.key)));
+            if count > 0 {
+                found.extend(row.key.iter().chain(&row.value).copied());
+                page.keys.push(row.key.into());
+            }
         }
     }
-    Ok(page)
+    Ok(Page { subject: person.subject_for(&found), ..page })
+}
+
+/// What the tenant owns in the page that begins at `from`, and where the next begins.
+pub fn recipients(
+    view: &dyn View,
+    person: &Person,
+    place: Place,
+    from: &[u8],
+) -> Result<(Owned, Option<Vec<u8>>), MachineError> {
+    let Some(rows) = rows(place) else { return Ok((Owned::default(), None)) };
+    let read = view.page(rows.table, from.max(rows.from), rows.to, PAGE_ROWS, PAGE_BYTES)?;
+    let mut found = Owned::default();
+    // A repeated erasure must find the senders that the first one has masked.
+    let is_relevant = |bytes: &[u8]| {
+        person.may_be_in(bytes) || String::from_utf8_lossy(bytes).contains(VERP_PLACEHOLDER)
+    };
+    for row in read.iter().filter(|it| person.may_be_in(&it.key) || is_relevant(&it.value)) {
+        match place {
+            Place::History => found.add(history::erasure::owned(person, row)),
+            Place::Events => found.add(events::erasure::owned(person, row)?),
+            Place::Suppressions => found.recipients.extend(meta::recipient(person, row)?),
+            _ => {}
+        }
+    }
+    Ok((found, key_after(&read)))
 }
 
 /// Examines a row that may have the address, and in which an erasure changes `count` items.

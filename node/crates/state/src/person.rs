@@ -1,49 +1,89 @@
-//! Recognises one person's address in texts, and replaces it. Replicas must agree on the result, so
+//! Recognises people's addresses in texts, and replaces them. Replicas must agree on the result, so
 //! a change of these rules needs a new format.
 
+mod index;
 pub(crate) mod rows;
 
+use std::cmp::Reverse;
 use std::ops::Range;
 
 use convoy_message::address::{Address, AddressError};
+use convoy_message::verp;
 use convoy_schema::erasure::Subject;
 use convoy_schema::idn;
+
+use self::index::{Index, Spelling};
 
 /// The maximum length of an address (RFC 5321 4.5.3.1.3).
 const MAX_ADDRESS_BYTES: usize = 254;
 /// What takes the place of an address.
 pub const PLACEHOLDER: &str = "erased@erased.invalid";
 /// The same within a VERP address.
-const VERP_PLACEHOLDER: &str = "erased=erased.invalid@";
+pub(crate) const VERP_PLACEHOLDER: &str = "erased=erased.invalid@";
 /// A shorter spelling could occur by chance among the numbers of an encoded row.
 const MIN_ENCODED_BYTES: usize = 6;
 
-/// The person to erase. It has no `Debug`, so that it cannot get into a log.
+/// The person to erase. A list is erased like one person with many addresses. The type has no
+/// `Debug`, so that it cannot get into a log.
 pub struct Person {
-    /// The subject, with its address normalised.
+    /// The subject, with its addresses normalised and sorted.
     subject: Subject,
-    /// The local part, which all spellings contain. Like them, it is in lower case.
-    local: String,
-    spellings: Vec<String>,
+    index: Index,
+    /// The numbers of the addresses that are not ASCII. The index misses their capitals.
+    international: Vec<usize>,
+    /// Set in format 4, which searches for one spelling after the other.
+    format_4: Option<Vec<String>>,
 }
 
 impl Person {
-    /// Checks the address of a subject.
+    /// Checks the addresses of a subject.
     pub fn new(subject: &Subject) -> Result<Self, AddressError> {
-        let address = normalise(&subject.address)?;
-        let (local, domain) = address.rsplit_once('@').ok_or(AddressError::NoDomain)?;
-        let (local, mut spellings) = (local.to_ascii_lowercase(), Vec::new());
-        let mut domains = vec![domain.to_owned(), idn::to_unicode(domain)];
-        domains.dedup();
-        for domain in domains {
-            spellings.extend([
-                format!("{local}@{domain}"),
-                format!("\"{local}\"@{domain}"),
-                format!("{local}%40{domain}"),
-                format!("{local}={domain}@"),
-            ]);
+        if !subject.addresses.is_empty() {
+            let addresses: Result<_, _> =
+                subject.addresses.iter().map(|it| normalise(it)).collect();
+            return Ok(Self::of_list(with_addresses(subject, addresses?)));
         }
-        Ok(Self { subject: Subject { address, ..subject.clone() }, local, spellings })
+        let address = normalise(&subject.address)?;
+        let all = spellings(&address, false);
+        Ok(Self {
+            subject: Subject { address, ..subject.clone() },
+            format_4: Some(all.iter().map(|(local, rest)| format!("{local}{rest}")).collect()),
+            index: Index::new(std::iter::once(all)),
+            international: Vec::new(),
+        })
+    }
+
+    fn of_list(mut subject: Subject) -> Self {
+        subject.addresses.sort();
+        subject.addresses.dedup();
+        let all = &subject.addresses;
+        let index = Index::new(all.iter().map(|it| spellings(it, true)));
+        let international = (0..all.len()).filter(|at| !all[*at].is_ascii()).collect();
+        Self { subject, index, international, format_4: None }
+    }
+
+    /// The same erasure for only those of its addresses that are among `recipients`.
+    #[must_use]
+    pub fn among<'a>(&self, recipients: impl Iterator<Item = &'a str>) -> Self {
+        let addresses = recipients.filter_map(|it| self.listed(it)).collect();
+        Self::of_list(with_addresses(&self.subject, addresses))
+    }
+
+    /// The subject of a command for these encoded rows, without addresses that they certainly lack.
+    #[must_use]
+    pub fn subject_for(&self, rows: &[u8]) -> Subject {
+        if !self.is_by_ownership() {
+            return self.subject.clone();
+        }
+        let mut numbers = self.index.candidates(rows);
+        numbers.extend(&self.international);
+        let addresses = numbers.into_iter().map(|at| self.subject.addresses[at].clone());
+        with_addresses(&self.subject, addresses.collect())
+    }
+
+    /// Whether the rules of format 5 apply.
+    pub(crate) const fn is_by_ownership(&self) -> bool {
+        self.format_4.is_none()
     }
 
     /// The subject, with its address normalised.
@@ -65,83 +105,173 @@ impl Person {
             && at_ms >= self.subject.not_before_ms
     }
 
+    /// The person's address in `rcpt`, if that is the recipient of a DSN for the covered tenant's
+    /// mail. A DSN has no tenant, so it is recognised by the VERP sender to which it goes.
+    #[must_use]
+    pub fn in_dsn(&self, tenant: &str, rcpt: &str, at_ms: u64) -> Option<String> {
+        let senders = &self.subject.verp_senders;
+        if senders.is_empty() || !tenant.is_empty() || at_ms < self.subject.not_before_ms {
+            return None;
+        }
+        let address = self.listed(&verp::decode(rcpt)?)?;
+        senders.contains(&self.verp_sender(rcpt)?).then_some(address)
+    }
+
+    /// The masked form of a VERP address that has the person, or that is already masked.
+    pub(crate) fn verp_sender(&self, path: &str) -> Option<String> {
+        let mut lower = path.to_lowercase();
+        self.mask_if(&mut lower, is_verp);
+        lower.contains(VERP_PLACEHOLDER).then_some(lower)
+    }
+
     /// Whether `address` is the person's, in any spelling.
     #[must_use]
     pub fn is(&self, address: &str) -> bool {
+        if self.is_by_ownership() {
+            return self.listed(address).is_some();
+        }
         self.may_be_in(address.as_bytes())
             && normalise(address).is_ok_and(|it| it == self.subject.address)
     }
 
+    /// The normalised address, if the list has it.
+    pub(crate) fn listed(&self, address: &str) -> Option<String> {
+        normalise(address).ok().filter(|it| self.subject.addresses.binary_search(it).is_ok())
+    }
+
     /// False if encoded data certainly lacks the address.
     pub(crate) fn may_be_in(&self, bytes: &[u8]) -> bool {
-        !self.local.is_ascii()
-            || String::from_utf8_lossy(&bytes.to_ascii_lowercase()).contains(self.local.as_str())
+        if self.is_by_ownership() {
+            return !self.international.is_empty() || self.index.locals(bytes).next().is_some();
+        }
+        let (local, _) = self.subject.address.rsplit_once('@').unwrap_or_default();
+        !local.is_ascii() || String::from_utf8_lossy(&bytes.to_ascii_lowercase()).contains(local)
     }
 
     /// Whether a text, such as a message, has the address.
     #[must_use]
     pub fn is_in(&self, text: &[u8]) -> bool {
         let lower = String::from_utf8_lossy(text).to_ascii_lowercase();
-        self.spellings.iter().any(|spelling| !occurrences(&lower, spelling).is_empty())
+        let fits = |range: Range<usize>| is_whole(&lower, &range);
+        match &self.format_4 {
+            Some(all) => all.iter().flat_map(|it| occurrences(&lower, it)).any(fits),
+            None => self.index.find(lower.as_bytes()).any(fits),
+        }
     }
 
     /// Whether a text has the address, even as a part of a longer one. In the person's own mail,
     /// that is still the person's, as in the `Message-ID` `<7.ann@example.com>`.
     #[must_use]
     pub fn is_anywhere_in(&self, text: &[u8]) -> bool {
-        let lower = String::from_utf8_lossy(text).to_ascii_lowercase();
-        self.spellings.iter().any(|spelling| lower.contains(spelling.as_str()))
+        self.index.find(text).next().is_some()
     }
 
     /// Replaces the address in a text, and returns whether it was there.
     pub fn mask(&self, text: &mut String) -> bool {
-        self.replace(text, occurrences)
+        self.mask_if(text, is_whole)
     }
 
     /// Like [`Self::mask`], but also within a longer address if the text is the person's own.
     pub(crate) fn mask_in(&self, text: &mut String, is_own: bool) -> bool {
-        if is_own { self.replace(text, all_occurrences) } else { self.mask(text) }
+        if is_own { self.mask_if(text, |_, _| true) } else { self.mask(text) }
     }
 
-    fn replace(&self, text: &mut String, find: fn(&str, &str) -> Vec<Range<usize>>) -> bool {
-        let mut is_changed = false;
-        for spelling in &self.spellings {
-            let placeholder = if spelling.ends_with('@') { VERP_PLACEHOLDER } else { PLACEHOLDER };
-            for range in find(&text.to_ascii_lowercase(), spelling).into_iter().rev() {
-                text.replace_range(range, placeholder);
-                is_changed = true;
-            }
+    /// Masks an envelope sender. A tenant can only remove a recipient from its VERP address.
+    pub(crate) fn mask_sender(&self, sender: &mut String, is_own: bool) {
+        let mut lower = sender.to_lowercase();
+        if is_own && self.mask_if(&mut lower, is_verp) {
+            *sender = lower;
         }
-        is_changed
+        if !self.subject.by_tenant {
+            self.mask_in(sender, is_own);
+        }
+    }
+
+    /// `fits` is given the text in lower case, and an occurrence.
+    fn mask_if(&self, text: &mut String, fits: fn(&str, &Range<usize>) -> bool) -> bool {
+        let mut pass = |spelling: Option<&String>| {
+            let lower = text.to_ascii_lowercase();
+            let mut ranges = match spelling {
+                Some(spelling) => occurrences(&lower, spelling),
+                None => self.index.find(lower.as_bytes()).collect(),
+            };
+            ranges.retain(|range| fits(&lower, range));
+            ranges.sort_by_key(|range| (range.start, Reverse(range.end)));
+            ranges.dedup_by(|later, earlier| later.start < earlier.end);
+            for range in ranges.iter().rev() {
+                let placeholder =
+                    if is_verp(&lower, range) { VERP_PLACEHOLDER } else { PLACEHOLDER };
+                text.replace_range(range.clone(), placeholder);
+            }
+            ranges.len()
+        };
+        match &self.format_4 {
+            Some(all) => all.iter().map(Some).map(pass).sum::<usize>() > 0,
+            None => pass(None) > 0,
+        }
     }
 
     /// A copy of an encoded row in which the address is overwritten, so that all lengths stay
     /// valid; `None` if the row lacks it. A longer address that contains it loses that part too.
     pub(crate) fn overwritten(&self, row: &[u8]) -> Option<Vec<u8>> {
         let mut copy = row.to_vec();
-        for spelling in self.spellings.iter().filter(|it| it.len() >= MIN_ENCODED_BYTES) {
-            for (at, window) in row.windows(spelling.len()).enumerate() {
-                if window.eq_ignore_ascii_case(spelling.as_bytes()) {
-                    copy[at..at + window.len()].fill(b'x');
-                }
-            }
+        for range in self.index.find(row).filter(|it| it.len() >= MIN_ENCODED_BYTES) {
+            copy[range].fill(b'x');
         }
         (copy != row).then_some(copy)
     }
 }
 
-fn all_occurrences(text: &str, spelling: &str) -> Vec<Range<usize>> {
+fn with_addresses(subject: &Subject, addresses: Vec<String>) -> Subject {
+    let (tenant, verp_senders) = (subject.tenant.clone(), subject.verp_senders.clone());
+    Subject { address: String::new(), addresses, tenant, verp_senders, ..*subject }
+}
+
+/// How a normalised address is written in replies, URLs, VERP addresses and JSON.
+fn spellings(address: &str, is_format_5: bool) -> Vec<Spelling> {
+    let (local, domain) = address.rsplit_once('@').unwrap_or_default();
+    let (mut domains, mut all) = (vec![domain.to_owned(), idn::to_unicode(domain)], Vec::new());
+    domains.dedup();
+    for domain in domains {
+        all.extend([
+            (local.to_owned(), format!("@{domain}")),
+            (format!("\"{local}\""), format!("@{domain}")),
+            (local.to_owned(), format!("%40{domain}")),
+            (local.to_owned(), format!("={domain}@")),
+        ]);
+        if is_format_5 {
+            all.extend([
+                (local.to_owned(), format!("={domain}={}@", local.matches('-').count())),
+                (percent_encoded(local), format!("%40{}", percent_encoded(&domain))),
+                (local.replace('"', "\\\""), format!("@{domain}")),
+            ]);
+        }
+    }
+    all
+}
+
+/// Encodes all but the unreserved characters of RFC 3986 2.3.
+fn percent_encoded(text: &str) -> String {
+    let encode = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02x}"),
+    };
+    text.bytes().map(encode).collect()
+}
+
+fn occurrences(text: &str, spelling: &str) -> Vec<Range<usize>> {
     text.match_indices(spelling).map(|(at, it)| at..at + it.len()).collect()
 }
 
-/// Where a spelling occurs in a lower-case text, other than as a part of another person's address.
-fn occurrences(text: &str, spelling: &str) -> Vec<Range<usize>> {
-    let is_verp = spelling.ends_with('@');
-    let is_whole = |range: &Range<usize>| {
-        !continues_local(&text[..range.start], is_verp)
-            && (is_verp || !continues_domain(&text[range.end..]))
-    };
-    all_occurrences(text, spelling).into_iter().filter(is_whole).collect()
+fn is_verp(text: &str, range: &Range<usize>) -> bool {
+    text[..range.end].ends_with('@')
+}
+
+/// Whether an occurrence in a lower-case text is not a part of another person's address.
+fn is_whole(text: &str, range: &Range<usize>) -> bool {
+    let is_verp = is_verp(text, range);
+    !continues_local(&text[..range.start], is_verp)
+        && (is_verp || !continues_domain(&text[range.end..]))
 }
 
 /// Whether the text before a match ends in the beginning of a longer local part.

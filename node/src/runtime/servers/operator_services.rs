@@ -1,7 +1,7 @@
 //! The services for operators, behind the admin socket, the cluster listener, the REST API and
 //! the console.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use convoy_admin as admin;
 use convoy_admin::backup::service as backup;
@@ -27,6 +27,7 @@ use convoy_schema::senders::senders_server::SendersServer;
 use convoy_schema::warmup::warm_ups_server::WarmUpsServer;
 use convoy_schema::webhooks::webhooks_server::WebhooksServer;
 use convoy_store::Queue;
+use tokio::runtime::Handle;
 use tonic::service::{Routes, RoutesBuilder};
 use tonic_health::pb::health_server::HealthServer;
 use tonic_reflection::server::Builder;
@@ -77,6 +78,7 @@ pub(crate) struct OperatorServices {
     pub(crate) grpc: RoutesBuilder,
     pub(crate) rest: Arc<Api>,
     pub(crate) console: Arc<Console>,
+    ports: Weak<admin::Ports>,
 }
 
 impl OperatorServices {
@@ -144,7 +146,25 @@ impl OperatorServices {
             admin,
         });
         let console = Arc::new(Console::new(Arc::clone(&services), directory.clone()));
-        Self { grpc, rest: Arc::new(Api::new(services, directory)), console }
+        let rest = Arc::new(Api::new(services, directory));
+        Self { grpc, rest, console, ports: Arc::downgrade(&ports()) }
+    }
+
+    /// Serves SparkPost's routes on the listeners of `ingress`. The services refer to `ingress`, so
+    /// it must not keep them alive.
+    pub(crate) fn serve_sparkpost_routes(&self, ingress: &Ingress, runtime: Handle) {
+        let (rest, ports) = (Arc::downgrade(&self.rest), Weak::clone(&self.ports));
+        ingress.serve_management(Box::new(move |key, request| {
+            let (rest, ports) = (rest.upgrade()?, ports.upgrade()?);
+            Some(runtime.spawn(async move {
+                let line = format!("{} {}", request.method(), request.uri().path());
+                let (status, body) = rest.respond_as_sparkpost(key.clone(), request).await;
+                if status.as_u16() == 403 {
+                    admin::record_key_refusal(&ports, &key, &line);
+                }
+                (status, body)
+            }))
+        }));
     }
 }
 

@@ -4,15 +4,15 @@
 use std::sync::Arc;
 
 use convoy_base::clock::monotonic;
-use convoy_schema::objects::{Action as Row, LogKind};
-use convoy_state::api::Meta;
+use convoy_schema::objects::{Action as Row, ApiKey, LogKind};
+use convoy_schema::text_codec::API_KEY;
+use convoy_state::api::{ListsUnreadable, Meta};
 use convoy_state::format::Feature;
-use convoy_state::meta::model::Change;
-use convoy_state::meta::suppression::normalise;
+use convoy_state::meta::suppression::{hashed, normalise};
 use tonic::Request;
 
 use super::command::{Arguments, Words};
-use super::one_line;
+use super::{append, one_line};
 use crate::ports::Ports;
 use crate::ports::access_quota::{Admission, MAX_ENTRIES};
 use crate::rpc::caller;
@@ -24,29 +24,37 @@ pub(crate) async fn search<Q: Arguments + Sync>(
     request: &Request<Q>,
 ) {
     if !caller::is_node(request) {
-        search_by(ports, &caller::name(request).await, verb, request.get_ref());
+        let (author, tenant) = (caller::name(request).await, caller::tenant(request));
+        let command = request.get_ref().add_to(Words::new(verb)).into_text();
+        record(ports, tenant.unwrap_or_default(), &author, &command, "searched");
     }
 }
 
 /// Records a search by `author`.
 pub(crate) fn search_by(ports: &Arc<Ports>, author: &str, verb: &str, query: &impl Arguments) {
-    record(ports, author, &query.add_to(Words::new(verb)).into_text(), "searched");
+    record(ports, "", author, &query.add_to(Words::new(verb)).into_text(), "searched");
 }
 
 /// Records that `author` lacks the role for `request`. Must be called within the runtime.
 pub fn record_refusal(ports: &Arc<Ports>, author: &str, request: &str) {
-    record(ports, author, request, "refused");
+    record(ports, "", author, request, "refused");
 }
 
-fn record(ports: &Arc<Ports>, author: &str, command: &str, result: &str) {
+/// Records that `key` may not make `request`. Must be called within the runtime.
+pub fn record_key_refusal(ports: &Arc<Ports>, key: &ApiKey, request: &str) {
+    record(ports, &key.tenant, &format!("{API_KEY}{}", key.name), request, "refused");
+}
+
+/// Records a request of `author`, which is a key of `tenant` unless that is empty.
+pub(crate) fn record(ports: &Arc<Ports>, tenant: &str, author: &str, command: &str, result: &str) {
     let [author, command] = [author, command].map(one_line);
     let admission = ports.monitor.access_quota.lock().admit(&author, &command, monotonic());
     if admission == Admission::Repeated {
         return;
     }
-    let (meta, result) = (Arc::clone(&ports.meta), result.to_owned());
+    let (meta, tenant, result) = (Arc::clone(&ports.meta), tenant.to_owned(), result.to_owned());
     tokio::spawn(async move {
-        let command = without_erased(&*meta, &command).await;
+        let command = without_erased(&*meta, &tenant, &command).await;
         tracing::info!("access by {author}: {command}: {result}");
         let level = meta.cluster().borrow().level;
         if admission == Admission::FileOnly || !Feature::AccessLog.is_enabled_at(level) {
@@ -60,7 +68,7 @@ fn record(ports: &Arc<Ports>, author: &str, command: &str, result: &str) {
         };
         let (log, node) = (LogKind::Access.into(), meta.me().0);
         let row = Row { log, node, author, command, result, ..Row::default() };
-        if let Err(error) = meta.change(Change::add_action(row)).await {
+        if let Err(error) = append(&*meta, tenant, row).await {
             tracing::warn!("the access log may lack an entry: {error}");
         }
     });
@@ -68,11 +76,11 @@ fn record(ports: &Arc<Ports>, author: &str, command: &str, result: &str) {
 
 /// Replaces erased addresses by their hashed names. Otherwise, a search that verifies an erasure
 /// would store the address again. An address that cannot be checked is withheld.
-async fn without_erased(meta: &dyn Meta, command: &str) -> String {
+async fn without_erased(meta: &dyn Meta, tenant: &str, command: &str) -> String {
     let mut words = Vec::new();
     for word in command.split(' ') {
         let name = match normalise(&word.trim_matches('\'').replace("'\\''", "'")) {
-            Ok(address) => meta.erased_name(address).await.unwrap_or_else(|error| {
+            Ok(address) => erased_name(meta, tenant, address).await.unwrap_or_else(|error| {
                 tracing::warn!("the access log withholds an address that may be erased: {error}");
                 Some("(withheld)".to_owned())
             }),
@@ -81,6 +89,18 @@ async fn without_erased(meta: &dyn Meta, command: &str) -> String {
         words.push(name.unwrap_or_else(|| word.to_owned()));
     }
     words.join(" ")
+}
+
+async fn erased_name(
+    meta: &dyn Meta,
+    tenant: &str,
+    address: String,
+) -> Result<Option<String>, ListsUnreadable> {
+    let own = hashed::within_tenant(tenant, &address);
+    match meta.erased_name(address).await? {
+        None if !tenant.is_empty() => meta.erased_name(own).await,
+        name => Ok(name),
+    }
 }
 
 #[cfg(test)]
@@ -92,8 +112,8 @@ mod tests {
     #[tokio::test]
     async fn an_address_is_withheld_if_the_erased_ones_cannot_be_read() {
         let (lists, command) = (FakeLists::new(), "history --rcpt ann@example.com");
-        assert_eq!(without_erased(&*lists, command).await, command);
+        assert_eq!(without_erased(&*lists, "", command).await, command);
         *lists.fails.lock() = true;
-        assert_eq!(without_erased(&*lists, command).await, "history --rcpt (withheld)");
+        assert_eq!(without_erased(&*lists, "", command).await, "history --rcpt (withheld)");
     }
 }

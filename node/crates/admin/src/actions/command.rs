@@ -163,6 +163,7 @@ macro_rules! arguments {
 }
 
 arguments! {
+    objects::SenderDomainRequest: |r, w| w.word(&r.domain).option("tenant", &r.tenant);
     admin::QueueRequest: |r, w| w.word(&r.pattern);
     admin::JobRequest: |r, w| w.word(&r.id).job_tenant(r.tenant.as_deref());
     convoy_schema::jobs::PauseJobRequest: |r, w| w
@@ -172,6 +173,7 @@ arguments! {
         .option("reason", &r.reason);
     convoy_schema::erasure::EraseRequest: |r, w| w
         .optional("tenant", r.subject.as_ref().map(|subject| &subject.tenant))
+        .number("addresses", r.subject.as_ref().map_or(0, |it| it.addresses.len() as u64))
         .flag("dry-run", r.dry_run);
     convoy_schema::jobs::ControlRequest: |r, w| {
         let mail = r.mail.clone().unwrap_or_default();

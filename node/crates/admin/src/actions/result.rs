@@ -126,6 +126,7 @@ summaries! {
     };
     objects::DeleteReply: |_| DONE.to_owned();
     objects::TenantReply: |r| changed(r.changed);
+    objects::SenderDomainReply: |r| changed(r.changed);
     objects::UserReply: |r| changed(r.changed);
     objects::ApiKeyReply: |r| changed(r.changed);
     objects::DkimKeyReply: |r| {

@@ -8,7 +8,8 @@ macro_rules! services {
         $($service:ident($name:literal) in $field:ident:
             $package:ident::$server:ident::$tonic:ident for $implementation:ty
         $(where { $($import:item)* })? {
-            $($role:ident: $method:ident($request:ty) -> $reply:ty $(as $stream:ident)?
+            $($role:ident $([$($cost:tt)+])?:
+                $method:ident($request:ty) -> $reply:ty $(as $stream:ident)?
                 $(, $verb:literal)? $(= $work:expr)? $(=> $whole:expr)?;)*
         })*
     ) => {
@@ -38,7 +39,7 @@ macro_rules! services {
                 use std::future::ready;
 
                 use super::{Call, Pending};
-                use $crate::rpc::{caller, fan_out::Scope, reply::Reply};
+                use $crate::rpc::{caller, fan_out::Scope, gate, redaction, reply::Reply};
                 $($($import)*)?
 
                 #[allow(unused_variables, reason = "a row uses only some of the variables")]
@@ -49,8 +50,19 @@ macro_rules! services {
                     // Every call passes here, whether it comes over gRPC or is made in process.
                     async fn $method(&self, $input: tonic::Request<$request>) -> Reply<$reply> {
                         let ($this, $ports) = (self, &self.ports);
+                        let cost = cost!($($($cost)+)?);
+                        let (call, mut $input) = (concat!($name, "/", stringify!($method)), $input);
+                        let _turn = gate::enter($ports, call, cost, $input.extensions_mut()).await?;
                         let ($scope, $is_tenant) = (Scope::of(&$input), caller::is_tenant(&$input));
-                        run_row!($ports, $author, $input, $($verb)? $(= $work)? $(=> $whole)?)
+                        let is_redacted = redaction::applies_to(&$input);
+                        let reply: Reply<$reply> = run_row!(
+                            $ports, $author, $input, $($verb)? $(= $work)? $(=> $whole)?
+                        );
+                        let mut response = reply?;
+                        if is_redacted {
+                            redaction::redact_reply(response.get_mut());
+                        }
+                        Ok(response)
                     }
                 )*}
 
@@ -88,6 +100,12 @@ macro_rules! services {
             }
         )*
     };
+}
+
+/// The cost of a row, if it declares one.
+macro_rules! cost {
+    () => { None };
+    ($($cost:tt)+) => { Some($crate::ports::call_quota::Cost::$($cost)+) };
 }
 
 /// Runs the future of a row, in each of a row's three forms.

@@ -30,6 +30,7 @@ use super::page::PageTokens;
 use crate::actions::{Action, access_log};
 use crate::ports::Ports;
 use crate::rpc::caller::FromTenant;
+use crate::rpc::gate::is_suspended;
 use crate::rpc::reply::{Reply, off_thread, refused, reply};
 
 /// The maximum number of entries in a request or a page.
@@ -193,8 +194,10 @@ impl Service {
         let (commands, skipped) =
             off_thread(move || sort_out(entries, call, now, no_domains.as_ref())).await?;
         let mut changed = 0;
+        // A suspended tenant must not remove an entry by replacing it with one that expires.
+        let keep_stronger = call == Call::Import
+            || (author == Author::Tenant && tenants.iter().any(|it| is_suspended(&self.ports, it)));
         for add in commands {
-            let keep_stronger = call == Call::Import;
             let change = SuppressionChange { add, keep_stronger, ..SuppressionChange::default() };
             let edit = author.edit(change);
             changed += match effect {

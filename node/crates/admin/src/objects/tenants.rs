@@ -1,6 +1,7 @@
 //! The gRPC service for tenants.
 
 mod missing_filters;
+pub(crate) mod sender_domains;
 mod settings;
 mod warnings;
 

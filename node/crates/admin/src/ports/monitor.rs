@@ -13,6 +13,7 @@ use super::window::{Meter, Tally, Windows};
 pub struct Monitor {
     meters: Mutex<Meters>,
     pub(crate) access_quota: Mutex<super::access_quota::AccessQuota>,
+    pub(crate) call_quota: Mutex<super::call_quota::CallQuota>,
     /// The faults of replication that the overview has seen.
     pub(crate) replication: Mutex<Recurrence>,
     /// The results of the latest blocklist check.

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use convoy_base::clock::monotonic;
 use convoy_schema::admin::job_item::Item;
 use convoy_schema::admin::{
     JobItem, JobRow, JobsRequest, Missing, PauseAwaitReply, PauseAwaitRequest, PauseRequest,
@@ -16,30 +15,33 @@ use convoy_schema::jobs::{
 };
 use convoy_schema::objects::PauseTarget;
 use convoy_state::meta::queue_pattern::PauseMatcher;
+use tokio::sync::Semaphore;
 use tonic::{Request, Status};
 
 use super::listed::Listed;
-use super::own_mail::quota::{Kind, Quota};
 use super::show::{send, sort_and_truncate};
 use super::{own_mail, pause};
 use crate::actions::Action;
 use crate::cluster::members::Leaders;
 use crate::ports::Ports;
-use crate::rpc::caller;
 use crate::rpc::fan_out::{self, Connection, Scope};
+use crate::rpc::gate::Turn;
 use crate::rpc::reply::{Reply, Stream, reply};
+
+/// The most cancellations that scan the queue at a time. The others wait, with their mail paused.
+const MAX_SCANS: usize = 2;
 
 /// The service of a node's admin API for the jobs of tenants.
 pub struct Service {
     pub(crate) ports: Arc<Ports>,
-    quota: Arc<Quota>,
+    scans: Arc<Semaphore>,
 }
 
 impl Service {
     /// Creates the service on top of `ports`.
     #[must_use]
     pub fn new(ports: Arc<Ports>) -> Self {
-        Self { ports, quota: Arc::default() }
+        Self { ports, scans: Arc::new(Semaphore::new(MAX_SCANS)) }
     }
 
     pub(crate) async fn list(&self, request: Request<ListJobsRequest>) -> Reply<ListJobsReply> {
@@ -69,22 +71,15 @@ impl Service {
     }
 
     pub(crate) async fn show(&self, request: Request<TenantMail>) -> Reply<MailState> {
-        if caller::is_tenant(&request) {
-            self.quota.admit(&request.get_ref().tenant, Kind::Read, monotonic())?;
-        }
         let scope = Scope::of(&request);
         reply(own_mail::show(&self.ports, scope, request.into_inner())).await
     }
 
     pub(crate) async fn control(&self, request: Request<ControlRequest>) -> Reply<ControlReply> {
-        let is_tenant = caller::is_tenant(&request);
-        if is_tenant && let Some(mail) = &request.get_ref().mail {
-            self.quota.admit(&mail.tenant, Kind::Change, monotonic())?;
-        }
+        let turn = request.extensions().get::<Turn>().cloned();
         let action = Action::begin(&self.ports, "self-service", &request).await;
-        let action = if is_tenant { action.in_second_log() } else { action };
-        let author = action.author();
-        action.run(own_mail::control(&self.ports, &self.quota, request.into_inner(), author)).await
+        let (author, request) = (action.author(), request.into_inner());
+        action.run(own_mail::control(&self.ports, &self.scans, turn, request, author)).await
     }
 }
 

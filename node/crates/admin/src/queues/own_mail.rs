@@ -1,7 +1,5 @@
 //! Reads, pauses, resumes and cancels one job or transmission on behalf of its tenant.
 
-pub(super) mod quota;
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,18 +14,18 @@ use convoy_state::meta::own_pauses::{MAX_OF_ALL, MAX_OF_TENANT, OwnMail};
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::partition::index::TenantJob;
 use futures_util::StreamExt as _;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tonic::{Code, Status};
 
-use self::quota::{Quota, Turn};
 use super::delete::{Dsn, delete};
 use super::filter::Filter;
 use super::paginate::MessageCursor;
-use super::pause;
+use super::{pause, scheduled};
 use crate::cluster::members::Leaders;
 use crate::objects::commit;
 use crate::ports::Ports;
 use crate::rpc::fan_out::{self, Scope};
+use crate::rpc::gate::Turn;
 use crate::rpc::reply::{not_recorded, refused};
 
 /// No message has a longer job id.
@@ -82,7 +80,9 @@ pub(super) async fn show(
     named: TenantMail,
 ) -> Result<MailState, Status> {
     let selected = &Selected::read(named)?;
-    selected.check(ports)?;
+    if !selected.named.tenant.is_empty() || matches!(selected.mail, OwnMail::Job(_)) {
+        selected.check(ports)?;
+    }
     let leaders = Leaders::now(ports, scope).await;
     let there = |node| async move { JobsClient::new(node).show(selected.named.clone()).await };
     let others = fan_out::call_service(ports, scope, COUNT_DEADLINE, there);
@@ -97,6 +97,8 @@ pub(super) async fn show(
         state.recipients += part.recipients;
         state.bytes += part.bytes;
         state.stopped |= part.stopped;
+        state.start_ms = state.start_ms.max(part.start_ms);
+        state.job_id = state.job_id.max(part.job_id);
     }
     Ok(state)
 }
@@ -104,7 +106,7 @@ pub(super) async fn show(
 async fn count_here(ports: &Ports, selected: &Selected) -> Result<MailState, Status> {
     let (tenant, pauses) = (&selected.named.tenant, PauseMatcher::new(&ports.queue.pause_rules()));
     let (paused, stopped) = (selected.is_paused(ports), pauses.is_tenant_held(tenant));
-    let mut state = MailState { recipients: 0, bytes: 0, paused, stopped };
+    let mut state = MailState { paused, stopped, ..MailState::default() };
     if let OwnMail::Job(id) = &selected.mail {
         ports.queue.counted().await;
         let job = ports.queue.tenant_job(&TenantJob { tenant: tenant.clone(), id: id.clone() });
@@ -121,7 +123,12 @@ async fn count_here(ports: &Ports, selected: &Selected) -> Result<MailState, Sta
             let job = stored.envelope.job.as_deref().unwrap_or_default();
             state.recipients += recipients;
             state.bytes += recipients * stored.envelope.size_bytes;
-            state.stopped |= recipients > 0 && pauses.is_job_stopped(tenant, job);
+            if recipients > 0 {
+                state.stopped |= pauses.is_job_stopped(tenant, job);
+                state.start_ms =
+                    scheduled::start_ms(&stored.envelope, now).unwrap_or(state.start_ms);
+                job.clone_into(&mut state.job_id);
+            }
         }
     }
     Ok(state)
@@ -130,7 +137,8 @@ async fn count_here(ports: &Ports, selected: &Selected) -> Result<MailState, Sta
 /// Handles `Jobs.Control`.
 pub(super) async fn control(
     ports: &Arc<Ports>,
-    quota: &Arc<Quota>,
+    scans: &Arc<Semaphore>,
+    turn: Option<Turn>,
     request: ControlRequest,
     author: String,
 ) -> Result<ControlReply, Status> {
@@ -144,8 +152,7 @@ pub(super) async fn control(
             Ok(ControlReply { changed, ..ControlReply::default() })
         }
         ControlAction::Cancel => {
-            let turn = quota.turn(&selected.named.tenant)?;
-            cancel(Arc::clone(ports), turn, selected, author).await
+            cancel(Arc::clone(ports), Arc::clone(scans), turn, selected, author).await
         }
         ControlAction::Unspecified => Err(refused("the action must be pause, resume or cancel")),
     }
@@ -196,7 +203,8 @@ async fn end_pause(ports: &Ports, selected: &Selected) -> Result<bool, Status> {
 /// Cancels in a task of its own, which continues if the client or this call stops waiting.
 async fn cancel(
     ports: Arc<Ports>,
-    turn: Turn,
+    scans: Arc<Semaphore>,
+    turn: Option<Turn>,
     selected: Selected,
     author: String,
 ) -> Result<ControlReply, Status> {
@@ -204,7 +212,7 @@ async fn cancel(
     let task = tokio::spawn({
         let (ports, selected) = (Arc::clone(&ports), selected.clone());
         async move {
-            let work = pause_and_delete(&ports, &turn.quota, &selected, author, &progress);
+            let work = pause_and_delete(&ports, &scans, &selected, author, &progress);
             let result = Box::pin(work).await;
             drop(turn);
             tracing::info!("cancellation of {:?} has ended: {result:?}", selected.named);
@@ -232,7 +240,7 @@ async fn cancel(
 /// deletion is incomplete, and on a job that had it before, which may get more mail.
 async fn pause_and_delete(
     ports: &Arc<Ports>,
-    quota: &Quota,
+    scans: &Semaphore,
     selected: &Selected,
     author: String,
     progress: &watch::Sender<DeleteProgress>,
@@ -242,7 +250,7 @@ async fn pause_and_delete(
         result => result?,
     };
     let is_job = matches!(selected.mail, OwnMail::Job(_));
-    let _permit = if is_job { quota.scans.acquire().await.ok() } else { None };
+    let _permit = if is_job { scans.acquire().await.ok() } else { None };
     let request = DeleteRequest { filter: Some(selected.filter()), ..DeleteRequest::default() };
     let mut reports = delete(ports, Scope::Everywhere, request, Dsn::None, Timestamp::now())?;
     let mut incomplete = true;

@@ -32,7 +32,12 @@ pub(crate) fn is_node<T>(request: &Request<T>) -> bool {
 
 /// Whether the caller is a tenant with its own API key.
 pub(crate) fn is_tenant<T>(request: &Request<T>) -> bool {
-    request.extensions().get::<FromTenant>().is_some()
+    tenant(request).is_some()
+}
+
+/// The tenant whose API key has made the request.
+pub(crate) fn tenant<T>(request: &Request<T>) -> Option<&str> {
+    request.extensions().get::<FromTenant>().map(|tenant| tenant.0.as_str())
 }
 
 /// Checks that the caller may see passwords. This needs the admin role or access to the Unix
@@ -77,8 +82,8 @@ fn user_name(users: &str, id: u32) -> Option<String> {
 }
 
 /// The extension of a request that a tenant makes with its own API key.
-#[derive(Clone, Copy)]
-pub(crate) struct FromTenant;
+#[derive(Clone)]
+pub(crate) struct FromTenant(pub(crate) String);
 
 #[cfg(test)]
 mod tests {

@@ -24,11 +24,12 @@ use super::handler::Pages;
 use super::request::ResponseFormat;
 use super::request_headers::{FOREIGN_HOST, api_key, author, is_rebinding_safe};
 use super::responses::{media_type, on_blocking_pool, status_code};
-use super::show::{self, Show};
+use super::show::{self, Replies, Show};
 use super::token_clients::ProxyUser;
 use super::{api, pages};
 use crate::actions::access_log::record_refusal;
 use crate::http::{HttpRequest, HttpResponse, reply};
+use crate::rpc::redaction;
 
 /// How long the response waits for a command. The command keeps running after that.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(40);
@@ -68,12 +69,12 @@ impl Pages {
         let kind = asked.headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
         let content = asked.content.as_deref().unwrap_or_default();
         let posted = CommandForm::read(asked.uri.path(), kind.unwrap_or_default(), content);
-        let foreign = is_foreign(asked, server);
+        let replies = replies_for(asked, server);
         let (status, text) = match self.authorize(asked, &posted, role, server) {
             Ok(Permitted::Show(show)) => {
                 let (form, as_text) = (posted.form, posted.as_text);
                 let ports = Arc::clone(&self.ports);
-                let work = async move { show::respond(&ports, show, form, as_text, foreign).await };
+                let work = async move { show::respond(&ports, show, form, as_text, replies).await };
                 return on_blocking_pool(&self.render_permits, work).await;
             }
             Ok(Permitted::Change(command)) => {
@@ -167,11 +168,19 @@ impl Pages {
 
 /// Whether the request has no API key, and may come from another web site by DNS rebinding. It then
 /// gets only the counters that exporters read, without any text that could name a recipient.
-pub(super) fn is_foreign(asked: &HttpRequest, server: &Server) -> bool {
+fn is_foreign(asked: &HttpRequest, server: &Server) -> bool {
     !server.web.access.knows(api_key(asked))
         && !is_rebinding_safe(&asked.headers, asked.encrypted, &server.host_name)
 }
 
+/// Only the user of a proxy has a role here. Every level of `http-access` sees recipients.
+pub(super) fn replies_for(asked: &HttpRequest, server: &Server) -> Replies {
+    match asked.extensions.get::<ProxyUser>() {
+        Some(user) if redaction::applies_to_role(user.role) => Replies::Redacted,
+        _ if is_foreign(asked, server) => Replies::Removed,
+        _ => Replies::Whole,
+    }
+}
 #[cfg(test)]
 mod tests {
     use hyper::HeaderMap;

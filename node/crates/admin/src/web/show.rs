@@ -21,6 +21,7 @@ use crate::ports::Ports;
 use crate::queues::listed::Listed;
 use crate::queues::{backoff, jobs, show};
 use crate::rpc::fan_out::Scope;
+use crate::rpc::redaction::Redact as _;
 
 /// A `show` command with its options.
 #[derive(Clone, Debug, PartialEq)]
@@ -38,6 +39,14 @@ pub(super) enum Show {
     DisabledSources(proto::DisabledSourcesRequest),
     Settings(proto::SettingsRequest),
     VmtaSettings(String),
+}
+
+/// What a client sees of the replies of remote servers, which often name a recipient.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Replies {
+    Whole,
+    Redacted,
+    Removed,
 }
 
 /// The output of a command.
@@ -68,7 +77,7 @@ impl Show {
         matches!(self, Self::Settings(_) | Self::VmtaSettings(_))
     }
 
-    async fn run(self, ports: &Ports, is_foreign: bool) -> Result<Shown, Status> {
+    async fn run(self, ports: &Ports, replies: Replies) -> Result<Shown, Status> {
         let all = Scope::Everywhere;
         Ok(match self {
             Self::Status => {
@@ -79,15 +88,19 @@ impl Show {
             Self::Version => version(ports),
             Self::Queues { request, events } => {
                 let mut listed = show::list_queues(ports, all, &request).await?;
-                if is_foreign {
-                    listed.remove_replies();
+                match replies {
+                    Replies::Removed => listed.remove_replies(),
+                    Replies::Redacted => listed.rows.redact(),
+                    Replies::Whole => {}
                 }
                 Shown::list(&listed, tree::queues, |rows, end| tables::queues(rows, end, events))
             }
             Self::Domains(request) => {
                 let mut listed = show::list_domains(ports, all, &request).await;
-                if is_foreign {
-                    listed.remove_replies();
+                match replies {
+                    Replies::Removed => listed.remove_replies(),
+                    Replies::Redacted => listed.rows.redact(),
+                    Replies::Whole => {}
                 }
                 Shown::list(&listed, tree::domains, tables::domains)
             }
@@ -100,8 +113,10 @@ impl Show {
             }
             Self::DisabledSources(request) => {
                 let mut found = backoff::disabled(ports, &request).await?.sources;
-                if is_foreign {
-                    found.iter_mut().for_each(|source| source.reason.clear());
+                match replies {
+                    Replies::Removed => found.iter_mut().for_each(|it| it.reason.clear()),
+                    Replies::Redacted => found.redact(),
+                    Replies::Whole => {}
                 }
                 Shown::new(tree::disabled_sources(&found), tables::disabled_sources(&found), &[])
             }
@@ -149,9 +164,9 @@ pub(super) async fn respond(
     show: Show,
     form: ResponseFormat,
     as_text: bool,
-    is_foreign: bool,
+    replies: Replies,
 ) -> HttpResponse {
-    let (status, body) = match Box::pin(show.run(ports, is_foreign)).await {
+    let (status, body) = match Box::pin(show.run(ports, replies)).await {
         Ok(shown) => (StatusCode::OK, body(shown, form, as_text)),
         Err(status) => (status_code(status.code()), api::failure(form, status.message())),
     };

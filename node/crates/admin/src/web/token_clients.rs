@@ -15,7 +15,7 @@ use tracing::info;
 
 use super::port::WebPort;
 use super::responses::{add_retry_after, add_security_headers};
-use crate::actions::access_log::record_refusal;
+use crate::actions::access_log;
 use crate::http::HttpResponse;
 use crate::ports::Ports;
 
@@ -58,6 +58,8 @@ pub struct ProxyUser {
 pub struct Refused {
     /// The name of the client in the action log.
     pub author: String,
+    /// The tenant of its API key, or empty.
+    pub tenant: String,
 }
 
 /// The clients that authenticate with the tokens of API keys.
@@ -82,8 +84,9 @@ impl TokenClients {
 
     /// Records a refusal for lack of a role, if the response reports one.
     pub(super) fn record_refusal(&self, (method, uri): &(Method, Uri), reply: &HttpResponse) {
-        if let Some(Refused { author }) = reply.extensions().get::<Refused>() {
-            record_refusal(&self.ports, author, &format!("{method} {}", uri.path()));
+        if let Some(Refused { author, tenant }) = reply.extensions().get::<Refused>() {
+            let request = format!("{method} {}", uri.path());
+            access_log::record(&self.ports, tenant, author, &request, "refused");
         }
     }
 

@@ -24,6 +24,7 @@ pub(super) fn esp(root: &Checked, global: &Settings, diagnostics: &mut Diagnosti
         feedback_sender_id,
         dsn_for_suppressed: own.flag("dsn-for-suppressed"),
         restricts_tenant_delivery: own.flag("restrict-tenant-delivery"),
+        tenants_add_domains: own.flag("tenant-domain-verification"),
         has_transactional_source: sources.iter().any(|(_, s)| !s.all("transactional").is_empty()),
     }
 }

@@ -69,6 +69,7 @@ fn auth_proxy(top: &View<'_>, diagnostics: &mut Diagnostics) -> AuthProxy {
         trusted: TrustedProxies(Vec::new()),
         user_header: header_name(top, "http-auth-user-header", diagnostics),
         groups_header: header_name(top, "http-auth-groups-header", diagnostics),
+        groups_separator: top.text("http-auth-groups-separator").unwrap_or_default(),
         groups: Vec::new(),
     };
     for setting in top.all("http-auth-proxy") {
@@ -83,11 +84,13 @@ fn auth_proxy(top: &View<'_>, diagnostics: &mut Diagnostics) -> AuthProxy {
         }
     }
     for setting in top.all("http-auth-group") {
-        let group = setting.text(0).filter(|group| !group.is_empty() && !group.contains(','));
+        let group = setting
+            .text(0)
+            .filter(|group| !group.is_empty() && !group.contains(&proxy.groups_separator));
         match group.zip(setting.text(1).and_then(role)) {
             Some((group, role)) => proxy.groups.push((group.to_owned(), role)),
             None => {
-                let wrong = "the name of a group must not be empty or contain a comma";
+                let wrong = "the name of a group must not be empty or contain the separator";
                 diagnostics.push(Diagnostic::error(setting.at(0), wrong));
             }
         }

@@ -34,6 +34,16 @@ impl AddressSet {
         self.domains.is_empty() && self.whole_domains.is_empty() && self.has_only_domains()
     }
 
+    /// Whether a line names this domain (lower case, ASCII form) or one of its addresses.
+    pub(crate) fn names_domain(&self, domain: &str) -> bool {
+        self.whole_domains.contains(domain)
+            || self
+                .domains
+                .iter()
+                .any(|it| !matches!(it, DomainPattern::Any) && matches(it, domain))
+            || self.single.iter().any(|address| address.rsplit('@').next() == Some(domain))
+    }
+
     fn has_only_domains(&self) -> bool {
         self.single.is_empty() && self.locals.is_empty() && self.patterns.is_empty()
     }

@@ -15,6 +15,7 @@ pub struct AuthProxy {
     pub trusted: TrustedProxies,
     pub(crate) user_header: String,
     pub(crate) groups_header: String,
+    pub(crate) groups_separator: String,
     pub(crate) groups: Vec<(String, Role)>,
 }
 
@@ -43,7 +44,8 @@ impl AuthProxy {
             return Err(format!("{name} must be printable, and at most {MAX_USER_BYTES} bytes"));
         }
         let named = only(&self.groups_header)?;
-        let is_member = |group: &str| named.split(',').any(|name| name.trim() == group);
+        let is_member =
+            |group: &str| named.split(&self.groups_separator).any(|name| name.trim() == group);
         let held = self.groups.iter().filter(|(group, _)| is_member(group));
         Ok(Some((user, held.map(|(_, role)| *role).max())))
     }

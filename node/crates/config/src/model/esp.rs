@@ -13,6 +13,8 @@ pub struct Esp {
     pub dsn_for_suppressed: bool,
     /// `restrict-tenant-delivery`.
     pub restricts_tenant_delivery: bool,
+    /// `tenant-domain-verification`.
+    pub tenants_add_domains: bool,
     /// Whether any `<source>` sets `transactional`.
     pub(crate) has_transactional_source: bool,
 }

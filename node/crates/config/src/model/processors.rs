@@ -120,6 +120,12 @@ impl Processors {
         self.0.iter().filter(move |processor| processor.addresses.contains(local, domain))
     }
 
+    /// Whether a processor lists this domain (lower case, ASCII form) or one of its addresses.
+    #[must_use]
+    pub fn name_domain(&self, domain: &str) -> bool {
+        self.0.iter().any(|processor| processor.addresses.names_domain(domain))
+    }
+
     /// Whether a DSN to this address would only be consumed by a local bounce processor. Such a DSN
     /// is redundant, because the node that generates it already writes an accounting record for the
     /// same delivery.

@@ -286,6 +286,23 @@ impl QueueStatus {
 
     /// See [`StatusTable::erase`].
     fn erase(&mut self, person: &Person, dry_run: bool) -> u64 {
+        let in_dsn = |event: &KeptEvent| {
+            let (tenant, at) = event.message.as_ref()?;
+            person.in_dsn(tenant, event.text.split_once(": ")?.0, at.as_millis())
+        };
+        let bounced: Vec<String> = self.events.iter().filter_map(in_dsn).collect();
+        // A tenant masks only those of its recipients who have an error in this queue.
+        let narrowed = person.subject().by_tenant.then(|| {
+            let covered = self.events.iter().filter(|it| {
+                it.message
+                    .as_ref()
+                    .is_some_and(|(tenant, at)| person.covers(tenant, at.as_millis()))
+            });
+            let own = covered
+                .flat_map(|it| it.text.match_indices(": ").map(move |(end, _)| &it.text[..end]));
+            person.among(own.chain(bounced.iter().map(String::as_str)))
+        });
+        let person = narrowed.as_ref().unwrap_or(person);
         let mask = |text: &mut String| {
             if dry_run { person.is_in(text.as_bytes()) } else { person.mask(text) }
         };
@@ -296,7 +313,8 @@ impl QueueStatus {
                 shared += u64::from(mask(text));
                 return true;
             };
-            if !person.covers(tenant, received.as_millis()) {
+            let (rcpt, at_ms) = (text.split_once(": ").unwrap_or_default().0, received.as_millis());
+            if !person.covers(tenant, at_ms) && person.in_dsn(tenant, rcpt, at_ms).is_none() {
                 return true;
             }
             let is_own = text.match_indices(": ").any(|(end, _)| person.is(&text[..end]));
@@ -593,7 +611,8 @@ mod tests {
         }
         let erase = |tenant: &str, not_before_ms: u64, dry_run: bool| {
             let (address, tenant) = ("ann@x.example".to_owned(), tenant.to_owned());
-            table.erase(&Person::new(&Subject { address, tenant, not_before_ms }).unwrap(), dry_run)
+            let subject = Subject { address, tenant, not_before_ms, ..Subject::default() };
+            table.erase(&Person::new(&subject).unwrap(), dry_run)
         };
         let texts = || Vec::from_iter(table.activity_of(&a).events.into_iter().map(|it| it.text));
         assert_eq!(

@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_config::settings::Config;
-use convoy_schema::objects::Scope;
+use convoy_schema::objects::{ApiKey, Scope};
 use convoy_state::meta::directory::{Directory, LapsedKey};
 use convoy_state::sharing::BodyOwner;
+use hyper::HeaderMap;
+use hyper::header::AUTHORIZATION;
 
 use crate::submission::sharing::Submitter;
 
@@ -58,6 +60,16 @@ pub(super) fn authenticate(
     }
     let tenant = (!key.tenant.is_empty()).then(|| key.tenant.as_str().into());
     Ok(Credential { owner, tenant, api_key: Some(key.name.clone()) })
+}
+
+/// The valid key object of a request, whatever its scopes are.
+pub(super) fn key_object(
+    config: &Config,
+    directory: &Directory,
+    headers: &HeaderMap,
+) -> Option<ApiKey> {
+    let token = token_in(config, headers.get(AUTHORIZATION)?.as_bytes());
+    Some(directory.authenticate(token, Timestamp::now())?.value.clone())
 }
 
 /// The revoked or expired key in the value of an `Authorization` field.

@@ -97,6 +97,10 @@ pub(super) struct ApiResponse {
 }
 
 impl ApiResponse {
+    pub(super) const fn new(status: StatusCode, text: String) -> Self {
+        Self { status, text, retry_seconds: None }
+    }
+
     /// The response for a stored message.
     pub(super) fn stored(
         id: MessageId,
@@ -115,20 +119,12 @@ impl ApiResponse {
         if !warnings.is_empty() {
             results["warnings"] = ApiError::list(warnings);
         }
-        Self {
-            status: StatusCode::OK,
-            text: json!({ "results": results }).to_string(),
-            retry_seconds: None,
-        }
+        Self::new(StatusCode::OK, json!({ "results": results }).to_string())
     }
 
     /// The response for a rejected or invalid request.
     pub(super) fn refused(status: StatusCode, faults: &[ApiError]) -> Self {
-        Self {
-            status,
-            text: json!({ "errors": ApiError::list(faults) }).to_string(),
-            retry_seconds: None,
-        }
+        Self::new(status, json!({ "errors": ApiError::list(faults) }).to_string())
     }
 
     /// The response for a request that could not be turned into messages.

@@ -225,7 +225,7 @@ impl ApiConnection {
 }
 
 /// Reads the request body, subject to the size and memory limits.
-async fn read_body(
+pub(super) async fn read_body(
     config: &Config,
     upload: &mut Upload<Incoming>,
 ) -> Result<BytesMut, ApiResponse> {
@@ -251,7 +251,7 @@ async fn read_body(
 
 /// Discards the rest of a refused body while the response is sent. Many clients read the response
 /// only after they have sent everything, and would lose it if the connection were closed earlier.
-fn discard(upload: Upload<Incoming>, head: &Parts, status: StatusCode) {
+pub(super) fn discard(upload: Upload<Incoming>, head: &Parts, status: StatusCode) {
     // A client that sent `Expect` waits for permission to send the body.
     let is_withheld = head.headers.contains_key(EXPECT) && !upload.has_begun();
     if is_withheld || status == StatusCode::REQUEST_TIMEOUT {
@@ -291,11 +291,11 @@ fn text_bytes(posting: &MessageOrBatch) -> u64 {
     bytes as u64
 }
 
-fn refused(status: StatusCode, message: &'static str, description: &str) -> ApiResponse {
+pub(super) fn refused(status: StatusCode, message: &'static str, description: &str) -> ApiResponse {
     let fault = ApiError { message, description: description.to_owned(), code: status.as_u16() };
     ApiResponse::refused(status, &[fault])
 }
 
-fn unavailable() -> ApiResponse {
+pub(super) fn unavailable() -> ApiResponse {
     ApiResponse::from_reply(&busy())
 }

@@ -1,4 +1,4 @@
-//! `/erasures`: erasing one person. A tenant's key reaches only that tenant's data.
+//! `/erasures`: erasing people. A tenant's key reaches only that tenant's data.
 
 use axum::Json;
 use convoy_admin::calls::Erasures;
@@ -24,7 +24,10 @@ pub(super) fn routes() -> Routes {
 #[serde(deny_unknown_fields)]
 struct NewErasure {
     /// One address, not a pattern.
-    address: Text,
+    address: Option<Text>,
+    /// Up to 10,000 addresses, in place of `address`.
+    #[serde(default)]
+    addresses: Vec<Text>,
     /// Only the data of this tenant. A tenant's key can name only its own, which is the default.
     tenant: Option<Text>,
     /// Only count.
@@ -67,8 +70,8 @@ struct Erasure {
 
 /// Erase a person's address
 ///
-/// After 20 seconds the response is 503, and an erasure that has begun continues. While the node
-/// runs another erasure, the response is 409.
+/// After 20 seconds the response is 503, and an erasure that has begun continues. Erasures run one
+/// at a time, and a request waits for its turn.
 #[utoipa::path(
     post,
     path = "/erasures",
@@ -78,7 +81,13 @@ struct Erasure {
 )]
 async fn erase(caller: Caller, Input(new): Input<NewErasure>) -> Result<Json<Erasure>> {
     let tenant = caller.tenant_for(new.tenant)?.unwrap_or_default();
-    let subject = Subject { address: new.address.0, tenant, not_before_ms: caller.created_ms };
+    let subject = Subject {
+        address: Text::or_empty(new.address),
+        addresses: new.addresses.into_iter().map(|it| it.0).collect(),
+        tenant,
+        not_before_ms: caller.created_ms,
+        ..Subject::default()
+    };
     let request = EraseRequest { subject: Some(subject), dry_run: new.dry_run };
     let call = tokio::time::timeout(Timeouts::DEFAULT.scan, caller.call(Erasures::erase, request));
     let late = "no result in time. An erasure that has begun continues; repeat the request later";

@@ -12,16 +12,18 @@ use utoipa_axum::routes;
 use super::Routes;
 use super::objects::Paging;
 use super::tables::{MissingNode, Part, Window};
-use crate::access::Caller;
-use crate::error::Result;
+use crate::access::{Caller, TenantScope};
+use crate::error::{ErrorCode, Result};
 use crate::extract::Params;
-use crate::operation::calling;
-use crate::values::{Time, each, non_empty};
+use crate::operation::{calling, calling_for};
+use crate::values::{Text, Time, each, non_empty};
 
 pub(super) fn routes() -> Routes {
-    Routes::default()
-        .routes(calling(Admin::queues, routes!(list_queues)))
-        .routes(calling(Admin::jobs, routes!(list_jobs)))
+    Routes::default().routes(calling(Admin::queues, routes!(list_queues))).routes(calling_for(
+        TenantScope::Read,
+        Jobs::list,
+        routes!(list_jobs),
+    ))
 }
 
 /// The mail for one domain from one virtual MTA.
@@ -180,6 +182,8 @@ async fn list_queues(
 }
 
 /// List jobs
+///
+/// A tenant's key gets only that tenant's jobs.
 #[utoipa::path(
     get,
     path = "/jobs",
@@ -195,8 +199,9 @@ async fn list_jobs(
 ) -> Result<Json<JobPage>> {
     let window = Window::of(paging)?;
     let (sort, max_items) = (i32::from(order.sort()), window.end);
-    let (items, end) = if choice.tenant.is_some() || choice.by_tenant == Some(true) {
-        let request = ListJobsRequest { tenant: choice.tenant, sort, max_items };
+    let tenant = caller.tenant_for(choice.tenant.map(Text))?;
+    let (items, end) = if tenant.is_some() || choice.by_tenant == Some(true) {
+        let request = ListJobsRequest { tenant, sort, max_items };
         let reply = caller.call(Jobs::list, request).await?;
         (window.of_list(reply.jobs), reply.end.unwrap_or_default())
     } else {
@@ -207,6 +212,9 @@ async fn list_jobs(
         };
         window.read(stream, part).await?
     };
+    if caller.tenant.is_some() && !end.missing.is_empty() {
+        return Err(ErrorCode::Unavailable.because("a part of the queue cannot be counted now"));
+    }
     let next_page_token = window.next_token(end.total > end.shown);
     Ok(Json(JobPage { items, next_page_token, total: end.total, missing: each(end.missing) }))
 }

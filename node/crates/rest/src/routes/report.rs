@@ -34,7 +34,9 @@ const MAX_LINES: usize = 200_000;
 const MAX_NOTE_CHARS: usize = 300;
 
 pub(super) fn routes() -> Routes {
-    Routes::default().routes(calling_for(TenantScope::Read, Lookups::report, routes!(get_report)))
+    Routes::default()
+        .routes(calling_for(TenantScope::Read, Lookups::report, routes!(get_report)))
+        .routes(calling_for(TenantScope::Read, Lookups::report, routes!(get_report_csv)))
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -107,7 +109,12 @@ struct ReportQuery {
     /// The most groups, each with an item per period. By default 100, and in CSV all.
     #[param(value_type = Option<u32>, minimum = 1, maximum = 65535)]
     max_items: Option<NonZeroU16>,
-    /// `json` by default.
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct FormatChoice {
+    /// `json` by default. A generated client reads CSV from `/report.csv` instead.
     #[param(inline)]
     format: Option<ReportFormat>,
 }
@@ -220,7 +227,7 @@ struct OutcomeCause {
     get,
     path = "/report",
     tag = "history",
-    params(TenantChoice, ReportQuery),
+    params(TenantChoice, ReportQuery, FormatChoice),
     responses((
         status = 200,
         description = "The report.",
@@ -231,8 +238,35 @@ async fn get_report(
     caller: Caller,
     Params(owner): Params<TenantChoice>,
     Params(query): Params<ReportQuery>,
+    Params(choice): Params<FormatChoice>,
 ) -> Result<Response> {
-    let is_csv = matches!(query.format, Some(ReportFormat::Csv));
+    render(caller, owner, query, matches!(choice.format, Some(ReportFormat::Csv))).await
+}
+
+/// Get the same report as CSV
+///
+/// This is `/report?format=csv` for generated clients, which parse one media type per operation.
+#[utoipa::path(
+    get,
+    path = "/report.csv",
+    tag = "history",
+    params(TenantChoice, ReportQuery),
+    responses((status = 200, description = "The report.", body = String, content_type = "text/csv"))
+)]
+async fn get_report_csv(
+    caller: Caller,
+    Params(owner): Params<TenantChoice>,
+    Params(query): Params<ReportQuery>,
+) -> Result<Response> {
+    render(caller, owner, query, true).await
+}
+
+async fn render(
+    caller: Caller,
+    owner: TenantChoice,
+    query: ReportQuery,
+    is_csv: bool,
+) -> Result<Response> {
     let usual = if is_csv { 0 } else { DEFAULT_MAX_ITEMS };
     let mut question = query.question(caller.tenant_for(owner.tenant)?, usual);
     let now_ms = Timestamp::now().as_millis();

@@ -3,7 +3,10 @@
 
 use axum::Json;
 use convoy_admin::calls::{Jobs, Tenants};
-use convoy_schema::jobs::{ControlAction, ControlReply, ControlRequest, MailState, TenantMail};
+use convoy_schema::jobs::{
+    ControlAction, ControlReply, ControlRequest, ListScheduledRequest, MailState,
+    ScheduledTransmission, TenantMail,
+};
 use convoy_schema::objects::{GetRequest, Pause, Rate, RecentMail};
 use convoy_schema::pauses::PauseType;
 use serde::{Deserialize, Serialize};
@@ -12,15 +15,18 @@ use utoipa_axum::routes;
 
 use super::Routes;
 use super::history::TenantChoice;
+use super::objects::Paging;
+use super::tables::Window;
 use crate::access::{Caller, TenantScope};
 use crate::error::{Error, Result};
 use crate::extract::{Input, Params};
 use crate::operation::calling_for;
-use crate::values::{Text, Time, each};
+use crate::values::{Text, Time, each, non_empty};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
         .routes(calling_for(TenantScope::Read, Jobs::show, routes!(get_mail)))
+        .routes(calling_for(TenantScope::Read, Jobs::list_scheduled, routes!(list_scheduled_mail)))
         .routes(calling_for(TenantScope::Control, Jobs::control, routes!(pause_mail)))
         .routes(calling_for(TenantScope::Control, Jobs::control, routes!(resume_mail)))
         .routes(calling_for(TenantScope::Control, Jobs::control, routes!(cancel_mail)))
@@ -64,6 +70,23 @@ struct MailChanged {
     running: bool,
     /// A part of the cluster has not confirmed the change. Repeat the request.
     incomplete: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+struct ScheduledMail {
+    /// The id of the transmission's first queued message.
+    transmission_id: String,
+    job_id: Option<String>,
+    start_time: Time,
+    queued_recipients: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+struct ScheduledMailPage {
+    /// In the order of their submission.
+    items: Vec<ScheduledMail>,
+    /// Null on the last page.
+    next_page_token: Option<String>,
 }
 
 /// A tenant's limits and their use.
@@ -115,13 +138,34 @@ struct OwnPause {
 )]
 async fn get_mail(caller: Caller, Params(choice): Params<MailChoice>) -> Result<Json<QueuedMail>> {
     let mail = choice.of(&caller)?;
-    let MailState { recipients, bytes, paused, stopped } = caller.call(Jobs::show, mail).await?;
+    let MailState { recipients, bytes, paused, stopped, .. } =
+        caller.call(Jobs::show, mail).await?;
     Ok(Json(QueuedMail {
         queued_recipients: recipients,
         queued_bytes: bytes,
         paused,
         paused_by_operator: stopped,
     }))
+}
+
+/// List a tenant's transmissions that wait for their start time
+#[utoipa::path(
+    get,
+    path = "/mail/scheduled",
+    tag = "self-service",
+    params(TenantChoice, Paging),
+    responses((status = 200, description = "One page.", body = ScheduledMailPage))
+)]
+async fn list_scheduled_mail(
+    caller: Caller,
+    Params(owner): Params<TenantChoice>,
+    Params(paging): Params<Paging>,
+) -> Result<Json<ScheduledMailPage>> {
+    let (tenant, window) = (tenant(&caller, owner.tenant)?, Window::of(paging)?);
+    let request = ListScheduledRequest { tenant, max_items: window.end + 1 };
+    let rows = caller.call(Jobs::list_scheduled, request).await?.transmissions;
+    let next_page_token = window.next_token(rows.len() > window.end as usize);
+    Ok(Json(ScheduledMailPage { items: window.of_list(rows), next_page_token }))
 }
 
 /// Pause a tenant's job or transmission
@@ -236,7 +280,7 @@ async fn control(
     }))
 }
 
-fn tenant(caller: &Caller, named: Option<Text>) -> Result<String> {
+pub(super) fn tenant(caller: &Caller, named: Option<Text>) -> Result<String> {
     caller.tenant_for(named)?.ok_or_else(|| Error::invalid("this API key must name a `tenant`"))
 }
 
@@ -257,6 +301,17 @@ impl From<Pause> for OwnPause {
             job_id: id(PauseType::OwnJob),
             transmission_id: id(PauseType::OwnTransmission),
             since: Time(pause.note.as_ref().map_or(0, |note| note.since)),
+        }
+    }
+}
+
+impl From<ScheduledTransmission> for ScheduledMail {
+    fn from(row: ScheduledTransmission) -> Self {
+        Self {
+            transmission_id: row.id,
+            job_id: non_empty(row.job_id),
+            start_time: Time(row.start_ms),
+            queued_recipients: row.recipients,
         }
     }
 }

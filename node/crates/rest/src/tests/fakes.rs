@@ -19,8 +19,8 @@ use convoy_schema::delays;
 use convoy_schema::erasure::{EraseReply, EraseRequest};
 use convoy_schema::events::{MessageEvent, MessageEventPage, ReadEventsRequest};
 use convoy_schema::jobs::{
-    ControlReply, ControlRequest, ListJobsReply, ListJobsRequest, MailState, PauseJobRequest,
-    TenantMail,
+    ControlReply, ControlRequest, ListJobsReply, ListJobsRequest, ListScheduledReply,
+    ListScheduledRequest, MailState, PauseJobRequest, TenantMail,
 };
 use convoy_schema::lookups::{
     FoundMessage, MessageLookup, OutcomesReply, OutcomesRequest, ReportReply, ReportRequest,
@@ -99,6 +99,7 @@ fn tenant() -> TenantReply {
 }
 
 fake! { Tenants in tenants:
+    add_sender_domain(SenderDomainRequest) -> SenderDomainReply = SenderDomainReply::default();
     create(Tenant) -> TenantReply = tenant();
     update(UpdateTenantRequest) -> TenantReply = tenant();
     get(GetRequest) -> TenantReply =
@@ -227,6 +228,7 @@ fake! { QueueStates in queue_states:
 fake! { Jobs in jobs:
     list(ListJobsRequest) -> ListJobsReply = ListJobsReply::default();
     pause(PauseJobRequest) -> admin::SwitchReply = admin::SwitchReply::default();
+    list_scheduled(ListScheduledRequest) -> ListScheduledReply = ListScheduledReply::default();
     show(TenantMail) -> MailState = MailState::default();
     control(ControlRequest) -> ControlReply = ControlReply::default();
 }

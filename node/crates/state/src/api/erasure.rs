@@ -9,10 +9,12 @@ use super::withdrawal::Withdraw;
 use crate::erasure::Person;
 
 /// One step of an erasure. The partitions come first, because their rows move to the other groups.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct ErasureStep {
     /// The partitions, or else the other groups.
     pub partitions: bool,
+    /// Erase nothing, and only find out which addresses were recipients of the tenant.
+    pub find_recipients: bool,
     /// Only count.
     pub dry_run: bool,
 }

@@ -1,6 +1,7 @@
 use convoy_base::clock::Timestamp;
+use convoy_message::address::Address;
+use convoy_message::verp;
 use convoy_schema::accounting::RecipientEvent;
-use convoy_schema::erasure::Subject;
 use convoy_schema::objects::{Action, Suppression, SuppressionRow};
 use prost::Message as _;
 
@@ -13,15 +14,25 @@ use crate::meta::suppression;
 const ANN: &str = "ann@x.example";
 
 fn person(address: &str, tenant: &str) -> Person {
-    let subject = Subject { address: address.into(), tenant: tenant.into(), not_before_ms: 0 };
+    let subject = Subject { address: address.into(), tenant: tenant.into(), ..Subject::default() };
     Person::new(&subject).unwrap()
 }
 
 /// Erases an address from a place that has one page, as a leader does. Returns the count.
 pub(crate) fn erase(state: &mut Memory, address: &str, tenant: &str, place: Place) -> u64 {
-    let person = person(address, tenant);
-    let Page { keys, count, .. } = find(&*state, &person, place, &[]).unwrap();
-    let command = EraseRows { subject: Some(person.subject().clone()), place: place.into(), keys };
+    erase_person(state, &person(address, tenant), place)
+}
+
+/// An erasure of format 5, by an operator or by the key of `tenant`.
+pub(crate) fn list(addresses: &[&str], tenant: &str) -> Person {
+    let addresses = addresses.iter().copied().map(str::to_owned).collect();
+    let (by_tenant, tenant) = (!tenant.is_empty(), tenant.to_owned());
+    Person::new(&Subject { tenant, addresses, by_tenant, ..Subject::default() }).unwrap()
+}
+
+pub(crate) fn erase_person(state: &mut Memory, person: &Person, place: Place) -> u64 {
+    let Page { keys, subject, count, .. } = find(&*state, person, place, &[]).unwrap();
+    let command = EraseRows { subject: Some(subject), place: place.into(), keys };
     assert_eq!(apply(&command, state).unwrap(), count);
     count
 }
@@ -168,4 +179,77 @@ fn a_suppression_entry_that_cannot_be_hashed_is_reported() {
     assert_eq!(obstacle_in(&state, "ann@y.example", Place::Suppressions), None);
     state.put(Table::State, RECIPIENT_SECRETS, &[7; 32]);
     assert_eq!(obstacle_in(&state, ANN, Place::Suppressions), None);
+}
+
+#[test]
+fn every_verp_sender_loses_its_recipient() {
+    let all = [ANN, "Jo-Ann@x.example", "a+b=c@x.example", "JÖRG@bücher.example"];
+    let people = list(&all, "acme");
+    for from in ["news", "no-reply"] {
+        let sender = Address::parse(&format!("{from}@a.example")).unwrap();
+        for to in all {
+            let mut path = verp::encode(&sender, &Address::parse(to).unwrap()).unwrap().to_string();
+            people.mask_sender(&mut path, true);
+            assert_eq!(path, format!("{from}-erased=erased.invalid@a.example"));
+        }
+    }
+}
+
+#[test]
+fn a_command_has_only_the_addresses_that_its_rows_may_have() {
+    let people = list(&[ANN, "b+b@x.example", "cy@x.example"], "");
+    let subject = people.subject_for(b"ANN@x.example ?u=b%2Bb%40x.example");
+    assert_eq!(subject.addresses, [ANN, "b+b@x.example"]);
+}
+
+#[test]
+fn a_record_of_the_stream_loses_its_free_text_and_keeps_its_sender() {
+    let record = |rcpt: &str, text: &str| {
+        format!(r#"{{"header_X":"{text}","orig":"{ANN}","rcpt":"{rcpt}","tenant":"acme"}}"#)
+    };
+    for text in ["YW5u", ",", r#"\",\"rcpt\":\""#, r"\\"] {
+        let (mut state, other) = (Memory::default(), record("bob@x.example", text));
+        let limits = (Timestamp(1), Retention { max_bytes: 1 << 20, max_age: None });
+        let records = [record(ANN, text), other.clone()].into_iter();
+        events::append(&mut Default::default(), records, limits, &mut state).unwrap();
+        let people = list(&[ANN, "cy@x.example"], "acme");
+        let (owned, _) = recipients(&state, &people, Place::Events, &[]).unwrap();
+        assert_eq!(Vec::from_iter(owned.recipients), [ANN]);
+        assert_eq!(erase_person(&mut state, &people, Place::Events), 1);
+        assert!(has(&state, &record(PLACEHOLDER, "")) && has(&state, &other), "{text}");
+    }
+}
+
+#[test]
+fn a_tenant_masks_the_dsns_for_its_own_mail_also_after_an_earlier_erasure() {
+    let (own, other) = ("no-reply-ann=x.example=0@a.example", "beta-ann=x.example@a.example");
+    let all = [("acme", own, ANN), ("beta", other, ANN), ("", "", own), ("", "", other)];
+    for is_repeated in [false, true] {
+        let mut state = Memory::default();
+        let records = all.into_iter().map(|(tenant, orig, rcpt)| {
+            format!(r#"{{"orig":"{orig}","rcpt":"{rcpt}","tenant":"{tenant}"}}"#)
+        });
+        let limits = (Timestamp(1), Retention { max_bytes: 1 << 20, max_age: None });
+        events::append(&mut Default::default(), records, limits, &mut state).unwrap();
+        let events = Vec::from(all.map(|(tenant, sender, rcpt)| RecipientEvent {
+            tenant: tenant.into(),
+            sender: sender.into(),
+            rcpt: rcpt.into(),
+            ..RecipientEvent::default()
+        }));
+        let Rows { table, from, .. } = history::erasure::EVENTS;
+        state.put(table, &[from, &[1]].concat(), &HistoryChunk { events }.encode_to_vec());
+        for place in [Place::History, Place::Events] {
+            let ann = list(&[ANN], "acme");
+            if is_repeated {
+                assert_eq!(erase_person(&mut state, &ann, place), 1);
+            }
+            let (owned, _) = recipients(&state, &ann, place, &[]).unwrap();
+            let verp_senders = Vec::from_iter(owned.verp_senders);
+            let ann = Person::new(&Subject { verp_senders, ..ann.subject().clone() }).unwrap();
+            assert!(recipients(&state, &ann, place, &[]).unwrap().0.recipients.contains(ANN));
+            assert_eq!(erase_person(&mut state, &ann, place), 2 - u64::from(is_repeated));
+        }
+        assert!(!has(&state, own) && !has(&state, "beta-erased"));
+    }
 }

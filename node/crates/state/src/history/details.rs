@@ -88,6 +88,10 @@ pub(super) fn annotation(event: &RecipientEvent) -> Option<&Annotation> {
     event.details.as_ref()?.annotation.as_ref()
 }
 
+pub(super) fn is_erased(event: &RecipientEvent) -> bool {
+    event.details.as_ref().is_some_and(|it| it.erased)
+}
+
 /// Leaves out the request's metadata if an earlier event of the chunk has the same, as the messages
 /// of one request do. With `has_shares`, another tenant's event may be removed first.
 pub(super) fn share_metadata(

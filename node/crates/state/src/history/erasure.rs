@@ -4,17 +4,20 @@
 use std::collections::BTreeSet;
 
 use convoy_base::id::MessageId;
-use convoy_schema::accounting::{HistoryBounds, HistoryChunk, RecipientEvent};
+use convoy_message::verp;
+use convoy_schema::accounting::{Annotation, HistoryBounds, HistoryChunk, RecipientEvent};
+use convoy_schema::admin::HistoryEventKind;
 use convoy_schema::delays::StoredDelays;
 use prost::Message as _;
 
-use super::event::time;
+use super::details::{annotation, is_erased, share_metadata};
+use super::event::{is_report, kind, time};
 use super::index::Index;
 use super::keys::{self, Kind, TABLE};
 use super::term::{self, Posting};
 use crate::codec;
 use crate::machine::{Changes, MachineError, Row, Table, View};
-use crate::person::rows::Rows;
+use crate::person::rows::{Owned, Rows};
 use crate::person::{PLACEHOLDER, Person};
 use crate::undecodable::{decode_or_log, get_or_log};
 
@@ -27,12 +30,32 @@ pub(crate) const EVENTS: Rows = Rows {
 pub(crate) const DELAYS: Rows =
     Rows { table: TABLE, from: &[keys::DELAYS], to: &[keys::DELAYS + 1], erase: erase_delays };
 
+/// What the tenant owns in a chunk.
+pub(crate) fn owned(person: &Person, row: &Row) -> Owned {
+    let chunk = decode_or_log::<HistoryChunk>(row.value.as_slice()).unwrap_or_default();
+    let mut found = Owned::default();
+    for event in &chunk.events {
+        found.recipients.extend(in_dsn(person, event));
+        if person.covers(&event.tenant, accepted_ms(event)) {
+            found.recipients.extend(addresses(event).filter_map(|it| person.listed(&it)));
+            // A report can name any sender.
+            if !is_report(event) {
+                found.verp_senders.extend(person.verp_sender(&event.sender));
+            }
+        }
+    }
+    found
+}
+
 fn erase_events(
     person: &Person,
     row: &Row,
     changes: &mut dyn Changes,
 ) -> Result<u64, MachineError> {
-    let Some(old) = decode_or_log::<HistoryChunk>(row.value.as_slice()) else { return Ok(0) };
+    let Some(mut old) = decode_or_log::<HistoryChunk>(row.value.as_slice()) else { return Ok(0) };
+    if person.is_by_ownership() {
+        unshare_metadata(&mut old.events);
+    }
     let mut new = old.clone();
     let own = old.events.iter().filter(|it| covers(person, it) && is_about(person, it));
     let own_ids: BTreeSet<&str> = own.map(|event| event.message_id.as_str()).collect();
@@ -44,6 +67,10 @@ fn erase_events(
     }
     let count = old.events.iter().zip(&new.events).filter(|(old, new)| old != new).count();
     if count > 0 {
+        if person.is_by_ownership() {
+            let continued = continued_message(changes, &row.key)?;
+            new.events = without_unused_texts(&new.events, &continued);
+        }
         changes.put(TABLE, &row.key, &new.encode_to_vec());
         reindex(&row.key, &old.events, &new.events, changes)?;
     }
@@ -51,17 +78,36 @@ fn erase_events(
 }
 
 fn covers(person: &Person, event: &RecipientEvent) -> bool {
+    person.covers(&event.tenant, accepted_ms(event)) || in_dsn(person, event).is_some()
+}
+
+fn in_dsn(person: &Person, event: &RecipientEvent) -> Option<String> {
+    person.in_dsn(&event.tenant, &event.rcpt, accepted_ms(event))
+}
+
+/// When the event's message was accepted, or else the time of the event.
+fn accepted_ms(event: &RecipientEvent) -> u64 {
     let details = event.details.as_ref();
     let accepted_ms = details.map(|it| it.accepted_ms).filter(|at| *at > 0);
     let at_ms = details.map_or_else(|| time(event).0, |it| it.at_ms);
-    person.covers(&event.tenant, accepted_ms.unwrap_or(at_ms))
+    accepted_ms.unwrap_or(at_ms)
+}
+
+/// The addresses of an event's recipient. After forwarding, a report has several.
+fn addresses(event: &RecipientEvent) -> impl Iterator<Item = String> {
+    let in_token = event.details.as_ref().map(|it| it.recipient.clone());
+    let in_sender = if is_report(event) { verp::decode(&event.sender) } else { None };
+    [Some(event.rcpt.clone()), in_token, in_sender].into_iter().flatten()
 }
 
 fn is_about(person: &Person, event: &RecipientEvent) -> bool {
+    if person.is_by_ownership() {
+        return addresses(event).any(|it| person.is(&it));
+    }
     person.is(&event.rcpt) || event.details.as_ref().is_some_and(|it| person.is(&it.recipient))
 }
 
-/// The person's own events also lose their reply and the recipient's metadata.
+/// The person's own events also lose their reply, and in format 4 the recipient's metadata.
 fn erase_event(person: &Person, event: &mut RecipientEvent) {
     let is_own = is_about(person, event);
     if is_own {
@@ -69,17 +115,27 @@ fn erase_event(person: &Person, event: &mut RecipientEvent) {
     } else {
         person.mask(&mut event.rcpt);
     }
-    let mut texts = vec![&mut event.sender, &mut event.submitted_sender];
+    // The replies about a sender stay, even if the tenant has also sent mail to that address.
+    let keeps_reply = person.subject().by_tenant && person.is(&event.sender);
+    let mut texts: Vec<&mut String> = Vec::new();
+    if person.is_by_ownership() {
+        mask_senders(person, event, is_own);
+        if is_own {
+            mark_erased(person, event);
+        }
+    } else {
+        texts.extend([&mut event.sender, &mut event.submitted_sender]);
+    }
     if let Some(happened) = &mut event.event {
         if is_own {
             happened.reply.clear();
         }
-        texts.push(&mut happened.reply);
+        texts.extend((!keeps_reply).then_some(&mut happened.reply));
     }
     if let Some(details) = &mut event.details {
         texts.push(&mut details.recipient);
         if let Some(given) = &mut details.annotation {
-            if is_own {
+            if is_own && !person.is_by_ownership() {
                 given.recipient_metadata.clear();
             }
             texts.extend([&mut given.metadata, &mut given.recipient_metadata, &mut given.copy]);
@@ -89,6 +145,77 @@ fn erase_event(person: &Person, event: &mut RecipientEvent) {
     for text in texts {
         person.mask_in(text, is_own);
     }
+}
+
+/// A tenant cannot change the sender that it has submitted, by which operators find its mail.
+fn mask_senders(person: &Person, event: &mut RecipientEvent, is_own: bool) {
+    if !person.subject().by_tenant {
+        person.mask_sender(&mut event.submitted_sender, is_own);
+    } else if is_acceptance(event) && event.submitted_sender.is_empty() {
+        return;
+    }
+    person.mask_sender(&mut event.sender, is_own);
+}
+
+/// The texts that an acceptance stores for its whole message are left to [`without_unused_texts`].
+fn mark_erased(person: &Person, event: &mut RecipientEvent) {
+    person.mask_in(&mut event.job, true);
+    if annotation(event).is_none() {
+        event.message_id.clear();
+    }
+    let Some(details) = &mut event.details else { return };
+    details.erased = true;
+    if !details.recipient.is_empty() {
+        PLACEHOLDER.clone_into(&mut details.recipient);
+    }
+}
+
+fn is_acceptance(event: &RecipientEvent) -> bool {
+    kind(event) == HistoryEventKind::Accepted
+}
+
+fn annotation_mut(event: &mut RecipientEvent) -> Option<&mut Annotation> {
+    event.details.as_mut()?.annotation.as_mut()
+}
+
+/// Gives each annotation its own copy of the request's metadata.
+fn unshare_metadata(events: &mut [RecipientEvent]) {
+    let stored: Vec<_> = events.iter().map(|it| Some(annotation(it)?.metadata.clone())).collect();
+    for given in events.iter_mut().filter_map(annotation_mut) {
+        if let Some(index) = given.metadata_of.take() {
+            given.metadata = stored.get(index as usize).cloned().flatten().unwrap_or_default();
+        }
+    }
+}
+
+/// The id in the acceptance that begins the chunk after `key`; empty if there is none.
+fn continued_message(view: &dyn View, key: &[u8]) -> Result<Vec<u8>, MachineError> {
+    let next = view.scan(TABLE, &[key, &[0]].concat(), EVENTS.to, 1)?.pop();
+    let chunk = next.and_then(|row| decode_or_log::<HistoryChunk>(row.value.as_slice()));
+    let first = chunk.and_then(|it| it.events.into_iter().next()).filter(is_acceptance);
+    Ok(first.map(|event| event.id.to_vec()).unwrap_or_default())
+}
+
+/// The events to store. A message loses its `Message-ID`, metadata and tags with its last
+/// recipient, unless it is `continued` in the next chunk. Its `bcc` copy never shows metadata.
+fn without_unused_texts(events: &[RecipientEvent], continued: &[u8]) -> Vec<RecipientEvent> {
+    let mut chunk = Vec::new();
+    for old in events {
+        let mut event = old.clone();
+        let mut others = events.iter().filter(|it| it.id == old.id && is_acceptance(it));
+        if is_erased(old)
+            && old.id != continued
+            && let Some(given) = annotation_mut(&mut event)
+            && others.all(|it| is_erased(it) || it.rcpt.eq_ignore_ascii_case(&given.copy))
+        {
+            (given.metadata, given.recipient_metadata) = (String::new(), String::new());
+            given.tags.clear();
+            event.message_id.clear();
+        }
+        share_metadata(&mut event, &chunk, true);
+        chunk.push(event);
+    }
+    chunk
 }
 
 /// Replaces the postings of the chunk with this key.

@@ -374,6 +374,11 @@ fn complete(
     if let Some(acceptance) = acceptance {
         annotate(&mut described, acceptance);
     }
+    if details.erased {
+        described.header_message_id.clear();
+        described.metadata.clear();
+        described.tags.clear();
+    }
     described
 }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use convoy_schema::admin::{HistoryEventKind as Kind, Timeline};
 
+use super::details::is_erased;
 use super::event::{is_report, kind};
 use super::reader::{Found, Reader, Scan};
 use super::term::{Field, Term};
@@ -145,7 +146,7 @@ pub(super) fn timeline(mut events: Vec<Found>) -> Timeline {
     }
     Timeline {
         id: codec::read_message_id(&first.id).map(|id| id.to_string()).unwrap_or_default(),
-        message_id: first.message_id,
+        message_id: if is_erased(&first) { String::new() } else { first.message_id },
         sender: first.sender,
         rcpt: first.rcpt,
         job: first.job,

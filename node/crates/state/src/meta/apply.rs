@@ -39,7 +39,7 @@ mod waves;
 mod webhooks;
 
 use convoy_base::id::NodeId;
-use convoy_schema::objects::Action;
+use convoy_schema::objects::{Action, Tenant, TenantAction};
 use convoy_schema::shaping::ScopedUpdates;
 use convoy_schema::storage as proto;
 use convoy_schema::storage::cluster_change::Kind;
@@ -182,6 +182,22 @@ impl MetaMachine {
         Ok(result)
     }
 
+    fn add_tenant_action(
+        &mut self,
+        at: EntryInfo,
+        new: TenantAction,
+        changes: &mut dyn Changes,
+    ) -> Result<CommandResult, MachineError> {
+        if !Feature::TenantActions.is_enabled_at(self.cluster.level) {
+            return Ok(CommandResult::Refused);
+        }
+        self.note_object_command(at, changes);
+        let action = Action { at: at.proposed_at, ..new.action.unwrap_or_default() };
+        let tenant = self.cluster.directory.get::<Tenant>(&new.tenant);
+        let is_suspended = tenant.is_some_and(|it| it.value.suspended);
+        actions::append_for(&new.tenant, is_suspended, action, changes).map(CommandResult::Number)
+    }
+
     fn shape_scoped(
         &mut self,
         at: EntryInfo,
@@ -233,6 +249,7 @@ impl StateMachine for MetaMachine {
             Some(Kind::ChangeNotifications(change)) => {
                 Ok(self.change_notifications(at, change, changes))
             }
+            Some(Kind::AddTenantAction(new)) => self.add_tenant_action(at, new, changes),
             Some(Kind::PutWave(wave)) => self.put_wave(at, wave, changes),
             Some(Kind::Erase(command)) => self.erase(at, &command, changes),
             Some(_) | None => {

@@ -116,7 +116,12 @@ pub fn page(
         let Some(at) = keys::read_message(group, &row.key) else { continue };
         let row: proto::MessageRow = decode(&row.value)?;
         let envelope: proto::Envelope = decode(&row.envelope)?;
-        if person.covers(envelope.tenant(), envelope.received_at) {
+        let (tenant, at_ms) = (envelope.tenant(), envelope.received_at);
+        let is_dsn = match &envelope.recipients[..] {
+            [only] => person.in_dsn(tenant, &only.address, at_ms).is_some(),
+            _ => false,
+        };
+        if is_dsn || person.covers(tenant, at_ms) {
             let open = open_recipients(view, at)?;
             page.messages.push(examine(person, at, &envelope, &open, row));
         }

@@ -1,5 +1,7 @@
 //! Erases a person from the rows that a command names, in any group.
 
+use std::collections::BTreeSet;
+
 use convoy_schema::erasure::EraseRows;
 
 use super::Person;
@@ -17,6 +19,29 @@ pub(crate) struct Rows {
     pub(crate) to: &'static [u8],
     /// Erases the person from a row, and returns the number of items that had the address.
     pub(crate) erase: fn(&Person, &Row, &mut dyn Changes) -> Result<u64, MachineError>,
+}
+
+/// What the rows of a tenant show to be its own.
+#[derive(Default)]
+pub struct Owned {
+    /// Those of the addresses to erase that are its recipients.
+    pub recipients: BTreeSet<String>,
+    /// The masked VERP senders of its mail to them, and to people who were erased earlier.
+    pub verp_senders: BTreeSet<String>,
+}
+
+impl Owned {
+    /// The most VERP senders that an erasure follows.
+    pub const MAX_SENDERS: usize = 1000;
+
+    /// Adds what another part of the store has.
+    pub fn add(&mut self, part: Self) {
+        self.recipients.extend(part.recipients);
+        self.verp_senders.extend(part.verp_senders);
+        while self.verp_senders.len() > Self::MAX_SENDERS {
+            self.verp_senders.pop_last();
+        }
+    }
 }
 
 pub(crate) fn key_after(rows: &[Row]) -> Option<Vec<u8>> {

@@ -7,13 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::{GroupId, Locator};
-use convoy_schema::erasure::{EraseRows, Findings, Place, StepResult};
+use convoy_schema::erasure::{EraseRows, Findings, Place, StepResult, Subject};
 use convoy_schema::{accounting, storage as proto};
 use convoy_state::api::{Erase, ErasureStep, Inspect, Propose, ReportError, Withdraw};
 use convoy_state::codec;
 use convoy_state::command::Draft;
 use convoy_state::erasure::queue::{self, Queued};
-use convoy_state::erasure::{self, Obstacle, Person};
+use convoy_state::erasure::{self, Obstacle, Owned, Person};
 use convoy_state::format::Feature;
 use convoy_state::machine::{CommandResult, Table};
 use convoy_state::model::{Operation, Target};
@@ -27,6 +27,8 @@ use crate::queue::Queue;
 /// How long a step waits for the outboxes to pass on their rows, and how often it looks.
 const OUTBOX_WAIT: Duration = Duration::from_secs(15);
 const OUTBOX_POLL: Duration = Duration::from_millis(50);
+/// The most recipients that one command deletes.
+const MAX_TARGETS: usize = 1000;
 
 /// Why a group is not finished. No text has the address.
 #[derive(Debug, thiserror::Error)]
@@ -75,7 +77,7 @@ impl Erase for Queue {
         withdraw: Withdraw,
     ) -> BoxFuture<'_, StepResult> {
         Box::pin(async move {
-            let ErasureStep { partitions, dry_run } = step;
+            let ErasureStep { partitions, find_recipients, dry_run } = step;
             let mut result = StepResult::default();
             if partitions && !dry_run {
                 // New mail must not be stored against a text that has the address.
@@ -90,8 +92,17 @@ impl Erase for Queue {
                 result.memory_left = tokio::task::spawn_blocking(forget).await.is_err();
             }
             let (findings, bases) = (Findings::default(), HashMap::new());
-            let mut run =
-                Run { queue: self, person, withdraw, dry_run, findings, bases, obstacle: None };
+            let recipients = find_recipients.then(Owned::default);
+            let mut run = Run {
+                queue: self,
+                person,
+                withdraw,
+                dry_run,
+                findings,
+                bases,
+                recipients,
+                obstacle: None,
+            };
             let mut groups: Vec<GroupId> = self.members.keys().copied().collect();
             groups.retain(|group| group.is_partition() == partitions);
             let mut searched = Vec::new();
@@ -115,9 +126,16 @@ impl Erase for Queue {
                     result.causes.insert(group.0, cause.to_string());
                 }
             }
+            let owned = run.recipients.unwrap_or_default();
+            result.recipients.extend(owned.recipients);
+            result.verp_senders.extend(owned.verp_senders);
             StepResult { findings: Some(run.findings), ..result }
         })
     }
+}
+
+fn command(subject: Subject, place: Place, keys: Vec<Bytes>) -> EraseRows {
+    EraseRows { subject: Some(subject), place: place.into(), keys }
 }
 
 /// A step in progress.
@@ -129,6 +147,8 @@ struct Run<'a> {
     findings: Findings,
     /// Whether the bases that have been read have the address, by id.
     bases: HashMap<Bytes, bool>,
+    /// Set in a step that only finds recipients.
+    recipients: Option<Owned>,
     /// Why a row of the current group may keep the address. Its other rows are erased regardless.
     obstacle: Option<Obstacle>,
 }
@@ -136,7 +156,7 @@ struct Run<'a> {
 impl Run<'_> {
     /// Erases the person from a group, and returns the index of its last command.
     async fn group(&mut self, group: GroupId, term: u64) -> Result<u64> {
-        if !self.queue.supports(Feature::Erasure) {
+        if !self.queue.supports(Feature::of_erasure(Some(self.person.subject()))) {
             return Err(Unfinished::Format);
         }
         self.obstacle = None;
@@ -175,18 +195,34 @@ impl Run<'_> {
         Ok(receipt.at.index)
     }
 
-    fn command(&self, place: Place, keys: Vec<Bytes>) -> EraseRows {
-        EraseRows { subject: Some(self.person.subject().clone()), place: place.into(), keys }
+    async fn find_recipients(&mut self, group: GroupId, place: Place) -> Result<()> {
+        let mut next = Some(Vec::<u8>::new());
+        while let Some(from) = next {
+            let person = Arc::clone(&self.person);
+            let read = self.queue.read(group, move |state| {
+                erasure::recipients(state.view(), &person, place, &from).map(Some)
+            });
+            let (found, after) = read.await.ok_or(Unfinished::Unreadable)?;
+            self.recipients.get_or_insert_default().add(found);
+            next = after;
+        }
+        Ok(())
     }
 
     async fn records(&mut self, group: GroupId) -> Result<()> {
-        if group == GroupId::ACCOUNTING {
+        if self.recipients.is_some() && group == GroupId::ACCOUNTING {
+            self.find_recipients(group, Place::History).await?;
+            self.find_recipients(group, Place::Events).await?;
+        } else if self.recipients.is_some() {
+            self.find_recipients(group, Place::Suppressions).await?;
+        } else if group == GroupId::ACCOUNTING {
             self.findings.history_events += self.place(group, Place::History).await?;
             self.findings.evidence += self.place(group, Place::Delays).await?;
             self.findings.stream_events += self.place(group, Place::Events).await?;
         } else {
             // From this command on, the access log hashes the address.
-            self.commit(group, self.command(Place::Actions, Vec::new())).await?;
+            let subject = self.person.subject().clone();
+            self.commit(group, command(subject, Place::Actions, Vec::new())).await?;
             self.findings.suppressions += self.place(group, Place::Suppressions).await?;
             self.findings.actions += self.place(group, Place::Actions).await?;
             self.findings.evidence += self.place(group, Place::Evidence).await?;
@@ -206,7 +242,7 @@ impl Run<'_> {
             let page = read.await.ok_or(Unfinished::Unreadable)?;
             self.obstacle = self.obstacle.or(page.obstacle);
             if !page.keys.is_empty() && place != Place::Settings {
-                self.commit(group, self.command(place, page.keys)).await?;
+                self.commit(group, command(page.subject, place, page.keys)).await?;
             }
             (next, count) = (page.next, count + page.count);
         }
@@ -226,6 +262,9 @@ impl Run<'_> {
                 queue::page(state.view(), &person, group, &from).map(Some)
             });
             let page = read.await.ok_or(Unfinished::Unreadable)?;
+            if !self.dry_run {
+                Box::pin(self.delete(&page.messages)).await?;
+            }
             for message in page.messages {
                 Box::pin(self.message(message)).await?;
             }
@@ -234,28 +273,39 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn message(&mut self, message: Queued) -> Result<()> {
-        let at = message.at;
-        if !message.own.is_empty() && !self.dry_run {
+    /// Deletes the person's open recipients.
+    async fn delete(&mut self, messages: &[Queued]) -> Result<()> {
+        let mut all: Vec<Target> = Vec::new();
+        for message in messages.iter().filter(|it| !it.own.is_empty()) {
+            let at = message.at;
             let is_counted = self.queue.supports(Feature::OutcomeTable);
             let envelope = codec::read_envelope(&message.envelope).ok().filter(|_| is_counted);
             let record = |number| {
                 queue::deletion(&self.person, envelope.as_ref()?, number, Timestamp::now())
             };
             let target = |it: &u16| Target { locator: at, recipient: *it, record: record(*it) };
-            let targets: Vec<Target> = message.own.iter().map(target).collect();
+            all.extend(message.own.iter().map(target));
+        }
+        while !all.is_empty() {
+            let targets = all.split_off(all.len().saturating_sub(MAX_TARGETS));
             // The withdrawal lasts until the deletion is applied.
             let withdrawal = (self.withdraw)(&targets);
             self.findings.in_flight +=
                 targets.iter().filter(|it| withdrawal.is_in_flight(it)).count() as u64;
             Inspect::execute(self.queue, Operation::Delete { targets }).await?;
         }
+        Ok(())
+    }
+
+    async fn message(&mut self, message: Queued) -> Result<()> {
+        let at = message.at;
         self.findings.queued_recipients += message.own.len() as u64;
         if !message.has_others {
             return Ok(());
         }
         if message.has_erasable {
-            let command = self.command(Place::Envelopes, vec![keys::message(at).into()]);
+            let subject = self.person.subject_for(&message.envelope);
+            let command = command(subject, Place::Envelopes, vec![keys::message(at).into()]);
             self.commit(at.group, command).await?;
             self.findings.envelopes += 1;
         }

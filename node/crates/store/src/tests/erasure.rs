@@ -34,9 +34,11 @@ fn idle() -> Withdraw {
 }
 
 async fn erase(queue: &Queue, address: &str, tenant: &str, dry_run: bool) -> Findings {
-    let subject = Subject { address: address.into(), tenant: tenant.into(), not_before_ms: 0 };
+    let subject = Subject { address: address.into(), tenant: tenant.into(), ..Subject::default() };
     let person = Arc::new(Person::new(&subject).unwrap());
-    let result = queue.erase(person, ErasureStep { partitions: true, dry_run }, idle()).await;
+    let result = queue
+        .erase(person, ErasureStep { partitions: true, find_recipients: false, dry_run }, idle())
+        .await;
     assert!(result.left.is_empty(), "{result:?}");
     result.findings.unwrap()
 }
@@ -95,8 +97,13 @@ async fn an_unfinished_partition_has_its_cause() {
     let subject = Subject { address: "ann@x.example".into(), ..Subject::default() };
     let person = Arc::new(Person::new(&subject).unwrap());
     queue.stopping.store(true, Ordering::Release);
-    let result =
-        queue.erase(person, ErasureStep { partitions: true, dry_run: false }, idle()).await;
+    let result = queue
+        .erase(
+            person,
+            ErasureStep { partitions: true, find_recipients: false, dry_run: false },
+            idle(),
+        )
+        .await;
     queue.stopping.store(false, Ordering::Release);
     assert!(result.left.contains(&at.group.0));
     assert_eq!(result.causes[&at.group.0], "a change was not committed: stopping");

@@ -1,8 +1,5 @@
 //! The rules for a DKIM key that a tenant creates with its own API key.
 
-use std::collections::BTreeSet;
-
-use convoy_base::serial::Mutex;
 use convoy_schema::objects::{CreateDkimKeyRequest, DkimKey, DkimKeyReply, Tenant};
 use convoy_schema::tenant_lists::has_domain;
 use tonic::Status;
@@ -14,34 +11,11 @@ use crate::ports::Ports;
 /// The number of keys up to which a tenant can add more, so that it cannot use up the cluster's.
 pub(super) const KEYS_MAX: usize = 100;
 
-/// The tenants for which this node is creating a key.
-static BUSY: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-
-/// A tenant's place in [`BUSY`]. Parallel calls would evade [`KEYS_MAX`], and occupy the cores that
-/// generate keys.
-struct Turn(String);
-
-impl Turn {
-    fn take(tenant: &str) -> Result<Self, Status> {
-        if BUSY.lock().insert(tenant.to_owned()) {
-            return Ok(Self(tenant.to_owned()));
-        }
-        Err(Status::unavailable("another DKIM key of this tenant is being created: try again"))
-    }
-}
-
-impl Drop for Turn {
-    fn drop(&mut self) {
-        BUSY.lock().remove(&self.0);
-    }
-}
-
 /// Like [`add::create`], for the tenant that the request names.
 pub(super) async fn create(
     ports: &Ports,
     request: CreateDkimKeyRequest,
 ) -> Result<DkimKeyReply, Status> {
-    let _turn = Turn::take(&request.tenant)?;
     check(ports, &request)?;
     add::create(ports, request).await
 }

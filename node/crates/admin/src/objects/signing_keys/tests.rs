@@ -509,7 +509,7 @@ async fn a_tenant_creates_a_limited_number_of_keys_for_the_domains_that_only_it_
         let mut asked = request("s", "ed25519");
         asked.get_mut().tenant = tenant.into();
         asked.get_mut().domain = domain.into();
-        asked.extensions_mut().insert(FromTenant);
+        asked.extensions_mut().insert(FromTenant(tenant.into()));
         site.service.create(asked).await.err().map(|status| status.code())
     };
     for (tenant, domain, expected) in [

@@ -30,16 +30,24 @@ pub(crate) struct Lookup {
     pub(crate) has_failed: bool,
 }
 
+/// The TXT records of a name, bypassing this node's cache, or why the lookup has failed.
+pub(crate) async fn published_texts(ports: &Ports, name: &str) -> Result<Vec<String>, String> {
+    ports.dns.forget(name);
+    let answer = tokio::time::timeout(LOOKUP_TIMEOUT, ports.dns.texts(name.to_owned())).await;
+    match answer.unwrap_or_else(|_| Err(DnsError::Temporary("timed out".into()))) {
+        Ok(published) => Ok(published),
+        Err(DnsError::NoSuchDomain | DnsError::NoRecords) => Ok(Vec::new()),
+        Err(DnsError::Temporary(why)) => Err(format!("the DNS lookup failed: {why}")),
+    }
+}
+
 /// Looks up a key's record, bypassing this node's cache.
 pub(crate) async fn look_up(ports: &Ports, key: &DkimKey) -> Lookup {
     let name = record_name(&key.selector, &key.domain);
-    ports.dns.forget(&name);
-    let answer = tokio::time::timeout(LOOKUP_TIMEOUT, ports.dns.texts(name.clone())).await;
-    let published = match answer.unwrap_or_else(|_| Err(DnsError::Temporary("timed out".into()))) {
+    let published = match published_texts(ports, &name).await {
         Ok(published) => published,
-        Err(DnsError::NoSuchDomain | DnsError::NoRecords) => Vec::new(),
-        Err(DnsError::Temporary(why)) => {
-            let problems = vec![format!("the DNS lookup failed: {why}")];
+        Err(problem) => {
+            let problems = vec![problem];
             return Lookup { name, published: Vec::new(), problems, has_failed: true };
         }
     };

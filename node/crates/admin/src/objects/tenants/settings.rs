@@ -126,7 +126,7 @@ pub(super) fn check_filters(
 }
 
 /// Converts a domain, or `*.` and a domain, to lower-case ASCII.
-fn sender_domain(text: &str) -> Result<String, Status> {
+pub(super) fn sender_domain(text: &str) -> Result<String, Status> {
     let invalid = || {
         let text = shortened(text);
         refused(format!("{text:?} is not a sender domain: use example.com or *.example.com"))

@@ -89,8 +89,20 @@ pub(super) const TABLE: &[Directive] = &[
         .example("http-auth-groups-header Remote-Groups")
         .doc(
             "The header in which an http-auth-proxy lists the user's groups, in one line and \
-             separated by commas. This is a Convoy extension.",
+             separated by http-auth-groups-separator. This is a Convoy extension.",
         ),
+    Directive::new(
+        "http-auth-groups-separator",
+        GLOBAL,
+        &[Arg::required("CHARACTER", Kind::Choice(&[",", "|", ";"]))],
+    )
+    .default(",")
+    .since("convoy 0.5")
+    .example("http-auth-groups-separator |")
+    .doc(
+        "The character between the groups in http-auth-groups-header. authentik uses a vertical \
+         bar. This is a Convoy extension.",
+    ),
     Directive::new(
         "http-auth-group",
         GLOBAL,

@@ -24,4 +24,13 @@ pub(super) const TABLE: &[Directive] = &[
              allowed. Other mail shares the queue, so the node still connects to such a host, but \
              starts no transaction and tries no other MX host for the tenant's mail.",
         ),
+    Directive::new("tenant-domain-verification", GLOBAL, BOOLEAN)
+        .default("no")
+        .since("convoy 0.5")
+        .example("tenant-domain-verification yes")
+        .doc(
+            "Let a tenant's API key with the scope dkim add a sender domain, by a TXT record that \
+             is specific to the tenant and the domain. The domains of other tenants, of the \
+             operator's DKIM keys and of return paths are refused.",
+        ),
 ];

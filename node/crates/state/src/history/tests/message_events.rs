@@ -3,10 +3,13 @@
 use convoy_message::Origin;
 use convoy_message::annotation::SentCopy;
 use convoy_schema::accounting::{Annotation, RecipientEvent};
+use convoy_schema::erasure::Place;
 use convoy_schema::events::{EventType, MessageEvent, MessageEventPage, ReadEventsRequest};
 
 use super::*;
 use crate::codec;
+use crate::erasure::PLACEHOLDER;
+use crate::erasure::tests::{erase_person, has, list};
 use crate::history::reader::open;
 use crate::undecodable::get_or_log as get;
 
@@ -392,5 +395,40 @@ fn a_report_with_a_token_is_in_the_timeline_of_the_tokens_recipient_only() {
         assert!(replica.find(|it| it.rcpt = ANN.into()).contains(&own.to_owned()), "{named}");
         let event = replica.read_all(of("acme")).pop().unwrap();
         assert_eq!(event.sender, message.envelope.sender.to_string());
+    }
+}
+
+#[test]
+fn erased_recipients_lose_the_texts_of_a_request_and_the_others_keep_them() {
+    // The last message does not fit into one chunk.
+    for (count, per_message, first) in [(3, 1, 0), (3, 1, 1), (3, 3, 0), (3, 3, 2), (66, 66, 0)] {
+        let mut replica = Replica::new(settings());
+        let all: Vec<String> = (0..count).map(|n| format!("p{n}@example.org")).collect();
+        let mut all: Vec<&str> = all.iter().map(String::as_str).collect();
+        let mut messages: Vec<Acceptance> = Vec::new();
+        for to in all.chunks(per_message) {
+            let mut message = replica.message("acme", "private", to, r#"{"a":"private"}"#);
+            message.annotation.tags = vec!["private".into()];
+            messages.push(message);
+        }
+        replica.store(&messages);
+        let before = replica.read_all(of("acme"));
+        assert_eq!(before.len(), all.len());
+        all.rotate_left(first);
+        for done in 1..=all.len() {
+            assert_eq!(
+                erase_person(&mut replica.state, &list(&all[..done], "acme"), Place::History),
+                1
+            );
+            for (old, new) in before.iter().zip(replica.read_all(of("acme"))) {
+                if all[..done].contains(&old.recipient.as_str()) {
+                    assert_eq!(new.recipient, PLACEHOLDER);
+                    assert!(!format!("{new:?}").contains("private"), "{new:?}");
+                } else {
+                    assert_eq!(*old, new);
+                }
+            }
+        }
+        assert!(count > 3 || !has(&replica.state, "private"));
     }
 }

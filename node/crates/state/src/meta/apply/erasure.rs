@@ -11,6 +11,7 @@ use super::rows::decode;
 use super::{keys, open_cluster, shaping, suppression_count, warm_up};
 use crate::format::Feature;
 use crate::machine::{Changes, CommandResult, MachineError, Row, Table, View};
+use crate::meta::actions::tenant_in;
 use crate::meta::suppression::row::{Entries, Rules};
 use crate::meta::suppression::{TABLE, hashed, key, names_of, stored_entries};
 use crate::person::Person;
@@ -56,12 +57,19 @@ impl MetaMachine {
         command: &EraseRows,
         changes: &mut dyn Changes,
     ) -> Result<CommandResult, MachineError> {
-        if !Feature::Erasure.is_enabled_at(self.cluster.level) {
+        if !Feature::of_erasure(command.subject.as_ref()).is_enabled_at(self.cluster.level) {
             return Ok(CommandResult::Refused);
         }
         self.note_object_command(at, changes);
         if let Some(subject) = &command.subject {
-            hashed::remember(&subject.address, changes)?;
+            let single = subject.addresses.is_empty().then_some(&subject.address);
+            for address in subject.addresses.iter().chain(single) {
+                if subject.by_tenant {
+                    hashed::remember(&hashed::within_tenant(&subject.tenant, address), changes)?;
+                } else {
+                    hashed::remember(address, changes)?;
+                }
+            }
         }
         let count = erase_rows(command, rows(command.place()), changes)?;
         if count > 0 && command.place() == Place::Evidence {
@@ -116,6 +124,12 @@ fn erase_suppression(
     Ok(1)
 }
 
+/// The address of a row of the suppression lists, if it is to be erased.
+pub(crate) fn recipient(person: &Person, row: &Row) -> Result<Option<String>, MachineError> {
+    let (tenant, address) = names_of(row)?;
+    Ok(person.listed(address).filter(|_| person.covers(tenant, u64::MAX)))
+}
+
 /// Whether a row has the person's entries, and there is no secret with which to hash their name.
 pub(crate) fn lacks_secret(
     view: &dyn View,
@@ -126,7 +140,8 @@ pub(crate) fn lacks_secret(
     Ok(person.covers(tenant, u64::MAX) && person.is(address) && hashed::secrets(view)?.is_empty())
 }
 
-/// The author of an action stays, so that an erasure cannot hide who gave a command.
+/// The author of an action stays, so that an erasure cannot hide who gave a command. A tenant
+/// changes only the actions of its own keys.
 fn erase_action(
     person: &Person,
     row: &Row,
@@ -137,7 +152,11 @@ fn erase_action(
         return Ok(0);
     }
     let mut action: Action = decode(&row.value)?;
-    if !person.covers(tenant_of(&action), action.at) {
+    let tenant = match tenant_in(&row.key) {
+        "" if !person.subject().by_tenant => tenant_of(&action),
+        author => author,
+    };
+    if !person.covers(tenant, action.at) {
         return Ok(0);
     }
     let is_masked = person.mask(&mut action.command) | person.mask(&mut action.result);

@@ -5,6 +5,7 @@ use std::sync::{Arc, LazyLock};
 use convoy_message::address::Address;
 use convoy_schema::objects::stored_options::Options;
 use convoy_schema::objects::{StoredOptions, TenantOptions, UserOptions};
+use convoy_schema::tenant_lists::has_domain;
 
 use super::Directory;
 
@@ -30,6 +31,14 @@ impl Directory {
     pub fn is_return_path(&self, address: &Address) -> bool {
         let options = self.tenant_options(&address.local().trim_matches('"').to_ascii_lowercase());
         !options.return_path_domain.is_empty() && options.return_path_domain == address.domain_key()
+    }
+
+    /// Whether `domain` is a bounce or return-path domain of any tenant. This reads all of them.
+    #[must_use]
+    pub fn is_bounce_domain(&self, domain: &str) -> bool {
+        let contents = self.contents.read();
+        let mut all = contents.options.tenants.values();
+        all.any(|it| it.return_path_domain == domain || has_domain(&it.bounce_domains, domain))
     }
 
     /// The options of a user; the default ones if it does not exist.

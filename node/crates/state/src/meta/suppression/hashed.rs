@@ -38,6 +38,12 @@ pub(crate) fn secrets(view: &dyn View) -> Result<Vec<[u8; 32]>, MachineError> {
     Ok(row.as_chunks().0.to_vec())
 }
 
+/// What is remembered of an address that a tenant has erased, for that tenant's access log alone.
+#[must_use]
+pub fn within_tenant(tenant: &str, address: &str) -> String {
+    format!("{tenant}\0{address}")
+}
+
 /// Records that a normalised address was erased, so that the access log does not write it again.
 pub(crate) fn remember(address: &str, changes: &mut dyn Changes) -> Result<(), MachineError> {
     if let Some(secret) = secrets(changes)?.first() {

@@ -163,6 +163,7 @@ fn a_command_for_the_meta_group_is_drafted_only_from_its_level() {
         (Command::HoldWarmUp(Default::default()), Some(3)),
         (Command::SetWarmUpDay(Default::default()), Some(4)),
         (Command::Erase(Default::default()), Some(4)),
+        (Command::AddTenantAction(Default::default()), Some(5)),
         (Command::Records(Default::default()), None),
     ] {
         for level in 0..=5 {

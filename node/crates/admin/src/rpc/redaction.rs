@@ -1,0 +1,175 @@
+//! The rule for who sees recipients, and the masking of addresses for all other callers.
+//!
+//! The calls that list or search recipients need the role `operator`. The calls of `monitor` can
+//! still return an address, in a single message or in the reply of a remote server. The table below
+//! has the fields where that can happen.
+
+use std::any::Any;
+use std::sync::LazyLock;
+
+use convoy_base::id::{Peer, Role};
+use convoy_schema::admin::{self, domain_item, queue_item};
+use convoy_schema::{backlog, controllers, delays, lookups, objects, shaping, waves, webhooks};
+use futures_util::StreamExt as _;
+use regex::Regex;
+use tokio::sync::mpsc;
+use tonic::Request;
+
+use super::reply::Stream;
+
+/// The local part of an address with its `@`, which is percent-encoded within a URL.
+static LOCAL_PART: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r#"(?:"(?:[^"\\]|\\.)*"|[^\s<>"(),;:\[\]]+)(@|%40)"#).expect("the pattern is valid")
+});
+
+/// The extension of a request whose caller sees recipients whatever its role is: an API key with
+/// a scope for the route, or a client whose address has an `http-access` level.
+#[derive(Clone, Copy)]
+pub(crate) struct SeesRecipients;
+
+/// Whether recipients are hidden from a user, an API key or a certificate with this role.
+pub(crate) fn applies_to_role(role: Role) -> bool {
+    role < Role::Operator
+}
+
+/// Whether recipients are hidden from the caller.
+pub(crate) fn applies_to<T>(request: &Request<T>) -> bool {
+    let Some(Peer::Operator { role, .. }) = request.extensions().get::<Peer>() else {
+        return false;
+    };
+    applies_to_role(*role) && request.extensions().get::<SeesRecipients>().is_none()
+}
+
+/// A part of a reply that can have a recipient's address.
+pub(crate) trait Redact {
+    /// Replaces the local part of each address with `***`.
+    fn redact(&mut self);
+}
+
+impl Redact for String {
+    fn redact(&mut self) {
+        *self = LOCAL_PART.replace_all(self, "***$1").into_owned();
+    }
+}
+
+impl<T: Redact> Redact for Vec<T> {
+    fn redact(&mut self) {
+        self.iter_mut().for_each(T::redact);
+    }
+}
+
+impl<T: Redact> Redact for Option<T> {
+    fn redact(&mut self) {
+        self.iter_mut().for_each(T::redact);
+    }
+}
+
+/// Implements [`Redact`] for messages, given their fields.
+macro_rules! redacted {
+    ($($message:ty: $($field:ident),+;)*) => {
+        $(impl Redact for $message {
+            fn redact(&mut self) {
+                $(self.$field.redact();)+
+            }
+        })*
+
+        fn redact_message(reply: &mut dyn Any) {
+            $(if let Some(message) = reply.downcast_mut::<$message>() {
+                message.redact();
+            })*
+        }
+    };
+}
+
+// A sender is included because VERP puts the recipient into it.
+redacted! {
+    admin::AcctRow: rcpt, diag;
+    admin::Advice: reply, summary, steps, urls;
+    admin::AdviceStep: text, command;
+    admin::ClusterStatusReply: all_findings;
+    admin::DisabledSource: reason;
+    admin::DisabledSourcesReply: sources, diversions;
+    admin::DomainRow: last_error;
+    admin::HealthFinding: text, evidence;
+    admin::HistoryEvent: remote, reply;
+    admin::HistoryReply: timelines;
+    admin::MessageReply: orig, env_id, recipients, outcomes;
+    admin::OverviewReply: headline, findings, external_findings, all_findings, providers, waves;
+    admin::PausesReply: pauses;
+    admin::ProviderOverview: trouble, last_error;
+    admin::QueueEvent: text;
+    admin::QueueRow: last_error, events, mode_reason, waiting_for, pauses, advice;
+    admin::RecipientState: rcpt, last_reply, waiting_for;
+    admin::Timeline: message_id, sender, rcpt, events;
+    backlog::ListWavesReply: waves;
+    backlog::ListedQueue: row, state;
+    backlog::QueueState: waiting, last_error, waves;
+    backlog::QueueStatesReply: queues;
+    backlog::Waiting: text;
+    controllers::ListControllersReply: controllers;
+    controllers::ListedController: controller;
+    delays::Delay: text;
+    delays::DelaysReply: timelines;
+    delays::TimelineDelays: delays;
+    lookups::FoundMessage: message, history;
+    objects::Diversion: evidence;
+    objects::Pause: note;
+    objects::PauseNote: reason;
+    objects::Tenant: pause_note, suspension_note;
+    objects::TenantPage: tenants;
+    objects::TenantReply: tenant;
+    shaping::Adjustment: evidence;
+    shaping::Controller: reply, adjustments;
+    shaping::ShowReply: controllers;
+    waves::Wave: text, reply, evidence;
+    webhooks::Webhook: status;
+    webhooks::WebhookAttempt: error;
+    webhooks::WebhookPage: webhooks;
+    webhooks::WebhookReply: webhook;
+    webhooks::WebhookStatus: error, attempts;
+}
+
+/// Masks the addresses in the reply of any call.
+pub(crate) fn redact_reply(reply: &mut dyn Any) {
+    redact_message(reply);
+    redact_stream(reply, |item: &mut admin::QueueItem| {
+        if let Some(queue_item::Item::Row(row)) = &mut item.item {
+            row.redact();
+        }
+    });
+    redact_stream(reply, |item: &mut admin::DomainItem| {
+        if let Some(domain_item::Item::Row(row)) = &mut item.item {
+            row.redact();
+        }
+    });
+}
+
+fn redact_stream<T: Send + 'static>(reply: &mut dyn Any, redact: fn(&mut T)) {
+    let Some(stream) = reply.downcast_mut::<Stream<T>>() else { return };
+    let (items, redacted) = mpsc::channel(1);
+    let mut original = std::mem::replace(stream, Stream::new(redacted));
+    tokio::spawn(async move {
+        while let Some(mut item) = original.next().await {
+            item.iter_mut().for_each(redact);
+            if items.send(item).await.is_err() {
+                break;
+            }
+        }
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_form_of_a_local_part_is_masked() {
+        for local in ["ann", "O'Neil+x", "\u{e5}sa", r#""a \" @b""#, "bounce-ann=x.example"] {
+            for frame in ["{}@x.example", "452 <{}@x.example>: full", "see {}%40x.example, {}@y"] {
+                let mut text = frame.replace("{}", local);
+                text.redact();
+                assert_eq!(text, frame.replace("{}", "***"));
+            }
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! `/transmissions/ID`: the state of a transmission, and its cancellation.
+
+use axum::Json;
+use axum::http::StatusCode;
+use convoy_admin::calls::{Admin, Jobs, Lookups};
+use convoy_base::id::MessageId;
+use convoy_schema::admin::{DeleteRequest, Filter, HistoryEventKind};
+use convoy_schema::jobs::{ControlAction, ControlReply, ControlRequest, TenantMail};
+use convoy_schema::lookups::{FoundMessage, MessageLookup};
+use serde_json::{Value, json};
+use tokio_stream::StreamExt as _;
+
+use crate::access::Caller;
+use crate::error::{ErrorCode, Result};
+use crate::extract::Segments;
+use crate::values::Time;
+
+/// The most messages of a transmission that are read for its state.
+const MAX_MESSAGES_READ: u128 = 100;
+
+pub(super) async fn get(caller: Caller, Segments(id): Segments<String>) -> Result<Json<Value>> {
+    let queued = caller.call(Jobs::show, mail(&caller, &id)?).await?;
+    let mut shown = json!({"id": id, "campaign_id": queued.job_id, "state": "Generating",
+        "num_queued": queued.recipients, "options": {}});
+    if let Some(start) = Time::if_set(queued.start_ms) {
+        shown["state"] = json!("submitted");
+        shown["num_rcpts"] = json!(queued.recipients);
+        shown["options"]["start_time"] = json!(start);
+    } else if queued.recipients == 0 {
+        let mut first = message(&caller, id.clone()).await?;
+        shown["campaign_id"] = json!(first.message.take().unwrap_or_default().job_id);
+        shown["state"] = json!(final_state(&caller, parse(&id)?, first).await?);
+    }
+    Ok(Json(json!({"results": {"transmission": shown}})))
+}
+
+/// The first message that was deleted or delivered decides. One that has bounced says nothing,
+/// because a suppressed recipient bounces even before the start.
+async fn final_state(
+    caller: &Caller,
+    id: MessageId,
+    mut found: FoundMessage,
+) -> Result<&'static str> {
+    for read in 1..=MAX_MESSAGES_READ {
+        if has(&found, HistoryEventKind::Deleted) {
+            return Ok("Canceled");
+        }
+        let has_bounced =
+            has(&found, HistoryEventKind::Bounced) && !has(&found, HistoryEventKind::Delivered);
+        if !has_bounced || read == MAX_MESSAGES_READ {
+            break;
+        }
+        found = match message(caller, MessageId(id.0.saturating_add(read)).to_string()).await {
+            Err(error) if error.code() == ErrorCode::NotFound => break,
+            next => next?,
+        };
+    }
+    Ok("Success")
+}
+
+fn has(found: &FoundMessage, kind: HistoryEventKind) -> bool {
+    let timelines = found.history.iter().flat_map(|history| &history.timelines);
+    timelines.flat_map(|timeline| &timeline.events).any(|event| event.kind() == kind)
+}
+
+pub(super) async fn delete(caller: Caller, Segments(id): Segments<String>) -> Result<StatusCode> {
+    let reply = cancel(&caller, mail(&caller, &id)?).await?;
+    if reply.incomplete {
+        let text = "a part of the cluster has not confirmed the deletion: repeat the request";
+        return Err(ErrorCode::Unavailable.because(text));
+    }
+    if reply.cancelled > 0 || reply.running {
+        return Ok(StatusCode::NO_CONTENT);
+    }
+    message(&caller, id).await?;
+    Err(ErrorCode::WrongState.because("all recipients are finished or in flight"))
+}
+
+async fn cancel(caller: &Caller, mail: TenantMail) -> Result<ControlReply> {
+    if caller.tenant.is_some() {
+        let request = ControlRequest { mail: Some(mail), action: ControlAction::Cancel.into() };
+        return caller.call(Jobs::control, request).await;
+    }
+    // `Jobs.Control` sets a tenant's pause, so it cannot cancel mail that has no tenant.
+    let (job_id, transmission_id) = ("*".to_owned(), mail.transmission_id);
+    let filter = Some(Filter { job_id, transmission_id, submitted: true, ..Filter::default() });
+    let request = DeleteRequest { filter, ..DeleteRequest::default() };
+    let mut reports = caller.call(Admin::delete, request).await?;
+    let mut reply = ControlReply { incomplete: true, ..ControlReply::default() };
+    while let Some(report) = reports.next().await.transpose()? {
+        reply.cancelled = report.deleted;
+        reply.incomplete = !report.finished || !report.missing.is_empty();
+    }
+    Ok(reply)
+}
+
+fn parse(id: &str) -> Result<MessageId> {
+    id.parse::<MessageId>().map_err(|error| ErrorCode::NotFound.because(error.to_string()))
+}
+
+fn mail(caller: &Caller, id: &str) -> Result<TenantMail> {
+    parse(id)?;
+    let tenant = caller.tenant.clone().unwrap_or_default();
+    Ok(TenantMail { tenant, job_id: String::new(), transmission_id: id.to_owned() })
+}
+
+/// Fails in the same way for an unknown id as for another tenant's.
+async fn message(caller: &Caller, id: String) -> Result<FoundMessage> {
+    let (tenant, not_before_ms) = (caller.tenant.clone().unwrap_or_default(), caller.created_ms);
+    caller.call(Lookups::message, MessageLookup { id, tenant, not_before_ms }).await
+}
