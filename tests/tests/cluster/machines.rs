@@ -42,6 +42,17 @@ async fn wait_for(
     Ok(last)
 }
 
+/// The first node's status, once its probes have reported `finding`. The list of findings has it
+/// earlier than the rest of the status, because it asks each node directly.
+async fn status_with(cluster: &Cluster, finding: &str) -> Result<String> {
+    let probed = eventually("the finding in a probe", async || {
+        let status = cluster.json(0, STATUS).await.ok()?;
+        status["machine"].to_string().contains(finding).then_some(())
+    });
+    probed.await.with_context(|| cluster.logs())?;
+    wait_for(cluster, STATUS, |text| text.contains(finding)).await
+}
+
 /// The value of a series. A scrape must not wait for the node's disk.
 async fn metric(cluster: &Cluster, node: u8, series: &str) -> Result<f64> {
     let scrape = timeout(Duration::from_secs(5), cluster.node(node)?.get_health("/metrics"));
@@ -61,7 +72,7 @@ async fn a_wrong_clock_and_a_hung_disk_are_named_until_they_recover() -> Result<
 async fn wrong_clock(cluster: &Cluster) -> Result<()> {
     cluster.control(1)?.shift_wall(9 * DAY_MS)?;
     let said = "the clock of n2 is 9d0h ahead: n2 uses the majority's time and gives up its";
-    let status = wait_for(cluster, STATUS, |text| text.contains(said)).await?;
+    let status = status_with(cluster, said).await?;
     ensure!(status.matches("clock").count() == 1, "{status}");
     let top = cluster.mtactl(0, &["top"]).await?;
     ensure!(top.matches(&format!("warning: {said}")).count() == 1, "{top}");
@@ -80,9 +91,7 @@ async fn hung_disk(cluster: &Cluster) -> Result<()> {
     wait_for(cluster, STATUS, |text| text.contains("Can lose: any one")).await?;
     cluster.control(2)?.hang(Hang::SyncsAndWrites, "spool")?;
     let said = "n3 has a stalled disk and gives up its leaderships";
-    wait_for(cluster, STATUS, |text| text.contains(said)).await?;
-    // The report may have arrived while the first such status was being put together.
-    let status = wait_for(cluster, STATUS, |text| text.contains(said)).await?;
+    let status = status_with(cluster, said).await?;
     ensure!(status.matches("stalled disk").count() == 1, "{status}");
     let untrue = ["Can lose: any", "one of n1", "only n1"];
     ensure!(untrue.iter().all(|text| !status.contains(text)), "{status}");

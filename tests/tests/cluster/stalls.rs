@@ -108,7 +108,9 @@ async fn a_collector_whose_files_hang_gives_up_only_accounting_until_they_work()
 
     for node in cluster.all() {
         eventually("the report of the stall", async || {
-            let shown = cluster.mtactl(node, &["cluster", "status"]).await.ok()?;
+            // Unlike the list of findings, the warnings show what this node itself knows.
+            let status = cluster.json(node, &["cluster", "status"]).await.ok()?;
+            let shown = status["warning"].to_string();
             shown.contains("its replica of accounting applies no entries").then_some(())
         })
         .await?;
