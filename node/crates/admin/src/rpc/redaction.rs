@@ -9,7 +9,9 @@ use std::sync::LazyLock;
 
 use convoy_base::id::{Peer, Role};
 use convoy_schema::admin::{self, domain_item, queue_item};
-use convoy_schema::{backlog, controllers, delays, lookups, objects, shaping, waves, webhooks};
+use convoy_schema::{
+    backlog, controllers, delays, lookups, objects, shaping, warmup, waves, webhooks,
+};
 use futures_util::StreamExt as _;
 use regex::Regex;
 use tokio::sync::mpsc;
@@ -121,6 +123,8 @@ redacted! {
     shaping::Adjustment: evidence;
     shaping::Controller: reply, adjustments;
     shaping::ShowReply: controllers;
+    warmup::Hold: reason;
+    warmup::HoldsReply: holds;
     waves::Wave: text, reply, evidence;
     webhooks::Webhook: status;
     webhooks::WebhookAttempt: error;
@@ -161,6 +165,15 @@ fn redact_stream<T: Send + 'static>(reply: &mut dyn Any, redact: fn(&mut T)) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_reply_that_holds_a_warm_up_is_masked() {
+        let reason = r#"192.0.2.1 got "452 <ann@x.example>: slow down""#.to_owned();
+        let hold = warmup::Hold { reason, ..warmup::Hold::default() };
+        let mut reply = warmup::HoldsReply { holds: vec![hold] };
+        redact_reply(&mut reply);
+        assert_eq!(reply.holds[0].reason, r#"192.0.2.1 got "452 <***@x.example>: slow down""#);
+    }
 
     #[test]
     fn every_form_of_a_local_part_is_masked() {
