@@ -64,8 +64,10 @@ impl Site {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tenant_adds_only_a_free_domain_that_has_its_own_record() -> Result<()> {
-    let site =
-        Site::start("tenant-domain-verification yes\noperator-dkim-domain esp.example\n").await?;
+    let lines = "tenant-domain-verification yes\noperator-dkim-domain esp.example\n\
+                 <rewrite-list all>\n mail-from *@* *@Path.example\n</rewrite-list>\n\
+                 <source 127.0.0.1>\n rewrite-list all\n</source>\n";
+    let site = Site::start(lines).await?;
     let acme = site.tenant("acme", "none").await?;
     let beta = site.tenant("beta", "beta.example,*.wide.example").await?;
     let open = site.tenant("open", "*").await?;
@@ -82,7 +84,7 @@ async fn a_tenant_adds_only_a_free_domain_that_has_its_own_record() -> Result<()
         assert_eq!([&reply["verified"], &reply["changed"]], [&json!(true), &json!(changed)]);
     }
     let taken = ["beta.example", "a.wide.example", "back.example", "esp.example", "a.esp.example"];
-    for domain in taken {
+    for domain in taken.into_iter().chain(["path.example"]) {
         let asked = site.claim(&acme, domain).await?;
         site.publish(&asked, &asked);
         assert_eq!(site.claim(&acme, domain).await?["error"]["code"], "permission_denied");

@@ -94,6 +94,17 @@ impl DomainKeys {
         move |domain| patterns_for(domain).any(|(pattern, _)| known.contains(&pattern))
     }
 
+    /// Whether a key in any scope is for this domain (lower case, ASCII form), for a parent, or for
+    /// all of its subdomains. A key for `*` names no domain.
+    #[must_use]
+    pub fn name_domain(&self, domain: &str) -> bool {
+        let below = DomainPattern::Subdomains(domain.to_owned());
+        let patterns = patterns_for(domain).map(|(pattern, _)| pattern).chain([below]);
+        patterns
+            .filter(|pattern| *pattern != DomainPattern::Any)
+            .any(|pattern| self.tables().any(|table| table.by_pattern.contains_key(&pattern)))
+    }
+
     fn tables(&self) -> impl Iterator<Item = &KeyTable> {
         self.vmtas.values().chain(self.lists.values()).chain([&self.global])
     }

@@ -119,6 +119,17 @@ impl RewriteList {
         rewritten(&self.senders, sender)
     }
 
+    /// Whether a rule gives mail an envelope sender in this domain.
+    #[must_use]
+    pub fn has_return_path_in(&self, domain: &str) -> bool {
+        self.senders.iter().any(|rule| match &rule.to {
+            AddressPattern::Address { domain: Some(new), .. } => {
+                new.trim_end_matches('.').eq_ignore_ascii_case(domain)
+            }
+            AddressPattern::Address { domain: None, .. } | AddressPattern::Null => false,
+        })
+    }
+
     /// The rewritten domain for the `From` header, or `None` if it is unchanged.
     #[must_use]
     pub fn author_domain(&self, domain: &str) -> Option<&str> {

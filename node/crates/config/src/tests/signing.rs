@@ -51,6 +51,23 @@ fn keys_match_in_file_order_including_those_of_parent_domains() {
 }
 
 #[test]
+fn keys_name_the_domains_of_their_macros_and_patterns() {
+    let config = parse_valid(
+        "domain-macro brands a.example, b.example\n\
+         domain-key any,*,/k/any\n\
+         domain-key m1,$brands,/k/m1\n\
+         <virtual-mta v1>\n domain-key v1,*.shop.example,/k/v1\n</virtual-mta>\n\
+         <domain-key-list c7>\n domain-key c1,List.example,/k/c1\n</domain-key-list>\n",
+    );
+    for domain in ["b.example", "x.a.example", "shop.example", "x.shop.example", "list.example"] {
+        assert!(config.domain_keys.name_domain(domain), "{domain}");
+    }
+    for domain in ["free.example", "xa.example", "example"] {
+        assert!(!config.domain_keys.name_domain(domain), "{domain}");
+    }
+}
+
+#[test]
 fn both_signatures_have_their_own_settings() {
     let config = parse_valid(
         "domain-key s,*,/k\n<domain *>\n dkim-sign yes\n dkim-headers X-A, X-B\n \

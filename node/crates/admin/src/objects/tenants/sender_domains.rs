@@ -6,7 +6,6 @@ use std::iter::successors;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use convoy_message::address::domain_key;
 use convoy_schema::objects::{DkimKey, SenderDomainReply, SenderDomainRequest, Tenant};
 use convoy_schema::tenant_lists::{NONE, has_domain};
 use convoy_state::meta::directory::{Entry, Object as _};
@@ -109,17 +108,16 @@ async fn store(ports: &Ports, name: &str, proof: &SenderDomainReply) -> Result<b
 fn is_in_use(ports: &Ports, tenant: &str, domain: &str) -> bool {
     let (config, directory) = (ports.runtime.config(), commit::directory(ports));
     let is_signed_by_operator = |name: &str| {
-        let mut configured = config.domain_keys.all();
-        configured
-            .any(|key| domain_key(key.domains.trim_start_matches(['[', '*', '.', ']'])) == name)
-            || config.esp.operator_dkim_domain.as_deref() == Some(name)
+        config.esp.operator_dkim_domain.as_deref() == Some(name)
             || !directory.dkim_keys("", name).is_empty()
     };
     let keys = directory.page::<DkimKey>(None, &format!("{domain}/"), MAX_KEYS_READ);
     // A key also signs for the subdomains of its domain.
     successors(Some(domain), |name| Some(name.split_once('.')?.1)).any(is_signed_by_operator)
+        || config.domain_keys.name_domain(domain)
         || keys.iter().any(|key| key.value.domain == domain && key.value.tenant != tenant)
         || directory.rival_claim(tenant, domain).is_some()
         || directory.is_bounce_domain(domain)
         || config.processors.name_domain(domain)
+        || config.rewrite_lists.values().any(|list| list.has_return_path_in(domain))
 }
