@@ -9,7 +9,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use convoy_schema::format::shell_word;
 
 /// The words of other MTAs, with `|` between alternatives, and Convoy's command. The first match
-/// applies. `QUEUES` stands for the domain on the command line, or else for all.
+/// applies. `QUEUES` stands for the mail that the command line names, or else for all.
 const EQUIVALENTS: &[(&str, &str)] = &[
     ("flush|retry|requeue|etrn|-f|-q", "schedule QUEUES --retry-recipients"),
     ("postqueue -s|postqueue -i|postsuper -r", "schedule QUEUES --retry-recipients"),
@@ -30,6 +30,9 @@ const EQUIVALENTS: &[(&str, &str)] = &[
 
 /// A word of each command that takes a provider or domain as its argument.
 const WITH_PROVIDER: &[&str] = &["why", "deferrals", "shaping", "rates", "domains", "wave"];
+/// A word of each command that takes a queue pattern instead.
+const WITH_QUEUES: &[&str] =
+    &["list", "delete", "reroute", "pause", "resume", "schedule", "queues", "topqueues", "limits"];
 
 /// Adds tips to the error about an unknown word.
 pub(super) fn add<C: CommandFactory>(mut error: clap::Error, words: &[OsString]) -> clap::Error {
@@ -39,7 +42,13 @@ pub(super) fn add<C: CommandFactory>(mut error: clap::Error, words: &[OsString])
         _ => None,
     };
     let Some(ContextValue::String(unknown)) = unknown else { return error };
-    let words: Vec<&str> = words.iter().skip(1).filter_map(|word| word.to_str()).collect();
+    let words = words.iter().skip(1).filter_map(|word| word.to_str());
+    let words: Vec<&str> = words
+        .flat_map(|word| match word.split_once('=') {
+            Some((name, value)) if name == unknown.as_str() => vec![name, value],
+            _ => vec![word],
+        })
+        .collect();
     let Some(at) = words.iter().position(|word| *word == unknown.as_str()) else { return error };
     let (before, rest) = words.split_at(at);
     // Only the top level has the command `man`.
@@ -57,8 +66,21 @@ pub(super) fn add<C: CommandFactory>(mut error: clap::Error, words: &[OsString])
 fn equivalent(words: &[&str]) -> Option<String> {
     let is_used = |phrase: &str| phrase.split(' ').all(|word| words.contains(&word));
     let (_, command) = EQUIVALENTS.iter().find(|(phrases, _)| phrases.split('|').any(is_used))?;
+    if let Some(address) = words.iter().find(|word| word.contains('@')) {
+        let (_, domain) = address.rsplit_once('@')?;
+        let command = command.replace("--queue QUEUES", "--queue '*/*' --rcpt QUEUES");
+        let is_exact = command.contains("--rcpt");
+        let mail = if is_exact { (*address).to_owned() } else { format!("{domain}/*") };
+        return Some(command.replace("QUEUES", &shell_word(&mail)));
+    }
+    // A line that names some mail, as with a queue id, must not lead to a command for all mail.
+    let is_name = |word: &&str| {
+        let mut known = EQUIVALENTS.iter().flat_map(|(phrases, _)| phrases.split(['|', ' ']));
+        !word.starts_with(['-', '/']) && !known.any(|it| it == *word)
+    };
+    let otherwise = if words.iter().any(is_name) { "DOMAIN/*" } else { "*/*" };
     let pattern = words.iter().copied().find_map(queues);
-    Some(command.replace("QUEUES", &shell_word(pattern.as_deref().unwrap_or("*/*"))))
+    Some(command.replace("QUEUES", &shell_word(pattern.as_deref().unwrap_or(otherwise))))
 }
 
 /// The command lines that result from one more word before `rest`, or from a provider's name
@@ -69,6 +91,9 @@ fn completed<C: CommandFactory>(before: &[&str], rest: &[&str], may_be_typo: boo
         "--provider" | "--domain" if before.iter().any(|it| WITH_PROVIDER.contains(it)) => {
             let line = [before, &rest[1..]].concat();
             return Vec::from_iter(fits::<C>(&line).then(|| quoted(&line)));
+        }
+        "--provider" | "--domain" if before.iter().any(|it| WITH_QUEUES.contains(it)) => {
+            return with_pattern::<C>(before, &rest[1..]);
         }
         _ if word.starts_with('-') => &[],
         _ if word.parse::<IpAddr>().is_ok() => &["source"],
@@ -82,6 +107,16 @@ fn completed<C: CommandFactory>(before: &[&str], rest: &[&str], may_be_typo: boo
         fits::<C>(&line).then(|| quoted(&line))
     };
     missing.iter().filter_map(line).collect()
+}
+
+/// The command lines with a queue pattern in place of the provider at the start of `rest`.
+fn with_pattern<C: CommandFactory>(before: &[&str], rest: &[&str]) -> Vec<String> {
+    let Some((name, rest)) = rest.split_first() else { return Vec::new() };
+    let pattern = queues(name).unwrap_or_else(|| format!("{name}.*/*"));
+    let pattern = pattern.as_str();
+    let forms: [&[&str]; 3] = [&[pattern], &["queue", pattern], &["--queue", pattern]];
+    let lines = forms.into_iter().map(|form| [before, form, rest].concat());
+    lines.filter(|line| fits::<C>(line)).map(|line| quoted(&line)).collect()
 }
 
 /// The pattern for all queues of `word`, if it has the form of a domain or a queue.
@@ -127,6 +162,20 @@ mod tests {
     }
 
     #[test]
+    fn a_line_for_some_mail_gets_no_command_for_all_mail() {
+        for (line, expected) in [
+            ("hold b@a.com", "list --queue '*/*' --rcpt b@a.com --maxitems 0 --hold"),
+            ("flush b@a.com", "schedule 'a.com/*' --retry-recipients"),
+            ("postsuper -h 4F3A1B", "list --queue 'DOMAIN/*' --maxitems 0 --hold"),
+            ("postsuper -d ALL deferred", "delete --queue '*/*' --dry-run"),
+            ("postfix flush", "schedule '*/*' --retry-recipients"),
+        ] {
+            let said = read(line).unwrap_err().to_string();
+            assert!(said.contains(&format!("try: mtactl {expected}\n")), "{line}: {said}");
+        }
+    }
+
+    #[test]
     fn a_missing_word_is_supplied() {
         for (line, expected) in [
             ("--local flush a.com", "--local schedule 'a.com/*' --retry-recipients"),
@@ -138,6 +187,10 @@ mod tests {
             ("list b@a.com", "list --rcpt b@a.com"),
             ("queues", "show queues"),
             ("show deferrals --provider a.com", "show deferrals a.com"),
+            ("show deferrals --provider=a.com", "show deferrals a.com"),
+            ("pause --provider yahoo --for 1h", "pause queue 'yahoo.*/*' --for 1h"),
+            ("list --domain a.com --hold", "list --queue 'a.com/*' --hold"),
+            ("schedule --provider a.com", "schedule 'a.com/*'"),
         ] {
             let said = read(line).unwrap_err().to_string();
             assert!(said.contains(&format!("try: mtactl {expected}\n")), "{line}: {said}");
