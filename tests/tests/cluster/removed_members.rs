@@ -96,6 +96,34 @@ async fn a_reload_and_a_restart_move_pool_mail_and_leave_other_mail() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_preview_and_a_reload_count_the_scheduled_mail_of_a_removed_member() -> Result<()> {
+    let (directory, names) = (TempDir::new()?, dns::serve(HashMap::new()).await?);
+    let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
+    let configure = |member: &str| {
+        let (base, pool) = (base_config(directory.path()), pool(&[member], &sink));
+        let text = format!(
+            "{base}smtp-listener 127.0.0.1:0\nname-server {names}\n{pool}\
+             <source 127.0.0.1>\n process-x-schedule yes\n</source>\n"
+        );
+        std::fs::write(directory.path().join("config"), text)
+    };
+    configure("retired")?;
+    let node = Node::restart(directory.path()).await?;
+    let schedule = "X-Schedule: 2099-01-01 10:00:00/2099-01-01 11:00:00\n";
+    node.submit("a@x.test", schedule).await?;
+    node.submit("b@x.test", &format!("{schedule}x-virtual-mta: retired\n")).await?;
+
+    configure("kept")?;
+    for command in [&["reload", "--dry-run"][..], &["reload"]] {
+        let said = node.mtactl(command).await?;
+        for part in ["1 recipient(s) of a pool move to kept", "1 recipient(s) are stranded"] {
+            ensure!(said.contains(part), "{part}: {said}");
+        }
+    }
+    node.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_moves_the_mail_of_a_member_that_a_push_has_removed() -> Result<()> {
     let (directory, names) = (TempDir::new()?, dns::serve(HashMap::new()).await?);
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;

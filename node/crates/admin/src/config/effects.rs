@@ -11,6 +11,7 @@ use std::time::Duration;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_config::Config;
+use convoy_config::model::pseudo_queues::PseudoQueue;
 use convoy_schema::admin::{ConfigEffects, RemovedVmta};
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::sample::{SampleSize, Sampled};
@@ -40,7 +41,7 @@ pub(crate) async fn of(
     let mut queues: Vec<_> = sizes.into_iter().filter(|(_, size)| *size > 0).collect();
     queues.sort_by_key(|(_, size)| Reverse(*size));
     let (stranded, others): (Vec<_>, Vec<_>) =
-        queues.into_iter().partition(|(queue, _)| new.strands(queue));
+        queues.into_iter().partition(|(queue, _)| loses_vmta(&new, queue));
     let removed = removed(ports, &new, &stranded, deadline).await;
     let absent_sources = if is_preview { absent_sources(ports, &new) } else { Vec::new() };
     let old = ports.runtime.config();
@@ -49,6 +50,12 @@ pub(crate) async fn of(
         false => (Vec::new(), false),
     };
     Some(ConfigEffects { recipients, changes, is_incomplete, removed, absent_sources })
+}
+
+/// Whether the queue's mail needs a virtual MTA that `new` lacks, now or at its scheduled time.
+fn loses_vmta(new: &Config, queue: &QueueName) -> bool {
+    let is_scheduled = PseudoQueue::of(&queue.domain) == Some(PseudoQueue::Scheduled);
+    new.strands(queue) || is_scheduled && !new.vmtas.contains_key(&queue.vmta)
 }
 
 /// The source addresses that this node cannot find. The nodes publish only the addresses that are

@@ -23,7 +23,7 @@ pub(crate) struct RollupRule {
 }
 
 /// One rollup, combined from all `mx` lines with its name.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rollup {
     /// The rollup's name, which is the domain of its queues.
     pub name: String,
@@ -59,7 +59,7 @@ impl Rollup {
 }
 
 /// All rollups of the configuration.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rollups {
     /// The rollups, in order of first appearance.
     all: Vec<Rollup>,

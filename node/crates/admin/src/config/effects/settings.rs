@@ -9,7 +9,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use convoy_base::clock::monotonic;
 use convoy_base::id::QueueName;
-use convoy_config::model::pseudo_queues::sends_nothing;
+use convoy_config::model::pseudo_queues::{PseudoQueue, sends_nothing};
+use convoy_config::model::rollups::is_rollup;
 use convoy_config::{Config, DomainSettings};
 use convoy_schema::admin::SettingChange;
 
@@ -61,7 +62,10 @@ pub(super) fn changes(
 /// Groups the queues, which share their cached settings if they match the same sections.
 fn groups<'a>(old: &Config, new: &Config, queues: &'a [(QueueName, u64)]) -> Vec<Group<'a>> {
     let mut groups: HashMap<_, Group<'a>> = HashMap::new();
-    for (queue, size) in queues.iter().filter(|(queue, _)| !sends_nothing(&queue.domain)) {
+    let is_sent = |domain: &str| {
+        !sends_nothing(domain) || PseudoQueue::of(domain) == Some(PseudoQueue::Scheduled)
+    };
+    for (queue, size) in queues.iter().filter(|(queue, _)| is_sent(&queue.domain)) {
         let settings = [old, new].map(|config| config.queue(&queue.domain, &queue.vmta));
         let key = (&queue.vmta, settings.each_ref().map(Arc::as_ptr));
         let group =
@@ -76,12 +80,19 @@ fn groups<'a>(old: &Config, new: &Config, queues: &'a [(QueueName, u64)]) -> Vec
 
 /// The name, the old value and the new value of each setting that differs.
 fn differences(old: &Config, new: &Config, group: &Group<'_>) -> Vec<[String; 3]> {
-    let [before, mut after] = [old, new].map(|config| effective(config, group.queues[0]));
+    let [mut before, mut after] = [old, new].map(|config| effective(config, group.queues[0]));
     // Passwords are masked, so their texts are always equal.
     if let [Some(one), Some(other)] = group.settings.each_ref().map(|it| it.auth.as_ref())
         && one.password != other.password
     {
         after.insert("auth-password".to_owned(), "another password".to_owned());
+    }
+    // Which domains a rollup gains or loses depends on their MX records, which are not looked up.
+    let may_move = |it: &&QueueName| is_rollup(&it.domain) || new.may_roll_up(&it.domain, &it.vmta);
+    if old.rollups != new.rollups && group.queues.iter().any(may_move) {
+        let other = "another list, which may move mail to a queue with other limits";
+        before.insert("mx-rollup-list".to_owned(), "the current list".to_owned());
+        after.insert("mx-rollup-list".to_owned(), other.to_owned());
     }
     let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     let difference = |name: &String| {
@@ -148,6 +159,26 @@ mod tests {
         }
         let unused = "<domain d.test>\nmax-smtp-out 1\n</domain>";
         assert!(changed([""; 3], [unused, "", ""]).is_empty());
+    }
+
+    #[test]
+    fn other_rollups_concern_the_mail_that_goes_to_mx_hosts() {
+        let list = "<mx-rollup-list>\nmx *.mx.test big.rollup\n</mx-rollup-list>";
+        let route = "smtp-hosts r.test";
+        let found = changed(["", "", route], [list, "", route]);
+        let found: Vec<_> = found.iter().map(|it| (it.name.as_str(), it.recipients)).collect();
+        assert_eq!(found, [("mx-rollup-list", 6)]);
+        assert!(changed([list, "", ""], [list, "", ""]).is_empty());
+    }
+
+    #[test]
+    fn scheduled_mail_is_compared_but_mail_that_only_bounces_is_not() {
+        let (old, new) = (config([""; 3]), config(["", "smtp-source-host 192.0.2.1", ""]));
+        let queue = |domain: &str| QueueName { domain: domain.to_owned(), vmta: "v".to_owned() };
+        let (found, _) =
+            changes(&old, &new, &[(queue("{scheduled}"), 3), (queue("{malformed}"), 4)]);
+        let found: Vec<_> = found.iter().map(|it| (it.name.as_str(), it.recipients)).collect();
+        assert_eq!(found, [("smtp-source-host of the virtual MTA", 3)]);
     }
 
     #[test]
