@@ -93,7 +93,12 @@ impl Tracker {
         let notification = self.compare(announced);
         self.changed_at = notification.has_changes().then_some(self.changed_at.unwrap_or(now));
         let wait = MAX_GROUP_WAIT.min(self.delay / 4);
-        self.changed_at.is_none_or(|at| at + wait <= now).then_some(notification)
+        // A finding that keeps returning may never be present for the whole wait at a time.
+        let has_waited = notification.begun.iter().any(|it| {
+            let episode = self.episodes.get(&(it.name.clone(), it.subject.clone()));
+            episode.is_some_and(|episode| episode.present_for >= self.delay + wait)
+        });
+        (has_waited || self.changed_at.is_none_or(|at| at + wait <= now)).then_some(notification)
     }
 
     fn observe(&mut self, now: Instant, findings: Vec<HealthFinding>, missing: &[String]) {
@@ -164,7 +169,11 @@ mod tests {
     /// Plays one word a second, with a delay of 4 seconds. A letter is a finding. With `?` a node
     /// is missing, with `~` all is silenced, with `!` the target is down, and `^` is a restart.
     fn play(script: &str) -> String {
-        let (delay, mut now) = (Duration::from_secs(4), monotonic());
+        play_with(Duration::from_secs(4), script)
+    }
+
+    fn play_with(delay: Duration, script: &str) -> String {
+        let mut now = monotonic();
         let (mut tracker, mut announced, mut sent) = (Tracker::new(delay), Vec::new(), Vec::new());
         for word in script.split(' ') {
             now += Duration::from_secs(1);
@@ -204,6 +213,12 @@ mod tests {
         ] {
             assert_eq!(play(script), expected, "{script}");
         }
+    }
+
+    #[test]
+    fn a_fault_that_returns_for_less_than_the_wait_for_others_is_announced_once() {
+        let script = ("a ".repeat(20) + &". ".repeat(20)).repeat(20);
+        assert_eq!(play_with(Duration::from_secs(120), &script), "+a");
     }
 
     #[test]
