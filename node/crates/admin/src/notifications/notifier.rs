@@ -4,17 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
-use convoy_base::id::GroupId;
+use convoy_base::id::{GroupId, NodeId};
 use convoy_config::model::notify::{Channel, Target};
 use convoy_schema::admin::{HealthFinding, OverviewReply};
 use convoy_schema::finding::Kind;
-use convoy_schema::notifications::{NotificationChange, TargetState, notification_change};
+use convoy_schema::notifications::{
+    Announced, NotificationChange, TargetState, notification_change,
+};
 use convoy_schema::storage::command::Kind::ChangeNotifications;
 use convoy_state::webhook_policy::Backoff;
 use futures_util::future::BoxFuture;
 use sha2::{Digest as _, Sha256};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
 use super::sender::Sender;
@@ -26,6 +28,8 @@ use crate::ports::Ports;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long a new leader waits for the record of its predecessor's last notification.
 const TAKEOVER_WAIT: Duration = Duration::from_secs(5);
+/// A stalled disk blocks the record of a notification, and must not block the next notification.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often Alertmanager gets the ongoing findings again. It forgets them when it restarts.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 const BACKOFF: Backoff = Backoff { first: INTERVAL, longest: Duration::from_secs(60) };
@@ -44,7 +48,7 @@ pub(super) async fn run(sender: Sender, renew: RenewFindings) {
                 let mut tasks = JoinSet::new();
                 tasks.spawn(Notifier::new(&sender, &target).for_cluster(renew));
                 if is_http(&target) {
-                    tasks.spawn(Notifier::new(&sender, &target).without_quorum());
+                    tasks.spawn(Notifier::new(&sender, &target).without_quorum(renew));
                 }
                 running.push((target, tasks));
             }
@@ -75,6 +79,26 @@ fn is_leader(ports: &Ports) -> bool {
     let me = ports.meta.me();
     ports.meta.leader(GroupId::META) == Some(me)
         && ports.cluster.groups().iter().any(|it| it.group == GroupId::META && it.is_led(me))
+}
+
+/// Whether the finding is about groups that cannot commit. The meta group may be one of them.
+fn is_about_quorum(finding: &HealthFinding) -> bool {
+    [Kind::NoMajority, Kind::NoLeader, Kind::LogStalled].into_iter().any(|kind| finding.is(kind))
+}
+
+/// The findings about the quorum that node `me` reports. Among the nodes that reach each other, the
+/// one with the lowest id announces them, and it also reports their end.
+fn quorum_findings(overview: &OverviewReply, me: NodeId, sent: &[Announced]) -> Vec<HealthFinding> {
+    let OverviewReply { nodes, missing, all_findings, .. } = overview;
+    let is_first = nodes.iter().all(|it| it.id >= me.0 || missing.contains(&it.name));
+    // The other findings follow from a missing majority.
+    let has_majority = !all_findings.iter().any(|it| it.is(Kind::NoMajority));
+    let is_own = |it: &HealthFinding| {
+        sent.iter().any(|known| known.name == it.name)
+            || (is_first && (has_majority || it.is(Kind::NoMajority)))
+    };
+    let own = all_findings.iter().filter(|it| is_about_quorum(it) && is_own(it));
+    own.map(|it| HealthFinding { subject: me.to_string(), ..it.clone() }).collect()
 }
 
 struct Notifier {
@@ -121,8 +145,7 @@ impl Notifier {
             if leads_since.is_none_or(|since| now < since + TAKEOVER_WAIT) {
                 continue;
             }
-            // The latest list can be older than a repair, such as the return of the quorum.
-            if self.retry_at <= now && due.as_ref().is_some_and(|due| !due.begun.is_empty()) {
+            if self.needs_confirmation(due.as_ref()) {
                 let fresh = renew(&ports).await;
                 due = self.observe_cluster(&fresh);
             }
@@ -135,6 +158,11 @@ impl Notifier {
         }
     }
 
+    /// The latest list can be older than a repair, such as the return of the quorum.
+    fn needs_confirmation(&self, due: Option<&Notification>) -> bool {
+        self.retry_at <= monotonic() && due.is_some_and(|due| !due.begun.is_empty())
+    }
+
     fn observe_cluster(&mut self, overview: &OverviewReply) -> Option<Notification> {
         let wanted = overview.all_findings.iter().filter(|it| self.wants(it)).cloned().collect();
         self.observe(wanted, &overview.missing)
@@ -142,29 +170,30 @@ impl Notifier {
 
     /// A target is not notified of its own failure, nor of what [`Self::without_quorum`] sends.
     fn wants(&self, finding: &HealthFinding) -> bool {
-        if finding.is(Kind::NoMajority) {
+        if is_about_quorum(finding) {
             return !is_http(&self.target);
         }
         !finding.is(Kind::NotificationFailing) || finding.subject != self.target.name
     }
 
-    /// Reports a lost quorum, which needs neither a leader nor the store. Among the nodes that
-    /// reach each other, the one with the lowest id does so, and it also reports the end.
-    async fn without_quorum(mut self) {
-        let me = self.sender.ports.meta.me();
+    /// Reports a lost quorum, which needs neither a leader nor the store. Nodes that answer can
+    /// lose it too, as when their disks stall.
+    async fn without_quorum(mut self, renew: RenewFindings) {
+        let ports = self.sender.ports.clone();
         loop {
             sleep(INTERVAL).await;
-            let overview = self.sender.ports.monitor.findings.latest();
-            let is_first = overview
-                .nodes
-                .iter()
-                .all(|it| it.id >= me.0 || overview.missing.contains(&it.name));
-            let lost = overview.all_findings.iter().find(|it| it.is(Kind::NoMajority));
-            let lost = lost.filter(|_| is_first || !self.state.announced.is_empty());
-            let own = lost.map(|it| HealthFinding { subject: me.to_string(), ..it.clone() });
-            let due = self.observe(Vec::from_iter(own), &[]);
+            let mut due = self.observe_quorum(&ports.monitor.findings.latest());
+            if self.needs_confirmation(due.as_ref()) {
+                let fresh = renew(&ports).await;
+                due = self.observe_quorum(&fresh);
+            }
             self.send(due).await;
         }
+    }
+
+    fn observe_quorum(&mut self, overview: &OverviewReply) -> Option<Notification> {
+        let own = quorum_findings(overview, self.sender.ports.meta.me(), &self.state.announced);
+        self.observe(own, &[])
     }
 
     fn observe(&mut self, mut all: Vec<HealthFinding>, missing: &[String]) -> Option<Notification> {
@@ -202,8 +231,39 @@ impl Notifier {
     async fn save(&self) {
         let kind = Some(notification_change::Kind::Target(self.state.clone()));
         let command = ChangeNotifications(NotificationChange { kind });
-        if let Err(error) = self.sender.ports.meta.propose_command(command).await {
+        let saving = timeout(SAVE_TIMEOUT, self.sender.ports.meta.propose_command(command));
+        if let Ok(Err(error)) = saving.await {
             debug!("cannot replicate the state of notifications, will retry: {error}");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_schema::admin::NodeOverview;
+
+    use super::*;
+
+    #[test]
+    fn the_first_node_reports_groups_that_cannot_commit_even_if_all_nodes_answer() {
+        for (me, cause, sent, expected) in [
+            (1, Kind::DiskStalled, "", "LogStalled n1"),
+            (2, Kind::DiskStalled, "", ""),
+            (2, Kind::DiskStalled, "LogStalled", "LogStalled n2"),
+            (1, Kind::NoLeader, "", "NoLeader n1, LogStalled n1"),
+            (1, Kind::NoMajority, "", "NoMajority n1"),
+            (1, Kind::NoMajority, "LogStalled", "NoMajority n1, LogStalled n1"),
+        ] {
+            let overview = OverviewReply {
+                nodes: (1..=3).map(|id| NodeOverview { id, ..NodeOverview::default() }).collect(),
+                all_findings: vec![cause.of("", ""), Kind::LogStalled.of("", "")],
+                ..OverviewReply::default()
+            };
+            let sent = [Announced { name: sent.to_owned(), ..Announced::default() }];
+            let found = quorum_findings(&overview, NodeId(me), &sent);
+            let found: Vec<_> =
+                found.iter().map(|it| format!("{} {}", it.name, it.subject)).collect();
+            assert_eq!(found.join(", "), expected);
         }
     }
 }
