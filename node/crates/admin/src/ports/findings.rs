@@ -1,46 +1,95 @@
 //! The node's latest overview of the cluster, for readers that must not make calls.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::serial::Mutex;
-use convoy_schema::admin::{FindingStart, HealthFinding, OverviewReply};
+use convoy_schema::admin::{FindingStart, OverviewReply};
 
 /// The findings of an older overview, as on a node that was suspended, may have ended in between.
 const MAX_AGE: Duration = Duration::from_secs(60);
 
+#[derive(Debug, Default)]
+struct Latest {
+    made_at: Option<Instant>,
+    overview: Arc<OverviewReply>,
+    /// By name and subject: the start, and the nodes that were missing when it was last seen.
+    starts: BTreeMap<(String, String), (u64, Vec<String>)>,
+}
+
+impl Latest {
+    fn age(&self) -> Duration {
+        self.made_at.map_or(Duration::MAX, |at| monotonic().saturating_duration_since(at))
+    }
+}
+
 /// The latest overview, and when it was made.
 #[derive(Debug, Default)]
-pub(crate) struct Findings(Mutex<Option<(Instant, Arc<OverviewReply>)>>);
+pub(crate) struct Findings(Mutex<Latest>);
 
 impl Findings {
+    /// A finding that vanishes together with a node's report keeps its start until that is back.
     pub(crate) fn publish(&self, overview: &OverviewReply) {
-        *self.0.lock() = Some((monotonic(), Arc::new(overview.clone())));
+        let mut latest = self.0.lock();
+        let is_recent = latest.age() <= MAX_AGE;
+        latest.starts.retain(|_, (_, missing)| {
+            is_recent && overview.missing.iter().any(|node| !missing.contains(node))
+        });
+        for one in &overview.all_findings {
+            let key = (one.name.clone(), one.subject.clone());
+            latest.starts.insert(key, (one.since_ms, overview.missing.clone()));
+        }
+        latest.made_at = Some(monotonic());
+        latest.overview = Arc::new(overview.clone());
     }
 
     /// The latest overview. It is empty until one has been published.
     pub(crate) fn latest(&self) -> Arc<OverviewReply> {
-        self.0.lock().as_ref().map(|(_, overview)| Arc::clone(overview)).unwrap_or_default()
+        Arc::clone(&self.0.lock().overview)
     }
 
     pub(crate) fn age(&self) -> Duration {
-        self.0
-            .lock()
-            .as_ref()
-            .map_or(Duration::MAX, |(at, _)| monotonic().saturating_duration_since(*at))
+        self.0.lock().age()
     }
 
-    /// The start times of the current findings.
+    /// The start times of the findings that are not known to have ended.
     pub(crate) fn starts(&self) -> Vec<FindingStart> {
-        if self.age() > MAX_AGE {
+        let latest = self.0.lock();
+        if latest.age() > MAX_AGE {
             return Vec::new();
         }
-        let start = |one: &HealthFinding| FindingStart {
-            name: one.name.clone(),
-            subject: one.subject.clone(),
-            since_ms: one.since_ms,
-        };
-        self.latest().all_findings.iter().map(start).collect()
+        let starts = latest.starts.iter().map(|((name, subject), (since_ms, _))| FindingStart {
+            name: name.clone(),
+            subject: subject.clone(),
+            since_ms: *since_ms,
+        });
+        starts.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_schema::finding::Kind;
+
+    use super::*;
+
+    #[test]
+    fn a_start_outlasts_the_absence_of_a_node_but_not_the_end_of_the_finding() {
+        let findings = Findings::default();
+        for (present, missing, expected) in
+            [("n1 n2", "", "n1 n2"), ("n1", "n2", "n1 n2"), ("", "n2", "n2"), ("", "", "")]
+        {
+            findings.publish(&OverviewReply {
+                all_findings: Vec::from_iter(
+                    present.split_whitespace().map(|node| Kind::DiskFilling.of(node, "")),
+                ),
+                missing: missing.split_whitespace().map(str::to_owned).collect(),
+                ..OverviewReply::default()
+            });
+            let known: Vec<_> = findings.starts().into_iter().map(|it| it.subject).collect();
+            assert_eq!(known.join(" "), expected);
+        }
     }
 }
