@@ -19,6 +19,7 @@ use futures_util::future::join_all;
 use tonic::Status;
 
 pub use self::notifier::RenewFindings;
+pub(crate) use self::render::subject_label;
 use self::sender::Sender;
 pub use self::sender::{SEND_TIMEOUT, Transport};
 use self::tracker::Notification;

@@ -7,6 +7,7 @@ use convoy_schema::admin::HealthFinding;
 use convoy_schema::event_formats::time;
 use convoy_schema::format::{plain, time_zoned};
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 
 use super::tracker::Notification;
 
@@ -21,6 +22,17 @@ fn public(text: &str) -> String {
     let words = text.split(' ').map(|word| if word.contains('@') { "***" } else { word });
     let text = plain(&words.collect::<Vec<_>>().join(" "));
     text[..text.floor_char_boundary(MAX_TEXT_BYTES)].to_owned()
+}
+
+/// A subject as a label. A label identifies an alert or a series, so a hash tells apart the
+/// subjects of which a part is hidden.
+pub(crate) fn subject_label(subject: &str) -> String {
+    let shown = public(subject);
+    if shown == subject {
+        return shown;
+    }
+    let hash = Sha256::digest(subject);
+    format!("{shown} #{:08x}", u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]))
 }
 
 /// The first line, which is also the subject of a mail. It has no text from a finding but a name.
@@ -54,6 +66,8 @@ pub(super) fn lines(notification: &Notification) -> Vec<String> {
 /// The body for an incoming webhook of Slack or Mattermost.
 pub(super) fn chat(host: &str, notification: &Notification) -> Value {
     let text = format!("{}\n{}", title(host, notification), lines(notification).join("\n"));
+    // Mattermost would show `[words](URL)` in a job's name as a link or an image.
+    let text = text.replace("](", "] (");
     let mut text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
     if text.len() > MAX_CHAT_BYTES {
         text.truncate(text[..text.floor_char_boundary(MAX_CHAT_BYTES)].rfind('\n').unwrap_or(0));
@@ -74,7 +88,7 @@ pub(super) fn alerts(
             "labels": {
                 "alertname": finding.name,
                 "severity": finding.severity(),
-                "subject": public(&finding.subject),
+                "subject": subject_label(&finding.subject),
                 "service": "convoy",
                 "cluster": cluster,
             },
@@ -108,5 +122,23 @@ mod tests {
         for form in [message, posted, lines(&all).concat()] {
             assert!(form.contains("550 ***") && !form.contains("a.example"), "{form}");
         }
+    }
+
+    #[test]
+    fn subjects_that_differ_in_a_hidden_address_are_different_alerts() {
+        let subjects = ["user ann@a.example", "user bob@a.example", "user app"];
+        let begun = subjects.map(|it| Kind::SenderUnusual.of(it, "")).to_vec();
+        let all = Notification { begun, ..Notification::default() };
+        let posted = alerts("c", &all, Timestamp(1), Timestamp(1));
+        let [ann, bob, app] = [0_usize, 1, 2].map(|at| &posted[at]["labels"]["subject"]);
+        assert_ne!(ann, bob);
+        assert_eq!(app.as_str(), Some("user app"));
+    }
+
+    #[test]
+    fn a_name_does_not_become_a_link_in_a_chat() {
+        let begun = vec![Kind::BreakerTripped.of("job ![fix](//a.example)", "")];
+        let message = chat("mta", &Notification { begun, ..Notification::default() }).to_string();
+        assert!(message.contains("job ![fix] (//a.example)"), "{message}");
     }
 }
