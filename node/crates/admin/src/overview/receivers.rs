@@ -36,7 +36,7 @@ pub(super) fn findings(
     let large = providers.iter().filter(|one| harmed(one) >= least);
     let of_waves = waves.iter().map(|one| wave(one, providers));
     of_waves
-        .chain(sources(providers, controllers, is_in_use))
+        .chain(sources(providers, controllers, is_in_use, least))
         .chain(large.filter_map(provider))
         .collect()
 }
@@ -98,10 +98,12 @@ fn sources(
     providers: &[ProviderOverview],
     controllers: &Controllers,
     is_in_use: InUse<'_>,
+    least_volume: u64,
 ) -> Vec<HealthFinding> {
     let mut by_address = BTreeMap::<String, Vec<(&str, &ProviderOverview)>>::new();
     for provider in providers {
-        for (address, state) in unusable_sources(provider, controllers, is_in_use) {
+        let is_large = harmed(provider) + provider.delivered >= least_volume;
+        for (address, state) in unusable_sources(provider, is_large, controllers, is_in_use) {
             by_address.entry(address).or_default().push((state, provider));
         }
     }
@@ -119,8 +121,10 @@ fn sources(
 }
 
 /// The addresses that cannot send to a provider, each with the words that go before its name.
+/// At a small provider, greylisting or a few unknown users can be all that an address has met.
 fn unusable_sources(
     provider: &ProviderOverview,
+    is_large: bool,
     controllers: &Controllers,
     is_in_use: InUse<'_>,
 ) -> BTreeMap<String, &'static str> {
@@ -128,7 +132,7 @@ fn unusable_sources(
     for source in &provider.sources {
         if source.is_disabled {
             states.insert(source.address.clone(), "disabled for");
-        } else if trouble::is_refused(provider, &conditions, source) {
+        } else if is_large && trouble::is_refused(provider, &conditions, source) {
             states.insert(source.address.clone(), "failing at");
         }
     }
@@ -167,6 +171,20 @@ mod tests {
             let found = findings(&[one, healthy], &[], &Controllers::default(), &|_, _| true);
             let names: Vec<_> = found.into_iter().map(|it| it.name).collect();
             assert_eq!(names.join(" "), expected, "{condition:?}");
+        }
+    }
+
+    #[test]
+    fn a_few_failures_at_a_small_provider_are_not_blamed_on_an_address() {
+        for (delivered, expected) in [(1, None), (500, Some("SourceBlocked"))] {
+            let sources = vec![
+                SourceOutcomes { delivered, ..SourceOutcomes::default() },
+                SourceOutcomes { deferred: 3, ..SourceOutcomes::default() },
+            ];
+            let one = ProviderOverview { delivered, deferred: 3, sources, ..Default::default() };
+            let healthy = ProviderOverview { delivered: 9000, ..Default::default() };
+            let found = findings(&[one, healthy], &[], &Controllers::default(), &|_, _| true);
+            assert_eq!(found.first().map(|it| it.name.as_str()), expected);
         }
     }
 
