@@ -151,8 +151,8 @@ impl Person {
     /// Whether a text, such as a message, has the address.
     #[must_use]
     pub fn is_in(&self, text: &[u8]) -> bool {
-        let lower = String::from_utf8_lossy(text).to_ascii_lowercase();
-        let fits = |range: Range<usize>| is_whole(&lower, &range);
+        let lower = self.lower_case(&String::from_utf8_lossy(text));
+        let fits = |range: Range<usize>| self.is_whole(&lower, &range);
         match &self.format_4 {
             Some(all) => all.iter().flat_map(|it| occurrences(&lower, it)).any(fits),
             None => self.index.find(lower.as_bytes()).any(fits),
@@ -168,7 +168,7 @@ impl Person {
 
     /// Replaces the address in a text, and returns whether it was there.
     pub fn mask(&self, text: &mut String) -> bool {
-        self.mask_if(text, is_whole)
+        self.mask_if(text, |lower, range| self.is_whole(lower, range))
     }
 
     /// Like [`Self::mask`], but also within a longer address if the text is the person's own.
@@ -187,10 +187,27 @@ impl Person {
         }
     }
 
+    /// The text in lower case, with every character at its old offset. Format 4 knows only ASCII.
+    fn lower_case(&self, text: &str) -> String {
+        if text.is_ascii() || !self.is_by_ownership() {
+            return text.to_ascii_lowercase();
+        }
+        let lower = |c: char| c.to_lowercase().next().filter(|it| it.len_utf8() == c.len_utf8());
+        text.chars().map(|c| lower(c).unwrap_or(c)).collect()
+    }
+
+    /// Whether an occurrence in a lower-case text is not a part of another person's address.
+    fn is_whole(&self, text: &str, range: &Range<usize>) -> bool {
+        let (is_verp, before) = (is_verp(text, range), &text[..range.start]);
+        let is_separated = self.is_by_ownership() && ends_in_encoded_separator(before);
+        (is_separated || !continues_local(before, is_verp))
+            && (is_verp || !continues_domain(&text[range.end..]))
+    }
+
     /// `fits` is given the text in lower case, and an occurrence.
-    fn mask_if(&self, text: &mut String, fits: fn(&str, &Range<usize>) -> bool) -> bool {
+    fn mask_if(&self, text: &mut String, fits: impl Fn(&str, &Range<usize>) -> bool) -> bool {
         let mut pass = |spelling: Option<&String>| {
-            let lower = text.to_ascii_lowercase();
+            let lower = self.lower_case(text);
             let mut ranges = match spelling {
                 Some(spelling) => occurrences(&lower, spelling),
                 None => self.index.find(lower.as_bytes()).collect(),
@@ -240,7 +257,11 @@ fn spellings(address: &str, is_format_5: bool) -> Vec<Spelling> {
             (local.to_owned(), format!("={domain}@")),
         ]);
         if is_format_5 {
+            // A URL that is a parameter of another one is encoded twice.
+            let twice = |text: &str| percent_encoded(&percent_encoded(text));
             all.extend([
+                (twice(local), format!("%2540{}", twice(&domain))),
+                (percent_encoded(local), format!("@{domain}")),
                 (local.to_owned(), format!("={domain}={}@", local.matches('-').count())),
                 (percent_encoded(local), format!("%40{}", percent_encoded(&domain))),
                 (local.replace('"', "\\\""), format!("@{domain}")),
@@ -267,11 +288,15 @@ fn is_verp(text: &str, range: &Range<usize>) -> bool {
     text[..range.end].ends_with('@')
 }
 
-/// Whether an occurrence in a lower-case text is not a part of another person's address.
-fn is_whole(text: &str, range: &Range<usize>) -> bool {
-    let is_verp = is_verp(text, range);
-    !continues_local(&text[..range.start], is_verp)
-        && (is_verp || !continues_domain(&text[range.end..]))
+/// Whether a text ends in a character that separates words and is URL-encoded once or twice.
+fn ends_in_encoded_separator(text: &str) -> bool {
+    let Some((rest, code)) = text.split_at_checked(text.len().saturating_sub(2)) else {
+        return false;
+    };
+    let separates =
+        |it: u8| it.is_ascii() && !it.is_ascii_alphanumeric() && !b"._'-+".contains(&it);
+    (rest.ends_with('%') || rest.ends_with("%25"))
+        && u8::from_str_radix(code, 16).is_ok_and(separates)
 }
 
 /// Whether the text before a match ends in the beginning of a longer local part.

@@ -253,3 +253,25 @@ fn a_tenant_masks_the_dsns_for_its_own_mail_also_after_an_earlier_erasure() {
         assert!(!has(&state, own) && !has(&state, "beta-erased"));
     }
 }
+
+#[test]
+fn format_5_masks_an_address_within_a_url_and_in_any_capitals() {
+    let people = list(&[ANN, "b+b@x.example", "jörg@bücher.example"], "");
+    for (before, address) in [
+        ("?u=mailto%3A", "ann%40x.example"),
+        ("?to=cy%40x.example%2C", "ann%40x.example"),
+        ("?next=%252Fp%253Fe%253D", "b%252Bb%2540x.example"),
+        ("/users/", "b%2Bb@x.example"),
+        ("İ ẞ Ü ", "JÖRG@BÜCHER.EXAMPLE"),
+    ] {
+        let mut text = format!("{before}{address}");
+        assert!(people.is_in(text.as_bytes()), "{text}");
+        let people = Person::new(&people.subject_for(text.as_bytes())).unwrap();
+        assert!(people.mask(&mut text), "{text}");
+        assert_eq!(text, format!("{before}{PLACEHOLDER}"));
+    }
+    for other in ["jo%2Bann%40x.example", "j%C3%B6ann%40x.example", "3aann@x.example"] {
+        assert!(!people.is_in(other.as_bytes()), "{other}");
+    }
+    assert!(!person(ANN, "").is_in(b"mailto%3Aann%40x.example"), "format 4 must not change");
+}
