@@ -275,3 +275,15 @@ fn format_5_masks_an_address_within_a_url_and_in_any_capitals() {
     }
     assert!(!person(ANN, "").is_in(b"mailto%3Aann%40x.example"), "format 4 must not change");
 }
+
+#[test]
+fn a_command_does_not_grow_with_the_addresses_that_share_a_local_part() {
+    let all = Vec::from_iter((0..100).map(|n| format!("info@{n}.example")));
+    let mut all = Vec::from_iter(all.iter().map(String::as_str));
+    all.push("info@bücher.example");
+    let people = list(&all, "");
+    let subject = people.subject_for(b"Info@7.example info@y.example n-info=8.example@a.example");
+    assert_eq!(subject.addresses, ["info@7.example", "info@8.example"]);
+    let subject = people.subject_for("info@BÜCHER.example".as_bytes());
+    assert!(Person::new(&subject).unwrap().is("info@BÜCHER.example"));
+}

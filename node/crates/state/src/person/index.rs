@@ -45,10 +45,20 @@ impl Index {
         })
     }
 
-    /// The numbers of the addresses whose local parts are in the text.
+    /// The numbers of the addresses that may be in the text. An international domain or an address
+    /// literal has too many spellings, so the local part before it is enough.
     pub(super) fn candidates(&self, text: &[u8]) -> BTreeSet<usize> {
-        let found: BTreeMap<_, _> = self.locals(text).map(|(_, it)| (&it.0, &it.1)).collect();
-        found.into_values().flatten().map(|(_, number)| *number).collect()
+        let (mut found, mut unclear) = (BTreeSet::new(), BTreeMap::new());
+        let is_in_name = |byte: &u8| byte.is_ascii_alphanumeric() || b".-_".contains(byte);
+        for (end, (local, rests)) in self.locals(text) {
+            found.extend(prefixes(rests, text[end..].iter()).into_iter().map(|it| it.1));
+            let next = text[end + 1..].iter().find(|it| !is_in_name(it));
+            if next.is_some_and(|it| !it.is_ascii() || *it == b'[') {
+                unclear.insert(local, rests);
+            }
+        }
+        found.extend(unclear.into_values().flatten().map(|it| it.1));
+        found
     }
 }
 
