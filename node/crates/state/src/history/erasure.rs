@@ -135,11 +135,15 @@ fn erase_event(person: &Person, event: &mut RecipientEvent) {
     if let Some(details) = &mut event.details {
         texts.push(&mut details.recipient);
         if let Some(given) = &mut details.annotation {
-            if is_own && !person.is_by_ownership() {
+            // From format 5 on, only the other recipients of the message show these texts.
+            let is_shown = is_own && !person.is_by_ownership();
+            if is_shown {
                 given.recipient_metadata.clear();
             }
-            texts.extend([&mut given.metadata, &mut given.recipient_metadata, &mut given.copy]);
-            texts.extend(&mut given.tags);
+            let shared = [&mut given.metadata, &mut given.recipient_metadata, &mut given.copy];
+            for text in shared.into_iter().chain(&mut given.tags) {
+                person.mask_in(text, is_shown);
+            }
         }
     }
     for text in texts {

@@ -432,3 +432,17 @@ fn erased_recipients_lose_the_texts_of_a_request_and_the_others_keep_them() {
         assert!(count > 3 || !has(&replica.state, "private"));
     }
 }
+
+#[test]
+fn a_recipient_keeps_its_own_address_in_the_texts_that_it_shares_with_an_erased_one() {
+    const JOANN: &str = "joann@example.org";
+    let mut replica = Replica::new(settings());
+    let metadata = |address: &str| format!(r#"{{"to":"{address} {JOANN}"}}"#);
+    let mut message = replica.message("acme", "a", &[ANN, JOANN], &metadata(ANN));
+    message.annotation.tags = vec![JOANN.into()];
+    replica.store(&[message]);
+    assert_eq!(erase_person(&mut replica.state, &list(&[ANN], "acme"), Place::History), 1);
+    let other = replica.read_all(of("acme")).pop().unwrap();
+    assert_eq!(other.metadata, metadata(PLACEHOLDER));
+    assert_eq!(other.tags, [JOANN]);
+}
