@@ -2,6 +2,7 @@ use convoy_base::clock::Timestamp;
 use convoy_message::address::Address;
 use convoy_message::verp;
 use convoy_schema::accounting::RecipientEvent;
+use convoy_schema::admin::{HistoryEvent, HistoryEventKind};
 use convoy_schema::objects::{Action, Suppression, SuppressionRow};
 use prost::Message as _;
 
@@ -286,4 +287,50 @@ fn a_command_does_not_grow_with_the_addresses_that_share_a_local_part() {
     assert_eq!(subject.addresses, ["info@7.example", "info@8.example"]);
     let subject = people.subject_for("info@BÜCHER.example".as_bytes());
     assert!(Person::new(&subject).unwrap().is("info@BÜCHER.example"));
+}
+
+#[test]
+fn a_forwarded_bounce_is_the_persons_by_its_verp_sender() {
+    const HOME: &str = "private@home.example";
+    let (own, other) = ("news-ann=x.example@a.example", "beta-ann=x.example@a.example");
+    for tenant in ["acme", ""] {
+        let mut state = Memory::default();
+        let all = [
+            ("d", "acme", own, ANN, "250"),
+            ("rb", tenant, own, HOME, "private"),
+            ("rb", "", other, "kept@home.example", "550"),
+        ];
+        let records = all.into_iter().map(|(kind, tenant, orig, rcpt, reply)| {
+            let texts = format!(r#""orig":"{orig}","rcpt":"{rcpt}","dsnDiag":"{reply}""#);
+            format!(r#"{{"type":"{kind}",{texts},"tenant":"{tenant}"}}"#)
+        });
+        let limits = (Timestamp(1), Retention { max_bytes: 1 << 20, max_age: None });
+        events::append(&mut Default::default(), records, limits, &mut state).unwrap();
+        let events = Vec::from(all.map(|(kind, tenant, sender, rcpt, reply)| {
+            let kind = match kind {
+                "d" => HistoryEventKind::Delivered,
+                _ => HistoryEventKind::RemoteBounce,
+            };
+            let event =
+                HistoryEvent { kind: kind.into(), reply: reply.into(), ..HistoryEvent::default() };
+            RecipientEvent {
+                tenant: tenant.into(),
+                sender: sender.into(),
+                rcpt: rcpt.into(),
+                event: Some(event),
+                ..RecipientEvent::default()
+            }
+        }));
+        let Rows { table, from, .. } = history::erasure::EVENTS;
+        state.put(table, &[from, &[1]].concat(), &HistoryChunk { events }.encode_to_vec());
+        for place in [Place::History, Place::Events] {
+            let ann = list(&[ANN], "acme");
+            let (owned, _) = recipients(&state, &ann, place, &[]).unwrap();
+            let verp_senders = Vec::from_iter(owned.verp_senders);
+            let ann = Person::new(&Subject { verp_senders, ..ann.subject().clone() }).unwrap();
+            assert_eq!(erase_person(&mut state, &ann, place), 2, "{tenant} {place:?}");
+        }
+        assert!(!has(&state, own) && !has(&state, "private"), "{tenant}");
+        assert!(has(&state, other) && !has(&state, "beta-erased"), "{tenant}");
+    }
 }

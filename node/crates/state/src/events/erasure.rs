@@ -1,5 +1,6 @@
 //! Erases an address from the records of the event stream, which keep their numbers.
 
+use convoy_message::verp;
 use convoy_schema::accounting::EventChunk;
 use prost::Message as _;
 
@@ -21,9 +22,9 @@ pub(crate) fn owned(person: &Person, row: &Row) -> Result<Owned, MachineError> {
     for record in &chunk.records {
         found.recipients.extend(in_dsn(person, record, chunk.added_ms));
         if person.covers(field(record, "tenant"), chunk.added_ms) {
-            found.recipients.extend(recipient(person, &split(record)));
+            found.recipients.extend(recipient(person, record, &split(record)));
             // A report can name any sender.
-            if !matches!(field(record, "type"), "rb" | "rs" | "f") {
+            if !is_report(record) {
                 found.verp_senders.extend(person.verp_sender(field(record, "orig")));
             }
         }
@@ -31,8 +32,14 @@ pub(crate) fn owned(person: &Person, row: &Row) -> Result<Owned, MachineError> {
     Ok(found)
 }
 
+fn is_report(record: &str) -> bool {
+    matches!(field(record, "type"), "rb" | "rs" | "f")
+}
+
+/// A report that came back by mail has the VERP address as its sender.
 fn in_dsn(person: &Person, record: &str, at_ms: u64) -> Option<String> {
-    person.in_dsn(field(record, "tenant"), field(record, "rcpt"), at_ms)
+    let find = |name: &str| person.in_dsn(field(record, "tenant"), field(record, name), at_ms);
+    find("rcpt").or_else(|| find("orig").filter(|_| is_report(record)))
 }
 
 fn erase(person: &Person, row: &Row, changes: &mut dyn Changes) -> Result<u64, MachineError> {
@@ -62,7 +69,7 @@ fn erase_record(person: &Person, record: &mut String) -> bool {
         return person.mask_in(record, is_own);
     }
     let mut parts = split(record);
-    let is_own = recipient(person, &parts).is_some();
+    let is_own = recipient(person, record, &parts).is_some();
     for [_, name, _, value] in parts.as_chunks_mut::<4>().0 {
         let name = name.to_ascii_lowercase();
         let is_among = |names: &[&str]| names.iter().any(|it| name.starts_with(it));
@@ -92,10 +99,14 @@ fn split(record: &str) -> Vec<String> {
     record.split(is_quote).map(str::to_owned).collect()
 }
 
-fn recipient(person: &Person, parts: &[String]) -> Option<String> {
-    let [.., value] =
-        parts.as_chunks::<4>().0.iter().find(|it| it[1].eq_ignore_ascii_case("rcpt"))?;
-    person.listed(&value.replace("\\\"", "\""))
+/// After forwarding or redaction, a report has its recipient only in the VERP sender.
+fn recipient(person: &Person, record: &str, parts: &[String]) -> Option<String> {
+    let rcpt = parts.as_chunks::<4>().0.iter().find(|it| it[1].eq_ignore_ascii_case("rcpt"));
+    let named = rcpt.and_then(|[.., value]| person.listed(&value.replace("\\\"", "\"")));
+    if named.is_some() || !is_report(record) {
+        return named;
+    }
+    person.listed(&verp::decode(field(record, "orig"))?)
 }
 
 /// A text field of a JSON record; empty if it has none. Quotes within values are escaped, so no

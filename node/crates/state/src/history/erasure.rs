@@ -81,8 +81,10 @@ fn covers(person: &Person, event: &RecipientEvent) -> bool {
     person.covers(&event.tenant, accepted_ms(event)) || in_dsn(person, event).is_some()
 }
 
+/// A report that came back by mail has the VERP address as its sender.
 fn in_dsn(person: &Person, event: &RecipientEvent) -> Option<String> {
-    person.in_dsn(&event.tenant, &event.rcpt, accepted_ms(event))
+    let find = |path: &str| person.in_dsn(&event.tenant, path, accepted_ms(event));
+    find(&event.rcpt).or_else(|| find(&event.sender).filter(|_| is_report(event)))
 }
 
 /// When the event's message was accepted, or else the time of the event.
