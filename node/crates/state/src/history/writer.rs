@@ -111,8 +111,9 @@ impl Writer {
             attribute(changes, bounds, &mut late)?;
             if !new.has_outcomes {
                 statistics::count(&late, (now, new.has_generations), changes)?;
+                // The table of outcomes does this too, without the repeated complaints.
+                senders::count(&late, now, changes)?;
             }
-            senders::count(&late, now, changes)?;
             events = late.clone();
         }
         add_events(bounds, settings, events, (now, new.has_shares), changes)?;

@@ -29,6 +29,7 @@ use super::writer::Batch;
 use super::{complaints, rollups};
 use crate::history::{event_type, is_late, is_processor_queue, kind_of};
 use crate::machine::{Changes, MachineError};
+use crate::senders;
 use crate::statistics::PSEUDO_QUEUES;
 
 /// A longer value counts as others, as does one with a control character in [`Sums`].
@@ -60,7 +61,7 @@ pub fn of_rows<'a>(
 }
 
 /// The cells of the late ones among an entry's records. `events` has the history's event of each of
-/// them, and is empty while the history is off.
+/// them, and is empty while the history is off. Those that count are also added to their senders.
 ///
 /// # Errors
 ///
@@ -71,13 +72,17 @@ pub fn of_late<'a>(
     at: (Timestamp, u64),
     changes: &mut dyn Changes,
 ) -> Result<Batch, MachineError> {
-    let mut facts = Vec::new();
+    let (mut facts, mut counted) = (Vec::new(), Vec::<RecipientEvent>::new());
     for (number, record) in records.filter(|it| is_late(it)).enumerate() {
         let Some(outcome) = outcome_of(record) else { continue };
         let event = events.get(number);
         if outcome != COMPLAINT || complaints::insert(record, event, at, changes)? {
             facts.push(Fact::of_late(outcome, record, event));
+            counted.extend(event.cloned());
         }
+    }
+    if !counted.is_empty() {
+        senders::count(&counted, at.0, changes)?;
     }
     Ok(batch(&facts, at))
 }

@@ -9,6 +9,7 @@ use convoy_schema::accounting::{Annotation, EventDetails, HistorySettings};
 use convoy_schema::erasure::Subject;
 use convoy_schema::labels::{filter, numbers, sum};
 use convoy_schema::lookups::OutcomesRequest;
+use convoy_schema::senders::ListSendersRequest;
 
 use super::*;
 use crate::codec::Acceptance;
@@ -110,6 +111,24 @@ fn a_repeated_complaint_counts_once() {
         let batch = of_late(records.iter(), &[], (Timestamp(day * DAY_MS), 7), &mut state).unwrap();
         assert_eq!(batch.cells, cells, "{day} {message:?} {header} {recipient}");
     }
+}
+
+#[test]
+fn a_repeated_complaint_counts_once_for_its_sender() {
+    let (mut state, at) = (Memory::default(), (Timestamp(100 * DAY_MS), 7));
+    let settings = HistorySettings { max_bytes: 1 << 30, max_age_ms: DAY_MS, privacy: None };
+    let mut writer = history::Writer::open(&state, Some(settings)).unwrap();
+    for recipient in ["ann@x.example", "ann@x.example", "bob@x.example"] {
+        let record =
+            Record { tenant: "shop".into(), logged_at: at.0, ..complaint(Some(1), "", recipient) };
+        let mut events = writer.begin(Feature::OutcomeTable.level()).unwrap();
+        events.add_record(&record);
+        let late = writer.append(events, at, &mut state).unwrap();
+        of_late(std::iter::once(&record), &late, at, &mut state).unwrap();
+    }
+    let listed = senders::read(&state, ListSendersRequest::default(), at.0).unwrap().senders;
+    let found: Vec<_> = listed.iter().map(|it| (it.name.as_str(), it.complaints)).collect();
+    assert_eq!(found, [("shop", 2)]);
 }
 
 #[test]
