@@ -15,6 +15,8 @@ const MAX_BYTES: usize = 200;
 const MIN_ID_WORD_LEN: usize = 10;
 /// A number with at least this many digits is taken to be an id or a time.
 const MIN_ID_DIGITS: usize = 5;
+/// The same for hexadecimal digits, as in a short queue id.
+const MIN_ID_HEX_DIGITS: usize = 8;
 
 /// Replaces addresses, local parts and ids in an SMTP reply about `rcpt` with `*`, so that
 /// equivalent replies become equal. The result has at most 200 bytes and no control character.
@@ -90,11 +92,20 @@ fn is_variable(word: &str, mailbox: &str) -> bool {
     let digits = word.bytes().filter(u8::is_ascii_digit).count();
     let is_status = word.len() <= "550-5.7.708".len() && word.matches('.').count() == 2;
     let is_id = match word.contains(|c: char| c.is_ascii_alphabetic()) {
-        true => digits > 0 && word.len() >= MIN_ID_WORD_LEN,
+        true if word.len() >= MIN_ID_WORD_LEN => digits > 0 || has_random_case(word),
+        true => word.len() >= MIN_ID_HEX_DIGITS && word.bytes().all(|it| it.is_ascii_hexdigit()),
         false => digits >= MIN_ID_DIGITS && !is_status,
     };
     let is_mailbox = !word.is_empty() && word == mailbox;
     is_id || is_mailbox || word.contains('@') || word.parse::<IpAddr>().is_ok()
+}
+
+/// Whether a word of letters has more capitals than a name such as `RecipientNotFound`.
+fn has_random_case(word: &str) -> bool {
+    let is_rise = |pair: &&[u8]| pair[0].is_ascii_lowercase() && pair[1].is_ascii_uppercase();
+    word.bytes().all(|it| it.is_ascii_alphabetic())
+        && word.bytes().filter(u8::is_ascii_uppercase).count() * 3 >= word.len()
+        && word.as_bytes().windows(2).filter(is_rise).count() >= 2
 }
 
 #[cfg(test)]
@@ -121,6 +132,17 @@ mod tests {
             ("", ""),
         ] {
             assert_eq!(normalize_reply(reply, "Ann@example.com"), expected);
+        }
+    }
+
+    #[test]
+    fn short_ids_and_ids_without_digits_are_masked_but_codes_are_not() {
+        let gist = |word: &str| normalize_reply(&format!("550 id={word} refused"), "");
+        for id in ["4F3A2B1C", "9c0ffee12", "xKQzrLmNoPqRs"] {
+            assert_eq!(gist(id), "550 id=* refused");
+        }
+        for code in ["BL000000", "RecipientNotFound", "SPFAuthFailed", "UNAVAILABLE", "deface"] {
+            assert_eq!(gist(code), format!("550 id={code} refused"));
         }
     }
 
