@@ -63,6 +63,17 @@ pub(crate) async fn recent_attempts<const N: usize>(
     by: [Label; N],
     filter: Option<LabelFilter>,
 ) -> Option<Vec<Attempts<N>>> {
+    let (attempts, is_behind) = collected_attempts(ports, window, by, filter).await?;
+    (!is_behind).then_some(attempts)
+}
+
+/// Like [`recent_attempts`], but returns whether the table is behind, along with what it has.
+pub(crate) async fn collected_attempts<const N: usize>(
+    ports: &Ports,
+    window: Duration,
+    by: [Label; N],
+    filter: Option<LabelFilter>,
+) -> Option<(Vec<Attempts<N>>, bool)> {
     let mut filters = vec![labels::filter(Label::Attempted, &[labels::YES])];
     filters.extend(filter);
     // The range ends in the future, because the replica reads its clock later than this node.
@@ -77,6 +88,9 @@ pub(crate) async fn recent_attempts<const N: usize>(
     let reply = Box::pin(read(ports, Scope::Everywhere, request)).await.ok()?;
     let has_minutes = reply.bounds_ms.first()?.abs_diff(since) < 60_000;
     let is_covered = reply.kept_days > 0 && reply.carried_until_ms == 0 && has_minutes;
-    (is_covered && reply.uncounted_until_ms == 0 && reply.warning.is_empty())
-        .then(|| reply.groups.into_iter().map(|group| Attempts::of(group, by)).collect())
+    if !is_covered || reply.uncounted_until_ms > 0 {
+        return None;
+    }
+    let attempts = reply.groups.into_iter().map(|group| Attempts::of(group, by)).collect();
+    Some((attempts, !reply.warning.is_empty()))
 }

@@ -11,36 +11,43 @@ use convoy_schema::lookups::Counts;
 use convoy_schema::outcomes::Label;
 
 use super::trouble;
-use crate::accounting::outcomes::{Attempts, recent_attempts};
+use crate::accounting::outcomes::{Attempts, collected_attempts};
 use crate::ports::Ports;
 
 /// How long the overview waits for the table before it uses the nodes' own counts.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Each provider's results by reply. The reply is empty for deliveries and for rare replies.
 #[derive(Default)]
-pub(super) struct Recent(HashMap<String, Vec<(String, Counts)>>);
+pub(super) struct Recent {
+    /// Each provider's results by reply. The reply is empty for deliveries and for rare replies.
+    replies: HashMap<String, Vec<(String, Counts)>>,
+    /// The latest results may be missing, so the nodes' own counts are better.
+    is_behind: bool,
+}
 
 impl Recent {
     pub(super) async fn read(ports: &Ports) -> Self {
-        let read = recent_attempts(ports, RECENT_WINDOW, [Label::Provider, Label::Reply], None);
-        let groups = tokio::time::timeout(TIMEOUT, read).await.ok().flatten();
-        let mut recent = Self::default();
-        for Attempts { values: [provider, reply], counts } in groups.unwrap_or_default() {
+        let read = collected_attempts(ports, RECENT_WINDOW, [Label::Provider, Label::Reply], None);
+        let found = tokio::time::timeout(TIMEOUT, read).await.ok().flatten();
+        let (groups, is_behind) = found.unwrap_or_default();
+        let mut recent = Self { replies: HashMap::new(), is_behind };
+        for Attempts { values: [provider, reply], counts } in groups {
             let Some(provider) = provider else { continue };
-            recent.0.entry(provider).or_default().push((reply.unwrap_or_default(), counts));
+            recent.replies.entry(provider).or_default().push((reply.unwrap_or_default(), counts));
         }
         recent
     }
 
-    /// Replaces the counts of a provider that the table names. If too much of its mail fails, its
-    /// error becomes the commonest reply of those failures.
+    /// Replaces the counts of a provider that the table names, unless the table is behind. If too
+    /// much of its mail fails, its error becomes the commonest reply of those failures.
     pub(super) fn apply(&self, provider: &mut ProviderOverview, conditions: &BTreeSet<Trouble>) {
-        let Some(replies) = self.0.get(&provider.name.to_ascii_lowercase()) else { return };
+        let Some(replies) = self.replies.get(&provider.name.to_ascii_lowercase()) else { return };
         let total = |of: fn(&Counts) -> u64| replies.iter().map(|(_, it)| of(it)).sum::<u64>();
-        provider.delivered = total(|it| it.delivered);
-        provider.deferred = total(|it| it.deferred);
-        provider.bounced = total(|it| it.bounced);
+        if !self.is_behind {
+            provider.delivered = total(|it| it.delivered);
+            provider.deferred = total(|it| it.deferred);
+            provider.bounced = total(|it| it.bounced);
+        }
         // A failed connection is no recipient's outcome, so only the nodes know its error.
         if conditions.contains(&Trouble::Unreachable) {
             return;
@@ -81,11 +88,24 @@ mod tests {
             let replies = replies.map(|(reply, delivered, deferred, bounced)| {
                 (reply.to_owned(), Counts { delivered, deferred, bounced, ..Counts::default() })
             });
-            let recent = Recent(HashMap::from([("a.test".to_owned(), replies.to_vec())]));
+            let replies = HashMap::from([("a.test".to_owned(), replies.to_vec())]);
+            let recent = Recent { replies, is_behind: false };
             let (name, last_error) = (name.to_owned(), "latest".to_owned());
             let mut one = ProviderOverview { name, last_error, bounced: 7, ..Default::default() };
             recent.apply(&mut one, &condition.into_iter().collect());
             assert_eq!((one.bounced, one.last_error.as_str()), expected);
         }
+    }
+
+    #[test]
+    fn a_table_that_is_behind_gives_the_reply_but_not_the_counts() {
+        let replies = [("550 spam", 24), ("552 full", 1)]
+            .map(|(reply, bounced)| (reply.to_owned(), Counts { bounced, ..Counts::default() }));
+        let replies = HashMap::from([("a.test".to_owned(), replies.to_vec())]);
+        let recent = Recent { replies, is_behind: true };
+        let (name, last_error) = ("a.test".to_owned(), "552 full".to_owned());
+        let mut one = ProviderOverview { name, last_error, bounced: 90, ..Default::default() };
+        recent.apply(&mut one, &BTreeSet::new());
+        assert_eq!((one.bounced, one.last_error.as_str()), (90, "550 spam"));
     }
 }
