@@ -9,7 +9,7 @@ use std::time::Duration;
 use convoy_schema::lookups::Dimension;
 use convoy_schema::lookups::lookups_client::LookupsClient;
 use convoy_schema::outcome_report::Plan;
-use convoy_schema::report::Question;
+use convoy_schema::report::{Question, all_outcomes_note};
 use serde_json::Value;
 
 pub(crate) use self::options::{EXAMPLES, Report};
@@ -22,8 +22,6 @@ use crate::output::{CommandOutput, Output};
 
 /// Maximum size of a reply. All jobs of a month can exceed tonic's default.
 const MAX_REPLY_BYTES: usize = 256 << 20;
-const ALL_OUTCOMES: &str =
-    "Add --time-zone UTC for the accepted, suppressed and deleted recipients.";
 
 pub(crate) async fn run(
     connection: &Connection,
@@ -55,8 +53,8 @@ async fn show_simple(
     let request = question.request().map_err(Error::Local)?;
     let reply = client.report(request.clone()).await?.into_inner();
     let answer = question.answer(&request, &reply).map_err(Error::Local)?;
-    if reply.kept_days > 0 && (is_csv || request.by() == Dimension::Tenant) {
-        output.notes([ALL_OUTCOMES.to_owned()]);
+    if is_csv || request.by() == Dimension::Tenant {
+        output.notes(all_outcomes_note(&reply, "--time-zone UTC"));
     }
     if is_csv {
         output.notes(answer.notes.iter().cloned());

@@ -243,6 +243,13 @@ pub fn notes(request: &ReportRequest, reply: &ReportReply) -> Result<Vec<String>
     Ok(notes)
 }
 
+/// Names the `option` that adds the outcomes which a simple report lacks, if the cluster has them.
+#[must_use]
+pub fn all_outcomes_note(reply: &ReportReply, option: &str) -> Option<String> {
+    (reply.kept_days > 0)
+        .then(|| format!("Add {option} for the accepted, suppressed and deleted recipients."))
+}
+
 pub(crate) fn uncounted_note(until: &str) -> String {
     format!(
         "Before {until}, nothing was counted while the history was off. Mail that was queued then \
@@ -358,6 +365,13 @@ mod tests {
         assert!(unknown.notes[1].starts_with("No provider named gmail.com"));
         question.by = Some(Rows::Subjects(Dimension::Job));
         assert!(question.request().is_err());
+    }
+
+    #[test]
+    fn all_outcomes_are_offered_only_if_the_table_exists() {
+        assert_eq!(all_outcomes_note(&reply("a"), "time_zone=UTC"), None);
+        let note = all_outcomes_note(&ReportReply { kept_days: 1, ..reply("a") }, "time_zone=UTC");
+        assert!(note.unwrap().starts_with("Add time_zone=UTC for the accepted"));
     }
 
     #[test]

@@ -64,7 +64,7 @@ pub(crate) struct Filter {
     /// Only this envelope id (the ENVID that the sender gave)
     #[arg(long, alias = "envId", value_name = "ID")]
     pub(crate) envid: Option<String>,
-    /// Only mail queued for at least this long, or since before this date: 30m, 4d, 2026-01-31
+    /// Only mail queued for at least this long, or since before a local date: 30m, 4d, 2026-01-31
     #[arg(long, value_name = "TIME", value_parser = moment::age)]
     pub(crate) older_than: Option<Duration>,
 }

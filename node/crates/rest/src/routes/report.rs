@@ -324,8 +324,9 @@ async fn read(caller: &Caller, request: &OutcomesRequest) -> Result<OutcomesRepl
 async fn simple(caller: &Caller, question: &report::Question, is_csv: bool) -> Result<Response> {
     let request = question.request().map_err(Error::invalid)?;
     let reply = caller.call(Lookups::report, request.clone()).await?;
-    let answer = question.answer(&request, &reply).map_err(Error::invalid)?;
+    let mut answer = question.answer(&request, &reply).map_err(Error::invalid)?;
     if is_csv {
+        answer.notes.extend(report::all_outcomes_note(&reply, "time_zone=UTC"));
         return Ok(csv(answer.csv(), &answer.notes));
     }
     let report = OutcomeReport {
