@@ -1,7 +1,8 @@
 //! The findings about what the cluster relies on but does not run: the endpoints of webhooks, and
 //! the DNS records of DKIM keys. The overview and `doctor` both show them.
 //!
-//! Mail still leaves, and a tenant can cause them, so they are only warnings and few are named.
+//! Mail still leaves, and a tenant can cause them, so they are only warnings, and the health
+//! names few of them. The list of all findings names more.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::ports::dkim_faults::DkimFault;
 
 /// How long the posts of a webhook must have failed. A restart of its endpoint is shorter.
 const WEBHOOK_GRACE: Duration = Duration::from_secs(30);
-/// The most webhooks, and the most records, that are named.
+/// The most webhooks, and the most records, that the health names.
 const NAMED_MAX: usize = 3;
 
 /// The findings of this node. Everything is read from memory.
@@ -28,8 +29,20 @@ pub(crate) fn findings(ports: &Ports) -> Vec<HealthFinding> {
     [of_records, webhooks(ports)].concat()
 }
 
+/// Like [`findings`], with up to `limit` of each kind and no entry that counts the rest.
+pub(crate) fn named(ports: &Ports, limit: usize) -> Vec<HealthFinding> {
+    let mut named: Vec<_> =
+        ports.monitor.dkim_faults.lock().iter().take(limit).map(dkim_record).collect();
+    named.extend(all_webhooks(ports).into_iter().take(limit));
+    named
+}
+
 /// The failing webhooks of both kinds, if this node is the collector.
 pub(crate) fn webhooks(ports: &Ports) -> Vec<HealthFinding> {
+    shorten(all_webhooks(ports), "webhook(s) are failing", "see `mtactl webhook list`")
+}
+
+fn all_webhooks(ports: &Ports) -> Vec<HealthFinding> {
     let of_events = crate::webhooks::posted_here(ports);
     failing_webhooks(&ports.accounting.webhooks(), &of_events, Timestamp::now())
 }
@@ -61,25 +74,26 @@ fn failing_webhooks(
             problems.push(problem(name, status.failing_since, &status.error, &command));
         }
     }
-    shorten(problems, "webhook(s) are failing", "see `mtactl webhook list`")
+    problems
 }
 
 /// The problems of these records.
 pub(crate) fn dkim_records(faults: &[DkimFault]) -> Vec<HealthFinding> {
-    let describe = |fault: &DkimFault| {
-        let DkimFault { name, domain, tenant, problem, was_published } = fault;
-        let (owner, option) = tenant_words(tenant);
-        let statement = match was_published {
-            true => format!("the DKIM record {name}{owner} has been deleted or changed"),
-            false => {
-                format!("mail is signed, but the DKIM record {name} is not published correctly")
-            }
-        };
-        let step = format!("publish the record that `mtactl dkim check {domain}{option}` prints");
-        Kind::DkimRecordWrong.of(name, format!("{statement}: {problem}")).with_step(&step)
-    };
-    let problems = faults.iter().map(describe).collect();
+    let problems = faults.iter().map(dkim_record).collect();
     shorten(problems, "DKIM record(s) are missing or wrong", "search the log for `DKIM record`")
+}
+
+fn dkim_record(fault: &DkimFault) -> HealthFinding {
+    let DkimFault { name, domain, tenant, problem, was_published } = fault;
+    let (owner, option) = tenant_words(tenant);
+    let statement = match was_published {
+        true => format!("the DKIM record {name}{owner} has been deleted or changed"),
+        false => {
+            format!("mail is signed, but the DKIM record {name} is not published correctly")
+        }
+    };
+    let step = format!("publish the record that `mtactl dkim check {domain}{option}` prints");
+    Kind::DkimRecordWrong.of(name, format!("{statement}: {problem}")).with_step(&step)
 }
 
 /// The words that name a tenant in a sentence, and in a command.
@@ -136,7 +150,7 @@ mod tests {
             "the accounting webhook of a.json",
             "the webhook events",
             "the webhook events of tenant acme",
-            "1 more webhook(s) are failing",
+            "the webhook events of tenant shop",
         ];
         assert_eq!(subjects, expected);
         assert!(

@@ -18,13 +18,14 @@ mod sending;
 mod survey;
 mod trouble;
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_message::attempt_stats::RECENT_WINDOW;
 use convoy_schema::admin as proto;
-use convoy_schema::finding::highest;
+use convoy_schema::finding::{Area, highest};
 use futures_util::future::BoxFuture;
 
 use self::recent::Recent;
@@ -106,8 +107,18 @@ fn all_findings(
     reply: &proto::OverviewReply,
     reports: &health::Reports,
 ) -> Vec<proto::HealthFinding> {
-    let mut found = reply.findings.clone();
     let of_nodes = reports.values().flat_map(|report| &report.all_findings);
+    // The health names only a few external findings, so they are taken from the nodes' lists.
+    let is_external = |one: &proto::HealthFinding| one.area() == Some(Area::External);
+    let mut texts = HashSet::new();
+    let external: Vec<_> = of_nodes
+        .clone()
+        .filter(|one| is_external(one) && texts.insert(one.text.clone()))
+        .cloned()
+        .collect();
+    let mut found = reply.findings.clone();
+    found.retain(|one| !is_external(one) && !texts.contains(&one.text));
+    found.extend(external);
     found.extend(of_nodes.filter(|one| one.is_advisory).cloned());
     found.extend(receiver_findings(ports, reply));
     found.extend(keys::different_keys(reports));
@@ -186,9 +197,10 @@ async fn here(ports: &Arc<Ports>) -> proto::OverviewReply {
     let (mut own, mut findings) =
         node::assess(ports.cluster.me(), &ports.runtime.figures(), refusing, of_machine);
     let external_findings = crate::external::findings(ports);
-    findings.extend(external_findings.iter().cloned());
+    let named = crate::external::named(ports, REPORTED_MAX);
     let mut all_findings =
-        list::merge([findings.clone(), shared.unwrap_or_default(), of_senders].concat());
+        list::merge([findings.clone(), named, shared.unwrap_or_default(), of_senders].concat());
+    findings.extend(external_findings.iter().cloned());
     let starts = ports.monitor.findings.starts();
     list::set_starts(&mut all_findings, starts.iter(), Timestamp::now().as_millis());
     own.queued_recipients = queued_recipients;
@@ -209,5 +221,38 @@ async fn here(ports: &Arc<Ports>) -> proto::OverviewReply {
         all_findings,
         starts,
         sealing_key: Some(sealing::ids_here(ports).ids.into_iter().next().unwrap_or_default()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_config::Config;
+    use convoy_schema::finding::Kind;
+
+    use super::*;
+    use crate::ports::dkim_faults::DkimFault;
+    use crate::testing;
+
+    #[tokio::test]
+    async fn the_list_names_more_wrong_records_than_the_health() {
+        let runtime = testing::Runtime::new(Config::from_text("").unwrap());
+        let ports = Arc::new(testing::ports(Arc::new(runtime)));
+        let fault = |n: u32| DkimFault {
+            name: format!("s{n}._domainkey.a.example"),
+            domain: "a.example".into(),
+            tenant: String::new(),
+            problem: "no record".into(),
+            was_published: true,
+        };
+        *ports.monitor.dkim_faults.lock() = (0..53).map(fault).collect();
+        let report = here(&ports).await;
+        let reports = health::Reports::from([(1, report.clone()), (2, report.clone())]);
+        let all = all_findings(&ports, &report, &reports);
+        for (findings, named, rest) in [(&report.findings, 3, "50 more DKIM"), (&all, 50, "3 more")]
+        {
+            let found: Vec<_> = findings.iter().filter(|it| it.is(Kind::DkimRecordWrong)).collect();
+            assert_eq!(found.len(), named + 1);
+            assert!(found[named].evidence.starts_with(rest), "{:?}", found[named]);
+        }
     }
 }
