@@ -226,7 +226,7 @@ async fn all_views_show_the_same_advisory_findings() -> Result<()> {
     node.submit("ann@inbox.example", "").await?;
     node.stop().await?;
     let (node, at) = (site.start(more).await?, site.directory.path());
-    node.submit("bob@inbox.example", "").await?;
+    node.submit("bob@inbox.example", "From: news@shop.example\n").await?;
     let advisory = |report: &Value| -> Vec<[String; 3]> {
         let found = items(&report["allFindings"]).filter(|it| it["advisory"] == true);
         found.map(|it| ["name", "subject", "since"].map(|key| text(&it[key]).to_owned())).collect()

@@ -152,6 +152,38 @@ fn each_runbook_is_one_page_that_starts_at_the_overview_and_names_its_alerts() -
     Ok(())
 }
 
+/// The alerts that have no finding of the same name, after the finding that covers them.
+const COVERED: &str = "\
+    NoRedundancy NoNodeToSpare, NodeRefusing TakesNoMail, AddressUnowned AddressWithoutOwner, \
+    DiskFilling DiskNearlyFull DiskFullSoon, StoreRepairing FileDamaged, StoreDamaged DataLost, \
+    ProviderInTrouble SendsNothing ProviderDefers ProviderThrottles MailWillExpire \
+    ProviderTakesNoMail BackoffLasts BouncesJump, SourceBlocked ProviderBlocks, \
+    BreakerTripped CircuitBreakerPaused CircuitBreakerWarns, SenderUnusual SenderFloods, \
+    SourceListed SourceBlocklisted, UplinkDown CannotConnect, FilterFailing ContentFilterFails, \
+    DkimRecordWrong DkimRecordBroken, AccountingBlocked AccountingWaits, \
+    WebhookFailing WebhookFails EventWebhookFails, WebhookEventsDropped WebhookDropsEvents, \
+    CertificateExpiring CertificateExpires, TaskStalled RoleStalled";
+/// The alerts without a finding, and why.
+const UNCOVERED: [(&str, &str); 4] = [
+    ("NotWatched", "it is about Prometheus"),
+    ("FileRepaired", "the fault has ended"),
+    ("MailLate", "it needs a history of delivery times"),
+    ("MailForgotten", "it needs a read of the store, and scheduled mail may be that old"),
+];
+
+#[test]
+fn each_alert_has_a_finding_or_a_reason_to_have_none() -> Result<()> {
+    let alerts = read("deploy/prometheus/alerts.yaml")?;
+    for alert in alerts.split("- alert: Convoy").skip(1).filter_map(|rule| rule.lines().next()) {
+        let group = COVERED.split(", ").find(|group| group.split(' ').any(|word| word == alert));
+        let finding = group.and_then(|group| group.split(' ').next()).unwrap_or(alert);
+        let exists = convoy_schema::finding::names().any(|name| name == finding);
+        let reason = UNCOVERED.iter().find(|(name, _)| *name == alert);
+        ensure!(exists != reason.is_some(), "Convoy{alert} needs either a finding or a reason");
+    }
+    Ok(())
+}
+
 #[test]
 fn a_shown_line_leaves_only_numbers_spacing_and_omissions_open() -> Result<()> {
     let output = "0 of 7\n  n3 is down since 10:15 (7s): refused\n";

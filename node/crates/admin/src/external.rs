@@ -11,15 +11,19 @@ use std::time::Duration;
 use convoy_base::clock::Timestamp;
 use convoy_schema::admin::{AcctWebhook, HealthFinding};
 use convoy_schema::finding::Kind;
-use convoy_schema::format::time;
-use convoy_schema::webhooks::StoredWebhook;
+use convoy_schema::format::{age, time};
+use convoy_schema::webhooks::{StoredWebhook, Webhook};
 use convoy_state::meta::webhooks::value;
 
 use crate::ports::Ports;
 use crate::ports::dkim_faults::DkimFault;
+use crate::ports::increases::QUIET;
+use crate::webhooks::oldest_age_s;
 
 /// How long the posts of a webhook must have failed. A restart of its endpoint is shorter.
 const WEBHOOK_GRACE: Duration = Duration::from_secs(30);
+/// A webhook is behind once an event has waited for longer than this.
+const MAX_BACKLOG_S: u64 = 3600;
 /// The most webhooks, and the most records, that the health names.
 const NAMED_MAX: usize = 3;
 
@@ -63,18 +67,47 @@ fn failing_webhooks(
         let name = format!("accounting webhook of {file}");
         problems.push(problem(name, status.failing_ms, &status.error, "acct status"));
     }
-    let mut enabled: Vec<_> = of_events.iter().map(|stored| value(stored)).collect();
-    enabled.retain(|webhook| !webhook.disabled);
-    enabled.sort_by_key(|webhook| !webhook.tenant.is_empty());
-    for webhook in enabled {
+    for webhook in enabled(of_events) {
         if let Some(status) = webhook.status.as_ref().filter(|it| has_lasted(it.failing_since)) {
-            let (owner, option) = tenant_words(&webhook.tenant);
-            let name = format!("webhook {}{owner}", webhook.name);
-            let command = format!("webhook show {}{option}", webhook.name);
+            let (name, command) = name_and_command(webhook);
             problems.push(problem(name, status.failing_since, &status.error, &command));
         }
     }
     problems
+}
+
+/// The advisory findings about the backlogs of these webhooks, those of the operator first.
+pub(crate) fn backlogs(all: &[Arc<StoredWebhook>], now: Timestamp) -> Vec<HealthFinding> {
+    let mut findings = Vec::new();
+    for webhook in enabled(all) {
+        let Some(status) = &webhook.status else { continue };
+        let (name, command) = name_and_command(webhook);
+        let step = format!("see `mtactl {command}`");
+        if status.dropped_at > 0 && now.since(Timestamp(status.dropped_at)) < QUIET {
+            let evidence = format!("the {name} dropped events at {}", time(status.dropped_at));
+            findings.push(Kind::WebhookEventsDropped.of(&name, evidence).with_step(&step));
+        }
+        let age_s = oldest_age_s(status, now);
+        if age_s > MAX_BACKLOG_S && status.failing_since == 0 {
+            let evidence = format!("an event has waited {} for the {name}", age(age_s));
+            findings.push(Kind::WebhookBehind.of(&name, evidence).with_step(&step));
+        }
+    }
+    findings
+}
+
+/// The enabled webhooks, those of the operator first.
+fn enabled(all: &[Arc<StoredWebhook>]) -> Vec<&Webhook> {
+    let mut enabled: Vec<_> = all.iter().map(|stored| value(stored)).collect();
+    enabled.retain(|webhook| !webhook.disabled);
+    enabled.sort_by_key(|webhook| !webhook.tenant.is_empty());
+    enabled
+}
+
+/// The words that name a webhook, and the arguments of `mtactl` that show it.
+fn name_and_command(webhook: &Webhook) -> (String, String) {
+    let (name, (owner, option)) = (&webhook.name, tenant_words(&webhook.tenant));
+    (format!("webhook {name}{owner}"), format!("webhook show {name}{option}"))
 }
 
 /// The problems of these records.
@@ -117,7 +150,7 @@ fn shorten(mut problems: Vec<HealthFinding>, statement: &str, fix: &str) -> Vec<
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::webhooks::{Webhook, WebhookStatus};
+    use convoy_schema::webhooks::WebhookStatus;
 
     use super::*;
 
@@ -126,6 +159,25 @@ mod tests {
         let (tenant, name) = (tenant.to_owned(), "events".to_owned());
         let webhook = Some(Webhook { tenant, name, status, disabled, ..Webhook::default() });
         Arc::new(StoredWebhook { webhook, ..StoredWebhook::default() })
+    }
+
+    #[test]
+    fn a_recent_drop_and_an_old_backlog_are_advisory() {
+        for (dropped_at, waiting_since, disabled, expected) in [
+            (0, 9_000_000, false, ""),
+            (9_900_000, 9_000_000, false, "WebhookEventsDropped"),
+            (9_000_000, 9_000_000, false, ""),
+            (0, 1, false, "WebhookBehind"),
+            (9_900_000, 1, true, ""),
+        ] {
+            let status =
+                Some(WebhookStatus { dropped_at, waiting: 1, waiting_since, ..Default::default() });
+            let webhook = Some(Webhook { status, disabled, ..Webhook::default() });
+            let stored = Arc::new(StoredWebhook { webhook, ..StoredWebhook::default() });
+            let found = backlogs(&[stored], Timestamp(10_000_000));
+            assert!(found.iter().all(|it| it.is_advisory));
+            assert_eq!(found.into_iter().map(|it| it.name).collect::<String>(), expected);
+        }
     }
 
     #[test]

@@ -6,10 +6,12 @@
 //! needs no quorum.
 
 mod accounting;
+mod counters;
 mod health;
 mod keys;
 mod list;
 mod node;
+mod pauses;
 mod providers;
 mod receivers;
 mod recent;
@@ -22,7 +24,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use convoy_base::clock::Timestamp;
+use convoy_base::clock::{Timestamp, monotonic};
 use convoy_message::attempt_stats::RECENT_WINDOW;
 use convoy_schema::admin as proto;
 use convoy_schema::finding::{Area, highest};
@@ -154,6 +156,9 @@ fn shared_findings(ports: &Ports) -> Vec<proto::HealthFinding> {
         sending::stranded(ports),
         sending::paused_by_breakers(ports),
         sending::reported_by_breakers(ports),
+        pauses::forgotten(ports.queue.as_ref(), &pause::list::all(ports), Timestamp::now()),
+        counters::findings(ports, monotonic()),
+        crate::external::backlogs(&crate::webhooks::posted_here(ports), Timestamp::now()),
         accounting::findings(ports),
         keys::findings(ports),
         notifications::findings(ports),

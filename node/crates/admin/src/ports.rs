@@ -7,6 +7,7 @@ pub(crate) mod call_quota;
 mod certificates;
 pub(crate) mod dkim_faults;
 mod findings;
+pub(crate) mod increases;
 pub(crate) mod listings;
 mod monitor;
 mod recurrence;

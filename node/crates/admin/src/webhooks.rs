@@ -19,13 +19,13 @@ mod supervisor;
 
 use std::sync::Arc;
 
-use convoy_base::clock::monotonic;
+use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::Peer;
 use convoy_schema::objects::{ApiKey, DeleteReply, KeyScope, ListRequest};
 use convoy_schema::text_codec::API_KEY;
 use convoy_schema::webhooks::{
     CreateWebhookRequest, RetryWebhookReply, StoredWebhook, TestWebhookReply, UpdateWebhookRequest,
-    Webhook, WebhookPage, WebhookReply, WebhookRequest,
+    Webhook, WebhookPage, WebhookReply, WebhookRequest, WebhookStatus,
 };
 use convoy_state::meta::webhooks::{key_of, value};
 use tonic::{Request, Response, Status};
@@ -43,6 +43,15 @@ use crate::webhook_url;
 /// All webhooks if this node is the collector, and otherwise none.
 pub(crate) fn posted_here(ports: &Ports) -> Vec<Arc<StoredWebhook>> {
     if context::is_collector(ports) { directory(ports).all_webhooks() } else { Vec::new() }
+}
+
+/// The age of the oldest event that is skipped or in the backlog, or 0.
+pub(crate) fn oldest_age_s(status: &WebhookStatus, now: Timestamp) -> u64 {
+    match (status.skipped_events.first(), status.waiting) {
+        (Some(skipped), _) => now.since(Timestamp(skipped.at)).as_secs(),
+        (None, 0) => 0,
+        (None, _) => now.since(Timestamp(status.waiting_since)).as_secs(),
+    }
 }
 
 /// The `Webhooks` service of a node.

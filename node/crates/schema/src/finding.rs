@@ -48,13 +48,15 @@ kinds! {
     External { Warning: WebhookFailing, DkimRecordWrong; }
     Sending {
         Warning: SourceListed, SourceBlocked, ProviderInTrouble, RefusalWave, BreakerTripped,
-            MailStranded, SenderUnusual;
+            MailStranded, SenderUnusual, PauseForgotten, SignaturesMissing, OutcomeUnknown,
+            ResultNotRecorded;
     }
     Operations {
         Critical: AccountingBlocked, CertificateExpired;
         Warning: AccountingBehind, PipeFailing, CertificateExpiring, CertificateFaulty,
             CertificateRefused, AcmeFailing, SealingKeyNeeded, SealingKeysDiffer,
-            BlocklistUnanswered, NotificationFailing;
+            BlocklistUnanswered, NotificationFailing, DescriptorsShort, FilterFailing,
+            PipeRowsLost, WebhookBehind, WebhookEventsDropped;
     }
 }
 
@@ -171,8 +173,10 @@ mod tests {
             OptionalFilterDown DependencyDown AddressWithoutFailover AddressMoving \
             PreferredNodeUnknown WebhookFailing DkimRecordWrong SourceListed SourceBlocked \
             ProviderInTrouble RefusalWave BreakerTripped MailStranded SenderUnusual \
+            PauseForgotten SignaturesMissing OutcomeUnknown ResultNotRecorded \
             AccountingBehind PipeFailing CertificateExpiring CertificateFaulty CertificateRefused \
-            AcmeFailing SealingKeyNeeded SealingKeysDiffer BlocklistUnanswered NotificationFailing";
+            AcmeFailing SealingKeyNeeded SealingKeysDiffer BlocklistUnanswered NotificationFailing \
+            DescriptorsShort FilterFailing PipeRowsLost WebhookBehind WebhookEventsDropped";
         for (level, names) in [(HealthLevel::Critical, critical), (HealthLevel::Warning, warning)] {
             let found: Vec<_> = KINDS.iter().filter(|it| it.1 == level).map(|it| it.0).collect();
             assert_eq!(found.join(" "), names);

@@ -1,8 +1,9 @@
 //! One node's findings about its accounting files and pipes. Everything is read from memory.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use convoy_base::clock::Timestamp;
+use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_config::Config;
 use convoy_config::settings::AcctTarget;
 use convoy_schema::admin::{AcctPipe, HealthFinding};
@@ -11,6 +12,7 @@ use convoy_schema::format::age;
 
 use crate::accounting::lag::AccountingLag;
 use crate::ports::Ports;
+use crate::ports::increases::Increases;
 
 /// A change of the collector delays the rows for less than this.
 const MAX_LAG_S: u64 = 60;
@@ -38,7 +40,24 @@ pub(super) fn findings(ports: &Ports) -> Vec<HealthFinding> {
         );
         findings.push(Kind::PipeFailing.of(command, evidence));
     }
+    let mut losses = lost_rows(&pipes, &mut ports.monitor.increases.lock(), monotonic());
+    // The finding about a failing pipe already counts its lost rows.
+    losses.retain(|loss| findings.iter().all(|one| one.subject != loss.subject));
+    findings.extend(losses);
     findings.into_iter().map(|one| one.with_step("run `mtactl acct status`")).collect()
+}
+
+fn lost_rows(pipes: &[AcctPipe], increases: &mut Increases, now: Instant) -> Vec<HealthFinding> {
+    let mut totals = BTreeMap::<&str, u64>::new();
+    for pipe in pipes {
+        *totals.entry(pipe.command.as_str()).or_default() += pipe.lost_rows;
+    }
+    let finding = |(command, total): (&str, u64)| {
+        let lost = increases.read(Kind::PipeRowsLost, command, total, now)?.count;
+        let evidence = format!("the accounting pipe {command} has recently lost {lost} row(s)");
+        Some(Kind::PipeRowsLost.of(command, evidence))
+    };
+    totals.into_iter().filter_map(finding).collect()
 }
 
 /// The status of a pipe has only the first words of its command.
@@ -60,6 +79,21 @@ fn is_failing(pipe: &AcctPipe, now: Timestamp) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lost_rows_are_reported_for_a_time() {
+        let (mut increases, start) = (Increases::default(), monotonic());
+        for (second, lost, expected) in [(0, 0, ""), (1, 2, "a"), (900, 2, "a"), (901, 2, "")] {
+            let pipe = |command: &str, lost_rows| AcctPipe {
+                command: command.to_owned(),
+                lost_rows,
+                ..AcctPipe::default()
+            };
+            let now = start + Duration::from_secs(second);
+            let found = lost_rows(&[pipe("a", lost), pipe("b", 0)], &mut increases, now);
+            assert_eq!(found.into_iter().map(|it| it.subject).collect::<String>(), expected);
+        }
+    }
 
     #[test]
     fn a_removed_pipe_is_told_from_a_configured_one() {

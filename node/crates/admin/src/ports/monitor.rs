@@ -21,6 +21,7 @@ pub struct Monitor {
     /// The DKIM records that are missing or wrong, those of the operator first.
     pub(crate) dkim_faults: Mutex<Vec<super::dkim_faults::DkimFault>>,
     pub(crate) findings: super::findings::Findings,
+    pub(crate) increases: Mutex<super::increases::Increases>,
     pub(crate) samples: Mutex<super::samples::Samples>,
 }
 

@@ -23,11 +23,7 @@ pub(super) fn write(page: &mut MetricsWriter, all: &[Arc<StoredWebhook>], now: T
         "Webhooks of mtactl webhook, by state: ok, failing or disabled; only on the collector.",
         STATES.iter().filter(|_| !all.is_empty()).map(|name| (label("state", name), count(*name))),
     );
-    let age = |status: &WebhookStatus| match (status.skipped_events.first(), status.waiting) {
-        (Some(skipped), _) => now.since(Timestamp(skipped.at)).as_secs(),
-        (None, 0) => 0,
-        (None, _) => now.since(Timestamp(status.waiting_since)).as_secs(),
-    };
+    let age = |status: &WebhookStatus| crate::webhooks::oldest_age_s(status, now);
     all.retain(|(webhook, _)| !webhook.disabled);
     all.sort_by_key(|(webhook, status)| (!webhook.tenant.is_empty(), Reverse(age(status))));
     all.truncate(MAX_NAMED);
