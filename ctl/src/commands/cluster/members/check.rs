@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use convoy_schema::admin::{HealthFinding, HealthLevel, OverviewReply, OverviewRequest};
+use convoy_schema::finding::Kind;
 use serde_json::json;
 
 use crate::client::{Connection, admin_client};
@@ -25,9 +26,7 @@ pub(crate) async fn run(
     let asking = async {
         let mut client = admin_client(connecting.await?);
         let mut reply = client.overview(OverviewRequest {}).await?.into_inner();
-        if all_findings {
-            count_advisory(&mut reply);
-        }
+        name_cause(&mut reply, all_findings);
         Ok::<_, Error>(reply)
     };
     let late = |_| Err(Error::Local(format!("mtad did not answer in {} s", TIMEOUT.as_secs())));
@@ -38,15 +37,23 @@ pub(crate) async fn run(
     if code == 0 { Ok(printed?) } else { Err(Error::Unhealthy(code)) }
 }
 
-/// Raises the level to that of the most severe finding, and makes that finding the headline.
-fn count_advisory(reply: &mut OverviewReply) {
+/// Puts the finding that sets the level first in the headline, which is all that a pager shows.
+fn name_cause(reply: &mut OverviewReply, counts_advisory: bool) {
     let all = &reply.all_findings;
-    let level = all.iter().map(|one| one.level).fold(reply.level, i32::max);
-    // The node's headline is about the first finding.
-    if let Some(at @ 1..) = all.iter().position(|one| one.level == level) {
-        reply.headline = format!("Needs attention: {}.", all[at].evidence);
+    if counts_advisory {
+        reply.level = all.iter().map(|one| one.level).fold(reply.level, i32::max);
     }
-    reply.level = level;
+    let level = reply.level;
+    let is_cause = |it: &HealthFinding| it.level == level && (counts_advisory || !it.is_advisory);
+    // The node's headline is about the nodes that are down, or else about the first finding.
+    if all.iter().any(|one| one.is(Kind::NodeDown) && is_cause(one)) {
+        return;
+    }
+    if let Some(at @ 1..) = all.iter().position(is_cause) {
+        let [cause, first] =
+            [at, 0].map(|n| all[n].evidence.split("; ").next().unwrap_or_default());
+        reply.headline = format!("Needs attention: {cause}. Also, {first}.");
+    }
 }
 
 /// The exit code and the name of a level. One that this version does not know counts as critical.
@@ -81,8 +88,6 @@ fn render(reply: Result<OverviewReply, Error>) -> (u8, CommandOutput) {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::finding::Kind;
-
     use super::*;
 
     #[test]
@@ -106,14 +111,19 @@ mod tests {
 
     #[test]
     fn the_headline_names_the_cause_of_the_level() {
-        for (first, expected) in
-            [(Kind::BreakerTripped, "Needs attention: b."), (Kind::NodeDown, "A.")]
-        {
-            let all_findings = vec![first.of("", "a"), Kind::CertificateExpired.of("", "b")];
-            let mut reply =
-                OverviewReply { headline: "A.".into(), all_findings, ..Default::default() };
-            count_advisory(&mut reply);
-            assert_eq!((reply.level, reply.headline.as_str()), (2, expected));
+        let both = "Needs attention: b. Also, a.";
+        for (first, second, level, counts_advisory, expected) in [
+            (Kind::BreakerTripped, Kind::CertificateExpired, 0, true, (2, both)),
+            (Kind::NodeDown, Kind::CertificateExpired, 2, true, (2, "A.")),
+            (Kind::SourceListed, Kind::WebhookFailing, 1, false, (1, both)),
+            (Kind::SourceListed, Kind::BreakerTripped, 0, false, (0, "A.")),
+            (Kind::SourceListed, Kind::NodeDown, 2, false, (2, "A.")),
+        ] {
+            let (headline, all_findings) =
+                ("A.".into(), vec![first.of("", "a"), second.of("", "b; details")]);
+            let mut reply = OverviewReply { level, headline, all_findings, ..Default::default() };
+            name_cause(&mut reply, counts_advisory);
+            assert_eq!((reply.level, reply.headline.as_str()), expected);
         }
     }
 }
