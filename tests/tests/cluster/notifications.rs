@@ -30,7 +30,8 @@ async fn a_lost_quorum_is_reported_and_the_next_leader_sends_the_end_of_a_findin
 
     let leader = cluster.wait_leader("meta").await?;
     cluster.kill(leader).await?;
-    arrives("CRITICAL NoMajority").await?;
+    arrives("CRITICAL NoMajority reported by n").await?;
+    assert!(count("(no answer from n") > 0);
 
     cluster.restart(leader).await?;
     arrives("ENDED NoMajority").await?;

@@ -82,7 +82,7 @@ fn is_leader(ports: &Ports) -> bool {
 }
 
 /// Whether the finding is about groups that cannot commit. The meta group may be one of them.
-fn is_about_quorum(finding: &HealthFinding) -> bool {
+pub(super) fn is_about_quorum(finding: &HealthFinding) -> bool {
     [Kind::NoMajority, Kind::NoLeader, Kind::LogStalled].into_iter().any(|kind| finding.is(kind))
 }
 

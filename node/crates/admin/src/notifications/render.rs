@@ -49,7 +49,11 @@ pub(super) fn title(host: &str, notification: &Notification) -> String {
 
 /// The lines about the findings that have begun or ended.
 pub(super) fn lines(notification: &Notification) -> Vec<String> {
-    let named = |it: &HealthFinding| public(format!("{} {}", it.name, it.subject).trim_end());
+    let named = |it: &HealthFinding| {
+        let is_reporter = super::notifier::is_about_quorum(it) && !it.subject.is_empty();
+        let role = if is_reporter { "reported by " } else { "" };
+        public(format!("{} {role}{}", it.name, it.subject).trim_end())
+    };
     let mut lines = Vec::new();
     for finding in &notification.begun {
         let (level, since) = (finding.severity().to_uppercase(), time_zoned(finding.since_ms));

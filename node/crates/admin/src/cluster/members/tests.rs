@@ -88,6 +88,7 @@ fn problems_produce_warnings() {
     let reply = status_of(&cluster, &views, Vec::new());
     let expected = "no majority answers for meta p0: no mail is accepted or sent";
     assert!(reply.warnings[0].starts_with(expected), "{:?}", reply.warnings);
+    assert!(reply.warnings[0].contains("(no answer from n1 n3)"), "{:?}", reply.warnings);
 }
 
 #[test]

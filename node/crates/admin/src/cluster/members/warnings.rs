@@ -26,9 +26,11 @@ pub(super) fn warnings(
 /// Warnings about groups that cannot commit.
 fn unavailable(groups: &Groups<'_>, reachable: &BTreeSet<NodeId>) -> Vec<HealthFinding> {
     let (mut stuck, mut headless, mut stalled) = (Vec::new(), Vec::new(), Vec::new());
+    let mut silent: BTreeSet<NodeId> = BTreeSet::new();
     for (id, (leading, of)) in groups {
         if !leading.voter_sets().iter().all(|voters| has_majority(voters, reachable)) {
             stuck.push(*id);
+            silent.extend(leading.voter_sets().iter().flat_map(|it| it.difference(reachable)));
         } else if leader(of).is_none() {
             headless.push(*id);
         }
@@ -40,7 +42,10 @@ fn unavailable(groups: &Groups<'_>, reachable: &BTreeSet<NodeId>) -> Vec<HealthF
     if !stuck.is_empty() {
         let (all, these) = (stuck.len() == groups.len(), names(&stuck));
         let what = if all { "no mail is accepted or sent" } else { "their mail waits" };
-        let text = format!("no majority answers for {these}: {what} until more nodes are back");
+        let text = format!(
+            "no majority answers for {these}: {what} until more nodes are back (no answer from {})",
+            names(&silent)
+        );
         warnings.push(Kind::NoMajority.of("", text));
     }
     let (headless, stalled) = (names(headless), names(stalled));
