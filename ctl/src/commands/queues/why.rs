@@ -15,10 +15,10 @@ use convoy_schema::admin::{
     Advice, DisabledSource, DisabledSourcesReply, DisabledSourcesRequest, LimitsReply,
     LimitsRequest, ListEnd, QueueMode, QueueRow, QueuesRequest, Sort,
 };
-use convoy_schema::backlog::{Cause, QueueState};
+use convoy_schema::backlog::{Cause, QueueState, Trouble};
 use convoy_schema::controllers::ListedController;
-use convoy_schema::format::shell_word;
-use convoy_schema::objects::Diversion;
+use convoy_schema::format::{breaker_notes, is_by_breaker, resume_command, shell_word};
+use convoy_schema::objects::{Diversion, Pause};
 use convoy_schema::obstacles::{disabled_sources, exhausted_limits};
 use convoy_schema::text_codec::{FailureEvent, OwnFailure};
 use convoy_schema::tree;
@@ -45,8 +45,8 @@ pub(crate) const EXAMPLES: &str = "Examples:
 For each queue, counts the recipients by what they wait for, and estimates the time to drain and how
 many will expire first. Shows who paused it and why, the last error, back-off mode, disabled source
 addresses, exhausted limits, the limits of adaptive shaping and recent events, each with the command
-that changes it. If a provider's reply is the cause, advises what to do, and suggests no command
-that would make it worse. Also shows how pools route around blocked members.
+that changes it. If a provider's reply is the cause, advises what to do, and says when it is safe
+to send sooner. Also shows how pools route around blocked members.
 
 For an address, a message, a job or a tenant, shows what its queued recipients wait for, and what
 the history knows about the others. A name without a dot is tried as a domain, a job and a tenant.";
@@ -248,16 +248,11 @@ fn explain_queue(row: &QueueRow, asked: &str, found: &QueueDetails) -> String {
     let mut text = plain(first.trim_end()) + "\n";
     let mut line = |entry: String| text.push_str(&format!("    {entry}\n"));
     state.into_iter().flat_map(states::details).for_each(|entry| line(plain(&entry)));
-    // A wave names its command itself, and the advice has the last word on a retry.
+    // A wave names its command itself.
     let groups = state.into_iter().flat_map(|state| &state.waiting);
-    let groups = groups.filter(|group| group.cause() != Cause::Wave && !row.avoids_retry());
+    let groups = groups.filter(|group| group.cause() != Cause::Wave);
     groups.filter_map(states::override_line).for_each(|entry| line(plain(&entry)));
-    for pause in &row.pauses {
-        line(convoy_schema::format::pause(pause));
-        for note in convoy_schema::format::breaker_notes(pause) {
-            line(format!("    {note}"));
-        }
-    }
+    row.pauses.iter().flat_map(|pause| pause_lines(pause, state)).for_each(&mut line);
     let of_state = state.map(|state| (state.last_error_ms, state.last_error.as_str()));
     if let Some((at_ms, error)) = row.latest_error().or(of_state.filter(|it| !it.1.is_empty())) {
         let label = format!("last error {}", time(at_ms));
@@ -297,6 +292,26 @@ fn explain_queue(row: &QueueRow, asked: &str, found: &QueueDetails) -> String {
     text
 }
 
+/// The lines about a pause. Every row has the pauses of all circuit breakers, and only the state
+/// shows whether the queue's mail waits for one.
+fn pause_lines(pause: &Pause, state: Option<&QueueState>) -> Vec<String> {
+    let mut notes = breaker_notes(pause);
+    if let Some(state) = state.filter(|_| is_by_breaker(pause)) {
+        let waits = state.waiting.iter().any(|group| match group.cause() {
+            Cause::JobPaused => group.command == resume_command(pause),
+            Cause::TenantPaused => pause.tenant.is_none() && group.subject == pause.name,
+            _ => false,
+        });
+        if !waits {
+            return Vec::new();
+        }
+        // The first note says that the queue may have no such mail.
+        notes.remove(0);
+    }
+    let notes = notes.into_iter().map(|note| format!("    {note}"));
+    std::iter::once(convoy_schema::format::pause(pause)).chain(notes).collect()
+}
+
 /// Explains what slows a queue down: disabled source addresses, exhausted limits and shaping.
 fn explain_limits(row: &QueueRow, found: &QueueDetails, mut line: impl FnMut(String)) {
     for one in disabled_sources(&row.name, &found.disabled) {
@@ -328,8 +343,11 @@ fn other_domain(row: &QueueRow, reply: &str, asked: &str) -> Option<String> {
 
 /// Whether the servers may be what most of a queue's mail waits for.
 fn may_be_unreachable(state: &QueueState) -> bool {
-    let main = state.waiting.first().map(|main| main.cause());
-    matches!(main, Some(Cause::Unreachable | Cause::Sending | Cause::Retry))
+    match state.waiting.first().map(|main| main.cause()) {
+        // Stranded mail has this cause without the trouble.
+        Some(Cause::Unreachable) => state.trouble.contains(&i32::from(Trouble::Unreachable)),
+        main => matches!(main, Some(Cause::Sending | Cause::Retry)),
+    }
 }
 
 /// The advice, with its steps and the provider's URLs indented below it.
@@ -365,6 +383,9 @@ fn source_data(one: &DisabledSource) -> Value {
 #[cfg(test)]
 mod tests {
     use convoy_schema::admin::{EventKind, LimitRow, QueueEvent};
+    use convoy_schema::backlog::Waiting;
+    use convoy_schema::format::BREAKER_AUTHOR;
+    use convoy_schema::objects::PauseTarget;
 
     use super::*;
     use crate::output::{to_json, to_text};
@@ -430,6 +451,24 @@ yahoo.com/v1: 12 recipient(s) wait until the queue is tried again at 12:00: mtac
         let queue = &json["data"]["queue"][0];
         assert_eq!(queue["disabledSource"][0]["source"], "192.0.2.7");
         assert_eq!(queue["limitReached"], json!(["max-smtp-out"]));
+    }
+
+    #[test]
+    fn a_breakers_pause_is_shown_only_where_mail_waits_for_it() {
+        let mut pause = Pause { name: "j".into(), tenant: Some("a".into()), ..Pause::default() };
+        pause.set_target(PauseTarget::Job);
+        pause.note.get_or_insert_default().author = BREAKER_AUTHOR.into();
+        for (cause, command, lines) in [
+            (Cause::JobPaused, "mtactl resume job --tenant a j", 2),
+            (Cause::JobPaused, "mtactl resume job --tenant b j", 0),
+            (Cause::Retry, "", 0),
+        ] {
+            let group =
+                Waiting { cause: cause.into(), command: command.into(), ..Waiting::default() };
+            let state = QueueState { waiting: vec![group], ..QueueState::default() };
+            assert_eq!(pause_lines(&pause, Some(&state)).len(), lines, "{command}");
+        }
+        assert_eq!(pause_lines(&pause, None).len(), 3);
     }
 
     #[test]

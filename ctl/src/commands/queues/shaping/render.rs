@@ -23,9 +23,9 @@ pub(crate) fn explain(listed: &ListedController) -> Vec<String> {
         }
         _ if state.fixed_until > 0 => format!("to adapt again: mtactl reset shaping {which}"),
         None if listed.is_of_address() => {
-            format!("to override: mtactl set shaping {which} --smtp-out N")
+            format!("to set a limit: mtactl set shaping {which} --smtp-out N")
         }
-        Some(_) | None => format!("to override: mtactl set shaping {which} --msg-rate RATE"),
+        Some(_) | None => format!("to set a limit: mtactl set shaping {which} --msg-rate RATE"),
     };
     let reply = (!state.reply.is_empty()).then(|| format!("last cut after: {}", state.reply));
     let details = listed.suspicion().into_iter().chain(reply).chain([command]);

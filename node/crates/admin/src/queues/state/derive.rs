@@ -158,7 +158,7 @@ fn trouble(state: &QueueState, census: &QueueCensus, facts: &Facts, backlog: u64
         && !matches!(kind, Some(LimitKind::Rate | LimitKind::ConnectRate));
     let all = [
         (has_mail && is_blocked, Trouble::Blocked),
-        (has_mail && census.retry_ms > 0, Trouble::Unreachable),
+        (has_mail && census.retry_ms > 0 && facts.reroute.is_none(), Trouble::Unreachable),
         (has_mail && facts.lacks_sources, Trouble::NoSource),
         (state.recipients_with(Cause::Wave) > 0, Trouble::Wave),
         (state.expiring > 0, Trouble::Expiring),
