@@ -68,10 +68,11 @@ async fn delivered(sink: &Sink, to: &str) -> Result<Received> {
 async fn cron_and_php_send_through_msmtp_as_the_postfix_guide_says() -> Result<()> {
     let (sink, directory) = (Sink::start(Behaviour::new(Tls::NotOffered)).await?, TempDir::new()?);
     let lines = format!(
-        "{}{}domain-key s,example.com,{}\n<domain *>\n dkim-sign yes\n</domain>\n\
+        "{}{}{}domain-key s,example.com,{}\n<domain *>\n dkim-sign yes\n</domain>\n\
          relay-domain example.net\n<source 127.0.0.2>\n require-auth no\n</source>\n",
         block(POSTFIX, "<source")?,
         block(POSTFIX, "origin-domain")?,
+        block(POSTFIX, "<rewrite-list local")?,
         signature::write_key(directory.path())?.display()
     );
     let node = start(directory.path(), &sink, &lines).await?;
@@ -98,7 +99,12 @@ async fn cron_and_php_send_through_msmtp_as_the_postfix_guide_says() -> Result<(
         let from = if client == 1 { "www" } else { "www@example.org" };
         ensure!(session.message(from, &[to], "From: <www>\n\nhello").await?.code == 250);
     }
+    let mut session = Client::connect(node.listeners[0]).await?;
+    session.ehlo().await?;
+    session.message("root@localhost", &["eve@example.org"], "From: root@localhost\n\nhi").await?;
+    drop(session);
     for (to, from, author) in [
+        ("eve@example.org", "root@example.com", "root@example.com"),
         ("ops@example.com", "cron@example.com", "root@example.com (Cron Daemon)"),
         ("ann@example.org", "shop@example.com", "shop@example.com"),
         ("bob@example.com", "www@example.com", "<www@example.com>"),
@@ -181,6 +187,9 @@ async fn the_check_gives_the_commands_that_make_keys_readable() -> Result<()> {
         let is_named = said.contains(&format!("cannot read {here}/{name}"));
         ensure!(is_named == (name != "public"), "{said}");
     }
+
+    let is_complete = |it: &str| it.contains("chmod g+x") && it.contains("chmod g+r");
+    ensure!(said.lines().any(|it| it.contains("private/sealing") && is_complete(it)), "{said}");
 
     // The user may have no access to the directory of the program.
     let as_user = format!(

@@ -64,26 +64,35 @@ impl User {
         let path = std::path::absolute(path).ok()?;
         let target = path.canonicalize().or_else(|_| path.read_link()).unwrap_or_default();
         let target = path.parent()?.join(target);
-        let (closed, metadata) = target.ancestors().chain(path.ancestors()).find_map(|part| {
+        let closed = target.ancestors().chain(path.ancestors()).filter_map(|part| {
             let metadata = part.metadata().ok()?;
             (!self.is_granted(&metadata) && !has_acl(part)).then_some((part, metadata))
-        })?;
-        let (Self { name, group, .. }, word) = (self, shell_word(&closed.to_string_lossy()));
-        let (right, other) = match metadata.is_dir() {
-            true => ('x', "move the file out of that directory, or "),
-            false => ('r', ""),
+        });
+        let closed: BTreeMap<&Path, Metadata> = closed.collect();
+        if closed.is_empty() {
+            return None;
+        }
+        let other = match closed.values().any(Metadata::is_dir) {
+            true => "move the file out of that directory, or ",
+            false => "",
         };
+        let (facts, commands): (Vec<_>, Vec<_>) =
+            closed.iter().map(|(part, metadata)| self.obstacle(part, metadata)).unzip();
+        let (facts, name, command) = (facts.join("; "), &self.name, commands.join(" && "));
+        Some(format!("{facts}; if the node runs as user {name}, {other}run `{command}`"))
+    }
+
+    /// The owner and mode of a file or directory, and the command that grants access to it.
+    fn obstacle(&self, path: &Path, metadata: &Metadata) -> (String, String) {
+        let (group, word) = (&self.group, shell_word(&path.to_string_lossy()));
+        let right = if metadata.is_dir() { 'x' } else { 'r' };
         let command = match metadata.uid() == self.id {
             true => format!("chmod u+{right} {word}"),
             false => format!("chgrp {group} {word} && chmod g+{right} {word}"),
         };
         let owner = metadata.uid().to_string();
-        Some(format!(
-            "{word} has the owner {} and the mode {:04o}; if the node runs as user {name}, \
-             {other}run `{command}`",
-            run_id("-un", &owner).unwrap_or(owner),
-            metadata.mode() & 0o777
-        ))
+        let (owner, mode) = (run_id("-un", &owner).unwrap_or(owner), metadata.mode() & 0o777);
+        (format!("{word} has the owner {owner} and the mode {mode:04o}"), command)
     }
 }
 

@@ -32,7 +32,7 @@ const COUNTERS: [(Kind, &str, &str, &str); 4] = [
         Kind::SignaturesMissing,
         "failed to make",
         "DKIM signature(s)",
-        "search its log for `DKIM signature`, and run `mtactl doctor`",
+        "find the domain with `grep 'DKIM signature'` in its log-file or in `journalctl -u mtad`",
     ),
     (
         Kind::OutcomeUnknown,
