@@ -26,6 +26,7 @@ const EQUIVALENTS: &[(&str, &str)] = &[
     ("posttls-finger", "resolve DOMAIN --connect"),
     ("pflogsumm", "report"),
     ("unpause", "resume queue QUEUES"),
+    ("findings", "cluster status"),
 ];
 
 /// A word of each command that takes a provider or domain as its argument.
@@ -51,6 +52,10 @@ pub(super) fn add<C: CommandFactory>(mut error: clap::Error, words: &[OsString])
         .collect();
     let Some(at) = words.iter().position(|word| *word == unknown.as_str()) else { return error };
     let (before, rest) = words.split_at(at);
+    let before = match before {
+        [start @ .., "show"] if unknown == "findings" => start,
+        _ => before,
+    };
     // Only the top level has the command `man`.
     let lines = match equivalent(rest).filter(|_| fits::<C>(&[before, &["man"]].concat())) {
         Some(command) => vec![format!("{} {command}", quoted(before))],
@@ -95,6 +100,7 @@ fn completed<C: CommandFactory>(before: &[&str], rest: &[&str], may_be_typo: boo
         "--provider" | "--domain" if before.iter().any(|it| WITH_QUEUES.contains(it)) => {
             return with_pattern::<C>(before, &rest[1..]);
         }
+        "silence" | "unsilence" => &["notify"],
         _ if word.starts_with('-') => &[],
         _ if word.parse::<IpAddr>().is_ok() => &["source"],
         _ if word.contains('@') => &["why", "--rcpt", "user"],
@@ -104,7 +110,7 @@ fn completed<C: CommandFactory>(before: &[&str], rest: &[&str], may_be_typo: boo
     };
     let line = |added: &&str| {
         let line = [before, &[*added, pattern.as_deref().unwrap_or(word)], &rest[1..]].concat();
-        fits::<C>(&line).then(|| quoted(&line))
+        suggestion::<C>(&line)
     };
     missing.iter().filter_map(line).collect()
 }
@@ -116,7 +122,16 @@ fn with_pattern<C: CommandFactory>(before: &[&str], rest: &[&str]) -> Vec<String
     let pattern = pattern.as_str();
     let forms: [&[&str]; 3] = [&[pattern], &["queue", pattern], &["--queue", pattern]];
     let lines = forms.into_iter().map(|form| [before, form, rest].concat());
-    lines.filter(|line| fits::<C>(line)).map(|line| quoted(&line)).collect()
+    lines.filter_map(|line| suggestion::<C>(&line)).collect()
+}
+
+/// The text of `words` if they are a command line. A guess at a deletion is a dry run.
+fn suggestion<C: CommandFactory>(words: &[&str]) -> Option<String> {
+    let dry_run = [words, &["--dry-run"]].concat();
+    if words.contains(&"delete") && fits::<C>(&dry_run) {
+        return Some(quoted(&dry_run));
+    }
+    fits::<C>(words).then(|| quoted(words))
 }
 
 /// The pattern for all queues of `word`, if it has the form of a domain or a queue.
@@ -183,7 +198,11 @@ mod tests {
             ("resume a.com/v", "resume queue a.com/v"),
             ("pause spring", "pause job spring"),
             ("enable 192.0.2.1 a.com/v", "enable source 192.0.2.1 a.com/v"),
-            ("delete a.com", "delete --queue 'a.com/*'"),
+            ("delete a.com", "delete --queue 'a.com/*' --dry-run"),
+            ("delete ALL", "delete --queue '*/*' --dry-run"),
+            ("delete --domain a.com", "delete --queue 'a.com/*' --dry-run"),
+            ("show findings", "cluster status"),
+            ("silence NodeDown --for 1h", "notify silence NodeDown --for 1h"),
             ("list b@a.com", "list --rcpt b@a.com"),
             ("queues", "show queues"),
             ("show deferrals --provider a.com", "show deferrals a.com"),

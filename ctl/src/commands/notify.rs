@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use convoy_schema::admin::OverviewRequest;
 use convoy_schema::notifications::notifications_client::NotificationsClient;
 use convoy_schema::notifications::{
     SetSilenceReply, SetSilenceRequest, ShowReply, ShowRequest, Silence, TargetStatus, TestRequest,
@@ -11,7 +12,6 @@ use serde_json::{Value, json};
 
 use crate::client::{Connection, admin_client};
 use crate::commands::CommandStatus;
-use crate::findings;
 use crate::format::{millis, parse_duration, plain, time_zoned};
 use crate::output::{CommandOutput, Output};
 
@@ -61,7 +61,11 @@ pub(crate) struct Finding {
 /// A length of zero would end the silence.
 fn parse_silence_duration(text: &str) -> Result<Duration, String> {
     let duration = Some(parse_duration(text)?).filter(|time| time.as_secs() > 0);
-    duration.ok_or_else(|| "a silence lasts at least 1s".to_owned())
+    let duration = duration.ok_or("a silence lasts at least 1s")?;
+    match text.ends_with(|last: char| last.is_ascii_digit()) {
+        true => Err(format!("a unit is missing: write {text}m, {text}h or {text}d")),
+        false => Ok(duration),
+    }
 }
 
 pub(crate) async fn run(connection: Connection, output: &Output, what: Command) -> CommandStatus {
@@ -82,10 +86,9 @@ pub(crate) async fn run(connection: Connection, output: &Output, what: Command) 
         (false, _) => "Nothing was changed: `mtactl notify show` lists the silences.".to_owned(),
         (true, 0) => "The silence has ended.".to_owned(),
         (true, _) => {
-            let hint = if matches == 0 {
-                subjects(connection, &silence.name).await
-            } else {
-                String::new()
+            let hint = match matches {
+                0 => Box::pin(subjects(connection, &silence)).await,
+                _ => String::new(),
             };
             format!("{} This matches {matches} current finding(s).{hint}", sentence(&silence))
         }
@@ -95,12 +98,16 @@ pub(crate) async fn run(connection: Connection, output: &Output, what: Command) 
 }
 
 /// A sentence on the current subjects of a finding. The silence is set even if they are unknown.
-async fn subjects(connection: Connection, name: &str) -> String {
-    let Ok(all) = Box::pin(findings::fetch(admin_client(connection))).await else {
-        return String::new();
-    };
+async fn subjects(connection: Connection, Silence { name, subject, .. }: &Silence) -> String {
+    let mut client = admin_client(connection);
+    let Ok(reply) = client.overview(OverviewRequest {}).await else { return String::new() };
+    let (all, nodes) = (&reply.get_ref().all_findings, &reply.get_ref().nodes);
+    let id = subject.strip_prefix('n').and_then(|number| number.parse::<u64>().ok());
+    if id.is_some_and(|id| nodes.iter().all(|node| node.id != id)) {
+        return format!(" There is no node {subject}.");
+    }
     let found: Vec<_> =
-        all.iter().filter(|it| it.name == name).map(|it| it.subject.as_str()).collect();
+        all.iter().filter(|it| it.name == *name).map(|it| it.subject.as_str()).collect();
     match found[..] {
         [] => format!(" There is no {name} now."),
         [""] => format!(" {name} has no subject: leave out --subject."),

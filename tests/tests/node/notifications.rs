@@ -118,6 +118,10 @@ async fn a_failing_target_is_reported_without_its_secret_and_retried() -> Result
     let site = Site::start(&format!("notify slack {}/s3cret?s3cret 1s", chat.url())).await?;
     let test = site.mtactl("notify test").await.err().context("the test succeeded")?.to_string();
     ensure!(site.mtactl("notify silence Typo --for 1h").await.is_err());
+    ensure!(site.mtactl("notify silence NodeDown --for 2").await.is_err());
+    let unknown = site.mtactl("notify silence NodeDown --subject n9 --for 1h").await?;
+    ensure!(unknown.contains("There is no node n9."), "{unknown}");
+    site.mtactl("notify unsilence NodeDown --subject n9").await?;
     site.strand_mail().await?;
     let status = eventually("the finding", async || {
         site.mtactl("cluster status").await.ok().filter(|it| it.contains("fail: 503"))
