@@ -34,6 +34,10 @@ fn parse_host_entry(text: &str) -> Result<RouteHost, String> {
     let address = address.or_else(|| name.strip_prefix('[')?.strip_suffix(']')?.parse().ok());
     let target = match address {
         Some(address) => RouteTarget::Address(address),
+        None if name.starts_with('[') && parse_host(name.trim_matches(['[', ']'])).is_ok() => {
+            let bare = text.replace(['[', ']'], "");
+            return Err(format!("{}: write a name without brackets, as `{bare}`", wrong()));
+        }
         None => RouteTarget::Host(parse_service_host(name).map_err(|_| wrong())?),
     };
     Ok(RouteHost { target, port })
@@ -55,6 +59,12 @@ fn split_port(text: &str) -> Option<(&str, Option<u16>)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_name_in_brackets_is_refused_with_the_right_form() {
+        let error = parse_smtp_hosts("[a.example]:587").unwrap_err();
+        assert!(error.ends_with("without brackets, as `a.example:587`"), "{error}");
+    }
 
     #[test]
     fn parses_preference_levels_and_ports() {
