@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use convoy_base::clock::Timestamp;
+use convoy_schema::backup::Backup;
 use convoy_schema::objects::object_change::Edit;
 use convoy_schema::objects::object_change::edit::Action;
 use convoy_schema::objects::stored_object::Object as Any;
@@ -16,6 +17,8 @@ use crate::objects::names;
 /// The kinds of object, in the order in which they are restored: the others refer to tenants.
 pub(super) const KINDS: [Kind; 4] = [Kind::Tenants, Kind::Users, Kind::ApiKeys, Kind::DkimKeys];
 pub(super) const DKIM_KEY: &str = "DKIM key";
+/// The number of tenants that an error names.
+const MAX_NAMES: usize = 20;
 
 /// The kind and the name of an object.
 fn identity(row: &StoredObject) -> Option<(Kind, &str)> {
@@ -51,6 +54,39 @@ pub(super) fn edits(saved: &[StoredObject], current: &[StoredObject], kind: Kind
         Some(Edit { expected_version: Some(version), action: Some(Action::Put(row)) })
     };
     of_kind(saved, kind).into_iter().filter_map(edit).collect()
+}
+
+/// Refuses a backup of this cluster that has an earlier or later tenant under the name of a current
+/// one. A restore would give each of the two customers the other's mail, keys and lists.
+///
+/// In another cluster, a different creation time proves nothing: the operator may have created the
+/// same customer there by hand.
+pub(super) fn check_same_tenants(saved: &Backup, current: &Backup) -> Result<(), String> {
+    let created_at = |row: &StoredObject| match &row.object {
+        Some(Any::Tenant(tenant)) => tenant.revision.map(|revision| revision.created_at),
+        _ => None,
+    };
+    let known = of_kind(&current.objects, Kind::Tenants);
+    let mut names = Vec::new();
+    for (name, row) in of_kind(&saved.objects, Kind::Tenants) {
+        let times = created_at(row).zip(known.get(name).copied().and_then(created_at));
+        if times.is_some_and(|(saved, current)| saved != current) {
+            names.push(name);
+        }
+    }
+    if names.is_empty() || saved.cluster_id != current.cluster_id {
+        return Ok(());
+    }
+    let more = names.len().saturating_sub(MAX_NAMES);
+    let more = if more == 0 { String::new() } else { format!(" and {more} more") };
+    names.truncate(MAX_NAMES);
+    Err(format!(
+        "nothing was changed: these tenants of the backup were deleted, and other tenants now have \
+         their names: {}{more}. A restore would let the former keys read the new tenants' mail. \
+         Use a newer backup. To get a saved tenant back instead, run `mtactl tenant delete NAME \
+         --with-credentials` and repeat the restore",
+        names.join(", ")
+    ))
 }
 
 /// The users and keys with a secret that does not work now and would work after a restore, such as

@@ -186,7 +186,7 @@ impl Service {
     }
 
     /// Opens the saved URLs, and adapts the saved DKIM keys to the cluster. Also returns the
-    /// warnings about the keys, by name.
+    /// warnings about the keys, by name. Fails if the backup would mix two tenants of one name.
     async fn adapt(
         &self,
         mut saved: Backup,
@@ -194,6 +194,7 @@ impl Service {
         self.catch_up("").await?;
         let sealing_ids = sealing::common_ids(&self.ports).await;
         let current = self.export().await?;
+        objects::check_same_tenants(&saved, &current).map_err(Status::failed_precondition)?;
         let keys = self.ports.runtime.config().sealing.keys.clone();
         off_thread(move || {
             for warning in webhooks::open_urls(&mut saved, &keys) {

@@ -345,6 +345,29 @@ fn options_are_restored_with_their_objects() {
 }
 
 #[test]
+fn a_backup_with_another_tenant_of_the_same_name_is_refused() {
+    let backup = |created_at| {
+        let tenant = |name: &str, created_at| {
+            let revision = convoy_schema::objects::Revision { created_at, ..Default::default() };
+            Tenant { name: name.into(), revision: Some(revision), ..Default::default() }
+                .stored("".into())
+        };
+        Backup { objects: vec![tenant("acme", created_at), tenant("shop", 1)], ..Backup::default() }
+    };
+    let mut meta = Meta::new();
+    assert_eq!(objects::check_same_tenants(&backup(5), &meta.export()), Ok(()));
+    meta.restore(&backup(5));
+    let current = meta.export();
+    assert_eq!(objects::check_same_tenants(&backup(5), &current), Ok(()));
+    for created_at in [4, 6] {
+        let error = objects::check_same_tenants(&backup(created_at), &current).unwrap_err();
+        assert!(error.contains("their names: acme. "), "{error}");
+    }
+    let foreign = Backup { cluster_id: "another".into(), ..backup(4) };
+    assert_eq!(objects::check_same_tenants(&foreign, &current), Ok(()));
+}
+
+#[test]
 fn a_suspension_or_a_revoked_key_is_not_undone() {
     let (saved, mut meta) = (Backup { objects: tenant_with_objects(), ..full() }, Meta::new());
     meta.restore(&saved);
