@@ -5,6 +5,7 @@
 //! has the fields where that can happen.
 
 use std::any::Any;
+use std::collections::HashSet;
 use std::sync::LazyLock;
 
 use convoy_base::id::{Peer, Role};
@@ -13,7 +14,7 @@ use convoy_schema::{
     backlog, controllers, delays, lookups, objects, shaping, warmup, waves, webhooks,
 };
 use futures_util::StreamExt as _;
-use regex::Regex;
+use regex::{Captures, Regex};
 use tokio::sync::mpsc;
 use tonic::Request;
 
@@ -23,6 +24,23 @@ use super::reply::Stream;
 static LOCAL_PART: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r#"(?:"(?:[^"\\]|\\.)*"|[^\s<>"(),;:\[\]]+)(@|%40)"#).expect("the pattern is valid")
 });
+
+/// A word that could be a local part. A domain matches with its `@`, and so equals no local part.
+static WORD: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"@?\w+(?:[.'+-]+\w+)*").expect("the pattern is valid"));
+
+/// The local parts of the addresses in `text`, in lower case, with and without a `+` suffix.
+fn local_parts(text: &str) -> HashSet<String> {
+    let mut parts = HashSet::new();
+    for found in LOCAL_PART.find_iter(text) {
+        let local = found.as_str().trim_end_matches("%40");
+        let Some(word) = WORD.find_iter(local).last() else { continue };
+        let word = word.as_str().to_lowercase();
+        parts.extend(word.split_once('+').map(|(mailbox, _)| mailbox.to_owned()));
+        parts.insert(word);
+    }
+    parts
+}
 
 /// The extension of a request whose caller sees recipients whatever its role is: an API key with
 /// a scope for the route, or a client whose address has an `http-access` level.
@@ -44,13 +62,19 @@ pub(crate) fn applies_to<T>(request: &Request<T>) -> bool {
 
 /// A part of a reply that can have a recipient's address.
 pub(crate) trait Redact {
-    /// Replaces the local part of each address with `***`.
+    /// Replaces the local part of each address with `***`, also where a text repeats it alone.
     fn redact(&mut self);
 }
 
 impl Redact for String {
     fn redact(&mut self) {
-        *self = LOCAL_PART.replace_all(self, "***$1").into_owned();
+        let parts = local_parts(self);
+        let masked = LOCAL_PART.replace_all(self, "***$1").into_owned();
+        let mask = |word: &Captures<'_>| {
+            let is_local_part = parts.contains(&word[0].to_lowercase());
+            if is_local_part { "***".to_owned() } else { word[0].to_owned() }
+        };
+        *self = WORD.replace_all(&masked, mask).into_owned();
     }
 }
 
@@ -173,6 +197,20 @@ mod tests {
         let mut reply = warmup::HoldsReply { holds: vec![hold] };
         redact_reply(&mut reply);
         assert_eq!(reply.holds[0].reason, r#"192.0.2.1 got "452 <***@x.example>: slow down""#);
+    }
+
+    #[test]
+    fn a_local_part_that_stands_alone_is_masked() {
+        for (text, expected) in [
+            ("<z.gone@x.example> left; z.gone unknown", "<***@x.example> left; *** unknown"),
+            ("'ANN' (ann+a%40x.example): /home/ann.", "'***' (***%40x.example): /home/***."),
+            ("ann@ann: cannot plan anna", "***@ann: cannot plan anna"),
+            ("ann unknown", "ann unknown"),
+        ] {
+            let mut text = text.to_owned();
+            text.redact();
+            assert_eq!(text, expected);
+        }
     }
 
     #[test]
