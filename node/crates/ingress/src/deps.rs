@@ -17,10 +17,11 @@ use crate::submission::suppression::SuppressionDeps;
 use crate::submission::warm_up::WarmUpDeps;
 use crate::vmta::{FindDiverted, IsAddressUsable};
 
-/// Starts a request of SparkPost's API other than a submission. The task yields the status and the
-/// JSON of the response. There is none while the node stops.
+/// Starts a request of SparkPost's API other than a submission. The task yields the status, the
+/// JSON and the `Retry-After` seconds of the response. There is none while the node stops.
 pub type StartManagementRequest =
-    Box<dyn Fn(ApiKey, Request<Bytes>) -> Option<JoinHandle<(StatusCode, String)>> + Send + Sync>;
+    Box<dyn Fn(ApiKey, Request<Bytes>) -> Option<ManagementTask> + Send + Sync>;
+type ManagementTask = JoinHandle<(StatusCode, String, Option<u64>)>;
 
 /// The services from the rest of the node that ingress depends on.
 pub struct IngressDeps {

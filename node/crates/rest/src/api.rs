@@ -133,12 +133,13 @@ impl Api {
         Response::from_parts(head, Full::new(body))
     }
 
-    /// Handles a request in SparkPost's format, whose `key` the caller has authenticated.
+    /// Handles a request in SparkPost's format, whose `key` the caller has authenticated. Returns
+    /// the status, the body, and the seconds until a quota that is used up is renewed.
     pub async fn respond_as_sparkpost(
         &self,
         key: ApiKey,
         mut request: Request<Bytes>,
-    ) -> (StatusCode, String) {
+    ) -> (StatusCode, String, Option<u64>) {
         request.extensions_mut().insert(Identity::Key(Box::new(Key::new(&self.directory, key))));
         let Ok(response) = self.sparkpost.clone().oneshot(request.map(Body::from)).await;
         sparkpost::render(response).await

@@ -90,6 +90,10 @@ impl Error {
     pub(crate) fn message(&self) -> &str {
         &self.message
     }
+
+    pub(crate) const fn retry_after(&self) -> Option<u64> {
+        self.retry_after
+    }
 }
 
 impl From<Status> for Error {

@@ -56,14 +56,15 @@ async fn unknown() -> Error {
     ErrorCode::NotFound.because("there is no such route")
 }
 
-/// The status and the body of a route's response, with an error in SparkPost's format.
-pub(crate) async fn render(response: Response) -> (StatusCode, String) {
+/// The status, body and `Retry-After` of a route's response, with an error in SparkPost's format.
+pub(crate) async fn render(response: Response) -> (StatusCode, String, Option<u64>) {
     let (head, body) = response.into_parts();
     let Some(error) = head.extensions.get::<Error>() else {
         let body = body.collect().await.unwrap_or_default().to_bytes();
-        return (head.status, String::from_utf8_lossy(&body).into_owned());
+        return (head.status, String::from_utf8_lossy(&body).into_owned(), None);
     };
     let (message, code) = (head.status.canonical_reason(), head.status.as_str());
+    let wait = error.retry_after();
     let error = json!({"message": message, "description": error.message(), "code": code});
-    (head.status, json!({"errors": [error]}).to_string())
+    (head.status, json!({"errors": [error]}).to_string(), wait)
 }

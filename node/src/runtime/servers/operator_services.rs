@@ -158,11 +158,11 @@ impl OperatorServices {
             let (rest, ports) = (rest.upgrade()?, ports.upgrade()?);
             Some(runtime.spawn(async move {
                 let line = format!("{} {}", request.method(), request.uri().path());
-                let (status, body) = rest.respond_as_sparkpost(key.clone(), request).await;
+                let (status, body, wait) = rest.respond_as_sparkpost(key.clone(), request).await;
                 if status.as_u16() == 403 {
                     admin::record_key_refusal(&ports, &key, &line);
                 }
-                (status, body)
+                (status, body, wait)
             }))
         }));
     }

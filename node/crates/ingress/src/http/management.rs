@@ -53,6 +53,7 @@ impl ApiConnection {
         let Some(task) = self.shared.management.get().and_then(|start| start(key, request)) else {
             return unavailable();
         };
-        task.await.map_or_else(|_| unavailable(), |(status, text)| ApiResponse::new(status, text))
+        let Ok((status, text, wait)) = task.await else { return unavailable() };
+        ApiResponse::new(status, text).retry_after(wait)
     }
 }

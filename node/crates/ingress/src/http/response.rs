@@ -101,6 +101,11 @@ impl ApiResponse {
         Self { status, text, retry_seconds: None }
     }
 
+    /// Sets `Retry-After`; `None` selects the default.
+    pub(super) fn retry_after(self, seconds: Option<u64>) -> Self {
+        Self { retry_seconds: seconds.map(|it| u16::try_from(it).unwrap_or(u16::MAX)), ..self }
+    }
+
     /// The response for a stored message.
     pub(super) fn stored(
         id: MessageId,

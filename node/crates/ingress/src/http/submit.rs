@@ -87,7 +87,8 @@ impl ApiConnection {
             return Err(refused(StatusCode::NOT_FOUND, "resource not found", PATH));
         }
         if head.method != Method::POST {
-            let text = "transmissions must be sent with POST";
+            let text = "transmissions must be sent with POST; to list the scheduled ones, use \
+                        GET /api/v1/mail/scheduled of the REST API";
             return Err(refused(StatusCode::METHOD_NOT_ALLOWED, "method not allowed", text));
         }
         check_length(config, upload.announced_bytes())?;

@@ -211,6 +211,14 @@ fn responses_use_the_sparkpost_format() {
 }
 
 #[test]
+fn a_management_response_keeps_the_wait_of_its_quota() {
+    for (wait, expected) in [(Some(54), "54"), (None, "5")] {
+        let response = ApiResponse::new(StatusCode::SERVICE_UNAVAILABLE, String::new());
+        assert_eq!(response.retry_after(wait).into_http().headers()["retry-after"], expected);
+    }
+}
+
+#[test]
 fn the_response_to_a_tenant_fits_its_limit() {
     let response = |remedy| {
         let mut reply = Reply::new(450, 7, 1, "any words");
