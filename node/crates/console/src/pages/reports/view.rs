@@ -1,6 +1,7 @@
 //! Reads the chart and the tables of a report from the table of outcomes.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use convoy_admin::calls::Lookups;
 use convoy_base::clock::Timestamp;
@@ -8,7 +9,7 @@ use convoy_schema::labels::{self, BOUNCED, DEFERRED, OUTCOMES, REMOTE_BOUNCE};
 use convoy_schema::lookups::{
     Dimension, OutcomeGroup, OutcomesReply, OutcomesRequest, ReportRequest,
 };
-use convoy_schema::outcome_report::{Line, Plan, Question};
+use convoy_schema::outcome_report::{Answer, Line, Plan, Question};
 use convoy_schema::outcomes::Label;
 use convoy_schema::report;
 use tonic::Status;
@@ -26,6 +27,7 @@ const MAX_ROWS_OVER_TIME: usize = 500;
 /// The style sheet has as many colours.
 const MAX_SERIES: u32 = 8;
 const MAX_QUEUED_PROVIDERS: usize = 5;
+const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 3_600_000;
 
 pub(super) struct Report {
@@ -44,12 +46,13 @@ pub(super) async fn load(context: &Context, selection: &Selection) -> Result<Rep
     let own_unit = selection.by().into_iter().find(|name| labels::parse(name).is_none());
     let sort = selection.sort().filter(|_| own_unit.is_none());
     let max_items = if sort.is_some() { 0 } else { MAX_GROUPS };
-    let question = Question { max_items, ..selection.question() };
+    let question = Question { max_items, times: false, ..selection.question() };
     let plan = question.plan(now_ms).map_err(Status::invalid_argument)?.with_checked_names();
     let since_ms = plan.request.bounds_ms.first().copied().unwrap_or_default();
     let unit = own_unit.unwrap_or_else(|| unit_for(now_ms.saturating_sub(since_ms)));
-    let (replies, chart, causes, queued) = tokio::join!(
+    let (replies, timed, chart, causes, queued) = tokio::join!(
         Box::pin(read(context, &plan)),
+        Box::pin(load_times(context, Question { max_items, ..selection.question() }, now_ms)),
         Box::pin(load_chart(context, chart_question(selection, since_ms, unit), now_ms)),
         Box::pin(load_causes(context, selection, plan.request.clone())),
         Box::pin(queued_note(context, selection, now_ms)),
@@ -59,6 +62,11 @@ pub(super) async fn load(context: &Context, selection: &Selection) -> Result<Rep
     let mut warnings = Vec::from_iter(warning.map(|it| Notice::warning(format!("Warning: {it}."))));
     let causes = causes.map_err(|status| warnings.push(status.into())).ok();
     let mut answer = plan.answer(&reply, previous.as_ref());
+    match timed {
+        Ok(Some(timed)) => add_times(&mut answer, &timed, &plan),
+        Ok(None) => {}
+        Err(status) => warnings.push(status.into()),
+    }
     if let Some(at) = sort {
         answer.lines.sort_by_key(|line| Reverse(labels::numbers(&line.counts)[at]));
     } else if own_unit.is_some() {
@@ -71,6 +79,40 @@ pub(super) async fn load(context: &Context, selection: &Selection) -> Result<Rep
     answer.notes.extend(queued);
     let (title, chart) = (title(selection, unit), chart.map_err(Notice::from));
     Ok(Report { warnings, title, chart, notes: answer.notes, groups, causes })
+}
+
+/// The times to delivery, if they are wanted. They are kept in longer steps and with less detail
+/// than some counts, so one query for both would change the counts.
+async fn load_times(
+    context: &Context,
+    question: Question,
+    now_ms: u64,
+) -> Result<Option<Answer>, Status> {
+    if !question.times {
+        return Ok(None);
+    }
+    let question = Question { compare: false, ..question };
+    let plan = question.plan(now_ms).map_err(Status::invalid_argument)?;
+    let reply = context.read(Lookups::outcomes, plan.request.clone()).await?;
+    Ok(Some(plan.answer(&reply, None)))
+}
+
+/// Copies only the times from `timed`, and says so if they are those of another range.
+fn add_times(answer: &mut Answer, timed: &Answer, plan: &Plan) {
+    let length = |line: &Line| line.until_ms.saturating_sub(line.since_ms);
+    let by_cells: BTreeMap<_, _> = timed.lines.iter().map(|it| (it.cells.as_slice(), it)).collect();
+    for line in &mut answer.lines {
+        let same = by_cells.get(line.cells.as_slice()).copied();
+        let times_ms = same.filter(|it| length(it) <= 2 * length(line)).and_then(|it| it.times_ms);
+        line.times_ms = times_ms;
+    }
+    answer.total.times_ms = timed.total.times_ms;
+    let [own, other] = [&answer.total, &timed.total].map(|it| [it.since_ms, it.until_ms]);
+    let differs = own.into_iter().zip(other).any(|(a, b)| a.abs_diff(b) >= MINUTE_MS);
+    if differs && timed.total.times_ms.is_some() {
+        let [since, until] = other.map(|ms| plan.time(ms, TIME_FORMAT));
+        answer.notes.push(format!("The times to delivery are those from {since} to {until}."));
+    }
 }
 
 /// The finest unit that is kept for a time this long ago.
@@ -229,6 +271,32 @@ mod tests {
             periods: (0..).zip(counts).map(sum).collect(),
             is_former_tenant: false,
         }
+    }
+
+    #[test]
+    fn times_change_neither_the_counts_nor_their_range() {
+        let plan = Question { by: vec!["tenant".into()], ..Question::default() };
+        let plan = plan.plan(100 * HOUR_MS).unwrap();
+        let answer = |hours: [u64; 2], count| {
+            let bank = group(Some("bank"), [count, 0, 0]);
+            let reply = OutcomesReply {
+                bounds_ms: hours.map(|hour| hour * HOUR_MS).into(),
+                groups: vec![bank.clone()],
+                total: Some(bank),
+                ..OutcomesReply::default()
+            };
+            plan.answer(&reply, None)
+        };
+        let (mut shown, mut timed) = (answer([23, 47], 68), answer([24, 48], 57));
+        timed.lines[0].times_ms = Some([1, 2, 3]);
+        timed.total.times_ms = Some([1, 2, 3]);
+        add_times(&mut shown, &timed, &plan);
+        for line in [&shown.lines[0], &shown.total] {
+            let figures = (line.counts.deferred, line.since_ms, line.times_ms);
+            assert_eq!(figures, (68, 23 * HOUR_MS, Some([1, 2, 3])));
+        }
+        let note = shown.notes.last().unwrap();
+        assert!(note.ends_with("from 1970-01-02 00:00 to 1970-01-03 00:00."), "{note}");
     }
 
     #[test]
