@@ -105,6 +105,11 @@ async function theChartsCountTheMailOfAllNodes() {
   const plot = await page.locator(".plot").boundingBox();
   assert(plot && plot.y + plot.height < 900, "the traffic is on the first screen");
   assert.equal(await page.locator(".nodes li").count(), 3);
+  const desktop = page.viewportSize();
+  await page.setViewportSize({ width: 390, height: 844 });
+  const narrow = await page.locator(".plot").boundingBox();
+  assert(narrow && narrow.y + narrow.height < 844, "the traffic is on a phone's first screen");
+  if (desktop) await page.setViewportSize(desktop);
 }
 
 async function aRowAddsAFilterThatTheUrlKeeps() {

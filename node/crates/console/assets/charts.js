@@ -88,8 +88,8 @@
     const tops = data.bounds.map(() => 0);
     const lines = data.series.map((series, number) => {
       const { counts } = series;
-      // A step needs a point at its end. In a line, the unfinished step would look like a drop.
-      const values = data.isStacked ? [...counts, ...counts.slice(-1)] : counts.slice(0, -1);
+      // A step needs a point at its end.
+      const values = data.isStacked ? [...counts, ...counts.slice(-1)] : counts;
       if (!isShown(number)) return values.map(() => null);
       return isArea(series) ? values.map((count, at) => (tops[at] += count ?? 0)) : values;
     });
@@ -106,7 +106,9 @@
     const at = stepUnderCursor();
     const [from, until] = at == null ? [0, data.bounds.length - 1] : [at, at + 1];
     const reading = document.querySelector(".reading");
-    if (reading) reading.textContent = `${data.bounds[from]} to ${data.bounds[until]}`;
+    // In a line, the unfinished step looks like a drop.
+    const rest = !data.isStacked && until === data.bounds.length - 1 ? ", still counting" : "";
+    if (reading) reading.textContent = `${data.bounds[from]} to ${data.bounds[until]}${rest}`;
     data.series.forEach(({ counts }, number) => {
       const part = counts.slice(from, until);
       const sum = part.map(Number).reduce((a, b) => a + b, 0);
