@@ -265,6 +265,16 @@ pub(crate) fn name_advice(kind: &str, candidates: &[String]) -> String {
     }
 }
 
+/// Explains why a name from a row such as `shop (former)` selects nothing, if it is one.
+pub(crate) fn former_note(kind: &str, name: &str) -> Option<String> {
+    (kind == "tenant" && name.ends_with(" (former)")).then(|| {
+        format!(
+            "A filter cannot select {name}, which stands for deleted tenants. Their figures are in \
+             a report by tenant without this filter."
+        )
+    })
+}
+
 fn name_note(request: &ReportRequest, reply: &ReportReply) -> String {
     let (kind, name) = (dimension_name(request.by()), &request.name);
     let shown = |it: &Subject| match it.tenant.as_str() {
@@ -274,6 +284,9 @@ fn name_note(request: &ReportRequest, reply: &ReportReply) -> String {
     let found: Vec<_> =
         reply.rows.iter().filter_map(|row| row.subject.as_ref()).map(shown).collect();
     if found.is_empty() {
+        if let Some(note) = former_note(kind, name) {
+            return note;
+        }
         let advice = name_advice(kind, &reply.candidates);
         return format!("No {kind} named {name} has mail in this range. {advice}");
     }

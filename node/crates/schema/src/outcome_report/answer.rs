@@ -169,7 +169,13 @@ impl Plan {
         // A day keeps its date if its start has moved to midnight in UTC.
         let asked_ms = self.request.bounds_ms[period];
         let mut cells = Vec::from_iter(self.unit.map(|unit| match unit {
-            Unit::Minute | Unit::Hour => self.time(line.since_ms, "%Y-%m-%d %H:%M"),
+            Unit::Minute | Unit::Hour => {
+                let start = self.time(line.since_ms, "%Y-%m-%d %H:%M");
+                match self.longer_step(line.since_ms, line.until_ms) {
+                    Some(step) => format!("{start} (whole {step})"),
+                    None => start,
+                }
+            }
             Unit::Day | Unit::Week => self.time(asked_ms, "%Y-%m-%d"),
             Unit::Month => self.time(asked_ms, "%Y-%m"),
         }));

@@ -1,13 +1,17 @@
 //! Sentences that state the range of a report, and how it differs from what was asked for.
 
-use super::calendar::MINUTE_MS;
+use super::calendar::{MINUTE_MS, Unit};
 use super::question::Plan;
 use crate::labels;
 use crate::lookups::{OutcomesReply, OutcomesRequest};
-use crate::report::{OTHERS, name_advice, uncounted_note};
+use crate::report::{OTHERS, former_note, name_advice, uncounted_note};
 
 const MINUTE: &str = "%Y-%m-%d %H:%M";
 const MINUTE_AND_ZONE: &str = "%Y-%m-%d %H:%M %:Q";
+/// The steps of the table that are longer than a minute, with their lengths in minutes.
+const STEPS: [(&str, u64); 3] = [("quarter hour", 15), ("hour", 60), ("UTC day", 1440)];
+/// A start that is given as an age can move this far without a note.
+const AGE_TOLERANCE_MS: u64 = 30 * MINUTE_MS;
 
 impl Plan {
     /// The bounds that were counted. A table that has never counted an event returns none.
@@ -33,7 +37,8 @@ impl Plan {
         for unmatched in &reply.unmatched {
             let (kind, value) = (labels::name(unmatched.label()), &unmatched.value);
             let advice = name_advice(kind, &unmatched.candidates);
-            notes.push(format!("Nothing here is counted under the {kind} {value}. {advice}"));
+            let unknown = || format!("Nothing here is counted under the {kind} {value}. {advice}");
+            notes.push(former_note(kind, value).unwrap_or_else(unknown));
         }
         if let Some((request, reply)) = self.previous.as_ref().zip(previous) {
             let mut earlier = self.coverage(request, reply);
@@ -46,22 +51,57 @@ impl Plan {
         notes
     }
 
+    /// The step of the table that a period fills, if that is longer than the minute or hour that
+    /// was asked for.
+    pub(super) fn longer_step(&self, since_ms: u64, until_ms: u64) -> Option<&'static str> {
+        let length_ms = until_ms.saturating_sub(since_ms);
+        self.unit.filter(|unit| *unit <= Unit::Hour && length_ms >= 2 * unit.length_ms())?;
+        STEPS.into_iter().find(|step| length_ms <= step.1 * MINUTE_MS).map(|step| step.0)
+    }
+
+    /// Says which parts of the range have longer periods, or other bounds, than were asked for.
+    fn rounding(&self, asked: &[u64], counted: &[u64], starts_late: bool) -> Vec<String> {
+        let mut parts: Vec<(&str, u64, u64)> = Vec::new();
+        for period in counted.windows(2) {
+            let Some(step) = self.longer_step(period[0], period[1]) else { continue };
+            match parts.last_mut() {
+                Some(part) if part.0 == step => part.2 = period[1],
+                _ => parts.push((step, period[0], period[1])),
+            }
+        }
+        let mut notes = Vec::from_iter(parts.iter().map(|&(step, since_ms, until_ms)| {
+            let (since, until) =
+                (self.time(since_ms, MINUTE), self.time(until_ms, MINUTE_AND_ZONE));
+            format!("From {since} to {until}, these figures are kept only by {step}.")
+        }));
+        let is_moved = |at: &usize| {
+            let (asked_ms, counted_ms) = (asked[*at], counted[*at]);
+            let is_kept = !starts_late || asked_ms > counted[0];
+            let is_explained = parts.iter().any(|part| (part.1..=part.2).contains(&counted_ms));
+            let is_age = *at == 0 && self.starts_at_age;
+            let tolerance_ms = if is_age { AGE_TOLERANCE_MS } else { MINUTE_MS - 1 };
+            let differs = asked_ms.abs_diff(counted_ms) > tolerance_ms;
+            is_kept && !is_explained && asked_ms < self.now_ms && differs
+        };
+        if let Some(last) = (0..asked.len().min(counted.len())).rfind(is_moved) {
+            let what = match last {
+                0 => "The start was".to_owned(),
+                _ => format!("Periods up to {} were", self.time(counted[last], MINUTE_AND_ZONE)),
+            };
+            notes.push(format!(
+                "{what} rounded to the steps in which these figures are kept, such as whole UTC \
+                 hours or days."
+            ));
+        }
+        notes
+    }
+
     fn coverage(&self, request: &OutcomesRequest, reply: &OutcomesReply) -> Vec<String> {
         let bounds = self.bounds(request, reply);
         let [since_ms, .., until_ms] = bounds[..] else { return Vec::new() };
         let (since, until) = (self.time(since_ms, MINUTE), self.time(until_ms, MINUTE_AND_ZONE));
         let mut notes = vec![format!("Counted from {since} to {until}.")];
-        let is_moved = |(asked, counted): (&u64, &u64)| {
-            let is_kept = !reply.starts_late || *asked > since_ms;
-            is_kept && *asked < self.now_ms && asked.abs_diff(*counted) >= MINUTE_MS
-        };
-        if request.bounds_ms.iter().zip(&bounds).any(is_moved) {
-            notes.push(
-                "Periods were rounded to the steps in which these figures are kept, such as whole \
-                 UTC hours or days."
-                    .to_owned(),
-            );
-        }
+        notes.extend(self.rounding(&request.bounds_ms, &bounds, reply.starts_late));
         if reply.starts_late && reply.kept_days > 0 {
             notes.push(format!(
                 "The range asked for begins before the kept data: figures are kept for {} days.",

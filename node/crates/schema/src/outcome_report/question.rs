@@ -43,6 +43,8 @@ pub struct Plan {
     pub(super) unit: Option<Unit>,
     pub(super) labels: Vec<Label>,
     pub(super) now_ms: u64,
+    /// The range begins at an age such as `7d`, which names no exact time.
+    pub(super) starts_at_age: bool,
 }
 
 /// The words by which a report can be grouped.
@@ -131,7 +133,10 @@ impl Question {
         if let Some(end_ms) = request.bounds_ms.last_mut().filter(|_| until_ms >= now_ms) {
             *end_ms = until_ms.max(now_ms + OPEN_END_MS);
         }
-        Ok(Plan { request, previous, calendar, unit, labels, now_ms })
+        let later = calendar.moment(&self.since, now_ms + MINUTE_MS);
+        let starts_at_age =
+            later.is_some_and(|it| it.unit.is_none() && it.start_ms != since.start_ms);
+        Ok(Plan { request, previous, calendar, unit, labels, now_ms, starts_at_age })
     }
 
     fn grouping(&self) -> Result<(Option<Unit>, Vec<Label>), String> {

@@ -160,6 +160,39 @@ fn an_answer_says_what_is_rounded_and_summed() {
 }
 
 #[test]
+fn a_day_is_not_shown_as_an_hour() {
+    let plan = plan("since=2026-02-09 until=2026-02-09 by=hour,tenant");
+    let asked = &plan.request.bounds_ms;
+    let bounds_ms = (0..25).map(|hour| asked[if hour <= 12 { 0 } else { 24 }]).collect();
+    let day = OutcomesReply { bounds_ms, ..reply(vec![group(Some("a"), 12, 5)]) };
+    let answer = plan.answer(&day, None);
+    assert_eq!(answer.lines[0].cells[0], "2026-02-09 00:00 (whole UTC day)");
+    let note = "From 2026-02-09 00:00 to 2026-02-10 00:00 UTC, these figures are kept only by UTC \
+                day.";
+    assert_eq!(answer.notes[1..], [note]);
+}
+
+#[test]
+fn only_a_range_that_has_moved_is_called_rounded() {
+    for (since, minutes, is_rounded) in
+        [("today", 0, false), ("today", 7, true), ("7d", 7, false), ("30d", 600, true)]
+    {
+        let plan = plan(&format!("since={since}"));
+        let bounds_ms = vec![plan.request.bounds_ms[0] + minutes * 60_000, NOW_MS];
+        let notes = plan.answer(&OutcomesReply { bounds_ms, ..reply(Vec::new()) }, None).notes;
+        assert_eq!(notes.concat().contains("rounded"), is_rounded, "{notes:?}");
+    }
+}
+
+#[test]
+fn a_former_tenant_is_not_said_to_have_no_mail() {
+    let (label, value) = (Label::Tenant.into(), "old (former)".to_owned());
+    let unmatched = vec![crate::lookups::UnmatchedValue { label, value, candidates: Vec::new() }];
+    let notes = plan("").answer(&OutcomesReply { unmatched, ..reply(Vec::new()) }, None).notes;
+    assert!(notes.last().unwrap().starts_with("A filter cannot select old (former)"), "{notes:?}");
+}
+
+#[test]
 fn a_plus_may_have_become_a_space() {
     for (since, zone) in [("2026-03-02", " 05:45"), ("2026-03-02T00:00:00 05:45", "")] {
         let asked = Question { since: since.into(), time_zone: zone.into(), ..Question::default() };
