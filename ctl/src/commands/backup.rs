@@ -176,7 +176,7 @@ async fn restore_all(connection: Connection, options: &Restore) -> Result<Restor
         reply = combine(reply, last.into_inner())?;
     }
     let blocks = Box::pin(outcomes::restore(connection, sections)).await?;
-    reply.restored.extend([suppressions(addresses), outcomes::count(blocks)]);
+    reply.restored.extend([suppressions(addresses), blocks]);
     Ok(reply)
 }
 

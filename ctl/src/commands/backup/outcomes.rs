@@ -50,16 +50,44 @@ pub(super) async fn save(
     }
 }
 
-/// Imports the remaining sections, and returns how many blocks changed.
-pub(super) async fn restore(connection: Connection, mut sections: Sections) -> Result<u64, Error> {
+/// The count of a restore, with the reason if it is below that of the backup.
+fn restored_count(restored: u64, saved: u64) -> Count {
+    let mut count = count(restored);
+    if restored < saved {
+        let rest = saved - restored;
+        count.name = format!("{} ({rest} more have expired or were already present)", count.name);
+    }
+    count
+}
+
+/// Imports the remaining sections, and counts the blocks that changed.
+pub(super) async fn restore(
+    connection: Connection,
+    mut sections: Sections,
+) -> Result<Count, Error> {
     let failed =
         |why: &str| Error::Local(format!("The restore of the report data is incomplete: {why}"));
     let (mut client, mut restored, mut begins) = (BackupsClient::new(connection), 0, true);
+    let mut saved = 0;
     while let Some(page) = sections.next_outcomes().map_err(|error| failed(&error.to_string()))? {
+        saved += page.blocks.len() as u64;
         let reply =
             client.import_outcomes(ImportOutcomesRequest { page: Some(page), begins }).await;
         restored += reply.map_err(|status| failed(status.message()))?.into_inner().restored;
         begins = false;
     }
-    Ok(restored)
+    Ok(restored_count(restored, saved))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blocks_that_were_not_restored_are_explained() {
+        assert_eq!(restored_count(357, 357), count(357));
+        let part = restored_count(250, 357);
+        assert_eq!(part.items, 250);
+        assert!(part.name.contains("107 more have expired"), "{part:?}");
+    }
 }
