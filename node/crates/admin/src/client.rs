@@ -2,6 +2,7 @@
 //! caller's role as the cluster listener does, and carries the caller's name for the action log.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use convoy_base::id::{Peer, Role};
 use tonic::{Request, Response, Status};
@@ -9,6 +10,10 @@ use tonic::{Request, Response, Status};
 use crate::calls::{Call, Services};
 use crate::rpc::caller::FromTenant;
 use crate::rpc::redaction::SeesRecipients;
+
+/// Set by an erasure once it goes on without its caller.
+#[derive(Clone, Debug, Default)]
+pub struct Accepted(pub Arc<AtomicBool>);
 
 /// Makes calls on behalf of one authenticated caller.
 #[derive(Clone)]
@@ -18,13 +23,14 @@ pub struct Client {
     role: Role,
     sees_recipients: bool,
     tenant: Option<String>,
+    accepted: Option<Accepted>,
 }
 
 impl Client {
     /// Creates the client of the caller `name`, who has `role`.
     #[must_use]
     pub const fn new(services: Arc<Services>, name: String, role: Role) -> Self {
-        Self { services, name, role, sees_recipients: false, tenant: None }
+        Self { services, name, role, sees_recipients: false, tenant: None, accepted: None }
     }
 
     /// Names the caller's tenant, if it has one. Its state, quotas and options then apply.
@@ -37,6 +43,12 @@ impl Client {
     #[must_use]
     pub fn seeing_recipients(self, sees_recipients: bool) -> Self {
         Self { sees_recipients, ..self }
+    }
+
+    /// Lets a caller that stops waiting learn whether its call goes on.
+    #[must_use]
+    pub fn noting(self, accepted: Accepted) -> Self {
+        Self { accepted: Some(accepted), ..self }
     }
 
     /// Makes a call.
@@ -57,6 +69,9 @@ impl Client {
         }
         if self.sees_recipients {
             request.extensions_mut().insert(SeesRecipients);
+        }
+        if let Some(accepted) = &self.accepted {
+            request.extensions_mut().insert(accepted.clone());
         }
         (call.start)(&self.services, request).await.map(Response::into_inner)
     }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use convoy_base::id::{GroupId, NodeId};
@@ -19,6 +20,7 @@ use tokio::sync::Mutex;
 use tonic::{Request, Response, Status};
 
 use crate::actions::Action;
+use crate::client::Accepted;
 use crate::ports::Ports;
 use crate::ports::samples::Samples;
 use crate::rpc::caller;
@@ -28,6 +30,8 @@ use crate::rpc::reply::{Reply, refused};
 /// How long another node may take for a step. It reads every queued body.
 const STEP_DEADLINE: Duration = Duration::from_secs(6 * 3600);
 const MAX_ADDRESSES: usize = 10_000;
+/// How long a node keeps an indexed list for the next step of its erasure.
+const KEEP_LIST: Duration = Duration::from_secs(30);
 
 const FAILED: &str = "the erasure has failed: repeat it";
 const OUT_OF_REACH: [&str; 6] = [
@@ -63,13 +67,21 @@ pub struct Service {
     /// tenant wait for this lock, and `operators` one of all operators.
     turn: Arc<Mutex<()>>,
     operators: Arc<Mutex<()>>,
+    /// The list that was indexed last.
+    recent: Arc<Mutex<Option<Arc<Person>>>>,
 }
 
 impl Service {
     /// Creates the service on top of `ports` and the node's store.
     #[must_use]
     pub fn new(ports: Arc<Ports>, store: Arc<dyn Erase>) -> Self {
-        Self { ports, store, turn: Arc::default(), operators: Arc::default() }
+        Self {
+            ports,
+            store,
+            turn: Arc::default(),
+            operators: Arc::default(),
+            recent: Arc::default(),
+        }
     }
 
     async fn person(
@@ -88,6 +100,33 @@ impl Service {
         }
         let checking = tokio::task::spawn_blocking(move || read(&subject).map(Arc::new));
         checking.await.map_err(|_| Status::internal(FAILED))?
+    }
+
+    /// The person of a checked subject. The steps of an erasure share one index of its list.
+    async fn indexed(&self, subject: Subject) -> Result<Arc<Person>, Status> {
+        let recent = self.recent.lock().await.clone();
+        if let Some(person) = recent.and_then(|it| it.reused_for(&subject)) {
+            return Ok(Arc::new(person));
+        }
+        let person = self.person(subject, normalised).await?;
+        if person.subject().addresses.len() > 1 {
+            *self.recent.lock().await = Some(Arc::clone(&person));
+            let (recent, own) = (Arc::clone(&self.recent), Arc::downgrade(&person));
+            tokio::spawn(async move {
+                tokio::time::sleep(KEEP_LIST).await;
+                let mut recent = recent.lock().await;
+                drop(recent.take_if(|it| own.ptr_eq(&Arc::downgrade(it))));
+            });
+        }
+        Ok(person)
+    }
+
+    /// The person with a changed subject, which usually has the same list.
+    async fn changed(&self, person: &Person, subject: Subject) -> Result<Arc<Person>, Status> {
+        match person.reused_for(&subject) {
+            Some(person) => Ok(Arc::new(person)),
+            None => self.indexed(subject).await,
+        }
     }
 
     fn has(&self, feature: Feature) -> bool {
@@ -159,7 +198,8 @@ impl Service {
             subject.addresses.push(std::mem::take(&mut subject.address));
         }
         subject.by_tenant = is_format_5 && is_tenant;
-        let mut person = self.person(subject.clone(), checked).await?;
+        let mut person = self.person(subject, checked).await?;
+        let mut subject = person.subject().clone();
         let _turn = self.turn.lock().await;
         let mut reply = EraseReply::default();
         let step = ErasureStep { dry_run: request.dry_run, ..ErasureStep::default() };
@@ -170,7 +210,7 @@ impl Service {
             let owned =
                 self.step(&person, ErasureStep { dry_run: true, ..search }, &mut reply).await;
             subject.verp_senders = Vec::from_iter(owned.verp_senders);
-            person = self.person(subject.clone(), checked).await?;
+            person = self.changed(&person, subject.clone()).await?;
         }
         self.step(&person, ErasureStep { partitions: true, ..step }, &mut reply).await;
         reply.out_of_reach.extend(OUT_OF_REACH.map(str::to_owned));
@@ -187,7 +227,7 @@ impl Service {
             }
             // The last step removes the rows by which a repeated erasure would know the recipients.
             if (reply.unfinished.is_empty() || !is_tenant) && !subject.addresses.is_empty() {
-                let recipients = self.person(subject, normalised).await?;
+                let recipients = self.changed(&person, subject).await?;
                 self.step(&recipients, step, &mut reply).await;
             }
         } else {
@@ -301,6 +341,9 @@ impl Service {
         let turn =
             if is_tenant { None } else { Some(Arc::clone(&self.operators).lock_owned().await) };
         let action = Action::begin(&self.ports, "erase", &request).await;
+        if let Some(Accepted(flag)) = request.extensions().get::<Accepted>() {
+            flag.store(true, Ordering::Relaxed);
+        }
         let (service, request) = (self.clone(), request.into_inner());
         // The task goes on if the client disconnects.
         let task = tokio::spawn(action.run(async move {
@@ -313,7 +356,7 @@ impl Service {
     pub(crate) async fn erase_here(&self, request: Request<EraseStep>) -> Reply<StepResult> {
         let EraseStep { request, partitions, find_recipients } = request.into_inner();
         let request = request.unwrap_or_default();
-        let person = self.person(request.subject.unwrap_or_default(), normalised).await?;
+        let person = self.indexed(request.subject.unwrap_or_default()).await?;
         let step = ErasureStep { partitions, find_recipients, dry_run: request.dry_run };
         Ok(Response::new(Box::pin(self.here(person, step)).await))
     }

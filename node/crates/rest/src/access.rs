@@ -235,6 +235,11 @@ impl Caller {
         Self { client: client.of_tenant(tenant.as_deref()), name, tenant, created_ms }
     }
 
+    /// See [`client::Client::noting`].
+    pub(crate) fn noting(self, accepted: client::Accepted) -> Self {
+        Self { client: self.client.noting(accepted), ..self }
+    }
+
     /// The tenant that a request is about: the caller's own, or else the one that it names. The
     /// refusal of another tenant does not depend on whether that tenant exists.
     pub(crate) fn tenant_for(&self, named: Option<Text>) -> Result<Option<String>> {

@@ -7,6 +7,8 @@
 #[cfg(test)]
 pub(crate) mod tests;
 
+use std::mem::take;
+
 use bytes::Bytes;
 use convoy_schema::accounting::HistoryChunk;
 use convoy_schema::delays::StoredDelays;
@@ -24,8 +26,11 @@ use crate::{events, history};
 
 /// The most messages that [`Findings`] name.
 const MAX_KEPT_IDS: usize = 20;
-/// The limits of a page, and so of the rows that one command rewrites.
 const PAGE_ROWS: usize = 1000;
+/// The most rows that one command rewrites, or addresses that it announces.
+const COMMAND_ITEMS: usize = 100;
+/// A command takes no further row once its rows have this size.
+const COMMAND_BYTES: usize = 32 << 10;
 
 const fn rows(place: Place) -> Option<Rows> {
     match place {
@@ -54,13 +59,11 @@ pub enum Obstacle {
 /// What one page of rows has of a person.
 #[derive(Debug, Default)]
 pub struct Page {
-    /// The rows that have the address.
-    pub keys: Vec<Bytes>,
-    /// The subject of the command for these rows.
-    pub subject: Subject,
+    /// The commands for the rows that have the address.
+    pub commands: Vec<EraseRows>,
     /// The number of items in them that have it.
     pub count: u64,
-    /// Set if erasing `keys` may leave the address in this page.
+    /// Set if the commands may leave the address in this page.
     pub obstacle: Option<Obstacle>,
     /// Where the next page begins; `None` after the last.
     pub next: Option<Vec<u8>>,
@@ -76,19 +79,51 @@ pub fn find(
     let Some(rows) = rows(place) else { return Ok(Page::default()) };
     let read = view.page(rows.table, from.max(rows.from), rows.to, PAGE_ROWS, PAGE_BYTES)?;
     let mut page = Page { next: key_after(&read), ..Page::default() };
-    let mut found: Vec<u8> = Vec::new();
+    let (mut keys, mut found) = (Vec::<Bytes>::new(), Vec::<u8>::new());
     for row in read {
         if person.may_be_in(&row.key) || person.may_be_in(&row.value) {
             let count = (rows.erase)(person, &row, &mut DryRun(view))?;
             page.count += count;
             page.obstacle = page.obstacle.or(obstacle(view, person, place, &row, count)?);
             if count > 0 {
-                found.extend(row.key.iter().chain(&row.value).copied());
-                page.keys.push(row.key.into());
+                found.extend_from_slice(&row.key);
+                found.extend_from_slice(&row.value);
+                keys.push(row.key.into());
             }
         }
+        if keys.len() >= COMMAND_ITEMS || found.len() >= COMMAND_BYTES {
+            page.commands.push(command(person, place, take(&mut keys), &take(&mut found)));
+        }
     }
-    Ok(Page { subject: person.subject_for(&found), ..page })
+    page.commands.extend((!keys.is_empty()).then(|| command(person, place, keys, &found)));
+    Ok(page)
+}
+
+/// The command that erases the person from the rows with these keys and this content.
+#[must_use]
+pub fn command(person: &Person, place: Place, keys: Vec<Bytes>, rows: &[u8]) -> EraseRows {
+    EraseRows { subject: Some(person.subject_for(rows)), place: place.into(), keys }
+}
+
+/// The commands for the meta group from which on the access log hashes the addresses.
+#[must_use]
+pub fn announcements(person: &Person) -> Vec<EraseRows> {
+    let announce = |subject: Subject| EraseRows {
+        subject: Some(subject),
+        place: Place::Actions.into(),
+        keys: Vec::new(),
+    };
+    let all = person.subject();
+    if all.addresses.is_empty() {
+        return vec![announce(all.clone())];
+    }
+    let part = |addresses: &[String]| Subject {
+        addresses: addresses.to_vec(),
+        tenant: all.tenant.clone(),
+        by_tenant: all.by_tenant,
+        ..Subject::default()
+    };
+    all.addresses.chunks(COMMAND_ITEMS).map(part).map(announce).collect()
 }
 
 /// What the tenant owns in the page that begins at `from`, and where the next begins.

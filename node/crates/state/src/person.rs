@@ -6,6 +6,7 @@ pub(crate) mod rows;
 
 use std::cmp::Reverse;
 use std::ops::Range;
+use std::sync::Arc;
 
 use convoy_message::address::{Address, AddressError};
 use convoy_message::verp;
@@ -28,9 +29,9 @@ const MIN_ENCODED_BYTES: usize = 6;
 pub struct Person {
     /// The subject, with its addresses normalised and sorted.
     subject: Subject,
-    index: Index,
-    /// The numbers of the addresses that are not ASCII. The index misses their capitals.
-    international: Vec<usize>,
+    index: Arc<Index>,
+    /// Whether an address is not ASCII. The index misses the capitals of such an address.
+    is_international: bool,
     /// Set in format 4, which searches for one spelling after the other.
     format_4: Option<Vec<String>>,
 }
@@ -48,8 +49,8 @@ impl Person {
         Ok(Self {
             subject: Subject { address, ..subject.clone() },
             format_4: Some(all.iter().map(|(local, rest)| format!("{local}{rest}")).collect()),
-            index: Index::new(std::iter::once(all)),
-            international: Vec::new(),
+            index: Arc::new(Index::new(std::iter::once(all))),
+            is_international: false,
         })
     }
 
@@ -57,9 +58,20 @@ impl Person {
         subject.addresses.sort();
         subject.addresses.dedup();
         let all = &subject.addresses;
-        let index = Index::new(all.iter().map(|it| spellings(it, true)));
-        let international = (0..all.len()).filter(|at| !all[*at].is_ascii()).collect();
-        Self { subject, index, international, format_4: None }
+        let index = Arc::new(Index::new(all.iter().map(|it| spellings(it, true))));
+        let is_international = !all.iter().all(|it| it.is_ascii());
+        Self { subject, index, is_international, format_4: None }
+    }
+
+    /// The person of a subject that has the same normalised list, without indexing it again.
+    #[must_use]
+    pub fn reused_for(&self, subject: &Subject) -> Option<Self> {
+        (self.is_by_ownership() && subject.addresses == self.subject.addresses).then(|| Self {
+            subject: subject.clone(),
+            index: Arc::clone(&self.index),
+            is_international: self.is_international,
+            format_4: None,
+        })
     }
 
     /// The same erasure for only those of its addresses that are among `recipients`.
@@ -76,7 +88,13 @@ impl Person {
             return self.subject.clone();
         }
         let mut numbers = self.index.candidates(rows);
-        numbers.extend(&self.international);
+        if self.is_international {
+            // Texts are compared in the first of these forms, and recipients in the second.
+            let text = String::from_utf8_lossy(rows);
+            for lower in [self.lower_case(&text), text.to_lowercase()] {
+                numbers.extend(self.index.candidates(lower.as_bytes()));
+            }
+        }
         let addresses = numbers.into_iter().map(|at| self.subject.addresses[at].clone());
         with_addresses(&self.subject, addresses.collect())
     }
@@ -142,7 +160,7 @@ impl Person {
     /// False if encoded data certainly lacks the address.
     pub(crate) fn may_be_in(&self, bytes: &[u8]) -> bool {
         if self.is_by_ownership() {
-            return !self.international.is_empty() || self.index.locals(bytes).next().is_some();
+            return self.is_international || self.index.locals(bytes).next().is_some();
         }
         let (local, _) = self.subject.address.rsplit_once('@').unwrap_or_default();
         !local.is_ascii() || String::from_utf8_lossy(&bytes.to_ascii_lowercase()).contains(local)
@@ -257,15 +275,18 @@ fn spellings(address: &str, is_format_5: bool) -> Vec<Spelling> {
             (local.to_owned(), format!("={domain}@")),
         ]);
         if is_format_5 {
+            all.push((local.to_owned(), format!("={domain}={}@", local.matches('-').count())));
+            let (url_local, url_domain) = (percent_encoded(local), percent_encoded(&domain));
             // A URL that is a parameter of another one is encoded twice.
-            let twice = |text: &str| percent_encoded(&percent_encoded(text));
-            all.extend([
-                (twice(local), format!("%2540{}", twice(&domain))),
-                (percent_encoded(local), format!("@{domain}")),
-                (local.to_owned(), format!("={domain}={}@", local.matches('-').count())),
-                (percent_encoded(local), format!("%40{}", percent_encoded(&domain))),
-                (local.replace('"', "\\\""), format!("@{domain}")),
-            ]);
+            let twice = |once: &str| once.replace('%', "%25");
+            all.push((twice(&url_local), format!("%2540{}", twice(&url_domain))));
+            if url_local != local || url_domain != domain {
+                all.extend([
+                    (url_local.clone(), format!("@{domain}")),
+                    (url_local, format!("%40{url_domain}")),
+                    (local.replace('"', "\\\""), format!("@{domain}")),
+                ]);
+            }
         }
     }
     all
@@ -273,11 +294,15 @@ fn spellings(address: &str, is_format_5: bool) -> Vec<Spelling> {
 
 /// Encodes all but the unreserved characters of RFC 3986 2.3.
 fn percent_encoded(text: &str) -> String {
-    let encode = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02x}"),
-    };
-    text.bytes().map(encode).collect()
+    let mut encoded = String::with_capacity(text.len());
+    for byte in text.bytes() {
+        if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~') {
+            encoded.push(char::from(byte));
+        } else {
+            encoded.extend(["%", &format!("{byte:02x}")]);
+        }
+    }
+    encoded
 }
 
 fn occurrences(text: &str, spelling: &str) -> Vec<Range<usize>> {

@@ -1,7 +1,10 @@
 //! `/erasures`: erasing people. A tenant's key reaches only that tenant's data.
 
+use std::sync::atomic::Ordering;
+
 use axum::Json;
 use convoy_admin::calls::Erasures;
+use convoy_admin::client::Accepted;
 use convoy_schema::erasure::{EraseReply, EraseRequest, Subject};
 use serde::{Deserialize, Serialize};
 use tonic::Status;
@@ -89,9 +92,18 @@ async fn erase(caller: Caller, Input(new): Input<NewErasure>) -> Result<Json<Era
         ..Subject::default()
     };
     let request = EraseRequest { subject: Some(subject), dry_run: new.dry_run };
+    let accepted = Accepted::default();
+    let caller = caller.noting(accepted.clone());
     let call = tokio::time::timeout(Timeouts::DEFAULT.scan, caller.call(Erasures::erase, request));
-    let late = "no result in time. An erasure that has begun continues; repeat the request later";
-    let reply = call.await.map_err(|_| Status::unavailable(late))?;
+    let reply = call.await.map_err(|_| {
+        Status::unavailable(if accepted.0.load(Ordering::Relaxed) {
+            "no result in time, but the erasure was accepted and continues. Repeat the request \
+             later to see whether anything is left"
+        } else {
+            "nothing was changed: the erasure has not begun, because earlier ones are still \
+             running. Try again later"
+        })
+    })?;
     let EraseReply { findings, unfinished, out_of_reach, causes } = reply?;
     let found = findings.unwrap_or_default();
     Ok(Json(Erasure {

@@ -32,9 +32,8 @@ pub(crate) fn list(addresses: &[&str], tenant: &str) -> Person {
 }
 
 pub(crate) fn erase_person(state: &mut Memory, person: &Person, place: Place) -> u64 {
-    let Page { keys, subject, count, .. } = find(&*state, person, place, &[]).unwrap();
-    let command = EraseRows { subject: Some(subject), place: place.into(), keys };
-    assert_eq!(apply(&command, state).unwrap(), count);
+    let Page { commands, count, .. } = find(&*state, person, place, &[]).unwrap();
+    assert_eq!(commands.iter().map(|it| apply(it, state).unwrap()).sum::<u64>(), count);
     count
 }
 
@@ -201,6 +200,37 @@ fn a_command_has_only_the_addresses_that_its_rows_may_have() {
     let people = list(&[ANN, "b+b@x.example", "cy@x.example"], "");
     let subject = people.subject_for(b"ANN@x.example ?u=b%2Bb%40x.example");
     assert_eq!(subject.addresses, [ANN, "b+b@x.example"]);
+}
+
+#[test]
+fn the_commands_of_a_long_list_are_short_and_name_each_address_once() {
+    for local in ["person", "jörg"] {
+        let all = Vec::from_iter((0..450).map(|n| format!("{local}.{n}@x.example")));
+        let people = list(&Vec::from_iter(all.iter().map(String::as_str)), "acme");
+        let mut state = Memory::default();
+        state.put(Table::State, RECIPIENT_SECRETS, &[7; 32]);
+        let entries = vec![Suppression::default()];
+        let row = SuppressionRow { entries, ..SuppressionRow::default() }.encode_to_vec();
+        for address in &all {
+            state.put(suppression::TABLE, &suppression::key("acme", address), &row);
+        }
+        let page = find(&state, &people, Place::Suppressions, &[]).unwrap();
+        for commands in [announcements(&people), page.commands] {
+            let sizes = commands.into_iter().map(|it| it.subject.unwrap().addresses.len());
+            assert_eq!(Vec::from_iter(sizes), [100, 100, 100, 100, 50]);
+        }
+        assert_eq!(erase_person(&mut state, &people, Place::Suppressions), 450);
+        assert!(!has(&state, local));
+    }
+}
+
+#[test]
+fn an_index_is_reused_only_for_the_same_list() {
+    let people = list(&[ANN, "cy@x.example"], "acme");
+    let other = people.reused_for(list(&["cy@x.example", ANN], "beta").subject()).unwrap();
+    assert!(other.is_in(ANN.as_bytes()) && other.covers("beta", 0) && !other.covers("acme", 0));
+    assert!(people.reused_for(list(&[ANN], "acme").subject()).is_none());
+    assert!(person(ANN, "").reused_for(person("cy@x.example", "").subject()).is_none());
 }
 
 #[test]

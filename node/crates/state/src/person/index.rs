@@ -16,14 +16,22 @@ type Rests = Vec<(Vec<u8>, usize)>;
 impl Index {
     /// Takes the spellings of each address.
     pub(super) fn new(addresses: impl Iterator<Item = Vec<Spelling>>) -> Self {
-        let mut all: BTreeMap<Vec<u8>, BTreeSet<_>> = BTreeMap::new();
-        for (number, spellings) in addresses.enumerate() {
-            for (local, rest) in spellings {
-                let key = local.to_ascii_lowercase().bytes().rev().collect();
-                all.entry(key).or_default().insert((rest.as_bytes().to_ascii_lowercase(), number));
+        let mut all: BTreeMap<Vec<u8>, Rests> = BTreeMap::new();
+        for (number, mut spellings) in addresses.enumerate() {
+            // Most spellings of an address have the same local part, which is looked up once.
+            spellings.sort_unstable();
+            for same in spellings.chunk_by(|one, next| one.0 == next.0) {
+                let mut key = same[0].0.as_bytes().to_ascii_lowercase();
+                key.reverse();
+                let rests = same.iter().map(|it| (it.1.as_bytes().to_ascii_lowercase(), number));
+                all.entry(key).or_default().extend(rests);
             }
         }
-        Self(all.into_iter().map(|(local, rests)| (local, Vec::from_iter(rests))).collect())
+        for rests in all.values_mut() {
+            rests.sort_unstable();
+            rests.dedup();
+        }
+        Self(Vec::from_iter(all))
     }
 
     /// Where the text has a spelling. The ranges can overlap.

@@ -55,7 +55,8 @@ pub(crate) fn erase_rows(
     changes: &mut dyn Changes,
 ) -> Result<u64, MachineError> {
     changes.put(Table::State, MARK, &[]);
-    let person = command.subject.as_ref().and_then(|subject| Person::new(subject).ok());
+    let subject = command.subject.as_ref().filter(|_| !command.keys.is_empty());
+    let person = subject.and_then(|subject| Person::new(subject).ok());
     let Some((person, rows)) = person.zip(rows) else { return Ok(0) };
     let mut count = 0;
     for key in &command.keys {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::{GroupId, Locator};
-use convoy_schema::erasure::{EraseRows, Findings, Place, StepResult, Subject};
+use convoy_schema::erasure::{EraseRows, Findings, Place, StepResult};
 use convoy_schema::{accounting, storage as proto};
 use convoy_state::api::{Erase, ErasureStep, Inspect, Propose, ReportError, Withdraw};
 use convoy_state::codec;
@@ -134,10 +134,6 @@ impl Erase for Queue {
     }
 }
 
-fn command(subject: Subject, place: Place, keys: Vec<Bytes>) -> EraseRows {
-    EraseRows { subject: Some(subject), place: place.into(), keys }
-}
-
 /// A step in progress.
 struct Run<'a> {
     queue: &'a Queue,
@@ -220,9 +216,9 @@ impl Run<'_> {
             self.findings.evidence += self.place(group, Place::Delays).await?;
             self.findings.stream_events += self.place(group, Place::Events).await?;
         } else {
-            // From this command on, the access log hashes the address.
-            let subject = self.person.subject().clone();
-            self.commit(group, command(subject, Place::Actions, Vec::new())).await?;
+            for command in erasure::announcements(&self.person) {
+                self.commit(group, command).await?;
+            }
             self.findings.suppressions += self.place(group, Place::Suppressions).await?;
             self.findings.actions += self.place(group, Place::Actions).await?;
             self.findings.evidence += self.place(group, Place::Evidence).await?;
@@ -241,8 +237,10 @@ impl Run<'_> {
             });
             let page = read.await.ok_or(Unfinished::Unreadable)?;
             self.obstacle = self.obstacle.or(page.obstacle);
-            if !page.keys.is_empty() && place != Place::Settings {
-                self.commit(group, command(page.subject, place, page.keys)).await?;
+            if place != Place::Settings {
+                for command in page.commands {
+                    self.commit(group, command).await?;
+                }
             }
             (next, count) = (page.next, count + page.count);
         }
@@ -304,8 +302,8 @@ impl Run<'_> {
             return Ok(());
         }
         if message.has_erasable {
-            let subject = self.person.subject_for(&message.envelope);
-            let command = command(subject, Place::Envelopes, vec![keys::message(at).into()]);
+            let keys = vec![keys::message(at).into()];
+            let command = erasure::command(&self.person, Place::Envelopes, keys, &message.envelope);
             self.commit(at.group, command).await?;
             self.findings.envelopes += 1;
         }

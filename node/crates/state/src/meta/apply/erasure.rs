@@ -63,7 +63,9 @@ impl MetaMachine {
         self.note_object_command(at, changes);
         if let Some(subject) = &command.subject {
             let single = subject.addresses.is_empty().then_some(&subject.address);
-            for address in subject.addresses.iter().chain(single) {
+            // A list is announced by commands without rows, before any of its rows is erased.
+            let list = if command.keys.is_empty() { &subject.addresses[..] } else { &[] };
+            for address in list.iter().chain(single) {
                 if subject.by_tenant {
                     hashed::remember(&hashed::within_tenant(&subject.tenant, address), changes)?;
                 } else {
