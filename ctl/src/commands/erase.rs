@@ -14,6 +14,7 @@ use tonic::Status;
 use crate::client::{Connection, admin_client, cluster_level};
 use crate::commands::CommandStatus;
 use crate::commands::suppress::import::{all_addresses, open};
+use crate::commands::suppress::transfer::Skipped;
 use crate::error::Error;
 use crate::format::plain;
 use crate::output::{CommandOutput, Output};
@@ -49,10 +50,11 @@ pub(crate) struct Erase {
 pub(crate) async fn run(connection: Connection, output: &Output, options: &Erase) -> CommandStatus {
     let tenant = options.tenant.clone().unwrap_or_default();
     let mut subject = Subject { tenant, ..Subject::default() };
-    let addresses = match &options.file {
+    let (addresses, unread) = match &options.file {
         Some(path) => read_list(path).await?,
-        None => options.address.clone(),
+        None => (options.address.clone(), Skipped::default()),
     };
+    let count = addresses.len();
     if let [only] = &addresses[..] {
         subject.address.clone_from(only);
     } else {
@@ -66,7 +68,10 @@ pub(crate) async fn run(connection: Connection, output: &Output, options: &Erase
     }
     let request = EraseRequest { subject: Some(subject), dry_run: options.dry_run };
     let reply = ErasuresClient::new(connection).erase(request).await?.into_inner();
-    let answer = render(&reply, options.dry_run);
+    let mut answer = render(&reply, options.dry_run, count, unread.count);
+    if options.file.is_some() {
+        answer.text.insert_str(0, &reading(count, &unread));
+    }
     if reply.unfinished.is_empty() {
         return Ok(output.answer(&answer)?);
     }
@@ -79,17 +84,31 @@ pub(crate) async fn run(connection: Connection, output: &Output, options: &Erase
 }
 
 /// Reads on another thread, so that a slow pipe does not stall the connection.
-async fn read_list(path: &Path) -> Result<Vec<String>, Error> {
+async fn read_list(path: &Path) -> Result<(Vec<String>, Skipped), Error> {
     let failed = |error: io::Error| Error::file(path, format!("{error}. Nothing was erased"));
     let (input, _) = open(path).map_err(failed)?;
-    let reading = tokio::task::spawn_blocking(move || all_addresses(input, MAX_ADDRESSES));
-    reading.await.map_err(io::Error::other).flatten().map_err(failed)
+    let task = tokio::task::spawn_blocking(move || all_addresses(input, MAX_ADDRESSES));
+    task.await.map_err(io::Error::other).flatten().map_err(failed)
 }
 
-fn render(reply: &EraseReply, dry_run: bool) -> CommandOutput {
+/// Says what was read from a file, and what was not.
+fn reading(count: usize, unread: &Skipped) -> String {
+    let mut lines = vec![format!("Read {}.", counted(count as u64, "[address|addresses]"))];
+    if unread.count > 0 {
+        let text = "[line has|lines have] an address in a comment or another column, which was not \
+                    read. To erase it, give it as an argument:";
+        lines.push(format!("Warning: {}", counted(unread.count, text)));
+        lines.extend(unread.first.iter().map(|(at, it)| format!("  line {at}: {}", plain(it))));
+    }
+    lines.join("\n") + "\n"
+}
+
+fn render(reply: &EraseReply, dry_run: bool, addresses: usize, unread: u64) -> CommandOutput {
     let found = reply.findings.clone().unwrap_or_default();
     let mut data = json!({
         "dryRun": dry_run,
+        "addresses": addresses,
+        "linesWithUnreadAddress": unread,
         "keptMessages": found.kept_messages,
         "keptMessageId": found.kept_ids,
         "keptSettings": found.kept_settings,
@@ -109,9 +128,10 @@ fn render(reply: &EraseReply, dry_run: bool) -> CommandOutput {
         (false, true) => "Nothing was changed. The address would be erased from:",
         (false, false) => "Erased the address from:",
     };
-    lines.insert(0, heading.to_owned());
+    let noun = if addresses == 1 { "address" } else { "addresses" };
+    lines.insert(0, heading.replace("address", noun));
     if !is_finished {
-        lines.push("Not finished, so the address may remain elsewhere.".to_owned());
+        lines.push(format!("Not finished, so the {noun} may remain elsewhere."));
         lines.extend(reply.causes.iter().map(|cause| format!("  {}", plain(cause))));
     } else if !dry_run {
         lines.push(
@@ -187,7 +207,7 @@ mod tests {
             let mut reply = EraseReply::default();
             let found = reply.findings.get_or_insert_default();
             (found.actions, found.suppressions, found.kept_messages) = (count, count, count);
-            let text = render(&reply, false).text;
+            let text = render(&reply, false, 1, 0).text;
             assert!(expected.iter().all(|part| text.contains(part)), "{text}");
         }
     }
@@ -195,15 +215,36 @@ mod tests {
     #[test]
     fn an_unfinished_erasure_shows_its_causes_and_promises_nothing() {
         let (unfinished, causes) = (vec!["p1".into()], vec!["p1 on n2: why".into()]);
-        let text = render(&EraseReply { unfinished, causes, ..EraseReply::default() }, false).text;
+        let reply = EraseReply { unfinished, causes, ..EraseReply::default() };
+        let text = render(&reply, false, 1, 0).text;
         assert!(text.contains("may remain elsewhere.\n  p1 on n2: why\n"), "{text}");
         assert!(!text.contains("Old copies") && !text.contains("nothing to erase."), "{text}");
-        assert!(render(&EraseReply::default(), false).text.contains("Old copies"));
+        assert!(render(&EraseReply::default(), false, 1, 0).text.contains("Old copies"));
+    }
+
+    #[test]
+    fn an_address_that_is_not_read_is_named() {
+        let said = |text: &str| {
+            let (addresses, unread) = all_addresses(text.as_bytes(), 9).unwrap();
+            reading(addresses.len(), &unread)
+        };
+        for text in ["email,alternate email\na@x.example,b@x.example", "a@x.example\n#b@x.example"]
+        {
+            let text = said(text);
+            assert!(text.starts_with("Read 1 address.\nWarning: 1 line has"), "{text}");
+            assert!(text.contains("line 2: ") && text.contains("b@x.example"), "{text}");
+        }
+        let quoting = "email,reason\na@x.example,550 <A@x.example>: no\nb@x.example,\n# end";
+        assert_eq!(said(quoting), "Read 2 addresses.\n");
     }
 
     #[test]
     fn a_list_is_read_whole_or_not_at_all() {
-        let read = |text: &str| all_addresses(text.as_bytes(), 2).map_err(|it| it.to_string());
+        let read = |text: &str| {
+            all_addresses(text.as_bytes(), 2).map(|it| it.0).map_err(|it| it.to_string())
+        };
+        let error = read("email\n\"a@x.example; b@x.example\"\n").unwrap_err();
+        assert!(error.starts_with("line 2: several addresses in one cell"), "{error}");
         for text in
             ["\u{feff}a@x.example\rb@x.example\r", "name;email\nA;a@x.example\nB;b@x.example"]
         {

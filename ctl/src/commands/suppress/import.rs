@@ -189,8 +189,10 @@ async fn transfer(
 }
 
 /// Reads up to `max` addresses for a command that must miss no one, so every line must be readable.
-pub(crate) fn all_addresses(input: impl Read, max: usize) -> io::Result<Vec<String>> {
+/// Also returns the lines with an address that was not read, such as in a comment or other column.
+pub(crate) fn all_addresses(input: impl Read, max: usize) -> io::Result<(Vec<String>, Skipped)> {
     let mut reader = ListReader::new(input, Suppression::default(), Wanted::All)?;
+    reader.unread = Some(Skipped::default());
     let mut addresses = Vec::new();
     while let Some((_, entry)) = reader.next()? {
         if addresses.len() == max {
@@ -198,11 +200,13 @@ pub(crate) fn all_addresses(input: impl Read, max: usize) -> io::Result<Vec<Stri
         }
         addresses.push(entry.address);
     }
+    let unread = reader.unread.take().unwrap_or_default();
     let notes = reader.into_notes();
     let fault = match notes.skipped.first.iter().chain(&notes.domains.first).next() {
         Some((line, why)) => format!("line {line}: {}", plain(why.trim_end_matches(DOMAIN_HINT))),
         None if addresses.is_empty() => "the list is empty".to_owned(),
-        None => return Ok(addresses),
+        None if notes.lacks_pages => "the list ends before its last page".to_owned(),
+        None => return Ok((addresses, unread)),
     };
     Err(io::Error::other(fault))
 }

@@ -14,7 +14,7 @@ mod survey;
 mod topic;
 
 use std::borrow::Cow;
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::io::{self, Cursor, Read};
 
 use convoy_schema::csv_cell;
@@ -70,6 +70,8 @@ pub(super) struct ListReader<'a> {
     causes: CauseColumns,
     /// Whether what could also be a broken address is read as a whole domain.
     pub(super) takes_domains: bool,
+    /// If set, collects the lines with an address that is not returned.
+    pub(super) unread: Option<Skipped>,
     /// The values for which a line has no cell.
     template: Suppression,
     /// The entries of the current line that have not been returned yet.
@@ -120,6 +122,7 @@ impl<'a> ListReader<'a> {
             rows,
             causes,
             takes_domains: false,
+            unread: None,
             template,
             found,
             skipped,
@@ -152,7 +155,15 @@ impl<'a> ListReader<'a> {
                 break;
             };
             let cells = cells::split(&record, self.layout.separator);
-            match self.entries(number, &record, &cells) {
+            let entries = self.entries(number, &record, &cells);
+            if let (Some(unread), Ok(entries)) = (&mut self.unread, &entries) {
+                let read: HashSet<_> = entries.iter().map(|it| it.address.to_lowercase()).collect();
+                let is_unread = |it: &&str| !read.contains(&it.to_lowercase());
+                if let Some(address) = mentioned(&record).find(is_unread) {
+                    unread.note(number, quoted(address));
+                }
+            }
+            match entries {
                 Ok(entries) if entries.is_empty() => {}
                 Ok(entries) => {
                     if self.rows.admits(number, &cells).map_err(io::Error::other)? {
@@ -217,6 +228,9 @@ impl<'a> ListReader<'a> {
         match address.or_else(|| whole().filter(|_| number > header.line)) {
             Some(address) => Ok(vec![self.entry(address, header, cells)?]),
             None if number < header.line || header.is_repeated_by(cells) => Ok(Vec::new()),
+            None if cells.get(column).is_some_and(|cell| mentioned(cell).count() > 1) => Err(
+                format!("several addresses in one cell of {}: give each a line", quoted(record)),
+            ),
             None if record.contains('@') && cells.len() > 1 && domain().is_none() => Err(format!(
                 "no mail address in column {} of {}",
                 header.address + 1,
@@ -268,6 +282,12 @@ impl<'a> ListReader<'a> {
             }),
         })
     }
+}
+
+/// The words of a text that look like addresses.
+fn mentioned(text: &str) -> impl Iterator<Item = &str> {
+    let words = text.split(|c: char| c.is_whitespace() || ",;:|<>()\"".contains(c));
+    words.filter_map(|word| cells::address(word.trim_end_matches('.')))
 }
 
 /// Whether a line allows transactional mail, if it says so. An entry cannot stop transactional mail
