@@ -96,11 +96,6 @@ async fn options_are_set_by_every_tool_kept_by_other_changes_and_restored() -> R
     ensure!(site.node.json(&["backup", &file]).await?["saved"]["options"] == 3);
     site.mtactl("tenant delete acme --with-credentials").await?;
     ensure!(site.json("tenant create acme").await?["tenant"]["maxSuppressions"].is_null());
-    // The new tenant could be another customer, so it gets nothing of the saved one.
-    let refused = site.node.mtactl(&["restore", &file]).await.err().map(|it| format!("{it:#}"));
-    ensure!(refused.as_ref().is_some_and(|it| it.contains("their names: acme. ")), "{refused:?}");
-    ensure!(site.json("tenant list").await?["tenant"][0]["maxSuppressions"].is_null());
-    site.mtactl("tenant delete acme --with-credentials").await?;
     ensure!(site.node.json(&["restore", &file]).await?["restored"]["options"] == 2);
     ensure!(site.json("tenant list").await?["tenant"][0]["maxSuppressions"] == 7);
     ensure!(site.json("user show ann").await?["transactional"] == true);

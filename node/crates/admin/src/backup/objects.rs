@@ -57,7 +57,7 @@ pub(super) fn edits(saved: &[StoredObject], current: &[StoredObject], kind: Kind
 }
 
 /// Refuses a backup of this cluster that has an earlier or later tenant under the name of a current
-/// one. A restore would give each of the two customers the other's mail, keys and lists.
+/// one, if that tenant has an API key or a webhook. These would read the current tenant's mail.
 ///
 /// In another cluster, a different creation time proves nothing: the operator may have created the
 /// same customer there by hand.
@@ -66,11 +66,18 @@ pub(super) fn check_same_tenants(saved: &Backup, current: &Backup) -> Result<(),
         Some(Any::Tenant(tenant)) => tenant.revision.map(|revision| revision.created_at),
         _ => None,
     };
+    let keys = saved.objects.iter().filter_map(|row| match &row.object {
+        Some(Any::ApiKey(key)) => Some(key.tenant.as_str()),
+        _ => None,
+    });
+    let webhooks =
+        saved.webhooks.iter().filter_map(|it| Some(it.webhook.as_ref()?.tenant.as_str()));
+    let readers: BTreeSet<&str> = keys.chain(webhooks).collect();
     let known = of_kind(&current.objects, Kind::Tenants);
     let mut names = Vec::new();
     for (name, row) in of_kind(&saved.objects, Kind::Tenants) {
         let times = created_at(row).zip(known.get(name).copied().and_then(created_at));
-        if times.is_some_and(|(saved, current)| saved != current) {
+        if readers.contains(name) && times.is_some_and(|(saved, current)| saved != current) {
             names.push(name);
         }
     }
@@ -82,7 +89,7 @@ pub(super) fn check_same_tenants(saved: &Backup, current: &Backup) -> Result<(),
     names.truncate(MAX_NAMES);
     Err(format!(
         "nothing was changed: these tenants of the backup were deleted, and other tenants now have \
-         their names: {}{more}. A restore would let the former keys read the new tenants' mail. \
+         their names: {}{more}. Their former API keys or webhooks would read the new tenants' mail. \
          Use a newer backup. To get a saved tenant back instead, run `mtactl tenant delete NAME \
          --with-credentials` and repeat the restore",
         names.join(", ")

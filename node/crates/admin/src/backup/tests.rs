@@ -352,7 +352,10 @@ fn a_backup_with_another_tenant_of_the_same_name_is_refused() {
             Tenant { name: name.into(), revision: Some(revision), ..Default::default() }
                 .stored("".into())
         };
-        Backup { objects: vec![tenant("acme", created_at), tenant("shop", 1)], ..Backup::default() }
+        let key = ApiKey { name: "one".into(), tenant: "acme".into(), ..Default::default() };
+        let tenants = [tenant("acme", created_at), tenant("without-keys", created_at)];
+        let objects = tenants.into_iter().chain([key.stored("digest".into())]).collect();
+        Backup { objects, ..Backup::default() }
     };
     let mut meta = Meta::new();
     assert_eq!(objects::check_same_tenants(&backup(5), &meta.export()), Ok(()));
