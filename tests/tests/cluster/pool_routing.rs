@@ -310,9 +310,7 @@ async fn why_advises_to_wait_and_keeps_the_url_of_a_long_reply() -> Result<()> {
             for part in ["advice: Wait.", "preflight MESSAGE.eml --vmta a", &page_line] {
                 ensure!(why.contains(part), "{part}: {why}");
             }
-            let releases = |it: &&str| it.contains("mtactl schedule") || it.contains("=normal");
-            let mut hints = why.lines().filter(releases);
-            ensure!(hints.all(|it| it.contains("only if the provider has lifted")), "{why}");
+            ensure!(!why.contains("mtactl schedule") && !why.contains("--mode=normal"), "{why}");
             let advice = node.json(&["why", domain]).await?["queue"][0]["advice"].take();
             assert_eq!((&advice["kind"], &advice["url"]), (&json!("rate"), &json!([URL])));
             let page = console_page(port, &format!("{domain}/a")).await?;

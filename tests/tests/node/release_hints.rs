@@ -196,28 +196,8 @@ async fn the_hint_for_each_wait_that_a_provider_has_caused_releases_the_mail() -
         site.group(&domain, cause).await?;
         let (_, note) = site.shell(&format!("mtactl schedule {domain} --retry-recipients")).await?;
         ensure!(note.contains("has lifted its limit or block: mtactl reset shaping"), "{note}");
-        let why = site.node.mtactl(&["why", &domain]).await?;
-        ensure!(why.contains("has lifted its limit or block: mtactl reset shaping"), "{why}");
         site.release(&format!("29@{domain}"), cause, "overrideCommand").await?;
     }
-    site.stop().await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn why_gives_the_command_that_ends_back_off_despite_the_advice_to_wait() -> Result<()> {
-    let site = Site::start().await?;
-    site.reply(Some("451 4.7.1 Greylisted, try again later"));
-    site.send("slow.example", "", 1).await?;
-    site.group("slow.example", "retry").await?;
-    site.reply(None);
-    site.shell("mtactl set queue --mode=backoff 'slow.example/*'").await?;
-    for n in 1..4 {
-        site.node.submit(&format!("{n}@slow.example"), "").await?;
-    }
-    site.group("slow.example", "limit").await?;
-    let why = site.node.mtactl(&["why", "slow.example"]).await?;
-    site.follow(&why, "has lifted its limit or block: mtactl set queue --mode=normal").await?;
-    site.node.row("d", "3@slow.example").await?;
     site.stop().await
 }
 

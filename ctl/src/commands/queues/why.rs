@@ -45,8 +45,8 @@ pub(crate) const EXAMPLES: &str = "Examples:
 For each queue, counts the recipients by what they wait for, and estimates the time to drain and how
 many will expire first. Shows who paused it and why, the last error, back-off mode, disabled source
 addresses, exhausted limits, the limits of adaptive shaping and recent events, each with the command
-that changes it. If a provider's reply is the cause, advises what to do, and says when it is safe
-to send sooner. Also shows how pools route around blocked members.
+that changes it. If a provider's reply is the cause, advises what to do, and suggests no command
+that would make it worse. Also shows how pools route around blocked members.
 
 For an address, a message, a job or a tenant, shows what its queued recipients wait for, and what
 the history knows about the others. A name without a dot is tried as a domain, a job and a tenant.";
@@ -248,9 +248,9 @@ fn explain_queue(row: &QueueRow, asked: &str, found: &QueueDetails) -> String {
     let mut text = plain(first.trim_end()) + "\n";
     let mut line = |entry: String| text.push_str(&format!("    {entry}\n"));
     state.into_iter().flat_map(states::details).for_each(|entry| line(plain(&entry)));
-    // A wave names its command itself.
+    // A wave names its command itself, and the advice has the last word on a retry.
     let groups = state.into_iter().flat_map(|state| &state.waiting);
-    let groups = groups.filter(|group| group.cause() != Cause::Wave);
+    let groups = groups.filter(|group| group.cause() != Cause::Wave && !row.avoids_retry());
     groups.filter_map(states::override_line).for_each(|entry| line(plain(&entry)));
     row.pauses.iter().flat_map(|pause| pause_lines(pause, state)).for_each(&mut line);
     let of_state = state.map(|state| (state.last_error_ms, state.last_error.as_str()));
