@@ -18,6 +18,8 @@ const LARGE_BYTES: usize = 400_000;
 /// The number of messages that no disk of these tests has room for.
 const TOO_MANY: u32 = 1000;
 const DELIVERY_TIME: Duration = Duration::from_secs(60);
+/// A node empties its WAL when it has been full for four seconds, and then measures again.
+const WAL_TIME: Duration = Duration::from_secs(8);
 const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Nodes whose queues for `paused.example` and `kept.example` are paused.
@@ -163,13 +165,12 @@ async fn fill(cluster: &Cluster, node: u8, count: u32) -> Result<Vec<u32>> {
     Ok(accepted)
 }
 
-/// Whether a node is full in two measurements. A running flush takes room twice, so one measurement
-/// can find a disk full that has room again a moment later.
+/// Whether a node is still full once it has emptied its WAL. Mail in the WAL takes room twice.
 async fn stays_full(cluster: &Cluster, node: u8) -> bool {
     if !is_full(cluster, node).await {
         return false;
     }
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    tokio::time::sleep(WAL_TIME).await;
     is_full(cluster, node).await
 }
 
