@@ -2,18 +2,14 @@
 //! caller's role as the cluster listener does, and carries the caller's name for the action log.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use convoy_base::id::{Peer, Role};
 use tonic::{Request, Response, Status};
 
 use crate::calls::{Call, Services};
+pub use crate::rpc::caller::Accepted;
 use crate::rpc::caller::FromTenant;
 use crate::rpc::redaction::SeesRecipients;
-
-/// Set by an erasure once it goes on without its caller.
-#[derive(Clone, Debug, Default)]
-pub struct Accepted(pub Arc<AtomicBool>);
 
 /// Makes calls on behalf of one authenticated caller.
 #[derive(Clone)]

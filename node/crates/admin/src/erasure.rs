@@ -20,10 +20,9 @@ use tokio::sync::Mutex;
 use tonic::{Request, Response, Status};
 
 use crate::actions::Action;
-use crate::client::Accepted;
 use crate::ports::Ports;
 use crate::ports::samples::Samples;
-use crate::rpc::caller;
+use crate::rpc::caller::{self, Accepted};
 use crate::rpc::fan_out::{self, Connection, Scope};
 use crate::rpc::reply::{Reply, refused};
 

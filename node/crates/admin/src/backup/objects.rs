@@ -89,9 +89,9 @@ pub(super) fn check_same_tenants(saved: &Backup, current: &Backup) -> Result<(),
     names.truncate(MAX_NAMES);
     Err(format!(
         "nothing was changed: these tenants of the backup were deleted, and other tenants now have \
-         their names: {}{more}. Their former API keys or webhooks would read the new tenants' mail. \
-         Use a newer backup. To get a saved tenant back instead, run `mtactl tenant delete NAME \
-         --with-credentials` and repeat the restore",
+         their names: {}{more}. Their former API keys or webhooks would read the new tenants' \
+         mail. Use a newer backup. To get a saved tenant back instead, run `mtactl tenant delete \
+         NAME --with-credentials` and repeat the restore",
         names.join(", ")
     ))
 }

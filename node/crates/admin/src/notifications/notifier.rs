@@ -21,7 +21,7 @@ use tracing::{debug, info, warn};
 
 use super::sender::Sender;
 use super::silences;
-use super::tracker::{Notification, Tracker};
+use super::tracker::{Notification, Tracker, is_about_quorum};
 use crate::objects::commit::directory;
 use crate::ports::Ports;
 
@@ -79,11 +79,6 @@ fn is_leader(ports: &Ports) -> bool {
     let me = ports.meta.me();
     ports.meta.leader(GroupId::META) == Some(me)
         && ports.cluster.groups().iter().any(|it| it.group == GroupId::META && it.is_led(me))
-}
-
-/// Whether the finding is about groups that cannot commit. The meta group may be one of them.
-pub(super) fn is_about_quorum(finding: &HealthFinding) -> bool {
-    [Kind::NoMajority, Kind::NoLeader, Kind::LogStalled].into_iter().any(|kind| finding.is(kind))
 }
 
 /// The findings about the quorum that node `me` reports. Among the nodes that reach each other, the

@@ -9,7 +9,7 @@ use convoy_schema::format::{plain, time_zoned};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::tracker::Notification;
+use super::tracker::{Notification, is_about_quorum};
 
 /// Alertmanager ends an alert that is not repeated within this time.
 const ALERT_LIFETIME: Duration = Duration::from_secs(900);
@@ -50,7 +50,7 @@ pub(super) fn title(host: &str, notification: &Notification) -> String {
 /// The lines about the findings that have begun or ended.
 pub(super) fn lines(notification: &Notification) -> Vec<String> {
     let named = |it: &HealthFinding| {
-        let is_reporter = super::notifier::is_about_quorum(it) && !it.subject.is_empty();
+        let is_reporter = is_about_quorum(it) && !it.subject.is_empty();
         let role = if is_reporter { "reported by " } else { "" };
         public(format!("{} {role}{}", it.name, it.subject).trim_end())
     };

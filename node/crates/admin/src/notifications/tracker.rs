@@ -10,12 +10,18 @@ use std::time::Duration;
 
 use convoy_base::clock::Instant;
 use convoy_schema::admin::{HealthFinding, HealthLevel};
+use convoy_schema::finding::Kind;
 use convoy_schema::notifications::Announced;
 
 /// The longest time for which a change waits for others to join its notification.
 const MAX_GROUP_WAIT: Duration = Duration::from_secs(30);
 /// Further findings wait until some of these have ended.
 const MAX_ANNOUNCED: usize = 500;
+
+/// Whether the finding is about groups that cannot commit. The meta group may be one of them.
+pub(super) fn is_about_quorum(finding: &HealthFinding) -> bool {
+    [Kind::NoMajority, Kind::NoLeader, Kind::LogStalled].into_iter().any(|kind| finding.is(kind))
+}
 
 /// The content of one notification.
 #[derive(Debug, Default)]
@@ -160,7 +166,6 @@ fn as_announced(latest: &HealthFinding, known: &Announced) -> HealthFinding {
 #[cfg(test)]
 mod tests {
     use convoy_base::clock::monotonic;
-    use convoy_schema::finding::Kind;
     use rand::rngs::StdRng;
     use rand::{RngExt as _, SeedableRng as _};
 

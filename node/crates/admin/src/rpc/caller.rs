@@ -1,12 +1,19 @@
 //! Caller identity and permissions: the caller's name for logs and history, whether it is a node,
 //! and whether it may see passwords or have the node read files.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
 use convoy_base::id::{Peer, Role};
 use tonic::transport::server::UdsConnectInfo;
 use tonic::{Request, Status};
 
 /// The file that maps local user ids to names.
 const USERS: &str = "/etc/passwd";
+
+/// Set by an erasure once it goes on without its caller.
+#[derive(Clone, Debug, Default)]
+pub struct Accepted(pub Arc<AtomicBool>);
 
 /// The caller's name, from its certificate or from the local user at the other end of the Unix
 /// socket.
