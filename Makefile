@@ -15,7 +15,7 @@ include tests/tools.mk deploy/build.mk tests/checks.mk tests/phases.mk tests/rel
   tests/containers/containers.mk
 
 .PHONY: help demo playground cluster run quick check-staged check test test-external test-only durations fix \
-  reference chaos middlebox fuzz model shaping bench install install-debug package release profile man docs
+  reference chaos simulate middlebox fuzz model shaping bench install install-debug package release profile man docs
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -72,6 +72,11 @@ reference: setup-build ## regenerate the generated pages of docs/reference
 chaos: optimised ## inject faults into clusters and check their guarantees; writes chaos-report.json
 	@$(call install,$(CHAOS_PACKAGES))
 	$(IN_THIS_CLONE) $(OPTIMISED)/chaos $(ARGS)
+
+# Options go into ARGS: make simulate ARGS='--first 1000 --count 100'
+simulate: build-tests ## run whole clusters with faults in virtual time; SEED=N replays a run
+	@$(call install,mount util-linux)
+	$(BIN)/simulate $(SEED:%=--seed %) $(ARGS)
 
 # Options go into ARGS: make middlebox ARGS='--seed 1000 --count 20'
 middlebox: build-tests ## apply generated faults of DNS, TCP, TLS and SMTP to one node and to one receiver

@@ -21,8 +21,12 @@ TESTS_nodes := (not ($(WITHOUT_MTAD)) | package(convoy-store)) - ($(TESTS_cluste
 TESTS_fuzz := binary(fuzz)
 TESTS_unit := not (($(TESTS_clusters)) | ($(TESTS_nodes)) | $(TESTS_fuzz) | $(EXTERNAL))
 
-# `make check` and `make quick` leave out the two simulations that compute for minutes.
-SIMULATIONS := test(/^limits::tests::model::/) | test(every_row_is_written_once_through_crashes)
+# These start mtad, but in virtual time, so they can run beside tests that compute.
+SIMULATED_CLUSTERS := (package(convoy-tests) & test(/^simulation::tests::/))
+
+# `make check` and `make quick` leave out the simulations that compute for minutes.
+SIMULATIONS := test(/^limits::tests::model::/) | test(every_row_is_written_once_through_crashes) \
+  | $(SIMULATED_CLUSTERS)
 QUICK_TESTS := ($(WITHOUT_MTAD)) - ($(SIMULATIONS)) - (package(convoy-interfaces) & test(/^namespace_tests::/))
 
 # Most tests wait, so more of them run at a time than there are cores.
@@ -53,7 +57,8 @@ nextest = env $(addprefix -u ,MTACTL_SOCKET MTACTL_NODE MTACTL_CREDENTIALS MTAD_
 NEED_NAMESPACES := test(/^(egress|dane_postfix|kubernetes::listeners)::/) | test(a_leader_without_a_majority_accepts) \
   | (binary(cluster) & test(/^(floating|half_broken|maintenance|middlebox)::/)) | test(/^address_service::the_service_/) \
   | (package(convoy-interfaces) & test(/^namespace_tests::/)) \
-  | test(/^interoperation::(exim|opensmtpd)_/) | test(/^bench::nodes_on_other_machines_/) | test(/^crash::crash_images_/)
+  | test(/^interoperation::(exim|opensmtpd)_/) | test(/^bench::nodes_on_other_machines_/) | test(/^crash::crash_images_/) \
+  | $(SIMULATED_CLUSTERS)
 NEED_NODE := binary(cluster) & test(/^console::/) | test(/^interoperation::nodemailer_/)
 NEED_HELM := test(/^kubernetes::helm_/)
 NEED_MACHINES := binary(tutorial) & test(/^clean_machines_/)

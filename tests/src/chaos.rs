@@ -1,7 +1,7 @@
 //! Chaos testing: declarative fault scenarios, and the engine that runs them against a cluster.
 
 pub mod crash;
-mod draw;
+pub(crate) mod draw;
 mod engine;
 mod fault;
 pub mod floating;
@@ -24,7 +24,10 @@ pub use self::report::{IdleUsage, Outcome, Report};
 pub use self::scenarios::SCENARIOS;
 pub use self::stats::TargetCheck;
 
-/// A sequence of faults that is injected into a three-node cluster.
+/// The smallest cluster that survives the loss of one node.
+const NODES: u8 = 3;
+
+/// A sequence of faults that is injected into a cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Scenario {
     /// The name used on the command line.
@@ -33,6 +36,13 @@ pub struct Scenario {
     pub about: &'static str,
     /// What the scenario requires of the test machine.
     pub needs: Needs,
+    /// The number of nodes, which is also the replication factor.
+    pub nodes: u8,
+    /// The value of `queue-partitions`, unless it is the default.
+    pub partitions: Option<u8>,
+    /// Whether the faults may leave no majority. The recovery then takes longer than mail may wait
+    /// in other scenarios.
+    pub may_lose_majority: bool,
     /// The steps to execute, in order, while the load runs.
     pub steps: &'static [Step],
     /// How many times the steps are executed.
@@ -61,6 +71,9 @@ impl Scenario {
             name,
             about,
             needs: Needs::Nothing,
+            nodes: NODES,
+            partitions: None,
+            may_lose_majority: false,
             steps,
             times: 1,
             draws_for: Duration::ZERO,
@@ -117,6 +130,7 @@ impl Scenario {
     #[must_use]
     pub const fn draws_for(mut self, time: Duration) -> Self {
         self.draws_for = time;
+        self.may_lose_majority = true;
         self
     }
 
@@ -159,6 +173,8 @@ pub enum Needs {
     SmallDisks,
     /// TCP proxies between the nodes.
     Proxies,
+    /// All of these except the proxies.
+    Machines,
     /// All of these.
     Everything,
 }
@@ -181,6 +197,8 @@ pub enum NodeSelector {
     ListenerOwner,
     /// The node that has the floating source address.
     SourceOwner,
+    /// The node with this number.
+    Node(u8),
     /// The node this many places after the one that was selected last; 0 is that node itself.
     Next(u8),
 }

@@ -209,6 +209,7 @@ impl Cluster {
         if let Some(shim) = &self.plan.shim {
             launch.environment = shim.environment(&directory)?;
         }
+        launch.environment.extend(self.topology.environment(number));
         let proxy = if self.plan.proxies {
             let proxy = self.topology.start_proxy(number, peer).await?;
             proxy.set(LinkConditions::round_trip(self.plan.round_trip));

@@ -37,6 +37,7 @@ pub mod replicas;
 pub mod rows;
 pub mod shim;
 pub mod signature;
+pub mod simulation;
 pub mod sink;
 pub mod test_message;
 pub mod test_run;

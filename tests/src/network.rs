@@ -3,7 +3,8 @@
 //! reaches them all.
 //!
 //! All resources are named after this process and removed when it ends. Those left behind by a
-//! killed process are removed by the next one.
+//! killed process are removed by the next one. In a simulation, the same addresses and faults are
+//! commands to the simulated network instead.
 
 mod outside;
 
@@ -16,6 +17,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use anyhow::{Context, Result, ensure};
 
 pub use self::outside::Loss;
+use crate::simulation::control::{self, Packets, is_simulated};
 
 const PREFIX: &str = "cvy";
 const HOST: u8 = 254;
@@ -53,6 +55,9 @@ impl Network {
     ///
     /// Returns the reason if they cannot.
     pub fn available() -> Result<(), String> {
+        if is_simulated() {
+            return Ok(());
+        }
         if !rustix::process::geteuid().is_root() {
             return Err("network namespaces need root".to_owned());
         }
@@ -78,6 +83,9 @@ impl Network {
     ///
     /// Fails if the bridge cannot be created.
     pub fn new() -> Result<Self> {
+        if is_simulated() {
+            return Self::with_base([10, 0, 0]);
+        }
         sweep();
         Self::with_base(free_base()?)
     }
@@ -92,12 +100,25 @@ impl Network {
         let name = format!("{PREFIX}{}x{number}", std::process::id());
         let (rules, undo, wrapper) = Default::default();
         let network = Self { name, base, namespaces: 0, rules, undo, has_proxies: false, wrapper };
-        let bridge = network.bridge();
-        ip(&["link", "add", &bridge, "type", "bridge"])?;
-        let address = format!("{}/24", network.host());
-        ip(&["addr", "add", &address, "dev", &bridge])?;
-        ip(&["link", "set", &bridge, "up"])?;
+        if !is_simulated() {
+            ip(&["link", "add", &network.bridge(), "type", "bridge"])?;
+            ip(&["link", "set", &network.bridge(), "up"])?;
+        }
+        network.assign(None, network.host())?;
         Ok(network)
+    }
+
+    /// Gives an address to a node, or else to the host.
+    fn assign(&self, node: Option<u8>, address: IpAddr) -> Result<()> {
+        let (prefix, options) =
+            if address.is_ipv6() { (64, &["nodad"][..]) } else { (24, &[][..]) };
+        if is_simulated() {
+            return control::add_address(node, address, prefix);
+        }
+        let (address, space) = (format!("{address}/{prefix}"), node.map(|it| self.namespace(it)));
+        let device = if node.is_some() { "eth0".to_owned() } else { self.bridge() };
+        let place = space.as_deref().map_or_else(Vec::new, |space| vec!["-n", space]);
+        ip(&[&place[..], &["addr", "add", &address, "dev", &device], options].concat())
     }
 
     /// The name of the bridge.
@@ -138,8 +159,7 @@ impl Network {
     /// Fails if the address cannot be added.
     pub fn add_address(&self, node: u8, last: u8) -> Result<IpAddr> {
         let address = self.on(last);
-        let space = self.namespace(node);
-        ip(&["-n", &space, "addr", "add", &format!("{address}/24"), "dev", "eth0"])?;
+        self.assign(Some(node), address)?;
         Ok(address)
     }
 
@@ -151,7 +171,7 @@ impl Network {
     /// Fails if the address cannot be added.
     pub fn add_proxy_address(&mut self, node: u8) -> Result<IpAddr> {
         let address = proxy_address(self.address(node));
-        ip(&["addr", "add", &format!("{address}/24"), "dev", &self.bridge()])?;
+        self.assign(None, address)?;
         self.has_proxies = true;
         Ok(address)
     }
@@ -159,6 +179,9 @@ impl Network {
     /// The command prefix that runs a program in a node's namespace.
     #[must_use]
     pub fn command_prefix(&self, node: u8) -> Vec<String> {
+        if is_simulated() {
+            return Vec::new();
+        }
         let enter = ["ip", "netns", "exec", &self.namespace(node)].map(str::to_owned);
         [&enter[..], &self.wrapper[..]].concat()
     }
@@ -175,7 +198,10 @@ impl Network {
     /// Fails if a namespace cannot be created.
     pub fn grow(&mut self, node: u8) -> Result<()> {
         while self.namespaces <= node {
-            self.add(self.namespaces)?;
+            if !is_simulated() {
+                self.add(self.namespaces)?;
+            }
+            self.assign(Some(self.namespaces), self.address(self.namespaces))?;
             self.namespaces += 1;
         }
         Ok(())
@@ -188,15 +214,7 @@ impl Network {
         let pair = ["peer", "name", "eth0", "netns", &space];
         ip(&[&["link", "add", &outside, "type", "veth"], &pair[..]].concat())?;
         ip(&["link", "set", &outside, "master", &bridge, "up"])?;
-        let address = format!("{}/24", self.address(node));
-        for words in [
-            &["addr", "add", &address, "dev", "eth0"][..],
-            &["link", "set", "eth0", "up"],
-            &["link", "set", "lo", "up"],
-        ] {
-            ip(&[&["-n", &space], words].concat())?;
-        }
-        Ok(())
+        ["eth0", "lo"].iter().try_for_each(|link| ip(&["-n", &space, "link", "set", link, "up"]))
     }
 
     /// Drops packets from node `from` to node `to`. The other direction stays open.
@@ -205,7 +223,7 @@ impl Network {
     ///
     /// Fails if the packet filter rejects the rule.
     pub fn cut(&mut self, from: u8, to: u8) -> Result<()> {
-        self.add_rule(to, Hook::Input, format!("{} drop", self.packets_from(from)))
+        self.drop_packets(from, to, None)
     }
 
     /// Drops the packets from node `from` to one port of node `to`. Connections that `to` opens
@@ -215,15 +233,20 @@ impl Network {
     ///
     /// As [`Network::cut`].
     pub fn cut_port(&mut self, from: u8, to: u8, port: u16) -> Result<()> {
-        self.add_rule(to, Hook::Input, format!("{} tcp dport {port} drop", self.packets_from(from)))
+        self.drop_packets(from, to, Some(port))
     }
 
-    fn packets_from(&self, node: u8) -> String {
-        let own = self.address(node);
-        if self.has_proxies {
-            return format!("ip saddr {{ {own}, {} }}", proxy_address(own));
+    fn drop_packets(&mut self, from: u8, to: u8, port: Option<u16>) -> Result<()> {
+        let own = self.address(from);
+        let mut sources = [own].into_iter().chain(self.has_proxies.then(|| proxy_address(own)));
+        if is_simulated() {
+            let all = Packets { to_node: Some(to), port, ..Packets::default() };
+            let lose = |it| control::lose(Packets { source: Some(it), ..all }, Loss::Dropped);
+            return sources.try_for_each(lose);
         }
-        format!("ip saddr {own}")
+        let sources = Vec::from_iter(sources.map(|it| it.to_string())).join(", ");
+        let port = port.map(|port| format!("tcp dport {port}")).unwrap_or_default();
+        self.add_rule(to, Hook::Input, format!("ip saddr {{ {sources} }} {port} drop"))
     }
 
     fn add_rule(&mut self, node: u8, hook: Hook, rule: String) -> Result<()> {
@@ -253,6 +276,9 @@ impl Network {
     ///
     /// Fails if the packet filter rejects the change.
     pub fn heal(&mut self) -> Result<()> {
+        if is_simulated() {
+            return control::heal();
+        }
         for words in std::mem::take(&mut self.undo) {
             ip(&words.iter().map(String::as_str).collect::<Vec<_>>())?;
         }
@@ -280,6 +306,9 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
+        if is_simulated() {
+            return;
+        }
         for node in 0..=self.namespaces {
             // Errors are ignored, because the namespace may never have been created.
             let _ = ip(&["netns", "del", &self.namespace(node)]);

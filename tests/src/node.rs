@@ -17,6 +17,7 @@ use tokio::process::{Child, ChildStdout, Command};
 
 use crate::client::submit;
 use crate::rows::{self, Row};
+use crate::simulation::control;
 
 /// How long a node may take to become ready or to stop.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -214,9 +215,11 @@ impl Node {
     ///
     /// Fails if the process has exited.
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        let pid = self.child.id().and_then(|pid| Pid::from_raw(i32::try_from(pid).ok()?));
-        kill_process(pid.context("mtad has already exited")?, signal)?;
-        Ok(())
+        let pid = self.child.id().context("mtad has already exited")?;
+        if control::is_simulated() {
+            return Ok(control::signal(pid, signal)?);
+        }
+        Ok(kill_process(Pid::from_raw(i32::try_from(pid)?).context("not a process id")?, signal)?)
     }
 
     /// The exit status; `None` while the process is running.

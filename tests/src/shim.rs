@@ -86,7 +86,10 @@ impl Shim {
         if !control.exists() {
             fs::write(&control, [0; CONTROL])?;
         }
-        let libraries = std::env::join_paths(self.tracer.iter().chain([&self.library]))?;
+        // The library of a simulation comes last, and so takes the place of the kernel.
+        let inherited = std::env::var_os("LD_PRELOAD").map(PathBuf::from);
+        let libraries = self.tracer.iter().chain([&self.library]).chain(&inherited);
+        let libraries = std::env::join_paths(libraries)?;
         let pairs = [
             ("LD_PRELOAD", libraries.into()),
             ("CHAOS_TRACE", trace::path(directory)),

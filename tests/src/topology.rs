@@ -6,6 +6,7 @@ use anyhow::{Result, bail};
 
 use crate::network::{Network, proxy_address};
 use crate::proxy::Proxy;
+use crate::simulation::control;
 
 /// The network on which the nodes run.
 #[derive(Debug)]
@@ -58,6 +59,13 @@ impl Topology {
             Self::Loopback(_) => Vec::new(),
             Self::Namespaces(network) => network.command_prefix(node),
         }
+    }
+
+    /// The environment variable that does the same in a simulation.
+    #[must_use]
+    pub fn environment(&self, node: u8) -> Option<(String, String)> {
+        let has_machines = matches!(self, Self::Namespaces(_)) && control::is_simulated();
+        has_machines.then(|| control::placement(node))
     }
 
     /// Prepares the network for a node.

@@ -13,7 +13,7 @@ use crate::dns::Failure;
 use crate::network::Loss;
 use crate::shim::{DAY_MS, Hang};
 
-const KINDS: &[FaultKind] = &[
+pub(crate) const KINDS: &[FaultKind] = &[
     Deferrals,
     Distance(100),
     Distance(150),
@@ -61,7 +61,7 @@ const ROLES: [NodeSelector; 6] = [Leader, Follower, Collector, Granting, Meta, L
 
 /// When a fault of a pair begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Order {
+pub(crate) enum Order {
     /// It applies to all nodes, so all must still run.
     Cluster,
     /// It needs the cooperation of a healthy cluster.
@@ -72,7 +72,7 @@ enum Order {
     Process,
 }
 
-const fn order(kind: FaultKind) -> Order {
+pub(crate) const fn order(kind: FaultKind) -> Order {
     match kind {
         Deferrals | Distance(_) | Jitter | Throttling | Backlog | SmallerDisk | ProviderDown
         | DeadDomains => Order::Cluster,
@@ -85,7 +85,7 @@ const fn order(kind: FaultKind) -> Order {
 }
 
 /// Whether the harness can inject both faults, and three replicas are meant to survive them.
-fn can_combine(first: FaultKind, second: FaultKind, is_same_node: bool) -> bool {
+pub(crate) fn can_combine(first: FaultKind, second: FaultKind, is_same_node: bool) -> bool {
     let both = |is: fn(FaultKind) -> bool| is(first) && is(second);
     // Two equally wrong clocks are a majority, and two lost stores may hold the only copies.
     let is_beyond_tolerance = (first == second && matches!(first, Clock(_)))

@@ -33,7 +33,7 @@ use super::objects::ObjectWriter;
 use super::report::{IdleUsage, Outcome};
 use super::rule::{self, DELIVERY_TIME, Demands, LISTENER_TIME, Period, Queued};
 use super::{
-    Family, FaultKind, Floating, LOAD_AFTER_LAST_STEP, Needs, NodeSelector, Scenario, Step,
+    Family, FaultKind, Floating, LOAD_AFTER_LAST_STEP, NODES, Needs, NodeSelector, Scenario, Step,
 };
 use crate::history::{At, Recipient, Sent, SubmitResult};
 use crate::invariants::{
@@ -50,14 +50,13 @@ use crate::test_run::{self, RunSpec, TestRun};
 use crate::throttle::Throttle;
 use crate::topology::Topology;
 
-/// The smallest cluster that survives the loss of one node.
-const NODES: u8 = 3;
 /// A scenario fails if it takes longer than this, beyond the time for which it draws faults.
 const SCENARIO_TIMEOUT: Duration = Duration::from_secs(900);
 /// How long to wait for all accepted mail to reach a final result.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
 const DISK_MIB: u32 = 384;
+const PARTITIONS: &str = "queue-partitions";
 
 /// The options of a chaos run.
 #[derive(Clone, Copy, Debug)]
@@ -66,7 +65,7 @@ pub struct Options {
     pub seed: u64,
     /// Messages per second.
     pub rate: f64,
-    /// How long the idle cluster is measured before the load starts.
+    /// How long the idle cluster is measured before the load starts, if at all.
     pub idle: Duration,
     /// On a busy machine, mail and listeners have twice the time.
     pub machine: Machine,
@@ -113,7 +112,11 @@ fn time_limit(scenario: &Scenario) -> Duration {
 }
 
 fn setting(scenario: &Scenario) -> Result<RunSpec> {
-    let needs = |one| scenario.needs == one || scenario.needs == Needs::Everything;
+    let needs = |one| match scenario.needs {
+        Needs::Everything => true,
+        Needs::Machines => one != Needs::Proxies,
+        only => one == only,
+    };
     let directory = super::directory(scenario.name)?;
     let place = if needs(Needs::Namespaces) {
         Network::available().map_err(anyhow::Error::msg)?;
@@ -121,9 +124,12 @@ fn setting(scenario: &Scenario) -> Result<RunSpec> {
     } else {
         Topology::loopback()
     };
-    let mut setting = RunSpec::new(NODES, place, directory.clone(), mail::targets());
+    let mut setting = RunSpec::new(scenario.nodes, place, directory.clone(), mail::targets());
     setting.sign_mail()?;
     setting.extra_config += mail::EVENT_STREAM;
+    if let Some(count) = scenario.partitions {
+        setting.extra_config += &format!("{PARTITIONS} {count}\n");
+    }
     setting.shim = needs(Needs::Shim).then(|| Shim::build(&directory)).transpose()?;
     if needs(Needs::SmallDisks) {
         ensure!(rustix::process::geteuid().is_root(), "small disks need root");
@@ -155,6 +161,11 @@ async fn attempt(
         maintenance::prepare(&mut setting, scenario, plan)?;
     }
     let mut trial = TestRun::start(setting).await?;
+    if scenario.nodes > NODES {
+        trial.cluster.mtactl(0, &["cluster", "replicas", &scenario.nodes.to_string()]).await?;
+        let status = async || trial.cluster.status().await.ok().filter(|it| it.can_lose_any > 1);
+        eventually("the further replicas", status).await?;
+    }
     trial.limits = mail::limits(scenario);
     let tried = if let Some(plan) = scenario.maintenance {
         Box::pin(maintenance::attempt_on(&mut trial, scenario, plan, options, &directory, outcome))
@@ -188,7 +199,8 @@ async fn attempt_on(
     outcome: &mut Outcome,
 ) -> Result<CheckResult> {
     // One measurement is enough, so only the scenario without faults makes it.
-    if scenario.steps.iter().all(|step| matches!(step, Step::Wait(_))) && !scenario.has_tenant {
+    let is_calm = scenario.steps.iter().all(|step| matches!(step, Step::Wait(_)));
+    if is_calm && !scenario.has_tenant && !options.idle.is_zero() {
         outcome.idle = idle(trial, options.idle).await?;
     }
     let load = mail::load(trial, scenario, options);
@@ -404,6 +416,7 @@ impl<'a> Engine<'a> {
             NodeSelector::Granting => cluster.wait_leader("p0").await?,
             NodeSelector::ListenerOwner => self.owner(addresses::LISTENER).await?,
             NodeSelector::SourceOwner => self.owner(addresses::SOURCE).await?,
+            NodeSelector::Node(node) => node,
             NodeSelector::Next(places) => (self.chosen()? + places) % NODES,
             NodeSelector::Leader | NodeSelector::Follower => {
                 let status = cluster.status().await?;

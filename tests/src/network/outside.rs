@@ -33,10 +33,7 @@ impl Network {
     ///
     /// Fails if an address cannot be added.
     pub fn enable_ipv6(&self) -> Result<()> {
-        (0..self.namespaces).try_for_each(|node| {
-            let address = format!("{}/64", self.on_ipv6(node + 1));
-            ip(&["-n", &self.namespace(node), "addr", "add", &address, "dev", "eth0", "nodad"])
-        })
+        (0..self.namespaces).try_for_each(|node| self.assign(Some(node), self.on_ipv6(node + 1)))
     }
 
     /// Gives the host another address on the bridge.
@@ -45,11 +42,7 @@ impl Network {
     ///
     /// Fails if the address cannot be added.
     pub fn add_server(&self, address: IpAddr) -> Result<()> {
-        let bridge = self.bridge();
-        if address.is_ipv6() {
-            return ip(&["addr", "add", &format!("{address}/64"), "dev", &bridge, "nodad"]);
-        }
-        ip(&["addr", "add", &format!("{address}/24"), "dev", &bridge])
+        self.assign(None, address)
     }
 
     /// Whether a node's interface has this address now.
@@ -58,6 +51,9 @@ impl Network {
     ///
     /// Fails if `ip` cannot be run.
     pub fn has_address(&self, node: u8, address: IpAddr) -> Result<bool> {
+        if is_simulated() {
+            return control::has_address(node, address);
+        }
         let words = ["-n", &self.namespace(node), "addr", "show", "to", &address.to_string()];
         Ok(!Command::new("ip").args(words).output()?.stdout.is_empty())
     }
@@ -68,6 +64,11 @@ impl Network {
     ///
     /// Fails if the kernel rejects the change.
     pub fn lose_path(&mut self, node: u8, server: IpAddr, loss: Loss) -> Result<()> {
+        if is_simulated() {
+            let (node, server, all) = (Some(node), Some(server), Packets::default());
+            control::lose(Packets { from_node: node, destination: server, ..all }, loss)?;
+            return control::lose(Packets { to_node: node, source: server, ..all }, Loss::Dropped);
+        }
         let (family, to) = (family(server), server.to_string());
         match loss {
             // The node's kernel would know of packets that its own filter drops.
@@ -91,6 +92,11 @@ impl Network {
     /// Fails if the packet filter rejects the rule.
     pub fn refuse(&mut self, node: u8, server: SocketAddr) -> Result<()> {
         let (family, to, port) = (family(server.ip()), server.ip(), server.port());
+        if is_simulated() {
+            let (from_node, destination, port) = (Some(node), Some(to), Some(port));
+            let packets = Packets { from_node, destination, port, ..Packets::default() };
+            return control::lose(packets, Loss::Reset);
+        }
         let rule = format!("{family} daddr {to} tcp dport {port} reject with tcp reset");
         self.add_rule(node, Hook::Output, rule)
     }

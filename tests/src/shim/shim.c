@@ -55,8 +55,10 @@ __attribute__((constructor)) static void start(void) {
     real_fdatasync = dlsym(RTLD_NEXT, "fdatasync");
     real_unlink = dlsym(RTLD_NEXT, "unlink");
     real_clock_gettime = dlsym(RTLD_NEXT, "clock_gettime");
-    /* Some versions of glibc give an obsolete variant to a caller that names no version. */
-    real_cond_timedwait = dlvsym(RTLD_NEXT, "pthread_cond_timedwait", "GLIBC_2.3.2");
+    /* Some versions of glibc give an obsolete variant to a caller that names no version. The
+     * variant of a simulation has no version. */
+    if (!getenv("SIMULATION_SEED"))
+        real_cond_timedwait = dlvsym(RTLD_NEXT, "pthread_cond_timedwait", "GLIBC_2.3.2");
     if (!real_cond_timedwait)
         real_cond_timedwait = dlsym(RTLD_NEXT, "pthread_cond_timedwait");
     const char *path = getenv("CHAOS_CONTROL");

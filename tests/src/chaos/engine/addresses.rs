@@ -28,7 +28,8 @@ impl ListenerClient {
         let network = trial.cluster.topology.network()?;
         let (listener, source) = (network.on(LISTENER), network.on(SOURCE));
         let cluster = &trial.cluster;
-        let shared = cluster.shared().lines().filter(|line| !line.starts_with("sealing-key-file"));
+        let is_local = |line: &str| ["sealing-key-file", PARTITIONS].map(|it| line.starts_with(it));
+        let shared = cluster.shared().lines().filter(|line| !is_local(line).contains(&true));
         let mut text = shared.collect::<Vec<_>>().join("\n");
         text += &if floating == Floating::Both {
             let first = &cluster.member(0).id;

@@ -64,8 +64,7 @@ pub(super) fn targets() -> Vec<Target> {
 
 /// Makes a failed attempt wait for longer than mail may, so that no retry hides a faulty node.
 pub(super) fn retry_slowly(targets: &mut [Target], scenario: &Scenario) {
-    // Two faults may leave no majority, and the recovery from them takes its time.
-    let expiry = if scenario.draws_for.is_zero() { "3m" } else { "10m" };
+    let expiry = if scenario.may_lose_majority { "10m" } else { "3m" };
     for target in targets {
         // A random deferral would rightly make its mail wait that long.
         (target.policy.defer_recipients, target.policy.defer_messages) = (0.0, 0.0);

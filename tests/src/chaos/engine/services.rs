@@ -35,7 +35,7 @@ impl Services {
     /// Starts the services, and configures the nodes to use them.
     pub(super) async fn start(spec: &mut RunSpec, scenario: &Scenario) -> Result<Self> {
         let network = spec.topology.network()?;
-        network.grow(NODES - 1)?;
+        network.grow(scenario.nodes - 1)?;
         network.enable_ipv6()?;
         let mut zone = HashMap::from([mail::dkim_record(), (DEAD_ZONES[0], Entry::Broken)]);
         for (name, n) in DEAD_ZONES[1..].iter().zip(0..) {

@@ -1,0 +1,89 @@
+//! The harness's commands to the simulated world, which `library/control.c` executes.
+
+use std::io::{self, ErrorKind};
+use std::net::IpAddr;
+
+use anyhow::{Context, Result};
+use rustix::process::Signal;
+use serde::{Deserialize, Serialize};
+
+use crate::network::Loss;
+
+const DEVICE: &str = "/dev/simulation";
+/// Stands for every machine in a rule.
+const ANY_MACHINE: i16 = -1;
+
+/// What the library has observed so far.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct World {
+    /// A hash of the thread and the time of every turn, the sizes of all packets, and the logs.
+    pub digest: u64,
+    /// How often a thread has got the turn.
+    pub turns: u64,
+    /// How often a node has added an address that another still had.
+    pub address_conflicts: u32,
+}
+
+/// Selects packets. A field that is `None` matches all.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Packets {
+    pub(crate) from_node: Option<u8>,
+    pub(crate) to_node: Option<u8>,
+    pub(crate) source: Option<IpAddr>,
+    pub(crate) destination: Option<IpAddr>,
+    pub(crate) port: Option<u16>,
+}
+
+/// Whether this process is part of a simulation.
+pub(crate) fn is_simulated() -> bool {
+    std::env::var_os("SIMULATION_SEED").is_some()
+}
+
+/// The harness runs on machine 0.
+fn machine(node: Option<u8>) -> i16 {
+    node.map_or(0, |node| i16::from(node) + 1)
+}
+
+/// The environment variable that starts a program on a node's machine.
+pub(crate) fn placement(node: u8) -> (String, String) {
+    ("SIMULATION_MACHINE".to_owned(), machine(Some(node)).to_string())
+}
+
+fn execute(command: &str) -> io::Result<()> {
+    std::fs::write(DEVICE, command)
+}
+
+pub(crate) fn world() -> Result<World> {
+    Ok(serde_json::from_slice(&std::fs::read(DEVICE)?)?)
+}
+
+/// Gives a static address to a node, or to the harness.
+pub(crate) fn add_address(node: Option<u8>, address: IpAddr, prefix: u8) -> Result<()> {
+    Ok(execute(&format!("address {} {address} {prefix}", machine(node)))?)
+}
+
+pub(crate) fn has_address(node: u8, address: IpAddr) -> Result<bool> {
+    match execute(&format!("has {} {address}", machine(Some(node)))) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+        found => Ok(found.map(|()| true)?),
+    }
+}
+
+/// Loses these packets until [`heal`].
+pub(crate) fn lose(packets: Packets, loss: Loss) -> Result<()> {
+    let Packets { from_node, to_node, source, destination, port } = packets;
+    let [from, to] = [from_node, to_node].map(|it| it.map_or(ANY_MACHINE, |_| machine(it)));
+    let [source, destination] =
+        [source, destination].map(|it| it.map_or_else(|| "*".to_owned(), |it| it.to_string()));
+    let rule = format!("rule {from} {to} {source} {destination} {} {loss:?}", port.unwrap_or(0));
+    execute(&rule).context(rule)
+}
+
+pub(crate) fn heal() -> Result<()> {
+    Ok(execute("heal")?)
+}
+
+/// Sends a signal. The kernel would deliver it at a moment that the seed does not determine.
+pub(crate) fn signal(pid: u32, signal: Signal) -> io::Result<()> {
+    execute(&format!("signal {pid} {}", signal.as_raw()))
+}
