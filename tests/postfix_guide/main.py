@@ -25,7 +25,9 @@ def table(guide: str) -> dict[str, list[str]]:
 
 
 def examples(guide: str) -> str:
-    text = "".join(block for block in guide.split("```\n")[1::2] if block.startswith("<"))
+    """The guide's sections. A source has one rewrite list, which the rows choose themselves."""
+    blocks = [block for block in guide.split("```\n")[1::2] if block.startswith("<")]
+    text = "".join(block for block in blocks if not block.startswith("<rewrite-list"))
     text = re.sub(r"smtp-hosts .*", "smtp-hosts $relay", text)
     return "host-name mx.example.com\nsmtp-listener 127.0.0.1:$port\n" + text
 
