@@ -299,6 +299,10 @@ impl Egress for Tunnels {
         Some(self.shared.use_address(source, Some(server)))
     }
 
+    fn note_open(&self, used: &mut LocalAddress, local: SocketAddr, server: SocketAddr) {
+        self.shared.note_open(used, local, server);
+    }
+
     fn is_about_to_move(&self, source: IpAddr) -> bool {
         self.shared.floating.view().addresses.get(&source).is_some_and(|it| it.is_about_to_move())
     }
@@ -339,6 +343,14 @@ impl Shared {
         LocalAddress { usage, loss }
     }
 
+    fn note_open(&self, used: &mut LocalAddress, local: SocketAddr, server: SocketAddr) {
+        used.loss = self.connections.add_open(self.address_check.as_ref(), local, server);
+    }
+
+    async fn hung_connections(&self) -> BTreeSet<(SocketAddr, SocketAddr)> {
+        self.runtime.spawn_blocking(unanswered::connections).await.unwrap_or_default()
+    }
+
     /// Ends the connections whose server no longer answers this node but answers another, and wakes
     /// the queues when a node's addresses lose their uplink or an outage ends. Never returns.
     async fn keep_watching_uplinks(self: &Arc<Self>) {
@@ -359,8 +371,7 @@ impl Shared {
                 continue;
             }
             let began = tokio::time::Instant::now();
-            let mut hung =
-                self.runtime.spawn_blocking(unanswered::connections).await.unwrap_or_default();
+            let mut hung = self.hung_connections().await;
             let took = began.elapsed();
             hung.retain(|(_, server)| servers.contains(server));
             self.note_hung(&hung);
@@ -372,7 +383,8 @@ impl Shared {
                 let shared = Arc::clone(self);
                 self.runtime.spawn(async move {
                     if comparing.await.is_some() {
-                        shared.connections.close_to(server);
+                        // The path may have recovered during the comparison.
+                        shared.connections.close_hung(server, &shared.hung_connections().await);
                     }
                 });
             }
@@ -382,12 +394,13 @@ impl Shared {
     }
 
     /// Counts hung connections as failures of their configured source addresses.
-    fn note_hung(&self, hung: &BTreeSet<(IpAddr, SocketAddr)>) {
+    fn note_hung(&self, hung: &BTreeSet<(SocketAddr, SocketAddr)>) {
         if hung.is_empty() {
             return;
         }
         let configured = source_addresses(&self.config.load());
-        for (source, server) in hung.iter().filter(|it| configured.contains(&it.0)) {
+        let paths: BTreeSet<_> = hung.iter().map(|(local, server)| (local.ip(), *server)).collect();
+        for (source, server) in paths.iter().filter(|it| configured.contains(&it.0)) {
             self.health.note_source(self.me, *source, *server, Some("an open connection hangs"));
         }
     }

@@ -80,38 +80,67 @@ pub(super) struct Scan {
     pub(super) absent: BTreeSet<IpAddr>,
 }
 
-/// The open connections, each with its local address, whether that has been seen to exist, and its
-/// server if it is outbound.
+#[derive(Debug)]
+struct Connection {
+    address: IpAddr,
+    /// Whether `address` has been seen to exist.
+    was_seen: bool,
+    /// The peer of an outbound connection, and its local port once it is open.
+    server: Option<SocketAddr>,
+    port: Option<u16>,
+}
+
+/// The connections of this node.
 #[derive(Default)]
-pub(super) struct LocalConnections(Mutex<Losses<(IpAddr, bool, Option<SocketAddr>)>>);
+pub(super) struct LocalConnections(Mutex<Losses<Connection>>);
 
 impl LocalConnections {
+    /// Adds an inbound connection, or one to `server` that is being opened.
     pub(super) fn add(
         &self,
         check: &dyn AddressCheck,
         address: IpAddr,
         server: Option<SocketAddr>,
     ) -> Loss {
+        self.insert(check, Connection { address, was_seen: false, server, port: None })
+    }
+
+    /// Adds an open connection to `server`.
+    pub(super) fn add_open(
+        &self,
+        check: &dyn AddressCheck,
+        local: SocketAddr,
+        server: SocketAddr,
+    ) -> Loss {
+        let (address, port) = (local.ip().to_canonical(), Some(local.port()));
+        self.insert(check, Connection { address, was_seen: false, server: Some(server), port })
+    }
+
+    fn insert(&self, check: &dyn AddressCheck, new: Connection) -> Loss {
         let mut connections = self.0.lock();
-        connections.add((address, check.has(address).unwrap_or(false), server))
+        connections.add(Connection { was_seen: check.has(new.address).unwrap_or(false), ..new })
     }
 
     /// The servers to which connections are open.
     pub(super) fn servers(&self) -> BTreeSet<SocketAddr> {
-        self.0.lock().open().filter_map(|(_, _, server)| *server).collect()
+        self.0.lock().open().filter_map(|it| it.server).collect()
     }
 
-    /// Closes the connections to a server that this node no longer reaches.
-    pub(super) fn close_to(&self, lost: SocketAddr) {
+    /// Closes the connections to `lost` that are being opened, or whose two ends are in `hung`.
+    /// Another may have had its final dot, and would cause a duplicate.
+    pub(super) fn close_hung(&self, lost: SocketAddr, hung: &BTreeSet<(SocketAddr, SocketAddr)>) {
         let reason = || format!("the node that made the connection no longer reaches {lost}");
-        self.0.lock().signal(|(_, _, server)| (*server == Some(lost)).then(reason));
+        self.0.lock().signal(|it| {
+            let hangs = |port| hung.contains(&(SocketAddr::new(it.address, port), lost));
+            (it.server == Some(lost) && it.port.is_none_or(hangs)).then(reason)
+        });
     }
 
     /// Closes the connections whose address has disappeared. An address that was never seen, as
     /// with a transparent proxy, cannot disappear.
     pub(super) fn close_lost(&self, check: &dyn AddressCheck) {
         let mut checked = HashMap::new();
-        self.0.lock().signal(|(address, was_seen, _)| {
+        self.0.lock().signal(|Connection { address, was_seen, .. }| {
             let exists = (*checked.entry(*address).or_insert_with(|| check.has(*address).ok()))?;
             *was_seen |= exists;
             (*was_seen && !exists).then(|| format!("the address {address} has left its node"))
@@ -148,7 +177,24 @@ pub(super) fn scan(check: &dyn AddressCheck, config: &Config, before: &BTreeSet<
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
+
     use super::*;
+
+    #[test]
+    fn a_connection_that_gets_answers_survives_a_hung_one_to_the_same_server() {
+        let (connections, at) = (LocalConnections::default(), |port| ([127, 0, 0, 1], port).into());
+        let (lost, other): (SocketAddr, SocketAddr) = (at(25), at(26));
+        let all = [
+            connections.add(&BindCheck, lost.ip(), Some(lost)),
+            connections.add_open(&BindCheck, at(4001), lost),
+            connections.add_open(&BindCheck, at(4002), lost),
+            connections.add_open(&BindCheck, at(4003), other),
+        ];
+        connections.close_hung(lost, &[(at(4001), lost), (at(4003), other)].into());
+        let is_closed = all.map(|mut it| it.happened().now_or_never().is_some());
+        assert_eq!(is_closed, [true, true, false, false]);
+    }
 
     #[test]
     fn loopback_addresses_exist_and_documentation_addresses_do_not() {

@@ -155,10 +155,11 @@ async fn open(
         }
     };
     let local = match stream.local_addr() {
-        Ok(local) => local.to_string(),
+        Ok(local) => local,
         Err(error) => return Opened::Refused(Rejection(Reason::Server, error.to_string())),
     };
-    let answer = frame(Kind::Connected(proto::Connected { local }));
+    shared.note_open(address, local, destination);
+    let answer = frame(Kind::Connected(proto::Connected { local: local.to_string() }));
     match outgoing.send(Ok(answer)).await {
         Ok(()) => Opened::Stream(stream),
         Err(_) => Opened::LeaderGone,

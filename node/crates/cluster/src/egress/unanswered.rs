@@ -12,13 +12,13 @@ const RETRANSMISSIONS: u32 = 3;
 const PROBES: u32 = 2;
 
 /// The local address and the peer of each connection that gets no answer. Blocks while it reads.
-pub(super) fn connections() -> BTreeSet<(IpAddr, SocketAddr)> {
+pub(super) fn connections() -> BTreeSet<(SocketAddr, SocketAddr)> {
     let tables = TABLES.map(|path| std::fs::read_to_string(path).unwrap_or_default());
     tables.iter().flat_map(|table| table.lines()).filter_map(silent_peer).collect()
 }
 
 /// Reads a line of the table, as `proc_net_tcp.rst` in the kernel's documentation describes it.
-fn silent_peer(line: &str) -> Option<(IpAddr, SocketAddr)> {
+fn silent_peer(line: &str) -> Option<(SocketAddr, SocketAddr)> {
     let mut fields = line.split_ascii_whitespace();
     let (local, peer, state) = (fields.nth(1)?, fields.next()?, fields.next()?);
     let retransmissions = u32::from_str_radix(fields.nth(2)?, 16).ok()?;
@@ -26,7 +26,7 @@ fn silent_peer(line: &str) -> Option<(IpAddr, SocketAddr)> {
     if state != ESTABLISHED || (retransmissions < RETRANSMISSIONS && probes < PROBES) {
         return None;
     }
-    Some((socket_address(local)?.ip(), socket_address(peer)?))
+    Some((socket_address(local)?, socket_address(peer)?))
 }
 
 fn socket_address(field: &str) -> Option<SocketAddr> {
@@ -62,7 +62,8 @@ mod tests {
                  {retransmissions:08X}   997 {probes:8} 4711 2"
             );
             let expected = expected.map(|it| it.parse::<SocketAddr>().unwrap());
-            assert_eq!(silent_peer(&line), expected.map(|it| (it.ip(), it)), "{line}");
+            let expected = expected.map(|it| (SocketAddr::new(it.ip(), 0x9C40), it));
+            assert_eq!(silent_peer(&line), expected, "{line}");
         }
         assert_eq!(silent_peer("sl local_address rem_address st tx_queue rx_queue tr"), None);
     }

@@ -140,6 +140,10 @@ pub trait Egress: Send + Sync + 'static {
         self.use_outbound(source)
     }
 
+    /// Notes that this connection is open. From now on, an unreachable `server` ends it only if
+    /// it hangs itself.
+    fn note_open(&self, _used: &mut LocalAddress, _local: SocketAddr, _server: SocketAddr) {}
+
     /// Whether `source` is a floating address whose node waits for slow sessions in order to give
     /// it up. This call is cheap.
     fn is_about_to_move(&self, _source: IpAddr) -> bool {

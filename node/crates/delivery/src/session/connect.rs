@@ -252,9 +252,12 @@ async fn dial_directly(
         ConnectError::Source(reason) | ConnectError::Server(reason) => DialError::Server(reason),
     })?;
     let local = stream.local_addr().ok();
-    let Some(used) = used.or_else(|| egress.use_connection(local?.ip(), address)) else {
+    let Some(mut used) = used.or_else(|| egress.use_connection(local?.ip(), address)) else {
         return Ok(Dialed { wire: RawStream::Direct(stream), local, leaving: None });
     };
+    if let Some(local) = local {
+        egress.note_open(&mut used, local, address);
+    }
     let leaving = Some(used.usage.watch());
     let stream = Box::new(LocalStream { stream, address: used });
     Ok(Dialed { wire: interruptible(session, stream, None, address), local, leaving })
