@@ -42,7 +42,9 @@ pub(super) async fn run(reconciler: Arc<Reconciler>) {
                 continue;
             }
             let since = impaired_since.entry(group).or_insert_with(monotonic);
-            if (own == Fitness::Stalled || since.elapsed() >= REPORT_DELAY)
+            // A link counts as cut only after the other nodes have had time to report theirs.
+            let is_certain = matches!(own, Fitness::Stalled | Fitness::Cut(_));
+            if (is_certain || since.elapsed() >= REPORT_DELAY)
                 && reconciler.meta.leader(group) == Some(me)
                 && !reconciler.handing.lock().contains(&group)
             {
