@@ -101,7 +101,8 @@ pub(super) fn choose(
     let may_repeat = earlier.is_none() && ended.doubt.is_none();
     let floats = path.source.is_some_and(|it| session.shared.routing.egress.fails_over(it));
     // A block may come from a middlebox too, and a move keeps the address.
-    let awaits_move = has_node && floats && may_repeat;
+    let was_refused = earlier.is_none() && fault != NodeFault::NoReply;
+    let awaits_move = has_node && floats && (may_repeat || was_refused);
     let is_repeated = may_repeat && (has_address || has_member) && !session.must_wind_down();
     let is_new = earlier.is_none() && (has_address || has_member || awaits_move);
     // A failover to the next host belongs to the same attempt.

@@ -187,3 +187,15 @@ async fn mail_keeps_to_its_source_addresses_and_expires_only_after_two_nodes_hav
     };
     tokio::join!(check("", 1), check("", 3), check("RCPT", 1), check("RCPT", 3));
 }
+
+#[actix_rt::test]
+async fn a_block_at_any_stage_defers_mail_whose_only_address_floats() {
+    const SOURCE: &str = "<virtual-mta v>\nsmtp-source-host 127.0.0.2 a.example\n</virtual-mta>\n";
+    for command in ["MAIL", "RCPT", "DATA", "."] {
+        let text = format!("{ENABLED}{SOURCE}");
+        let site = Site::start(&text, failing(command, BLOCK), Behaviour::default()).await;
+        site.harness.cluster.failing_over.lock().push([127, 0, 0, 2].into());
+        site.harness.cluster.put(2, &[1]);
+        assert_ne!(site.send(message()).await, RecordType::Bounce, "{command}");
+    }
+}
