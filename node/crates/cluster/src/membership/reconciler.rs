@@ -288,16 +288,20 @@ impl Reconciler {
             info!("every node trusts the new CA, which issues all certificates from now on");
         }
         let groups: Vec<GroupId> = groups.iter().map(|stats| stats.group).collect();
-        for (group, placement) in placement::changes(cluster, &groups) {
+        let leaving =
+            cluster.members.iter().filter(|(_, m)| m.standing == MemberLifecycle::Removing);
+        // Without a replica of `meta`, a node would not learn which voters renew its leases.
+        let has_leases = |node: NodeId| self.meta.floating().view().has_leases(node);
+        let keeps_meta = leaving.clone().any(|(node, _)| has_leases(*node));
+        let changes = placement::changes(cluster, &groups).into_iter();
+        for (group, placement) in changes.filter(|it| it.0 != GroupId::META || !keeps_meta) {
             info!("placing {group} on {}", names(&placement));
             self.change(Change::place(group, &placement)).await;
         }
-        let leaving =
-            cluster.members.iter().filter(|(_, m)| m.standing == MemberLifecycle::Removing);
         state.removable_since.retain(|node, _| cluster.members.contains_key(node));
         for (node, _) in leaving {
             // A former member could not renew the leases of the addresses that it is handing over.
-            if !cluster.may_forget(*node) || self.meta.floating().view().has_leases(*node) {
+            if !cluster.may_forget(*node) || has_leases(*node) {
                 continue;
             }
             // Nor could it store the mail of the clients that a load balancer still sends to it.
