@@ -165,6 +165,18 @@ fn pure_crates_do_no_input_or_output() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
+/// By default, an interval makes up for every tick that a paused process has missed.
+#[test]
+fn every_interval_says_what_becomes_of_missed_ticks() {
+    let creates = regex::Regex::new(r"let \(?mut .*\binterval(_at)?\(").unwrap();
+    for (file, text) in
+        sources().iter().filter(|it| it.0.starts_with("node/") && !is_test_code(&it.0))
+    {
+        let settings = code(text).filter(|line| line.contains("set_missed_tick_behavior")).count();
+        assert!(code(text).filter(|line| creates.is_match(line)).count() <= settings, "{file}");
+    }
+}
+
 /// Whether `line` has the identifier `name`, other than at the start of a string literal.
 fn has_identifier(line: &str, name: &str) -> bool {
     line.split(|c: char| !c.is_alphanumeric() && c != '_' && c != '"').any(|word| word == name)

@@ -39,6 +39,7 @@ impl Describer {
     /// Refreshes the node's description periodically, and when its source addresses change.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut tick = tokio::time::interval(DESCRIBE_INTERVAL);
+        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut has_warned = false;
         let mut addresses = self.tunnels.present();
         loop {

@@ -220,6 +220,7 @@ impl Collector {
     async fn commit(&self, entry: &wire::Entry) -> bool {
         let mut stopping = self.stopping.clone();
         let mut tick = interval(TICK);
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let proposed = self.propose.propose(GroupId::ACCOUNTING, entry.encode_to_vec().into());
         tokio::pin!(proposed);
         loop {

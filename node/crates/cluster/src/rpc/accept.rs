@@ -130,6 +130,7 @@ async fn run(
     ready: mpsc::Sender<io::Result<Connection>>,
 ) {
     let mut summary_tick = tokio::time::interval(rejection_log::PERIOD);
+    summary_tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         let next = async {
             let lease = descriptors::lease(Consumer::Handshake).await;

@@ -80,6 +80,7 @@ impl MemoryMonitor {
 /// Measures memory usage periodically.
 pub(crate) async fn watch(monitor: &MemoryMonitor, config: &ArcSwap<Config>) {
     let mut every = tokio::time::interval(POLL_INTERVAL);
+    every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         every.tick().await;
         let max_percent = config.load().server.max_memory_percent;

@@ -25,6 +25,7 @@ const EXPIRE_STEP: usize = 500;
 pub(crate) fn expire(queue: Weak<Queue>) -> JoinHandle<()> {
     tokio::spawn(async move {
         let mut every = tokio::time::interval(EXPIRE_EVERY);
+        every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         // The first tick completes immediately; skip it.
         every.tick().await;
         loop {
