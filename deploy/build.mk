@@ -29,7 +29,7 @@ LLVM = $(shell rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
 optimised: setup-build
 	deploy/profile/build --workspace --bins
 	mkdir -p $(OPTIMISED)
-	install $(addprefix $(BIN)/,mtad mtactl bench chaos) $(OPTIMISED)
+	install $(addprefix $(BIN)/,mtad mtactl bench chaos simulate) $(OPTIMISED)
 
 # The stripped programs and the files that are installed with them.
 STAGE := $(CACHE)/stage

@@ -12,17 +12,17 @@ EXTERNAL := ($(TESTS_external-clusters)) | ($(TESTS_external))
 # The tests that start no mtad.
 WITHOUT_MTAD := not package(convoy-tests) | kind(lib) | binary(fuzz) \
   | test(/^(arbitrary_input|documents|layers|protoc|scripts|tidy|transcripts)::/)
+# These start mtad, but in virtual time, so they can run beside tests that compute.
+SIMULATED_CLUSTERS := (package(convoy-tests) & test(/^(simulation::tests|simulated)::|_in_virtual_time/))
 # Several nodes in real time, as processes or within one.
 TESTS_clusters := (binary(cluster) | (binary(repository) & test(/^(bench|playground|runbooks)::/)) \
   | (binary(repository) & test(the_scripts_make_a_cluster)) | test(/^init::three_nodes_/) \
-  | (package(convoy-cluster) & test(/^(tests|in_doubt::tests)::/))) - ($(EXTERNAL))
+  | (package(convoy-cluster) & test(/^(tests|in_doubt::tests)::/))) - ($(EXTERNAL)) - $(SIMULATED_CLUSTERS)
 # Single nodes, and the store. They have their files on the disk.
-TESTS_nodes := (not ($(WITHOUT_MTAD)) | package(convoy-store)) - ($(TESTS_clusters)) - ($(EXTERNAL))
+TESTS_nodes := (not ($(WITHOUT_MTAD)) | package(convoy-store)) - ($(TESTS_clusters)) - ($(EXTERNAL)) \
+  - $(SIMULATED_CLUSTERS)
 TESTS_fuzz := binary(fuzz)
 TESTS_unit := not (($(TESTS_clusters)) | ($(TESTS_nodes)) | $(TESTS_fuzz) | $(EXTERNAL))
-
-# These start mtad, but in virtual time, so they can run beside tests that compute.
-SIMULATED_CLUSTERS := (package(convoy-tests) & test(/^simulation::tests::/))
 
 # `make check` and `make quick` leave out the simulations that compute for minutes.
 SIMULATIONS := test(/^limits::tests::model::/) | test(every_row_is_written_once_through_crashes) \
@@ -54,8 +54,8 @@ nextest = env $(addprefix -u ,MTACTL_SOCKET MTACTL_NODE MTACTL_CREDENTIALS MTAD_
   PATH="$(VENV)/bin:$(TOOLS)/bin:$$PATH" cargo nextest run $(TEST_BUILD)
 
 # A test fails when the machine lacks what it needs. The phases leave these out instead.
-NEED_NAMESPACES := test(/^(egress|dane_postfix|kubernetes::listeners)::/) | test(a_leader_without_a_majority_accepts) \
-  | (binary(cluster) & test(/^(floating|half_broken|maintenance|middlebox)::/)) | test(/^address_service::the_service_/) \
+NEED_NAMESPACES := test(/^(egress|dane_postfix|kubernetes::listeners)::/) \
+  | (binary(cluster) & test(/^floating::/)) | test(/^address_service::the_service_/) \
   | (package(convoy-interfaces) & test(/^namespace_tests::/)) \
   | test(/^interoperation::(exim|opensmtpd)_/) | test(/^bench::nodes_on_other_machines_/) | test(/^crash::crash_images_/) \
   | $(SIMULATED_CLUSTERS)

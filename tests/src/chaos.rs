@@ -18,6 +18,7 @@ use std::time::Duration;
 
 pub use self::draw::describe_round;
 pub use self::engine::maintenance::{Maintenance, Pauses, Slowness, Task};
+pub use self::engine::work::Work;
 pub use self::engine::{Options, run};
 pub use self::fault::{Family, FaultKind};
 pub use self::report::{IdleUsage, Outcome, Report};
@@ -51,8 +52,12 @@ pub struct Scenario {
     pub draws_for: Duration,
     /// If set, this round is repeated in place of all others.
     pub round: Option<u32>,
-    /// Whether the mail belongs to a tenant. Such a scenario cannot push a configuration.
+    /// Whether the mail belongs to a tenant.
     pub has_tenant: bool,
+    /// Whether delivery has the features that `mtad init` turns on.
+    pub has_features_of_init: bool,
+    /// The limits of two receivers.
+    pub limits: Limits,
     /// The share of [`Options::rate`] at which mail is submitted.
     pub load_share: f64,
     /// Whether the nodes depend on a name server and a content filter, and retry after ten minutes.
@@ -79,6 +84,8 @@ impl Scenario {
             draws_for: Duration::ZERO,
             round: None,
             has_tenant: false,
+            has_features_of_init: false,
+            limits: Limits::DEFAULT,
             load_share: 1.0,
             has_services: false,
             floating: Floating::Nothing,
@@ -147,6 +154,27 @@ impl Scenario {
         self.times = times;
         self
     }
+
+    fn has_middlebox(&self) -> bool {
+        self.steps.iter().any(|step| {
+            matches!(step, Step::Begin(kind, _) | Step::Inject(kind, _)
+                if matches!(kind, FaultKind::Middlebox(..)))
+        })
+    }
+}
+
+/// Cluster-wide limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// The connections to `limited.example`.
+    pub connections: u32,
+    /// The recipients per minute of `rate.example`.
+    pub per_minute: u32,
+}
+
+impl Limits {
+    /// The limits of `make chaos`.
+    pub const DEFAULT: Self = Self { connections: 5, per_minute: 900 };
 }
 
 /// The floating addresses of a scenario.
@@ -235,6 +263,8 @@ pub enum Step {
     Remove(NodeSelector),
     /// Runs `config push` with a modified configuration.
     Push,
+    /// Runs an operator's command, which the faults may make fail.
+    Try(Work),
     /// Makes the node's fsyncs fail; the node must exit.
     FailSync(NodeSelector),
     /// Begins a fault, in addition to those that have not ended.

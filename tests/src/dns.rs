@@ -8,6 +8,8 @@ use std::sync::{Arc, Mutex};
 use anyhow::Result;
 use tokio::net::UdpSocket;
 
+use crate::middlebox::fault::{Misbehaviour, Stage};
+
 pub(crate) const TYPE_A: u16 = 1;
 const TYPE_PTR: u16 = 12;
 pub(crate) const TYPE_MX: u16 = 15;
@@ -17,6 +19,8 @@ pub(crate) const TYPE_AAAA: u16 = 28;
 const FLAGS: u16 = 0x8580;
 const SERVFAIL: u16 = 2;
 const NXDOMAIN: u16 = 3;
+/// The address in a wrong answer.
+const NO_SERVER: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 210);
 
 /// The records of a name.
 #[derive(Clone, Debug)]
@@ -46,13 +50,15 @@ impl From<IpAddr> for Entry {
     }
 }
 
-/// How the server fails all queries of a client.
+/// How the server fails the queries of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
     /// It does not reply.
     Silent,
     /// It replies SERVFAIL.
     ServFail,
+    /// A middlebox does this to the queries of this stage.
+    Middlebox(Stage, Misbehaviour),
 }
 
 /// The clients for which a server fails. Clones share them.
@@ -132,15 +138,22 @@ impl Zone {
 }
 
 async fn listen(host: IpAddr, zone: Zone, failures: Failures) -> Result<SocketAddr> {
-    let socket = UdpSocket::bind((host, 0)).await?;
+    let socket = Arc::new(UdpSocket::bind((host, 0)).await?);
     let address = socket.local_addr()?;
     tokio::spawn(async move {
         let mut packet = [0; 512];
         while let Ok((size, peer)) = socket.recv_from(&mut packet).await {
-            if let Some(reply) = zone.answer(&packet[..size], failures.of(peer.ip())) {
+            let (query, failure) = (&packet[..size], failures.of(peer.ip()));
+            let Some(reply) = zone.answer(query, failure) else { continue };
+            let fault = Question::parse(query).and_then(|it| it.misbehaviour(failure));
+            let socket = Arc::clone(&socket);
+            tokio::spawn(async move {
+                if let Some(late @ Misbehaviour::Delay(_)) = fault {
+                    tokio::time::sleep(late.delay()).await;
+                }
                 // A send error means that the client is gone.
                 let _ = socket.send_to(&reply, peer).await;
-            }
+            });
         }
     });
     Ok(address)
@@ -169,6 +182,17 @@ impl Question {
         let kind = u16::from_be_bytes([*packet.get(at)?, *packet.get(at + 1)?]);
         Some(Self { labels, kind, end: at + 4 })
     }
+
+    fn misbehaviour(&self, failure: Option<Failure>) -> Option<Misbehaviour> {
+        let Some(Failure::Middlebox(stage, misbehaviour)) = failure else { return None };
+        let is_hit = matches!(
+            (stage, self.kind),
+            (Stage::AnyQuery, _)
+                | (Stage::MxQuery, TYPE_MX)
+                | (Stage::AddressQuery, TYPE_A | TYPE_AAAA)
+        );
+        is_hit.then_some(misbehaviour)
+    }
 }
 
 /// Builds the response; `None` if the packet is not a query, or is to get no response.
@@ -177,13 +201,16 @@ fn answer(
     zone: &HashMap<&'static str, Entry>,
     failure: Option<Failure>,
 ) -> Option<Vec<u8>> {
-    let Question { labels, kind, end } = Question::parse(packet)?;
+    let asked = Question::parse(packet)?;
+    let (fault, Question { labels, kind, end }) = (asked.misbehaviour(failure), asked);
+    let wrong = if kind == TYPE_MX { Entry::Mx(vec![(0, ".")]) } else { Entry::Address(NO_SERVER) };
     let question = packet.get(12..end)?;
     let wildcard = format!("*.{}", labels.get(1..).unwrap_or_default().join("."));
     let entry = match failure {
         Some(Failure::Silent) => return None,
         Some(Failure::ServFail) => Some(&Entry::Broken),
-        None => zone.get(labels.join(".").as_str()).or_else(|| zone.get(wildcard.as_str())),
+        _ if fault == Some(Misbehaviour::WrongAnswer) => Some(&wrong),
+        _ => zone.get(labels.join(".").as_str()).or_else(|| zone.get(wildcard.as_str())),
     };
     let records: Vec<Vec<u8>> = match (entry, kind) {
         (Some(Entry::Address(address)), TYPE_A) => vec![address.octets().to_vec()],
@@ -212,7 +239,10 @@ fn answer(
         }
         reply.extend(data);
     }
-    Some(reply)
+    match fault {
+        Some(fault) => fault.on_dns(&reply, end),
+        None => Some(reply),
+    }
 }
 
 fn text_data(text: &str) -> Vec<u8> {

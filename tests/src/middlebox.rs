@@ -5,7 +5,8 @@
 //! and `rules` perform no I/O.
 
 mod addresses;
-mod configuration;
+pub(crate) mod answer;
+pub(crate) mod configuration;
 pub mod draw;
 pub mod fault;
 pub mod history;
@@ -21,18 +22,20 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use self::draw::{Draw, Way};
+use self::fault::Layer;
 use self::rules::Verdict;
 use self::site::Site;
 use crate::cluster::fresh_directory;
 use crate::isolation;
 use crate::node::program;
+use crate::simulation::control::is_simulated;
 
 /// A run fails if it takes longer than this. Every wait within it has a shorter timeout.
 const TIME_LIMIT: Duration = Duration::from_secs(800);
@@ -94,6 +97,19 @@ impl Job {
         let released = Self { mtad: Some(mtad.to_owned()), directory, ..self.clone() };
         self.released_attempts = Some(released.run().await?.attempts);
         Ok(())
+    }
+
+    /// Runs the draw in this process, which must be simulated. Its fault must not be one of TCP.
+    ///
+    /// # Errors
+    ///
+    /// As [`Job::run`].
+    pub async fn run_simulated(self) -> Result<Verdict> {
+        ensure!(
+            is_simulated() && self.draw.stage.layer() != Layer::Tcp,
+            "it needs a packet filter"
+        );
+        Box::pin(execute(self)).await
     }
 
     async fn run_child(&self) -> Result<Verdict> {

@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use tokio::process::{Child, Command};
 
 use crate::node::eventually;
+use crate::simulation::control::is_simulated;
 
 /// Runs a program to completion and returns its standard output followed by its standard error.
 ///
@@ -171,6 +172,8 @@ impl Haproxy {
         let file = std::fs::File::create(&output)?;
         let child = Command::new("haproxy")
             .arg("-db")
+            // A simulation has poll, but no level-triggered epoll.
+            .args(is_simulated().then_some("-de"))
             .arg("-f")
             .arg(&config)
             .stdin(Stdio::null())

@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use crate::history::{At, Connection, RcptAttempt, Recipient, Transaction};
+use crate::middlebox::fault::{Misbehaviour, Stage};
 use crate::sink::{Behaviour, Observer, Received, Sink, Tls};
 use crate::test_message::{self, Kind};
 
@@ -45,6 +46,9 @@ impl Default for ReceiverPolicy {
 
 /// Identifies the node behind a connection from its `EHLO` name and its address.
 pub type IdentifyNode = Arc<dyn Fn(&str, IpAddr) -> Option<u8> + Send + Sync>;
+
+/// What a middlebox does to the sessions from a source address.
+pub type Middlebox = Arc<dyn Fn(IpAddr, Stage) -> Option<Misbehaviour> + Send + Sync>;
 
 /// Everything that the receivers of a run saw.
 pub struct ReceiverLog {
@@ -137,6 +141,7 @@ struct Recorder {
     policy: Mutex<ReceiverPolicy>,
     rng: Mutex<StdRng>,
     open: Mutex<u32>,
+    middlebox: Mutex<Option<Middlebox>>,
     delays_ended: watch::Sender<bool>,
 }
 
@@ -160,6 +165,7 @@ impl Receiver {
             policy: Mutex::new(policy),
             rng: Mutex::new(StdRng::seed_from_u64(number.into())),
             open: Mutex::new(0),
+            middlebox: Mutex::default(),
             delays_ended: watch::Sender::new(false),
         });
         let listener = TcpListener::bind((host, 0)).await?;
@@ -172,6 +178,11 @@ impl Receiver {
     /// Changes the receiver's policy from now on.
     pub fn set_policy(&self, policy: ReceiverPolicy) {
         *self.recorder.policy.lock().expect("the lock is not poisoned") = policy;
+    }
+
+    /// Puts a middlebox in front of the receiver, or removes it.
+    pub fn set_middlebox(&self, middlebox: Option<Middlebox>) {
+        *self.recorder.middlebox.lock().expect("the lock is not poisoned") = middlebox;
     }
 
     /// Sends the replies that are being delayed, and delays no further one.
@@ -305,6 +316,10 @@ impl Observer for Recorder {
                 seen.transactions[last].replied.get_or_insert(now);
             }
         });
+    }
+
+    fn misbehaviour(&self, peer: SocketAddr, stage: Stage) -> Option<Misbehaviour> {
+        self.middlebox.lock().expect("the lock is not poisoned").as_ref()?(peer.ip(), stage)
     }
 
     fn closed(&self, connection: u32) {

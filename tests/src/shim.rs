@@ -48,14 +48,26 @@ pub struct Shim {
 }
 
 impl Shim {
+    pub(crate) const SOURCE: &str = include_str!("shim/shim.c");
+    /// The environment variable that names a library which is compiled already.
+    pub(crate) const COMPILED: &str = "CHAOS_LIBRARY";
+
     /// Builds the library with the system's C compiler.
     ///
     /// # Errors
     ///
     /// Fails if there is no compiler or compilation fails.
     pub fn build(directory: &Path) -> Result<Self> {
-        let library = compile(&directory.join("shim.c"), include_str!("shim/shim.c"))?;
+        let library = match std::env::var_os(Self::COMPILED) {
+            Some(compiled) => compiled.into(),
+            None => compile(&directory.join("shim.c"), Self::SOURCE)?,
+        };
         Ok(Self { library, tracer: None })
+    }
+
+    /// The compiled library.
+    pub(crate) fn path(&self) -> &Path {
+        &self.library
     }
 
     /// Like [`Self::build`], but each node also writes a [`Trace`]. Its writes cannot hang, and

@@ -5,28 +5,42 @@
 //! `simulate` starts itself with that library once for each [`Job`].
 
 pub(crate) mod control;
+pub mod days;
 mod library;
 pub mod plan;
+mod scenarios;
+pub mod test;
 #[cfg(test)]
 mod tests;
 
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
+use tokio::process::Command;
+use tokio::time::Instant;
 
 pub use self::control::World;
+use self::days::Days;
 pub use self::library::Library;
-use self::plan::Plan;
-use crate::chaos::{self, Options, SCENARIOS};
+use self::plan::{Course, Plan};
+pub use self::scenarios::FOUND;
+use crate::chaos::{self, Options, SCENARIOS, Scenario};
 use crate::cluster::WORKER_THREADS;
 use crate::node::program;
+use crate::shim::Shim;
 use crate::{isolation, programs};
 
 /// The temporary directory of a run. It is private, so that all runs can use the same paths.
 const DIRECTORY: &str = "/run";
 /// Hides the instruction RDRAND from AWS-LC.
 const NO_RDRAND: (&str, &str) = ("OPENSSL_ia32cap", "~0x4000000000000000");
+
+/// The name of the scenario that draws only [`Days`].
+const DAYS: &str = "days";
 
 /// What determines a run, together with the programs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,7 +49,7 @@ pub struct Job {
     pub seed: u32,
     /// The numbers of the plan's faults that are left out.
     pub without: Vec<usize>,
-    /// A scenario of `make chaos` that takes the place of the plan.
+    /// One of the [`scenario_names`], which takes the place of the drawn faults.
     pub scenario: Option<String>,
     /// Whether the log has the connections and their plaintext. That does not change the run.
     #[serde(skip)]
@@ -47,7 +61,7 @@ pub struct Job {
 pub struct Verdict {
     /// The violations, or the error that stopped the run. It has passed if there are none.
     pub failures: Vec<String>,
-    /// The simulated duration.
+    /// The simulated duration, without the time that was skipped.
     pub took: Duration,
     /// The simulated world at the end.
     pub world: World,
@@ -62,13 +76,64 @@ pub struct Run {
     pub log: String,
 }
 
+/// `two-faults` is left out, because the seeds draw its faults anyway.
+fn scenarios() -> impl Iterator<Item = &'static Scenario> {
+    FOUND.iter().chain(SCENARIOS).filter(|it| it.draws_for.is_zero())
+}
+
+/// The scenarios that a [`Job`] can name.
+#[must_use]
+pub fn scenario_names() -> Vec<&'static str> {
+    [DAYS].into_iter().chain(scenarios().map(|it| it.name)).collect()
+}
+
+/// A command that makes `program` the first process of a simulation, on the CPU with this number.
+fn isolated(
+    library: &Library,
+    program: &Path,
+    seed: u32,
+    cpu: usize,
+    logs_traffic: bool,
+) -> Command {
+    let mut command = isolation::command("setarch".as_ref());
+    // Addresses reach hash tables, so the stack must begin at the same place in every run.
+    command.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
+    command.envs([("TMPDIR", DIRECTORY), NO_RDRAND]);
+    command.env("CARGO_MANIFEST_DIR", crate::package_directory());
+    command.env(Shim::COMPILED, library.shim());
+    command.env("SIMULATION_SEED", seed.to_string());
+    command.env("SIMULATION_TRAFFIC", u8::from(logs_traffic).to_string());
+    command.env("SIMULATION_CPU", format!("{cpu:04}"));
+    command.args(["--addr-no-randomize", "env", &library.preload()]).arg(program);
+    command
+}
+
+/// Gives the first process of a simulation its temporary directory.
+async fn prepare() -> Result<()> {
+    ensure!(control::is_simulated() && std::process::id() == 1, "this process is not isolated");
+    programs::run("mount", &["-n", "-t", "tmpfs", "simulation", DIRECTORY]).await.map(drop)
+}
+
 impl Job {
     /// The plan of the seed, with the faults that are not left out.
-    #[must_use]
-    pub fn plan(&self) -> Plan {
+    ///
+    /// # Errors
+    ///
+    /// Fails if the scenario or one of those faults does not exist.
+    pub fn plan(&self) -> Result<Plan> {
         let mut plan = Plan::draw(self.seed);
-        plan.faults.retain(|fault| !self.without.contains(&fault.number));
-        plan
+        if self.scenario.as_deref() == Some(DAYS) {
+            plan.course = Course::Days(Days::draw(&mut StdRng::seed_from_u64(self.seed.into())));
+        } else if let Some(name) = &self.scenario {
+            let found = scenarios().find(|it| it.name == name);
+            plan.course = Course::Named(*found.context("no scenario has that name")?);
+        }
+        let numbers = plan.numbers();
+        for number in &self.without {
+            ensure!(numbers.contains(number), "seed {} has no number {number}", self.seed);
+            plan.leave_out(*number);
+        }
+        Ok(plan)
     }
 
     /// Runs the job in namespaces of its own, on the CPU with this number.
@@ -77,14 +142,8 @@ impl Job {
     ///
     /// Fails if the run cannot be started. A run that breaks off has a failure in its verdict.
     pub async fn run(&self, library: &Library, cpu: usize) -> Result<Run> {
-        let mut command = isolation::command("setarch".as_ref());
-        // Addresses reach hash tables, so the stack must begin at the same place in every run.
-        command.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
-        command.envs([("TMPDIR", DIRECTORY), NO_RDRAND]);
-        command.env("SIMULATION_SEED", self.seed.to_string());
-        command.env("SIMULATION_TRAFFIC", u8::from(self.logs_traffic).to_string());
-        command.env("SIMULATION_CPU", format!("{cpu:04}"));
-        command.args(["--addr-no-randomize", "env", &library.preload()]).arg(program("simulate"));
+        let mut command =
+            isolated(library, &program("simulate"), self.seed, cpu, self.logs_traffic);
         command.args(["--isolated", &serde_json::to_string(self)?]);
         let output = command.output().await.context("cannot run unshare")?;
         let log = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -106,9 +165,9 @@ impl Job {
         mut fails: impl AsyncFnMut(Self) -> Result<bool>,
     ) -> Result<Self> {
         'reduced: loop {
-            for fault in self.plan().faults.iter().rev() {
+            for number in self.plan()?.numbers().into_iter().rev() {
                 let mut smaller = self.clone();
-                smaller.without.push(fault.number);
+                smaller.without.push(number);
                 smaller.without.sort_unstable();
                 if fails(smaller.clone()).await? {
                     self = smaller;
@@ -125,27 +184,37 @@ impl Job {
     ///
     /// Fails if this process is not simulated, or the scenario is unknown or cannot begin.
     pub async fn run_here(&self) -> Result<Verdict> {
-        ensure!(control::is_simulated() && std::process::id() == 1, "this process is not isolated");
-        programs::run("mount", &["-n", "-t", "tmpfs", "simulation", DIRECTORY]).await?;
-        let plan = self.plan();
+        prepare().await?;
+        let (plan, began) = (self.plan()?, Instant::now());
         WORKER_THREADS.get_or_init(|| plan.threads);
-        let scenario = match &self.scenario {
-            None => plan.scenario(),
-            Some(name) => {
-                *SCENARIOS.iter().find(|it| it.name == name).context("no scenario has that name")?
+        let play =
+            async |scenario| self.play(Scenario { load_share: 1.0, ..scenario }, plan.rate).await;
+        let mut failures = match plan.course {
+            Course::Overlap(overlap) => play(overlap.scenario()).await?,
+            Course::Maintenance(tasks) => {
+                play(Scenario::of_maintenance("simulation", "", tasks)).await?
             }
-        };
-        let idle = Duration::ZERO;
-        let options = Options { rate: plan.rate.into(), idle, ..Options::new(self.seed.into()) };
-        let outcome = chaos::run(&scenario, options).await.map_err(|why| anyhow!(why))?;
-        let mut failures = match outcome.check {
-            Ok(result) => result.violations.iter().map(ToString::to_string).collect(),
-            Err(error) => vec![error],
+            Course::Named(scenario) => play(scenario).await?,
+            Course::Days(days) => {
+                Vec::from_iter(days.run().await.err().map(|it| format!("{it:#}")))
+            }
         };
         let world = control::world()?;
         if world.address_conflicts > 0 {
             failures.push("OneOwner: two nodes had the same address".to_owned());
         }
-        Ok(Verdict { failures, took: outcome.took, world })
+        let took = began.elapsed().saturating_sub(Duration::from_secs(world.skipped_s));
+        Ok(Verdict { failures, took, world })
+    }
+
+    /// Has the chaos engine run a scenario, and returns the failures.
+    async fn play(&self, scenario: Scenario, rate: u8) -> Result<Vec<String>> {
+        let idle = Duration::ZERO;
+        let options = Options { rate: rate.into(), idle, ..Options::new(self.seed.into()) };
+        let outcome = chaos::run(&scenario, options).await.map_err(|why| anyhow!(why))?;
+        Ok(match outcome.check {
+            Ok(result) => result.violations.iter().map(ToString::to_string).collect(),
+            Err(error) => vec![error],
+        })
     }
 }

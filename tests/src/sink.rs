@@ -3,6 +3,7 @@
 //! It is deliberately simple and shares no code with the node, so that it is an independent check
 //! of the protocol.
 
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -13,6 +14,9 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, watch};
 use tokio_rustls::TlsAcceptor;
+
+use crate::middlebox::answer::{SERVER_HELLO, refuses, respond};
+use crate::middlebox::fault::{Misbehaviour, Stage};
 
 /// How the server behaves.
 #[derive(Clone)]
@@ -72,6 +76,11 @@ pub trait Observer: Send + Sync {
 
     /// Called when the connection has ended.
     fn closed(&self, _connection: u32) {}
+
+    /// What a middlebox does now to this client's session at this stage.
+    fn misbehaviour(&self, _peer: SocketAddr, _stage: Stage) -> Option<Misbehaviour> {
+        None
+    }
 }
 
 /// How a sink handles STARTTLS.
@@ -173,7 +182,7 @@ impl Sink {
         let shared = Arc::clone(&log);
         tokio::spawn(async move {
             loop {
-                let (stream, peer) = tokio::select! {
+                let (mut stream, peer) = tokio::select! {
                     accepted = listener.accept() => match accepted {
                         Ok(accepted) => accepted,
                         Err(_) => continue,
@@ -182,8 +191,12 @@ impl Sink {
                 };
                 let (behaviour, log) = (behaviour.clone(), Arc::clone(&shared));
                 tokio::spawn(async move {
-                    // Connection errors are ignored, because clients may disconnect at any time.
-                    let _ = serve(stream, peer, behaviour, &log).await;
+                    // Other errors are ignored, because clients may disconnect at any time.
+                    let error = serve(&mut stream, peer, behaviour, &log).await.err();
+                    let kind = error.and_then(|it| Some(it.downcast_ref::<io::Error>()?.kind()));
+                    if kind == Some(ErrorKind::ConnectionReset) {
+                        let _ = stream.set_zero_linger();
+                    }
                 });
             }
         });
@@ -233,7 +246,12 @@ enum End {
     StartTls,
 }
 
-async fn serve(stream: TcpStream, peer: SocketAddr, behaviour: Behaviour, log: &Log) -> Result<()> {
+async fn serve(
+    stream: &mut TcpStream,
+    peer: SocketAddr,
+    behaviour: Behaviour,
+    log: &Log,
+) -> Result<()> {
     stream.set_nodelay(true)?;
     let mut stream = BufReader::new(stream);
     let watched =
@@ -245,11 +263,16 @@ async fn serve(stream: TcpStream, peer: SocketAddr, behaviour: Behaviour, log: &
                 return Ok(());
             }
         };
-    stream.write_all(b"220 sink.example ESMTP\r\n").await?;
     let (behaviour, watched) = (&behaviour, watched.as_ref());
     let mut session = Session { behaviour, watched, log, peer, encrypted: false, cert: false };
+    session.answer(&mut stream, Some(Stage::Greeting), b"220 sink.example ESMTP\r\n").await?;
     if let End::Closed = session.run(&mut stream).await? {
         return Ok(());
+    }
+    if let Some(fault) = session.fault(Some(Stage::Handshake)) {
+        let is_late = matches!(fault, Misbehaviour::Delay(_));
+        let begun = if is_late { &[] } else { SERVER_HELLO };
+        session.answer(&mut stream, Some(Stage::Handshake), begun).await?;
     }
     match &behaviour.tls {
         Tls::Offered(config) => {
@@ -266,8 +289,8 @@ async fn serve(stream: TcpStream, peer: SocketAddr, behaviour: Behaviour, log: &
         Tls::BrokenHandshake => {
             *log.handshakes_failed.lock().expect("the lock is not poisoned") += 1;
             let mut line = [0; 64];
-            let mut stream = stream.into_inner();
-            tokio::io::AsyncReadExt::read(&mut stream, &mut line).await?;
+            let stream = stream.into_inner();
+            tokio::io::AsyncReadExt::read(stream, &mut line).await?;
             stream.write_all(b"this is not TLS\r\n").await?;
         }
         Tls::NotOffered | Tls::Refused(_) => {}
@@ -303,6 +326,40 @@ struct Transaction {
 }
 
 impl Session<'_> {
+    fn stage(&self, command: &str) -> Option<Stage> {
+        Some(match command.get(..4)? {
+            "EHLO" | "HELO" if self.encrypted => Stage::EncryptedEhlo,
+            "EHLO" | "HELO" => Stage::Ehlo,
+            "STAR" => Stage::StartTls,
+            "MAIL" => Stage::Mail,
+            "RCPT" => Stage::Rcpt,
+            "DATA" => Stage::Data,
+            _ => return None,
+        })
+    }
+
+    fn fault(&self, stage: Option<Stage>) -> Option<Misbehaviour> {
+        self.watched?.observer.misbehaviour(self.peer, stage?)
+    }
+
+    /// Sends a reply through the middlebox. A connection that hangs is reset when the fault ends.
+    async fn answer<S>(&self, stream: &mut S, stage: Option<Stage>, reply: &[u8]) -> io::Result<()>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let fault @ Some(_) = self.fault(stage) else { return stream.write_all(reply).await };
+        let has_ended = async {
+            while self.fault(stage).is_some() {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+            Err(ErrorKind::ConnectionReset.into())
+        };
+        tokio::select! {
+            answered = respond(stream, reply, fault) => answered,
+            reset = has_ended, if fault == Some(Misbehaviour::Hang) => reset,
+        }
+    }
+
     async fn run<S>(&mut self, stream: &mut BufReader<S>) -> Result<End>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -320,7 +377,13 @@ impl Session<'_> {
             if let Some(Watched { observer, connection }) = self.watched {
                 observer.command(*connection, &upper, self.encrypted);
             }
-            let reply = if let Some(name) = upper.strip_prefix("EHLO ") {
+            let stage = self.stage(&upper);
+            let reply = if refuses(self.fault(stage)) {
+                if stage != Some(Stage::Rcpt) {
+                    transaction = Transaction::default();
+                }
+                String::new()
+            } else if let Some(name) = upper.strip_prefix("EHLO ") {
                 helo = name.to_ascii_lowercase();
                 self.ehlo()
             } else if upper.starts_with("HELO ") {
@@ -330,7 +393,7 @@ impl Session<'_> {
                     Tls::NotOffered => "502 5.5.1 no\r\n".to_owned(),
                     Tls::Refused(reply) => format!("{reply}\r\n"),
                     Tls::Offered(_) | Tls::BrokenHandshake => {
-                        stream.write_all(b"220 2.0.0 go ahead\r\n").await?;
+                        self.answer(stream, stage, b"220 2.0.0 go ahead\r\n").await?;
                         return Ok(End::StartTls);
                     }
                 }
@@ -351,7 +414,7 @@ impl Session<'_> {
             } else {
                 "502 5.5.1 unknown\r\n".to_owned()
             };
-            stream.write_all(reply.as_bytes()).await?;
+            self.answer(stream, stage, reply.as_bytes()).await?;
         }
     }
 
@@ -409,7 +472,8 @@ impl Session<'_> {
             stream.write_all(b"554 5.5.1 no valid recipients\r\n").await?;
             return Ok(true);
         }
-        stream.write_all(b"354 go ahead\r\n").await?;
+        self.answer(stream, Some(Stage::Data), b"354 go ahead\r\n").await?;
+        self.answer(stream, Some(Stage::Body), b"").await?;
         let mut data = Vec::new();
         loop {
             let start = data.len();
@@ -424,6 +488,10 @@ impl Session<'_> {
             }
         }
         let transaction = std::mem::take(transaction);
+        if refuses(self.fault(Some(Stage::Dot))) {
+            self.answer(stream, Some(Stage::Dot), b"").await?;
+            return Ok(true);
+        }
         let received = Received {
             mail: transaction.mail,
             recipients: transaction.recipients,
@@ -437,7 +505,9 @@ impl Session<'_> {
             let (delay, reply) = observer.arrived(*connection, &received);
             drop(received);
             observer.wait(delay).await;
-            stream.write_all(format!("{reply}\r\n").as_bytes()).await?;
+            // The receiver has the message, so a refusal that has begun meanwhile comes too late.
+            let dot = Some(Stage::Dot).filter(|dot| !refuses(self.fault(Some(*dot))));
+            self.answer(stream, dot, format!("{reply}\r\n").as_bytes()).await?;
             observer.replied(*connection);
             return Ok(true);
         }

@@ -8,9 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
-use convoy_tests::chaos::SCENARIOS;
 use convoy_tests::isolation;
-use convoy_tests::simulation::{Job, Library, Verdict};
+use convoy_tests::simulation::{Job, Library, Verdict, scenario_names};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -23,13 +22,7 @@ struct Arguments {
     seed: Option<u32>,
 
     /// Leave out the faults with these numbers.
-    #[arg(
-        long,
-        value_name = "N,...",
-        value_delimiter = ',',
-        requires = "seed",
-        conflicts_with = "scenario"
-    )]
+    #[arg(long, value_name = "N,...", value_delimiter = ',', requires = "seed")]
     without: Vec<usize>,
 
     /// Also print the connections, and the beginning of what is sent in plaintext.
@@ -48,7 +41,8 @@ struct Arguments {
     #[arg(long, value_name = "NUMBER")]
     jobs: Option<NonZeroUsize>,
 
-    /// Run this scenario of make chaos instead of the faults that the seed draws.
+    /// Run this scenario instead of the faults that the seed draws: days, a fault that a search has
+    /// found, or a scenario of make chaos.
     #[arg(long, value_name = "NAME", value_parser = scenario_name)]
     scenario: Option<String>,
 
@@ -76,10 +70,8 @@ const EXAMPLES: &str = "Examples:
 
 Exit status: 0 if every run passed, otherwise 1.";
 
-/// Maintenance needs HAProxy, and `two-faults` is what the seeds draw anyway.
 fn scenario_name(name: &str) -> Result<String> {
-    let usable = SCENARIOS.iter().filter(|it| it.maintenance.is_none() && it.draws_for.is_zero());
-    let names: Vec<_> = usable.map(|it| it.name).collect();
+    let names = scenario_names();
     ensure!(names.contains(&name), "these scenarios can be simulated: {}", names.join(", "));
     Ok(name.to_owned())
 }
@@ -118,7 +110,7 @@ async fn simulate(arguments: Arguments) -> Result<bool> {
         logs_traffic,
     });
     if arguments.list {
-        return jobs.try_for_each(|job| say(&describe(&job))).map(|()| true);
+        return jobs.try_for_each(|job| say(&describe(&job)?)).map(|()| true);
     }
     isolation::available().await.context("a simulation needs namespaces, and so root")?;
     let cpus = std::thread::available_parallelism().map_or(1, usize::from);
@@ -143,14 +135,15 @@ async fn simulate(arguments: Arguments) -> Result<bool> {
     summarise(&verdicts?.concat(), began.elapsed())
 }
 
-fn describe(job: &Job) -> String {
-    format!("seed {}: {}", job.seed, job.scenario.clone().unwrap_or_else(|| job.plan().to_string()))
+fn describe(job: &Job) -> Result<String> {
+    Ok(format!("seed {}: {}", job.seed, job.plan()?))
 }
 
 async fn run(job: Job, arguments: &Arguments, library: &Library, cpu: usize) -> Result<Verdict> {
+    let description = describe(&job)?;
     let first = job.run(library, cpu).await?;
     let mut verdict = first.verdict.clone();
-    let can_reduce = !verdict.failures.is_empty() && job.scenario.is_none();
+    let has_failed = !verdict.failures.is_empty();
     if arguments.twice && job.run(library, cpu).await? != first {
         verdict.failures.push("a second run differs from the first".to_owned());
     }
@@ -159,25 +152,39 @@ async fn run(job: Job, arguments: &Arguments, library: &Library, cpu: usize) -> 
     }
     let word = if verdict.failures.is_empty() { "passed" } else { "FAILED" };
     let (took, digest) = (verdict.took.as_secs(), verdict.world.digest);
-    say(&format!("{word} {took:4} s {digest:016x} {}", describe(&job)))?;
+    say(&format!("{word} {took:4} s {digest:016x} {description}"))?;
     verdict.failures.iter().try_for_each(|failure| say(&format!("    {failure}")))?;
-    if can_reduce && arguments.seed.is_none() && !arguments.no_reduce {
+    if !has_failed || arguments.seed.is_some() {
+        return Ok(verdict);
+    }
+    let directory = std::env::temp_dir().join("convoy-simulation");
+    let path = directory.join(format!("{}.log", job.seed));
+    std::fs::create_dir_all(directory).and_then(|()| std::fs::write(&path, &first.log))?;
+    say(&format!("    see {}", path.display()))?;
+    if !arguments.no_reduce {
         let fails = async |job: Job| Ok(!job.run(library, cpu).await?.verdict.failures.is_empty());
         let reduced = job.reduce(fails).await?;
-        let without: Vec<_> = reduced.without.iter().map(usize::to_string).collect();
-        let mut command = format!("make simulate SEED={}", reduced.seed);
-        if !without.is_empty() {
-            command += &format!(" ARGS='--without {}'", without.join(","));
-        }
-        say(&format!("the fewest faults of {}\n    {command}", describe(&reduced)))?;
+        say(&format!("the fewest faults of {}\n    {}", describe(&reduced)?, replay(&reduced)))?;
     }
     Ok(verdict)
+}
+
+/// The command that replays a job.
+fn replay(job: &Job) -> String {
+    let without: Vec<_> = job.without.iter().map(usize::to_string).collect();
+    let without = (!without.is_empty()).then(|| format!("--without {}", without.join(",")));
+    let options = job.scenario.iter().map(|name| format!("--scenario {name}")).chain(without);
+    let options = options.collect::<Vec<_>>().join(" ");
+    let options = if options.is_empty() { options } else { format!(" ARGS='{options}'") };
+    format!("make simulate SEED={}{options}", job.seed)
 }
 
 fn summarise(verdicts: &[Verdict], real: Duration) -> Result<bool> {
     let failed = verdicts.iter().filter(|it| !it.failures.is_empty()).count();
     let simulated: Duration = verdicts.iter().map(|it| it.took).sum();
-    say(&format!("simulated {} s in {} s", simulated.as_secs(), real.as_secs()))?;
+    let (simulated, real) = (simulated.as_secs(), real.as_secs());
+    let skipped = verdicts.iter().map(|it| it.world.skipped_s).sum::<u64>() / 3_600;
+    say(&format!("simulated {simulated} s and skipped {skipped} h in {real} s"))?;
     say(&format!("{} passed, {failed} failed", verdicts.len() - failed))?;
     Ok(failed == 0)
 }

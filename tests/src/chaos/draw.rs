@@ -53,6 +53,7 @@ pub(crate) const KINDS: &[FaultKind] = &[
     SlowNode,
     Paused,
     Crash,
+    CrashAtStart,
     PowerLoss,
     DamagedStore,
     LostSpool,
@@ -79,17 +80,21 @@ pub(crate) const fn order(kind: FaultKind) -> Order {
         Draining | Shutdown | SyncError | Outage | WrongSealingKey => Order::Orderly,
         Clock(_) | HungDisk(..) | SlowDisk | FilledDisk | NearlyFullDisk | Isolated | Bridged
         | Muted | Deaf | CannotCall | CannotBeCalled | Uplink(_) | NoFamily(_) | Resolver(_)
-        | FilterDown | FilterHangs => Order::Machine,
-        SlowNode | Paused | Crash | PowerLoss | DamagedStore | LostSpool => Order::Process,
+        | Middlebox(..) | FilterDown | FilterHangs => Order::Machine,
+        SlowNode | Paused | Crash | CrashAtStart | PowerLoss | DamagedStore | LostSpool => {
+            Order::Process
+        }
     }
 }
 
 /// Whether the harness can inject both faults, and three replicas are meant to survive them.
 pub(crate) fn can_combine(first: FaultKind, second: FaultKind, is_same_node: bool) -> bool {
     let both = |is: fn(FaultKind) -> bool| is(first) && is(second);
-    // Two equally wrong clocks are a majority, and two lost stores may hold the only copies.
+    // Two equally wrong clocks are a majority, two lost stores may hold the only copies, and two
+    // middleboxes can confirm each other's refusals.
     let is_beyond_tolerance = (first == second && matches!(first, Clock(_)))
-        || both(|kind| matches!(kind, DamagedStore | LostSpool));
+        || both(|kind| matches!(kind, DamagedStore | LostSpool))
+        || both(|kind| matches!(kind, Middlebox(..)));
     let uses_same_means = both(|kind| matches!(kind, Distance(_) | Jitter))
         || both(|kind| kind.is_backlog() || matches!(kind, Outage | NearlyFullDisk))
         || both(|kind| order(kind) == Order::Orderly)
@@ -97,7 +102,10 @@ pub(crate) fn can_combine(first: FaultKind, second: FaultKind, is_same_node: boo
         || (first == Throttling && matches!(second, SlowNode | Paused));
     let fits_one_node = match (order(first), order(second)) {
         (Order::Cluster, _) => true,
-        (Order::Machine, Order::Machine) => discriminant(&first) != discriminant(&second),
+        (Order::Machine, Order::Machine) => {
+            discriminant(&first) != discriminant(&second)
+                && !both(|kind| matches!(kind, Resolver(_) | Middlebox(..)))
+        }
         (Order::Machine, _) => {
             first != FilledDisk && matches!(second, SlowNode | Paused | Crash | PowerLoss)
         }

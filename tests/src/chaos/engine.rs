@@ -9,6 +9,7 @@ mod liveness;
 mod mail;
 pub(super) mod maintenance;
 mod services;
+pub(super) mod work;
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
@@ -28,12 +29,12 @@ use self::idle::idle;
 use self::services::Services;
 use super::draw::{describe_round, draw};
 use super::fault::FIRST_RECEIVER;
-use super::floating::Machine;
 use super::objects::ObjectWriter;
 use super::report::{IdleUsage, Outcome};
-use super::rule::{self, DELIVERY_TIME, Demands, LISTENER_TIME, Period, Queued};
+use super::rule::{self, Demands, LISTENER_TIME, Period, Queued};
 use super::{
-    Family, FaultKind, Floating, LOAD_AFTER_LAST_STEP, NODES, Needs, NodeSelector, Scenario, Step,
+    Family, FaultKind, Floating, LOAD_AFTER_LAST_STEP, Limits, NODES, Needs, NodeSelector,
+    Scenario, Step,
 };
 use crate::history::{At, Recipient, Sent, SubmitResult};
 use crate::invariants::{
@@ -67,8 +68,6 @@ pub struct Options {
     pub rate: f64,
     /// How long the idle cluster is measured before the load starts, if at all.
     pub idle: Duration,
-    /// On a busy machine, mail and listeners have twice the time.
-    pub machine: Machine,
     /// Another `mtad` than this build's. Its `mtactl` must be in the same directory.
     pub program: Option<&'static Path>,
 }
@@ -77,13 +76,7 @@ impl Options {
     /// The options that `make chaos` uses.
     #[must_use]
     pub const fn new(seed: u64) -> Self {
-        Self {
-            seed,
-            rate: 20.0,
-            idle: Duration::from_secs(5),
-            machine: Machine::Idle,
-            program: None,
-        }
+        Self { seed, rate: 20.0, idle: Duration::from_secs(5), program: None }
     }
 }
 
@@ -124,9 +117,13 @@ fn setting(scenario: &Scenario) -> Result<RunSpec> {
     } else {
         Topology::loopback()
     };
-    let mut setting = RunSpec::new(scenario.nodes, place, directory.clone(), mail::targets());
+    let targets = mail::targets(scenario.limits);
+    let mut setting = RunSpec::new(scenario.nodes, place, directory.clone(), targets);
     setting.sign_mail()?;
     setting.extra_config += mail::EVENT_STREAM;
+    if scenario.has_features_of_init || scenario.has_middlebox() {
+        setting.extra_config += mail::FEATURES_OF_INIT;
+    }
     if let Some(count) = scenario.partitions {
         setting.extra_config += &format!("{PARTITIONS} {count}\n");
     }
@@ -215,9 +212,10 @@ async fn attempt_on(
     let source = trial.send(load.clone());
     let writer = ObjectWriter::start(&trial.cluster);
     let journal = File::create(directory.join("steps"))?;
-    let (plain, machine) = (Engine::new(trial, &load, &source, outcome, journal), options.machine);
-    let mut engine = Engine { services, listener: listener.as_ref(), machine, ..plain };
+    let plain = Engine::new(trial, &load, &source, outcome, journal);
+    let mut engine = Engine { services, listener: listener.as_ref(), ..plain };
     let played = engine.play(scenario).await;
+    engine.check_bystanders();
     let Engine { mut violations, bulk_sent, periods, .. } = engine;
     played.with_context(|| {
         let earlier: Vec<_> = violations.iter().map(ToString::to_string).collect();
@@ -225,16 +223,11 @@ async fn attempt_on(
     })?;
     sleep(LOAD_AFTER_LAST_STEP).await;
     if let Some(client) = listener {
-        violations.extend(liveness::check_listener(
-            &periods,
-            &client.accepted(),
-            trial.now(),
-            machine,
-        ));
+        violations.extend(liveness::check_listener(&periods, &client.accepted(), trial.now()));
     }
     let (sent, changes) = tokio::join!(source.stop(), writer.stop());
     let history = mail::history(trial, &load, [sent, bulk_sent].concat()).await?;
-    violations.extend(liveness::check_delivery(&periods, &history, &load, trial.now(), machine));
+    violations.extend(liveness::check_delivery(&periods, &history, &load, trial.now()));
     let mut judgement = check_invariants(&history, Tolerance::default());
     judgement.violations.extend(check_results(&history));
     judgement.violations.extend(violations);
@@ -249,7 +242,7 @@ struct Engine<'a> {
     outcome: &'a mut Outcome,
     services: Option<&'a Services>,
     listener: Option<&'a ListenerClient>,
-    machine: Machine,
+    floating: Floating,
     /// The file that lists the steps with their times, for comparison with the nodes' logs.
     journal: File,
     rng: StdRng,
@@ -289,7 +282,7 @@ impl<'a> Engine<'a> {
             outcome,
             services: None,
             listener: None,
-            machine: Machine::Idle,
+            floating: Floating::Nothing,
             journal,
             rng: StdRng::seed_from_u64(load.seed),
             selected: Vec::new(),
@@ -307,6 +300,7 @@ impl<'a> Engine<'a> {
     }
 
     async fn play(&mut self, scenario: &Scenario) -> Result<()> {
+        self.floating = scenario.floating;
         self.begin_period();
         for _ in 0..scenario.times {
             self.execute(scenario.steps).await?;
@@ -378,6 +372,7 @@ impl<'a> Engine<'a> {
             }
             Step::Remove(who) => self.remove(who).await,
             Step::Push => self.push().await,
+            Step::Try(work) => self.try_work(work).await,
             Step::Begin(kind, who) => self.begin(kind, who).await,
             Step::Check => self.check().await,
             Step::NoteLeaders => {
@@ -560,24 +555,6 @@ impl<'a> Engine<'a> {
         timeout(DELIVERY_TIMEOUT, gone).await.context("the removed node is still a member")??;
         self.trial.cluster.retire(node).await
     }
-
-    async fn push(&mut self) -> Result<()> {
-        self.pushes += 1;
-        let number = self.pushes;
-        let shared = self.trial.cluster.shared();
-        let text = format!("{shared}<domain push{number}.example>\n max-smtp-out 7\n</domain>\n");
-        let node = self.trial.cluster.all().first().copied().context("the cluster has no nodes")?;
-        // Write next to the node's directory, because the node's own disk may be full.
-        let path = self.trial.cluster.member(node).directory.with_file_name("pushed");
-        std::fs::write(&path, text)?;
-        let path = path.display().to_string();
-        // Unreachable nodes receive the configuration later.
-        self.trial
-            .cluster
-            .mtactl_any(&["config", "push", "--skip-unreachable", &path])
-            .await
-            .map(drop)
-    }
 }
 
 /// Whether a step stops, starts, adds or removes nodes, other than by beginning or ending a fault.
@@ -586,7 +563,7 @@ const fn changes_nodes(step: Step) -> bool {
     match step {
         Kill(_) | KillAll | PowerCut | Restart | Terminate(_) | Replace(_) | Join | Remove(_)
         | FailSync(_) | Reboot => true,
-        Wait(_) | Healthy | Gather(_) | Drain(_) | Undrain | Push | Begin(..) | Check
+        Wait(_) | Healthy | Gather(_) | Drain(_) | Undrain | Push | Try(_) | Begin(..) | Check
         | NoteLeaders | SameLeaders | End | Inject(..) => false,
     }
 }

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::dns::Failure;
+use crate::middlebox::fault::{Misbehaviour, Stage};
 use crate::network::Loss;
 use crate::shim::{DAY_MS, Hang};
 
@@ -58,6 +59,8 @@ pub enum FaultKind {
     NoFamily(Family),
     /// The name server fails all queries of the node.
     Resolver(Failure),
+    /// A middlebox does this to all of the node's deliveries. It needs a simulation.
+    Middlebox(Stage, Misbehaviour),
     /// The content filter refuses the node's connections.
     FilterDown,
     /// The content filter never replies to the node.
@@ -74,6 +77,8 @@ pub enum FaultKind {
     Paused,
     /// The node is killed.
     Crash,
+    /// The node is killed, started, and killed again within a second.
+    CrashAtStart,
     /// The node is killed and loses the data that it had not synced.
     PowerLoss,
     /// The node is killed and its store loses a file, so that it must be rebuilt.
@@ -118,11 +123,38 @@ impl FaultKind {
         matches!(self, Self::Backlog | Self::SmallerDisk)
     }
 
+    /// Whether the fault drops packets between nodes.
+    pub(super) const fn is_cut(self) -> bool {
+        use FaultKind::*;
+        matches!(self, Isolated | Muted | Deaf | Bridged | CannotCall | CannotBeCalled)
+    }
+
+    /// Whether the fault breaks open connections without the receivers' knowledge.
+    pub(super) const fn loses_packets_to_receivers(self) -> bool {
+        match self {
+            Self::Middlebox(stage, _) => matches!(stage, Stage::AnyPacket | Stage::LargePacket),
+            _ => matches!(self, Self::Uplink(_) | Self::NoFamily(_) | Self::ProviderDown),
+        }
+    }
+
+    /// Whether the fault can leave a transaction waiting for the reply to its final dot.
+    pub(super) const fn can_hang_after_dot(self) -> bool {
+        matches!(
+            self,
+            Self::Middlebox(Stage::Body | Stage::Dot, Misbehaviour::Hang)
+                | Self::Middlebox(Stage::AnyPacket | Stage::LargePacket, _)
+        )
+    }
+
     /// How long the fault lasts at least before the cluster's reaction is judged.
     pub(super) const fn min_duration(self) -> Duration {
         let is_long = matches!(
             self,
-            Self::Clock(_) | Self::Distance(_) | Self::Throttling | Self::Resolver(_)
+            Self::Clock(_)
+                | Self::Distance(_)
+                | Self::Throttling
+                | Self::Resolver(_)
+                | Self::Middlebox(..)
         );
         Duration::from_secs(if is_long { 8 } else { 3 })
     }
@@ -141,6 +173,7 @@ impl FaultKind {
             | Self::Muted
             | Self::Paused
             | Self::Crash
+            | Self::CrashAtStart
             | Self::PowerLoss
             | Self::DamagedStore
             | Self::LostSpool => Some(("", HAND_OVER)),
@@ -161,6 +194,7 @@ impl FaultKind {
             | Self::Uplink(_)
             | Self::NoFamily(_)
             | Self::Resolver(_)
+            | Self::Middlebox(..)
             | Self::FilterDown
             | Self::FilterHangs
             | Self::WrongSealingKey

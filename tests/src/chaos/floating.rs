@@ -168,13 +168,6 @@ pub enum Machine {
     Busy,
 }
 
-impl Machine {
-    /// How long something may take here that has this limit on an idle machine.
-    pub(super) fn allow(self, limit: Duration) -> Duration {
-        if self == Self::Busy { 2 * limit } else { limit }
-    }
-}
-
 /// What the child process has to do.
 #[derive(Serialize, Deserialize)]
 struct Job {

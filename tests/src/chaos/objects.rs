@@ -18,8 +18,11 @@ use crate::cluster::Cluster;
 use crate::invariants::{Invariant, Violation};
 use crate::node::eventually;
 use crate::objects::Objects;
+use crate::simulation::control::is_simulated;
 
 const INTERVAL: Duration = Duration::from_millis(100);
+/// A simulation has less mail, and would otherwise spend much of its CPU time on these changes.
+const SIMULATED_INTERVAL: Duration = Duration::from_millis(400);
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,19 +67,20 @@ impl ObjectWriter {
 
 async fn write(nodes: Vec<PathBuf>, stopped: watch::Receiver<()>) -> Acknowledged {
     let mut acknowledged = Acknowledged::default();
+    let interval = if is_simulated() { SIMULATED_INTERVAL } else { INTERVAL };
     for number in (0..).take_while(|_| stopped.has_changed().is_ok()) {
         let kind = [Kind::Tenant, Kind::ApiKey, Kind::Suppression][number / nodes.len() % 3];
         let name = match kind {
             Kind::Suppression => format!("o{number}@suppressed.example"),
             Kind::Tenant | Kind::ApiKey => format!("o{number}"),
         };
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(interval).await;
         if create(&nodes[number % nodes.len()], kind, &name).await.is_err() {
             continue;
         }
         let mut states = vec![State::Active];
         if number % 2 == 1 {
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(interval).await;
             if withdraw(&nodes[(number + 1) % nodes.len()], kind, &name).await.is_ok() {
                 states.clear();
             }

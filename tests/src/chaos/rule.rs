@@ -8,9 +8,11 @@ use std::time::Duration;
 use super::fault::{FIRST_RECEIVER, Family, FaultKind, bridged_from};
 use crate::history::{At, Recipient};
 use crate::invariants::{Invariant, Violation};
+use crate::middlebox::fault::{Layer, Misbehaviour};
+use crate::middlebox::rules;
 
-/// How soon queued mail must leave.
-pub(super) const DELIVERY_TIME: Duration = Duration::from_secs(30);
+/// How soon queued mail must leave, unless a middlebox misbehaves.
+const DELIVERY_TIME: Duration = Duration::from_secs(30);
 /// How soon a floating listener must accept mail.
 pub(super) const LISTENER_TIME: Duration = Duration::from_secs(10);
 
@@ -46,14 +48,23 @@ const fn effect(kind: FaultKind) -> Effect {
         Deferrals | Distance(_) | Jitter | Throttling | Backlog | SmallerDisk | ProviderDown
         | DeadDomains => Effect::Nothing,
         Shutdown | SyncError | Outage | Clock(_) | HungDisk(..) | FilledDisk | NearlyFullDisk
-        | Isolated | Muted | Deaf | SlowNode | Paused | Crash | PowerLoss | DamagedStore
-        | LostSpool => Effect::Everything,
+        | Isolated | Muted | Deaf | SlowNode | Paused | Crash | CrashAtStart | PowerLoss
+        | DamagedStore | LostSpool => Effect::Everything,
         Draining | SlowDisk => Effect::Jobs,
         FilterDown | FilterHangs => Effect::Accepting,
-        Uplink(_) | Resolver(_) | WrongSealingKey => Effect::Delivering(None),
+        Uplink(_) | Resolver(_) | Middlebox(..) | WrongSealingKey => Effect::Delivering(None),
         NoFamily(family) => Effect::Delivering(Some(family)),
         Bridged | CannotCall | CannotBeCalled => Effect::Link,
     }
+}
+
+/// How soon queued mail must leave during these faults.
+pub(super) fn delivery_time(faults: &[(FaultKind, u8)]) -> Duration {
+    let of = |(kind, _): &(FaultKind, u8)| match *kind {
+        FaultKind::Middlebox(stage, misbehaviour) => rules::delivery_time(stage, misbehaviour),
+        _ => DELIVERY_TIME,
+    };
+    faults.iter().map(of).max().unwrap_or(DELIVERY_TIME)
 }
 
 /// What these nodes must do during these faults. `receivers` has the family of each receiver.
@@ -80,16 +91,58 @@ pub(super) fn demands(faults: &[(FaultKind, u8)], nodes: &[u8], receivers: &[Fam
         return Demands { healthy, ..Demands::default() };
     }
     let first_fails = any(|kind| matches!(kind, FaultKind::Deferrals | FaultKind::ProviderDown));
+    let may_defer =
+        any(|kind| matches!(kind, FaultKind::Middlebox(stage, it) if rules::may_defer(stage, it)));
     let is_reachable = |receiver: &usize| {
         let losses = [None, Some(receivers[*receiver])].map(Effect::Delivering);
         let delivers = |node: &u8| losses.iter().all(|lost| !has(*node, *lost));
-        (*receiver != FIRST_RECEIVER || !first_fails) && usable.iter().any(delivers)
+        !may_defer && (*receiver != FIRST_RECEIVER || !first_fails) && usable.iter().any(delivers)
     };
     Demands {
         healthy,
         accepts: usable.iter().any(|node| !has(*node, Effect::Accepting)),
         receivers: (0..receivers.len()).filter(is_reachable).collect(),
     }
+}
+
+/// Whether a floating source address rightly stays on a node that cannot deliver over TLS: it
+/// moves only if no mail leaves from it.
+pub(super) fn breaks_only_tls(faults: &[(FaultKind, u8)]) -> bool {
+    use Misbehaviour::{Delay, NoExtensions, NoStartTls};
+    faults.iter().any(|(kind, _)| match *kind {
+        FaultKind::Middlebox(_, Delay(_)) => false,
+        FaultKind::Middlebox(stage, it) => {
+            stage.layer() == Layer::Tls || matches!(it, NoStartTls | NoExtensions)
+        }
+        _ => false,
+    })
+}
+
+/// Whether mail can rightly fail on two nodes and not reach a third. A third is tried only if the
+/// second reaches no server, and a floating source address returns after a failed trial.
+pub(super) fn exhausts_attempts(faults: &[(FaultKind, u8)], is_source_floating: bool) -> bool {
+    use FaultKind::{Middlebox, NoFamily, Resolver, Uplink};
+    faults.iter().any(|&(kind, node)| {
+        let Middlebox(stage, misbehaviour) = kind else { return false };
+        let fails_elsewhere = |&(other, at): &(FaultKind, u8)| {
+            at != node && matches!(other, Uplink(_) | NoFamily(_) | Resolver(_))
+        };
+        let reaches_server = matches!(stage.layer(), Layer::Tls | Layer::Smtp);
+        (reaches_server || (is_source_floating && stage.layer() == Layer::Tcp))
+            && !matches!(misbehaviour, Misbehaviour::Delay(_))
+            && faults.iter().any(fails_elsewhere)
+    })
+}
+
+/// The nodes that these faults give no reason to hand over a group. A lost link concerns both of its
+/// ends, and throttling can slow any node more than the others.
+pub(super) fn bystanders(faults: &[(FaultKind, u8)], nodes: &[u8]) -> Vec<u8> {
+    let concerns = |node: u8, &(kind, at): &(FaultKind, u8)| {
+        kind.is_cut() || kind == FaultKind::Throttling || (at == node && !kind.is_harmless())
+    };
+    let has_backlog = faults.iter().any(|(kind, _)| kind.is_backlog());
+    let is_bystander = |node: &u8| !has_backlog && !faults.iter().any(|it| concerns(*node, it));
+    nodes.iter().copied().filter(is_bystander).collect()
 }
 
 fn subsets(nodes: &[u8]) -> impl Iterator<Item = Vec<u8>> + '_ {
@@ -206,6 +259,24 @@ mod tests {
         assert_eq!(of(&[(DeadDomains, 0)]), everything(&[0, 1, 2]));
         let backlog = Demands { healthy: vec![0, 2], ..Demands::default() };
         assert_eq!(of(&[(Backlog, 0), (Crash, 1)]), backlog);
+    }
+
+    #[test]
+    fn only_its_own_fault_or_a_lost_link_lets_a_node_give_up_work() {
+        let of = |faults: &[(FaultKind, u8)]| bystanders(faults, &[0, 1, 2]);
+        assert_eq!(of(&[(CrashAtStart, 0), (UPLINK, 1), (ProviderDown, 2)]), [2]);
+        assert!(of(&[(Bridged, 1)]).is_empty());
+    }
+
+    #[test]
+    fn a_middlebox_gives_mail_the_time_of_the_timeout_that_it_causes() {
+        use crate::middlebox::fault::Stage;
+        let at = |stage| [(Middlebox(stage, Misbehaviour::Hang), 0)];
+        assert_eq!(delivery_time(&at(Stage::Rcpt)), Duration::from_secs(330));
+        assert_eq!(of(&at(Stage::Rcpt)), everything(&[1, 2]));
+        assert!(of(&at(Stage::Dot)).receivers.is_empty());
+        let beside = |stage, node| exhausts_attempts(&[at(stage)[0], (UPLINK, node)], false);
+        assert!(beside(Stage::Rcpt, 1) && !beside(Stage::Rcpt, 0) && !beside(Stage::MxQuery, 1));
     }
 
     #[test]

@@ -23,6 +23,11 @@ const TIMEOUTS: [&str; 5] = [
 const DELIVERY: &str =
     "dkim-sign no\ndomain-affinity no\nmax-msg-per-connection 2\nlog-connections yes\n";
 
+/// The directives of a `<domain>` section for [`SHORT_TIMEOUT`].
+pub(crate) fn short_timeouts() -> String {
+    TIMEOUTS.map(|name| format!("{name} {}s\n", SHORT_TIMEOUT.as_secs())).concat()
+}
+
 /// The shared configuration, without the virtual MTA.
 pub(super) async fn shared(draw: Draw, mtad: &Path, directory: &Path, ca: &Path) -> Result<String> {
     let out = directory.join("init");
@@ -41,8 +46,7 @@ pub(super) async fn shared(draw: Draw, mtad: &Path, directory: &Path, ca: &Path)
     let start = written.find("# ---- Shared settings").context("no shared settings")?;
     let mut text = written[start..].to_owned();
 
-    let mut delivery = DELIVERY.to_owned();
-    delivery += &TIMEOUTS.map(|name| format!("{name} {}s\n", SHORT_TIMEOUT.as_secs())).concat();
+    let mut delivery = DELIVERY.to_owned() + &short_timeouts();
     if draw.requires_tls {
         delivery += &format!("require-starttls yes\nsmtp-tls-ca-file {}\n", ca.display());
     }

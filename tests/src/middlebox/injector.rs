@@ -11,16 +11,18 @@ use convoy_base::clock::Timestamp;
 use tokio::time::Instant;
 
 use super::addresses::{default_source, node_of};
-use super::draw::{Draw, Extent, FAULTY_RECEIVER, Way};
+use super::draw::{Draw, Extent, FAULTY_RECEIVER, NODES, Way};
 use super::fault::{Misbehaviour, Stage};
 use super::history::{History, Message};
 use crate::chaos::floating::Watcher;
 use crate::history::At;
+use crate::simulation::control;
 
 pub(super) struct Injector {
     pub(super) draw: Draw,
     pub(super) way: Way,
-    pub(super) watcher: Watcher,
+    /// A simulation needs none.
+    pub(super) watcher: Option<Watcher>,
     /// The drawn node, which is known before any mail is sent.
     pub(super) node: OnceLock<u8>,
     is_on: AtomicBool,
@@ -30,7 +32,13 @@ pub(super) struct Injector {
 }
 
 impl Injector {
-    pub(super) fn new(draw: Draw, way: Way, watcher: Watcher, start: Instant, trace: File) -> Self {
+    pub(super) fn new(
+        draw: Draw,
+        way: Way,
+        watcher: Option<Watcher>,
+        start: Instant,
+        trace: File,
+    ) -> Self {
         let (node, is_on, history) = (OnceLock::new(), AtomicBool::new(false), Mutex::default());
         Self { draw, way, watcher, node, is_on, start, history, trace }
     }
@@ -65,7 +73,15 @@ impl Injector {
     }
 
     pub(super) fn sender(&self, source: IpAddr) -> Option<u8> {
-        node_of(source).or_else(|| self.watcher.owner(source))
+        node_of(source).or_else(|| self.owner(source))
+    }
+
+    /// The node that has a floating address.
+    pub(super) fn owner(&self, address: IpAddr) -> Option<u8> {
+        match &self.watcher {
+            Some(watcher) => watcher.owner(address),
+            None => (0..NODES).find(|node| control::has_address(*node, address).unwrap_or(false)),
+        }
     }
 
     /// Whether traffic from `source` for this receiver is on the faulty path.

@@ -8,11 +8,15 @@ use super::addresses::{default_source, ethernet, server};
 use super::draw::{Draw, Extent, FAULTY_RECEIVER, Way};
 use super::fault::{Misbehaviour, Stage};
 use crate::programs::run;
+use crate::simulation::control::is_simulated;
 
 const SYN: &str = "tcp flags & (syn | ack) == syn";
 
 /// Creates the filter, and begins to count connections.
 pub(super) async fn start() -> Result<()> {
+    if is_simulated() {
+        return Ok(());
+    }
     let commands = format!(
         "add table ip middlebox; add counter ip middlebox hits; \
          add set ip middlebox clients {{ type ipv4_addr . inet_service; flags dynamic; }}; \
@@ -64,6 +68,9 @@ pub(super) async fn has_hit() -> Result<bool> {
 
 /// The number of connections that were begun to the faulty receiver, whether or not they opened.
 pub(super) async fn connections() -> Result<usize> {
+    if is_simulated() {
+        return Ok(0);
+    }
     Ok(list("set", "clients").await?["elem"].as_array().map_or(0, Vec::len))
 }
 

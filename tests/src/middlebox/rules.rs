@@ -67,18 +67,41 @@ pub struct Rules {
     pub way: Way,
 }
 
+/// The timeout that a fault must run into. Those of RFC 5321 4.5.3.2 have no directive.
+fn timeout(stage: Stage, misbehaviour: Misbehaviour) -> Duration {
+    use Misbehaviour::{Drop, Hang, Truncate};
+    use Stage::*;
+    match (stage, misbehaviour) {
+        (AnyQuery | MxQuery | AddressQuery, Drop | Truncate(_)) => Duration::from_secs(30),
+        (Ehlo | EncryptedEhlo | Mail | Rcpt, Hang) => Duration::from_secs(300),
+        (StartTls | Handshake | Data, Hang) | (LargePacket, Drop) => Duration::from_secs(120),
+        (Connect | AnyPacket, Drop) | (_, Hang) => SHORT_TIMEOUT,
+        _ => Duration::ZERO,
+    }
+}
+
+/// How soon mail must leave although one node has this fault.
+pub(crate) fn delivery_time(stage: Stage, misbehaviour: Misbehaviour) -> Duration {
+    LIMIT.max(timeout(stage, misbehaviour) + FAST_LIMIT)
+}
+
+/// Whether this fault can rightly leave mail waiting for its retry: after the final dot, or after
+/// a reply that may be greylisting.
+pub(crate) const fn may_defer(stage: Stage, misbehaviour: Misbehaviour) -> bool {
+    match misbehaviour {
+        Misbehaviour::Delay(_) => false,
+        Misbehaviour::Reply(Refusal::LocalError) => true,
+        _ => can_follow_dot(stage),
+    }
+}
+
+const fn can_follow_dot(stage: Stage) -> bool {
+    matches!(stage, Stage::AnyPacket | Stage::LargePacket | Stage::Body | Stage::Dot)
+}
+
 impl Rules {
-    /// The timeout that the fault must run into. Those of RFC 5321 4.5.3.2 have no directive.
     fn timeout(&self) -> Duration {
-        use Misbehaviour::{Drop, Hang, Truncate};
-        use Stage::*;
-        match (self.draw.stage, self.draw.misbehaviour) {
-            (AnyQuery | MxQuery | AddressQuery, Drop | Truncate(_)) => Duration::from_secs(30),
-            (Ehlo | EncryptedEhlo | Mail | Rcpt, Hang) => Duration::from_secs(300),
-            (StartTls | Handshake | Data, Hang) | (LargePacket, Drop) => Duration::from_secs(120),
-            (Connect | AnyPacket, Drop) | (_, Hang) => SHORT_TIMEOUT,
-            _ => Duration::ZERO,
-        }
+        timeout(self.draw.stage, self.draw.misbehaviour)
     }
 
     /// How soon mail must leave, and the health must name the node.
@@ -94,7 +117,7 @@ impl Rules {
         } else if is_outage && cycle_s.is_none() && !restarts && extent == Extent::AllTraffic {
             FAST_LIMIT
         } else {
-            LIMIT.max(self.timeout() + FAST_LIMIT)
+            delivery_time(stage, misbehaviour)
         }
     }
 
@@ -126,8 +149,6 @@ impl Rules {
         }
         // An earlier reply concerns the whole queue.
         let is_per_message = matches!(stage, Stage::Rcpt | Stage::Data | Stage::Dot);
-        let can_follow_dot =
-            matches!(stage, Stage::AnyPacket | Stage::LargePacket | Stage::Body | Stage::Dot);
         match (sources, misbehaviour) {
             (_, Misbehaviour::Delay(_)) => None,
             (Sources::OneStatic, _) => Some(Exemption::NoOtherNode),
@@ -135,7 +156,7 @@ impl Rules {
             (_, Reply(Refusal::LocalError)) if message.was_hit || !is_per_message => {
                 Some(Exemption::PossibleGreylisting)
             }
-            _ => (can_follow_dot && message.had_faulty_dot).then_some(Exemption::FinalDot),
+            _ => (can_follow_dot(stage) && message.had_faulty_dot).then_some(Exemption::FinalDot),
         }
     }
 

@@ -15,6 +15,7 @@ use super::injector::Injector;
 use super::packets;
 use super::rules::{Rules, Verdict};
 use super::site::Site;
+use crate::chaos::floating::Watcher;
 use crate::cluster::Status;
 use crate::node::eventually;
 
@@ -51,7 +52,7 @@ pub(super) async fn run(site: &mut Site, released_attempts: Option<usize>) -> Re
     let connections = packets::connections().await?;
     let after = site.cluster.status().await?;
     site.read_results().await?;
-    injector.watcher.check_one_owner()?;
+    injector.watcher.iter().try_for_each(Watcher::check_one_owner)?;
     let mut history = injector.history(|history| history.clone());
     history.attempts += connections;
     for group in &before.groups {
@@ -149,7 +150,7 @@ async fn watch(site: &mut Site, rules: Rules) -> Result<()> {
         }
         sleep(POLL_INTERVAL).await;
         site.read_health().await?;
-        if injector.watcher.owner(FLOATING).is_some_and(|owner| owner != drawn) {
+        if injector.owner(FLOATING).is_some_and(|owner| owner != drawn) {
             injector.history(|all| all.moves.insert("the floating address has moved".to_owned()));
         }
         if rules.draw.stage.layer() == Layer::Tcp

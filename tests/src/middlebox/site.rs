@@ -21,6 +21,7 @@ use crate::cluster::{Cluster, ClusterSpec};
 use crate::network::Network;
 use crate::node::{eventually, program};
 use crate::objects::Objects;
+use crate::simulation::control::is_simulated;
 use crate::topology::Topology;
 use crate::{programs, rows};
 
@@ -43,7 +44,11 @@ impl Site {
     ) -> Result<Self> {
         let (network, start) = (network().await?, Instant::now());
         let spaces: Vec<String> = (0..NODES).map(|node| network.namespace(node)).collect();
-        let watcher = Watcher::start(&spaces, start, directory).await?;
+        let watcher = if is_simulated() {
+            None
+        } else {
+            Some(Watcher::start(&spaces, start, directory).await?)
+        };
         let trace = File::options().create(true).append(true).open(directory.join("trace"))?;
         let injector = Arc::new(Injector::new(draw, way, watcher, start, trace));
         let (ca, ca_file) = (TestCa::new("Receivers")?, directory.join("ca.pem"));
@@ -78,7 +83,7 @@ impl Site {
         if self.injector.draw.sources != Sources::Floating {
             return Ok(());
         }
-        let owner = async || self.injector.watcher.owner(FLOATING);
+        let owner = async || self.injector.owner(FLOATING);
         if eventually("an owner of the floating address", owner).await? != self.node {
             let (address, id) = (FLOATING.to_string(), self.cluster.member(self.node).id.as_str());
             self.injector.note("mtactl moves the floating address to the drawn node");
@@ -171,7 +176,9 @@ async fn network() -> Result<Network> {
     for node in 0..NODES {
         let (space, ethernet) = (network.namespace(node), addresses::ethernet(node));
         let words = ["-n", space.as_str(), "link", "set", "eth0", "address", ethernet.as_str()];
-        programs::run("ip", &words).await?;
+        if !is_simulated() {
+            programs::run("ip", &words).await?;
+        }
         network.add_address(node, FIRST_STATIC + node)?;
     }
     for address in (0..RECEIVERS).map(addresses::server).chain([NAME_SERVER, WRONG_HOST]) {

@@ -4,23 +4,21 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 use tokio_rustls::TlsAcceptor;
 
 use super::addresses::{NAMES, message_of, server};
+use super::answer::{SERVER_HELLO, refuses, respond};
 use super::draw::{FAULTY_RECEIVER, RECEIVERS};
-use super::fault::{Misbehaviour, Stage, Then};
+use super::fault::{Misbehaviour, Stage};
 use super::injector::Injector;
 use crate::certificates::TestCa;
 use crate::client::{Client, Stream};
+use crate::simulation::control::is_simulated;
 use crate::sink::{Behaviour, Sink, Tls};
-
-/// The beginning of a TLS record with a ServerHello, for a handshake that is truncated.
-const SERVER_HELLO: &[u8] =
-    b"\x16\x03\x03\x00\x7a\x02\x00\x00\x76\x03\x03thirty-two bytes, none is random";
 
 type Connection = BufReader<Box<dyn Stream>>;
 
@@ -108,6 +106,10 @@ impl Session {
 
     async fn run(&mut self, stream: TcpStream) -> Result<()> {
         self.note("connected");
+        // A simulation has no packet filter that would count the connections.
+        if is_simulated() && self.receiver == FAULTY_RECEIVER {
+            self.proxy.injector.history(|history| history.attempts += 1);
+        }
         stream.set_nodelay(true)?;
         // Dropping the socket resets the connection. Every other end waits for the client to close.
         stream.set_zero_linger()?;
@@ -156,7 +158,7 @@ impl Session {
             "EHLO" | "HELO" => self.hit(Stage::Ehlo),
             "MAIL" => self.begin_mail(),
             "RCPT" | "DATA" if !self.has_sender => {
-                return respond(client, b"503 5.5.1 need MAIL command\r\n", None).await;
+                return Ok(respond(client, b"503 5.5.1 need MAIL command\r\n", None).await?);
             }
             "RCPT" => {
                 self.message = line.split_once('<').and_then(|(_, to)| message_of(to));
@@ -166,7 +168,7 @@ impl Session {
             _ => None,
         };
         if refuses(fault) {
-            return respond(client, b"", fault).await;
+            return Ok(respond(client, b"", fault).await?);
         }
         self.sink.send(line).await?;
         let mut answer = self.reply().await?;
@@ -209,7 +211,7 @@ impl Session {
             // Only the end of its connection makes the sink abandon a message.
             let address = self.proxy.sink.address;
             self.sink = Client::connect(address).await?;
-            return respond(client, b"", fault).await;
+            return Ok(respond(client, b"", fault).await?);
         }
         self.sink.raw(&data).await?;
         let answer = self.reply().await?;
@@ -218,7 +220,7 @@ impl Session {
         if is_faulty && fault.is_none() {
             injector.history(|all| all.has_faulty_path_delivered |= all.first_hit.is_some());
         }
-        respond(client, answer.as_bytes(), fault).await
+        Ok(respond(client, answer.as_bytes(), fault).await?)
     }
 
     /// The sink's next reply, as it was sent.
@@ -231,30 +233,4 @@ impl Session {
         }
         Ok(text)
     }
-}
-
-/// Whether the middlebox replies in place of the sink.
-const fn refuses(fault: Option<Misbehaviour>) -> bool {
-    matches!(fault, Some(Misbehaviour::Reply(_)))
-}
-
-/// Sends what the fault leaves of an answer. Returns an error if that ends the connection.
-async fn respond(
-    client: &mut Connection,
-    answer: &[u8],
-    fault: Option<Misbehaviour>,
-) -> Result<()> {
-    let fault = fault.unwrap_or(Misbehaviour::Delay(0));
-    let (bytes, then) = fault.on_stream(answer);
-    sleep(fault.delay()).await;
-    client.write_all(&bytes).await?;
-    client.flush().await?;
-    match then {
-        Then::Continue => return Ok(()),
-        Then::Reset => bail!("the middlebox has reset the connection"),
-        Then::Close => client.shutdown().await?,
-        Then::Hang => {}
-    }
-    tokio::io::copy(client, &mut tokio::io::sink()).await?;
-    bail!("the client has closed the connection")
 }

@@ -2,10 +2,12 @@
 
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep_until};
 
 use crate::network::Loss;
 
@@ -20,6 +22,8 @@ pub struct World {
     pub digest: u64,
     /// How often a thread has got the turn.
     pub turns: u64,
+    /// The seconds that were skipped instead of simulated.
+    pub skipped_s: u64,
     /// How often a node has added an address that another still had.
     pub address_conflicts: u32,
 }
@@ -32,6 +36,17 @@ pub(crate) struct Packets {
     pub(crate) source: Option<IpAddr>,
     pub(crate) destination: Option<IpAddr>,
     pub(crate) port: Option<u16>,
+    pub(crate) segments: Segments,
+}
+
+/// Selects TCP segments.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) enum Segments {
+    #[default]
+    All,
+    Syn,
+    /// Those with over 1,000 bytes.
+    Large,
 }
 
 /// Whether this process is part of a simulation.
@@ -71,16 +86,34 @@ pub(crate) fn has_address(node: u8, address: IpAddr) -> Result<bool> {
 
 /// Loses these packets until [`heal`].
 pub(crate) fn lose(packets: Packets, loss: Loss) -> Result<()> {
-    let Packets { from_node, to_node, source, destination, port } = packets;
+    add_rule(packets, &format!("{loss:?}"))
+}
+
+/// Answers these packets with ICMP "host unreachable" until [`heal`].
+pub(crate) fn reject(packets: Packets) -> Result<()> {
+    add_rule(packets, "Unreachable")
+}
+
+fn add_rule(packets: Packets, fate: &str) -> Result<()> {
+    let Packets { from_node, to_node, source, destination, port, segments } = packets;
     let [from, to] = [from_node, to_node].map(|it| it.map_or(ANY_MACHINE, |_| machine(it)));
     let [source, destination] =
         [source, destination].map(|it| it.map_or_else(|| "*".to_owned(), |it| it.to_string()));
-    let rule = format!("rule {from} {to} {source} {destination} {} {loss:?}", port.unwrap_or(0));
+    let port = port.unwrap_or(0);
+    let rule = format!("rule {from} {to} {source} {destination} {port} {segments:?} {fate}");
     execute(&rule).context(rule)
 }
 
 pub(crate) fn heal() -> Result<()> {
     Ok(execute("heal")?)
+}
+
+/// Advances all clocks at once, in whole seconds. To the nodes, that is a pause of all of them.
+pub(crate) async fn skip(time: Duration) -> Result<()> {
+    let end = Instant::now() + time;
+    execute(&format!("skip {}", time.as_secs()))?;
+    sleep_until(end).await;
+    Ok(())
 }
 
 /// Sends a signal. The kernel would deliver it at a moment that the seed does not determine.

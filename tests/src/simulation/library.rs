@@ -6,6 +6,7 @@ use anyhow::Result;
 
 use crate::node::program;
 use crate::programs::run;
+use crate::shim::Shim;
 
 macro_rules! sources {
     ($($name:literal),*) => { [$(($name, include_str!(concat!("library/", $name)))),*] };
@@ -41,7 +42,8 @@ impl Library {
     ///
     /// Fails if there is no C compiler, or compilation fails.
     pub async fn build() -> Result<Self> {
-        let all: String = SOURCES.iter().map(|(_, text)| *text).chain([OPTIONS]).collect();
+        let all: String =
+            SOURCES.iter().map(|(_, text)| *text).chain([OPTIONS, Shim::SOURCE]).collect();
         let path = program(&format!("simulation-{:08x}.so", crc32fast::hash(all.as_bytes())));
         if path.exists() {
             return Ok(Self(path));
@@ -55,8 +57,16 @@ impl Library {
         }
         let words = OPTIONS.split(' ').chain(["-o", &output]);
         run("cc", &Vec::from_iter(words.chain(files.iter().map(String::as_str)))).await?;
-        std::fs::rename(output, &path)?;
-        Ok(Self(path))
+        let library = Self(path);
+        std::fs::rename(Shim::build(directory.path())?.path(), library.shim())?;
+        std::fs::rename(output, &library.0)?;
+        Ok(library)
+    }
+
+    /// The library for the faults of disks and clocks, which would take a twentieth of each run to
+    /// compile.
+    pub(super) fn shim(&self) -> PathBuf {
+        self.0.with_extension("shim.so")
     }
 
     /// The argument of `env` that preloads it.

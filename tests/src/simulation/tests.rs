@@ -2,17 +2,25 @@
 
 use super::*;
 
-/// The seed that is run twice, and those that are run once.
-const REPLAYED: u32 = 8;
-const SEEDS: [u32; 2] = [2, 10];
+/// The seed that is run twice, and those that are run once. All draw overlapping faults.
+const REPLAYED: u32 = 4;
+const SEEDS: [u32; 2] = [1, 9];
+
+async fn passing(job: Job, cpu: usize) -> Run {
+    let run = job.run(&Library::build().await.unwrap(), cpu).await.unwrap();
+    assert!(run.verdict.failures.is_empty(), "{}\n{job:?}: {:?}", run.log, run.verdict);
+    run
+}
 
 async fn passing_run(seed: u32, cpu: usize) -> Run {
-    let job = Job { seed, ..Job::default() };
-    let run = job.run(&Library::build().await.unwrap(), cpu).await.unwrap();
-    assert!(run.verdict.failures.is_empty(), "{}\nseed {seed}: {:?}", run.log, run.verdict);
-    let begun = run.log.matches(" begins at node ").count();
-    assert_eq!(begun, job.plan().faults.len(), "{}", run.log);
+    let run = passing(Job { seed, ..Job::default() }, cpu).await;
+    let Course::Overlap(drawn) = Plan::draw(seed).course else { panic!("{seed} has no faults") };
+    assert_eq!(run.log.matches(" begins at node ").count(), drawn.faults.len(), "{}", run.log);
     run
+}
+
+fn named(scenario: &str) -> Job {
+    Job { seed: 1, scenario: Some(scenario.to_owned()), ..Job::default() }
 }
 
 #[tokio::test]
@@ -30,4 +38,17 @@ async fn a_seed_is_replayed_exactly_on_another_cpu() {
 async fn the_fixed_seeds_pass() {
     let (first, second) = tokio::join!(passing_run(SEEDS[0], 0), passing_run(SEEDS[1], 1));
     assert_ne!(first.verdict.world.digest, second.verdict.world.digest);
+}
+
+#[tokio::test]
+async fn ten_days_keep_the_promises_of_the_default_settings() {
+    let run = passing(named(DAYS), 0).await;
+    assert!(run.verdict.world.skipped_s > 10 * 86_400, "{:?}", run.verdict);
+}
+
+#[tokio::test]
+async fn the_faults_that_searches_have_found_stay_fixed() {
+    for scenario in FOUND {
+        passing(named(scenario.name), 1).await;
+    }
 }

@@ -12,6 +12,7 @@ use convoy_tests::invariants::{Tolerance, check_invariants};
 use convoy_tests::load::{Load, Pace, Source};
 use convoy_tests::node::eventually;
 use convoy_tests::programs::free_port;
+use convoy_tests::simulated;
 use convoy_tests::test_run::{RunSpec, Target, TestRun};
 use convoy_tests::topology::Topology;
 use serde_json::Value;
@@ -171,8 +172,9 @@ async fn metrics(port: u16) -> Result<String> {
     Ok(page)
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_log_that_does_not_commit_is_reported_within_ten_seconds() -> Result<()> {
+#[tokio::test]
+async fn a_log_that_does_not_commit_is_reported_within_ten_seconds_in_virtual_time() -> Result<()> {
+    simulated!();
     let directory = TempDir::new()?;
     let plan = ClusterSpec::steady(3, directory.path(), "queue-partitions 1\n".to_owned());
     let (mut cluster, port) = (Cluster::bootstrap(plan).await?, free_port()?);

@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use convoy_tests::certificates::TestCa;
+use convoy_tests::endpoint::Endpoint;
 use convoy_tests::node::{Node, eventually};
 use convoy_tests::programs::{free_port, run};
+use convoy_tests::simulated;
 use convoy_tests::sink::{Behaviour, Sink, Tls};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -295,21 +297,25 @@ async fn signatures_verify_during_a_rotation_and_the_id_is_stable_over_retries()
     node.stop().await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn batches_of_one_second_are_posted_promptly_and_each_record_once() -> Result<()> {
+#[tokio::test]
+async fn batches_of_one_second_are_posted_promptly_and_each_record_once_in_virtual_time()
+-> Result<()> {
+    simulated!();
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
-    let there = directory.path().join("web");
-    let server = Server::start(&there, 0, &[]).await?;
+    let server = Endpoint::start(200).await?;
     let lines = format!(
         "http-webhook-url http://127.0.0.1:{}/\nhttp-webhook-max-interval 1s\n\
          http-webhook-secret {NEW_SECRET}",
-        server.port
+        server.address.port()
     );
     let node = Node::start(directory.path(), &config(&sink, "hook.json", &lines)).await?;
+    let records = || -> Vec<Value> {
+        let bodies: String = server.posts().iter().map(|post| post.body.as_str()).collect();
+        bodies.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    };
     let posted = async |count| {
-        let complete = async || Some(posts(&there, 200)).filter(|all| records(all).len() >= count);
-        eventually("the records", complete).await
+        eventually("the records", async || (records().len() >= count).then_some(())).await
     };
     // Single records, whose batches only the interval can close.
     let mut delays = Vec::new();
@@ -331,12 +337,10 @@ async fn batches_of_one_second_are_posted_promptly_and_each_record_once() -> Res
     }
     posted(105).await?;
     eventually("all batches to be removed", async || (staged(&node) == 0).then_some(())).await?;
-    let posts = posts(&there, 200);
-    let records = records(&posts);
+    let (posts, records) = (server.posts(), records());
     let recipients: BTreeSet<_> = records.iter().map(|one| one["rcpt"].as_str()).collect();
     assert_eq!((records.len(), recipients.len()), (105, 105));
-    let ids: BTreeSet<_> =
-        posts.iter().map(|post| post["headers"]["webhook-id"].as_str()).collect();
+    let ids: BTreeSet<_> = posts.iter().map(|post| post.headers["webhook-id"].as_str()).collect();
     ensure!(ids.len() == posts.len() && posts.len() >= 8, "{} posts: {ids:?}", posts.len());
     node.stop().await
 }

@@ -28,21 +28,16 @@ impl ListenerClient {
         let network = trial.cluster.topology.network()?;
         let (listener, source) = (network.on(LISTENER), network.on(SOURCE));
         let cluster = &trial.cluster;
-        let is_local = |line: &str| ["sealing-key-file", PARTITIONS].map(|it| line.starts_with(it));
-        let shared = cluster.shared().lines().filter(|line| !is_local(line).contains(&true));
-        let mut text = shared.collect::<Vec<_>>().join("\n");
-        text += &if floating == Floating::Both {
+        let lines = if floating == Floating::Both {
             let first = &cluster.member(0).id;
             format!(
-                "\nfloating-address {listener} prefer={first}\n\
+                "floating-address {listener} prefer={first}\n\
                  floating-address {source} prefer={first}\nsmtp-source-host {source}\n"
             )
         } else {
-            format!("\nfloating-address {listener}\n")
+            format!("floating-address {listener}\n")
         };
-        let path = cluster.member(0).directory.with_file_name("pushed");
-        std::fs::write(&path, text)?;
-        cluster.mtactl(0, &["config", "push", &path.display().to_string()]).await?;
+        work::push(cluster, &lines).await?;
         cluster.wait_healthy().await?;
         let listener = SocketAddr::new(listener, PORT);
         for node in cluster.all() {

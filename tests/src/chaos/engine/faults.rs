@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::chaos::fault::bridged_from;
+use crate::middlebox::rules::SHORT_TIMEOUT;
 use crate::node::EarlyExit;
 
 /// The free space of [`FaultKind::NearlyFullDisk`].
@@ -24,7 +25,7 @@ impl Engine<'_> {
         self.faults.push((kind, node));
         self.excuse_duplicates(kind, node);
         self.inject(kind, node).await?;
-        if matches!(kind, FaultKind::Uplink(_) | FaultKind::NoFamily(_) | FaultKind::ProviderDown) {
+        if kind.loses_packets_to_receivers() {
             // The receivers never learn that the connections on a lost path have ended, and their
             // replies are lost. Any node may have been sending through that path.
             self.trial.begin_fault(&format!("{kind:?}"), None, true);
@@ -56,13 +57,11 @@ impl Engine<'_> {
     fn excuse_duplicates(&mut self, kind: FaultKind, node: u8) {
         use FaultKind::*;
         let name = format!("{kind:?}");
-        if matches!(kind, Uplink(_) | NoFamily(_) | Resolver(_)) {
+        if matches!(kind, Uplink(_) | NoFamily(_) | Resolver(_) | Middlebox(..)) {
             self.trial.expect_tunnels(node);
         }
         // A cut can change the leader of any group, so any node may lose results.
-        let is_cut =
-            matches!(kind, Isolated | Muted | Deaf | Bridged | CannotCall | CannotBeCalled);
-        if is_cut || !self.has_healthy_majority() {
+        if kind.is_cut() || !self.has_healthy_majority() {
             self.trial.begin_fault(&name, None, false);
         }
         if matches!(kind, HungDisk(..) | SlowDisk | FilledDisk | NearlyFullDisk | SlowNode | Paused)
@@ -115,6 +114,7 @@ impl Engine<'_> {
             | FaultKind::FilterDown
             | FaultKind::FilterHangs
             | FaultKind::ProviderDown => self.break_service(kind, node)?,
+            FaultKind::Middlebox(stage, it) => self.add_middlebox(node, stage, it)?,
             FaultKind::WrongSealingKey => {
                 self.change_sealing_key(node, mail::SEALING_KEY, mail::OTHER_SEALING_KEY).await?;
             }
@@ -124,6 +124,7 @@ impl Engine<'_> {
             }
             FaultKind::Paused => _ = cluster.pause(node)?,
             FaultKind::Crash => _ = self.trial.kill(node).await?,
+            FaultKind::CrashAtStart => self.crash_at_start(node).await?,
             FaultKind::PowerLoss => {
                 self.trial.kill(node).await?;
                 shim::cut_power(&self.trial.cluster.member(node).directory)?;
@@ -181,7 +182,10 @@ impl Engine<'_> {
         self.deliver_backlog().await?;
         self.wait_recovered().await?;
         if must_retry {
-            // Attempts that began during the faults may have failed since.
+            // Attempts that began during the faults may have failed since, or be about to.
+            if faults.iter().any(|(kind, _)| kind.can_hang_after_dot()) {
+                sleep(SHORT_TIMEOUT).await;
+            }
             self.retry_now().await?;
         }
         self.trial.end_faults();
@@ -213,10 +217,11 @@ impl Engine<'_> {
             Isolated | Bridged | Muted | Deaf | CannotCall | CannotBeCalled | Uplink(_)
             | NoFamily(_) | FilterDown | ProviderDown => cluster.topology.network()?.heal()?,
             Resolver(_) | FilterHangs => self.services.into_iter().for_each(Services::restore),
+            Middlebox(..) => self.remove_middlebox()?,
             Paused => cluster.resume(node)?,
             Throttling | Backlog | SmallerDisk | Draining | Shutdown | SyncError | Outage
-            | SlowNode | Crash | PowerLoss | DamagedStore | LostSpool | WrongSealingKey
-            | DeadDomains => {}
+            | SlowNode | Crash | CrashAtStart | PowerLoss | DamagedStore | LostSpool
+            | WrongSealingKey | DeadDomains => {}
         }
         Ok(())
     }
@@ -231,7 +236,7 @@ impl Engine<'_> {
 
     /// Makes the first receiver defer this share of the recipients.
     fn defer(&self, defer_recipients: f64) {
-        let usual = mail::targets().swap_remove(FIRST_RECEIVER).policy;
+        let usual = mail::targets(Limits::DEFAULT).swap_remove(FIRST_RECEIVER).policy;
         self.trial.receivers[FIRST_RECEIVER]
             .set_policy(ReceiverPolicy { defer_recipients, ..usual });
     }
@@ -257,6 +262,14 @@ impl Engine<'_> {
             FaultKind::Deaf => others.iter().try_for_each(|other| network.cut(*other, node)),
             _ => others.iter().try_for_each(|other| network.cut(node, *other)),
         }
+    }
+
+    async fn crash_at_start(&mut self, node: u8) -> Result<()> {
+        self.trial.kill(node).await?;
+        sleep(Duration::from_millis(self.rng.random_range(0..3_000))).await;
+        self.trial.cluster.restart(node).await?;
+        sleep(Duration::from_millis(self.rng.random_range(0..1_000))).await;
+        self.trial.kill(node).await.map(drop)
     }
 
     async fn lose_spool(&mut self, node: u8) -> Result<()> {

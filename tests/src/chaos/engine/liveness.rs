@@ -16,7 +16,15 @@ impl Engine<'_> {
     pub(super) fn demands(&self) -> Demands {
         let receivers = self.trial.receivers.iter().map(|to| Family::of(to.address.ip()));
         let families: Vec<_> = receivers.collect();
-        rule::demands(&self.active_faults(), &self.trial.cluster.all(), &families)
+        let mut demands =
+            rule::demands(&self.active_faults(), &self.trial.cluster.all(), &families);
+        let is_source_floating = self.floating == Floating::Both;
+        if rule::exhausts_attempts(&self.faults, is_source_floating) {
+            demands.receivers.clear();
+        } else if is_source_floating && rule::breaks_only_tls(&self.faults) {
+            demands.receivers.retain(|it| *it != mail::TLS_RECEIVER);
+        }
+        demands
     }
 
     pub(super) fn has_healthy_majority(&self) -> bool {
@@ -58,7 +66,7 @@ impl Engine<'_> {
         self.check_flow(&demands).await?;
         if let Some(client) = self.listener.filter(|_| demands.accepts) {
             // `check_listener` reports a listener that takes too long.
-            let end = from + self.machine.allow(LISTENER_TIME);
+            let end = from + LISTENER_TIME;
             while client.accepted().pop() < Some(from) && self.trial.now() <= end {
                 sleep(POLL_INTERVAL).await;
             }
@@ -95,7 +103,7 @@ impl Engine<'_> {
 
     /// Each healthy node must accept new mail, and get the rows of all that can be delivered.
     async fn check_flow(&mut self, demands: &Demands) -> Result<()> {
-        let (from, limit) = (self.trial.now(), self.machine.allow(DELIVERY_TIME));
+        let (from, limit) = (self.trial.now(), rule::delivery_time(&self.faults));
         let healthy = &demands.healthy;
         // The recipients that were accepted until every healthy node had accepted a new message.
         let mut due = None;
@@ -148,6 +156,17 @@ impl Engine<'_> {
         Ok(())
     }
 
+    /// Checks that no node has judged itself unfit for another node's fault.
+    pub(super) fn check_bystanders(&mut self) {
+        let faults: Vec<_> = self.periods.iter().flat_map(|it| it.faults.clone()).collect();
+        for node in rule::bystanders(&faults, &self.trial.cluster.all()) {
+            let log = self.trial.cluster.log(node);
+            if let Some(line) = log.lines().find(|line| line.contains(" instead of this node: ")) {
+                self.violate(Invariant::NothingMoves, &format!("node {node} has no fault: {line}"));
+            }
+        }
+    }
+
     fn missing_rows(&self, due: &[Recipient], nodes: &[u8]) -> Result<Option<String>> {
         for node in nodes {
             let rows = test_run::read(&self.trial.cluster.member(*node).directory)?;
@@ -194,7 +213,6 @@ pub(super) fn check_delivery(
     history: &History,
     load: &Load,
     end: At,
-    machine: Machine,
 ) -> Vec<Violation> {
     let mut left = HashMap::new();
     for transaction in history.transactions.iter().filter(|transaction| transaction.accepted) {
@@ -210,21 +228,16 @@ pub(super) fn check_delivery(
     }
     let check = |period: &Period| {
         let period = Period { until: period.until.min(end), ..period.clone() };
-        period.check_delivery(&queued, &left, machine.allow(DELIVERY_TIME))
+        period.check_delivery(&queued, &left, rule::delivery_time(&period.faults))
     };
     periods.iter().filter_map(check).collect()
 }
 
 /// Applies the rule to the floating listener in each period. The last period lasts until `end`.
-pub(super) fn check_listener(
-    periods: &[Period],
-    accepted: &[At],
-    end: At,
-    machine: Machine,
-) -> Vec<Violation> {
+pub(super) fn check_listener(periods: &[Period], accepted: &[At], end: At) -> Vec<Violation> {
     let check = |period: &Period| {
         let period = Period { until: period.until.min(end), ..period.clone() };
-        period.check_listener(accepted, machine.allow(LISTENER_TIME))
+        period.check_listener(accepted, LISTENER_TIME)
     };
     periods.iter().filter_map(check).collect()
 }

@@ -21,6 +21,8 @@ pub(super) const BULK_DOMAIN: &str = "bulk.example";
 /// The domain of each receiver.
 pub(super) const DOMAINS: [&str; 5] =
     ["slow.example", "limited.example", "tls.example", "rate.example", BULK_DOMAIN];
+/// The receiver that requires TLS. The others do not offer it.
+pub(super) const TLS_RECEIVER: usize = 2;
 /// The file with the cluster's sealing key.
 pub(super) const SEALING_KEY: &str = "sealing.key";
 /// A file with a key that has sealed nothing.
@@ -29,16 +31,15 @@ pub(super) const BULK_QUEUES: &str = "bulk.example/*";
 pub(super) const EVENT_STREAM: &str =
     "<acct-file events>\n event-stream yes\n records d, b\n</acct-file>\n";
 const TENANT: &str = "load";
-/// The cluster-wide connection limit for `limited.example`.
-const CONNECTIONS: u32 = 5;
-/// The cluster-wide limit of recipients per minute for `rate.example`.
-const PER_MINUTE: u32 = 900;
+/// What `mtad init` turns on for the delivery of mail, without the settings of real providers.
+pub(super) const FEATURES_OF_INIT: &str = "suppress-hard-bounces yes\nhold-refusal-waves yes\n\
+    retry-from-other-node yes\n<domain *>\n bounce-upon-5xx-greeting no\n</domain>\n";
 /// Shorter than the errors of the wrong clocks, so that these would let the entries expire.
 const SUPPRESSION_TIME: Duration = Duration::from_secs(2 * 86_400);
 /// How long the nodes may take to agree on the last rows and events.
 const CONVERGENCE_TIME: Duration = Duration::from_secs(20);
 
-pub(super) fn targets() -> Vec<Target> {
+pub(super) fn targets(Limits { connections, per_minute }: Limits) -> Vec<Target> {
     let manner = |low, high| ReceiverPolicy {
         delay: Duration::from_millis(low)..=Duration::from_millis(high),
         ..ReceiverPolicy::default()
@@ -55,9 +56,9 @@ pub(super) fn targets() -> Vec<Target> {
         // This receiver is slow, so that every node always has a message that is waiting for the
         // reply to its final dot.
         target(slow, String::new(), false, manner(300, 600)),
-        target(limited, format!(" max-smtp-out {CONNECTIONS}"), false, manner(150, 350)),
+        target(limited, format!(" max-smtp-out {connections}"), false, manner(150, 350)),
         target(tls, String::new(), true, flaky),
-        target(rate, format!(" max-msg-rate {PER_MINUTE}/m"), false, manner(5, 20)),
+        target(rate, format!(" max-msg-rate {per_minute}/m"), false, manner(5, 20)),
         target(bulk, String::new(), false, manner(0, 0)),
     ]
 }
@@ -81,10 +82,10 @@ pub(super) fn retry_slowly(targets: &mut [Target], scenario: &Scenario) {
 pub(super) fn limits(scenario: &Scenario) -> Vec<Limit> {
     let limit = |receiver, rule| Limit { receiver, source: None, rule };
     let minute = Duration::from_secs(60);
-    let mut limits = vec![limit(3, Rule::Recipients(PER_MINUTE, minute))];
+    let mut limits = vec![limit(3, Rule::Recipients(scenario.limits.per_minute, minute))];
     // A receiver never learns that a connection has ended with the lease of its source address.
     if scenario.floating != Floating::Both {
-        limits.insert(0, limit(1, Rule::Connections(CONNECTIONS)));
+        limits.insert(0, limit(1, Rule::Connections(scenario.limits.connections)));
     }
     limits
 }

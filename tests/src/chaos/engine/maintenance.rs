@@ -142,7 +142,7 @@ pub(super) async fn attempt_on(
         slow: &slow,
         end: trial.now(),
     };
-    outcome.pauses = observed.pauses(&steps, options.machine);
+    outcome.pauses = observed.pauses(&steps);
     let mut result = check_invariants(&history, Tolerance::default());
     result.violations.extend(check_results(&history));
     result.violations.extend(observed.check(source));

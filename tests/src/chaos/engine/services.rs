@@ -2,12 +2,17 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use super::*;
 use crate::client::submit;
-use crate::dns::{self, Entry, Failures};
+use crate::dns::{self, Entry, Failure, Failures};
+use crate::middlebox::configuration::short_timeouts;
+use crate::middlebox::fault::{Layer, Misbehaviour, Stage};
 use crate::milter::Milter;
 use crate::network::Loss;
+use crate::receiver::Middlebox;
+use crate::simulation::control::{self, Packets, Segments};
 
 /// The last part of the first receiver's address.
 const FIRST_SERVER: u8 = 240;
@@ -62,6 +67,9 @@ impl Services {
              <source {host}>\n content-filters scan\n</source>\n",
             filter.address
         );
+        if scenario.has_middlebox() {
+            spec.extra_config += &format!("<domain *>\n{}</domain>\n", short_timeouts());
+        }
         Ok(Self { receivers, resolver, filter })
     }
 
@@ -99,6 +107,37 @@ impl Engine<'_> {
         Ok(())
     }
 
+    /// Puts a middlebox between a node and the name server or the receivers.
+    pub(super) fn add_middlebox(&self, node: u8, stage: Stage, fault: Misbehaviour) -> Result<()> {
+        ensure!(control::is_simulated(), "a middlebox needs a simulation");
+        let services = self.services.context("the scenario has no services")?;
+        match stage.layer() {
+            Layer::Dns => {
+                let client = self.trial.cluster.topology.address(node);
+                services.resolver.set(client, Failure::Middlebox(stage, fault));
+            }
+            Layer::Tcp => {
+                services.receivers.iter().try_for_each(|to| filter(node, *to, stage, fault))?;
+            }
+            Layer::Tls | Layer::Smtp => {
+                let is_own = move |source| control::has_address(node, source).unwrap_or(false);
+                let middlebox: Middlebox =
+                    Arc::new(move |source, at| (at == stage && is_own(source)).then_some(fault));
+                self.trial
+                    .receivers
+                    .iter()
+                    .for_each(|it| it.set_middlebox(Some(middlebox.clone())));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn remove_middlebox(&self) -> Result<()> {
+        self.services.into_iter().for_each(Services::restore);
+        self.trial.receivers.iter().for_each(|it| it.set_middlebox(None));
+        control::heal()
+    }
+
     /// Changes the sealing key file that a node's configuration names, and reloads the node.
     pub(super) async fn change_sealing_key(&self, node: u8, from: &str, to: &str) -> Result<()> {
         let cluster = &self.trial.cluster;
@@ -120,6 +159,22 @@ impl Engine<'_> {
             self.trial.cluster.mtactl_any(&["delete", "--queue", &format!("{domain}/*")]).await?;
         }
         Ok(())
+    }
+}
+
+/// Applies a fault of the TCP layer to a node's packets for a receiver.
+fn filter(node: u8, to: IpAddr, stage: Stage, fault: Misbehaviour) -> Result<()> {
+    let segments = match stage {
+        Stage::Connect => Segments::Syn,
+        Stage::LargePacket => Segments::Large,
+        _ => Segments::All,
+    };
+    let (from_node, destination) = (Some(node), Some(to));
+    let packets = Packets { from_node, destination, segments, ..Packets::default() };
+    match fault {
+        Misbehaviour::Unreachable => control::reject(packets),
+        Misbehaviour::Reset => control::lose(packets, Loss::Reset),
+        _ => control::lose(packets, Loss::Dropped),
     }
 }
 

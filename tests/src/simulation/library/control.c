@@ -13,15 +13,21 @@ static Ip to_ip(const char *text) {
 
 static int add_rule(const char *command) {
     Rule rule = {0};
-    char source[48], destination[48], fate[16];
-    if (sscanf(command, "rule %d %d %47s %47s %hu %15s", &rule.from, &rule.to, source, destination,
-               &rule.destination.port, fate) != 6)
+    char source[48], destination[48], segment[8], fate[16];
+    if (sscanf(command, "rule %d %d %47s %47s %hu %7s %15s", &rule.from, &rule.to, source,
+               destination, &rule.destination.port, segment, fate) != 7)
         return fail(EINVAL);
     if (world->rules_used == MAX_RULES)
         return fail(ENOSPC);
     rule.source = to_ip(source);
     rule.destination.ip = to_ip(destination);
-    rule.fate = !strcmp(fate, "Reset") ? RESET : !strcmp(fate, "NoRoute") ? NO_ROUTE : DROPPED;
+    rule.segment = !strcmp(segment, "Syn")     ? SYN_SEGMENT
+                   : !strcmp(segment, "Large") ? LARGE_SEGMENT
+                                               : ANY_SEGMENT;
+    rule.fate = !strcmp(fate, "Reset")         ? RESET
+                : !strcmp(fate, "NoRoute")     ? NO_ROUTE
+                : !strcmp(fate, "Unreachable") ? UNREACHABLE
+                                               : DROPPED;
     world->rules[world->rules_used++] = rule;
     return 0;
 }
@@ -36,6 +42,8 @@ int execute(const char *text, size_t length) {
         return find_address(first, to_ip(ip)) ? 0 : fail(ENOENT);
     else if (sscanf(command, "signal %d %d", &first, &second) == 2)
         return send_signal(first, second);
+    else if (sscanf(command, "skip %d", &first) == 1)
+        world->skip = first * SECOND;
     else if (strcmp(command, "heal") == 0)
         world->rules_used = 0;
     else
@@ -44,8 +52,9 @@ int execute(const char *text, size_t length) {
 }
 
 void describe_world(int fd) {
-    dprintf(fd, "{\"digest\": %lu, \"turns\": %lu, \"address_conflicts\": %d}\n", world->digest,
-            world->switches, world->address_conflicts);
+    dprintf(fd, "{\"digest\": %lu, \"turns\": %lu, ", world->digest, world->switches);
+    dprintf(fd, "\"skipped_s\": %ld, \"address_conflicts\": %d}\n", world->skipped / SECOND,
+            world->address_conflicts);
 }
 
 /* Each line gets the true time, because the clock of a node can be wrong. */

@@ -114,8 +114,10 @@ static ssize_t write_parts(int fd, const struct iovec *parts, int count) {
     ssize_t result = await_channel(fd, POLLOUT)
                          ? KERNEL(write, fd, parts->iov_base, MIN(parts->iov_len, PIPE_BUF))
                          : KERNEL(writev, fd, parts, count);
-    if (result > 0)
+    if (result > 0) {
         note_change(fd);
+        note_write(fd);
+    }
     return result;
 }
 

@@ -1,5 +1,6 @@
 /* What a program can learn of its machine: the time, random numbers and files of the kernel. */
 #include "world.h"
+#include <dlfcn.h>
 #include <sched.h>
 #include <stdarg.h>
 #include <sys/mman.h>
@@ -135,8 +136,29 @@ REPLACES int open64(const char *path, int flags, ...) {
     const char *real = strcmp(path, VM_GENERATION) == 0 ? "/dev/zero" : path;
     int fd = (int)KERNEL(openat, AT_FDCWD, real, flags, mode);
     bool is_log = is_written && (has_name(path, "mtad.log") || has_name(path, "steps"));
-    set_kind(fd, is_log ? LOG : PLAIN, NULL);
+    bool is_dated = is_written && strstr(path, "/spool/store/") == NULL;
+    set_kind(fd, is_log ? LOG : is_dated ? DATED : PLAIN, NULL);
+    if (flags & O_TRUNC || flags & O_EXCL)
+        note_write(fd);
     return fd;
+}
+
+/* The clock is that of the library for faults, if there is one, since a kernel's can be wrong too. */
+void note_write(int fd) {
+    static __typeof__(&clock_gettime) read_clock;
+    if (descriptor(fd)->kind != DATED && descriptor(fd)->kind != LOG)
+        return;
+    read_clock = read_clock ?: dlsym(RTLD_DEFAULT, "clock_gettime");
+    struct timespec times[2] = {{.tv_nsec = UTIME_OMIT}};
+    read_clock(CLOCK_REALTIME, &times[1]);
+    futimens(fd, times);
+}
+
+REPLACES ssize_t pwrite64(int fd, const void *bytes, size_t count, off64_t offset) {
+    ssize_t result = KERNEL(pwrite64, fd, bytes, count, offset);
+    if (result > 0)
+        note_write(fd);
+    return result;
 }
 
 REPLACES int open(const char *, int, ...) __attribute__((alias("open64")));

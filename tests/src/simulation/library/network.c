@@ -72,11 +72,12 @@ static bool applies(const Rule *rule, int sender, Ip source, Endpoint destinatio
            (!rule->destination.port || rule->destination.port == destination.port);
 }
 
-Fate fate_of(int sender, Ip source, Endpoint destination) {
+Fate fate_of(int sender, Ip source, Endpoint destination, Segment segment) {
     if (!has_ip(sender, source))
         return NO_ROUTE;
     for (const Rule *rule = world->rules; rule < world->rules + world->rules_used; rule++)
-        if (applies(rule, sender, source, destination))
+        if (applies(rule, sender, source, destination) &&
+            (rule->segment == ANY_SEGMENT || rule->segment == segment))
             return rule->fate;
     return machine_at(sender, destination.ip) < 0 ? NO_HOST : PASSES;
 }

@@ -188,11 +188,15 @@ static void await_child(int index, pid_t pid) {
     KERNEL(epoll_ctl, exits, EPOLL_CTL_ADD, process->pidfd, &event);
 }
 
-/* Convoy's programs become a part of the simulation. Others run to their end within this turn. */
+static bool can_simulate(const char *program) {
+    return strncmp(program, "mta", 3) == 0 || strcmp(program, "haproxy") == 0;
+}
+
+/* Those programs become a part of the simulation. Others run to their end within this turn. */
 REPLACES int posix_spawnp(pid_t *pid, const char *file, const posix_spawn_file_actions_t *actions,
                           const posix_spawnattr_t *attributes, char *const arguments[],
                           char *const inherited[]) {
-    bool is_simulated = own_process == 0 && strncmp(basename(file), "mta", 3) == 0;
+    bool is_simulated = own_process == 0 && can_simulate(basename(file));
     char *variables[MAX_VARIABLES] = {0}, place[40];
     int count = 0, index = is_simulated ? add_process() : -1;
     snprintf(place, sizeof place, "SIMULATION_PROCESS=%02d", index);

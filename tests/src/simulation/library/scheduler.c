@@ -71,7 +71,12 @@ static int choose(void) {
             return chosen;
         if (earliest == NEVER)
             fatal("all threads wait without a deadline");
-        world->now = earliest;
+        bool skips = world->skip > 0 && world->next_packet > world->now + MILLISECOND;
+        world->now = skips ? world->now + world->skip : earliest;
+        if (skips) {
+            world->skipped += world->skip;
+            world->skip = 0;
+        }
     }
 }
 

@@ -128,13 +128,18 @@ REPLACES int connect(int fd, __CONST_SOCKADDR_ARG address, socklen_t length) {
         return (int)KERNEL(connect, fd, address.__sockaddr__, length);
     if (socket->protocol == NETLINK)
         return 0;
+    /* HAProxy calls it again to learn the result. */
+    if (socket->phase == BROKEN)
+        return fail(take_error(socket, ECONNABORTED));
+    if (socket->phase != UNCONNECTED)
+        return fail(socket->phase == CONNECTING ? EALREADY : EISCONN);
     socket->remote = to_endpoint(address.__sockaddr__);
     if (is_unspecified(socket->local.ip))
         socket->local.ip = source_for(socket->machine, socket->remote.ip);
     choose_port(socket);
     if (!has_ip(socket->machine, socket->local.ip))
         return fail(ENETUNREACH);
-    if (fate_of(socket->machine, socket->local.ip, socket->remote) == NO_ROUTE)
+    if (fate_of(socket->machine, socket->local.ip, socket->remote, ANY_SEGMENT) == NO_ROUTE)
         return fail(EHOSTUNREACH);
     if (socket->protocol == UDP)
         return 0;
@@ -214,6 +219,9 @@ REPLACES int setsockopt(int fd, int level, int name, const void *value, socklen_
     } else if (level == SOL_SOCKET && name == SO_KEEPALIVE) {
         socket->keepalive = *(const int *)value;
         socket->keep_idle = 7200, socket->keep_interval = 75, socket->keep_count = 9;
+    } else if (level == SOL_SOCKET && name == SO_LINGER) {
+        const struct linger *linger = value;
+        socket->resets_at_close = linger->l_onoff && linger->l_linger == 0;
     } else if (level == SOL_TCP) {
         set_keepalive(socket, name, *(const int *)value);
     }
@@ -228,7 +236,7 @@ static ssize_t send_datagram(Socket *socket, struct iovec part, Endpoint to) {
     Endpoint from = socket->local;
     if (is_unspecified(from.ip))
         from.ip = source_for(socket->machine, to.ip);
-    Fate fate = fate_of(socket->machine, from.ip, to);
+    Fate fate = fate_of(socket->machine, from.ip, to, ANY_SEGMENT);
     if (fate == NO_ROUTE)
         return fail(EHOSTUNREACH);
     Socket *receiver = find_bound(UDP, machine_at(socket->machine, to.ip), to);

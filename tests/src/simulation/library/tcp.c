@@ -11,6 +11,7 @@ static const Time FIRST_RETRY = 200 * MILLISECOND, FIRST_SYN_RETRY = SECOND;
 static const Time MAX_RETRY = 120 * SECOND;
 /* ARP gives up after three seconds, which is at the second retry. */
 enum { SYN_RETRIES = 7, ARP_RETRIES = 2, RETRIES = 15 };
+enum { LARGE_BYTES = 1000 };
 
 Socket *peer_of(const Socket *socket) {
     Socket *peer = &world->sockets[socket->peer];
@@ -54,12 +55,16 @@ static void retry(Socket *socket, Time first, int most) {
 }
 
 static Fate forward(const Socket *socket) {
-    return fate_of(socket->machine, socket->local.ip, socket->remote);
+    const Socket *peer = peer_of(socket);
+    bool is_large = peer && peer->sent - peer->arrived > LARGE_BYTES;
+    Segment data = is_large ? LARGE_SEGMENT : ANY_SEGMENT;
+    Segment segment = socket->phase == CONNECTING ? SYN_SEGMENT : data;
+    return fate_of(socket->machine, socket->local.ip, socket->remote, segment);
 }
 
 static bool is_answered(const Socket *socket) {
     int other = machine_at(socket->machine, socket->remote.ip);
-    return fate_of(other, socket->remote.ip, socket->local) == PASSES &&
+    return fate_of(other, socket->remote.ip, socket->local, ANY_SEGMENT) == PASSES &&
            machine_at(other, socket->local.ip) == socket->machine;
 }
 
@@ -112,7 +117,7 @@ static void establish(Socket *client, Socket *listener) {
 
 static void send_syn(Socket *socket) {
     Fate fate = forward(socket);
-    if (fate == NO_HOST && socket->retransmissions >= ARP_RETRIES)
+    if (fate == UNREACHABLE || (fate == NO_HOST && socket->retransmissions >= ARP_RETRIES))
         return break_off(socket, EHOSTUNREACH);
     if (fate == RESET)
         return break_off(socket, ECONNREFUSED);
@@ -198,7 +203,7 @@ void release(Socket *socket) {
             reset(&world->sockets[n]);
     if (socket->protocol != TCP || socket->phase != CONNECTED)
         socket->protocol = NO_SOCKET;
-    else if (socket->read < socket->arrived)
+    else if (socket->read < socket->arrived || socket->resets_at_close)
         reset(socket);
     else if (socket->has_closed)
         socket->protocol = NO_SOCKET;

@@ -177,6 +177,8 @@ REPLACES long syscall(long number, ...) {
         return write((int)a[0], (void *)a[1], a[2]);
     case SYS_writev:
         return writev((int)a[0], (struct iovec *)a[1], (int)a[2]);
+    case SYS_pwrite64:
+        return pwrite64((int)a[0], (void *)a[1], a[2], a[3]);
     default:
         return NEXT(syscall)(number, a[0], a[1], a[2], a[3], a[4], a[5]);
     }

@@ -95,13 +95,15 @@ typedef struct {
 } Address;
 
 /* What happens to a packet. */
-typedef enum { PASSES, DROPPED, RESET, NO_ROUTE, NO_HOST } Fate;
+typedef enum { PASSES, DROPPED, RESET, UNREACHABLE, NO_ROUTE, NO_HOST } Fate;
+typedef enum { ANY_SEGMENT, SYN_SEGMENT, LARGE_SEGMENT } Segment;
 
 /* The fate of the packets from one machine or address to another. Zeroes match everything. */
 typedef struct {
     int from, to;
     Ip source;
     Endpoint destination;
+    Segment segment;
     Fate fate;
 } Rule;
 
@@ -130,11 +132,14 @@ typedef struct {
     /* Positions in its receive buffer. The bytes from `arrived` to `sent` are in flight. */
     uint64_t read, arrived, sent;
     bool is_unacknowledged, is_closing, has_closed, has_end, is_subscribed, may_bind_any;
+    bool resets_at_close;
     int retransmissions, probes, keepalive, keep_idle, keep_interval, keep_count, filter_length;
 } Socket;
 
 typedef struct {
     Time now, wall_origin, next_packet;
+    /* How far the time jumps as soon as all threads wait and no packet is in flight. */
+    Time skip, skipped;
     uint64_t random, digest, switches, socket_ids;
     /* How often a machine has added an address that another still had. */
     int address_conflicts;
@@ -154,8 +159,9 @@ typedef struct {
     uint8_t buffers[MAX_SOCKETS][BUFFER_BYTES];
 } World;
 
-/* What a descriptor of this process is. A CHANNEL is a real pipe or Unix socket. */
-typedef enum { PLAIN, SOCKET, CHANNEL, WAKER, CONTROL, LOG } Kind;
+/* What a descriptor of this process is. A CHANNEL is a real pipe or Unix socket. A DATED file gets
+ * the simulated time as its modification time. */
+typedef enum { PLAIN, SOCKET, CHANNEL, WAKER, CONTROL, LOG, DATED } Kind;
 
 typedef struct {
     Kind kind;
@@ -193,6 +199,7 @@ void wake_pollers(int process, int poller);
 /* machine.c */
 Time from_timespec(const struct timespec *time);
 Time to_deadline(clockid_t clock, const struct timespec *time);
+void note_write(int fd);
 
 /* descriptors.c */
 Descriptor *descriptor(int fd);
@@ -214,7 +221,7 @@ int machine_at(int sender, Ip ip);
 Ip source_for(int machine, Ip destination);
 void add_address(Address address);
 void remove_address(Address *address);
-Fate fate_of(int sender, Ip source, Endpoint destination);
+Fate fate_of(int sender, Ip source, Endpoint destination, Segment segment);
 void send_due_packets(void);
 
 /* buffers.c */

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 
@@ -11,6 +12,8 @@ use crate::programs::{Haproxy, free_port};
 
 /// The path of the shipped configuration, from the directory `tests`.
 const SHIPPED: &str = "../deploy/haproxy/haproxy.cfg";
+/// A node waits for a load balancer only if that has checked it twice.
+const TWO_CHECKS: Duration = Duration::from_millis(4_500);
 
 /// What the shipped configuration requires of each node, for SMTP without implicit TLS.
 pub(super) fn node_directives(balancer: IpAddr) -> String {
@@ -31,6 +34,7 @@ pub(super) async fn start(
     let (text, fronts) = configuration(cluster.topology.host(), &servers)?;
     let front = *fronts.first().context("HAProxy has no frontend")?;
     let haproxy = Haproxy::start(directory, &text, &[front]).await?;
+    tokio::time::sleep(TWO_CHECKS).await;
     for node in cluster.all().len()..servers.len() {
         let line = format!("smtp/node{node} is DOWN");
         let noticed = async || haproxy.output_text().contains(&line).then_some(());

@@ -12,7 +12,6 @@ use serde_json::{Value, json};
 use super::Task;
 use super::clients::{ENTRANCES, Submission};
 use super::slow::{SlowRecord, is_slow};
-use crate::chaos::floating::Machine;
 use crate::history::{At, History, Recipient};
 use crate::invariants::{Invariant, Violation};
 use crate::load::Load;
@@ -88,7 +87,7 @@ pub(super) struct Observed<'a> {
 
 impl Observed<'_> {
     /// The pauses of each step, which is given with its beginning and its end.
-    pub(super) fn pauses(&self, steps: &[(Task, At, At)], machine: Machine) -> Vec<Pauses> {
+    pub(super) fn pauses(&self, steps: &[(Task, At, At)]) -> Vec<Pauses> {
         let (cuts, deliveries) = (self.cuts(), self.deliveries());
         let [listener, balancer] = [0, 1].map(|entrance| {
             let own = self.submissions.iter().filter(|one| one.entrance == entrance);
@@ -101,7 +100,7 @@ impl Observed<'_> {
             balancer: longest(&balancer, from, until),
             delivery: longest(&deliveries, from, until),
             cuts: cuts.iter().filter(|at| (from..until).contains(*at)).count(),
-            limit: machine.allow(limit(&cuts, from, until)),
+            limit: limit(&cuts, from, until),
         };
         steps.iter().map(of_step).collect()
     }

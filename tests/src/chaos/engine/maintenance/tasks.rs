@@ -53,7 +53,7 @@ impl Task {
             Self::Remove(node) => {
                 let id = cluster.member(node).id.clone();
                 cluster.mtactl(first(cluster)?, &["cluster", "remove", &id]).await?;
-                wait_until_dropped(cluster, &id).await?;
+                wait_until_dropped(cluster, node).await?;
                 cluster.retire(node).await?;
             }
             Self::ReplaceListenerOwner => {
@@ -61,7 +61,7 @@ impl Task {
                 drain_and_stop(cluster, node).await?;
                 cluster.wipe(node)?;
                 cluster.replace(node).await?;
-                wait_until_dropped(cluster, &cluster.member(node).id).await?;
+                wait_until_dropped(cluster, node).await?;
             }
             Self::RotateCa => rotate_ca(cluster).await?,
         }
@@ -87,9 +87,16 @@ async fn wait_for(cluster: &Cluster, what: &str, holds: impl Fn(&Status) -> bool
     }
 }
 
-async fn wait_until_dropped(cluster: &Cluster, id: &str) -> Result<()> {
-    let is_gone = |status: &Status| status.members.iter().all(|member| member.id != id);
-    wait_for(cluster, &format!("{id} to be dropped"), is_gone).await
+/// A removed node never learns of its removal, so another one is asked.
+async fn wait_until_dropped(cluster: &Cluster, node: u8) -> Result<()> {
+    let other = cluster.all_running().into_iter().find(|other| *other != node);
+    let (other, id) = (other.context("no other node is running")?, &cluster.member(node).id);
+    let end = Instant::now() + MOVE_TIMEOUT;
+    while cluster.status_of(other).await?.members.iter().any(|member| member.id == *id) {
+        ensure!(Instant::now() < end, "{id} is still a member");
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
 }
 
 async fn listener_owner(cluster: &mut Cluster) -> Result<u8> {

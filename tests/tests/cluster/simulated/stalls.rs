@@ -7,13 +7,15 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use convoy_tests::cluster::{Cluster, ClusterSpec};
 use convoy_tests::node::{eventually, program};
-use convoy_tests::programs::{free_port, run};
+use convoy_tests::programs::free_port;
 use convoy_tests::rows;
 use convoy_tests::shim::{Hang, Shim};
+use convoy_tests::simulated;
 use convoy_tests::sink::{Behaviour, Sink, Tls};
 use serde_json::Value;
 use tempfile::TempDir;
-use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -53,8 +55,9 @@ async fn has_rows(cluster: &Cluster, node: u8, recipients: &[&str]) -> Result<()
     .await
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_node_with_a_hung_disk_hands_over_and_forwards_its_clients_mail() -> Result<()> {
+    simulated!();
     let (_directory, sink, cluster) = start(3, "").await?;
     let victim = cluster.wait_leader("accounting").await?;
     let other = (victim + 1) % 3;
@@ -89,8 +92,9 @@ async fn a_node_with_a_hung_disk_hands_over_and_forwards_its_clients_mail() -> R
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_collector_whose_files_hang_gives_up_only_accounting_until_they_work() -> Result<()> {
+    simulated!();
     let (_directory, _sink, cluster) = start(3, "").await?;
     let victim = cluster.wait_leader("accounting").await?;
     let other = (victim + 1) % 3;
@@ -127,18 +131,23 @@ async fn a_collector_whose_files_hang_gives_up_only_accounting_until_they_work()
     cluster.transfer("accounting", victim).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
+async fn events_page(port: u16, header: &str) -> Result<Value> {
+    let (mut stream, mut reply) = (TcpStream::connect(("127.0.0.1", port)).await?, String::new());
+    let request = format!("GET /api/v1/events HTTP/1.0\r\nHost: 127.0.0.1\r\n{header}\r\n\r\n");
+    stream.write_all(request.as_bytes()).await?;
+    stream.read_to_string(&mut reply).await?;
+    Ok(serde_json::from_str(reply.split_once("\r\n\r\n").context("no body")?.1)?)
+}
+
+#[tokio::test]
 async fn readers_are_told_how_far_accounting_is_behind() -> Result<()> {
+    simulated!();
     let port = free_port()?;
     let web = format!("http-mgmt-port {port}\nhttp-access 127.0.0.1 monitor\n");
     let (_directory, _sink, cluster) = start(1, &web).await?;
     let key = cluster.json(0, &["apikey", "create", "reader", "--scope", "operator"]).await?;
     let header = format!("Authorization: Bearer {}", key["token"].as_str().context("no token")?);
-    let url = format!("http://127.0.0.1:{port}/api/v1/events");
-    let page = async || -> Result<Value> {
-        let body = run("curl", &["-s", "--noproxy", "*", "-H", &header, &url]).await?;
-        Ok(serde_json::from_str(&body)?)
-    };
+    let page = async || events_page(port, &header).await;
     let history = async || cluster.mtactl(0, &["history", "--rcpt", "late@a.test"]).await.ok();
     let is_bare = |shown: &String| shown.contains("No mail matches.") && !shown.contains("Warning");
     eventually("an empty history", async || history().await.filter(is_bare)).await?;
@@ -172,8 +181,9 @@ async fn readers_are_told_how_far_accounting_is_behind() -> Result<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn one_throttled_node_gives_up_its_leaderships() -> Result<()> {
+    simulated!();
     let (_directory, _sink, cluster) = start(3, "").await?;
     let victim = cluster.wait_leader("meta").await?;
     let (stopped, running) = (Duration::from_millis(250), Duration::from_millis(50));
@@ -186,5 +196,17 @@ async fn one_throttled_node_gives_up_its_leaderships() -> Result<()> {
     cluster.submit_to(victim, "ann@a.test").await?;
     has_rows(&cluster, (victim + 1) % 3, &["ann@a.test"]).await?;
     ensure!(!is_slow((victim + 1) % 3) && !is_slow((victim + 2) % 3));
+    Ok(())
+}
+
+/// A frozen node keeps its connections open, so only a deadline ends the calls to it.
+#[tokio::test]
+async fn top_does_not_wait_for_a_frozen_node() -> Result<()> {
+    simulated!();
+    let (_directory, _sink, mut cluster) = start(3, "").await?;
+    cluster.kill(2).await?;
+    cluster.pause(1)?;
+    let text = timeout(Duration::from_secs(5), cluster.mtactl(0, &["top"])).await??;
+    ensure!(text.starts_with("CRITICAL: Quorum is lost"), "{text}");
     Ok(())
 }

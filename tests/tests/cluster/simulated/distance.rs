@@ -10,6 +10,7 @@ use convoy_tests::history::{At, Sent};
 use convoy_tests::invariants::{Tolerance, check_invariants};
 use convoy_tests::load::{Load, Pace, Source};
 use convoy_tests::node::eventually;
+use convoy_tests::simulated;
 use convoy_tests::test_run::{RunSpec, Target, TestRun};
 use convoy_tests::topology::Topology;
 use tempfile::TempDir;
@@ -82,8 +83,9 @@ fn median_commit_time(sent: &[Sent], since: At) -> Option<Duration> {
     times.get(times.len() / 2).copied()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn the_defaults_carry_mail_over_150_ms_and_on_throttled_nodes() -> Result<()> {
+    simulated!();
     let directory = TempDir::new()?;
     let run = three(&directory).await?;
     run.cluster.set_round_trip(Duration::from_millis(150))?;
@@ -106,9 +108,10 @@ async fn the_defaults_carry_mail_over_150_ms_and_on_throttled_nodes() -> Result<
     check_undisturbed(&run, source.stop().await).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn the_election_timeout_changes_under_load_and_allows_round_trips_of_a_second() -> Result<()>
 {
+    simulated!();
     let directory = TempDir::new()?;
     let run = three(&directory).await?;
     let source = trickle(&run);
@@ -133,8 +136,9 @@ async fn the_election_timeout_changes_under_load_and_allows_round_trips_of_a_sec
 }
 
 /// A host that pauses its virtual machines, or a machine that is short of CPU time, does this.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn followers_that_were_paused_with_their_leader_do_not_replace_it() -> Result<()> {
+    simulated!();
     let directory = TempDir::new()?;
     let mut cluster = three(&directory).await?.cluster;
     let term = async |cluster: &Cluster| -> Result<u64> {
@@ -162,8 +166,9 @@ async fn followers_that_were_paused_with_their_leader_do_not_replace_it() -> Res
     eventually("the followers to replace a leader that is paused alone", is_replaced).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_submission_outlasts_a_failover_at_a_long_election_timeout() -> Result<()> {
+    simulated!();
     let directory = TempDir::new()?;
     let shared = "queue-partitions 1\ncluster-election-timeout 8s\n\
         <source 127.0.0.0/8>\n always-allow-relaying yes\n</source>\n\
@@ -184,8 +189,9 @@ async fn a_submission_outlasts_a_failover_at_a_long_election_timeout() -> Result
 
 /// The followers cannot tell a dead leader from one that is cut off and still sends mail under the
 /// lease that they have granted.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_granted_lease_outlasts_a_shorter_timeout_and_a_restart() -> Result<()> {
+    simulated!();
     let directory = TempDir::new()?;
     let mut cluster = three(&directory).await?.cluster;
     push_timeout(&cluster, directory.path(), "10s").await?;

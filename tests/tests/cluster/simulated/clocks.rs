@@ -11,6 +11,7 @@ use convoy_tests::cluster::{Cluster, ClusterSpec};
 use convoy_tests::node::eventually;
 use convoy_tests::rows;
 use convoy_tests::shim::{DAY_MS, Shim};
+use convoy_tests::simulated;
 use convoy_tests::sink::{Behaviour, Observer, Sink, Tls};
 use tempfile::TempDir;
 
@@ -134,8 +135,9 @@ impl Site {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_node_whose_clock_jumps_harms_nothing_and_gives_up_its_leaderships() -> Result<()> {
+    simulated!();
     let mut site = Site::start(3).await?;
     site.send(0).await?;
     let cluster = &site.cluster;
@@ -170,8 +172,9 @@ async fn a_node_whose_clock_jumps_harms_nothing_and_gives_up_its_leaderships() -
     site.finish().await
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_node_that_boots_with_a_wrong_clock_learns_the_time() -> Result<()> {
+    simulated!();
     let mut site = Site::start(3).await?;
     site.send(0).await?;
     // By these clocks, the certificates of all nodes are not valid yet, or have expired.
@@ -195,8 +198,9 @@ async fn a_node_that_boots_with_a_wrong_clock_learns_the_time() -> Result<()> {
     site.finish().await
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_cluster_whose_clocks_are_reset_by_a_power_cut_keeps_its_saved_time() -> Result<()> {
+    simulated!();
     let mut site = Site::start(3).await?;
     for node in 0..3 {
         site.cut_power(node).await?;
@@ -214,8 +218,9 @@ async fn a_cluster_whose_clocks_are_reset_by_a_power_cut_keeps_its_saved_time() 
     site.finish().await
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_single_node_keeps_its_time_after_a_jump_and_across_a_restart() -> Result<()> {
+    simulated!();
     let mut site = Site::start(1).await?;
     site.send(0).await?;
     site.shift(0, 9)?;

@@ -9,6 +9,7 @@ use convoy_tests::invariants::{Tolerance, check_invariants};
 use convoy_tests::load::Pace;
 use convoy_tests::node::eventually;
 use convoy_tests::receiver::ReceiverPolicy;
+use convoy_tests::simulated;
 use convoy_tests::test_run::{RunSpec, Target, TestRun};
 use convoy_tests::topology::Topology;
 use tempfile::TempDir;
@@ -16,8 +17,8 @@ use tokio::time::Instant;
 
 /// The duration of the longest transaction.
 const SLOWEST: Duration = Duration::from_millis(1500);
-/// How long the leadership transfer may take, allowing for a busy machine.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the leadership transfer may take.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 async fn three(directory: &TempDir, delay: Duration) -> Result<TestRun> {
@@ -34,8 +35,9 @@ async fn three(directory: &TempDir, delay: Duration) -> Result<TestRun> {
 
 /// A stopping node must not wait for its clients, or for deliveries that have not started, before
 /// it transfers leadership. That would delay its mail by half a minute.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_stopping_node_transfers_leadership_at_once_without_duplicates() -> Result<()> {
+    simulated!();
     let directory = TempDir::new()?;
     let mut trial = three(&directory, SLOWEST).await?;
     let mut load = trial.load(60);
@@ -90,8 +92,9 @@ async fn a_stopping_node_transfers_leadership_at_once_without_duplicates() -> Re
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn the_last_node_stops_promptly_and_logs_the_groups_without_quorum() -> Result<()> {
+    simulated!();
     let directory = TempDir::new()?;
     let mut trial = three(&directory, SLOWEST).await?;
     let mut load = trial.load(30);

@@ -1,0 +1,50 @@
+//! The faults that a search has found, each as the steps that led to it.
+
+use crate::chaos::FaultKind::*;
+use crate::chaos::NodeSelector::*;
+use crate::chaos::Step::{Begin, Check, End, Gather, Wait};
+use crate::chaos::{Family, Floating, Maintenance, Needs, Scenario, Slowness, Step, Task};
+use crate::middlebox::fault::{Misbehaviour, Refusal, Stage};
+
+const fn found(name: &'static str, about: &'static str, steps: &'static [Step]) -> Scenario {
+    let plain = Scenario::of_services(name, about, steps).needs(Needs::Machines);
+    Scenario { partitions: Some(3), may_lose_majority: true, ..plain }
+}
+
+/// Only a simulation runs these.
+pub const FOUND: &[Scenario] = &[
+    found(
+        "healed-path",
+        "a path heals while one connection still hangs; another must survive its final dot",
+        &[Wait(1_000), Gather(Leader), Begin(NoFamily(Family::V4), Next(0)), Check, End, Check],
+    ),
+    found(
+        "leader-cut-from-listener",
+        "the node with the floating listener loses its link to the only leader, and all are slow",
+        &[
+            Wait(1_000),
+            Gather(Node(2)),
+            Begin(Throttling, Next(0)),
+            Begin(Bridged, Next(0)),
+            Check,
+            End,
+        ],
+    )
+    .floating(Floating::Both),
+    found(
+        "blocked-at-final-dot",
+        "a middlebox refuses the floating source address after the data; nothing may bounce",
+        &[
+            Begin(Middlebox(Stage::Dot, Misbehaviour::Reply(Refusal::NoReverseDns)), SourceOwner),
+            Check,
+            End,
+            Check,
+        ],
+    )
+    .floating(Floating::Both),
+    Scenario::of_maintenance(
+        "removed-owner",
+        "the node with the floating addresses is removed while a session is slow",
+        Maintenance { tasks: &[Task::Add(1), Task::Remove(0)], slowness: Slowness::OneOfEach },
+    ),
+];
