@@ -44,7 +44,10 @@ pub const FOUND: &[Scenario] = &[
     .floating(Floating::Both),
     Scenario::of_maintenance(
         "removed-owner",
-        "the node with the floating addresses is removed while a session is slow",
-        Maintenance { tasks: &[Task::Add(1), Task::Remove(0)], slowness: Slowness::OneOfEach },
+        "a voter of meta is removed while it has the floating source address",
+        Maintenance {
+            tasks: &[Task::RestartListenerOwner, Task::Add(1), Task::Remove(2)],
+            slowness: Slowness::OneOfEach,
+        },
     ),
 ];

@@ -30,7 +30,8 @@ pub async fn enter<F: Fn()>(_marker: F) -> Option<Result<()>> {
 async fn run(closure: &str) -> Result<()> {
     let (_program, path) = closure.split_once("::").context("the test has no path")?;
     let name = path.trim_end_matches("::{{closure}}");
-    let seed = std::env::var(SEED).map_or(Ok(1), |it| it.parse()).context(SEED)?;
+    let seed = std::env::var_os(SEED).map_or(Ok(1), |it| it.to_string_lossy().parse());
+    let seed = seed.context(SEED)?;
     let (library, cpu) = (Library::build().await?, std::process::id() as usize % 1_000);
     let mut command = isolated(&library, &std::env::current_exe()?, seed, cpu, false);
     let output = command.args(["--exact", name, "--nocapture"]).output().await?;
