@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use super::*;
 use crate::history::History;
+use crate::simulation::control::is_simulated;
 
 impl Engine<'_> {
     /// The faults that have begun and not ended, and a crash for each node that a step has stopped.
@@ -156,8 +157,12 @@ impl Engine<'_> {
         Ok(())
     }
 
-    /// Checks that no node has judged itself unfit for another node's fault.
+    /// Checks that no node has judged itself unfit for another node's fault. Only a simulation
+    /// has no other faults than the injected ones: a real machine can starve any node.
     pub(super) fn check_bystanders(&mut self) {
+        if !is_simulated() {
+            return;
+        }
         let faults: Vec<_> = self.periods.iter().flat_map(|it| it.faults.clone()).collect();
         for node in rule::bystanders(&faults, &self.trial.cluster.all()) {
             let log = self.trial.cluster.log(node);
