@@ -5,6 +5,7 @@ use crate::chaos::NodeSelector::*;
 use crate::chaos::Step::{Begin, Check, End, Gather, Wait};
 use crate::chaos::{Family, Floating, Maintenance, Needs, Scenario, Slowness, Step, Task};
 use crate::middlebox::fault::{Misbehaviour, Refusal, Stage};
+use crate::network::Loss;
 
 const fn found(name: &'static str, about: &'static str, steps: &'static [Step]) -> Scenario {
     let plain = Scenario::of_services(name, about, steps).needs(Needs::Machines);
@@ -36,6 +37,19 @@ pub const FOUND: &[Scenario] = &[
         "a middlebox refuses the floating source address after the data; nothing may bounce",
         &[
             Begin(Middlebox(Stage::Dot, Misbehaviour::Reply(Refusal::NoReverseDns)), SourceOwner),
+            Check,
+            End,
+            Check,
+        ],
+    )
+    .floating(Floating::Both),
+    found(
+        "healed-during-comparison",
+        "a refused path heals while a witness tries it; no queue may wait for its retry interval",
+        &[
+            Wait(1_000),
+            Begin(Uplink(Loss::Reset), Node(2)),
+            Begin(Bridged, Node(0)),
             Check,
             End,
             Check,

@@ -38,6 +38,7 @@ use tracing::{info, warn};
 
 use self::alone::Rounds;
 use self::blame::Blame;
+use self::checks::Verdict;
 use self::evidence::{Attempts, Evidence};
 use self::follow::{Case, Subject};
 use self::references::References;
@@ -87,8 +88,8 @@ pub struct MonitorDeps {
     pub runtime: Handle,
 }
 
-/// The witness, if the fault is the node's own.
-type Comparison = Shared<BoxFuture<'static, Option<(Instant, Option<NodeId>)>>>;
+/// When a comparison ended, and its result.
+type Comparison = Shared<BoxFuture<'static, Option<(Instant, Verdict)>>>;
 
 /// This node's record of its dependencies.
 #[derive(Clone)]
@@ -118,8 +119,8 @@ struct Inner {
     smart_hosts: Mutex<HashMap<String, Instant>>,
 }
 
-/// The result of a comparison that is finished: when it ended, and the witness.
-fn result_of(comparison: &Comparison) -> Option<(Instant, Option<NodeId>)> {
+/// The result of a comparison that is finished.
+fn result_of(comparison: &Comparison) -> Option<(Instant, Verdict)> {
     comparison.clone().now_or_never().flatten()
 }
 
@@ -211,12 +212,19 @@ impl Inner {
             // Dead domains must not delay the comparison of the resolver or of a filter.
             let is_remote = matches!(trouble.target, Target::Host(_) | Target::Queue(_));
             let _permit = if is_remote { this.permits.acquire().await.ok() } else { None };
-            let witness = Box::pin(this.examine(trouble)).await;
-            (monotonic(), witness)
+            let verdict = Box::pin(this.examine(trouble)).await;
+            (monotonic(), verdict.unwrap_or(Verdict::Inconclusive))
         });
         let comparison = task.map(Result::ok).boxed().shared();
         comparisons.insert(key, comparison.clone());
         Some(comparison)
+    }
+
+    /// The result of a comparison that has just ended, for `node` or else for this node.
+    fn recent_verdict(&self, node: Option<NodeId>, target: &Target) -> Option<Verdict> {
+        let key = (node.unwrap_or(self.deps.me), target.clone());
+        let (ended, verdict) = self.comparisons.lock().get(&key).and_then(result_of)?;
+        (monotonic() < ended + REUSE).then_some(verdict)
     }
 }
 
@@ -234,14 +242,16 @@ impl Dependencies for Monitor {
         let needs_check = trouble.target == Target::Resolver;
         let comparison = (has_witnesses || needs_check).then(|| self.0.comparison(&trouble));
         let awaited = comparison.flatten().filter(|_| has_witnesses);
-        Box::pin(async move { awaited?.await?.1 })
+        Box::pin(async move { awaited?.await?.1.witness() })
+    }
+
+    fn has_recovered(&self, node: Option<NodeId>, target: &Target) -> bool {
+        self.0.recent_verdict(node, target) == Some(Verdict::Recovered)
     }
 
     fn patience(&self, node: Option<NodeId>, target: &Target) -> Duration {
-        let key = (node.unwrap_or(self.0.deps.me), target.clone());
-        let known = self.0.comparisons.lock().get(&key).and_then(result_of);
-        match (known, target) {
-            (Some((ended, Some(_))), _) if monotonic() < ended + REUSE => SHORT_PATIENCE,
+        match (self.0.recent_verdict(node, target), target) {
+            (Some(Verdict::OwnFault(_)), _) => SHORT_PATIENCE,
             (_, Target::Host(_)) => HOST_PATIENCE,
             (_, Target::Resolver | Target::Filter(_) | Target::Queue(_)) => PATIENCE,
         }

@@ -52,6 +52,10 @@ pub trait Dependencies: Send + Sync + 'static {
     /// For a host, the result concerns only that connection, and blames no node.
     fn compare(&self, trouble: Trouble) -> BoxFuture<'static, Option<NodeId>>;
 
+    /// Whether a comparison has just found that `target` works on a witness, and again on `node`
+    /// or on this node. The failure that started it is then out of date.
+    fn has_recovered(&self, node: Option<NodeId>, target: &Target) -> bool;
+
     /// How long a use of `target` on `node`, or on this node, may be unanswered before the nodes
     /// are compared.
     fn patience(&self, node: Option<NodeId>, target: &Target) -> Duration;

@@ -30,6 +30,26 @@ const REFERENCES_MAX: usize = 8;
 /// How long the check of a host or of the resolver may take.
 pub(super) const CHECK_TIME: Duration = Duration::from_millis(2500);
 
+/// The result of a comparison.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// The target works on this witness, and still fails on the node that had the trouble.
+    OwnFault(NodeId),
+    /// It works on a witness, and again on that node.
+    Recovered,
+    /// Nothing points to that node.
+    Inconclusive,
+}
+
+impl Verdict {
+    pub(super) const fn witness(self) -> Option<NodeId> {
+        match self {
+            Self::OwnFault(witness) => Some(witness),
+            Self::Recovered | Self::Inconclusive => None,
+        }
+    }
+}
+
 /// How long a check may take.
 const fn time_limit(target: &Target) -> Duration {
     match target {
@@ -199,8 +219,8 @@ impl Inner {
         None
     }
 
-    /// Compares the nodes. Returns the witness if the trouble is the fault of the node that has it.
-    pub(super) async fn examine(self: &Arc<Self>, trouble: Trouble) -> Option<NodeId> {
+    /// Compares the nodes. Returns `None` if nothing points to the node that has the trouble.
+    pub(super) async fn examine(self: &Arc<Self>, trouble: Trouble) -> Option<Verdict> {
         let Trouble { target, was_connected, error, .. } = trouble;
         let (node, began) = (trouble.node.unwrap_or(self.deps.me), monotonic());
         // The trouble was with one name, message or connection, which may be the cause.
@@ -214,11 +234,13 @@ impl Inner {
             }
             return None;
         };
-        let error = self.check_on(node, &target, began).await?.err()?;
+        let Err(error) = self.check_on(node, &target, began).await? else {
+            return Some(Verdict::Recovered);
+        };
         // A greeting is no delivery, so a host blames no node here.
         if node == self.deps.me && !matches!(target, Target::Host(_)) {
             self.follow_own(&target, &error);
         }
-        Some(witness)
+        Some(Verdict::OwnFault(witness))
     }
 }

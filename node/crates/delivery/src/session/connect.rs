@@ -172,12 +172,18 @@ async fn dial_or_compare(
         Err(DialError::Server(reason)) => Some(reason.clone()),
         Ok(_) | Err(DialError::Origin(_) | DialError::CutOff(_)) => None,
     };
+    let has_recovered =
+        || witnesses.is_some_and(|it| it.has_recovered(origin.node, &trouble.target));
+    let mut is_repeated = false;
     loop {
         let dialing = dial(session, origin, source, address);
         let recovery = OptionFuture::from(dependencies.map(Dependencies::recovery));
         tokio::select! {
             biased;
             dialed = compared(witnesses, trouble.clone(), dialing, error_of) => match dialed {
+                Ok(Err(DialError::Server(_))) if !is_repeated && has_recovered() => {
+                    is_repeated = true;
+                }
                 Ok(dialed) => return dialed,
                 Err(_) => break,
             },

@@ -9,14 +9,27 @@ use tokio::net::TcpListener;
 
 use super::*;
 
-/// Nodes 2 and 3 reach every host. Each comparison has this result.
-struct Witnesses(Option<NodeId>);
+/// Nodes 2 and 3 reach every host. Each comparison has the same result.
+#[derive(Default)]
+struct Witnesses {
+    witness: Option<NodeId>,
+    has_recovered: bool,
+    /// Runs during each comparison.
+    meanwhile: Option<Box<dyn Fn() + Send + Sync>>,
+}
 
 impl Dependencies for Witnesses {
     fn worked(&self, _: &Target) {}
 
     fn compare(&self, _: Trouble) -> BoxFuture<'static, Option<NodeId>> {
-        Box::pin(ready(self.0))
+        if let Some(meanwhile) = &self.meanwhile {
+            meanwhile();
+        }
+        Box::pin(ready(self.witness))
+    }
+
+    fn has_recovered(&self, _: Option<NodeId>, _: &Target) -> bool {
+        self.has_recovered
     }
 
     fn patience(&self, _: Option<NodeId>, _: &Target) -> Duration {
@@ -75,7 +88,7 @@ async fn submit_and_reset(
     let mut sink = Sink::start(Behaviour::default()).await;
     sink.address = reset_once_at(command, sink.address).await;
     let site = Harness::start(&sink, "retry-after 10m\n retry-recipients-after 10m");
-    site.delivery.report_to(Arc::new(Witnesses(witness)));
+    site.delivery.report_to(Arc::new(Witnesses { witness, ..Witnesses::default() }));
     site.cluster.put(2, &[node]);
     site.queue.submit(message());
     (site, sink)
@@ -98,4 +111,35 @@ async fn a_reset_by_the_server_defers_the_message() {
     assert_eq!(row.kind, RecordType::Transient);
     assert!(row.dsn_diag.contains("connection reset"), "{}", row.dsn_diag);
     assert_eq!((sink.connections(), sink.messages().len()), (1, 0));
+}
+
+/// Submits a message from an address of node 3, whose connections are refused. The comparison finds
+/// that the path has recovered, which is true if `heals`.
+async fn submit_while_refused(heals: bool) -> (Harness, Sink) {
+    let sink = Sink::start(Behaviour::default()).await;
+    let site = Harness::start(&sink, "retry-after 10m");
+    *site.cluster.tunnel_end.lock() = Some(([127, 0, 0, 1], 1).into());
+    let cluster = Arc::clone(&site.cluster);
+    let heal = move || _ = cluster.tunnel_end.lock().take_if(|_| heals);
+    let witnesses =
+        Witnesses { witness: None, has_recovered: true, meanwhile: Some(Box::new(heal)) };
+    site.delivery.report_to(Arc::new(witnesses));
+    site.cluster.put(2, &[3]);
+    site.queue.submit(message());
+    (site, sink)
+}
+
+#[actix_rt::test]
+async fn a_path_that_heals_during_the_comparison_costs_no_retry_interval() {
+    let (site, sink) = submit_while_refused(true).await;
+    site.queue.until_empty().await;
+    assert_eq!(sink.messages().len(), 1);
+}
+
+#[actix_rt::test]
+async fn a_connection_is_repeated_only_once_after_a_recovery() {
+    let (site, _sink) = submit_while_refused(false).await;
+    let row = site.queue.until(|state| state.records.first().cloned()).await;
+    assert!(row.dsn_diag.contains("refused"), "{}", row.dsn_diag);
+    assert_eq!(site.cluster.opened.lock().len(), 2);
 }
