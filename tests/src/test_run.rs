@@ -212,15 +212,20 @@ impl TestRun {
     /// Records a fault that began at `from` and whose effects on the receivers end now.
     pub fn record_fault(&mut self, what: &str, node: Option<u8>, from: At) {
         let (what, until) = (what.to_owned(), self.now() + SLACK);
+        let node = self.identifiable(node, from);
         self.faults.push(Fault { what, node, from, until, frozen: false });
     }
 
     /// Records the start of an ongoing fault; `end_faults` ends it.
     pub fn begin_fault(&mut self, what: &str, node: Option<u8>, frozen: bool) {
         let (what, from) = (what.to_owned(), self.now());
-        let is_tunnelling = |node| self.tunnelling.iter().any(|it| it.0 == node && from < it.1);
-        let node = node.filter(|node| !is_tunnelling(*node));
+        let node = self.identifiable(node, from);
         self.faults.push(Fault { what, node, from, until: At::MAX, frozen });
+    }
+
+    /// The node, unless its mail may be leaving through other nodes at that time.
+    fn identifiable(&self, node: Option<u8>, at: At) -> Option<u8> {
+        node.filter(|node| !self.tunnelling.iter().any(|it| it.0 == *node && at < it.1))
     }
 
     /// Records that a node's deliveries begin to fail. For a minute, the receivers may then take its
