@@ -6,6 +6,7 @@ use crate::chaos::Step::{Begin, Check, End, Gather, Wait};
 use crate::chaos::{Family, Floating, Maintenance, Needs, Scenario, Slowness, Step, Task};
 use crate::middlebox::fault::{Misbehaviour, Refusal, Stage};
 use crate::network::Loss;
+use crate::shim::DAY_MS;
 
 const fn found(name: &'static str, about: &'static str, steps: &'static [Step]) -> Scenario {
     let plain = Scenario::of_services(name, about, steps).needs(Needs::Machines);
@@ -56,6 +57,21 @@ pub const FOUND: &[Scenario] = &[
         ],
     )
     .floating(Floating::Both),
+    found(
+        "scheduled-on-former-leader",
+        "a queue is scheduled while a node leads nothing; its delay must not return with the work",
+        &[
+            Wait(1_000),
+            Gather(Leader),
+            Begin(ProviderDown, Next(0)),
+            Wait(3_000),
+            Begin(Clock(DAY_MS), Next(0)),
+            Check,
+            End,
+            Wait(10_000),
+            Check,
+        ],
+    ),
     Scenario::of_maintenance(
         "removed-owner",
         "a voter of meta is removed while it has the floating source address",

@@ -74,7 +74,9 @@ async fn schedule_here(
     let mut scheduled: BTreeSet<QueueName> =
         matching.iter().filter(waiting_queue).cloned().collect();
     // This comes first, or the recipients would be deferred by the failures that a queue remembers.
-    for name in &matching {
+    // A queue whose partitions have moved away keeps its delay, and they may return.
+    let delayed = activity.keys().filter(waiting_queue).filter(|name| selection.matches(name));
+    for name in delayed.chain(&matching).collect::<BTreeSet<_>>() {
         ports.delivery.wake(name.clone());
     }
     let recipients = match request.wake_only {
