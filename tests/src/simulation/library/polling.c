@@ -31,7 +31,7 @@ void notify(Socket *socket) {
         return;
     wake_pollers(socket->process, socket->poller);
     if (!socket->poller)
-        wake(socket->process, WAITING, (uintptr_t)socket, MAX_THREADS);
+        wake(socket->process, WAITING, wait_key(socket), MAX_THREADS);
 }
 
 REPLACES int epoll_ctl(int instance, int operation, int fd, struct epoll_event *interest) {
@@ -104,3 +104,6 @@ REPLACES int poll(struct pollfd *all, nfds_t count, int timeout_ms) {
         block(POLLING, (uintptr_t)ANY, deadline);
     return ready;
 }
+
+/* The key for which a blocking call waits. A socket's address would differ between processes. */
+uintptr_t wait_key(const Socket *socket) { return (uintptr_t)(socket - world->sockets) + 1; }

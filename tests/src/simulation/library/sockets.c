@@ -43,7 +43,7 @@ static int open_descriptor(Socket *socket, int flags) {
 static bool await_change(int fd, int flags) {
     if (flags & MSG_DONTWAIT || KERNEL(fcntl, fd, F_GETFL) & O_NONBLOCK)
         return false;
-    block(WAITING, (uintptr_t)descriptor(fd)->socket, NEVER);
+    block(WAITING, wait_key(descriptor(fd)->socket), NEVER);
     return true;
 }
 

@@ -210,6 +210,7 @@ extern int descriptors_used;
 /* polling.c */
 uint32_t readiness(const Socket *socket);
 void notify(Socket *socket);
+uintptr_t wait_key(const Socket *socket);
 
 /* network.c */
 size_t ip_size(Ip ip);
