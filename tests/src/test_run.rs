@@ -228,8 +228,8 @@ impl TestRun {
         node.filter(|node| !self.tunnelling.iter().any(|it| it.0 == *node && at < it.1))
     }
 
-    /// Records that a node's deliveries begin to fail. For a minute, the receivers may then take its
-    /// connections for those of other nodes.
+    /// Records that, for a minute, the receivers may take a node's connections for those of other
+    /// nodes, or the reverse.
     pub fn expect_tunnels(&mut self, node: u8) {
         self.tunnelling.push((node, self.now() + At::from_secs(60)));
     }

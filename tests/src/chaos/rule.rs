@@ -123,9 +123,13 @@ pub(super) fn breaks_only_tls(faults: &[(FaultKind, u8)]) -> bool {
 pub(super) fn exhausts_attempts(faults: &[(FaultKind, u8)], is_source_floating: bool) -> bool {
     use FaultKind::{Middlebox, NoFamily, Resolver, Uplink};
     faults.iter().any(|&(kind, node)| {
-        let Middlebox(stage, misbehaviour) = kind else { return false };
         let fails_elsewhere = |&(other, at): &(FaultKind, u8)| {
             at != node && matches!(other, Uplink(_) | NoFamily(_) | Resolver(_))
+        };
+        let Middlebox(stage, misbehaviour) = kind else {
+            let is_cut_off = |kind| matches!(kind, Uplink(_) | NoFamily(Family::V4));
+            let fails_trial = |&(other, at): &(FaultKind, u8)| at != node && is_cut_off(other);
+            return is_source_floating && is_cut_off(kind) && faults.iter().any(fails_trial);
         };
         let reaches_server = matches!(stage.layer(), Layer::Tls | Layer::Smtp);
         (reaches_server || (is_source_floating && stage.layer() == Layer::Tcp))
@@ -277,6 +281,13 @@ mod tests {
         assert!(of(&at(Stage::Dot)).receivers.is_empty());
         let beside = |stage, node| exhausts_attempts(&[at(stage)[0], (UPLINK, node)], false);
         assert!(beside(Stage::Rcpt, 1) && !beside(Stage::Rcpt, 0) && !beside(Stage::MxQuery, 1));
+    }
+
+    #[test]
+    fn only_a_floating_source_address_may_wait_for_a_second_trial() {
+        let faults = |node| [(UPLINK, 0), (NoFamily(Family::V4), node)];
+        assert!(exhausts_attempts(&faults(1), true));
+        assert!(!exhausts_attempts(&faults(0), true) && !exhausts_attempts(&faults(1), false));
     }
 
     #[test]

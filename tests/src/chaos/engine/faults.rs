@@ -57,7 +57,10 @@ impl Engine<'_> {
     fn excuse_duplicates(&mut self, kind: FaultKind, node: u8) {
         use FaultKind::*;
         let name = format!("{kind:?}");
-        if matches!(kind, Uplink(_) | NoFamily(_) | Resolver(_) | Middlebox(..)) {
+        // The owner of a floating source address carries the connections of all nodes.
+        if matches!(kind, Uplink(_) | NoFamily(_) | Resolver(_) | Middlebox(..))
+            || self.floating == Floating::Both
+        {
             self.trial.expect_tunnels(node);
         }
         // A cut can change the leader of any group, so any node may lose results.
@@ -182,8 +185,12 @@ impl Engine<'_> {
         self.deliver_backlog().await?;
         self.wait_recovered().await?;
         if must_retry {
-            // Attempts that began during the faults may have failed since, or be about to.
-            if faults.iter().any(|(kind, _)| kind.can_hang_after_dot()) {
+            // Attempts that began during the faults may have failed since, or be about to. A
+            // provider's refusal is recorded late if a witness has another fault.
+            let is_late = |kind: FaultKind| {
+                kind.can_hang_after_dot() || (kind == FaultKind::ProviderDown && faults.len() > 1)
+            };
+            if faults.iter().any(|(kind, _)| is_late(*kind)) {
                 sleep(SHORT_TIMEOUT).await;
             }
             self.retry_now().await?;
