@@ -130,7 +130,10 @@ impl Job {
         }
         let numbers = plan.numbers();
         for number in &self.without {
-            ensure!(numbers.contains(number), "seed {} has no number {number}", self.seed);
+            ensure!(
+                numbers.contains(number),
+                "the plan has no number {number} to leave out; its numbers are {numbers:?}"
+            );
             plan.leave_out(*number);
         }
         Ok(plan)

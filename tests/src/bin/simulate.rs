@@ -18,15 +18,15 @@ use tokio::time::Instant;
 #[command(name = "simulate", max_term_width = 100, after_help = EXAMPLES)]
 struct Arguments {
     /// Replay this seed, and print the merged logs of its nodes.
-    #[arg(long, value_name = "NUMBER", conflicts_with_all = ["first", "count", "jobs", "list", "no_reduce"])]
+    #[arg(long, value_name = "NUMBER", conflicts_with_all = SEARCH_OPTIONS)]
     seed: Option<u32>,
 
     /// Leave out the faults with these numbers.
-    #[arg(long, value_name = "N,...", value_delimiter = ',', requires = "seed")]
+    #[arg(long, value_name = "N,...", value_delimiter = ',', requires = "seed", conflicts_with_all = SEARCH_OPTIONS)]
     without: Vec<usize>,
 
     /// Also print the connections, and the beginning of what is sent in plaintext.
-    #[arg(long, requires = "seed")]
+    #[arg(long, requires = "seed", conflicts_with_all = SEARCH_OPTIONS)]
     traffic: bool,
 
     /// The first seed of a search. The default is random.
@@ -63,12 +63,15 @@ struct Arguments {
     isolated: Option<String>,
 }
 
+/// The options that a replay cannot have. With one of them, clap would not enforce `requires`.
+const SEARCH_OPTIONS: [&str; 4] = ["first", "count", "jobs", "no_reduce"];
+
 const EXAMPLES: &str = "Examples:
   simulate --first 1000 --count 100
   simulate --seed 1017 --without 1,3
   simulate --scenario kill-leader --count 10
 
-Exit status: 0 if every run passed, otherwise 1.";
+Exit status: 0 if every run passed, 2 for an invalid command line, otherwise 1.";
 
 fn scenario_name(name: &str) -> Result<String> {
     let names = scenario_names();
