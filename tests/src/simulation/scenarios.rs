@@ -4,6 +4,7 @@ use crate::chaos::FaultKind::*;
 use crate::chaos::NodeSelector::*;
 use crate::chaos::Step::{Begin, Check, End, Gather, Wait};
 use crate::chaos::{Family, Floating, Maintenance, Needs, Scenario, Slowness, Step, Task};
+use crate::dns::Failure;
 use crate::middlebox::fault::{Misbehaviour, Refusal, Stage};
 use crate::network::Loss;
 use crate::shim::DAY_MS;
@@ -72,6 +73,18 @@ pub const FOUND: &[Scenario] = &[
             Check,
         ],
     ),
+    found(
+        "listener-cut-from-leaders",
+        "the only node with all links loses its resolver; it must take the floating listener",
+        &[
+            Begin(Bridged, Node(1)),
+            Wait(4_000),
+            Begin(Resolver(Failure::ServFail), Node(2)),
+            Check,
+            End,
+        ],
+    )
+    .floating(Floating::Both),
     Scenario::of_maintenance(
         "removed-owner",
         "a voter of meta is removed while it has the floating source address",

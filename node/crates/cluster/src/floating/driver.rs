@@ -310,6 +310,7 @@ impl Driver {
         let none = Addresses::new();
         let records = &state.planner.records;
         let is_failing = |group: &str| records.fails_on(now, group, self.me.node);
+        let judgement = self.deps.meta.health().judgement(self.me.node);
         let situation = Situation {
             config: &state.config,
             survey: &state.survey,
@@ -317,7 +318,7 @@ impl Driver {
             reports: &state.reports,
             connections: &self.live,
             is_failing: &is_failing,
-            can_accept: !self.deps.meta.health().judgement(self.me.node).refuses_alone(),
+            can_accept: !judgement.refuses_alone() && judgement.lost_leader(self.me.node).is_none(),
         };
         state.owner.step(now, situation);
         for (event, addresses) in std::mem::take(&mut state.owner.events) {

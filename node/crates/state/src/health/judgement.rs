@@ -276,7 +276,7 @@ impl Judgement {
             return Some(Hindrance::total("cannot be reached by the other nodes"));
         }
         match job {
-            Job::Accept => self.refusal(node),
+            Job::Accept => self.refusal(node).or_else(|| self.lost_leader(node)),
             Job::Send { is_ipv6 } => {
                 let outages = self.send_outages(node, is_ipv6).map(Hindrance::of);
                 outages.chain(self.lost_leader(node)).max_by_key(|one| one.is_total)
@@ -319,8 +319,9 @@ impl Judgement {
         })
     }
 
-    /// The partitions end up on the fittest nodes, which must reach the owner of a source address.
-    fn lost_leader(&self, node: NodeId) -> Option<Hindrance> {
+    /// The partitions end up on the fittest nodes, which must reach the owner of a floating address.
+    #[must_use]
+    pub fn lost_leader(&self, node: NodeId) -> Option<Hindrance> {
         let fitness = |node: NodeId| self.fitness(node, GroupId::partition(0));
         let best = self.running.iter().copied().map(fitness).min()?;
         let other = self.cut_from(node).find(|other| fitness(*other) == best)?;

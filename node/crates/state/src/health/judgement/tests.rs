@@ -166,3 +166,13 @@ fn the_worst_fault_for_a_group_counts() {
     let found = [GroupId::META, P0, GroupId::ACCOUNTING].map(|it| judged.fitness(NodeId(1), it));
     assert_eq!(found, [Fitness::Degraded, Fitness::Partial, Fitness::Stalled]);
 }
+
+#[test]
+fn a_lost_link_costs_a_listener_only_if_its_other_end_is_to_lead() {
+    let hindered = |third: MachineReport| {
+        let judged = judge(vec![well(), well(), third], &[(1, 2), (2, 1)]);
+        [1, 2, 3].map(|node| judged.hindrance(NodeId(node), Job::Accept).is_some())
+    };
+    assert_eq!(hindered(well()), [false; 3]);
+    assert_eq!(hindered(lacking(Dependency::Resolver, true)), [true, true, false]);
+}
