@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::fault::{FIRST_RECEIVER, Family, FaultKind, bridged_from};
 use crate::history::{At, Recipient};
 use crate::invariants::{Invariant, Violation};
-use crate::middlebox::fault::{Layer, Misbehaviour};
+use crate::middlebox::fault::{Layer, Misbehaviour, Stage};
 use crate::middlebox::rules;
 
 /// How soon queued mail must leave, unless a middlebox misbehaves.
@@ -61,6 +61,11 @@ const fn effect(kind: FaultKind) -> Effect {
 /// How soon queued mail must leave during these faults.
 pub(super) fn delivery_time(faults: &[(FaultKind, u8)]) -> Duration {
     let of = |(kind, _): &(FaultKind, u8)| match *kind {
+        // On a connection that has carried mail, this timeout says nothing about the node. A
+        // message that has waited for that connection can then run into its own.
+        FaultKind::Middlebox(stage @ Stage::Mail, it @ Misbehaviour::Hang) => {
+            2 * rules::delivery_time(stage, it) - DELIVERY_TIME
+        }
         FaultKind::Middlebox(stage, misbehaviour) => rules::delivery_time(stage, misbehaviour),
         _ => DELIVERY_TIME,
     };
@@ -274,9 +279,9 @@ mod tests {
 
     #[test]
     fn a_middlebox_gives_mail_the_time_of_the_timeout_that_it_causes() {
-        use crate::middlebox::fault::Stage;
         let at = |stage| [(Middlebox(stage, Misbehaviour::Hang), 0)];
         assert_eq!(delivery_time(&at(Stage::Rcpt)), Duration::from_secs(330));
+        assert_eq!(delivery_time(&at(Stage::Mail)), Duration::from_secs(630));
         assert_eq!(of(&at(Stage::Rcpt)), everything(&[1, 2]));
         assert!(of(&at(Stage::Dot)).receivers.is_empty());
         let beside = |stage, node| exhausts_attempts(&[at(stage)[0], (UPLINK, node)], false);
