@@ -128,7 +128,7 @@ fn is_a_test(name: &str) -> bool {
 
 #[test]
 fn the_tests_cited_for_tls_claims_exist() {
-    let text = std::fs::read_to_string(root().join("docs/explanation/tls-security.md")).unwrap();
+    let text = std::fs::read_to_string(root().join("docs/development/tls-tests.md")).unwrap();
     let is_citation = |word: &&str| {
         !word.contains(['*', ' ', '\n']) && (word.ends_with(".txt") || word.contains("::"))
     };
