@@ -121,7 +121,7 @@ pub(super) const TABLE: &[Directive] = &[
             "Put an apostrophe before a CSV cell that a spreadsheet would evaluate as a formula, \
              and remove control characters from all cells. Numbers, telephone numbers and \
              ordinary mail addresses are not changed. The default is yes for files, and no for \
-             pipes and webhooks. Requires cluster format version (level) 2.",
+             pipes and webhooks.",
         ),
     Directive::new("event-stream", ACCT_FILE, BOOLEAN)
         .default("no")
@@ -131,8 +131,7 @@ pub(super) const TABLE: &[Directive] = &[
             "Keep this section's records in the replicated event stream, which mtactl events \
              reads, instead of writing a file. The section then has all record types by default. \
              max-size limits the size of the whole stream, and delete-after the age of its \
-             records. Only one section can have this directive. Requires cluster format version \
-             (level) 2.",
+             records. Only one section can have this directive.",
         ),
     Directive::new("count-moved-records", ACCT_FILE, BOOLEAN)
         .default("no")

@@ -15,7 +15,7 @@ pub(super) const TABLE: &[Directive] = &[
              nodes present the certificate on their SMTP and HTTPS listeners, where it takes \
              precedence over certificate files for the names that it covers. A listener without a \
              certificate file presents a self-signed certificate until the first one is issued. \
-             Requires acme-agree-to-terms, acme-listener and cluster format version (level) 2.",
+             Requires acme-agree-to-terms and acme-listener.",
         ),
     Directive::new("acme-agree-to-terms", GLOBAL, BOOLEAN)
         .default("no")

@@ -43,7 +43,7 @@ pub(super) const TABLE: &[Directive] = &[
              cluster spreads the replicas of each Raft group over as many zones as possible, and \
              mtactl cluster status shows whether it can survive the loss of a whole zone. A name \
              consists of up to 63 letters, digits, dots, hyphens and underscores, and is \
-             case-insensitive. Requires cluster format version (level) 2.",
+             case-insensitive.",
         ),
     Directive::new("retry-from-other-node", GLOBAL, BOOLEAN)
         .default("no")
@@ -65,7 +65,7 @@ pub(super) const TABLE: &[Directive] = &[
              whose previous mail it has accepted, or refuses many with the same unknown reply. \
              The suppressions from the first of these refusals are withdrawn. A 5xx reply to MAIL \
              in unknown words is deferred three times. Earlier deliveries are looked up in the \
-             history. Requires cluster format version (level) 5.",
+             history.",
         ),
     Directive::new("refusal-wave-max-duration", GLOBAL, TIME)
         .default("12h")

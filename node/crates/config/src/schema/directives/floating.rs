@@ -24,8 +24,7 @@ pub(super) const TABLE: &[Directive] = &[
              interface instead of the one whose network contains them. A node without the \
              interface does not get them. With prefer=NODE,NODE, they go to the first of these \
              nodes that is available, where a node is an id such as n2 or a member's name. The \
-             interface and the preference apply to the whole group. Requires cluster format \
-             version (level) 3.",
+             interface and the preference apply to the whole group.",
         ),
     Directive::new("floating-address-command", GLOBAL, COMMAND)
         .node_local()

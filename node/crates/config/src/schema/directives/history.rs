@@ -11,8 +11,7 @@ pub(super) const TABLE: &[Directive] = &[
         .example("history yes")
         .doc(
             "Keep the replicated message history, which mtactl history searches and from which \
-             the traffic charts are drawn. Turning it off deletes it. Requires cluster format \
-             version (level) 2.",
+             the traffic charts are drawn. Turning it off deletes it.",
         ),
     Directive::new("history-max-age", GLOBAL, TIME)
         .default("7d")
@@ -37,6 +36,6 @@ pub(super) const TABLE: &[Directive] = &[
         .doc(
             "How long the figures of mtactl report are kept, from 1d to 397d, rounded up to whole \
              days. A shorter time deletes the older figures. They are kept with history no as \
-             well. Requires cluster format version (level) 5.",
+             well.",
         ),
 ];

@@ -12,7 +12,7 @@ pub(super) const TABLE: &[Directive] = &[
         .doc(
             "Add a recipient to the suppression list of the message's tenant, or to the global \
              list, if a bounce shows that the mailbox or domain does not exist or is closed. A \
-             tenant can override this directive. Requires cluster format version (level) 2.",
+             tenant can override this directive.",
         ),
     Directive::new("suppress-complaints", GLOBAL, BOOLEAN)
         .default("no")
@@ -21,8 +21,7 @@ pub(super) const TABLE: &[Directive] = &[
         .doc(
             "Add a recipient to the suppression list of the message's tenant, or to the global \
              list, if a <feedback-loop-processor> receives a complaint about a message that this \
-             cluster sent. A tenant can override this directive. Requires cluster format version \
-             (level) 2.",
+             cluster sent. A tenant can override this directive.",
         ),
     Directive::new("one-click-unsubscribe", GLOBAL, BOOLEAN)
         .default("no")
@@ -32,8 +31,7 @@ pub(super) const TABLE: &[Directive] = &[
             "Add List-Unsubscribe and List-Unsubscribe-Post (RFC 8058) to each recipient's copy \
              of a message, unless the message is transactional, is a DSN or has its own https \
              link. The link joins a List-Unsubscribe that has only mailto or http links. A tenant \
-             can override this directive. Requires unsubscribe-url and cluster format version \
-             (level) 2.",
+             can override this directive. Requires unsubscribe-url.",
         ),
     Directive::new("unsubscribe-url", GLOBAL, &[Arg::required("URL", Kind::Word)])
         .since("convoy 0.2")

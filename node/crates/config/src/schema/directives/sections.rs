@@ -72,8 +72,7 @@ pub const SECTIONS: &[Section] = &[
         support: Support::Active,
         since: "convoy 0.2",
         doc: "A rule that pauses a job or tenant, or only reports it, when too much of its mail \
-             bounces, is blocked or draws complaints. There can be 20 rules. Requires cluster \
-             format version (level) 2.",
+             bounces, is blocked or draws complaints. There can be 20 rules.",
         example: "<circuit-breaker bad-list>",
     },
     Section {

@@ -99,7 +99,7 @@ pub(super) const POOL_LINES: &[Directive] = &[
             "While all source addresses of a member are disabled for a provider, give that \
              member's share of the pool's mail for the provider, new and queued, to one other \
              member. If the provider blocks that member too, the diversion stops. A cold virtual \
-             MTA never takes diverted mail. Requires cluster format version (level) 2.",
+             MTA never takes diverted mail.",
         ),
     Directive::new("max-smtp-out", POOL, LIMIT)
         .default("unlimited")
