@@ -6,6 +6,9 @@
 //! `controller` (`coordinator`). The reply suggests which, and the `evidence` or the `suspects`
 //! can overrule it. Every node then applies the committed limits as cluster-wide limits, in
 //! addition to the configured ones.
+//!
+//! The evidence about domains and the baselines are not replicated, so a new leader gathers them
+//! again.
 
 mod baseline;
 mod controller;

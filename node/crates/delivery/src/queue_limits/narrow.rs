@@ -1,5 +1,8 @@
 //! The narrow limits of a queue: the rates that adaptive shaping has set for single sender and
 //! recipient domains of its provider.
+//!
+//! A queue keeps about one period's worth of the throttled mail in memory and postpones the rest.
+//! Postponed mail is brought forward when its rate has doubled or its controller is removed.
 
 use std::borrow::Cow;
 use std::fmt;
