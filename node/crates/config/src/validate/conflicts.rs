@@ -5,6 +5,9 @@
 //! gets a warning only if it has no effect anywhere, on a whole listener, or for all ordinary
 //! domains. Replicated users and DKIM keys are not in the configuration, so the checks assume that
 //! they exist.
+//!
+//! `mtad --check-config` knows the MX hosts of only the largest mailbox domains. A running node
+//! also looks up those of 100 other domains, for at most two seconds.
 
 pub(crate) mod all;
 mod clients;
