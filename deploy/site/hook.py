@@ -17,6 +17,21 @@ INDEX = "docs/README.md"
 # The groups are the text and the path, which is empty for a link within the page.
 LINK = re.compile(r"\[([^\[\]]*)\]\(([^)#\s]*)[^)\s]*\)")
 ROW_START = re.compile(r"\s*(\||[-*]|\d+\.)\s*")
+SEARCH_WORKER = re.compile(r"assets/javascripts/workers/search\.\w+\.min\.js")
+# The weight of a page in the search, by the first prefix that its path has. The search leaves out
+# the pages of weight 0, and those outside docs/.
+SEARCH_WEIGHTS = {
+    "docs/development/": 0.0,
+    "docs/how-to/": 1.5,
+    "docs/runbooks/": 1.5,
+    "docs/reference/http-api.md": 1.5,  # Application developers have no how-to page for it.
+    "docs/reference/directives.md": 0.6,
+    "docs/reference/metrics.md": 0.6,
+    "docs/reference/mtactl.md": 0.6,
+    "docs/explanation/": 0.8,
+    INDEX: 0.3,
+    "docs/": 1.0,
+}
 
 Navigation = list["str | dict[str, str] | dict[str, Navigation]"]
 
@@ -99,6 +114,18 @@ def site_file(path: str, config: MkDocsConfig) -> File:
     return file
 
 
+def search_settings(path: str) -> dict[str, float | bool]:
+    """What the search plugin would read from the front matter of a page."""
+    weight = next((weight for start, weight in SEARCH_WEIGHTS.items() if path.startswith(start)), 0)
+    return {"boost": weight} if weight else {"exclude": True}
+
+
+def extend_search_worker(site: Files) -> None:
+    """Appends ranking.js to the theme's search worker. Fails if the theme has renamed that."""
+    (worker,) = (file for file in site if SEARCH_WORKER.fullmatch(file.src_uri))
+    worker.content_string += "\n;" + (HERE / "ranking.js").read_text(encoding="utf-8")
+
+
 def on_config(config: MkDocsConfig) -> None:
     config.nav = navigation((ROOT / INDEX).read_text(encoding="utf-8"))
     config.mdx_configs["toc"]["slugify"] = anchor
@@ -108,6 +135,7 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
     """The theme's files, those of docs/, and every file that their links lead to."""
     site = Files(file for file in files if file.src_dir != config.docs_dir)
     site.append(File("iframe-worker.js", str(HERE), config.site_dir, use_directory_urls=False))
+    extend_search_worker(site)
     pending = [f"docs/{file.src_uri}" for file in files if file.src_dir == config.docs_dir]
     while pending:
         path = pending.pop()
@@ -124,6 +152,7 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
 def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
     """Replaces links to directories, which the site does not have, by their text."""
     anchors.clear()
+    page.meta["search"] = search_settings(page.file.src_uri)
 
     def replace(link: re.Match[str]) -> str:
         path = target(page.file.src_uri, link[2])
