@@ -14,7 +14,7 @@ SHELL_SCRIPTS = $(filter-out $(RELEASED_SCRIPTS),$(shell \
   grep -r -l -E '^.!/(usr/)?bin/(env )?(ba)?sh$$' --exclude='*.rs' --exclude='*.md' deploy tests))
 
 .PHONY: lint
-lint: setup-lint check-scripts docs ## run the formatter's check and the linters, and check the manual's links
+lint: setup-lint check-scripts check-search ## run the formatter's check and the linters, and check the manual's links and search
 	cargo fmt --all -- --check
 	$(VENV)/bin/codespell
 	$(VENV)/bin/ruff check --quiet --no-cache
@@ -31,13 +31,21 @@ advisories: setup-build $(CARGO_DENY) ## check the dependencies against the Rust
 
 # The tools are outside the clone, so a tsconfig.json beside them extends ours.
 .PHONY: check-scripts
-check-scripts: $(BROWSER_STAMP) ## lint and type-check the JavaScript of the console and its test
+check-scripts: $(BROWSER_STAMP) ## lint and type-check the JavaScript of the console, its test and the manual's search
 ifeq ($(shell command -v npm),)
 	@echo "SKIP check-scripts: Node.js with npm is missing"
 else
 	NODE_PATH=$(BROWSER_TOOLS)/node_modules $(BROWSER_TOOLS)/node_modules/.bin/eslint \
-	  --config tests/console/eslint.config.js node/crates/console/assets tests/console
+	  --config tests/console/eslint.config.js node/crates/console/assets tests/console deploy/site
 	echo '{"extends": "$(CURDIR)/tests/console/tsconfig.json",' \
 	  '"compilerOptions": {"paths": {"*": ["./node_modules/*"]}}}' > $(BROWSER_TOOLS)/tsconfig.json
 	$(BROWSER_TOOLS)/node_modules/.bin/tsc --project $(BROWSER_TOOLS)
+endif
+
+.PHONY: check-search
+check-search: docs ## check that the manual's search finds the right pages
+ifeq ($(shell command -v node),)
+	@echo "SKIP check-search: Node.js is missing"
+else
+	node deploy/site/check-search.js $(CACHE)/site
 endif

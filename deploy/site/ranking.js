@@ -48,12 +48,18 @@
   const HEADING_FACTOR = 20;
 
   const { lunr } = self;
+  /** @param {string} word */
   const stem = (word) => lunr.stemmer(new lunr.Token(word)).toString();
+  /** @param {string} location */
   const pageOf = (location) => location.split("#")[0];
   const synonyms = SYNONYMS.map((group) => group.split(" ").map(stem));
+  /** The words of each section's heading, by its location. @type {Map<string, string>} */
   const headings = new Map();
 
-  /** The distinct words of a heading or a query, without the theme's markup and operators. */
+  /**
+   * The distinct words of a heading or a query, without the theme's markup and operators.
+   * @param {string} text
+   */
   function wordsOf(text) {
     const plain = text.toLowerCase().replace(/<\/?code>|&\w+;|[*+]/g, " ");
     return [...new Set(plain.split(lunr.tokenizer.separator).filter(Boolean))];
@@ -71,11 +77,15 @@
     run.call(this);
   };
 
-  // lunr's list of stop words has "down", "off" and "up", which matter in this manual.
+  /**
+   * lunr's list of stop words has "down", "off" and "up", which matter in this manual.
+   * @param {string} word
+   */
   const isStopWord = (word) => !/^(down|off|up)$/.test(word) && !lunr.stopWordFilter(word);
   const { add } = lunr.Builder.prototype;
   lunr.Builder.prototype.add = function (section, attributes) {
     if (this.documentCount === 0) {
+      /** @type {Lunr.Filter} */
       const filter = (token) => (isStopWord(token.toString()) ? undefined : token.update(stem));
       lunr.Pipeline.registerFunction(filter, "stems");
       this.pipeline.reset();
@@ -85,19 +95,30 @@
     add.call(this, section, attributes);
   };
 
-  /** How rare a stem is: its inverse document frequency. */
+  /**
+   * How rare a stem is: its inverse document frequency.
+   * @param {Lunr.Index} index
+   * @param {string} term
+   */
   const rarity = (index, term) => lunr.idf(index.invertedIndex[term] ?? {}, headings.size);
 
-  /** The best match of a word in each section: by its stem, by a synonym, or as a prefix. */
+  /**
+   * The best match of a word in each section: by its stem, by a synonym, or as a prefix.
+   * @param {Lunr.Index} index
+   * @param {string} word
+   * @param {boolean} mayBeIncomplete
+   */
   function matchesOf(index, word, mayBeIncomplete) {
     const own = stem(word);
     const related = synonyms.filter((group) => group.includes(own)).flat();
     // A rare synonym must not outrank the common word that was typed.
+    /** @param {string} term */
     const weightOf = (term) =>
       SYNONYM_WEIGHT * Math.min(1, rarity(index, own) / rarity(index, term));
     const weights = new Map(related.map((term) => [term, weightOf(term)])).set(own, 1);
     if (mayBeIncomplete || !(own in index.invertedIndex)) weights.set(`${word}*`, PREFIX_WEIGHT);
 
+    /** @type {Map<string, Lunr.Match>} */
     const best = new Map();
     for (const [term, weight] of weights) {
       for (const match of index.query((query) => query.term(term, { usePipeline: false }))) {
@@ -117,6 +138,7 @@
 
     const found = words.map((word) => {
       const sections = matchesOf(this, word, word === typed.at(-1));
+      /** @type {Map<string, number>} */
       const pages = new Map();
       for (const { ref, score } of sections.values()) {
         pages.set(pageOf(ref), Math.max(score, pages.get(pageOf(ref)) ?? 0));
@@ -126,6 +148,7 @@
 
     const results = [];
     for (const ref of new Set(found.flatMap(({ sections }) => [...sections.keys()]))) {
+      /** @param {(typeof found)[number]} matches */
       const isMissing = ({ word, sections }) => required.includes(word) && !sections.has(ref);
       if (found.some(isMissing)) continue;
       let score = 0;
@@ -140,7 +163,7 @@
           highlighted.add(term);
         }
       }
-      const heading = headings.get(ref);
+      const heading = /** @type {string} */ (headings.get(ref));
       const names = [heading, heading.replace(/^mtactl /, "")];
       if (names.includes(typed.join(" "))) score *= HEADING_FACTOR;
       results.push({ ref, score, matchData: { metadata } });

@@ -1,4 +1,4 @@
-// The lint rules for the scripts of the console and of its browser test.
+// The lint rules for the scripts of the console, its browser test and the manual's site.
 const js = require("@eslint/js");
 
 const MARKUP_SINKS = "/^(innerHTML|outerHTML)$/";
