@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use convoy_base::counters::count_peer_call;
 use convoy_base::id::GroupId;
 use convoy_state::api::Propose;
 use convoy_state::codec::entry_size::MAX_ENTRY_BYTES;
@@ -102,6 +103,7 @@ impl CollectorService {
             let Ok(Some(wire::CollectRequest { request: Some(request) })) = request else {
                 return;
             };
+            count_peer_call("AccountingCollector/Collect");
             let (answer, waiting) = oneshot::channel();
             if answers.send(waiting).await.is_err() {
                 return;

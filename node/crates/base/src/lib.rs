@@ -1,6 +1,7 @@
 //! Base types that every other crate uses: time, identifiers, the version and resource budgets.
 
 pub mod clock;
+pub mod counters;
 pub mod descriptors;
 pub mod expiry;
 pub mod fair_share;

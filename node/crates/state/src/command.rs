@@ -229,6 +229,11 @@ impl Draft {
         Self { format: Feature::Erasure.level(), ..Self::new(kind, Vec::new(), 0) }
     }
 
+    /// Whether the command stores a new message.
+    pub const fn is_submission(&self) -> bool {
+        matches!(self.command.kind, Some(proto::command::Kind::Submit(_)))
+    }
+
     /// A command that deletes the outbox rows that the collector has stored.
     pub fn acknowledge(upto: OutboxPosition) -> Self {
         let ack = proto::OutboxAck { index: upto.index, n: upto.n.into() };

@@ -1,5 +1,5 @@
 //! The standard Prometheus process metrics, read from `/proc`, and the metrics of the file
-//! descriptor budget and of the serial parts.
+//! descriptor budget, of replication and of the serial parts.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -7,7 +7,7 @@ use std::fs;
 use std::time::Duration;
 
 use convoy_base::descriptors::{self, Consumer};
-use convoy_base::serial;
+use convoy_base::{counters, serial};
 use rustix::process::{Resource, getrlimit};
 
 /// `USER_HZ`, the unit of times in `/proc`. It is part of the Linux ABI.
@@ -47,6 +47,7 @@ pub(crate) fn metrics() -> String {
         ),
         metric("process_threads", "Operating system threads.", keyed(&status, "Threads:")),
         shortages(),
+        replication(),
         serial_parts(),
     ]
     .concat()
@@ -59,6 +60,40 @@ fn shortages() -> String {
     };
     let help = "Operations that were refused or delayed for lack of file descriptors, by consumer.";
     head(name, help) + &Consumer::ALL.map(line).concat()
+}
+
+fn replication() -> String {
+    let (calls, bytes) = ("convoy_peer_calls_total", "convoy_peer_bytes_total");
+    let of_call = |(call, count)| format!("{calls}{{call=\"{call}\"}} {count}\n");
+    let directions =
+        [("sent", &counters::PEER_BYTES_SENT), ("received", &counters::PEER_BYTES_RECEIVED)];
+    [
+        metric(
+            "convoy_log_entries_total",
+            "Entries appended to this node's Raft logs, as the leader or as a follower.",
+            Some(counters::LOG_ENTRIES.get()),
+        ),
+        metric(
+            "convoy_log_syncs_total",
+            "Syncs of the write-ahead log that all Raft groups of this node share.",
+            Some(counters::LOG_SYNCS.get()),
+        ),
+        metric(
+            "convoy_forwarded_messages_total",
+            "Attempts to store a new message in a partition that another node leads.",
+            Some(counters::FORWARDED_MESSAGES.get()),
+        ),
+        head(
+            calls,
+            "Calls that this node has received on its cluster listener from nodes. Each request on \
+             a stream of log entries or accounting rows counts as one. The names of the calls may \
+             change between releases.",
+        ),
+        counters::peer_calls().into_iter().map(of_call).collect(),
+        head(bytes, "Bytes exchanged with other nodes, without the overhead of TLS and TCP."),
+        directions.map(|(to, it)| format!("{bytes}{{direction=\"{to}\"}} {}\n", it.get())).concat(),
+    ]
+    .concat()
 }
 
 fn serial_parts() -> String {

@@ -13,6 +13,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use convoy_base::clock::{Timestamp, monotonic};
+use convoy_base::counters;
 use convoy_base::descriptors::{self, Consumer, Lease};
 use convoy_base::fair_share::{GRACE, Party, Slots};
 use convoy_base::id::{NodeId, Peer};
@@ -33,6 +34,7 @@ use tracing::warn;
 
 use super::dial::{Socket, buffered};
 use super::rejection_log::{self, RejectionLog};
+use super::transport::count_sent;
 use crate::pki::credentials::{Credentials, JOIN_PROTOCOL, LoadedCredentials};
 use crate::pki::subject::{self, Subject, Validity};
 
@@ -70,6 +72,12 @@ pub struct Connection {
     /// The file descriptor lease. `None` for a member, because connections between nodes use the
     /// process's reserved descriptors.
     _lease: Option<Lease>,
+}
+
+impl Connection {
+    const fn is_of_a_node(&self) -> bool {
+        matches!(self.caller, Caller::Known(Peer::Node(_)))
+    }
 }
 
 impl Connected for Connection {
@@ -341,7 +349,12 @@ impl AsyncRead for Connection {
             );
             return Poll::Ready(Err(error));
         }
-        Pin::new(&mut self.stream).poll_read(cx, buffer)
+        let before = buffer.filled().len();
+        let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
+        if self.is_of_a_node() {
+            counters::PEER_BYTES_RECEIVED.add(buffer.filled().len() - before);
+        }
+        read
     }
 }
 
@@ -352,7 +365,8 @@ impl AsyncWrite for Connection {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let _step = PART.step();
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
+        let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
+        if self.is_of_a_node() { count_sent(written) } else { written }
     }
 
     fn poll_write_vectored(
@@ -361,7 +375,8 @@ impl AsyncWrite for Connection {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let _step = PART.step();
-        Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
+        let written = Pin::new(&mut self.stream).poll_write_vectored(cx, slices);
+        if self.is_of_a_node() { count_sent(written) } else { written }
     }
 
     fn is_write_vectored(&self) -> bool {

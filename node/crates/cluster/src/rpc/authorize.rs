@@ -5,6 +5,7 @@ use std::future::{Ready, ready};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use convoy_base::counters::count_peer_call;
 use convoy_base::id::{Peer, Role};
 use futures_util::future::Either;
 use tonic::Status;
@@ -108,6 +109,9 @@ where
                 matches!((self.policy)(path), RequiredAccess::Role(Role::Operator | Role::Admin));
             if changes && matches!(peer, Peer::Operator { .. }) {
                 info!("call of {path} by {peer}");
+            }
+            if matches!(peer, Peer::Node(_)) {
+                count_peer_call(path.rsplit_once('.').map_or(path, |(_package, call)| call));
             }
             request.extensions_mut().insert(peer);
         }

@@ -12,6 +12,7 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use convoy_base::counters;
 use convoy_base::id::NodeId;
 use convoy_base::serial::{Mutex, Part, Scope};
 use convoy_state::api::{DEFAULT_ELECTION_TIMEOUT, Peers};
@@ -166,6 +167,7 @@ impl AsyncRead for MonitoredIo {
         let _step = PART.step();
         let before = buffer.filled().len();
         let read = Pin::new(&mut *self.io).poll_read(cx, buffer);
+        counters::PEER_BYTES_RECEIVED.add(buffer.filled().len() - before);
         let ended = match &read {
             Poll::Pending => false,
             Poll::Ready(Ok(())) => buffer.filled().len() == before && buffer.remaining() > 0,
@@ -178,6 +180,14 @@ impl AsyncRead for MonitoredIo {
     }
 }
 
+/// Adds the result of a write to the bytes that were sent to other nodes.
+pub(super) fn count_sent(written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    if let Poll::Ready(Ok(bytes)) = written {
+        counters::PEER_BYTES_SENT.add(bytes);
+    }
+    written
+}
+
 impl AsyncWrite for MonitoredIo {
     fn poll_write(
         mut self: Pin<&mut Self>,
@@ -185,7 +195,7 @@ impl AsyncWrite for MonitoredIo {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let _step = PART.step();
-        Pin::new(&mut *self.io).poll_write(cx, bytes)
+        count_sent(Pin::new(&mut *self.io).poll_write(cx, bytes))
     }
 
     fn poll_write_vectored(
@@ -194,7 +204,7 @@ impl AsyncWrite for MonitoredIo {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let _step = PART.step();
-        Pin::new(&mut *self.io).poll_write_vectored(cx, slices)
+        count_sent(Pin::new(&mut *self.io).poll_write_vectored(cx, slices))
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use convoy_base::clock::{self, Timestamp};
+use convoy_base::counters;
 use convoy_base::id::{GroupId, MessageId};
 use convoy_message::Record;
 use convoy_schema::peer::{TenantLedgerReply, TenantLedgerRequest};
@@ -294,6 +295,7 @@ impl Queue {
         let member = self.members.get(&group).ok_or(ProposalFailure::NotLeader)?;
         match self.leader_of(group) {
             Some(node) if node != self.node => {
+                counters::FORWARDED_MESSAGES.add(usize::from(draft.is_submission()));
                 Box::pin(self.propose_at(node, group, &draft, when)).await
             }
             // The chunks are already stored, so wait for room in the proposer's queue: refusing now

@@ -19,6 +19,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use convoy_base::counters;
 use convoy_base::id::GroupId;
 use convoy_base::resources::scaled;
 use convoy_base::serial::{Mutex, Part};
@@ -298,6 +299,7 @@ impl Database {
     /// Puts all writes that have returned on stable storage.
     pub(crate) fn sync(&self) -> Result<(), StoreError> {
         let written = self.db.latest_sequence_number();
+        counters::LOG_SYNCS.add(1);
         self.db.flush_wal(true).map_err(self.failed("syncing"))?;
         self.watermark.advance(written).map_err(StoreError::file(self.dir()))
     }

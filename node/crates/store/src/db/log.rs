@@ -12,6 +12,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use convoy_base::clock::monotonic;
+use convoy_base::counters;
 use convoy_base::id::GroupId;
 use convoy_base::serial::Mutex;
 use convoy_schema::storage as proto;
@@ -223,6 +224,7 @@ impl GroupLog {
             done(Ok(()));
             return Ok(());
         };
+        counters::LOG_ENTRIES.add(entries.len());
         let (tail, synced) = (self.tail.clone(), self.synced.clone());
         let written: Done = Box::new(move |result| {
             match &result {

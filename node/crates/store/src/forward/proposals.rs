@@ -354,7 +354,7 @@ impl Peer for PeerService {
         let (group, draft, when) = read_command(request.into_inner()).await?;
         let member = self.members.get(&group);
         let member = member.ok_or_else(|| Status::not_found(format!("no group {group} here")))?;
-        let is_submission = matches!(draft.parts().0.kind, Some(proto::command::Kind::Submit(_)));
+        let is_submission = draft.is_submission();
         let queue = || self.queue.upgrade().filter(|_| is_submission);
         let is_new_mail = draft.term.is_none() && !draft.parts().1.is_empty();
         if member.group.leads_without_quorum()

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
+use convoy_base::counters::count_peer_call;
 use convoy_base::id::{GroupId, NodeId};
 use convoy_schema::peer;
 use futures_util::stream::{self, FuturesUnordered};
@@ -101,6 +102,7 @@ impl RaftService {
         }
         let raft = of.raft();
         let group = first.group;
+        let requests = requests.inspect(|_| count_peer_call("Peer/Append"));
         let rest = stream::once(std::future::ready(Ok(first))).chain(requests);
         // A broken stream ends the input; the requests read before that are still answered.
         let readable = rest.scan((), move |(), request| {

@@ -54,6 +54,7 @@ fn metrics_reference_is_current() {
          the same. See [monitoring](../how-to/monitoring.md) for how to use the metrics.",
     );
     drop(Part::thread("committer", Scope::Node).step());
+    convoy_base::counters::count_peer_call("Peer/Append");
     for (title, exposition) in [("Node", node_metrics()), ("Process", process_metrics::metrics())] {
         page.heading(2, title);
         let families = exposition.split("# HELP ").skip(1);
