@@ -9,6 +9,7 @@
 pub mod backlog;
 pub mod campaign;
 pub mod counters;
+pub mod counts;
 mod features;
 pub mod floor;
 pub mod flow;
@@ -22,6 +23,7 @@ mod noisy;
 pub mod objects;
 pub mod plots;
 pub mod priority;
+pub mod rates;
 pub mod report;
 mod reports;
 pub mod results;

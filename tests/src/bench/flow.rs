@@ -7,6 +7,7 @@ use tokio::task::spawn_blocking;
 
 use super::campaign::Form;
 use super::counters::RecipientCounters;
+use super::counts::Counts;
 use super::floor::floor;
 use super::results::{Curve, Metric, Sample};
 use super::serial::{self, NodeTimes};
@@ -16,7 +17,7 @@ use super::systems::{Running, System};
 use super::target::Behaviour;
 use super::testbed::Testbed;
 use super::traffic::exchanged;
-use super::usage::{CpuTimes, Usage, memory, peak_memory};
+use super::usage::{CpuTimes, Switches, Usage, memory, peak_memory};
 
 /// The mail that a run sends.
 #[derive(Clone, Debug, PartialEq)]
@@ -86,7 +87,7 @@ pub enum Receivers {
 }
 
 /// The number of nodes of a cluster that store each message.
-const REPLICAS: u8 = 3;
+const REPLICAS: usize = 3;
 /// How long the nodes take to notice another round-trip time.
 const ADAPTATION_TIME: Duration = Duration::from_secs(3);
 /// The metrics that say nothing about nodes on other machines.
@@ -152,7 +153,10 @@ pub async fn campaign(stage: &Testbed<'_>, workload: &Workload) -> Result<Sample
 pub async fn domains(stage: &Testbed<'_>, workload: &Workload) -> Result<Sample> {
     let one = Workload { domains: 1, ..workload.clone() };
     let before = flow(stage, &one).await?;
+    let earlier = stage.target.connections();
     let mut sample = flow(stage, workload).await?;
+    // Most connections are opened during the warm-up.
+    sample.metrics.insert(Metric::Connections, f64::from(stage.target.connections() - earlier));
     let after = flow(stage, &one).await?;
     for (figure, percent) in
         [(Metric::Rate, Metric::DomainsRate), (Metric::Cpu, Metric::DomainsCpu)]
@@ -229,22 +233,40 @@ pub async fn crowd(stage: &Testbed<'_>, workload: &Workload) -> Result<Sample> {
 ///
 /// As [`flow`].
 pub async fn measure(stage: &Testbed<'_>, load: Load) -> Result<Sample> {
+    measure_settled(stage, load, Duration::ZERO).await
+}
+
+/// Like [`measure`], but the costs include this much time after the last delivery.
+pub(super) async fn measure_settled(
+    stage: &Testbed<'_>,
+    load: Load,
+    settling: Duration,
+) -> Result<Sample> {
     let Testbed { running, counters: tally, .. } = stage;
-    let earlier = stage.node_times().await?;
+    let earlier_pages = running.metrics().await?;
+    let earlier = stage.node_times(&earlier_pages)?;
     let (traffic, connections) = (exchanged(&running.peers).await, stage.target.connections());
     let before = Costs::now(running);
     let sent = send(load, tally).await?;
     let memory = (!running.processes.is_empty()).then(|| memory(&running.processes));
     stage.wait_delivered().await?;
+    tokio::time::sleep(settling).await;
     let costs = Costs::now(running);
+    let pages = running.metrics().await?;
     let connections = stage.target.connections() - connections;
-    let nodes = stage.node_times().await?.into_iter().zip(&earlier);
+    let nodes = stage.node_times(&pages)?.into_iter().zip(&earlier);
     let nodes: Vec<NodeTimes> = nodes.map(|(now, earlier)| now.since(earlier)).collect();
     let mut sample = sample(&sent, tally, &costs.since(&before), memory);
     serial::record(&mut sample, &nodes, sent.messages, stage.workload.domains == 1);
+    let replicas = pages.len().clamp(1, REPLICAS) as f64;
+    if let Some((now, earlier)) = Counts::of(&pages).zip(Counts::of(&earlier_pages)) {
+        now.per_message(earlier, sent.messages).record(&mut sample, replicas);
+    }
+    if stage.system.nodes().is_some() {
+        costs.record_nodes(&before, &mut sample, sent.messages);
+    }
     if let Some(&written) = sample.metrics.get(&Metric::Written) {
         sample.metrics.insert(Metric::Connections, f64::from(connections));
-        let replicas = f64::from(stage.system.nodes().unwrap_or(1).min(REPLICAS));
         sample.metrics.insert(Metric::WrittenPerReplica, written / replicas);
     }
     if let Some((before, after)) = traffic.zip(exchanged(&running.peers).await) {
@@ -259,10 +281,14 @@ pub async fn measure(stage: &Testbed<'_>, load: Load) -> Result<Sample> {
 }
 
 /// Resource usage of the system under test, the benchmark itself and the whole machine.
+#[derive(Default)]
 struct Costs {
     system: Usage,
     bench: Usage,
     processors: CpuTimes,
+    /// The CPU time of each of the system's process trees.
+    nodes: Vec<Duration>,
+    switches: Switches,
 }
 
 impl Costs {
@@ -271,7 +297,19 @@ impl Costs {
         // The processes of the system under test are children of this process, so its usage
         // includes theirs. Subtract it to get the benchmark's own usage.
         let bench = Usage::of(&[std::process::id()]).since(system);
-        Self { system, bench, processors: CpuTimes::now() }
+        let nodes = running.processes.iter().map(|node| Usage::of(&[*node]).cpu).collect();
+        let switches = Switches::of(&running.processes);
+        Self { system, bench, processors: CpuTimes::now(), nodes, switches }
+    }
+
+    /// Adds the busiest node's CPU time and the context switches since `earlier` to a sample.
+    fn record_nodes(&self, earlier: &Self, sample: &mut Sample, messages: u32) {
+        let times =
+            self.nodes.iter().zip(&earlier.nodes).map(|(now, then)| now.saturating_sub(*then));
+        let busiest = times.max().unwrap_or_default().as_secs_f64() * 1e6;
+        let switches = self.switches.since(&earlier.switches) as f64;
+        let all = [(Metric::BusiestCpu, busiest), (Metric::Switches, switches)];
+        sample.metrics.extend(all.map(|(metric, total)| (metric, total / f64::from(messages))));
     }
 
     fn since(&self, earlier: &Self) -> Self {
@@ -279,6 +317,7 @@ impl Costs {
             system: self.system.since(earlier.system),
             bench: self.bench.since(earlier.bench),
             processors: self.processors.since(earlier.processors),
+            ..Self::default()
         }
     }
 }

@@ -3,12 +3,12 @@
 use std::fmt;
 
 use Bound::{AtLeast, AtMost};
-use Measure::{Absolute, CpuOver, PercentOfLimit, TimesPostfix};
+use Measure::{Absolute, CpuOver, PercentOfLimit, TimesPostfix, TimesRelease};
 
 use super::report::Report;
 use super::results::Metric;
 use super::statistics::Spread;
-use super::systems::System::{self, Convoy, Convoy3, Release};
+use super::systems::System::{self, Convoy, Convoy3};
 
 /// A metric and the bound that it should meet.
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +35,7 @@ pub enum Bound {
 #[derive(Clone, Copy, Debug)]
 enum Measure {
     TimesPostfix,
+    TimesRelease,
     PercentOfLimit,
     /// The CPU time per message as a multiple of that of another system.
     CpuOver(System),
@@ -67,12 +68,19 @@ const GOALS: &[(&str, &[Row])] = &[
             ("three nodes, x postfix", Convoy3, TimesPostfix, AtLeast(6.0)),
             ("one node, written/byte", Convoy, Absolute(Metric::Written), AtMost(1.5)),
             ("three nodes, written/byte", Convoy3, Absolute(Metric::Written), AtMost(4.5)),
-            ("one node, CPU x release", Convoy, CpuOver(Release), AtMost(0.9)),
+            ("three nodes, x release", Convoy3, TimesRelease, AtLeast(1.3)),
             ("three nodes, CPU x one node", Convoy3, CpuOver(Convoy), AtMost(2.1)),
         ],
     ),
     ("handshakes", &[("% of a bare server", Convoy, PercentOfLimit, AtLeast(70.0))]),
-    ("domains-1000", DOMAINS),
+    (
+        "domains-1000",
+        &[
+            ("one node, % of one domain", Convoy, Absolute(Metric::DomainsRate), AtLeast(90.0)),
+            ("three nodes, % of one domain", Convoy3, Absolute(Metric::DomainsRate), AtLeast(90.0)),
+            ("three nodes, connections", Convoy3, Absolute(Metric::Connections), AtMost(300.0)),
+        ],
+    ),
     ("domains-1000-hops", DOMAINS),
     // A quadratic cost would give 400.
     (
@@ -171,7 +179,10 @@ const LOOKUP: &[Row] = &[("slowest lookup, ms", Convoy, Absolute(Metric::Lookup)
 const CAMPAIGN: &[Row] = &[
     ("one node, x postfix", Convoy, TimesPostfix, AtLeast(6.5)),
     ("one node, CPU x floor", Convoy, Absolute(Metric::CpuOverFloor), AtMost(1.45)),
-    ("one node, CPU x release", Convoy, CpuOver(Release), AtMost(0.9)),
+    ("one node, x release", Convoy, TimesRelease, AtLeast(1.0)),
+    ("three nodes, x release", Convoy3, TimesRelease, AtLeast(1.2)),
+    ("three nodes, CPU x one node", Convoy3, CpuOver(Convoy), AtMost(1.25)),
+    ("three nodes, context switches", Convoy3, Absolute(Metric::Switches), AtMost(8.0)),
     ("three nodes, x postfix", Convoy3, TimesPostfix, AtLeast(4.8)),
     ("one node, written/byte", Convoy, Absolute(Metric::WrittenPerReplica), AtMost(0.25)),
     (
@@ -237,6 +248,7 @@ impl Goal {
         let ratio = |to| report.ratio(scenario, self.system, to);
         match self.measure {
             TimesPostfix => ratio(System::Postfix),
+            TimesRelease => ratio(self.system.in_release()?),
             PercentOfLimit => ratio(System::Straight).map(|ratio| ratio.times(100.0)),
             CpuOver(to) => report.ratio_of(Metric::Cpu, self.scenario, self.system, to),
             Absolute(figure) => report.spread(self.scenario, self.system, figure),

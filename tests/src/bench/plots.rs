@@ -39,7 +39,7 @@ pub fn page(report: &Report) -> String {
         let (name, about) = (scenario.name, scenario.description());
         let _infallible = write!(page, "<h2>{name}</h2><p>{about}</p>");
         page += &table(&report.rows(scenario));
-        for (title, rows) in report.serial_tables(name) {
+        for (title, rows) in report.detail_tables(name) {
             let _infallible = write!(page, "<h3>{title}</h3>{}", table(&rows));
         }
         page += &bars(report, scenario);

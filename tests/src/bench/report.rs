@@ -1,10 +1,12 @@
 //! The benchmark report: the results of all runs, as text tables and as JSON.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
 use super::goals::{self, Goal};
+use super::rates::{self, Level, Levels};
 use super::results::{Metric, Sample};
 use super::scenarios::Scenario;
 use super::serial::{self, Cost, Part};
@@ -104,10 +106,9 @@ impl Report {
         Spread::of(&self.of(scenario, system).filter_map(pair).collect::<Vec<_>>())
     }
 
-    /// The CPU time per message as a multiple of the earlier release's, for one node of Convoy.
-    fn cpu_to_release(&self, scenario: &str, system: System) -> Option<Spread> {
-        let ratio = self.ratio_of(Metric::Cpu, scenario, system, System::Release);
-        ratio.filter(|_| system == System::Convoy)
+    /// A metric as a multiple of that of as many nodes of the earlier release.
+    fn to_release(&self, figure: Metric, scenario: &str, system: System) -> Option<Spread> {
+        self.ratio_of(figure, scenario, system, system.in_release()?)
     }
 
     /// Whether every run produced a result.
@@ -145,7 +146,7 @@ impl Report {
                     text += &format!("{}, round {}: {why}\n", run.system.name(), run.round);
                 }
             }
-            for (title, rows) in self.serial_tables(name) {
+            for (title, rows) in self.detail_tables(name) {
                 text += &format!("\n{name}: {title}\n{}", aligned(&rows));
             }
         }
@@ -186,9 +187,9 @@ impl Report {
         if has_ratios {
             head.extend(["x postfix", "% of limit"].map(str::to_owned));
         }
-        let has_release = systems.contains(&System::Release);
+        let has_release = systems.iter().any(|system| system.is_release());
         if has_release {
-            head.push("CPU x release".to_owned());
+            head.extend(["x release", "CPU x release"].map(str::to_owned));
         }
         head.extend(columns.iter().map(|figure| figure.title().to_owned()));
         let row = |system: &System| {
@@ -201,7 +202,8 @@ impl Report {
                 ]);
             }
             if has_release {
-                row.push(format_spread(self.cpu_to_release(name, *system), 2));
+                let ratio = |figure| format_spread(self.to_release(figure, name, *system), 2);
+                row.extend([Metric::Rate, Metric::Cpu].map(ratio));
             }
             row.extend(columns.iter().map(|figure| {
                 let spread = self.spread(name, *system, *figure);
@@ -221,9 +223,38 @@ impl Report {
         serial::busiest(&rounds.collect::<Vec<_>>())
     }
 
-    /// The title and the table of the serial parts of each system that reports any.
+    fn levels(&self, scenario: &str, system: System) -> Levels {
+        let rounds = self.of(scenario, system).filter_map(|run| run.result.as_ref().ok());
+        rates::medians(&rounds.collect::<Vec<_>>())
+    }
+
+    /// The titles and the rows of the tables that follow the main table of a scenario.
     #[must_use]
-    pub fn serial_tables(&self, scenario: &str) -> Vec<(String, Vec<Vec<String>>)> {
+    pub fn detail_tables(&self, scenario: &str) -> Vec<(String, Vec<Vec<String>>)> {
+        [self.level_tables(scenario), self.serial_tables(scenario)].concat()
+    }
+
+    fn level_tables(&self, scenario: &str) -> Vec<(String, Vec<Vec<String>>)> {
+        let titles = rates::COLUMNS.iter().map(|figure| figure.title());
+        let head: Vec<String> = std::iter::once("").chain(titles).map(str::to_owned).collect();
+        let row = |(level, figures): (Level, BTreeMap<Metric, f64>)| {
+            let cell = |figure: &Metric| {
+                let shown = figures.get(figure).map(|it| format!("{it:.*}", figure.digits()));
+                shown.unwrap_or_else(|| "-".to_owned())
+            };
+            let cells = rates::COLUMNS.iter().map(cell);
+            std::iter::once(level.name().to_owned()).chain(cells).collect()
+        };
+        let table = |system: System| {
+            let mut rows = vec![head.clone()];
+            rows.extend(self.levels(scenario, system).into_iter().map(row));
+            (rows.len() > 1).then(|| (format!("cost per message of {}", system.name()), rows))
+        };
+        self.systems(scenario).into_iter().filter_map(table).collect()
+    }
+
+    /// The title and the table of the serial parts of each system that reports any.
+    fn serial_tables(&self, scenario: &str) -> Vec<(String, Vec<Vec<String>>)> {
         let head = ["part", "scope", "kind", "CPU us/message", "share %", "ceiling, cores"];
         let row = |(Part { name, scope, kind }, cost): (Part, Cost)| {
             let (micros, share) = (format!("{:.1}", cost.micros), format!("{:.2}", cost.share));
@@ -310,11 +341,17 @@ impl Report {
                 "ceiling_cores": cost.ceiling(),
             })
         });
+        let levels = self.levels(scenario.name, system).into_iter().map(|(level, figures)| {
+            let figures = figures.iter().map(|(it, value)| (it.key().to_owned(), json!(value)));
+            json!({"level": level.name(), "figures": figures.collect::<Map<_, _>>()})
+        });
         json!({
             "name": system.name(),
             "ratio_to_postfix": spread(self.ratio(scenario, system, PEER)),
             "ratio_to_limit": spread(self.ratio(scenario, system, LIMIT)),
-            "cpu_to_release": spread(self.cpu_to_release(scenario.name, system)),
+            "ratio_to_release": spread(self.to_release(Metric::Rate, scenario.name, system)),
+            "cpu_to_release": spread(self.to_release(Metric::Cpu, scenario.name, system)),
+            "levels": levels.collect::<Vec<_>>(),
             "figures": figures,
             "serial_parts": parts.collect::<Vec<_>>(),
             "runs": runs.collect::<Vec<_>>(),
@@ -392,23 +429,25 @@ mod tests {
     }
 
     #[test]
-    fn one_node_is_compared_with_an_earlier_release() {
-        let times = [(System::Convoy, 400.0), (System::Convoy3, 900.0), (System::Release, 500.0)];
+    fn as_many_nodes_of_an_earlier_release_are_compared() {
+        let times = [
+            (System::Convoy, 400.0),
+            (System::Convoy3, 900.0),
+            (System::Release, 500.0),
+            (System::Release3, 1500.0),
+        ];
         let report = report_of_cpu(&times);
         let rows = report.rows(&report.scenarios[0]);
-        let column: Vec<&str> = rows.iter().map(|row| row[3].as_str()).collect();
-        assert_eq!(column, ["CPU x release", "0.80", "-", "-"]);
+        let column: Vec<&str> = rows.iter().map(|row| row[4].as_str()).collect();
+        assert_eq!(column, ["CPU x release", "0.80", "0.60", "-", "-"]);
         assert!(!report_of_cpu(&times[..2]).table().contains("x release"));
     }
 
     #[test]
     fn goals_compare_cpu_times() {
         let times = [(System::Convoy, 400.0), (System::Convoy3, 900.0), (System::Release, 500.0)];
-        let expected = [
-            ["flow: one node, CPU x release", "0.80", "<= 0.9", "reached"],
-            ["flow: three nodes, CPU x one node", "2.25", "<= 2.1", "MISSED"],
-        ];
-        assert_eq!(report_of_cpu(&times).goals().expect("two goals were measured")[1..], expected);
+        let expected = [["flow: three nodes, CPU x one node", "2.25", "<= 2.1", "MISSED"]];
+        assert_eq!(report_of_cpu(&times).goals().expect("a goal was measured")[1..], expected);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::rates::Levels;
 use super::serial::{Cost, Part};
 
 /// A scalar result of a benchmark run.
@@ -28,6 +29,22 @@ pub enum Metric {
     DeliverP99,
     /// CPU time of the system under test per message.
     Cpu,
+    /// CPU time per message of the node that used most.
+    BusiestCpu,
+    /// Context switches of the system under test per message.
+    Switches,
+    /// Log entries per message.
+    Entries,
+    /// Syncs of the write-ahead logs of all nodes per message.
+    Syncs,
+    /// Calls between nodes per message, except for the periodic ones.
+    Calls,
+    /// Heartbeats and other periodic calls per message.
+    PeriodicCalls,
+    /// Bytes sent between nodes per message, by their own count.
+    PeerBytes,
+    /// The share of the messages that were forwarded to another node.
+    Forwarded,
     /// CPU time of the cryptography that relaying one signed message takes.
     Floor,
     /// CPU time per message as a multiple of the floor.
@@ -159,6 +176,8 @@ pub struct Sample {
     pub curves: BTreeMap<Curve, Vec<(f64, f64)>>,
     /// The costs of the serial parts.
     pub parts: BTreeMap<Part, Cost>,
+    /// The results at fixed offered rates.
+    pub levels: Levels,
 }
 
 impl Curve {
@@ -209,6 +228,14 @@ impl Metric {
         Self::DeliverMedian,
         Self::DeliverP99,
         Self::Cpu,
+        Self::BusiestCpu,
+        Self::Switches,
+        Self::Entries,
+        Self::Syncs,
+        Self::Calls,
+        Self::PeriodicCalls,
+        Self::PeerBytes,
+        Self::Forwarded,
         Self::Floor,
         Self::CpuOverFloor,
         Self::NodePart,
@@ -274,6 +301,14 @@ impl Metric {
             Self::DeliverMedian => ("deliver_ms_p50", "delivered p50 ms", 1),
             Self::DeliverP99 => ("deliver_ms_p99", "p99", 1),
             Self::Cpu => ("cpu_us_per_message", "CPU us/message", 0),
+            Self::BusiestCpu => ("busiest_node_cpu_us_per_message", "busiest node", 0),
+            Self::Switches => ("context_switches_per_message", "switches", 1),
+            Self::Entries => ("log_entries_per_message", "entries", 2),
+            Self::Syncs => ("log_syncs_per_message", "syncs", 2),
+            Self::Calls => ("peer_calls_per_message", "calls", 2),
+            Self::PeriodicCalls => ("periodic_calls_per_message", "periodic calls", 2),
+            Self::PeerBytes => ("peer_bytes_per_message", "bytes", 0),
+            Self::Forwarded => ("forwarded_per_message", "forwarded", 2),
             Self::Floor => ("floor_us_per_message", "floor us", 0),
             Self::CpuOverFloor => ("cpu_to_floor", "x floor", 2),
             Self::NodePart => ("node_part_percent", "node's busiest part %", 2),

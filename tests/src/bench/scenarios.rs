@@ -15,6 +15,7 @@ use super::lookups;
 use super::noisy::noisy_tenant;
 use super::objects::{suppression, tenants};
 use super::priority::{self, priority};
+use super::rates::rates;
 use super::reports::reports;
 use super::results::{Metric, Sample};
 use super::scaling::{fan_out, rate_limit};
@@ -66,6 +67,8 @@ pub enum Method {
     Crowd,
     /// Latency at half of the maximum throughput.
     Latency,
+    /// The cost of a message at several offered rates.
+    Rates,
     /// TLS handshakes without mail.
     Handshakes,
     /// A new connection for each message.
@@ -109,6 +112,7 @@ impl Method {
             | Self::Distance
             | Self::Crowd
             | Self::Latency
+            | Self::Rates
             | Self::Backlog
             | Self::Restart
             | Self::FanOut
@@ -150,6 +154,7 @@ impl Method {
             Self::Nodes => nodes(stage, workload).await,
             Self::Crowd => crowd(stage, workload).await,
             Self::Latency => latency(stage, workload).await,
+            Self::Rates => rates(stage, workload).await,
             Self::Handshakes => handshakes(stage, workload).await,
             Self::Connections => connections(stage, workload).await,
             Self::Backlog => backlog(stage, workload).await,
@@ -268,6 +273,7 @@ impl Scenario {
 pub fn scenarios() -> Vec<Scenario> {
     let groups = [
         campaign_scenarios,
+        rate_scenarios,
         serial_scenarios,
         distance_scenarios,
         mail_scenarios,
@@ -327,6 +333,19 @@ fn campaign_scenarios() -> Vec<Scenario> {
             ..one("campaign-merge", "the campaign by XMRG, 500 recipients each", merge)
         },
         one("campaign-hops", "the campaign, with a next hop for each domain", hops),
+    ]
+}
+
+fn rate_scenarios() -> Vec<Scenario> {
+    let one = |name, about, workload| Scenario {
+        method: Method::Rates,
+        systems: CONVOY,
+        compares_release: true,
+        ..Scenario::new(name, about, Workload { amount: seconds(10), ..workload })
+    };
+    vec![
+        one("rates", "the campaign at several offered rates", campaign_workload()),
+        one("rates-4k", "4 KiB to one domain at several offered rates", default_workload()),
     ]
 }
 
@@ -394,6 +413,7 @@ fn domain_scenarios() -> Vec<Scenario> {
     vec![
         Scenario {
             systems: CLUSTER_TOO,
+            compares_release: true,
             ..rotation("domains-1000", "to 1,000 domains behind one next hop", one_hop)
         },
         rotation("domains-1000-hops", "to 1,000 domains with a next hop each", hops),

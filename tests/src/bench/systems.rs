@@ -52,6 +52,8 @@ pub enum System {
     Kumomta,
     /// A single node of the earlier release that --release names.
     Release,
+    /// Three nodes of that release on this machine.
+    Release3,
     /// One node on each machine that --host names.
     #[value(skip)]
     Remote,
@@ -142,6 +144,7 @@ impl System {
             Self::Exim => "exim",
             Self::Kumomta => "kumomta",
             Self::Release => "release",
+            Self::Release3 => "release, 3 nodes",
             Self::Remote => "convoy, remote",
         }
     }
@@ -151,7 +154,7 @@ impl System {
     pub const fn nodes(self) -> Option<u8> {
         match self {
             Self::Convoy | Self::Release => Some(1),
-            Self::Convoy3 => Some(3),
+            Self::Convoy3 | Self::Release3 => Some(3),
             Self::Convoy5 => Some(5),
             Self::Convoy9 => Some(9),
             Self::Straight
@@ -161,6 +164,19 @@ impl System {
             | Self::Kumomta
             | Self::Remote => None,
         }
+    }
+
+    /// Whether the system runs the programs that `--release` names.
+    #[must_use]
+    pub const fn is_release(self) -> bool {
+        matches!(self, Self::Release | Self::Release3)
+    }
+
+    /// The system of the earlier release with as many nodes, if there is one.
+    #[must_use]
+    pub fn in_release(self) -> Option<Self> {
+        let pairs = [(Self::Convoy, Self::Release), (Self::Convoy3, Self::Release3)];
+        pairs.into_iter().find_map(|(own, release)| (own == self).then_some(release))
     }
 
     /// Why the system cannot be measured with a workload; `None` if it can. `peers` is where
@@ -202,6 +218,7 @@ impl System {
             | Self::Convoy5
             | Self::Convoy9
             | Self::Release
+            | Self::Release3
             | Self::Remote => {
                 return None;
             }
@@ -236,9 +253,10 @@ impl System {
             Self::Convoy3 => convoy::start(setting, 3, None).await,
             Self::Convoy5 => convoy::start(setting, 5, None).await,
             Self::Convoy9 => convoy::start(setting, 9, None).await,
-            Self::Release => {
+            Self::Release | Self::Release3 => {
                 let programs = setting.release.as_ref().context("--release was not given")?;
-                convoy::start(setting, 1, Some(programs.join("mtad"))).await
+                let nodes = self.nodes().unwrap_or(1);
+                convoy::start(setting, nodes, Some(programs.join("mtad"))).await
             }
             Self::Remote => remote::start(setting).await,
             Self::Postfix => postfix::start(setting).await,

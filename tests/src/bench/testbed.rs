@@ -291,11 +291,11 @@ impl Testbed<'_> {
     }
 
     /// The times that each node reports in its metrics; none if the run does not need them.
-    pub(super) async fn node_times(&self) -> Result<Vec<NodeTimes>> {
-        let has_parts = self.workload.reads_serial_parts && self.system != System::Release;
+    pub(super) fn node_times(&self, pages: &[String]) -> Result<Vec<NodeTimes>> {
+        let has_parts = self.workload.reads_serial_parts && !self.system.is_release();
         if !has_parts && self.system != System::Remote {
             return Ok(Vec::new());
         }
-        self.running.metrics().await?.iter().map(String::as_str).map(NodeTimes::parse).collect()
+        pages.iter().map(String::as_str).map(NodeTimes::parse).collect()
     }
 }

@@ -4,6 +4,7 @@
 
 use std::collections::HashMap;
 use std::fs;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// The resource usage of processes since they started.
@@ -33,6 +34,31 @@ impl Usage {
     pub fn since(self, earlier: Self) -> Self {
         let written = self.written.saturating_sub(earlier.written);
         Self { cpu: self.cpu.saturating_sub(earlier.cpu), written }
+    }
+}
+
+/// The context switches of each thread of some processes. The kernel keeps no total in `/proc`.
+#[derive(Clone, Debug, Default)]
+pub struct Switches(HashMap<PathBuf, u64>);
+
+impl Switches {
+    /// Reads the voluntary and the involuntary switches of these processes.
+    #[must_use]
+    pub fn of(processes: &[u32]) -> Self {
+        let threads = processes.iter().flat_map(|id| fs::read_dir(format!("/proc/{id}/task")));
+        let count = |thread: fs::DirEntry| {
+            let status = fs::read_to_string(thread.path().join("status")).unwrap_or_default();
+            let kinds = ["voluntary_ctxt_switches:", "nonvoluntary_ctxt_switches:"];
+            (thread.path(), kinds.iter().map(|kind| field(&status, kind)).sum())
+        };
+        Self(threads.flatten().flatten().map(count).collect())
+    }
+
+    /// The switches since `earlier`, without those of threads that have exited meanwhile.
+    #[must_use]
+    pub fn since(&self, earlier: &Self) -> u64 {
+        let before = |thread| earlier.0.get(thread).copied().unwrap_or(0);
+        self.0.iter().map(|(thread, count)| count.saturating_sub(before(thread))).sum()
     }
 }
 
@@ -186,6 +212,13 @@ mod tests {
         let others = |own| between.others_percent(Duration::from_secs(own));
         assert_eq!((others(0), others(60)), (70.0, 0.0));
         assert_eq!(CpuTimes::of("cpu  1 2 3\ncpu0 1 2 3 4 5 6\n"), None);
+    }
+
+    #[test]
+    fn a_sleep_is_a_context_switch() {
+        let before = Switches::of(&[std::process::id()]);
+        (0..20).for_each(|_| std::thread::sleep(Duration::from_millis(1)));
+        assert!(Switches::of(&[std::process::id()]).since(&before) >= 20);
     }
 
     #[test]

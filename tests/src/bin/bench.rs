@@ -31,8 +31,8 @@ struct Arguments {
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     system: Vec<System>,
 
-    /// Directory with the optimised mtad and mtactl of an earlier release. Adds the system release
-    /// to the scenarios campaign and flow.
+    /// Directory with the optimised mtad and mtactl of an earlier release. Adds the systems release
+    /// and release3 to the scenarios campaign, flow, domains-1000 and rates.
     #[arg(long, value_name = "DIR", value_parser = programs)]
     release: Option<PathBuf>,
 
@@ -258,8 +258,8 @@ async fn run_all(arguments: &Arguments) -> Result<bool> {
     if let Some(delay) = arguments.sync_delay.filter(|_| !slow_disk::is_slowed()) {
         return Ok(slow_disk::run_slowed(delay).await?.success());
     }
-    let lacks_release = arguments.system.contains(&System::Release) && arguments.release.is_none();
-    ensure!(!lacks_release, "the system release needs --release");
+    let needs_release = arguments.system.iter().any(|system| system.is_release());
+    ensure!(!needs_release || arguments.release.is_some(), "the system release needs --release");
     let _lock = lock(&arguments.directory)?;
     let mut bench = Bench::new(&arguments.directory)?;
     bench.lines.clone_from(&arguments.line);
@@ -330,9 +330,10 @@ fn systems(arguments: &Arguments, scenario: &Scenario) -> Vec<System> {
     }
     let systems = if arguments.system.is_empty() { scenario.systems } else { &arguments.system };
     let mut systems = systems.to_vec();
-    let adds_release = scenario.compares_release && arguments.release.is_some();
-    if adds_release && !systems.contains(&System::Release) {
-        systems.push(System::Release);
+    if scenario.compares_release && arguments.release.is_some() {
+        let releases = systems.iter().filter_map(|system| system.in_release());
+        let added: Vec<System> = releases.filter(|it| !systems.contains(it)).collect();
+        systems.extend(added);
     }
     systems
 }

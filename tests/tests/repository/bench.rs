@@ -83,6 +83,20 @@ fn serial_parts_are_measured_with_a_tenant_a_webhook_and_slow_syncs() -> Result<
 }
 
 #[test]
+fn replication_is_counted_at_each_offered_rate() -> Result<()> {
+    let systems = systems("--only rates-4k --system convoy3 --messages 20")?;
+    let levels = systems[0]["levels"].as_array().cloned().unwrap_or_default();
+    ensure!(levels.len() == 4, "{systems}");
+    for level in levels {
+        for figure in ["log_entries_per_message", "log_syncs_per_message", "peer_calls_per_message"]
+        {
+            ensure!(level["figures"][figure].as_f64() > Some(0.0), "{figure}: {level}");
+        }
+    }
+    Ok(())
+}
+
+#[test]
 fn a_merged_campaign_is_replicated() -> Result<()> {
     let options = "--only campaign-merge --system convoy3 --messages 2 --recipients 40 --size 20k";
     let figures = figures(options)?;
