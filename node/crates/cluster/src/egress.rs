@@ -348,7 +348,11 @@ impl Shared {
     }
 
     async fn hung_connections(&self) -> BTreeSet<(SocketAddr, SocketAddr)> {
-        self.runtime.spawn_blocking(unanswered::connections).await.unwrap_or_default()
+        let open = self.connections.outbound();
+        if open.is_empty() {
+            return BTreeSet::new();
+        }
+        self.runtime.spawn_blocking(move || unanswered::among(&open)).await.unwrap_or_default()
     }
 
     /// Ends the connections whose server no longer answers this node but answers another, and wakes
@@ -365,15 +369,10 @@ impl Shared {
             if std::mem::replace(&mut cut_off, now.collect()) != cut_off || has_ended {
                 self.address_map.announce();
             }
-            let servers = self.connections.servers();
             let Some(dependencies) = self.dependencies.get() else { continue };
-            if servers.is_empty() {
-                continue;
-            }
             let began = tokio::time::Instant::now();
-            let mut hung = self.hung_connections().await;
+            let hung = self.hung_connections().await;
             let took = began.elapsed();
-            hung.retain(|(_, server)| servers.contains(server));
             self.note_hung(&hung);
             for server in hung.into_iter().map(|it| it.1).collect::<BTreeSet<_>>() {
                 let comparing = dependencies.compare(Trouble {
@@ -388,7 +387,7 @@ impl Shared {
                     }
                 });
             }
-            // The kernel's table lists every socket of the machine, and may be long.
+            // The search may have had to read the kernel's table of all sockets.
             tokio::time::sleep((took * 50).min(UPLINK_INTERVAL * 5)).await;
         }
     }

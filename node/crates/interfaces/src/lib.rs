@@ -3,7 +3,7 @@
 //!
 //! [`watch`] follows the kernel's state. [`control`] returns the [`AddressControl`] that changes
 //! it, either directly or through the privileged [`service`]. [`command`] runs the operator's
-//! program that moves addresses in a cloud.
+//! program that moves addresses in a cloud. [`sockets`] looks up TCP connections.
 //!
 //! The crate never changes a static address.
 
@@ -16,6 +16,7 @@ mod neighbours;
 mod netlink;
 pub mod service;
 mod snapshot;
+pub mod sockets;
 mod subscription;
 pub mod sysctl;
 #[cfg(any(test, feature = "testing"))]

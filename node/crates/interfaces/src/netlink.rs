@@ -1,4 +1,4 @@
-//! Requests to the kernel over a blocking rtnetlink socket. The kernel carries out a request in
+//! Requests to the kernel over a blocking netlink socket. The kernel carries out a request in
 //! the thread that sends it, so the caller knows between which two instants it took effect.
 
 pub(crate) mod messages;
@@ -37,7 +37,11 @@ pub(crate) struct Netlink {
 
 impl Netlink {
     pub(crate) fn open() -> io::Result<Self> {
-        let mut socket = Socket::new(NETLINK_ROUTE)?;
+        Self::of_protocol(NETLINK_ROUTE)
+    }
+
+    pub(crate) fn of_protocol(protocol: isize) -> io::Result<Self> {
+        let mut socket = Socket::new(protocol)?;
         socket.bind_auto()?;
         socket.connect(&SocketAddr::new(0, 0))?;
         // With this option, the kernel filters the routes. Before Linux 4.20, only the parser does.
@@ -165,6 +169,26 @@ impl Netlink {
                 }
             }
         }
+    }
+
+    /// Sends `requests`, each of which gets one reply or an error, and parses the replies. They
+    /// must be few enough for the replies to fit into the socket's buffer.
+    pub(crate) fn look_up<T>(
+        &mut self,
+        requests: &[Request],
+        parse: fn(&[u8]) -> Option<T>,
+    ) -> io::Result<Vec<Option<T>>> {
+        let (mut bytes, mut results) = (Vec::new(), Vec::with_capacity(requests.len()));
+        requests.iter().for_each(|request| _ = self.append(&mut bytes, request, 0));
+        self.socket.send(&bytes, 0)?;
+        while results.len() < requests.len() {
+            results.extend(self.receive()?.map(|reply| {
+                Some(reply.payload())
+                    .filter(|_| reply.message_type() != NLMSG_ERROR)
+                    .and_then(parse)
+            }));
+        }
+        Ok(results)
     }
 
     /// Appends a request to `bytes`, and returns its sequence number.

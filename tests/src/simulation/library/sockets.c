@@ -60,6 +60,11 @@ REPLACES int socket(int family, int type, int protocol) {
         set_kind(fd, CHANNEL, NULL);
         return fd;
     }
+    /* A node without sock_diag reads /proc/net/tcp, which is simulated. */
+    if (family == AF_NETLINK && protocol != NETLINK_ROUTE) {
+        errno = EPROTONOSUPPORT;
+        return -1;
+    }
     bool is_stream = (type & ~(SOCK_CLOEXEC | SOCK_NONBLOCK)) == SOCK_STREAM;
     Protocol chosen = family == AF_NETLINK ? NETLINK : is_stream ? TCP : UDP;
     return open_descriptor(new_socket(chosen, family, own_process), type);

@@ -121,9 +121,10 @@ impl LocalConnections {
         connections.add(Connection { was_seen: check.has(new.address).unwrap_or(false), ..new })
     }
 
-    /// The servers to which connections are open.
-    pub(super) fn servers(&self) -> BTreeSet<SocketAddr> {
-        self.0.lock().open().filter_map(|it| it.server).collect()
+    /// The local address and the server of each open outbound connection.
+    pub(super) fn outbound(&self) -> Vec<(SocketAddr, SocketAddr)> {
+        let ends = |it: &Connection| Some((SocketAddr::new(it.address, it.port?), it.server?));
+        self.0.lock().open().filter_map(ends).collect()
     }
 
     /// Closes the connections to `lost` that are being opened, or whose two ends are in `hung`.

@@ -1,8 +1,13 @@
-//! Finds the open connections whose peer has stopped acknowledging, from the kernel's table of
-//! sockets. A server that is merely slow still acknowledges data and keep-alive probes.
+//! Finds the open connections whose peer has stopped acknowledging. A server that is merely slow
+//! still acknowledges data and keep-alive probes.
+//!
+//! Each connection is looked up by netlink. Where that is unavailable, the kernel's table of all
+//! sockets is read instead, which takes milliseconds even if it is empty.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
+
+use convoy_interfaces::sockets::{self, Unanswered};
 
 const TABLES: [&str; 2] = ["/proc/self/net/tcp", "/proc/self/net/tcp6"];
 const ESTABLISHED: &str = "01";
@@ -11,19 +16,33 @@ const RETRANSMISSIONS: u32 = 3;
 /// The latest probe may still be answered.
 const PROBES: u32 = 2;
 
-/// The local address and the peer of each connection that gets no answer. Blocks while it reads.
-pub(super) fn connections() -> BTreeSet<(SocketAddr, SocketAddr)> {
+/// The local address and the peer of a connection.
+pub(super) type Ends = (SocketAddr, SocketAddr);
+
+/// Those of the `open` connections that get no answer. Blocks while it asks the kernel.
+pub(super) fn among(open: &[Ends]) -> BTreeSet<Ends> {
+    let found = sockets::unanswered(open).unwrap_or_default();
+    if found.iter().any(Option::is_some) {
+        let silent = open.iter().zip(found).filter(|(_, it)| it.is_some_and(is_silent));
+        return silent.map(|(ends, _)| *ends).collect();
+    }
     let tables = TABLES.map(|path| std::fs::read_to_string(path).unwrap_or_default());
-    tables.iter().flat_map(|table| table.lines()).filter_map(silent_peer).collect()
+    let silent: BTreeSet<Ends> =
+        tables.iter().flat_map(|table| table.lines()).filter_map(silent_peer).collect();
+    open.iter().copied().filter(|ends| silent.contains(ends)).collect()
+}
+
+const fn is_silent(Unanswered { retransmissions, probes }: Unanswered) -> bool {
+    retransmissions >= RETRANSMISSIONS || probes >= PROBES
 }
 
 /// Reads a line of the table, as `proc_net_tcp.rst` in the kernel's documentation describes it.
-fn silent_peer(line: &str) -> Option<(SocketAddr, SocketAddr)> {
+fn silent_peer(line: &str) -> Option<Ends> {
     let mut fields = line.split_ascii_whitespace();
     let (local, peer, state) = (fields.nth(1)?, fields.next()?, fields.next()?);
     let retransmissions = u32::from_str_radix(fields.nth(2)?, 16).ok()?;
     let probes: u32 = fields.nth(1)?.parse().ok()?;
-    if state != ESTABLISHED || (retransmissions < RETRANSMISSIONS && probes < PROBES) {
+    if state != ESTABLISHED || !is_silent(Unanswered { retransmissions, probes }) {
         return None;
     }
     Some((socket_address(local)?, socket_address(peer)?))

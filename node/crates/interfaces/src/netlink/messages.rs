@@ -23,9 +23,9 @@ const FLOATING_SECONDS_MAX: u32 = 10;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
-    pub(super) kind: u16,
-    pub(super) flags: u16,
-    pub(super) payload: Vec<u8>,
+    pub(crate) kind: u16,
+    pub(crate) flags: u16,
+    pub(crate) payload: Vec<u8>,
 }
 
 impl Request {
