@@ -1,9 +1,10 @@
 //! Group commit: the two threads that write and sync the Raft logs and votes of all groups.
 //!
-//! The committer writes all waiting changes as one batch, in the order in which they were sent. The
-//! [`syncer`] calls fsync once for all batches that were written during its previous call. Each stage
-//! takes about half of the CPU time, and one thread for both would limit a large machine. After a
-//! failure the contents of the disk are unknown, so nothing more is written.
+//! The committer writes all waiting changes as one batch, in the order in which they were sent, and
+//! syncs it. Each of the two steps takes about half of the CPU time, and one thread for both would
+//! limit a large machine. Large batches therefore go to the [`syncer`] thread, which calls fsync
+//! once for all that were written during its previous call. After a failure the contents of the
+//! disk are unknown, so nothing more is written.
 
 mod syncer;
 pub(super) mod write;
@@ -20,7 +21,7 @@ use convoy_state::machine::BodyPart;
 use prost::Message;
 use tokio::sync::Notify;
 
-use self::syncer::{FailStop, Written};
+use self::syncer::{FailStop, Syncer, Written};
 use self::write::{Done, Op, Write};
 use super::database::{Batch, Database, Family};
 use super::{FatalHook, PanicGuard, StoreError, keys};
@@ -29,6 +30,8 @@ use super::{FatalHook, PanicGuard, StoreError, keys};
 const BATCH_BYTES: usize = 4 << 20;
 /// The maximum number of writes in one batch.
 const BATCH_WRITES: usize = 1024;
+/// A smaller batch is written in less time than it takes to wake the syncer thread.
+const LARGE_BATCH_BYTES: usize = 256 << 10;
 
 /// A check of the log sizes is triggered after this many bytes are written. Prompt purging saves
 /// disk writes: a body that is deleted before its write buffer fills up is written only to the
@@ -58,7 +61,7 @@ impl Committer {
         }
     }
 
-    /// Queues a write and waits until it is on stable storage.
+    /// Queues a write and waits until it is on stable storage, or written if it needs no sync.
     pub(crate) async fn write(&self, group: GroupId, write: Write) -> Result<(), StoreError> {
         let (tx, rx) = tokio::sync::oneshot::channel();
         let done = move |result| {
@@ -87,17 +90,21 @@ impl CommitterThread {
         let grown = Arc::new(Notify::new());
         let notify = Arc::clone(&grown);
         let (written, unsynced) = channel();
-        let shared = (database, Arc::new(FailStop::new(fatal.clone())), fatal);
-        let (database, stop, fatal) = shared.clone();
-        let syncer = std::thread::Builder::new().name("syncer".to_owned()).spawn(move || {
+        let stop = Arc::new(FailStop::new(fatal.clone()));
+        let (synced, sync_stop) = (Arc::clone(&database), Arc::clone(&stop));
+        let sync = move || sync_stop.run(|| synced.sync());
+        let shared = (Arc::new(Syncer::new(Arc::clone(&database.write_timer), sync)), fatal);
+        let (syncer, fatal) = shared.clone();
+        let second = std::thread::Builder::new().name("syncer".to_owned()).spawn(move || {
             let _guard = PanicGuard { what: "the syncer thread", fatal };
-            syncer::run(&unsynced, &database.write_timer, || stop.run(|| database.sync()));
+            syncer.run(&unsynced);
         })?;
-        let (database, stop, fatal) = shared;
+        let (syncer, fatal) = shared;
         let thread = std::thread::Builder::new().name("committer".to_owned()).spawn(move || {
             let _guard = PanicGuard { what: "the committer thread", fatal };
             let mut unseen_bytes = 0;
-            run(&database, &rx, &written, |batch| {
+            let finish = |batch, is_large| syncer.submit(batch, is_large, &written);
+            run(&database, &rx, finish, |batch| {
                 unseen_bytes += batch.size_bytes();
                 if unseen_bytes >= GROWN_BYTES {
                     unseen_bytes = 0;
@@ -107,7 +114,7 @@ impl CommitterThread {
             });
         })?;
         let committer = Committer { tx: tx.clone() };
-        Ok((Self { tx, threads: Mutex::new(vec![thread, syncer]), grown }, committer))
+        Ok((Self { tx, threads: Mutex::new(vec![thread, second]), grown }, committer))
     }
 
     /// Notified whenever the logs have grown substantially.
@@ -130,7 +137,7 @@ impl CommitterThread {
 fn run<'a>(
     database: &'a Database,
     rx: &Receiver<CommitterMessage>,
-    written: &Sender<Written>,
+    finish: impl Fn(Written, bool) -> bool,
     mut write: impl FnMut(Batch<'a>) -> Result<(), StoreError>,
 ) {
     let mut stopping = false;
@@ -156,10 +163,7 @@ fn run<'a>(
         let began = database.write_timer.begin();
         let result = write(batch);
         let took = monotonic().saturating_duration_since(began);
-        if let Err(unsent) = written.send(Written { ops, result, took }) {
-            // The syncer has panicked.
-            return unsent.0.ops.into_iter().for_each(|op| (op.done)(Err(StoreError::Failed)));
-        }
+        stopping |= !finish(Written { ops, result, took }, size >= LARGE_BATCH_BYTES);
     }
 }
 
@@ -270,10 +274,9 @@ mod tests {
                 _ => panic!("written after a failure"),
             }
         };
-        let (stop, (written, unsynced)) = (FailStop::new(fatal), channel());
-        run(&database, &rx, &written, |batch| stop.run(|| write(batch)));
-        drop(written);
-        syncer::run(&unsynced, &database.write_timer, || Ok(()));
+        let (stop, syncer) = (FailStop::new(fatal), Syncer::new(Arc::default(), || Ok(())));
+        let finish = |batch, is_large| syncer.submit(batch, is_large, &channel().0);
+        run(&database, &rx, finish, |batch| stop.run(|| write(batch)));
         let results: Vec<_> = done_rx.try_iter().map(|(i, r)| (i, r.is_ok())).collect();
         assert_eq!(results, [(1, true), (2, false), (3, false)]);
         assert_eq!(fatal_rx.try_iter().count(), 1);

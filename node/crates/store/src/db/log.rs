@@ -280,8 +280,8 @@ impl GroupLog {
         Ok(())
     }
 
-    /// The index up to which log records are durably deleted. Bodies must be deleted after their
-    /// records, so that a restart never reads a record whose body is missing.
+    /// The index up to which log records are deleted in the database. Bodies must be deleted after
+    /// their records, so that a restart never reads a record whose body is missing.
     pub(crate) fn removed(&self) -> u64 {
         self.tail.lock().removed
     }

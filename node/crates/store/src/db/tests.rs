@@ -123,9 +123,10 @@ async fn stored_waits_until_the_entry_is_on_the_disk() {
     let dir = TempDir::new().unwrap();
     let store = open(&dir);
     let (go, gone) = std::sync::mpsc::channel::<()>();
-    // This callback blocks the syncer, so the next sync is delayed as on a slow disk.
+    // A large entry goes to the syncer thread. Its callback blocks that thread, so the next sync is
+    // delayed as on a slow disk.
     let slow = Box::new(move |_| gone.recv().unwrap());
-    store.log.append(vec![entry(1, 1, "", &["one"])], slow).unwrap();
+    store.log.append(vec![entry(1, 1, "", &[&"x".repeat(512 << 10)])], slow).unwrap();
     store.log.stored(1).await.unwrap();
     store.log.append(vec![entry(1, 2, "", &["two"])], Box::new(|_| {})).unwrap();
     let mut waiting = std::pin::pin!(store.log.stored(2));

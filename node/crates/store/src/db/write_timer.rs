@@ -27,7 +27,7 @@ impl WriteTimer {
     pub(crate) fn time<T>(&self, write: impl FnOnce() -> T) -> T {
         let began = self.begin();
         let result = write();
-        self.end(1, monotonic().saturating_duration_since(began));
+        self.end(1, Some(monotonic().saturating_duration_since(began)));
         result
     }
 
@@ -37,9 +37,11 @@ impl WriteTimer {
         monotonic()
     }
 
-    /// Records that the oldest `writes` have ended with one sync. They count once in the median.
-    pub(crate) fn end(&self, writes: u64, took: Duration) {
+    /// Records that the oldest `writes` have ended with one sync. They count once in the median,
+    /// or not at all if they needed no sync and `took` is `None`.
+    pub(crate) fn end(&self, writes: u64, took: Option<Duration>) {
         self.ended.fetch_add(writes, Ordering::Relaxed);
+        let Some(took) = took else { return };
         if took >= SLOW_WRITE {
             tracing::warn!("a synced write to the store took {:.1} s", took.as_secs_f64());
         }
@@ -81,9 +83,9 @@ mod tests {
         timer.begin();
         timer.begin();
         assert_eq!(timer.running(), Some(hung));
-        timer.end(2, Duration::ZERO);
+        timer.end(2, Some(Duration::ZERO));
         assert_ne!(timer.running().unwrap(), hung);
-        timer.end(1, Duration::ZERO);
+        timer.end(1, Some(Duration::ZERO));
         assert_eq!(timer.running(), None);
     }
 

@@ -1,7 +1,8 @@
 //! The second stage of the group commit: syncs what the committer has written, and acknowledges it.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::Receiver;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::mpsc::{Receiver, Sender};
 use std::time::Duration;
 
 use convoy_base::clock::monotonic;
@@ -45,21 +46,51 @@ impl FailStop {
     }
 }
 
-/// Acknowledges batches in order, each after a `sync` that began when it had been written. Returns
-/// when the committer has stopped and no batch is left.
-pub(super) fn run(
-    written: &Receiver<Written>,
-    timer: &WriteTimer,
-    mut sync: impl FnMut() -> Result<(), StoreError>,
-) {
-    let part = Part::thread("syncer", Scope::Node);
-    while let (_step, Ok(first)) = (part.step(), written.recv()) {
-        let batches: Vec<Written> = std::iter::once(first).chain(written.try_iter()).collect();
+/// What the committer and the syncer thread share in order to sync and acknowledge batches.
+pub(super) struct Syncer<S> {
+    timer: Arc<WriteTimer>,
+    sync: S,
+    /// The number of batches that the thread has been sent and has not acknowledged.
+    backlog: AtomicUsize,
+}
+
+impl<S: Fn() -> Result<(), StoreError>> Syncer<S> {
+    pub(super) const fn new(timer: Arc<WriteTimer>, sync: S) -> Self {
+        Self { timer, sync, backlog: AtomicUsize::new(0) }
+    }
+
+    /// Syncs a batch on the calling thread, unless it `is_large` or would overtake an earlier one.
+    /// It is then sent to the syncer thread. Returns false if that has panicked.
+    pub(super) fn submit(&self, batch: Written, is_large: bool, thread: &Sender<Written>) -> bool {
+        if !is_large && self.backlog.load(Ordering::Acquire) == 0 {
+            self.finish(vec![batch]);
+            return true;
+        }
+        self.backlog.fetch_add(1, Ordering::Relaxed);
+        let Err(unsent) = thread.send(batch) else { return true };
+        unsent.0.ops.into_iter().for_each(|op| (op.done)(Err(StoreError::Failed)));
+        false
+    }
+
+    /// Runs the syncer thread. Returns when the committer has stopped and no batch is left.
+    pub(super) fn run(&self, written: &Receiver<Written>) {
+        let part = Part::thread("syncer", Scope::Node);
+        while let (_step, Ok(first)) = (part.step(), written.recv()) {
+            let batches: Vec<Written> = std::iter::once(first).chain(written.try_iter()).collect();
+            let count = batches.len();
+            self.finish(batches);
+            self.backlog.fetch_sub(count, Ordering::Release);
+        }
+    }
+
+    /// Acknowledges batches in order, after a sync that began when all had been written.
+    fn finish(&self, batches: Vec<Written>) {
         let began = monotonic();
-        let synced = sync();
+        let needs_sync = batches.iter().flat_map(|it| &it.ops).any(|op| op.write.needs_sync());
+        let synced = if needs_sync { (self.sync)() } else { Ok(()) };
         let sync_took = monotonic().saturating_duration_since(began);
         let write_took = batches.iter().map(|batch| batch.took).max().unwrap_or_default();
-        timer.end(batches.len() as u64, write_took + sync_took);
+        self.timer.end(batches.len() as u64, needs_sync.then_some(write_took + sync_took));
         for Written { ops, result, .. } in batches {
             let result = result.and_then(|()| synced.clone());
             ops.into_iter().for_each(|op| (op.done)(result.clone()));
@@ -69,7 +100,8 @@ pub(super) fn run(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::mpsc::{Sender, channel};
+    use std::cell::RefCell;
+    use std::sync::mpsc::channel;
 
     use super::*;
     use crate::db::committer::write::Write;
@@ -90,20 +122,39 @@ mod tests {
         let reports = events.clone();
         let stop = FailStop::new(FatalHook::new(move |_| reports.send("fatal".into()).unwrap()));
         tx.send(batch(1, &events)).unwrap();
-        let mut first = Some((tx, first_sync));
-        let mut sync = || {
+        let first = RefCell::new(Some((tx, first_sync)));
+        let sync = || {
             events.send("sync".into()).unwrap();
             let Some((tx, result)) = first.take() else { return Ok(()) };
             (2..=3).for_each(|number| tx.send(batch(number, &events)).unwrap());
             result
         };
-        run(&rx, &WriteTimer::default(), || stop.run(&mut sync));
+        let syncer = Syncer::new(Arc::default(), || stop.run(sync));
+        syncer.backlog.store(3, Ordering::Relaxed);
+        syncer.run(&rx);
         seen.try_iter().collect()
     }
 
     #[test]
     fn the_batches_that_are_written_during_a_sync_share_the_next_one() {
         assert_eq!(events_after(Ok(())), ["sync", "1 stored", "sync", "2 stored", "3 stored"]);
+    }
+
+    #[test]
+    fn a_small_batch_is_synced_at_once_unless_an_earlier_one_waits() {
+        let ((thread, unsynced), (events, seen)) = (channel(), channel());
+        let syncer = Syncer::new(Arc::default(), || {
+            events.send("sync".into()).unwrap();
+            Ok(())
+        });
+        let submit = |number, is_large| syncer.submit(batch(number, &events), is_large, &thread);
+        assert!(submit(1, false) && submit(2, true) && submit(3, false));
+        assert_eq!(seen.try_iter().collect::<Vec<_>>(), ["sync", "1 stored"]);
+        drop(thread);
+        syncer.run(&unsynced);
+        assert_eq!(seen.try_iter().collect::<Vec<_>>(), ["sync", "2 stored", "3 stored"]);
+        assert!(syncer.submit(batch(4, &events), false, &channel().0));
+        assert_eq!(seen.try_iter().collect::<Vec<_>>(), ["sync", "4 stored"]);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use convoy_schema::storage as proto;
 use crate::db::StoreError;
 use crate::db::entry::{LogEntry, LogId};
 
-/// Called on the syncer's thread when the write is on stable storage, or has failed.
+/// Called on the thread that has synced the write, or in which it has failed.
 pub(crate) type Done = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 
 /// A change of a group's log.
@@ -28,6 +28,12 @@ pub(crate) enum Write {
 }
 
 impl Write {
+    /// False if a crash may undo the write. The write-ahead log keeps the order of writes, so a
+    /// purge is never undone without what has followed it, and is then simply repeated.
+    pub(super) const fn needs_sync(&self) -> bool {
+        !matches!(self, Self::Purge(_))
+    }
+
     /// The approximate number of bytes that this write adds to a batch.
     pub(super) fn size_bytes(&self) -> usize {
         const SMALL: usize = 64;
