@@ -456,6 +456,7 @@ impl Destination {
             in_backoff: self.in_backoff,
             is_rollup: self.config.is_shared(&self.queue.domain, &self.queue.vmta),
             is_for_probe,
+            is_first: self.sessions.len() == 1,
             queue: self.queue.clone(),
             number,
             destination: ctx.address().recipient(),

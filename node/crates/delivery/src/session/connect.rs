@@ -33,30 +33,37 @@ use crate::route::nodes::NodePath;
 use crate::route::origin::Origin;
 use crate::route::{plan, proxy_dial};
 use crate::smtp_connection::driver::{Driver, RawStream};
+use crate::smtp_connection::offers::Interest;
 use crate::smtp_connection::{Shareable, SmtpConnection};
 
 /// Takes over another queue's idle connection to `hop`, if there is one. In either case, the
 /// connection whose slot this session has received does not stay open beside it.
-pub(super) async fn reuse(
-    session: &SessionContext,
+///
+/// # Errors
+///
+/// Returns what the session must hold while it opens a connection for which others may wait.
+pub(super) async fn reuse<'a>(
+    session: &'a SessionContext,
     purpose: Requirements<'_>,
     hop: &NextHop<'_>,
     transcript: &Arc<Transcript>,
-) -> Option<Box<SmtpConnection>> {
+) -> Result<Box<SmtpConnection>, Option<Interest<'a>>> {
     let NextHop { candidate, tls_policy, origins, has_other_hosts } = hop;
     let origin = origins.as_ref().ok().and_then(|origins| origins.front().copied());
     let origin = origin.filter(|_| purpose.may_take_over());
     let terms = origin.and_then(|origin| sharing::terms(session, origin, candidate, tls_policy));
-    let link = match terms {
+    let terms = terms.map(Arc::new);
+    let link = match &terms {
         Some(terms) => {
-            sharing::take_over(session, &terms, (candidate, tls_policy), transcript).await
+            sharing::take_over(session, terms, (candidate, tls_policy), transcript).await
         }
         None => None,
     };
     sharing::close_predecessor(session).await;
-    let mut link = link?;
+    let terms = terms.filter(|_| session.is_first);
+    let mut link = link.ok_or_else(|| terms.map(|it| session.shared.offers.count_opening(it)))?;
     link.scope.has_other_hosts = *has_other_hosts;
-    Some(link)
+    Ok(link)
 }
 
 /// Waits for what each call of [`open`] needs: the OAuth token, and room under the rate limits.

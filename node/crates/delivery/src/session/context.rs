@@ -39,6 +39,8 @@ pub(crate) struct SessionContext {
     pub(crate) is_rollup: bool,
     /// Whether the session was started for a probe, and so connects despite the adaptive rate.
     pub(crate) is_for_probe: bool,
+    /// Whether the queue had no other session when this one started.
+    pub(crate) is_first: bool,
     pub(crate) queue: QueueName,
     /// The session's number within its destination.
     pub(crate) number: u64,

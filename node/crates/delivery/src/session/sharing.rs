@@ -3,7 +3,7 @@
 //! A session that has nothing to send lists its connection in `Offers` and keeps it, with all its
 //! slots. A new session of another queue plans its own route, selects its source address and looks
 //! up its TLS policy as usual. Just before it would connect, it asks for a listed connection with
-//! the same [`Terms`]. The session that gives up its connection ends.
+//! the same [`Terms`], and may wait briefly for one. The session that gives up its connection ends.
 //!
 //! A connection is listed only when all its results are committed, so the bound on in-doubt
 //! messages per connection holds across queues.
@@ -102,7 +102,7 @@ async fn ask(
 /// Takes over an idle connection that was opened on `terms`, if there is one.
 pub(crate) async fn take_over(
     session: &SessionContext,
-    terms: &Terms,
+    terms: &Arc<Terms>,
     (candidate, tls): (&Candidate, &HostTlsPolicy),
     transcript: &Arc<Transcript>,
 ) -> Option<Box<SmtpConnection>> {
@@ -115,7 +115,12 @@ pub(crate) async fn take_over(
         close_predecessor(session).await;
     }
     let mut link = loop {
-        let offer = session.shared.offers.take_fitting(terms, predecessor)?;
+        let offer = match session.shared.offers.take_fitting(terms, predecessor) {
+            Some(offer) => offer,
+            // A queue that needs several connections would not give them up for each other.
+            None if session.is_first => session.shared.offers.next_fitting(terms).await?,
+            None => return None,
+        };
         if let Some(link) = ask(session, offer).await {
             break link;
         }

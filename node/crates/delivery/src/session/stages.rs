@@ -34,9 +34,10 @@ pub(super) async fn open(
     let mut route = route::plan(session, transcript, purpose, sender).await?;
     while let Some(hop) = route.next_hop().await {
         // Another queue's idle connection has been through stages 2 and 3 already.
-        if let Some(link) = Box::pin(connect::reuse(session, purpose, &hop, transcript)).await {
-            return Ok((*link, route.take_failed_hosts()));
-        }
+        let interest = match Box::pin(connect::reuse(session, purpose, &hop, transcript)).await {
+            Ok(link) => return Ok((*link, route.take_failed_hosts())),
+            Err(interest) => interest,
+        };
         let Some(first) = route.select_source(hop).await else { continue };
         // Stage 2: connect, to this address or to an equally preferred one that answers sooner.
         let Some((mut host, driver)) = Box::pin(race::run(&mut route, first)).await else {
@@ -46,7 +47,11 @@ pub(super) async fn open(
         host.count_tls(opened.is_ok());
         match opened {
             Ok(link) => {
-                return Ok((connect::with_scope(link, host, purpose), route.take_failed_hosts()));
+                let link = connect::with_scope(link, host, purpose);
+                if let Some(interest) = interest {
+                    interest.opened(link.scope.shareable.is_some());
+                }
+                return Ok((link, route.take_failed_hosts()));
             }
             Err(error) => route.host_failed(&mut host, error),
         }

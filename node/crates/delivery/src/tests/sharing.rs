@@ -1,9 +1,11 @@
 //! Tests for the reuse of connections: sharing among domains, eviction of idle connections, and the
 //! opening of further ones.
 
+use futures_util::FutureExt as _;
 use tokio::sync::Semaphore;
 
 use super::*;
+use crate::smtp_connection::offers::Offers;
 
 /// Keeps idle connections open for the whole test.
 const PATIENT: &str = "connection-idle-timeout 10m";
@@ -290,6 +292,46 @@ async fn a_reply_about_the_mailbox_counts_for_the_queue_that_took_the_connection
     site.queue.until(|state| (state.count(Class::Bounced) == 1).then_some(())).await;
     assert_eq!(sink.sessions()[0].iter().filter(|line| line.contains("gone")).count(), 1);
     assert!(!is_in_backoff(&site, "d0.example") && is_in_backoff(&site, "d1.example"));
+}
+
+#[actix_rt::test]
+async fn queues_wait_in_turn_for_an_offer_while_enough_connections_are_being_opened() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let site = site("", &sink, "");
+    send_to(&site, [0]).await;
+    let (terms, offers) = (site.delivery.shared.offers.any_terms(), Offers::default());
+    let waits = || offers.next_fitting(&terms).now_or_never().is_none();
+    let mut opening = Vec::new();
+    while !waits() {
+        opening.push(offers.count_opening(Arc::clone(&terms)));
+        assert!(opening.len() <= 4);
+    }
+    let [mut first, mut second] = [(); 2].map(|()| Box::pin(offers.next_fitting(&terms)));
+    assert!((&mut first).now_or_never().is_none() && (&mut second).now_or_never().is_none());
+    opening.truncate(1);
+    let offered = offers.add(&terms, std::thread::current().id());
+    assert!(offers.take_fitting(&terms, None).is_none() && waits());
+    assert!((&mut second).now_or_never().is_none());
+    assert!(first.now_or_never().flatten().is_some());
+    opening.remove(0).opened(false);
+    assert!(!waits());
+    drop((second, offered));
+    assert_eq!(offers.count(), 0);
+}
+
+#[actix_rt::test]
+async fn queues_that_get_no_offer_open_their_own_connections() {
+    let gate = Arc::new(Semaphore::new(0));
+    let sink =
+        Sink::start(Behaviour { gate: Some(Arc::clone(&gate)), ..Behaviour::default() }).await;
+    let site = site("", &sink, "");
+    for number in 0..12 {
+        site.queue.submit(to(&[&format!("u@d{number}.example")]));
+    }
+    site.queue.until(|state| (state.dots.len() == 12).then_some(())).await;
+    gate.add_permits(12);
+    site.queue.until_empty().await;
+    assert_only_deliveries(&site, 12);
 }
 
 #[actix_rt::test]
