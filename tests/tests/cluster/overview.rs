@@ -75,10 +75,9 @@ async fn check_providers(cluster: &Cluster) -> Result<()> {
     };
     assert_eq!(big["source"], json!([source(GOOD, 2, 0), source(BLOCKED, 0, 1)]));
     // The nodes warn for as long as another test fills their disk quickly.
-    let overview = top(cluster, "good health", |overview| overview["level"] == "ok").await?;
     let headline = "The cluster is running, but mail to slow.test is in trouble: 100% deferred.";
-    assert_eq!(overview["headline"], headline);
-    Ok(())
+    let is_settled = |all: &Value| all["level"] == "ok" && all["headline"] == headline;
+    top(cluster, "good health, and the worst provider in the headline", is_settled).await.map(drop)
 }
 
 /// Waits until these nodes give the same start for the worst provider, and returns it.
