@@ -31,6 +31,7 @@ mod pool_routing;
 mod reading_back;
 mod refusal_waves;
 mod removed_members;
+mod replication_cost;
 mod rescue;
 mod results;
 mod rollup;

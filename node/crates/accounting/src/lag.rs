@@ -36,7 +36,7 @@ pub(crate) async fn run(
 async fn age_of_oldest_row(outbox: &dyn Outbox, progress: &Mutex<Progress>) -> Duration {
     let mut oldest = Duration::ZERO;
     for group in outbox.led() {
-        let collected = progress.lock().lags.get(&group).copied().unwrap_or_default().acknowledged;
+        let collected = progress.lock().collected(group);
         for row in outbox.rows(group, collected, 1).await {
             let at = match codec::read_row(&row.record) {
                 Ok(CollectedRow::Record(record)) => record.logged_at,

@@ -309,8 +309,8 @@ impl Accounting {
     pub async fn status(&self) -> AccountingStatus {
         let mut waiting_rows = 0;
         for group in self.outbox.led() {
-            let start = OutboxPosition::default();
-            waiting_rows += self.outbox.rows(group, start, MAX_COUNTED_ROWS).await.len();
+            let collected = self.progress.lock().collected(group);
+            waiting_rows += self.outbox.rows(group, collected, MAX_COUNTED_ROWS).await.len();
         }
         let state = self.shared.applied_state();
         let progress = self.progress.lock();
@@ -370,6 +370,8 @@ impl Accounting {
         poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             poll.tick().await;
+            self.progress.lock().is_awaited = true;
+            self.outbox.hurry();
             let mut waiting = false;
             for group in self.outbox.led() {
                 let start = OutboxPosition::default();

@@ -18,9 +18,11 @@ use std::time::Duration;
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
 use convoy_base::serial::Mutex;
+use convoy_message::RecordType;
 use convoy_state::api::Outbox;
 use convoy_state::codec::entry_size::OUTBOX_PAGE_BYTES;
-use convoy_state::model::{OutboxPosition, OutboxRow};
+use convoy_state::codec::{self, CollectedRow};
+use convoy_state::model::{NEXT_ENTRY_WAIT, OutboxPosition, OutboxRow};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
@@ -48,13 +50,18 @@ const REQUEST_BUFFER: usize = 64;
 /// How long rows accumulate before the outboxes are read again. Each pass reads every partition,
 /// and each batch becomes a log entry of the accounting group.
 const BATCH_DELAY: Duration = Duration::from_millis(200);
+/// How long a few rows that only tell of new mail wait for those of its first attempts, which then
+/// share their log entry.
+const RECEIPTS_DELAY: Duration = Duration::from_secs(1);
+/// More rows than this are worth a log entry.
+const FEW_ROWS: usize = 8;
 /// How often acknowledged rows are dropped and newly led partitions are picked up.
 const TICK: Duration = Duration::from_millis(250);
 /// Once this many rows are acknowledged, they are dropped from the outbox without waiting for the
 /// next tick.
 const ACKNOWLEDGE_ROWS: usize = 1000;
 /// Timeout for dropping acknowledged rows: a partition without a quorum must not block the others.
-const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(5);
+const ACKNOWLEDGE_TIMEOUT: Duration = NEXT_ENTRY_WAIT.saturating_add(Duration::from_secs(5));
 /// The stream is abandoned if the collector does not respond for this long.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const BACKOFF_FIRST: Duration = Duration::from_millis(50);
@@ -92,6 +99,15 @@ pub(crate) struct Progress {
     pub lags: HashMap<GroupId, Lag>,
     /// The error that currently prevents rows from being sent.
     pub error: Option<String>,
+    /// Whether a caller has waited for all rows since the last tick, so that none is held back.
+    pub is_awaited: bool,
+}
+
+impl Progress {
+    /// The position up to which the collector is known to have the rows of a partition.
+    pub(crate) fn collected(&self, group: GroupId) -> OutboxPosition {
+        self.lags.get(&group).map(|lag| lag.acknowledged).unwrap_or_default()
+    }
 }
 
 pub(crate) struct Streamer {
@@ -108,13 +124,13 @@ struct PartitionStream {
     phase: Phase,
     /// Whether the outbox may contain unsent rows.
     has_more: bool,
+    /// When the unsent rows must be sent, if they are being held back.
+    held_until: Option<Instant>,
     /// The row count of each unacknowledged batch, oldest first.
     in_flight: VecDeque<usize>,
     acknowledged: OutboxPosition,
-    /// Number of acknowledged rows that the partition has not dropped yet.
+    /// Number of acknowledged rows that the partition has not been asked to drop yet.
     to_drop: usize,
-    /// Whether a request to drop rows is in progress.
-    is_dropping: bool,
 }
 
 /// The phase of a partition's stream.
@@ -134,10 +150,10 @@ impl PartitionStream {
         Self {
             phase: Phase::Querying,
             has_more: true,
+            held_until: None,
             in_flight: VecDeque::new(),
             acknowledged: OutboxPosition { index: 0, n: 0 },
             to_drop: 0,
-            is_dropping: false,
         }
     }
 
@@ -157,6 +173,15 @@ impl PartitionStream {
             Phase::Sending(sent) if open && self.has_more => Some(sent),
             Phase::Sending(_) | Phase::Querying | Phase::Rewinding => None,
         }
+    }
+
+    /// Whether these unsent rows wait for others.
+    fn holds_back(&mut self, rows: &[OutboxRow], now: Instant) -> bool {
+        let are_few = !self.has_more && (1..=FEW_ROWS).contains(&rows.len());
+        let can_wait = are_few && rows.iter().all(is_receipt);
+        let until = self.held_until.unwrap_or(now + RECEIPTS_DELAY);
+        self.held_until = (can_wait && now < until).then_some(until);
+        self.held_until.is_some()
     }
 
     /// Handles a response, which says that rows up to `upto` are stored.
@@ -280,10 +305,10 @@ struct Session {
     last_response: Instant,
 }
 
-/// The result of dropping acknowledged rows: their number, or `None` if it failed.
+/// The result of dropping acknowledged rows.
 struct Dropped {
     group: GroupId,
-    rows: Option<usize>,
+    has_failed: bool,
 }
 
 /// The event that woke the session.
@@ -328,6 +353,7 @@ impl Session {
                     });
                 }
                 Event::Tick => {
+                    self.release_held_rows();
                     self.drop_acknowledged();
                     if let Some(left) = self.abandon_reason() {
                         return left;
@@ -347,6 +373,15 @@ impl Session {
             // once for them.
             while let Some(Ok(Some(response))) = responses.message().now_or_never() {
                 self.handle_response(&response);
+            }
+        }
+    }
+
+    fn release_held_rows(&mut self) {
+        let (now, is_awaited) = (monotonic(), std::mem::take(&mut self.progress.lock().is_awaited));
+        for partition_stream in self.partitions.values_mut() {
+            if partition_stream.held_until.is_some_and(|until| is_awaited || until <= now) {
+                (partition_stream.held_until, partition_stream.has_more) = (Some(now), true);
             }
         }
     }
@@ -389,6 +424,9 @@ impl Session {
             // limit as full.
             let bytes: usize = rows.iter().map(|row| row.record.len()).sum();
             partition_stream.has_more = rows.len() == BATCH_ROWS || bytes >= BATCH_BYTES / 2;
+            if partition_stream.holds_back(&rows, monotonic()) {
+                break;
+            }
             let Some(last) = batch.rows.last().map(|row| row.position) else { break };
             partition_stream.phase = Phase::Sending(wire::position(last));
             partition_stream.in_flight.push_back(batch.rows.len());
@@ -415,30 +453,32 @@ impl Session {
     }
 
     /// Asks the partitions to drop the rows that the collector has stored, including those sent by
-    /// an earlier leader.
+    /// an earlier leader. Rows that stay longer are not sent again, so a few are not worth a log
+    /// entry.
     fn drop_acknowledged(&mut self) {
         for (group, partition_stream) in &mut self.partitions {
-            if partition_stream.to_drop == 0 || partition_stream.is_dropping {
+            let rows = std::mem::take(&mut partition_stream.to_drop);
+            if rows == 0 {
                 continue;
             }
-            partition_stream.is_dropping = true;
-            let (group, upto, rows) =
-                (*group, partition_stream.acknowledged, partition_stream.to_drop);
+            let (group, upto) = (*group, partition_stream.acknowledged);
             let outbox = Arc::clone(&self.outbox);
             self.drops.push(Box::pin(async move {
-                let done = timeout(ACKNOWLEDGE_TIMEOUT, outbox.acknowledge(group, upto)).await;
-                Dropped { group, rows: matches!(done, Ok(Ok(()))).then_some(rows) }
+                let dropping = match rows {
+                    ACKNOWLEDGE_ROWS.. => outbox.acknowledge(group, upto),
+                    _ => outbox.acknowledge_later(group, upto),
+                };
+                let done = timeout(ACKNOWLEDGE_TIMEOUT, dropping).await;
+                Dropped { group, has_failed: !matches!(done, Ok(Ok(()))) }
             }));
         }
     }
 
     fn dropped(&mut self, dropped: &Dropped) {
         if let Some(partition_stream) = self.partitions.get_mut(&dropped.group) {
-            partition_stream.is_dropping = false;
             // If dropping failed, the rows are dropped at the next tick or by the partition's next
             // leader.
-            partition_stream.to_drop =
-                partition_stream.to_drop.saturating_sub(dropped.rows.unwrap_or(0));
+            partition_stream.to_drop += usize::from(dropped.has_failed);
         }
     }
 
@@ -454,6 +494,14 @@ impl Session {
             .iter()
             .map(|(group, partition_stream)| (*group, lag(partition_stream)))
             .collect();
+    }
+}
+
+fn is_receipt(row: &OutboxRow) -> bool {
+    match codec::read_row(&row.record) {
+        Ok(CollectedRow::Acceptance(_)) => true,
+        Ok(CollectedRow::Record(record)) => record.kind == RecordType::Receipt,
+        Ok(CollectedRow::Delay(_)) | Err(_) => false,
     }
 }
 
@@ -478,6 +526,9 @@ fn batch(group: GroupId, previous: OutboxPosition, rows: &[OutboxRow]) -> wire::
 
 #[cfg(test)]
 mod tests {
+    use convoy_base::clock::Timestamp;
+    use convoy_message::Record;
+
     use super::*;
 
     /// A batch that exceeds the maximum message size would be rejected and resent forever.
@@ -492,6 +543,22 @@ mod tests {
         check(10, 100);
         check(100 << 10, 3);
         check(5 << 20, 1);
+    }
+
+    #[test]
+    fn only_a_few_receipts_wait_for_other_rows() {
+        let row = |kind| {
+            let record = codec::record(&Record::new(kind, Timestamp(0)));
+            OutboxRow { index: 1, n: 0, record }
+        };
+        let (receipt, now) = (row(RecordType::Receipt), monotonic());
+        let mut stream = PartitionStream { has_more: false, ..PartitionStream::querying() };
+        let few = vec![receipt.clone(); FEW_ROWS];
+        assert!(stream.holds_back(&few[..1], now));
+        assert!(stream.holds_back(&few, now + RECEIPTS_DELAY / 2));
+        assert!(!stream.holds_back(&few, now + RECEIPTS_DELAY));
+        assert!(!stream.holds_back(&vec![receipt.clone(); FEW_ROWS + 1], now));
+        assert!(!stream.holds_back(&[receipt, row(RecordType::Delivery)], now));
     }
 
     #[test]

@@ -22,7 +22,7 @@ use crate::history::header_message_id;
 use crate::idempotency::KeyedRequest;
 use crate::meta::model::Change;
 use crate::meta::pause::PauseChange;
-use crate::model::{AttemptReport, FinalDot, Operation, OutboxPosition, Submission};
+use crate::model::{AttemptReport, FinalDot, Operation, OutboxPosition, Submission, Wait};
 
 /// Bodies larger than this are replicated in chunks of this size.
 pub const CHUNK_BYTES: usize = 1 << 20;
@@ -46,15 +46,15 @@ pub struct Draft {
     pub term: Option<u64>,
     /// The format version that the command needs, or in which another node encoded it; otherwise 0.
     pub format: u32,
-    /// Whether the command may wait briefly for others to share its entry.
-    pub can_wait: bool,
+    /// How long the command may wait for others to share its entry.
+    pub wait: Wait,
 }
 
 impl Draft {
     fn new(kind: proto::command::Kind, bodies: Vec<Bytes>, rows: usize) -> Self {
         let command = proto::Command { kind: Some(kind) };
         let size = command.encoded_len() + bodies.iter().map(Bytes::len).sum::<usize>();
-        Self { command, bodies, size_bytes: size, rows, term: None, format: 0, can_wait: false }
+        Self { command, bodies, size_bytes: size, rows, term: None, format: 0, wait: Wait::No }
     }
 
     /// Rebuilds a draft that another node has forwarded.
@@ -66,7 +66,7 @@ impl Draft {
         format: u32,
     ) -> Self {
         let size = command.encoded_len() + bodies.iter().map(Bytes::len).sum::<usize>();
-        Self { command, bodies, size_bytes: size, rows, term, format, can_wait: false }
+        Self { command, bodies, size_bytes: size, rows, term, format, wait: Wait::No }
     }
 
     /// Returns the command and its bodies, for forwarding to another node.

@@ -52,6 +52,8 @@ struct Progress {
     examined: OutboxPosition,
     /// The entries of those rows that the meta group may not have yet, in order.
     pending: Vec<Found>,
+    /// Held while entries are being stored, so that concurrent calls do not propose them twice.
+    learning: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl LearningOutbox {
@@ -72,6 +74,7 @@ impl LearningOutbox {
         group: GroupId,
         upto: OutboxPosition,
     ) -> Result<OutboxPosition, ReportError> {
+        let _learning = self.progress(group, |it| Arc::clone(&it.learning)).lock_owned().await;
         loop {
             let (examined, entries) = self.progress(group, |it| (it.examined, it.due(upto)));
             if let Some(&(last, _)) = entries.last() {
@@ -182,6 +185,23 @@ impl Outbox for LearningOutbox {
             }
             self.outbox.acknowledge(group, upto).await
         })
+    }
+
+    fn acknowledge_later(
+        &self,
+        group: GroupId,
+        upto: OutboxPosition,
+    ) -> BoxFuture<'_, Result<(), ReportError>> {
+        Box::pin(async move {
+            match self.learn(group, upto).await? {
+                upto if upto == OutboxPosition::default() => Ok(()),
+                upto => self.outbox.acknowledge_later(group, upto).await,
+            }
+        })
+    }
+
+    fn hurry(&self) {
+        self.outbox.hurry();
     }
 }
 

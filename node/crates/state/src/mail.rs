@@ -152,16 +152,32 @@ pub struct AttemptReport {
     /// there is a copy, the DSN is submitted separately beforehand. A DSN that is submitted twice
     /// is deduplicated by its id.
     pub copy: Option<Submission>,
-    /// Whether no connection waits for the commit, so that it can be delayed by a few milliseconds
-    /// to share a log entry.
-    pub can_wait: bool,
+    /// How long the commit can be delayed without holding up a connection.
+    pub wait: Wait,
 }
+
+/// How long a command may wait for others to share its log entry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Wait {
+    /// Not at all.
+    #[default]
+    No,
+    /// Up to 20 ms, if its partition is busy.
+    Brief,
+    /// Up to 50 ms.
+    Long,
+    /// Until another command needs an entry, but no longer than [`NEXT_ENTRY_WAIT`].
+    ForNextEntry,
+}
+
+/// How long a command waits for an entry of other commands before it gets its own.
+pub const NEXT_ENTRY_WAIT: std::time::Duration = std::time::Duration::from_secs(30);
 
 impl AttemptReport {
     /// Creates results without a DSN or copy.
     #[must_use]
     pub const fn of(locator: Locator, results: Vec<RecipientResult>) -> Self {
-        Self { locator, results, notice: None, copy: None, can_wait: false }
+        Self { locator, results, notice: None, copy: None, wait: Wait::No }
     }
 
     /// Counts the recipients by outcome. A recipient that was only moved or rescheduled, without an

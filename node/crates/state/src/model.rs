@@ -11,8 +11,8 @@ use convoy_base::id::{GroupId, Locator, NodeId, QueueName};
 pub use crate::lane::DueCursor;
 use crate::lane::Lane;
 pub use crate::mail::{
-    AttemptReport, BounceResult, Composed, Excerpt, FinalDot, LoadedMessage, OpenRecipient,
-    Operation, RecipientResult, Stored, Submission, Target, UnknownAttempt,
+    AttemptReport, BounceResult, Composed, Excerpt, FinalDot, LoadedMessage, NEXT_ENTRY_WAIT,
+    OpenRecipient, Operation, RecipientResult, Stored, Submission, Target, UnknownAttempt, Wait,
 };
 pub use crate::meta::pause::PauseRules;
 #[doc(hidden)]

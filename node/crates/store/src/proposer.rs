@@ -23,6 +23,7 @@ use convoy_state::command::{self, Draft, ENTRY_BYTES, ENTRY_COMMANDS, ENTRY_ROWS
 use convoy_state::format::formats;
 use convoy_state::machine::CommandResult;
 use convoy_state::meta::model::Cluster;
+use convoy_state::model::Wait;
 use convoy_state::watchdog::{Affects, Watchdog};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
@@ -158,13 +159,13 @@ impl Proposer {
         let bytes = self.bytes.clone().try_acquire_many_owned(kib(&draft));
         let bytes = bytes.map_err(|_| ProposalFailure::Busy)?;
         let (tx, rx) = oneshot::channel();
-        let can_wait = draft.can_wait;
+        let wait = draft.wait;
         let item =
             PendingCommand { draft, is_offered: true, when, in_doubt: false, tx, _bytes: bytes };
         match self.tx.try_send(item) {
             Ok(()) => {
                 self.linger.record_arrival();
-                self.queued(can_wait);
+                self.queued(wait);
                 Ok(rx)
             }
             Err(mpsc::error::TrySendError::Full(_)) => Err(ProposalFailure::Busy),
@@ -182,19 +183,23 @@ impl Proposer {
         let bytes = self.bytes.clone().acquire_many_owned(kib(&draft)).await;
         let bytes = bytes.map_err(|_| ProposalFailure::Stopping)?;
         let (tx, rx) = oneshot::channel();
-        let can_wait = draft.can_wait;
+        let wait = draft.wait;
         let item =
             PendingCommand { draft, is_offered: false, when, in_doubt: false, tx, _bytes: bytes };
         self.tx.send(item).await.map_err(|_| ProposalFailure::Stopping)?;
-        self.queued(can_wait);
+        self.queued(wait);
         rx.await.unwrap_or(Err(ProposalFailure::Unknown))
     }
 
-    /// Ends the wait if the command that was just queued cannot wait, or fills an entry.
-    fn queued(&self, can_wait: bool) {
-        // The proposer has already taken the entry's first command.
-        if !can_wait || 1 + MAX_WAITING - self.tx.capacity() >= ENTRY_COMMANDS {
-            self.hurry();
+    /// Shortens the wait of the next entry for a command that was just queued. The proposer does so
+    /// itself for the entry's first command, which it takes from the queue at once.
+    fn queued(&self, wait: Wait) {
+        match MAX_WAITING - self.tx.capacity() {
+            0 => {}
+            others if others + 1 >= ENTRY_COMMANDS => {
+                self.batch_wait.queued(Wait::No, Timestamp::now)
+            }
+            _ => self.batch_wait.queued(wait, Timestamp::now),
         }
     }
 
@@ -238,7 +243,7 @@ async fn run(
     let flights = Arc::new(Semaphore::new(IN_FLIGHT as usize));
     let full_flights = Arc::new(Semaphore::new(FULL_IN_FLIGHT as usize));
     let distant_flights = Arc::new(Semaphore::new(DISTANT_IN_FLIGHT as usize));
-    let (mut carried, mut last) = (None, clock::monotonic());
+    let mut carried = None;
     loop {
         // Acquire the permit before receiving a command, so that commands that arrive while an
         // entry is in flight do not wake this task.
@@ -249,8 +254,13 @@ async fn run(
             None => {
                 context.linger.wait(ENTRY_COMMANDS.saturating_sub(rx.len())).await;
                 let Some(item) = next(&mut rx, &mut stopped).await else { break };
-                if item.draft.can_wait {
-                    context.batch_wait.wait(last, Timestamp::now()).await;
+                if item.draft.wait != Wait::No {
+                    context.batch_wait.queued(item.draft.wait, Timestamp::now);
+                    tokio::select! {
+                        biased;
+                        () = context.batch_wait.wait() => {}
+                        _ = stopped.wait_for(|stopped| *stopped) => {}
+                    }
                 }
                 item
             }
@@ -259,9 +269,8 @@ async fn run(
         context.batch_wait.begin_entry();
         (batch, carried) = gather(first, &mut rx);
         if !rx.is_empty() {
-            context.batch_wait.hurry();
+            context.batch_wait.queued(Wait::No, Timestamp::now);
         }
-        last = clock::monotonic();
         if let Some(spacing) = spacing(context.group.round_trip()) {
             let is_full = is_full(&batch) || carried.is_some();
             propose(&context, batch, distant_flight).await;
@@ -393,7 +402,7 @@ async fn finish(
     };
     if !is_full(&batch) && group.round_trip() < DISTANT {
         let clients = batch.iter().filter(|item| item.is_offered).count();
-        linger.answered(clients, clock::monotonic() - began);
+        linger.answered(clients, clock::monotonic() - began, !group.round_trip().is_zero());
     }
     let mut waiting = Vec::new();
     for (slot, item) in (0u16..).zip(batch) {

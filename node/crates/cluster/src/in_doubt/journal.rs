@@ -199,6 +199,12 @@ impl Journal {
         state.open.iter().map(|(ticket, dot)| (*ticket, dot.clone())).collect()
     }
 
+    /// Whether transactions have ended since the last update, and none has begun.
+    pub(super) fn has_only_ends(&self) -> bool {
+        let state = self.state.lock();
+        state.changes.begun.is_empty() && !state.changes.ended.is_empty() && !state.changes.overflow
+    }
+
     /// Takes the changes since the last call, together with the transactions that have begun.
     pub(super) fn take_changes(&self) -> (Changes, Vec<(u64, FinalDot)>) {
         let mut state = self.state.lock();

@@ -23,6 +23,9 @@ const BATCH_DELAY: Duration = Duration::from_millis(5);
 /// Minimum interval between updates. A transaction that begins and ends within it need not be
 /// published.
 const MIN_INTERVAL: Duration = Duration::from_millis(50);
+/// How long the ends of transactions wait for the beginning of another, so as to share its update.
+/// Their results are committed, so a node that marks them meanwhile changes nothing.
+const ENDS_DELAY: Duration = Duration::from_secs(10);
 /// Response timeout. A node that exceeds it is assumed to have missed the update.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Retry interval for a node that does not respond.
@@ -52,7 +55,7 @@ pub(super) async fn run(journal: Arc<Journal>, meta: Arc<dyn Meta>, peers: Arc<d
     let (me, run) = (meta.me(), rand::random());
     let mut subscribers: BTreeMap<NodeId, Subscriber> = BTreeMap::new();
     let mut calls: JoinSet<(NodeId, bool)> = JoinSet::new();
-    let mut next = Instant::now();
+    let (mut next, mut ends_due) = (Instant::now(), None::<Instant>);
     loop {
         tokio::select! {
             () = journal.changed() => {}
@@ -63,9 +66,16 @@ pub(super) async fn run(journal: Arc<Journal>, meta: Arc<dyn Meta>, peers: Arc<d
             }
             () = tokio::time::sleep(RETRY_INTERVAL),
                 if subscribers.values().any(Subscriber::is_behind) => {}
+            () = tokio::time::sleep_until(ends_due.unwrap_or(next)), if ends_due.is_some() => {}
         }
         tokio::time::sleep_until(next.max(Instant::now() + BATCH_DELAY)).await;
-        next = Instant::now() + MIN_INTERVAL;
+        if journal.has_only_ends()
+            && !subscribers.values().any(Subscriber::is_behind)
+            && Instant::now() < *ends_due.get_or_insert(Instant::now() + ENDS_DELAY)
+        {
+            continue;
+        }
+        (next, ends_due) = (Instant::now() + MIN_INTERVAL, None);
         let cluster = Arc::clone(&cluster.borrow());
         subscribers.retain(|node, _| cluster.members.contains_key(node));
         for node in cluster.members.keys().filter(|node| **node != me) {

@@ -12,7 +12,7 @@ use convoy_config::Config;
 use convoy_message::Outcome;
 use convoy_state::api::ReportError;
 use convoy_state::codec::encode_record;
-use convoy_state::model::{BounceResult, Excerpt, RecipientResult, Target};
+use convoy_state::model::{BounceResult, Excerpt, RecipientResult, Target, Wait};
 use futures_util::{StreamExt as _, stream};
 
 use crate::content::rewrite;
@@ -127,7 +127,7 @@ impl Bouncer<'_> {
             _ => self.store.source.body(stored.locator).await.unwrap_or_default(),
         };
         let results = AttemptResults::new(&Attempt { body: &body, ..attempt }, pending);
-        match commit_results(self.store, term, results, false).await {
+        match commit_results(self.store, term, results, Wait::No).await {
             true => Ok(notified),
             false if self.store.is_stopping() => Err(ReportError::Stopping),
             false => Err(ReportError::LostLeadership),

@@ -19,7 +19,7 @@ use convoy_base::id::{GroupId, Locator, QueueName};
 use convoy_config::{Config, DomainSettings};
 use convoy_message::{Class, Envelope, Outcome};
 use convoy_state::meta::queue_pattern::PauseMatcher;
-use convoy_state::model::{Due, Excerpt, OpenRecipient, RecipientResult, Wake};
+use convoy_state::model::{Due, Excerpt, OpenRecipient, RecipientResult, Wait, Wake};
 use futures_util::{StreamExt as _, stream};
 
 use super::scan::{drop_paused_domains, spread_index};
@@ -182,7 +182,7 @@ impl NoSourceScan {
         };
         let open = stored.waiting.iter().filter(|w| claim.recipients.contains(&w.recipient));
         let pending = open.filter_map(|waiting| self.result(&stored, waiting)).collect();
-        commit_results(&self.shared.store, term, AttemptResults::new(&attempt, pending), false)
+        commit_results(&self.shared.store, term, AttemptResults::new(&attempt, pending), Wait::No)
             .await
     }
 

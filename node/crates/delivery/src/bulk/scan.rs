@@ -15,7 +15,9 @@ use convoy_base::id::{GroupId, Locator, QueueName};
 use convoy_config::{Config, DomainSettings};
 use convoy_message::{Class, Outcome, Outcomes, Status};
 use convoy_state::meta::queue_pattern::PauseMatcher;
-use convoy_state::model::{AttemptReport, BodyFault, Due, Excerpt, OpenRecipient, RecipientResult};
+use convoy_state::model::{
+    AttemptReport, BodyFault, Due, Excerpt, OpenRecipient, RecipientResult, Wait,
+};
 use futures_util::future::{BoxFuture, Shared};
 use futures_util::{StreamExt as _, stream};
 
@@ -393,7 +395,7 @@ impl Bouncer<'_> {
         let results = bounces(&attempt, recipients, outcome, is_lost);
         let outcomes: Outcomes = results.remaining().map(RecipientResult::outcomes).sum();
         let by_domain = results.of_other_domains(self.queue);
-        if !commit_results(self.store, term, results, false).await {
+        if !commit_results(self.store, term, results, Wait::No).await {
             return false;
         }
         self.store.counters().count_domains(by_domain);

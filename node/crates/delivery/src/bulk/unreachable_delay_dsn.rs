@@ -12,7 +12,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, QueueName};
 use convoy_config::{Config, DomainSettings};
 use convoy_message::Outcome;
-use convoy_state::model::{BodyFault, Due};
+use convoy_state::model::{BodyFault, Due, Wait};
 
 use super::no_source_ip::{PAGE_ROWS, next_page};
 use crate::content::rewrite;
@@ -118,7 +118,7 @@ impl DelayNotifier {
         } else {
             results::delay_dsns(&attempt, &claim.recipients, &self.outcome)
         };
-        commit_results(&self.store, term, results, false).await
+        commit_results(&self.store, term, results, Wait::No).await
     }
 }
 

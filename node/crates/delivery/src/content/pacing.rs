@@ -104,8 +104,10 @@ impl Pacer {
 
     /// Counts a result of `lane` that is being committed, until the return value is dropped.
     pub(crate) fn count_commit<'a>(&'a self, lane: &'a Lane) -> Option<CountedCommit<'a>> {
-        let began = self.windows.lock().get_mut(lane)?.commits.begin();
-        Some(CountedCommit { pacer: self, lane, began })
+        let mut windows = self.windows.lock();
+        let window = windows.get_mut(lane)?;
+        let (began, has_backlog) = (window.commits.begin(), window.has_lasting_backlog());
+        Some(CountedCommit { pacer: self, lane, began, has_backlog })
     }
 
     /// The least loaded of a queue's lanes, or `None` if one of them is not paced.
@@ -197,6 +199,8 @@ pub(crate) struct CountedCommit<'a> {
     pacer: &'a Pacer,
     lane: &'a Lane,
     began: u64,
+    /// Whether the signers had a lasting backlog of the lane when the commit began.
+    pub(crate) has_backlog: bool,
 }
 
 impl Drop for CountedCommit<'_> {

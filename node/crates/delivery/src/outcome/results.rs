@@ -14,7 +14,7 @@ use convoy_message::headers::Headers;
 use convoy_message::{Class, Outcome, Outcomes, RecordType};
 use convoy_schema::admin::{TestOutcome, TestResult};
 use convoy_state::codec::entry_size::{SPLIT_BYTES, result_bytes};
-use convoy_state::model::{AttemptReport, Excerpt, OpenRecipient, RecipientResult};
+use convoy_state::model::{AttemptReport, Excerpt, OpenRecipient, RecipientResult, Wait};
 
 use super::attempt::Attempt;
 use super::reason_codec::Reason;
@@ -228,7 +228,7 @@ impl Iterator for AttemptResults<'_> {
         let notice = dsn.and_then(|kind| dsns::build_dsn(&self.attempt, kind, &results));
         let copy = self.lacks_copy.then(|| dsns::bcc_copy(&self.attempt, &results)).flatten();
         self.lacks_copy &= copy.is_none();
-        Some(AttemptReport { locator: self.locator(), results, notice, copy, can_wait: false })
+        Some(AttemptReport { locator: self.locator(), results, notice, copy, wait: Wait::No })
     }
 }
 

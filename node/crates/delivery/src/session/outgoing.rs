@@ -49,6 +49,8 @@ pub(crate) struct LoadedBatch {
     pub(crate) situation: Option<PolicyInput>,
     /// The reaction for each of `waiting`, after a transaction with a negative reply or a failure.
     pub(crate) reactions: Vec<Reaction>,
+    /// Whether the connection goes on to its next message while the result is being committed.
+    pub(crate) is_in_background: bool,
     /// Whether the connection does not need the result to be committed at once.
     pub(crate) can_wait: bool,
     /// The envelope sender as it is stored, if it may have been rewritten.
@@ -84,6 +86,7 @@ impl LoadedBatch {
             is_split: false,
             situation: None,
             reactions: Vec::new(),
+            is_in_background: false,
             can_wait: false,
             original_sender,
         }

@@ -19,7 +19,7 @@ use convoy_message::sender_domains::SenderDomains;
 use convoy_message::{Class, Outcome, Outcomes};
 use convoy_smtp::client::{Failure, Phase, RcptResult};
 use convoy_state::format::Feature;
-use convoy_state::model::{BodyFault, RecipientResult};
+use convoy_state::model::{BodyFault, RecipientResult, Wait};
 
 use self::pending::{InDoubtTransaction, PendingCommits};
 use super::context::SessionContext;
@@ -91,7 +91,7 @@ pub(super) async fn commit<'a>(
     let is_small = || !is_large(&session.config, &loaded.body, outcomes.len());
     if failure.is_none() && !some_left && is_clean_success(session, link, &outcomes) && is_small() {
         let path = Arc::clone(&link.path);
-        loaded.can_wait = commits.are_done();
+        (loaded.is_in_background, loaded.can_wait) = (true, commits.are_done());
         let delivered = DeliveredBatch { batch, in_flight, loaded, path, outcomes, doubt };
         commits.begin(Box::pin(delivered.record(session))).await;
         let result = BatchEnd::Reported { later: None };
@@ -390,7 +390,14 @@ async fn record(
     }
     let is_signed = !loaded.head.is_empty();
     let counted = is_signed.then(|| session.shared.content.pacer.count_commit(&batch.lane));
-    if !commit_results(&session.shared.store, batch.term, results, loaded.can_wait).await {
+    let has_backlog = counted.iter().flatten().any(|commit| commit.has_backlog);
+    let wait = match (has_backlog, loaded.can_wait) {
+        // The connection's next message has to wait for the signers anyway.
+        (true, _) if loaded.is_in_background => Wait::Long,
+        (_, true) => Wait::Brief,
+        (_, false) => Wait::No,
+    };
+    if !commit_results(&session.shared.store, batch.term, results, wait).await {
         return BatchEnd::Lost;
     }
     drop(counted);

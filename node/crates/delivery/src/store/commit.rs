@@ -8,7 +8,7 @@ use convoy_base::id::Locator;
 use convoy_schema::admin::watch_event::Event;
 use convoy_state::api::ReportError;
 use convoy_state::codec::entry_size::split_report;
-use convoy_state::model::{AttemptReport, Excerpt};
+use convoy_state::model::{AttemptReport, Excerpt, Wait};
 
 use super::{QueueStore, hold, retry_until_committed};
 use crate::outcome::results::AttemptResults;
@@ -37,14 +37,14 @@ pub(crate) async fn commit_results(
     store: &QueueStore,
     term: u64,
     results: AttemptResults<'_>,
-    can_wait: bool,
+    wait: Wait,
 ) -> bool {
     let group = results.locator().group;
     let _permit = if results.is_large() { store.large_reports.permit(group).await } else { None };
     let watch = store.watches.of_message(results.message().envelope.id);
     let watched = watch.and_then(|watch| Some(Box::new((watch, results.for_watch()?))));
     let message = results.message();
-    let reports = results.map(|report| AttemptReport { can_wait, ..report });
+    let reports = results.map(|report| AttemptReport { wait, ..report });
     let is_committed = record_all(store, term, Some(message), reports).await;
     if let Some(watched) = watched.filter(|_| is_committed) {
         let (watch, result) = *watched;

@@ -31,6 +31,19 @@ pub trait Outbox: Send + Sync + 'static {
         group: GroupId,
         upto: OutboxPosition,
     ) -> BoxFuture<'_, Result<(), ReportError>>;
+
+    /// Like [`Self::acknowledge`], but waits for the partition's next log entry, up to
+    /// [`NEXT_ENTRY_WAIT`](crate::model::NEXT_ENTRY_WAIT), instead of causing one.
+    fn acknowledge_later(
+        &self,
+        group: GroupId,
+        upto: OutboxPosition,
+    ) -> BoxFuture<'_, Result<(), ReportError>> {
+        self.acknowledge(group, upto)
+    }
+
+    /// Ends the wait of the calls of [`Self::acknowledge_later`] that are in progress.
+    fn hurry(&self) {}
 }
 
 /// The interface through which the accounting collector appends to a group's Raft log.

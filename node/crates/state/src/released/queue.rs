@@ -57,7 +57,7 @@ frozen! {
         results: Vec<RecipientResult> [all, all],
         notice: Option<Submission> [some, some],
         copy: Option<Submission> [some, some],
-    } + added { can_wait }
+    } + added { wait }
 
     #[derive(Clone, Debug)]
     RecipientResult for mail::RecipientResult {

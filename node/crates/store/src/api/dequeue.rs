@@ -18,7 +18,7 @@ use convoy_state::machine::MachineError;
 use convoy_state::meta::model::Cluster;
 use convoy_state::model::{
     AttemptReport, BodyFault, Due, DueCursor, Excerpt, LoadedMessage, Operation, OutboxPosition,
-    OutboxRow, PauseRules, Stored, Submission, Target, Wake,
+    OutboxRow, PauseRules, Stored, Submission, Target, Wait, Wake,
 };
 use convoy_state::partition::keys::DueRange;
 use convoy_state::released;
@@ -277,7 +277,7 @@ impl DeliverySource for Queue {
                 None => Draft::report(report, None),
             };
             let mut draft = draft.in_term(term);
-            draft.can_wait = report.can_wait;
+            draft.wait = report.wait;
             // Wait until the result is applied, not just committed, so that a later read cannot
             // find the recipient still due.
             let result = self.propose(group, draft, AckWhen::Applied).await;
@@ -355,6 +355,22 @@ impl Outbox for Queue {
             let result = self.propose(group, Draft::acknowledge(upto), AckWhen::Committed).await;
             result.map(drop).map_err(report_error)
         })
+    }
+
+    fn acknowledge_later(
+        &self,
+        group: GroupId,
+        upto: OutboxPosition,
+    ) -> BoxFuture<'_, Result<(), ReportError>> {
+        let mut draft = Draft::acknowledge(upto);
+        draft.wait = Wait::ForNextEntry;
+        Box::pin(async move {
+            self.propose(group, draft, AckWhen::Committed).await.map(drop).map_err(report_error)
+        })
+    }
+
+    fn hurry(&self) {
+        self.members.values().for_each(|member| member.proposer.hurry());
     }
 }
 

@@ -385,6 +385,7 @@ impl Run<'_> {
             if monotonic() >= deadline {
                 return Err(Unfinished::Outbox);
             }
+            convoy_state::api::Outbox::hurry(self.queue);
             tokio::time::sleep(OUTBOX_POLL).await;
         }
     }

@@ -10,7 +10,7 @@ use convoy_message::priority::Given;
 use convoy_state::format::Feature;
 use convoy_state::lane::{DueLanes, Lane, LaneRead};
 use convoy_state::machine::{MachineError, Row, Table};
-use convoy_state::model::{Due, DueCursor};
+use convoy_state::model::{Due, DueCursor, Wait};
 use convoy_state::partition::keys::{self, DueRange};
 
 use super::reads::StateReader;
@@ -35,7 +35,11 @@ impl Queue {
         }
     }
 
-    /// Whether a new message will queue up behind a signing backlog.
+    /// A new message that will queue up behind a signing backlog loses nothing by waiting.
+    pub(crate) fn wait_of(&self, envelope: &Envelope) -> Wait {
+        if self.joins_signing_backlog(envelope) { Wait::Long } else { Wait::No }
+    }
+
     pub(crate) fn joins_signing_backlog(&self, envelope: &Envelope) -> bool {
         if self.signing_backlogs.lock().is_empty() {
             return false;

@@ -65,7 +65,7 @@ impl Queue {
         };
         let draft = Draft::submit_shared(submission, shared, recipe).keyed(keyed);
         let mut draft = self.with_tenant(self.with_history(draft, submission), submission);
-        draft.can_wait = self.joins_signing_backlog(&submission.envelope);
+        draft.wait = self.wait_of(&submission.envelope);
         // Only the state machine knows whether the base is still there.
         let result = self.propose_submission(group, draft, AckWhen::Applied, false).await;
         if matches!(result, Ok(ProposalReceipt { answer: Some(CommandResult::Refused), .. })) {

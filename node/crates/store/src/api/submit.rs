@@ -280,7 +280,7 @@ impl Queue {
         let when = if exact { AckWhen::Applied } else { AckWhen::Committed };
         let draft = self.with_history(Draft::submit(submission, pieces).keyed(keyed), submission);
         let mut draft = self.with_tenant(draft, submission);
-        draft.can_wait = self.joins_signing_backlog(&submission.envelope);
+        draft.wait = self.wait_of(&submission.envelope);
         self.propose_submission(group, draft, when, has_pieces).await
     }
 

@@ -1,47 +1,89 @@
 //! Lets commands that are not urgent share a log entry.
 //!
 //! An entry costs a sync on every replica, however few commands it has. While a backlog drains,
-//! delivery results arrive one at a time, and each would get an entry of its own. A command that
-//! can wait therefore does so until one arrives that cannot, or until the next multiple of
-//! [`SPACING`] on the wall clock. All partitions then begin their entries together, and share a sync.
+//! delivery results arrive one at a time, and each would get an entry of its own. An entry
+//! therefore begins only when the first of its commands has used up its [`Wait`]. Short waits end
+//! at multiples of their length on the wall clock, so that the entries of all partitions share a
+//! sync.
 
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, Timestamp, monotonic};
-use futures_util::FutureExt as _;
+use convoy_base::serial::Mutex;
+use convoy_state::model::{NEXT_ENTRY_WAIT, Wait};
 use tokio::sync::Notify;
-use tokio::time::timeout;
+use tokio::time::timeout_at;
 
 /// The interval between entries whose commands can all wait. A result that waits belongs to a
 /// message that a crash would deliver twice, so this is short beside a receiver's time to reply.
-const SPACING: Duration = Duration::from_millis(20);
-/// A partition whose last entry is this old does not wait.
+const BRIEF: Duration = Duration::from_millis(20);
+/// The same for mail that waits for the signers, where each entry takes CPU time from them.
+const LONG: Duration = Duration::from_millis(50);
+/// A partition whose last entry is this old expects no other command, and skips a brief wait.
 const IDLE_AFTER: Duration = Duration::from_millis(100);
 
 /// The wait of one proposer.
 #[derive(Default)]
 pub(super) struct BatchWait {
-    /// Has a permit if a command that cannot wait has been queued since the last entry began.
-    urgent: Notify,
+    times: Mutex<Times>,
+    /// Notified when the next entry must begin sooner.
+    sooner: Notify,
+}
+
+#[derive(Default)]
+struct Times {
+    /// When the previous entry began.
+    last: Option<Instant>,
+    /// When the next entry begins; `None` if it has no command yet.
+    next: Option<Instant>,
 }
 
 impl BatchWait {
-    /// Ends the wait, or prevents the next one.
+    /// Records that a command is queued for the next entry.
+    pub(super) fn queued(&self, wait: Wait, clock: impl FnOnce() -> Timestamp) {
+        let (now, mut times) = (monotonic(), self.times.lock());
+        let rest_of = |interval: Duration| {
+            let passed = clock().as_millis() % interval.as_millis() as u64;
+            interval.saturating_sub(Duration::from_millis(passed))
+        };
+        let is_busy = times.last.is_some_and(|last| now < last + IDLE_AFTER);
+        let due = now
+            + match wait {
+                Wait::Brief if is_busy => rest_of(BRIEF),
+                Wait::No | Wait::Brief => Duration::ZERO,
+                Wait::Long => rest_of(LONG),
+                Wait::ForNextEntry => NEXT_ENTRY_WAIT,
+            };
+        // The clock's milliseconds are rounded, so the same multiple can give an earlier instant.
+        if times.next.is_none_or(|next| due + Duration::from_millis(1) < next || due <= now) {
+            times.next = Some(due);
+            drop(times);
+            self.sooner.notify_waiters();
+        }
+    }
+
+    /// Ends the wait of the queued commands, if there are any.
     pub(super) fn hurry(&self) {
-        self.urgent.notify_one();
+        if self.times.lock().next.as_mut().map(|next| *next = monotonic()).is_some() {
+            self.sooner.notify_waiters();
+        }
     }
 
     /// Records that an entry is about to take the queued commands.
     pub(super) fn begin_entry(&self) {
-        self.urgent.notified().now_or_never();
+        *self.times.lock() = Times { last: Some(monotonic()), next: None };
     }
 
-    /// Waits with an entry's first command. `last` is when the previous entry began.
-    pub(super) async fn wait(&self, last: Instant, now: Timestamp) {
-        if last + IDLE_AFTER > monotonic() {
-            let passed = Duration::from_millis(now.as_millis() % SPACING.as_millis() as u64);
-            // The entry begins either way.
-            let _ = timeout(SPACING.saturating_sub(passed), self.urgent.notified()).await;
+    /// Waits until the next entry must begin.
+    pub(super) async fn wait(&self) {
+        loop {
+            // Register first, so that no notification from here on is missed.
+            let sooner = self.sooner.notified();
+            let next = self.times.lock().next.filter(|next| *next > monotonic());
+            let Some(next) = next else { return };
+            if timeout_at(next.into(), sooner).await.is_err() {
+                return;
+            }
         }
     }
 }
@@ -54,33 +96,49 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    async fn waited(batch_wait: &BatchWait, last: Instant, now_ms: u64) -> Duration {
+    async fn waited(batch_wait: &BatchWait, wait: Wait, now_ms: u64) -> Duration {
         let began = monotonic();
-        batch_wait.wait(last, Timestamp(now_ms)).await;
+        batch_wait.queued(wait, || Timestamp(now_ms));
+        batch_wait.wait().await;
+        batch_wait.begin_entry();
         monotonic() - began
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_command_waits_only_for_the_rest_of_the_interval() {
-        let (batch_wait, last) = (BatchWait::default(), monotonic());
-        assert_eq!(waited(&batch_wait, last, 1005).await, 15 * MS);
-        assert_eq!(waited(&batch_wait, last, 1037).await, 3 * MS);
+    async fn a_command_waits_only_for_the_rest_of_its_interval() {
+        let batch_wait = BatchWait::default();
+        assert_eq!(waited(&batch_wait, Wait::No, 1005).await, Duration::ZERO);
+        assert_eq!(waited(&batch_wait, Wait::Brief, 1005).await, 15 * MS);
+        assert_eq!(waited(&batch_wait, Wait::Brief, 1037).await, 3 * MS);
+        assert_eq!(waited(&batch_wait, Wait::Long, 1037).await, 13 * MS);
+        assert_eq!(waited(&batch_wait, Wait::ForNextEntry, 1037).await, NEXT_ENTRY_WAIT);
         sleep(IDLE_AFTER).await;
-        assert_eq!(waited(&batch_wait, last, 1145).await, Duration::ZERO);
+        assert_eq!(waited(&batch_wait, Wait::Brief, 1145).await, Duration::ZERO);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_command_that_cannot_wait_ends_only_the_wait_of_its_own_entry() {
+    async fn the_most_urgent_command_ends_the_wait_of_its_own_entry_only() {
         let batch_wait = BatchWait::default();
-        let arrives = async {
+        batch_wait.begin_entry();
+        for (other, expected) in [(Wait::No, 2), (Wait::Brief, 20), (Wait::ForNextEntry, 50)] {
+            let arrives = async {
+                sleep(2 * MS).await;
+                batch_wait.queued(other, || Timestamp(2));
+            };
+            let (time, ()) = tokio::join!(waited(&batch_wait, Wait::Long, 0), arrives);
+            assert_eq!(time, expected * MS, "{other:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_queued_commands_are_hurried() {
+        let batch_wait = BatchWait::default();
+        batch_wait.hurry();
+        assert_eq!(waited(&batch_wait, Wait::Long, 0).await, LONG);
+        let hurries = async {
             sleep(2 * MS).await;
             batch_wait.hurry();
         };
-        assert_eq!(tokio::join!(waited(&batch_wait, monotonic(), 0), arrives).0, 2 * MS);
-        batch_wait.hurry();
-        assert_eq!(waited(&batch_wait, monotonic(), 0).await, Duration::ZERO);
-        batch_wait.hurry();
-        batch_wait.begin_entry();
-        assert_eq!(waited(&batch_wait, monotonic(), 0).await, SPACING);
+        assert_eq!(tokio::join!(waited(&batch_wait, Wait::Long, 0), hurries).0, 2 * MS);
     }
 }

@@ -8,7 +8,9 @@
 //!
 //! The delay pays off if those clients do send again, and few other messages arrive while their
 //! entry is in flight. Mail whose arrival does not depend on acknowledgements would only be held
-//! up, so after useless delays the proposer backs off exponentially.
+//! up, so after useless delays the proposer backs off exponentially. A replicated entry costs
+//! several syncs and calls, so there a delay pays off as soon as it gathers half as many messages
+//! as the previous entry had.
 
 use std::time::Duration;
 
@@ -47,8 +49,10 @@ pub(super) struct Linger {
 impl Linger {
     /// Records that `clients` clients are about to be acknowledged, and that their commit took
     /// `took`.
-    pub(super) fn answered(&self, clients: usize, took: Duration) {
-        self.clients.lock().answered(monotonic(), clients, took);
+    pub(super) fn answered(&self, clients: usize, took: Duration, is_replicated: bool) {
+        let mut state = self.clients.lock();
+        state.is_replicated = is_replicated;
+        state.answered(monotonic(), clients, took);
     }
 
     /// Records that a client has submitted a message. An awaited client that does so has
@@ -87,16 +91,22 @@ struct Clients {
     state: State,
     /// How long the last commit took.
     took: Duration,
+    /// The number of clients that it acknowledged.
+    answered: usize,
+    is_replicated: bool,
     backoff: LingerBackoff,
 }
 
 impl Clients {
     fn answered(&mut self, now: Instant, clients: usize, took: Duration) {
         match self.state {
-            State::Gathered { late } if late * LATE_RATIO > clients => self.backoff.record_miss(),
+            State::Gathered { late } if !self.is_replicated && late * LATE_RATIO > clients => {
+                self.backoff.record_miss()
+            }
             State::Gathered { .. } => self.backoff.record_hit(),
             State::Idle | State::Away { .. } => {}
         }
+        self.answered = clients;
         // Use the faster of the last two commits, because a single slow commit does not predict the
         // next.
         let usual = took.min(std::mem::replace(&mut self.took, took));
@@ -137,6 +147,9 @@ impl Clients {
     fn waited(&mut self) {
         match std::mem::take(&mut self.state) {
             State::Away { clients: 0, .. } => self.state = State::Gathered { late: 0 },
+            State::Away { clients, .. } if self.is_replicated && clients * 2 <= self.answered => {
+                self.state = State::Gathered { late: 0 }
+            }
             State::Away { .. } => self.backoff.record_miss(),
             State::Idle | State::Gathered { .. } => {}
         }

@@ -4,9 +4,13 @@
 //! followers apply each entry separately. Followers need the commit index only to apply their
 //! entries, and no client waits for that. Under load it is therefore sent only a few times a
 //! second, piggybacked on entries where possible.
+//!
+//! Only the followers of the meta group, whose state affects how they handle mail, get requests for
+//! the commit index alone. In the other groups, the next heartbeat carries it if no entry follows.
 
 use std::time::Duration;
 
+use convoy_base::id::GroupId;
 use futures_util::{Stream, StreamExt as _, stream};
 use openraft::raft::AppendEntriesRequest;
 use tokio::time::{Instant, timeout_at};
@@ -22,6 +26,9 @@ type Request = AppendEntriesRequest<TypeConfig>;
 /// The rate limiter for the requests to one follower.
 struct CommitThrottle<S> {
     input: S,
+    /// Whether the commit index is worth a request without entries.
+    sends_notices: bool,
+    is_first: bool,
     sent_commit: Option<RaftLogId>,
     /// The earliest time for the next update of the commit index.
     next: Instant,
@@ -30,16 +37,28 @@ struct CommitThrottle<S> {
 }
 
 /// Wraps a stream of append requests so that the commit index is updated less often.
-pub(super) fn throttle_commits<S>(input: S) -> impl Stream<Item = Request> + Send + 'static
+pub(super) fn throttle_commits<S>(
+    group: GroupId,
+    input: S,
+) -> impl Stream<Item = Request> + Send + 'static
 where
     S: Stream<Item = Request> + Send + Unpin + 'static,
 {
     // Fuse the input: it may end while an update is held back, and would then be polled again after
     // that update was sent.
     let input = input.fuse();
-    let throttle = CommitThrottle { input, sent_commit: None, next: Instant::now(), pending: None };
+    let (sends_notices, next) = (group == GroupId::META, Instant::now());
+    let throttle = CommitThrottle {
+        input,
+        sends_notices,
+        is_first: true,
+        sent_commit: None,
+        next,
+        pending: None,
+    };
     stream::unfold(throttle, |mut throttle| async move {
         let request = throttle.request().await?;
+        throttle.is_first = false;
         Some((request, throttle))
     })
 }
@@ -60,7 +79,9 @@ impl<S: Stream<Item = Request> + Unpin> CommitThrottle<S> {
             if request.leader_commit == self.sent_commit {
                 return Some(request);
             }
-            if Instant::now() >= self.next {
+            // The first request of a stream must be sent, because the leader waits for its reply.
+            let is_worthwhile = self.sends_notices || self.is_first || !request.entries.is_empty();
+            if is_worthwhile && Instant::now() >= self.next {
                 return Some(self.announce(request));
             }
             if let Some(request) = self.hold_back(request) {
@@ -79,7 +100,7 @@ impl<S: Stream<Item = Request> + Unpin> CommitThrottle<S> {
     /// Holds back the request's commit index for later, and returns the request if it has entries.
     fn hold_back(&mut self, mut request: Request) -> Option<Request> {
         let last = request.entries.last().map(|entry| entry.log_id);
-        self.pending = Some(Request {
+        self.pending = self.sends_notices.then(|| Request {
             vote: request.vote,
             prev_log_id: last.or(request.prev_log_id),
             entries: Vec::new(),
@@ -116,7 +137,7 @@ mod tests {
         // This stream panics if it is polled after its end, as openraft's does.
         let input =
             stream::unfold(1, |n| async move { (n < 3).then(|| (request(None, n), n + 1)) });
-        let sent: Vec<_> = throttle_commits(Box::pin(input)).collect().await;
+        let sent: Vec<_> = throttle_commits(GroupId::META, Box::pin(input)).collect().await;
         assert_eq!(sent.len(), 2, "{sent:?}");
     }
 
@@ -128,9 +149,22 @@ mod tests {
             tokio::time::sleep(MIN_INTERVAL * 4).await;
             request(None, 4)
         }));
-        let sent = throttle_commits(stream::iter(at_once).chain(later));
+        let sent = throttle_commits(GroupId::META, stream::iter(at_once).chain(later));
         let commit = |request: &Request| request.leader_commit.map(|id| id.index());
         let sent: Vec<_> = sent.map(|r| (r.entries.len(), commit(&r))).collect().await;
         assert_eq!(sent, [(1, Some(1)), (1, Some(1)), (0, Some(3)), (0, Some(4))]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_partition_sends_its_commits_only_in_the_first_request_and_with_entries() {
+        let input = [request(None, 1), request(None, 2), request(Some(3), 2), request(None, 3)];
+        let slowly = stream::iter(input).then(|request| async {
+            tokio::time::sleep(MIN_INTERVAL * 2).await;
+            request
+        });
+        let sent = throttle_commits(GroupId::partition(0), Box::pin(slowly));
+        let commit = |request: &Request| request.leader_commit.map(|id| id.index());
+        let sent: Vec<_> = sent.map(|r| (r.entries.len(), commit(&r))).collect().await;
+        assert_eq!(sent, [(0, Some(1)), (1, Some(2))]);
     }
 }

@@ -200,7 +200,7 @@ impl Client {
                 cut.store(!is_complete(request), Ordering::Release);
                 std::future::ready(is_complete(request))
             });
-        let input = commit_notify::throttle_commits(input);
+        let input = commit_notify::throttle_commits(group, input);
         let mut peer = self.peer()?;
         let requests = input.map(move |request| wire::append_request(group, &request));
         let called = tokio::select! {

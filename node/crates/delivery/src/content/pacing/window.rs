@@ -67,7 +67,9 @@ pub(super) struct Window<W> {
     pub(super) commits: Commits,
     /// Whether the late results amounted to a backlog at the last tick.
     commits_are_late: bool,
-    /// Whether there has been a backlog for a whole tick, and ever since.
+    /// Whether many jobs of the last tick found a backlog.
+    is_busy: bool,
+    /// Whether a busy lane has reached a backlog, and has had a job for each thread ever since.
     has_lasting_backlog: bool,
 }
 
@@ -87,6 +89,7 @@ impl<W> Window<W> {
             idle_ticks: 0,
             commits: Commits::default(),
             commits_are_late: false,
+            is_busy: false,
             has_lasting_backlog: false,
         }
     }
@@ -122,11 +125,12 @@ impl<W> Window<W> {
         self.period.begun += 1;
         self.period.queued += usize::from(self.jobs >= self.backlog);
         self.jobs += 1;
+        self.has_lasting_backlog |= self.is_busy && self.jobs >= self.backlog;
     }
 
     pub(super) fn end_job(&mut self, took: Duration) {
         self.jobs -= 1;
-        self.has_lasting_backlog &= self.jobs >= self.backlog;
+        self.has_lasting_backlog &= self.jobs >= self.backlog / BACKLOG_PER_THREAD;
         self.period.fewest = self.period.fewest.min(self.jobs);
         self.latency = (self.latency * 7 + took) / 8;
         self.ended += 1;
@@ -170,8 +174,9 @@ impl<W> Window<W> {
         let next = Period { fewest: self.jobs, ..Period::default() };
         let Period { begun, queued, fewest } = std::mem::replace(&mut self.period, next);
         let shrunk = self.size - self.size / 8;
-        self.has_lasting_backlog = fewest >= self.backlog;
-        if self.has_lasting_backlog || self.commits_are_late {
+        self.is_busy = queued * QUEUED_RATIO > begun;
+        self.has_lasting_backlog &= self.is_busy;
+        if fewest >= self.backlog || self.commits_are_late {
             self.size = shrunk;
         } else if queued * QUEUED_RATIO <= begun {
             self.size = shrunk.max(self.load() * 3 / 2);
@@ -272,12 +277,18 @@ mod tests {
     }
 
     #[test]
-    fn a_backlog_is_lasting_after_a_whole_tick_and_ends_at_once() {
-        let mut window = window(BACKLOG, 0);
-        let lasts = [(); 2].map(|()| (window.tick(COMMIT_TICKS), window.has_lasting_backlog()).1);
-        assert_eq!(lasts, [false, true]);
-        window.end_job(Duration::ZERO);
-        window.begin_job();
+    fn a_backlog_is_lasting_after_a_busy_tick_while_each_thread_has_a_job() {
+        let mut window = window(2 * BACKLOG, 0);
+        let with_jobs = |window: &mut Window<u64>, jobs| {
+            (window.jobs..jobs).for_each(|_| window.begin_job());
+            (jobs..window.jobs).for_each(|_| window.end_job(Duration::ZERO));
+            window.has_lasting_backlog()
+        };
+        assert!(!with_jobs(&mut window, 2));
+        window.tick(COMMIT_TICKS);
+        let lasts = [3, BACKLOG, 2, 1, 3, BACKLOG].map(|jobs| with_jobs(&mut window, jobs));
+        assert_eq!(lasts, [false, true, true, false, false, true]);
+        window.tick(COMMIT_TICKS);
         assert!(!window.has_lasting_backlog());
     }
 

@@ -90,19 +90,19 @@ impl<'a> PendingCommits<'a> {
         BatchEnd::Reported { later: None }
     }
 
-    /// Waits until the oldest result is committed, or can no longer be committed by this node.
-    /// Never resolves if there is none.
+    /// Waits until a result is committed, or can no longer be committed by this node. That need not
+    /// be the oldest, which may be waiting for others to share its entry. Never resolves if there
+    /// is none.
     pub(crate) async fn next(&mut self) -> BatchEnd {
-        let end = poll_fn(|cx| {
+        poll_fn(|cx| {
             self.poll_all(cx);
-            match self.in_flight.front_mut().and_then(|oldest| Pin::new(oldest).take_output()) {
-                Some(end) => Poll::Ready(end),
-                None => Poll::Pending,
+            let done = self.in_flight.iter().position(|it| matches!(it, MaybeDone::Done(_)));
+            match done.and_then(|index| self.in_flight.remove(index)) {
+                Some(MaybeDone::Done(end)) => Poll::Ready(end),
+                _ => Poll::Pending,
             }
-        });
-        let end = end.await;
-        self.in_flight.pop_front();
-        end
+        })
+        .await
     }
 
     /// Waits for all pending commits. Returns false if any of them failed.

@@ -23,8 +23,18 @@ enum Source {
 
 /// Simulates some thousands of messages and returns their acknowledgement latencies, sorted.
 fn latencies(source: Source, commit: Duration, lingers: bool) -> Vec<Duration> {
+    simulate(Clients::default(), source, commit, lingers).0
+}
+
+/// Returns the latencies and the number of entries.
+fn simulate(
+    mut clients: Clients,
+    source: Source,
+    commit: Duration,
+    lingers: bool,
+) -> (Vec<Duration>, u32) {
     const MESSAGES: u32 = 20_000;
-    let (mut now, mut clients) = (monotonic(), Clients::default());
+    let (mut now, mut entries) = (monotonic(), 0);
     let (count, apart) = match source {
         Source::Sessions(count, _) | Source::PacedSessions(count, _) => (count, commit / count),
         Source::Paced(apart) => (MESSAGES + 1000, apart),
@@ -56,6 +66,7 @@ fn latencies(source: Source, commit: Duration, lingers: bool) -> Vec<Duration> {
         }
         let entry = std::mem::take(&mut waiting);
         now += commit;
+        entries += 1;
         while let Some(message) = next(&mut coming, now) {
             clients.record_arrival();
             waiting.push(message);
@@ -75,7 +86,7 @@ fn latencies(source: Source, commit: Duration, lingers: bool) -> Vec<Duration> {
         }
     }
     times.sort();
-    times
+    (times, entries)
 }
 
 #[test]
@@ -97,6 +108,18 @@ fn mail_at_a_fixed_rate_is_rarely_delayed() {
         // Without a delay, a message waits for the rest of the current commit plus its own.
         let held = times.iter().filter(|time| **time > 10 * MS).count();
         assert!(held < times.len() / 100, "{held} when {apart:?} apart");
+    }
+}
+
+#[test]
+fn a_cluster_delays_mail_at_a_fixed_rate_by_one_commit_at_most_and_only_to_save_entries() {
+    for (apart, is_frequent) in [(MS / 4, true), (MS, true), (30 * MS, false)] {
+        let [(plain, most), (times, entries)] = [false, true].map(|lingers| {
+            let clients = Clients { is_replicated: true, ..Clients::default() };
+            simulate(clients, Source::Paced(apart), 5 * MS, lingers)
+        });
+        assert!(times.last() <= Some(&(10 * MS + MARGIN_CAP)), "{apart:?}");
+        assert!(if is_frequent { entries * 3 < most * 2 } else { times == plain }, "{apart:?}");
     }
 }
 
