@@ -513,6 +513,26 @@ async fn acknowledged_rows_leave_the_outbox() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_late_acknowledgement_shares_the_entry_of_the_next_message() {
+    let dir = TempDir::new().unwrap();
+    let queue = open(&dir).await;
+    let outbox = || queue.rows(GROUP, OutboxPosition::default(), 100);
+    submit(&queue, testing::submission(1, &["a@x.example"], "text")).await;
+    settle(&queue).await;
+    let first = outbox().await.remove(0);
+    let mut late = queue.acknowledge_later(GROUP, OutboxPosition { index: first.index, n: 0 });
+    tokio::time::timeout(Duration::from_millis(300), &mut late).await.unwrap_err();
+    assert_eq!(outbox().await.len(), 1);
+
+    submit(&queue, testing::submission(2, &["a@x.example"], "text")).await;
+    tokio::time::timeout(Duration::from_secs(10), late).await.unwrap().unwrap();
+    settle(&queue).await;
+    let left: Vec<u64> = outbox().await.iter().map(|row| row.index).collect();
+    assert!(matches!(left[..], [second] if second > first.index), "{left:?}");
+    queue.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn operators_hold_schedule_and_delete() {
     let dir = TempDir::new().unwrap();
     let queue = open(&dir).await;
