@@ -194,7 +194,9 @@ async fn open_with(fixture: &str, launch: &Launch, own: &str) -> Result<(Node, S
     let directory = &launch.directory;
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let into = directory.display().to_string();
-    run("tar", &["--extract", "--no-same-owner", "--file", fixture, "--directory", &into]).await?;
+    // With its recorded modification time, the accounting file would expire once it is rotated.
+    let extract = ["--extract", "--touch", "--no-same-owner", "--file", fixture, "-C", &into];
+    run("tar", &extract).await?;
     write_own_config(directory, own)?;
     let node = Node::launch(launch).await?;
     redirect(&node, &sink).await?;
