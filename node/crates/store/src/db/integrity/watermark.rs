@@ -10,12 +10,15 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use convoy_base::serial::Mutex;
+use convoy_state::durable;
 
 use super::manifest::Manifest;
 use super::{manifest, numbered};
 
 /// The name of the file in the store's directory.
 pub(crate) const NAME: &str = "WATERMARK";
+/// The name of a new file until it is synced. A power failure could leave it filled with zeros.
+const UNSYNCED_NAME: &str = ".WATERMARK.new";
 
 /// The content of the file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,7 +38,7 @@ impl Mark {
     /// Reads the file; `None` if there is none. A corrupt one is an error of kind `InvalidData`.
     pub(crate) fn read(dir: &Path) -> io::Result<Option<Self>> {
         match fs::read(dir.join(NAME)) {
-            // A crash occurred between the creation of the file and its first write.
+            // An earlier release has crashed between the creation of the file and its first write.
             Ok(bytes) if bytes.is_empty() => Ok(None),
             Ok(bytes) => Self::decode(&bytes).map(Some).ok_or(io::ErrorKind::InvalidData.into()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -70,13 +73,17 @@ pub(crate) struct Watermark {
 impl Watermark {
     /// Starts the file for a store that was just opened, and has synced everything up to `sequence`.
     pub(crate) fn create(dir: &Path, sequence: u64) -> io::Result<Self> {
-        let mut options = OpenOptions::new();
-        let file = options.write(true).create(true).truncate(false).open(dir.join(NAME))?;
+        let is_new = !fs::metadata(dir.join(NAME)).is_ok_and(|file| file.len() > 0);
+        let path = dir.join(if is_new { UNSYNCED_NAME } else { NAME });
+        let file = OpenOptions::new().write(true).create(true).truncate(is_new).open(&path)?;
         let mark = Mark { sequence, ..Mark::default() };
         let length = mark.encode().len() as u64;
         let this = Self { dir: dir.to_owned(), file, mark: mark.into(), synced: Mutex::default() };
         this.checkpoint()?;
         this.file.set_len(length)?;
+        if is_new {
+            durable::rename(&path, &dir.join(NAME))?;
+        }
         Ok(this)
     }
 
@@ -111,8 +118,7 @@ impl Watermark {
         if manifest == synced.manifest {
             manifest_bytes = manifest_bytes.max(synced.manifest_bytes);
         } else {
-            // RocksDB may not have synced the rename of `CURRENT` yet. For a new store, this also
-            // syncs the name of this file.
+            // RocksDB may not have synced the rename of `CURRENT` yet.
             File::open(&self.dir)?.sync_all()?;
         }
         let mark = self.write(|mark| *mark = Mark { log, manifest, manifest_bytes, ..*mark })?;
@@ -132,5 +138,24 @@ impl Watermark {
         change(&mut mark);
         self.file.write_all_at(&mark.encode(), 0)?;
         Ok(*mark)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_file_gets_its_name_only_with_a_synced_mark() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        assert!(Watermark::create(dir, 7).is_err(), "there is no manifest");
+        assert!(!dir.join(NAME).exists());
+
+        fs::write(dir.join(UNSYNCED_NAME), [0; 99]).unwrap();
+        let _store = rocksdb::DB::open_default(dir).unwrap();
+        Watermark::create(dir, 7).unwrap().advance(8).unwrap();
+        assert_eq!(Mark::read(dir).unwrap().unwrap().sequence, 8);
+        assert!(!dir.join(UNSYNCED_NAME).exists());
     }
 }
