@@ -14,6 +14,7 @@ mod stats;
 pub mod storage;
 
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 pub use self::draw::describe_round;
@@ -287,7 +288,9 @@ pub enum Step {
 /// How long the load continues after the last step.
 const LOAD_AFTER_LAST_STEP: Duration = Duration::from_secs(3);
 
-/// An empty directory for a run. The process id keeps concurrent runs of one scenario apart.
+/// An empty directory for a run. The process id and a counter keep the runs of one scenario apart.
 fn directory(name: &str) -> anyhow::Result<PathBuf> {
-    crate::cluster::fresh_directory(&format!("convoy-chaos/{name}-{}", std::process::id()))
+    static RUNS: AtomicU32 = AtomicU32::new(0);
+    let run = RUNS.fetch_add(1, Ordering::Relaxed);
+    crate::cluster::fresh_directory(&format!("convoy-chaos/{name}-{}-{run}", std::process::id()))
 }
