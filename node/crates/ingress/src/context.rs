@@ -173,6 +173,7 @@ impl IngressContext {
             diverted,
             suppression,
             hooks,
+            acceptor: _,
         } = deps;
         let directory = members.borrow().directory.clone();
         let counters = Arc::new(Counters::default());

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use actix_rt::ArbiterHandle;
 use bytes::Bytes;
 use convoy_dns::Resolve;
 use convoy_dns::mx_cache::MxCache;
@@ -46,6 +47,9 @@ pub struct IngressDeps {
     pub suppression: Option<SuppressionDeps>,
     /// The HTTP client for content filters. If `None`, every hook counts as down.
     pub hooks: Option<Arc<dyn HookClient>>,
+    /// The arbiter of the listeners, which runs no session. If `None`, they use the first of those
+    /// that do.
+    pub acceptor: Option<ArbiterHandle>,
 }
 
 #[cfg(test)]
@@ -64,6 +68,7 @@ impl IngressDeps {
             diverted: None,
             suppression: None,
             hooks: None,
+            acceptor: None,
         }
     }
 }

@@ -11,7 +11,7 @@
 //! 2. What channels share: `mail_merge`, `accepted`, `tls_handshake` and `proxy_protocol`.
 //! 3. `context`, the shared state and the path to the queue, and its `deps`.
 //! 4. `submission`, which composes a message, then `filter`, `policy`, `admission` and `tenants`.
-//! 5. `vmta`, `qualify`, `replies` and `metrics`.
+//! 5. `vmta`, `qualify`, `replies`, `session_threads` and `metrics`.
 
 mod accepted;
 mod address_watch;
@@ -29,6 +29,7 @@ mod proxy_protocol;
 mod qualify;
 pub mod released;
 mod replies;
+mod session_threads;
 pub mod sink;
 pub mod smtp;
 mod submission;
@@ -79,6 +80,7 @@ pub use self::http::grpc::{GrpcBody, GrpcCaller, GrpcRefusal, MAX_GRPC_REQUEST_B
 use self::http::grpc::{GrpcEndpoint, party_of_key};
 pub use self::metrics::{Counters, IngressStats};
 use self::policy::auth::CertificateUsers;
+use self::session_threads::SessionThreads;
 use self::smtp::listener::{self, Listener, Stop};
 pub use self::submission::dedup::{DedupPeers, DedupStatus, DedupUpdate};
 pub use self::submission::suppression::SuppressionDeps;
@@ -116,7 +118,9 @@ pub struct Ingress {
     ticket_secrets: Arc<TicketSecrets>,
     /// The ACME certificate, which all TLS listeners prefer to their files.
     acme: Arc<AcmeSlot>,
-    arbiters: Arc<[ArbiterHandle]>,
+    /// The arbiter of the listeners.
+    acceptor: ArbiterHandle,
+    threads: Arc<SessionThreads>,
     phase: watch::Sender<Phase>,
     listeners: Mutex<Vec<RunningListener>>,
 }
@@ -155,8 +159,8 @@ enum SocketSource {
 }
 
 impl Ingress {
-    /// Opens the configured listeners and starts accepting mail. Listeners and connections are
-    /// spread over `arbiters` round-robin. TLS session tickets are derived from `ticket_secrets`.
+    /// Opens the configured listeners and starts accepting mail. Connections are spread over
+    /// `arbiters` round-robin. TLS session tickets are derived from `ticket_secrets`.
     ///
     /// # Errors
     ///
@@ -187,9 +191,10 @@ impl Ingress {
         arbiters: Vec<ArbiterHandle>,
         deps: impl Into<IngressDeps>,
     ) -> Result<Self, IngressError> {
-        if arbiters.is_empty() {
-            return Err(IngressError::NoArbiter);
-        }
+        let deps: IngressDeps = deps.into();
+        let acceptor = deps.acceptor.as_ref().or_else(|| arbiters.first()).cloned();
+        let (acceptor, threads) =
+            acceptor.zip(SessionThreads::new(arbiters)).ok_or(IngressError::NoArbiter)?;
         let (phase, watched) = watch::channel(Phase::OnHold);
         let ingress = Self {
             shared: Arc::new(IngressContext::new(
@@ -197,11 +202,12 @@ impl Ingress {
                 inbox,
                 watched,
                 CommitTimeouts::default(),
-                deps.into(),
+                deps,
             )),
             ticket_secrets,
             acme: Arc::default(),
-            arbiters: arbiters.into(),
+            acceptor,
+            threads: Arc::new(threads),
             phase,
             listeners: Mutex::new(Vec::new()),
         };
@@ -356,7 +362,7 @@ impl Ingress {
         id: MessageId,
     ) -> Result<TestMessage, String> {
         let (shared, (done, result)) = (Arc::clone(&self.shared), oneshot::channel());
-        self.arbiters[0].spawn_fn(move || {
+        self.threads.spawn(move || {
             actix_rt::spawn(async move {
                 let _gone =
                     done.send(Box::pin(test_message::submit(&shared, request, to, id)).await);
@@ -418,7 +424,7 @@ impl Ingress {
     }
 
     fn grpc(&self) -> GrpcEndpoint<'_> {
-        GrpcEndpoint { shared: &self.shared, arbiters: &self.arbiters }
+        GrpcEndpoint { shared: &self.shared, threads: &self.threads }
     }
 
     /// Ends the hold that `start_on_hold` began. Waiting clients are greeted, or get `421` if
@@ -559,10 +565,9 @@ impl Ingress {
             Arc::clone(&bound.socket),
             Arc::clone(state),
             Arc::clone(&self.shared),
-            Arc::clone(&self.arbiters),
+            Arc::clone(&self.threads),
         );
-        let turn = usize::from(bound.address.port()) % self.arbiters.len();
-        Listener::start_in_arbiter(&self.arbiters[turn], |_| listener)
+        Listener::start_in_arbiter(&self.acceptor, |_| listener)
     }
 }
 

@@ -45,6 +45,7 @@ impl From<IngressDeps> for crate::IngressDeps {
             diverted: deps.diverted.map(adapt),
             suppression: deps.suppression,
             hooks: deps.hooks,
+            acceptor: None,
         }
     }
 }

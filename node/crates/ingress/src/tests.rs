@@ -9,6 +9,7 @@ mod sharing;
 mod submitters;
 mod suppression;
 mod tenants;
+mod threads;
 
 use std::future::Future;
 use std::path::Path;
