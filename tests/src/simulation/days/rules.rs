@@ -15,8 +15,9 @@ const LATEST_RETRY: Duration = Duration::from_secs(630);
 const BOUNCE_AFTER: Duration = HOUR.saturating_mul(108);
 /// A failure that only one node has seen delays the expiry by an hour.
 pub(super) const EXPIRY: (Duration, Duration) = (BOUNCE_AFTER, BOUNCE_AFTER.saturating_add(HOUR));
-/// An event may stay a sixteenth longer.
-pub(super) const HISTORY: (Duration, Duration) = (DAY.saturating_mul(7), HOUR.saturating_mul(179));
+const HISTORY_MAX_AGE: Duration = DAY.saturating_mul(7);
+/// The first segment of the history is open for a sixteenth of that time, rounded up.
+const SEGMENT_TIME: Duration = HOUR.saturating_mul(11);
 /// The age counts from a file's last row, and is checked at the first row of each day.
 pub(super) const FILES: (Duration, Duration) = (DAY.saturating_mul(8), DAY.saturating_mul(10));
 
@@ -28,6 +29,12 @@ impl Looks {
     /// By when something that is due at `at` must have been seen.
     fn deadline(&self, at: Duration) -> Duration {
         self.0.iter().filter(|look| **look >= at).nth(1).map_or(Duration::MAX, |it| *it + MINUTE)
+    }
+
+    /// When the first event is deleted. Its age counts from when a majority has closed its segment.
+    pub(super) fn history(&self) -> (Duration, Duration) {
+        let closed = self.0.iter().find(|look| **look >= SEGMENT_TIME).unwrap_or(&SEGMENT_TIME);
+        (HISTORY_MAX_AGE, HISTORY_MAX_AGE + *closed)
     }
 
     /// Checks that something has happened within these times, if it `has_happened` by `now`.
@@ -79,6 +86,15 @@ mod tests {
         let holds = |hour, has_expired| looks(hour).check("", EXPIRY, has_expired).is_ok();
         assert!(holds(106, false) && !holds(106, true));
         assert!(holds(108, true) && holds(110, false) && !holds(112, false));
+    }
+
+    #[test]
+    fn only_an_outage_at_the_end_of_its_segment_lets_an_event_stay_longer() {
+        let latest = |down: std::ops::Range<u32>| {
+            let up = (0..200).filter(|hour| !down.contains(hour));
+            Looks(up.map(|hour| HOUR * hour).collect()).history().1
+        };
+        assert_eq!([0..0, 30..50, 6..20].map(latest), [179, 179, 188].map(|hour| HOUR * hour));
     }
 
     #[test]

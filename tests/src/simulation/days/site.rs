@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use convoy_base::clock::Timestamp;
 use tokio::time::{Instant, sleep};
 
-use super::rules::{EXPIRY, FILES, HISTORY, Looks};
+use super::rules::{EXPIRY, FILES, Looks};
 use super::{DAY, HOUR, MINUTE, Trouble};
 use crate::cluster::{Cluster, ClusterSpec, fresh_directory};
 use crate::node::eventually;
@@ -183,7 +183,7 @@ impl Site {
             let shown = self.cluster.mtactl(node, &["history", "--rcpt", DELIVERED]).await?;
             self.looks.check(
                 "the first event is deleted",
-                HISTORY,
+                self.looks.history(),
                 !shown.contains("delivered"),
             )?;
         }
