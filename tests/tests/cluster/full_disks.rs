@@ -206,11 +206,12 @@ async fn a_node_with_a_smaller_disk_falls_behind_and_catches_up() -> Result<()> 
     ensure!(accepted.len() == 180, "the others accepted only {} messages", accepted.len());
     let is_exhausted = async || site.cluster.log(2).find("too full to store the mail of other");
     eventually("the full node to refuse replicated mail", is_exhausted).await?;
-    // A large request of a leader can be refused while a client's message would still fit.
-    let is_full = async || site.cluster.log(2).find("MB are free on its disk");
-    eventually("the full node to refuse clients", is_full).await?;
-    let code = try_submit(site.cluster.member(2).smtp, &[address(0)], "\r\n").await?;
-    ensure!(code == 452, "the full node replied {code}");
+    // After it has emptied its WAL, the node has room until it has received more of the backlog.
+    let (server, to) = (site.cluster.member(2).smtp, [address(0)]);
+    let refuses = async || try_submit(server, &to, "\r\n").await.ok().filter(|code| *code == 452);
+    eventually("the full node to refuse clients", refuses)
+        .await
+        .with_context(|| site.cluster.log(2))?;
     let is_at_risk = async || site.cluster.status().await.ok().filter(|s| s.can_lose_any == 0);
     eventually("the status to say that no node can be lost", is_at_risk).await?;
 
