@@ -83,6 +83,10 @@ async function main() {
     const unwanted = pages.find((page) => page.startsWith("development/"));
     if (unwanted) faults.push(`"${question}" finds the development page ${unwanted}`);
   }
+  // These prefixes together reach every word of the index that begins with a letter or a digit.
+  for (const prefix of "abcdefghijklmnopqrstuvwxyz0123456789") {
+    if ((await search(prefix)).length === 0) faults.push(`"${prefix}" finds nothing`);
+  }
   for (const fault of faults) console.error(fault);
   if (faults.length > 0) process.exitCode = 1;
 }

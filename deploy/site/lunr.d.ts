@@ -15,6 +15,13 @@ declare namespace Lunr {
     add(this: Builder, section: { location: string; title: string }, attributes: object): void;
   }
 
+  interface TokenSet {
+    id: number;
+    final: boolean;
+    edges: Record<string, TokenSet>;
+    toString(this: TokenSet): string;
+  }
+
   interface QueryLexer {
     str: string;
     run(this: QueryLexer): void;
@@ -44,6 +51,7 @@ declare var lunr: {
   QueryLexer: { prototype: Lunr.QueryLexer };
   Pipeline: { registerFunction(filter: Lunr.Filter, label: string): void };
   Token: new (word: string) => Lunr.Token;
+  TokenSet: { prototype: Lunr.TokenSet };
   tokenizer: { separator: RegExp };
   idf(posting: object, documentCount: number): number;
   stemmer(token: Lunr.Token): Lunr.Token;

@@ -70,6 +70,14 @@
     this._b = 0.5;
   };
 
+  // lunr merges the nodes of its word graph that have the same key, but joins the labels and node
+  // numbers in a key without a separator. With digits as labels, different nodes can share a key.
+  // The graph then loses words and gains others, and a prefix query that reaches those throws.
+  lunr.TokenSet.prototype.toString = function () {
+    const edges = Object.entries(this.edges).map(([label, node]) => `${label}${node.id},`);
+    return `${this.final} ${edges.sort().join("")}`;
+  };
+
   // lunr reads a leading hyphen as an operator, and rejects a query such as "--dry-run".
   const { run } = lunr.QueryLexer.prototype;
   lunr.QueryLexer.prototype.run = function () {
