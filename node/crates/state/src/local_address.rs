@@ -35,6 +35,12 @@ enum State {
 }
 
 impl Loss {
+    /// The loss of an address that was gone before its connection was registered.
+    #[must_use]
+    pub const fn immediate(reason: String) -> Self {
+        Self(State::Happened(reason))
+    }
+
     /// Polls for the reason. Once it is ready, it stays ready.
     pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<String> {
         if let State::Watched(receiver) = &mut self.0 {

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 
 use super::checks::DELIVERY_TIMEOUT;
 use super::mail::{delayed, home_addresses, stalled_receiver};
@@ -56,11 +56,14 @@ impl Site {
         let took = self.mail_from(address, moved).await?.saturating_sub(moved);
         self.watcher.note(&format!("mail leaves from {address} again after {took:.2?}"));
         self.times.push((Goal::OutsideMove, took));
-        let connections = format!("ss -Htn state established src '[{address}]'");
+        let connections = format!("ss -Htnoi state established src '[{address}]'");
+        let mut open = String::new();
         eventually("the former owner to close its connections", async || {
-            self.shell(from, &connections).await.ok()?.is_empty().then_some(())
+            open = self.shell(from, &connections).await.ok()?;
+            open.is_empty().then_some(())
         })
-        .await?;
+        .await
+        .with_context(|| format!("node {from} still has {open}"))?;
         eventually("the stalled message to be sent again", async || {
             self.run.receiver_log.first_accepted(moved, |t| t.receiver == number)
         })

@@ -92,7 +92,11 @@ struct Connection {
 
 /// The connections of this node.
 #[derive(Default)]
-pub(super) struct LocalConnections(Mutex<Losses<Connection>>);
+pub(super) struct LocalConnections {
+    all: Mutex<Losses<Connection>>,
+    /// The addresses that existed when an outbound connection from them was added.
+    sources: Mutex<BTreeSet<IpAddr>>,
+}
 
 impl LocalConnections {
     /// Adds an inbound connection, or one to `server` that is being opened.
@@ -117,21 +121,36 @@ impl LocalConnections {
     }
 
     fn insert(&self, check: &dyn AddressCheck, new: Connection) -> Loss {
-        let mut connections = self.0.lock();
-        connections.add(Connection { was_seen: check.has(new.address).unwrap_or(false), ..new })
+        let mut connections = self.all.lock();
+        let was_seen = check.has(new.address).unwrap_or(false);
+        if new.server.is_some() {
+            if was_seen {
+                self.sources.lock().insert(new.address);
+            } else if self.has_left(new.address) {
+                // The address has left since the session chose it, and no further scan may follow.
+                return Loss::immediate(departure(new.address));
+            }
+        }
+        connections.add(Connection { was_seen, ..new })
+    }
+
+    /// Whether a source address that the check does not find has left. The kernel must confirm
+    /// that, because the check learns a little late of an address that has returned.
+    fn has_left(&self, source: IpAddr) -> bool {
+        self.sources.lock().contains(&source) && matches!(is_local(source), Ok(false))
     }
 
     /// The local address and the server of each open outbound connection.
     pub(super) fn outbound(&self) -> Vec<(SocketAddr, SocketAddr)> {
         let ends = |it: &Connection| Some((SocketAddr::new(it.address, it.port?), it.server?));
-        self.0.lock().open().filter_map(ends).collect()
+        self.all.lock().open().filter_map(ends).collect()
     }
 
     /// Closes the connections to `lost` that are being opened, or whose two ends are in `hung`.
     /// Another may have had its final dot, and would cause a duplicate.
     pub(super) fn close_hung(&self, lost: SocketAddr, hung: &BTreeSet<(SocketAddr, SocketAddr)>) {
         let reason = || format!("the node that made the connection no longer reaches {lost}");
-        self.0.lock().signal(|it| {
+        self.all.lock().signal(|it| {
             let hangs = |port| hung.contains(&(SocketAddr::new(it.address, port), lost));
             (it.server == Some(lost) && it.port.is_none_or(hangs)).then(reason)
         });
@@ -141,12 +160,16 @@ impl LocalConnections {
     /// with a transparent proxy, cannot disappear.
     pub(super) fn close_lost(&self, check: &dyn AddressCheck) {
         let mut checked = HashMap::new();
-        self.0.lock().signal(|Connection { address, was_seen, .. }| {
+        self.all.lock().signal(|Connection { address, was_seen, .. }| {
             let exists = (*checked.entry(*address).or_insert_with(|| check.has(*address).ok()))?;
             *was_seen |= exists;
-            (*was_seen && !exists).then(|| format!("the address {address} has left its node"))
+            (*was_seen && !exists).then(|| departure(*address))
         });
     }
+}
+
+fn departure(address: IpAddr) -> String {
+    format!("the address {address} has left its node")
 }
 
 /// All addresses named by `smtp-source-host`, except those that are only used to connect to a
@@ -181,6 +204,50 @@ mod tests {
     use futures_util::FutureExt as _;
 
     use super::*;
+
+    /// Gives the same answer for every address.
+    struct Exists(bool);
+
+    impl AddressCheck for Exists {
+        fn has(&self, _: IpAddr) -> io::Result<bool> {
+            Ok(self.0)
+        }
+    }
+
+    /// Whether a connection from `source` is closed. The check finds its address in the first
+    /// `seen` of these steps: an earlier connection, the start of this one and its opening. One
+    /// scan runs, after `scanned` steps.
+    fn is_closed(source: [u8; 4], seen: usize, scanned: usize) -> bool {
+        let connections = LocalConnections::default();
+        let (local, server): (SocketAddr, _) = ((source, 4001).into(), ([127, 0, 0, 1], 25).into());
+        let mut loss = None;
+        for step in 1..=3 {
+            let check = Exists(step <= seen);
+            loss = Some(match step {
+                3 => connections.add_open(&check, local, server),
+                _ => connections.add(&check, local.ip(), Some(server)),
+            });
+            if step == scanned {
+                connections.close_lost(&Exists(false));
+            }
+        }
+        loss.unwrap().happened().now_or_never().is_some()
+    }
+
+    #[test]
+    fn a_connection_is_closed_at_whichever_step_its_address_leaves() {
+        for seen in 1..=3 {
+            for scanned in seen..=3 {
+                assert!(is_closed([203, 0, 113, 77], seen, scanned), "{seen}, {scanned}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_address_that_was_never_seen_or_has_just_returned_keeps_its_connection() {
+        assert!(!is_closed([203, 0, 113, 77], 0, 3));
+        assert!(!is_closed([127, 0, 0, 1], 1, 3));
+    }
 
     #[test]
     fn a_connection_that_gets_answers_survives_a_hung_one_to_the_same_server() {
