@@ -19,7 +19,7 @@ pub(super) const TABLE: &[Directive] = &[
         .example("history-max-age 30d")
         .doc(
             "How long the history keeps an event, at least 1s. An event may stay a sixteenth of \
-             this time longer.",
+             this time longer, plus the length of any outage of the cluster.",
         ),
     Directive::new("history-max-size", GLOBAL, SIZE)
         .since("convoy 0.2")
