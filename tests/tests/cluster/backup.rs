@@ -53,6 +53,27 @@ async fn state(cluster: &Cluster, node: u8) -> Result<Vec<Value>> {
     Ok(shown)
 }
 
+/// Kills the first of two nodes. A backup then needs `--local`, and has all that was `saved` before.
+async fn back_up_without_a_quorum(mut cluster: Cluster, file: &str, saved: &Value) -> Result<()> {
+    let (other, refused_file) = (format!("{file}.local"), format!("{file}.refused"));
+    let local_backup = ["--local", "backup", &other];
+    // The delivery may have been counted only after the first backup, which adds report data.
+    let has_outcomes = |local: &Value| local["outcomes"].as_u64() >= saved["outcomes"].as_u64();
+    // The first backup has committed the report data, which a follower learns with a heartbeat.
+    eventually("the report data on the second node", async || {
+        has_outcomes(&cluster.json(1, &local_backup).await.ok()?["saved"]).then_some(())
+    })
+    .await?;
+    cluster.kill(0).await?;
+    let refused = failure(cluster.mtactl(1, &["backup", &refused_file]).await)?;
+    ensure!(refused.contains("--local") && !Path::new(&refused_file).exists(), "{refused}");
+    let mut local = cluster.json(1, &local_backup).await?["saved"].take();
+    ensure!(has_outcomes(&local), "{local}");
+    local["outcomes"] = saved["outcomes"].clone();
+    assert_eq!(&local, saved);
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_is_restored_into_a_new_cluster() -> Result<()> {
     let (directory, sink) = (TempDir::new()?, Sink::start(Behaviour::new(Tls::NotOffered)).await?);
@@ -62,7 +83,7 @@ async fn a_backup_is_restored_into_a_new_cluster() -> Result<()> {
             .await
     };
     let file = directory.path().join("convoy.backup").display().to_string();
-    let mut old = bootstrap("old", 2).await?;
+    let old = bootstrap("old", 2).await?;
     let route = format!("<domain *>\n smtp-hosts [127.0.0.1]:{}\n</domain>\n", sink.address.port());
     for more in ["", &route] {
         old.mtactl(0, &["config", "push", &configuration(directory.path(), more)?]).await?;
@@ -81,14 +102,7 @@ async fn a_backup_is_restored_into_a_new_cluster() -> Result<()> {
     let saved = old.json(1, &["backup", &file]).await?["saved"].take();
     ensure!(std::fs::metadata(&file)?.permissions().mode() & 0o777 == 0o600);
     let before = state(&old, 1).await?;
-
-    // Without a quorum, a backup is possible only with --local.
-    old.kill(0).await?;
-    let other = format!("{file}.local");
-    let refused = failure(old.mtactl(1, &["backup", &other]).await)?;
-    ensure!(refused.contains("--local") && !Path::new(&other).exists(), "{refused}");
-    assert_eq!(old.json(1, &["--local", "backup", &other]).await?["saved"], saved);
-    drop(old);
+    back_up_without_a_quorum(old, &file, &saved).await?;
 
     let new = bootstrap("new", 3).await?;
     let restored = new.json(2, &["restore", &file]).await?;
