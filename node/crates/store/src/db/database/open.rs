@@ -89,7 +89,11 @@ fn prepare_recovery(dir: &Path, sizes: &Sizes, mark: Option<&Mark>) -> io::Resul
         // that replaces them, so the torn part can go if no file of the rest is missing.
         let (path, readable) = (manifest.path(dir), manifest.readable_bytes);
         let has_tables = |view: &Path| Ok::<_, io::Error>(open_listed(dir, view, sizes)?.is_ok());
-        if prefix.damage.is_some() || !with_view(dir, has_tables)? {
+        // A store that is being created may lack column families, and then cannot be opened
+        // read-only.
+        let is_rest_whole = prefix.damage.is_none()
+            && (current::is_being_created(dir, mark)? || with_view(dir, has_tables)?);
+        if !is_rest_whole {
             let problem = format!("it is truncated or corrupt at byte {readable}");
             return Ok(Some(Finding::new(FileKind::Manifest, &path, &problem)));
         }

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use super::salvage::DamagedDatabase;
 use super::*;
 use crate::db::integrity::manifest::Manifest;
-use crate::db::integrity::{file_path, numbered, truncate};
+use crate::db::integrity::{file_path, numbered, truncate, wal, watermark};
 
 /// Every write puts its row into both of these families.
 const FAMILIES: [Family; 2] = [Family::Log, Family::Table(Table::Message)];
@@ -238,5 +238,39 @@ fn the_torn_end_of_a_manifest_is_discarded_only_if_no_file_is_missing() {
         } else {
             assert_eq!(recovered(&image), 2);
         }
+    }
+}
+
+#[test]
+fn a_manifest_may_lack_column_families_only_while_the_store_has_no_data() {
+    let mut store = Store::new();
+    let manifest = Manifest::current(store.database.dir()).unwrap();
+    let mut ends = Vec::new();
+    let file = File::open(manifest.path(store.database.dir())).unwrap();
+    wal::read(file, |item| {
+        if let wal::Item::Record { end, .. } = item {
+            ends.push(end as usize);
+        }
+    })
+    .unwrap();
+    // The manifest ends with a record for each family.
+    let starts = ends.iter().rev().skip(1).take(Family::ALL.len());
+    let tear = |store: &Store, at: usize| {
+        let image = store.copy();
+        fs::remove_file(image.join(watermark::NAME)).unwrap();
+        let mut bytes = fs::read(manifest.path(&image)).unwrap();
+        bytes[at..].fill(0);
+        fs::write(manifest.path(&image), bytes).unwrap();
+        image
+    };
+    let tears: Vec<_> = starts.flat_map(|start| [*start, start + 8]).collect();
+    for at in &tears {
+        let database = Database::open(&tear(&store, *at), &Sizes::default()).unwrap();
+        assert_eq!(database.damage.records(), [], "torn at {at}");
+    }
+    store.write(10, true);
+    for at in tears {
+        let image = tear(&store, at);
+        assert_refused(&image, &manifest.path(&image));
     }
 }

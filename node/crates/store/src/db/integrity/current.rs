@@ -16,6 +16,17 @@ pub(crate) fn is_new(dir: &Path, mark: Option<&Mark>) -> io::Result<bool> {
     Ok(mark.is_none() && !dir.join(CURRENT).exists() && !has("sst")? && !has("log")?)
 }
 
+/// True if the first start of a store has not ended: it has no watermark and no data.
+pub(crate) fn is_being_created(dir: &Path, mark: Option<&Mark>) -> io::Result<bool> {
+    let mut data_bytes = 0;
+    for extension in ["sst", "blob", "log"] {
+        for (_, path) in numbered(dir, extension)? {
+            data_bytes += path.metadata()?.len();
+        }
+    }
+    Ok(mark.is_none() && data_bytes == 0)
+}
+
 /// Checks `CURRENT` and the manifest that it names.
 pub(crate) fn check_manifest(dir: &Path, mark: Option<&Mark>) -> io::Result<Option<Finding>> {
     let found =
