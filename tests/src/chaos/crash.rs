@@ -7,7 +7,7 @@ mod rescue;
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use rand::rngs::StdRng;
@@ -138,7 +138,7 @@ impl PowerCut {
             violations.extend(rescued.err().map(|error| failed(Invariant::Rescue, error)));
         }
         self.install(recording)?;
-        match recovery::check(recording, self.at).await {
+        match recovery::check(recording, self.at, &self.torn_checkpoints(recording)).await {
             Ok(result) => {
                 add(counts, &result.counts);
                 violations.extend(result.violations);
@@ -149,6 +149,15 @@ impl PowerCut {
             recording.run.cluster.kill(node).await?;
         }
         Ok(violations)
+    }
+
+    /// The copies of the accounting checkpoint that were half overwritten, at most one per node.
+    fn torn_checkpoints(&self, recording: &Recording) -> Vec<PathBuf> {
+        let is_checkpoint = |path: &&PathBuf| path.file_stem().is_some_and(|stem| stem == "ledger");
+        let torn = self.images.iter().zip(0..).filter_map(|(image, node)| {
+            Some(recording.directory(node).join(image.torn.iter().find(is_checkpoint)?))
+        });
+        torn.collect()
     }
 
     /// Gives each node a new copy of its image, and an empty log.

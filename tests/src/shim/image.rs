@@ -50,6 +50,14 @@ pub struct Image {
     files: Files,
     /// A description of each loss.
     pub losses: Vec<String>,
+    /// The relative paths of the files that have neither their synced nor their newest content.
+    pub torn: Vec<PathBuf>,
+}
+
+/// What a file has lost of its unsynced changes.
+struct Loss {
+    description: String,
+    is_torn: bool,
 }
 
 impl Trace {
@@ -67,7 +75,10 @@ impl Trace {
                     image.files.insert(path, None);
                 } else {
                     let (content, loss) = self.content(id, at, &mut lost);
-                    image.losses.extend(loss.map(|loss| format!("{}: {loss}", path.display())));
+                    if let Some(Loss { description, is_torn }) = loss {
+                        image.losses.push(format!("{}: {description}", path.display()));
+                        image.torn.extend(is_torn.then(|| path.clone()));
+                    }
                     image.files.insert(path, Some(content));
                 }
             }
@@ -104,21 +115,23 @@ impl Trace {
         entries
     }
 
-    /// The content of a file, and a description of its loss.
-    fn content(&self, id: Id, at: At, lost: &mut Lost<'_>) -> (Vec<u8>, Option<String>) {
+    /// The content of a file, and its loss.
+    fn content(&self, id: Id, at: At, lost: &mut Lost<'_>) -> (Vec<u8>, Option<Loss>) {
         let edits = &self.inodes[id].edits;
         let edits = &edits[..edits.partition_point(|edit| edit.made < at)];
         let (synced, unsynced) = edits.split_at(edits.partition_point(|edit| edit.synced < at));
         if unsynced.is_empty() || !lost.includes(id) {
             return (apply(Vec::new(), edits), None);
         }
-        let mut content = apply(Vec::new(), synced);
-        let (synced_bytes, mut kept) = (content.len(), "none");
-        if let Lost::Random(rng) = lost {
-            (content, kept) = apply_part(content, unsynced, rng);
-        }
-        let sizes = format!("{} bytes, {synced_bytes} at its last sync", content.len());
-        (content, Some(format!("keeps {kept} of {} changes; {sizes}", unsynced.len())))
+        let old = apply(Vec::new(), synced);
+        let (content, kept) = match lost {
+            Lost::Random(rng) => apply_part(old.clone(), unsynced, rng),
+            _ => (old.clone(), "none"),
+        };
+        let sizes = format!("{} bytes, {} at its last sync", content.len(), old.len());
+        let description = format!("keeps {kept} of {} changes; {sizes}", unsynced.len());
+        let is_torn = content != old && content != apply(old, unsynced);
+        (content, Some(Loss { description, is_torn }))
     }
 }
 
@@ -237,6 +250,21 @@ mod tests {
             files.collect::<Vec<_>>().join(" ")
         };
         (0..1000).map(list).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    #[test]
+    fn a_file_is_torn_only_if_it_is_neither_old_nor_new() {
+        let trace = trace("put 1 a; sync a .; put 2 a").unwrap();
+        let draw = |seed| {
+            let mut image = trace.image(At::MAX, Lost::Random(&mut StdRng::seed_from_u64(seed)));
+            (image.files.remove(Path::new("a")).flatten().unwrap(), image.torn)
+        };
+        let expected = [
+            (b"1".to_vec(), vec![]),
+            (b"1\0".to_vec(), vec![PathBuf::from("a")]),
+            (b"12".to_vec(), vec![]),
+        ];
+        assert_eq!((0..1000).map(draw).collect::<BTreeSet<_>>(), expected.into());
     }
 
     #[test]

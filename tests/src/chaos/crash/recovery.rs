@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Error, Result, ensure};
@@ -21,7 +22,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const COMMIT_TIME: Duration = Duration::from_secs(10);
 
 /// Checks the installed images of a power cut at `at`. Nodes may be left running.
-pub(super) async fn check(recording: &mut Recording, at: At) -> Result<CheckResult> {
+pub(super) async fn check(
+    recording: &mut Recording,
+    at: At,
+    torn_checkpoints: &[PathBuf],
+) -> Result<CheckResult> {
     let outage = at..recording.run.now();
     start(recording, at).await?;
     let started = Instant::now();
@@ -40,7 +45,7 @@ pub(super) async fn check(recording: &mut Recording, at: At) -> Result<CheckResu
     if result.violations.is_empty() {
         let missing = without_row(&history);
         ensure!(queued == 0 && missing == 0, "{queued} are queued, and {missing} have no row");
-        check_files(recording).await?;
+        check_files(recording, torn_checkpoints).await?;
     }
     Ok(result)
 }
@@ -105,9 +110,14 @@ fn undone_erasures(recording: &Recording, history: &History, at: At) -> Option<V
 }
 
 /// Checks the audit, that no node has taken the crash for damage, and the rotated files.
-async fn check_files(recording: &mut Recording) -> Result<()> {
+async fn check_files(recording: &mut Recording, torn_checkpoints: &[PathBuf]) -> Result<()> {
     let cluster = &mut recording.run.cluster;
-    let reports: Vec<_> = cluster.all().iter().flat_map(|it| cluster.damage_reports(*it)).collect();
+    let reports = cluster.all().into_iter().flat_map(|it| cluster.damage_reports(it));
+    // A node cannot tell a torn checkpoint from a damaged one. The audit requires its repair.
+    let is_torn = |report: &String| {
+        torn_checkpoints.iter().any(|path| report.contains(&format!("{}:", path.display())))
+    };
+    let reports: Vec<_> = reports.filter(|report| !is_torn(report)).collect();
     // That journal is never synced, and a node rightly reports its missing pages.
     ensure!(reports.iter().all(|it| it.contains("/in-doubt:")), "damage is reported: {reports:?}");
     if reports.is_empty() {
