@@ -113,10 +113,11 @@ install-debug: install ## also install the symbols of the programs, for debugger
 # The package's maintainer comes from DEBFULLNAME and DEBEMAIL, as with Debian's own tools.
 package: stage ## make a Debian package of what install installs, in ~/.cache/convoy/package
 	@$(call install,debhelper)
+	rm -rf $(CACHE)/package
 	deploy/release/deb $(STAGE) $(CACHE)/package
-	@echo "the package is in $(CACHE)/package"
+	@echo "install it as root with: apt install $$(ls $(CACHE)/package/convoy_*.deb)"
 
-release: setup-release optimised ## make Debian and RPM packages and a tarball, in ~/.cache/convoy/release; RELEASE_KEY=FILE signs them
+release: setup-release shipped ## make Debian and RPM packages and a tarball, in ~/.cache/convoy/release; RELEASE_KEY=FILE signs them
 	rm -rf $(CACHE)/release
 	PATH="$(TOOLS)/bin:$$PATH" RELEASE_QUICK= deploy/release/build $(OPTIMISED) $(CACHE)/release
 	@echo "the release is in $(CACHE)/release"

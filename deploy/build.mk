@@ -25,16 +25,25 @@ IN_THIS_CLONE := CARGO_MANIFEST_DIR="$(CURDIR)/tests"
 # The LLVM version of the compiler, which the LLVM tools must match.
 LLVM = $(shell rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
 
-.PHONY: optimised
+# Builds the programs $(1) into $(OPTIMISED). Without --workspace, Cargo would choose other features
+# for some libraries: it would compile them again, and the PGO profile would miss their symbols.
+define optimise
+$(PROGRESS) deploy/profile/build --workspace $(addprefix --bin ,$(1))
+mkdir -p $(OPTIMISED)
+install $(addprefix $(BIN)/,$(1)) $(OPTIMISED)
+endef
+
+.PHONY: shipped optimised
+shipped: setup-build
+	$(call optimise,mtad mtactl)
+
 optimised: setup-build
-	deploy/profile/build --workspace --bins
-	mkdir -p $(OPTIMISED)
-	install $(addprefix $(BIN)/,mtad mtactl bench chaos simulate) $(OPTIMISED)
+	$(call optimise,mtad mtactl bench chaos simulate)
 
 # The stripped programs and the files that are installed with them.
 STAGE := $(CACHE)/stage
 .PHONY: stage
-stage: optimised
+stage: shipped
 	rm -rf $(STAGE)
 	deploy/release/stage $(OPTIMISED) $(STAGE)
 

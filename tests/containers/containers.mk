@@ -1,6 +1,6 @@
 # The test of the image, the Helm chart, the Kustomize files and the Compose file.
 
-PREVIOUS_COMMIT := f4054414
+PREVIOUS_COMMIT := 17935785
 PREVIOUS_PROGRAMS ?= $(CACHE)/released/$(PREVIOUS_COMMIT)
 
 # These variables count only on the command line. In the environment, they may mean something else.
@@ -11,7 +11,7 @@ NEEDS_BUILD := $(if $(call argument,PROGRAMS)$(call argument,COMPILE),,$(NEEDS_L
 NEEDS_PREVIOUS := $(if $(wildcard $(PREVIOUS_PROGRAMS)/mtad),,$(NEEDS_LAB))
 
 .PHONY: test-containers setup-containers
-setup-containers: $(if $(NEEDS_PREVIOUS),$(PREVIOUS_PROGRAMS)/mtad) $(if $(NEEDS_BUILD),optimised)
+setup-containers: $(if $(NEEDS_PREVIOUS),$(PREVIOUS_PROGRAMS)/mtad) $(if $(NEEDS_BUILD),shipped)
 	@$(call install,git python3 python3-yaml $(if $(NEEDS_LAB),binutils mmdebstrap procps))
 
 test-containers: setup-containers ## run the manual's commands in Kubernetes and Docker
