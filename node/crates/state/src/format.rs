@@ -12,7 +12,7 @@ pub use convoy_schema::feature::Feature;
 /// The oldest format that this version can read.
 pub const OLDEST_FORMAT: u32 = 1;
 /// The newest format that this version can read.
-pub const FORMAT: u32 = 5;
+pub const FORMAT: u32 = 6;
 
 /// An inclusive range of format versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
