@@ -64,7 +64,8 @@ def kubernetes(folder):
     stop = container["lifecycle"]["preStop"]["exec"]["command"][-1]
     check(re.match(r"sleep \d+; timeout \d+ mtactl drain;", stop), "clients would be refused")
     check("; convoy-await-majority" in stop, "a rollout could stop a second pod")
-    check(pod["terminationGracePeriodSeconds"] >= 86400, "the grace is too short for a repair")
+    check(pod["terminationGracePeriodSeconds"] >= 3600, "the grace is too short for a repair")
+    check(pod["terminationGracePeriodSeconds"] <= 43200, "Karpenter could delete all pods at once")
     for probe in ("startupProbe", "livenessProbe"):
         grace = container[probe].get("terminationGracePeriodSeconds")
         check(grace == 540, f"{probe}: a node that hangs needs the grace of a drain, and no more")

@@ -46,9 +46,11 @@ spec:
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: convoy
-      # 30 days: the longest that a deleted pod keeps running while the majority needs it. After a
-      # failed probe, the node gets only the time for a drain and a shutdown.
-      terminationGracePeriodSeconds: 2592000
+      # 4 hours: the longest that a deleted pod keeps running while the majority needs it. After a
+      # failed probe, the node gets only the time for a drain and a shutdown. Karpenter ignores the
+      # disruption budget from this long before a machine's deadline, so stay well below the
+      # NodePool's terminationGracePeriod, which EKS Auto Mode sets to 24 hours.
+      terminationGracePeriodSeconds: 14400
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true

@@ -164,9 +164,11 @@ readinessProbe:
   timeoutSeconds: 5
   failureThreshold: 1
 
-# 30 days: the longest that a deleted pod keeps running while the majority needs it. The drain and the
-# shutdown alone can take 540 s, which is the most that a node gets after a failed probe.
-terminationGracePeriodSeconds: 2592000
+# 4 hours: the longest that a deleted pod keeps running while the majority needs it. The drain and the
+# shutdown alone can take 540 s, which is the most that a node gets after a failed probe. Karpenter
+# ignores the disruption budget from this long before a machine's deadline, so stay well below the
+# NodePool's terminationGracePeriod, which EKS Auto Mode sets to 24 hours.
+terminationGracePeriodSeconds: 14400
 
 disruptionBudget:
   enabled: true

@@ -108,12 +108,28 @@ async fn helm_refuses_a_rollout_that_would_delete_a_second_pod() -> Result<()> {
     Ok(())
 }
 
-/// `helm upgrade --reuse-values` keeps the default of release 0.4.0.
+/// `helm upgrade --reuse-values` keeps the default of release 0.4.0 (540) or 0.5.0 (2592000).
 #[tokio::test]
-async fn helm_warns_of_a_grace_period_that_is_too_short_for_a_repair() -> Result<()> {
-    let warning = "WARNING: terminationGracePeriodSeconds";
-    ensure!(notes(&["--set", "terminationGracePeriodSeconds=540"]).await?.contains(warning));
-    ensure!(!notes(&[]).await?.contains(warning));
+async fn helm_applies_any_grace_period_and_warns_of_one_that_is_too_short_or_long() -> Result<()> {
+    let pointer = format!("{POD}/terminationGracePeriodSeconds");
+    let default = Objects::of_chart("convoy", &[]).await?.get("StatefulSet", &pointer)?.clone();
+    ensure!(!notes(&[]).await?.contains("terminationGracePeriodSeconds"));
+    let (short, long) = (Some("loses its majority"), Some("Karpenter"));
+    for (seconds, risk) in
+        [(540, short), (3599, short), (3600, None), (43200, None), (43201, long), (2_592_000, long)]
+    {
+        // As in a file or a stored release, Helm reads this number as a float.
+        let options = ["--set-json", &format!("terminationGracePeriodSeconds={seconds}")];
+        let objects = Objects::of_chart("convoy", &options).await?;
+        assert_eq!(objects.get("StatefulSet", &pointer)?, &json!(seconds));
+        let said = notes(&options).await?;
+        let warns = said.contains(&format!("WARNING: terminationGracePeriodSeconds is {seconds}."));
+        ensure!(warns == risk.is_some(), "{seconds}: {said}");
+        if let Some(risk) = risk {
+            let names_default = said.contains(&format!("The default is {default} "));
+            ensure!(said.contains(risk) && names_default, "{seconds}: {said}");
+        }
+    }
     Ok(())
 }
 
