@@ -291,7 +291,7 @@ def upgrade(site: Helm) -> None:
     require(site.versions() == versions, "a node has the new version")
     with site.queued():
         site.choose(site.setup.current)
-        # The pods of 0.4.0 do not wait for a majority, so only the check protects it.
+        # The check also refuses to replace the pods of the previous release while one is down.
         site.break_pod("convoy-0")
         require("convoy-0 is not ready" in site.refused_upgrade(), "no error names the pod")
         site.run("kubectl delete pod convoy-0")
