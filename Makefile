@@ -103,7 +103,7 @@ bench: optimised peers $(COMPARED:%=%/mtad) ## compare throughput with other mai
 	$(IN_THIS_CLONE) $(OPTIMISED)/bench --peers $(PEERS) $(COMPARED:%=--release %) $(ARGS)
 
 PREFIX ?= /usr/local
-install: stage ## install mtad, mtactl, the documentation and completions below PREFIX (/usr/local)
+install: stage ## install mtad, mtactl, the documentation, examples and completions below PREFIX (/usr/local)
 	@$(call install-tree,$(STAGE)/prefix,$(DESTDIR)$(PREFIX))
 	@echo "installed below $(DESTDIR)$(PREFIX); make install-debug adds the symbols"
 

@@ -1,6 +1,6 @@
 # For the Prometheus Operator, which ignores pod annotations:
 #
-#   kubectl -n mail apply -f deploy/prometheus/podmonitor.yaml
+#   kubectl -n mail apply -f podmonitor.yaml
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:

@@ -25,8 +25,12 @@ fn text(path: &Path) -> String {
     path.display().to_string()
 }
 
+fn repository() -> PathBuf {
+    convoy_tests::package_directory().join("..")
+}
+
 fn script(name: &str) -> String {
-    text(&convoy_tests::package_directory().join("../deploy/release").join(name))
+    text(&repository().join("deploy/release").join(name))
 }
 
 /// Runs a shell command in `directory`.
@@ -95,7 +99,7 @@ async fn check_address_service(directory: &Path) -> Result<()> {
 
 /// Every format has the pages that the alerts name, under those names and uncompressed.
 fn check_runbooks(directory: &Path) -> Result<()> {
-    let root = convoy_tests::package_directory().join("..");
+    let root = repository();
     let alerts = std::fs::read_to_string(root.join("deploy/prometheus/alerts.yaml"))?;
     let pages: BTreeSet<&str> =
         alerts.lines().filter_map(|line| line.trim().strip_prefix("runbook: ")).collect();
@@ -108,6 +112,26 @@ fn check_runbooks(directory: &Path) -> Result<()> {
             let installed = std::fs::read(&file).with_context(|| text(&file))?;
             ensure!(installed == source, "{} differs from its source", text(&file));
         }
+    }
+    Ok(())
+}
+
+/// `prefix` has the schemas and examples unchanged, and all of them that the manual names.
+async fn check_examples(prefix: &Path) -> Result<()> {
+    let (root, share) = (repository(), prefix.join("share/convoy"));
+    for (source, installed) in [
+        ("proto/convoy", "proto/convoy"),
+        ("deploy/prometheus", "prometheus"),
+        ("deploy/haproxy", "haproxy"),
+    ] {
+        let [source, installed] = [root.join(source), share.join(installed)].map(|it| text(&it));
+        run("diff", &["--recursive", "--brief", &source, &installed]).await?;
+    }
+    shell(&share, "protoc -I proto --descriptor_set_out=/dev/null proto/convoy/*.proto").await?;
+    let search = r"grep -rhoE '/usr/share/convoy/(proto|prometheus|haproxy)[a-z_/.]*\b' docs";
+    for path in shell(&root, search).await?.lines() {
+        let installed = prefix.join(path.trim_start_matches("/usr/"));
+        ensure!(installed.exists(), "the manual names {path}, but {installed:?} does not exist");
     }
     Ok(())
 }
@@ -154,7 +178,39 @@ async fn a_release_has_packages_symbols_and_signed_checksums() -> Result<()> {
     check_address_service(directory).await?;
     check_rpm(directory).await?;
     check_runbooks(directory)?;
+    for prefix in ["deb/usr", "rpm/usr", "tar"] {
+        check_examples(&directory.join(prefix)).await?;
+    }
     check_signature(&out).await
+}
+
+/// Runs `make` in the repository, without the options of a `make` that has started the tests.
+async fn make(arguments: &[&str]) -> Result<String> {
+    let root = text(&repository());
+    run("env", &[&["--unset=MAKEFLAGS", "make", "--directory", &root], arguments].concat()).await
+}
+
+#[tokio::test]
+async fn make_install_copies_the_programs_schemas_and_examples() -> Result<()> {
+    let directory = TempDir::new()?;
+    let (stage, root) = (text(&directory.path().join("stage")), directory.path().join("root"));
+    run("env", &["RELEASE_QUICK=1", &script("stage"), &text(&program("")), &stage]).await?;
+    let (stage, root_option) = (format!("STAGE={stage}"), format!("DESTDIR={}", text(&root)));
+    make(&["--assume-old=stage", "install", "PREFIX=/usr", &stage, &root_option]).await?;
+    ensure_has(&shell(&root, "usr/bin/mtad --version").await?, &[VERSION])?;
+    check_examples(&root.join("usr")).await
+}
+
+#[tokio::test]
+async fn only_the_shipped_programs_are_built_for_an_installation() -> Result<()> {
+    for target in ["install", "package", "release"] {
+        let commands = make(&["--dry-run", target]).await?;
+        let builds = commands.lines().filter_map(|line| line.split_once("deploy/profile/build "));
+        let options: Vec<&str> = builds.map(|(_, options)| options).collect();
+        // The PGO profile fits only the features of the whole workspace.
+        ensure!(options == ["--workspace --bin mtad --bin mtactl"], "{target}:\n{commands}");
+    }
+    Ok(())
 }
 
 /// The debug build of `mtad` is larger than the limit.
