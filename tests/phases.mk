@@ -15,7 +15,7 @@ WITHOUT_MTAD := not package(convoy-tests) | kind(lib) | binary(fuzz) \
 # These start mtad, but in virtual time, so they can run beside tests that compute.
 SIMULATED_CLUSTERS := (package(convoy-tests) & test(/^(simulation::tests|simulated)::|_in_virtual_time/))
 # Several nodes in real time, as processes or within one.
-TESTS_clusters := (binary(cluster) | (binary(repository) & test(/^(bench|playground|runbooks)::/)) \
+TESTS_clusters := (binary(cluster) | (binary(repository) & test(/^(bench|haproxy|playground|runbooks)::/)) \
   | (binary(repository) & test(the_scripts_make_a_cluster)) | test(/^init::three_nodes_/) \
   | (package(convoy-cluster) & test(/^(tests|in_doubt::tests)::/))) - ($(EXTERNAL)) - $(SIMULATED_CLUSTERS)
 # Single nodes, and the store. They have their files on the disk.
@@ -54,7 +54,7 @@ nextest = env $(addprefix -u ,MTACTL_SOCKET MTACTL_NODE MTACTL_CREDENTIALS MTAD_
   PATH="$(VENV)/bin:$(TOOLS)/bin:$$PATH" cargo nextest run $(TEST_BUILD)
 
 # A test fails when the machine lacks what it needs. The phases leave these out instead.
-NEED_NAMESPACES := test(/^(egress|dane_postfix|kubernetes::listeners)::/) \
+NEED_NAMESPACES := test(/^(egress|dane_postfix|haproxy|kubernetes::listeners)::/) \
   | (binary(cluster) & test(/^floating::/)) | test(/^address_service::the_service_/) \
   | (package(convoy-interfaces) & test(/^namespace_tests::/)) \
   | test(/^interoperation::(exim|opensmtpd)_/) | test(/^bench::nodes_on_other_machines_/) | test(/^crash::crash_images_/) \

@@ -3,6 +3,7 @@
 mod bench;
 mod deployment;
 mod documents;
+mod haproxy;
 mod kubernetes;
 mod layers;
 mod packages;

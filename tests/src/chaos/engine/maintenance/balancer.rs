@@ -19,7 +19,7 @@ const TWO_CHECKS: Duration = Duration::from_millis(4_500);
 pub(super) fn node_directives(balancer: IpAddr) -> String {
     format!(
         "smtp-listener 0.0.0.0:2525 proxy-protocol=yes\nproxy-trusted-source {balancer}\n\
-         health-listener 0.0.0.0:8080\n"
+         health-listener 0.0.0.0:8081\n"
     )
 }
 
@@ -82,7 +82,7 @@ mod tests {
         let (text, fronts) = configuration(IpAddr::from([127, 0, 0, 9]), &servers).unwrap();
         assert_eq!(fronts.len(), text.matches(" bind ").count());
         assert!(text.contains(" server node1 127.0.0.2:2525"), "{text}");
-        assert!(text.contains("GET /health/ready") && text.contains("port 8080"), "{text}");
+        assert!(text.contains("GET /health/ready") && text.contains("port 8081"), "{text}");
         assert!(!text.contains("192.0.2.") && !text.contains("/dev/log"), "{text}");
     }
 }
