@@ -20,7 +20,7 @@ include tests/tools.mk deploy/build.mk tests/checks.mk tests/phases.mk tests/rel
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-demo: setup-build ## send mail through a node under every STARTTLS situation and show the CSV rows
+demo: setup-build ## send mail through a node under every STARTTLS situation and show how it went
 	$(call build,--bin mtad --bin demo)
 	$(BIN)/demo
 

@@ -1,6 +1,7 @@
 //! `make demo`: sends mail through a node to a server with STARTTLS, one without, and one whose TLS
-//! handshake fails, then shows the accounting rows that record each outcome.
+//! handshake fails, then shows how the mail went to each of them.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -10,10 +11,14 @@ use anyhow::{Context, Result, ensure};
 use convoy_tests::certificates::{TestCa, client_config};
 use convoy_tests::client::Client;
 use convoy_tests::node::{Node, eventually};
+use convoy_tests::rows::{self, Row};
 use convoy_tests::sink::{Behaviour, Sink, Tls};
 
 /// Messages to each receiving server per submission method.
 const MESSAGES_PER_METHOD: usize = 2;
+
+/// The beginning of the accounting file's name.
+const ACCOUNTING: &str = "logacct";
 
 const DOMAINS: [&str; 3] = ["encrypts.example", "plain.example", "broken.example"];
 
@@ -35,6 +40,13 @@ struct Receivers {
     broken: Sink,
 }
 
+impl Receivers {
+    /// Each server with its domain.
+    fn all(&self) -> impl Iterator<Item = (&'static str, &Sink)> {
+        DOMAINS.into_iter().zip([&self.encrypts, &self.plain, &self.broken])
+    }
+}
+
 async fn demonstrate() -> Result<()> {
     let directory = fresh_directory()?;
     let authority = TestCa::new("Convoy demonstration")?;
@@ -44,31 +56,57 @@ async fn demonstrate() -> Result<()> {
         .context("cannot write the node's certificate")?;
     let receivers = receivers(&authority).await?;
 
-    println!("Receiving servers:");
-    println!("  {}  encrypts.example: offers STARTTLS", receivers.encrypts.address);
-    println!("  {}  plain.example:    does not offer STARTTLS", receivers.plain.address);
-    println!("  {}  broken.example:   offers STARTTLS, and its handshake fails", {
-        receivers.broken.address
-    });
-
     let node = Node::start(&directory, &config(&directory, &receivers)).await?;
-    let (clear, implicit) = (node.listeners[0], node.listeners[1]);
-    println!("\nNode: mtad --config {}", directory.join("config").display());
-    println!("  {clear}  SMTP with STARTTLS\n  {implicit}  SMTP with implicit TLS\n");
-
-    let accepted = send_all(clear, implicit, &authority.pem()).await?;
-    let result = check(&receivers, accepted, &directory).await;
-    if result.is_err() {
-        eprintln!("The node's log:\n{}", node.log());
-    }
-    let (encrypted, csv) = result?;
+    println!("Started a node on loopback: mtad --config {}", directory.join("config").display());
+    let accepted = send_all(node.listeners[0], node.listeners[1], &authority.pem()).await?;
+    let checked = check(&receivers, accepted, &directory).await;
+    let rows = checked.inspect_err(|_| eprintln!("The node's log:\n{}", node.log()))?;
     node.stop().await?;
-    let clear = accepted - encrypted;
+
+    let csv = rows::files(&directory, ACCOUNTING)?.pop().context("there is no accounting file")?;
+    let csv = csv.display();
+    print_table(&receivers, &rows);
+    println!("The accounting file has a row for each delivery: {csv}");
+    println!("Next, run `make test` to test Convoy, or `make package` to build its package.\n");
+    let (delivered, encrypted) = (rows.len(), rows.iter().filter(|row| has_tls(row)).count());
+    let clear = delivered - encrypted;
     println!(
-        "demo: accepted={accepted} delivered={accepted} encrypted={encrypted} clear={clear} csv={}",
-        csv.display()
+        "demo: accepted={accepted} delivered={delivered} encrypted={encrypted} clear={clear} \
+         csv={csv}"
     );
     Ok(())
+}
+
+/// Prints what each server has seen of TLS, and what the accounting rows say of its mail.
+fn print_table(receivers: &Receivers, rows: &[Row]) {
+    let print = |receiver: &str, offered: &str, delivered: &str, how: &str| {
+        println!("{receiver:<18}{offered:<30}{delivered:<11}{how}");
+    };
+    println!();
+    print("Receiver", "Offered", "Delivered", "How");
+    for (domain, sink) in receivers.all() {
+        let offered = match (sink.handshakes_done(), sink.handshakes_failed()) {
+            (0, 0) => "no STARTTLS",
+            (0, _) => "STARTTLS, failing handshake",
+            _ => "STARTTLS",
+        };
+        let own: Vec<&Row> = rows.iter().filter(|row| is_to(row, domain)).collect();
+        let ways: BTreeSet<String> = own.iter().map(|row| transport(row)).collect();
+        print(domain, offered, &own.len().to_string(), &Vec::from_iter(ways).join(", "));
+    }
+    println!();
+}
+
+fn transport(row: &Row) -> String {
+    if has_tls(row) { format!("encrypted ({})", row["dlvTlsProtocol"]) } else { "plaintext".into() }
+}
+
+fn has_tls(row: &Row) -> bool {
+    row["dlvTlsProtocol"].starts_with("TLSv1.") && !row["dlvTlsCipher"].is_empty()
+}
+
+fn is_to(row: &Row, domain: &str) -> bool {
+    row["rcpt"].rsplit_once('@').is_some_and(|(_, own)| own == domain)
 }
 
 /// Creates the demo directory, removing the files of any earlier run.
@@ -101,7 +139,7 @@ fn config(directory: &Path, receivers: &Receivers) -> String {
          <domain encrypts.example>\n    smtp-hosts [127.0.0.1]:{}\n</domain>\n\
          <domain plain.example>\n    smtp-hosts [127.0.0.1]:{}\n</domain>\n\
          <domain broken.example>\n    smtp-hosts [127.0.0.1]:{}\n</domain>\n\
-         <acct-file logacct.csv>\n    records d, b\n\
+         <acct-file {ACCOUNTING}.csv>\n    records d, b\n\
          \x20   record-fields d *, dlvTlsProtocol, dlvTlsCipher\n\
          \x20   record-fields b *, dlvTlsProtocol, dlvTlsCipher\n</acct-file>\n",
         receivers.encrypts.address.port(),
@@ -141,26 +179,18 @@ async fn send(session: &mut Client, method: &str) -> Result<usize> {
             ensure!(reply.code == 250, "{to} over {method}: {} {:?}", reply.code, reply.lines);
             accepted += 1;
         }
-        println!("sent {MESSAGES_PER_METHOD} messages over {method} to {domain}: 250");
     }
+    println!("It accepted {accepted} messages over {method}.");
     session.send("QUIT").await?;
     session.expect(221).await?;
     Ok(accepted)
 }
 
-/// Checks the received messages and the accounting file, and prints its rows. Returns the number of
-/// encrypted deliveries and the file's path.
-async fn check(
-    receivers: &Receivers,
-    accepted: usize,
-    directory: &Path,
-) -> Result<(usize, PathBuf)> {
+/// Checks the received messages and the accounting rows, and returns the rows.
+async fn check(receivers: &Receivers, accepted: usize, directory: &Path) -> Result<Vec<Row>> {
     let each = accepted / DOMAINS.len();
-    for (name, sink, encrypted) in [
-        ("encrypts.example", &receivers.encrypts, true),
-        ("plain.example", &receivers.plain, false),
-        ("broken.example", &receivers.broken, false),
-    ] {
+    for (name, sink) in receivers.all() {
+        let encrypted = name == "encrypts.example";
         let messages = eventually(name, async || {
             Some(sink.messages()).filter(|messages| messages.len() >= each)
         })
@@ -173,54 +203,24 @@ async fn check(
     ensure!(receivers.broken.handshakes_failed() > 0, "no TLS handshake was attempted");
 
     let rows = eventually("the accounting rows", async || {
-        let (path, text) = accounting_file(directory)?;
-        (text.lines().count() > accepted).then_some((path, text))
+        rows::read(directory, ACCOUNTING).ok().filter(|rows| rows.len() >= accepted)
     })
     .await?;
-    let (path, text) = rows;
-    println!("\n{}:\n{text}", path.display());
-    let encrypted = check_rows(&text, accepted)?;
-    ensure!(encrypted == each, "{encrypted} rows record an encrypted delivery, expected {each}");
-    Ok((encrypted, path))
-}
-
-fn accounting_file(directory: &Path) -> Option<(PathBuf, String)> {
-    let entries = std::fs::read_dir(directory).ok()?.filter_map(Result::ok);
-    let mut files: Vec<PathBuf> = entries
-        .map(|entry| entry.path())
-        .filter(|path| path.extension().is_some_and(|e| e == "csv"))
-        .collect();
-    files.sort();
-    let path = files.pop()?;
-    let text = std::fs::read_to_string(&path).ok()?;
-    Some((path, text))
-}
-
-/// Checks that every row records a delivery, with TLS details exactly for the server that supports
-/// TLS.
-fn check_rows(text: &str, accepted: usize) -> Result<usize> {
-    let mut reader = csv::Reader::from_reader(text.as_bytes());
-    let headers = reader.headers()?.clone();
-    let column = |name: &str| {
-        let found = headers.iter().position(|h| h == name);
-        found.with_context(|| format!("the accounting file has no column {name}"))
-    };
-    let (kind, rcpt) = (column("type")?, column("rcpt")?);
-    let (protocol, cipher) = (column("dlvTlsProtocol")?, column("dlvTlsCipher")?);
-    let (mut rows, mut encrypted) = (0, 0);
-    for row in reader.records() {
-        let row = row?;
-        ensure!(&row[kind] == "d", "a message was not delivered: {row:?}");
-        let expected = row[rcpt].ends_with("@encrypts.example");
-        let has_tls = row[protocol].starts_with("TLSv1.") && !row[cipher].is_empty();
-        ensure!(has_tls == expected, "the TLS columns are wrong: {row:?}");
-        ensure!(
-            has_tls || (row[protocol].is_empty() && row[cipher].is_empty()),
-            "the TLS columns are only partly filled: {row:?}"
-        );
-        rows += 1;
-        encrypted += usize::from(has_tls);
+    rows.iter().try_for_each(check_row)?;
+    for domain in DOMAINS {
+        let count = rows.iter().filter(|row| is_to(row, domain)).count();
+        ensure!(count == each, "{count} rows for {each} messages to {domain}");
     }
-    ensure!(rows == accepted, "{rows} rows for {accepted} messages");
-    Ok(encrypted)
+    Ok(rows)
+}
+
+/// Checks that a row records a delivery, with TLS details exactly for the server that supports TLS.
+fn check_row(row: &Row) -> Result<()> {
+    ensure!(row["type"] == "d", "a message was not delivered: {row:?}");
+    ensure!(has_tls(row) == is_to(row, "encrypts.example"), "the TLS columns are wrong: {row:?}");
+    ensure!(
+        has_tls(row) || (row["dlvTlsProtocol"].is_empty() && row["dlvTlsCipher"].is_empty()),
+        "the TLS columns are only partly filled: {row:?}"
+    );
+    Ok(())
 }

@@ -1,6 +1,7 @@
 //! Tests of the repository's own files: source rules, documentation, deployment files and tools.
 
 mod bench;
+mod demo;
 mod deployment;
 mod documents;
 mod haproxy;
