@@ -125,6 +125,15 @@ fn the_first_screen_of_the_readme_leads_to_the_tutorial() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn the_readme_builds_and_installs_the_package_before_it_uses_it() -> Result<()> {
+    let readme = read("README.md")?;
+    let (_, first) = *blocks(&readme).first().context("the README has no commands")?;
+    let install = "sudo apt install ~/.cache/convoy/package/convoy_*.deb";
+    assert_eq!(commands(first), ["make demo", "make test", "make package", install]);
+    Ok(())
+}
+
 /// Builds the Debian package from the programs under test.
 async fn build_package(directory: &Path) -> Result<PathBuf> {
     let script = |name: &str| repository().join("deploy/release").join(name).display().to_string();
