@@ -93,6 +93,25 @@ async fn a_node_with_a_hung_disk_hands_over_and_forwards_its_clients_mail() -> R
 }
 
 #[tokio::test]
+async fn a_hung_in_doubt_journal_stops_no_mail_on_a_node_with_one_core() -> Result<()> {
+    simulated!();
+    let (_directory, sink, cluster) = start(1, "worker-threads 1\n").await?;
+    cluster.control(0)?.hang(Hang::SyncsAndWrites, "spool/in-doubt")?;
+    let journal = cluster.member(0).directory.join("spool/in-doubt");
+    let recipients = ["a@a.test", "b@a.test", "c@b.test"];
+    for (before, recipient) in recipients.into_iter().enumerate() {
+        timeout(Duration::from_secs(1), cluster.submit_to(0, recipient)).await??;
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(sink.messages().len(), before + 1);
+    }
+    has_rows(&cluster, 0, &recipients).await?;
+    assert_eq!(std::fs::metadata(&journal)?.len(), 0, "the write hangs");
+    cluster.control(0)?.release()?;
+    eventually("the records", async || (std::fs::metadata(&journal).ok()?.len() > 0).then_some(()))
+        .await
+}
+
+#[tokio::test]
 async fn a_collector_whose_files_hang_gives_up_only_accounting_until_they_work() -> Result<()> {
     simulated!();
     let (_directory, _sink, cluster) = start(3, "").await?;

@@ -7,59 +7,58 @@
 //! therefore be missing after a crash. That is harmless: the transaction's result is already
 //! committed, so marking it as in doubt has no effect.
 //!
-//! The session writes its record itself, so that it is in the file before the final dot is sent.
-//! The file has its own lock: a write that hangs blocks that session's thread, and delays each
-//! write of another thread by `MAX_WRITE_WAIT`.
+//! A thread of its own writes the file. A session waits for its record before it sends the final
+//! dot, but for at most `MAX_WRITE_WAIT`: a late record can only hide a duplicate, which is less
+//! harmful than stopping the mail.
+
+mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{File, OpenOptions};
-use std::io::{self, Read as _, Write as _};
-use std::path::{Path, PathBuf};
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::path::Path;
+use std::sync::Arc;
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use convoy_base::id::{GroupId, Locator};
-use convoy_base::serial::{Mutex, Part};
+use convoy_base::serial::Mutex;
 use convoy_state::api::{InDoubtHandle, TrackInDoubt};
 use convoy_state::damage::{DamageLog, FileKind};
 use convoy_state::model::FinalDot;
-use tokio::sync::Notify;
+use futures_util::future::BoxFuture;
+use tokio::sync::{Notify, watch};
 
+use self::writer::Writer;
 use super::record;
 
-/// The file is compacted when it is larger than this and also more than twice as large as the
-/// records of the open transactions.
-const COMPACT_BYTES: u64 = 1 << 20;
 /// Maximum number of recipients in open transactions; further transactions are not tracked.
 const MAX_OPEN_RECIPIENTS: usize = 1 << 18;
+/// Maximum size of the records that wait for a hung write; further transactions are not tracked.
+const MAX_UNWRITTEN_BYTES: usize = 32 << 20;
 /// Maximum number of unpublished changes. Beyond that, other nodes are sent the full state.
 const CHANGES_MAX: usize = 1 << 16;
-/// How long a session waits for another's write. Its record is then left to the next write.
+/// How long a session waits until its record is in the file.
 const MAX_WRITE_WAIT: Duration = Duration::from_millis(100);
 /// The ticket of a transaction that is not tracked.
 const UNTRACKED: InDoubtHandle = InDoubtHandle(0);
 
 /// The journal of this node's open transactions.
 pub struct Journal {
-    /// Locked before `state`.
-    file: parking_lot::Mutex<JournalFile>,
-    state: Mutex<State>,
+    state: Arc<Mutex<State>>,
+    /// `None` only while the journal is dropped.
+    writer: Option<JoinHandle<()>>,
+    /// The first ticket whose record the writer has not yet written.
+    written: watch::Receiver<u64>,
     changed: Notify,
     doubted: Notify,
-}
-
-struct JournalFile {
-    path: PathBuf,
-    file: File,
-    bytes: u64,
-    /// The records of the current write.
-    buffer: Vec<u8>,
-    /// Whether the last write failed, so that a failure is logged only once.
-    failed: bool,
 }
 
 struct State {
     /// Records that have not been written to the file yet.
     unwritten: Vec<u8>,
+    /// Tells the writer to exit.
+    is_closed: bool,
     next: u64,
     open: BTreeMap<u64, FinalDot>,
     recipients: usize,
@@ -134,11 +133,10 @@ impl Journal {
         }
         let open = record::read_open(&bytes);
         let doubtful = open.keys().copied().collect();
-        let (file, bytes) = rewrite(path, &open)?;
-        let file =
-            JournalFile { path: path.to_owned(), file, bytes, buffer: Vec::new(), failed: false };
+        let writer = Writer::create(path, &open)?;
         let state = State {
             unwritten: Vec::new(),
+            is_closed: false,
             next: open.keys().next_back().map_or(1, |last| last + 1),
             recipients: open.values().map(|dot| dot.recipients.len()).sum(),
             open,
@@ -146,21 +144,14 @@ impl Journal {
             changes: Changes::default(),
             taken_over: BTreeMap::new(),
         };
-        let (file, state) = (file.into(), Mutex::new(state));
-        Ok(Self { file, state, changed: Notify::new(), doubted: Notify::new() })
+        let (state, (sender, written)) = (Arc::new(Mutex::new(state)), watch::channel(0));
+        let writer = Some(writer.start(Arc::clone(&state), sender)?);
+        Ok(Self { state, writer, written, changed: Notify::new(), doubted: Notify::new() })
     }
 
-    /// Writes the unwritten records, and compacts the file if it has grown too large.
+    /// Has the unwritten records written, without waiting for that.
     fn write(&self) {
-        let Some(mut file) = self.file.try_lock_for(MAX_WRITE_WAIT) else { return };
-        let _step = Part::lock("in-doubt journal").frequent().step();
-        let mut state = self.state.lock();
-        std::mem::swap(&mut state.unwritten, &mut file.buffer);
-        let live = (state.recipients + state.open.len()) as u64 * record::RECORD_BYTES as u64;
-        let is_too_large = file.bytes + file.buffer.len() as u64 > COMPACT_BYTES.max(2 * live);
-        let compact_to = is_too_large.then(|| state.open.clone());
-        drop(state);
-        file.write(compact_to.as_ref());
+        self.writer.iter().for_each(|writer| writer.thread().unpark());
     }
 
     /// Ends a transaction without touching the disk; its end record goes with the next write.
@@ -223,7 +214,9 @@ impl Journal {
 impl TrackInDoubt for Journal {
     fn begin(&self, dot: FinalDot) -> InDoubtHandle {
         let mut state = self.state.lock();
-        if state.recipients + dot.recipients.len() > MAX_OPEN_RECIPIENTS {
+        if state.recipients + dot.recipients.len() > MAX_OPEN_RECIPIENTS
+            || state.unwritten.len() > MAX_UNWRITTEN_BYTES
+        {
             return UNTRACKED;
         }
         let ticket = state.next;
@@ -236,6 +229,14 @@ impl TrackInDoubt for Journal {
         self.write();
         self.changed.notify_one();
         InDoubtHandle(ticket)
+    }
+
+    fn recorded(&self, ticket: InDoubtHandle) -> BoxFuture<'static, ()> {
+        let mut written = self.written.clone();
+        Box::pin(async move {
+            let is_written = written.wait_for(|next| *next > ticket.0);
+            let _is_late = tokio::time::timeout(MAX_WRITE_WAIT, is_written).await;
+        })
     }
 
     fn end(&self, ticket: InDoubtHandle, known: bool) {
@@ -267,58 +268,15 @@ impl TrackInDoubt for Journal {
 
 impl Drop for Journal {
     fn drop(&mut self) {
-        let (file, state) = (&mut self.file.get_mut().file, self.state.lock());
-        // A failure is harmless: the results of ended transactions are already committed.
-        let _written = file.write_all(&state.unwritten);
-        if state.open.is_empty() {
-            // Empty the file. Otherwise, if its obsolete records were damaged, the next startup
-            // would report lost data.
-            let _emptied = file.set_len(0);
-        }
+        self.state.lock().is_closed = true;
+        self.write();
+        let _panicked = self.writer.take().map(JoinHandle::join);
     }
-}
-
-impl JournalFile {
-    /// Appends the buffer, and then rewrites the file with only `compact_to`, if that is given.
-    fn write(&mut self, compact_to: Option<&BTreeMap<u64, FinalDot>>) {
-        let written = self.file.write_all(&self.buffer).and_then(|()| {
-            self.bytes += self.buffer.len() as u64;
-            if let Some(open) = compact_to {
-                (self.file, self.bytes) = rewrite(&self.path, open)?;
-            }
-            Ok(())
-        });
-        self.buffer.clear();
-        match written {
-            Ok(()) => self.failed = false,
-            Err(error) if !self.failed => {
-                self.failed = true;
-                let path = self.path.display();
-                tracing::warn!(
-                    "cannot write {path}: {error}; after a crash, messages that are sent twice \
-                     will not be listed as unknown"
-                );
-            }
-            Err(_) => {}
-        }
-    }
-}
-
-/// Writes a new journal file with only the open transactions, and renames it over the old one.
-fn rewrite(path: &Path, open: &BTreeMap<u64, FinalDot>) -> io::Result<(File, u64)> {
-    let mut bytes = Vec::new();
-    for (ticket, dot) in open {
-        record::begin(&mut bytes, *ticket, dot);
-    }
-    let beside = path.with_extension("new");
-    let mut file = OpenOptions::new().create(true).write(true).truncate(true).open(&beside)?;
-    file.write_all(&bytes)?;
-    std::fs::rename(&beside, path)?;
-    Ok((file, bytes.len() as u64))
 }
 
 #[cfg(test)]
 mod tests {
+    use super::writer::COMPACT_BYTES;
     use super::*;
     use crate::in_doubt::record::dot;
 
@@ -326,8 +284,13 @@ mod tests {
         journal.all_open().into_iter().map(|(ticket, _)| ticket).collect()
     }
 
-    #[test]
-    fn open_transactions_survive_a_process_crash() {
+    /// Waits for the writer without a time limit.
+    async fn written(journal: &Journal, ticket: InDoubtHandle) {
+        journal.written.clone().wait_for(|next| *next > ticket.0).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn open_transactions_survive_a_process_crash() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("in-doubt");
         let journal = Journal::open(&path).unwrap();
@@ -338,6 +301,7 @@ mod tests {
         journal.end(done, true);
         let last = journal.begin(dot(2, 4, &[(0, 0)]));
         assert_eq!(journal.in_doubt(), []);
+        written(&journal, last).await;
         // Simulate a kill, in which no destructor runs, by reopening the file as it is now.
         let again = Journal::open(&path).unwrap();
         let expected = [(open, dot(2, 3, &[(0, 4), (1, 0)])), (last, dot(2, 4, &[(0, 0)]))];
@@ -347,20 +311,25 @@ mod tests {
         assert!(next > open, "tickets are not reused");
         again.end(open, true);
         again.end(next, true);
+        drop(again);
         assert_eq!(Journal::open(&path).unwrap().in_doubt(), []);
     }
 
-    #[test]
-    fn a_write_that_hangs_blocks_no_other_caller_and_loses_no_record() {
+    #[tokio::test(start_paused = true)]
+    async fn a_write_that_hangs_delays_a_session_briefly_and_loses_no_record() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("in-doubt");
-        let journal = Journal::open(&path).unwrap();
-        let hanging = journal.file.lock();
-        let during = journal.begin(dot(2, 1, &[(0, 0)]));
-        assert_eq!(open_now(&journal), [during.0]);
-        drop(hanging);
-        let after = journal.begin(dot(2, 2, &[(0, 0)]));
-        assert_eq!(open_now(&Journal::open(&path).unwrap()), [during.0, after.0]);
+        let mut journal = Journal::open(&path).unwrap();
+        let (_silent, never) = watch::channel(0);
+        let working = std::mem::replace(&mut journal.written, never);
+        let (ticket, began) = (journal.begin(dot(2, 1, &[(0, 0)])), tokio::time::Instant::now());
+        journal.recorded(ticket).await;
+        assert_eq!(began.elapsed(), MAX_WRITE_WAIT);
+        journal.written = working;
+        written(&journal, ticket).await;
+        journal.recorded(ticket).await;
+        assert_eq!(began.elapsed(), MAX_WRITE_WAIT, "a written record causes no wait");
+        assert_eq!(open_now(&Journal::open(&path).unwrap()), [ticket.0]);
     }
 
     #[test]
@@ -394,8 +363,8 @@ mod tests {
         assert!(!journal.awaits_mark(at, 8));
     }
 
-    #[test]
-    fn compaction_keeps_the_file_small() {
+    #[tokio::test]
+    async fn compaction_keeps_the_file_small() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("in-doubt");
         let journal = Journal::open(&path).unwrap();
@@ -404,6 +373,7 @@ mod tests {
             let ticket = journal.begin(dot(2, index, &[(0, 0)]));
             journal.end(ticket, true);
         }
+        written(&journal, journal.begin(dot(2, 10, &[(0, 0)]))).await;
         let length = std::fs::metadata(&path).unwrap().len();
         assert!(length <= COMPACT_BYTES + 3 * record::RECORD_BYTES as u64, "{length}");
         let again = Journal::open(&path).unwrap();

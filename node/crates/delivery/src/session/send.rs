@@ -122,10 +122,12 @@ pub(super) async fn run_transaction(
                 if !loaded.is_split {
                     commits.drive_during(pin!(prefetch(session, link, batches))).await;
                 }
+                let begin = InDoubtTransaction::begin(session, batch.term, loaded);
+                let begun = commits.drive_during(pin!(begin)).await;
                 // The final dot comes next, after which the server may have the message. Nothing is
-                // awaited between these checks and sending it.
+                // awaited between the last checks and sending it.
                 let stage = session.permit.stage();
-                match permit_dot(session, link, prepared, stage) {
+                match permit_dot(session, link, prepared, stage, begun) {
                     Ok(begun) => doubt = Some(begun),
                     Err(end) => return TransactionEnd::BrokenOff(end),
                 }
@@ -145,21 +147,27 @@ pub(super) async fn run_transaction(
     TransactionEnd::Verdicts(verdicts, failure, doubt)
 }
 
-/// Makes the last checks before the final dot, and records the transaction as in doubt.
+/// Makes the last checks before the final dot. If one fails, the transaction is no longer in doubt.
 fn permit_dot(
     session: &SessionContext,
     link: &SmtpConnection,
     PreparedMessage { batch, in_flight, loaded, .. }: &PreparedMessage,
     stage: PreemptStage,
+    begun: Option<InDoubtTransaction>,
 ) -> Result<InDoubtTransaction, BatchEnd> {
-    let may_send = session.shared.store.source.may_send(batch.claim.locator.group, batch.term);
-    if stage >= PreemptStage::Stop || !may_send {
-        return Err(BatchEnd::Lost);
+    let begun = begun.ok_or(BatchEnd::Lost)?;
+    let permitted = if stage >= PreemptStage::Stop {
+        Err(BatchEnd::Lost)
+    } else if session.settings.allow_cancel_during_transfer {
+        make_uncancellable(session, batch, loaded, in_flight, link.source)
+    } else {
+        Ok(())
+    };
+    if let Err(end) = permitted {
+        begun.resolve();
+        return Err(end);
     }
-    if session.settings.allow_cancel_during_transfer {
-        make_uncancellable(session, batch, loaded, in_flight, link.source)?;
-    }
-    InDoubtTransaction::begin(session, batch.term, loaded).ok_or(BatchEnd::Lost)
+    Ok(begun)
 }
 
 /// Fails if the transaction was cancelled or a recipient was withdrawn. A withdrawal concerns only

@@ -282,6 +282,12 @@ pub trait TrackInDoubt: Send + Sync + 'static {
     /// Registers a transaction just before its final dot is sent.
     fn begin(&self, dot: FinalDot) -> InDoubtHandle;
 
+    /// Resolves when the registration would survive a crash of the process, or has taken too long
+    /// to wait for. The final dot follows then.
+    fn recorded(&self, _ticket: InDoubtHandle) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
     /// Ends tracking, once the result is committed or there is none to record. If `known` is false,
     /// the server may or may not have the message, and the recipients are marked accordingly.
     fn end(&self, ticket: InDoubtHandle, known: bool);

@@ -161,7 +161,7 @@ async fn send(
     };
     // From here on the server may have the message, so the delivery is in doubt until its result is
     // committed.
-    let Some(doubt) = InDoubtTransaction::begin(session, batch.term, loaded) else {
+    let Some(doubt) = InDoubtTransaction::begin(session, batch.term, loaded).await else {
         return (BatchEnd::Lost, None);
     };
     let path = path(&line);

@@ -78,7 +78,7 @@ async fn deliver(session: &SessionContext, batch: &Batch) -> Result<BatchEnd, Ba
             ("file", file::deliver(&loaded, *format, destination, preserve_case).await)
         }
         DeliveryType::Pipe { command } => {
-            let begun = InDoubtTransaction::begin(session, batch.term, &loaded);
+            let begun = InDoubtTransaction::begin(session, batch.term, &loaded).await;
             doubt = Some(begun.ok_or(BatchEnd::Lost)?);
             ("pipe", pipe::deliver(session, batch, &loaded, command).await.ok_or(BatchEnd::Lost)?)
         }

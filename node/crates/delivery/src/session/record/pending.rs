@@ -125,22 +125,28 @@ pub(crate) struct InDoubtTransaction {
 
 impl InDoubtTransaction {
     /// Marks the transaction as in doubt. Call this just before the final dot is sent. Returns
-    /// `None` if the dot must not be sent: the mark is written to the disk, which can take so long
-    /// that another node has taken over.
-    pub(crate) fn begin(session: &SessionContext, term: u64, loaded: &LoadedBatch) -> Option<Self> {
+    /// `None` if the dot must not be sent, because another node may have taken over by the time the
+    /// mark is on the disk.
+    pub(crate) async fn begin(
+        session: &SessionContext,
+        term: u64,
+        loaded: &LoadedBatch,
+    ) -> Option<Self> {
+        let (store, locator) = (&session.shared.store, loaded.stored.locator);
+        let may_send = || store.source.may_send(locator.group, term).then_some(());
+        may_send()?;
         let recipients = loaded.waiting.iter().map(|w| (w.recipient, w.attempts)).collect();
-        let locator = loaded.stored.locator;
-        let dot = FinalDot { locator, term, at: Timestamp::now(), recipients };
-        let doubts = Arc::clone(&session.shared.store.in_doubt);
-        let ticket = doubts.begin(dot);
-        if !session.shared.store.source.may_send(locator.group, term) {
-            doubts.end(ticket, true);
-            return None;
-        }
-        Some(Self { doubts, ticket, known: false })
+        let doubts = Arc::clone(&store.in_doubt);
+        let ticket = doubts.begin(FinalDot { locator, term, at: Timestamp::now(), recipients });
+        // Until this function returns, the server cannot have the message.
+        let mut begun = Self { doubts, ticket, known: true };
+        begun.doubts.recorded(ticket).await;
+        may_send()?;
+        begun.known = false;
+        Some(begun)
     }
 
-    /// Ends the in-doubt state after the result has been committed.
+    /// Ends the in-doubt state after the result has been committed, or if no dot is sent after all.
     pub(crate) fn resolve(mut self) {
         self.known = true;
     }
