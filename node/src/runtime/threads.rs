@@ -1,6 +1,5 @@
 //! The threads of a node: one multi-thread runtime for gRPC, Raft and timers, one current-thread
-//! arbiter per core for SMTP sockets and delivery actors, one for the listeners, and a pool for
-//! accounting rows.
+//! arbiter per core for SMTP sockets and delivery actors, and a pool for accounting rows.
 
 use std::future::Future;
 use std::time::Duration;
@@ -34,7 +33,6 @@ pub(super) struct Threads {
     system: Mutex<SystemRunner>,
     runtime: Runtime,
     arbiters: Vec<Arbiter>,
-    acceptor: Arbiter,
 }
 
 async fn tick() {
@@ -61,7 +59,7 @@ impl Threads {
         let system = System::new();
         let arbiters: Vec<_> = (0..cores).map(|_| Arbiter::new()).collect();
         arbiters.iter().for_each(|arbiter| _ = arbiter.spawn(tick()));
-        Ok(Self { system: Mutex::new(system), runtime, arbiters, acceptor: Arbiter::new() })
+        Ok(Self { system: Mutex::new(system), runtime, arbiters })
     }
 
     /// Runs a future on the main thread.
@@ -79,16 +77,10 @@ impl Threads {
         self.arbiters.iter().map(Arbiter::handle).collect()
     }
 
-    /// The arbiter of the listeners. It runs no session, because a session can block its thread.
-    pub(super) fn acceptor(&self) -> ArbiterHandle {
-        self.acceptor.handle()
-    }
-
     /// Stops all threads. Remaining tasks are dropped, since all important work was stopped
     /// earlier. This waits for them to be dropped, because a task may hold the store, which must be
     /// closed before the process exits.
-    pub(super) fn stop(mut self) {
-        self.arbiters.push(self.acceptor);
+    pub(super) fn stop(self) {
         for arbiter in &self.arbiters {
             arbiter.stop();
         }

@@ -64,10 +64,10 @@ async fn worker_threads_replaces_the_number_of_cores() -> Result<()> {
     let node = Node::start(directory.path(), config).await?;
     node.wait_for_log("using 3 core(s) and ").await?;
     let tasks = format!("/proc/{}/task", node.pid().unwrap_or_default());
-    eventually("three arbiters, and that of the listeners", async || {
+    eventually("three arbiters", async || {
         let threads = std::fs::read_dir(&tasks).ok()?.flatten();
         let names = threads.filter_map(|it| std::fs::read_to_string(it.path().join("comm")).ok());
-        (names.filter(|name| name.starts_with("actix-rt")).count() == 4).then_some(())
+        (names.filter(|name| name.starts_with("actix-rt")).count() == 3).then_some(())
     })
     .await
 }

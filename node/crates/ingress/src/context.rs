@@ -173,7 +173,6 @@ impl IngressContext {
             diverted,
             suppression,
             hooks,
-            acceptor: _,
         } = deps;
         let directory = members.borrow().directory.clone();
         let counters = Arc::new(Counters::default());

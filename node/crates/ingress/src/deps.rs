@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use actix_rt::ArbiterHandle;
 use bytes::Bytes;
 use convoy_dns::Resolve;
 use convoy_dns::mx_cache::MxCache;
@@ -47,9 +46,6 @@ pub struct IngressDeps {
     pub suppression: Option<SuppressionDeps>,
     /// The HTTP client for content filters. If `None`, every hook counts as down.
     pub hooks: Option<Arc<dyn HookClient>>,
-    /// The arbiter of the listeners, which runs no session. If `None`, they use the first of those
-    /// that do.
-    pub acceptor: Option<ArbiterHandle>,
 }
 
 #[cfg(test)]
@@ -68,7 +64,6 @@ impl IngressDeps {
             diverted: None,
             suppression: None,
             hooks: None,
-            acceptor: None,
         }
     }
 }

@@ -11,7 +11,7 @@
 //! 2. What channels share: `mail_merge`, `accepted`, `tls_handshake` and `proxy_protocol`.
 //! 3. `context`, the shared state and the path to the queue, and its `deps`.
 //! 4. `submission`, which composes a message, then `filter`, `policy`, `admission` and `tenants`.
-//! 5. `vmta`, `qualify`, `replies`, `session_threads` and `metrics`.
+//! 5. `vmta`, `qualify`, `replies` and `metrics`.
 
 mod accepted;
 mod address_watch;
@@ -29,7 +29,6 @@ mod proxy_protocol;
 mod qualify;
 pub mod released;
 mod replies;
-mod session_threads;
 pub mod sink;
 pub mod smtp;
 mod submission;
@@ -80,7 +79,6 @@ pub use self::http::grpc::{GrpcBody, GrpcCaller, GrpcRefusal, MAX_GRPC_REQUEST_B
 use self::http::grpc::{GrpcEndpoint, party_of_key};
 pub use self::metrics::{Counters, IngressStats};
 use self::policy::auth::CertificateUsers;
-use self::session_threads::SessionThreads;
 use self::smtp::listener::{self, Listener, Stop};
 pub use self::submission::dedup::{DedupPeers, DedupStatus, DedupUpdate};
 pub use self::submission::suppression::SuppressionDeps;
@@ -118,9 +116,7 @@ pub struct Ingress {
     ticket_secrets: Arc<TicketSecrets>,
     /// The ACME certificate, which all TLS listeners prefer to their files.
     acme: Arc<AcmeSlot>,
-    /// The arbiter of the listeners.
-    acceptor: ArbiterHandle,
-    threads: Arc<SessionThreads>,
+    arbiters: Arc<[ArbiterHandle]>,
     phase: watch::Sender<Phase>,
     listeners: Mutex<Vec<RunningListener>>,
 }
@@ -159,8 +155,8 @@ enum SocketSource {
 }
 
 impl Ingress {
-    /// Opens the configured listeners and starts accepting mail. Connections are spread over
-    /// `arbiters` round-robin. TLS session tickets are derived from `ticket_secrets`.
+    /// Opens the configured listeners and starts accepting mail. Listeners and connections are
+    /// spread over `arbiters` round-robin. TLS session tickets are derived from `ticket_secrets`.
     ///
     /// # Errors
     ///
@@ -191,10 +187,9 @@ impl Ingress {
         arbiters: Vec<ArbiterHandle>,
         deps: impl Into<IngressDeps>,
     ) -> Result<Self, IngressError> {
-        let deps: IngressDeps = deps.into();
-        let acceptor = deps.acceptor.as_ref().or_else(|| arbiters.first()).cloned();
-        let (acceptor, threads) =
-            acceptor.zip(SessionThreads::new(arbiters)).ok_or(IngressError::NoArbiter)?;
+        if arbiters.is_empty() {
+            return Err(IngressError::NoArbiter);
+        }
         let (phase, watched) = watch::channel(Phase::OnHold);
         let ingress = Self {
             shared: Arc::new(IngressContext::new(
@@ -202,12 +197,11 @@ impl Ingress {
                 inbox,
                 watched,
                 CommitTimeouts::default(),
-                deps,
+                deps.into(),
             )),
             ticket_secrets,
             acme: Arc::default(),
-            acceptor,
-            threads: Arc::new(threads),
+            arbiters: arbiters.into(),
             phase,
             listeners: Mutex::new(Vec::new()),
         };
@@ -362,7 +356,7 @@ impl Ingress {
         id: MessageId,
     ) -> Result<TestMessage, String> {
         let (shared, (done, result)) = (Arc::clone(&self.shared), oneshot::channel());
-        self.threads.spawn(move || {
+        self.arbiters[0].spawn_fn(move || {
             actix_rt::spawn(async move {
                 let _gone =
                     done.send(Box::pin(test_message::submit(&shared, request, to, id)).await);
@@ -424,7 +418,7 @@ impl Ingress {
     }
 
     fn grpc(&self) -> GrpcEndpoint<'_> {
-        GrpcEndpoint { shared: &self.shared, threads: &self.threads }
+        GrpcEndpoint { shared: &self.shared, arbiters: &self.arbiters }
     }
 
     /// Ends the hold that `start_on_hold` began. Waiting clients are greeted, or get `421` if
@@ -565,9 +559,10 @@ impl Ingress {
             Arc::clone(&bound.socket),
             Arc::clone(state),
             Arc::clone(&self.shared),
-            Arc::clone(&self.threads),
+            Arc::clone(&self.arbiters),
         );
-        Listener::start_in_arbiter(&self.acceptor, |_| listener)
+        let turn = usize::from(bound.address.port()) % self.arbiters.len();
+        Listener::start_in_arbiter(&self.arbiters[turn], |_| listener)
     }
 }
 

@@ -45,7 +45,6 @@ impl From<IngressDeps> for crate::IngressDeps {
             diverted: deps.diverted.map(adapt),
             suppression: deps.suppression,
             hooks: deps.hooks,
-            acceptor: None,
         }
     }
 }

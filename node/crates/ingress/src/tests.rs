@@ -9,7 +9,6 @@ mod sharing;
 mod submitters;
 mod suppression;
 mod tenants;
-mod threads;
 
 use std::future::Future;
 use std::path::Path;

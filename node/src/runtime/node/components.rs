@@ -122,7 +122,7 @@ impl Components {
 
         let (announcer, pending) = dedup::announcer();
         until_drained.push(runtime.spawn(dedup::run(pending, queue.clone(), Arc::clone(&peers))));
-        let deps = ingress_deps(&queue, &resolvers, &delivery, &tunnels, announcer, threads);
+        let deps = ingress_deps(&queue, &resolvers, &delivery, &tunnels, announcer);
         let ticket_secrets = Arc::<TicketSecrets>::default();
         let (swap, secrets) = (Arc::clone(&config), Arc::clone(&ticket_secrets));
         let ingress =
@@ -369,7 +369,6 @@ fn ingress_deps(
     delivery: &Arc<Delivery>,
     tunnels: &Arc<Tunnels>,
     announcer: Arc<Announcer>,
-    threads: &Threads,
 ) -> IngressDeps {
     let (addresses, sending) = (Arc::clone(tunnels), Arc::clone(delivery));
     let routing = Arc::clone(delivery);
@@ -382,7 +381,6 @@ fn ingress_deps(
         suppression: Some(SuppressionDeps { lists: queue.clone(), meta: queue.clone() }),
         hooks: Some(Arc::new(HookAdapter(with_connection_reuse(Arc::clone(&resolvers.default))))),
         diverted: Some(Arc::new(move |config, envelope| routing.divert_new(config, envelope))),
-        acceptor: Some(threads.acceptor()),
         warming_up: Some(WarmUpDeps {
             meta: queue.clone(),
             is_free: Arc::new(move |queue: &QueueName| sending.is_free(queue)),

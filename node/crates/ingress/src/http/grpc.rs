@@ -8,6 +8,7 @@ mod refusal;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
+use actix_rt::ArbiterHandle;
 use bytes::Bytes;
 use convoy_base::fair_share::Party;
 use convoy_config::settings::Config;
@@ -32,7 +33,6 @@ use crate::admission::party;
 use crate::admission::workers::WorkError;
 use crate::context::IngressContext;
 use crate::replies::{busy, refusal};
-use crate::session_threads::SessionThreads;
 use crate::submission::sharing::Submitter;
 use crate::submission::{ConnectionInfo, RequestOptions, SubmitChannel};
 
@@ -55,7 +55,7 @@ pub enum GrpcCaller<'a> {
 /// Serves the gRPC calls of an ingress.
 pub(crate) struct GrpcEndpoint<'a> {
     pub(crate) shared: &'a Arc<IngressContext>,
-    pub(crate) threads: &'a SessionThreads,
+    pub(crate) arbiters: &'a [ArbiterHandle],
 }
 
 impl GrpcEndpoint<'_> {
@@ -170,7 +170,8 @@ impl GrpcEndpoint<'_> {
     /// Runs a job on one of the threads that store the mail of the other channels.
     async fn run(&self, job: Job) -> Result<Stored, GrpcRefusal> {
         let (shared, (answer, answered)) = (Arc::clone(self.shared), oneshot::channel());
-        self.threads.spawn(move || {
+        let turn = shared.next_connection() as usize % self.arbiters.len();
+        self.arbiters[turn].spawn_fn(move || {
             actix_rt::spawn(async move {
                 let mut result = job.run(&shared).await;
                 let unconfirmed = result.as_mut().ok().and_then(|stored| stored.unconfirmed.take());

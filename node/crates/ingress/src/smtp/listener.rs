@@ -1,7 +1,7 @@
 //! A listener: an actor that accepts connections on one socket and hands them to the arbiters.
 //!
-//! It owns the accept loop. It handles [`Stop`] and sends no messages; each connection runs as its
-//! own task.
+//! It owns the accept loop and the round-robin choice of arbiter. It handles [`Stop`] and sends no
+//! messages; each connection runs as its own task.
 
 mod entrance;
 
@@ -13,6 +13,7 @@ use std::time::Duration;
 use actix::{
     Actor, ActorContext, AsyncContext, Context, Handler, Message, SpawnHandle, WrapFuture,
 };
+use actix_rt::ArbiterHandle;
 use arc_swap::ArcSwap;
 use convoy_config::settings::Config;
 use socket2::{Domain, Protocol, Socket, Type};
@@ -25,7 +26,6 @@ use super::connection;
 use crate::accepted::{AcceptedConnection, ListenerProtocol, ListenerState};
 use crate::context::IngressContext;
 use crate::http;
-use crate::session_threads::SessionThreads;
 
 /// The listen backlog: connections that the kernel queues until they are accepted.
 const BACKLOG: i32 = 1024;
@@ -91,7 +91,7 @@ pub(crate) struct Listener {
     socket: Arc<StdListener>,
     state: Arc<ArcSwap<ListenerState>>,
     shared: Arc<IngressContext>,
-    threads: Arc<SessionThreads>,
+    arbiters: Arc<[ArbiterHandle]>,
     accepting: Option<SpawnHandle>,
 }
 
@@ -100,9 +100,9 @@ impl Listener {
         socket: Arc<StdListener>,
         state: Arc<ArcSwap<ListenerState>>,
         shared: Arc<IngressContext>,
-        threads: Arc<SessionThreads>,
+        arbiters: Arc<[ArbiterHandle]>,
     ) -> Self {
-        Self { socket, state, shared, threads, accepting: None }
+        Self { socket, state, shared, arbiters, accepting: None }
     }
 }
 
@@ -121,7 +121,8 @@ impl Actor for Listener {
         let entrance =
             Entrance { state: Arc::clone(&self.state), shared: Arc::clone(&self.shared) };
         let awaiting = Arc::new(Semaphore::new(MAX_AWAITING));
-        let acceptor = Acceptor { socket, entrance, awaiting, threads: Arc::clone(&self.threads) };
+        let acceptor =
+            Acceptor { socket, entrance, awaiting, arbiters: Arc::clone(&self.arbiters) };
         self.accepting = Some(context.spawn(acceptor.run().into_actor(self)));
     }
 }
@@ -147,17 +148,17 @@ struct Acceptor {
     socket: TcpListener,
     entrance: Entrance,
     awaiting: Arc<Semaphore>,
-    threads: Arc<SessionThreads>,
+    arbiters: Arc<[ArbiterHandle]>,
 }
 
 impl Acceptor {
     async fn run(self) {
         self.entrance.shared.hold_ended().await;
-        loop {
+        for turn in (0..self.arbiters.len()).cycle() {
             match self.socket.accept().await {
                 Ok((stream, peer)) => {
                     if let Ok(stream) = stream.into_std() {
-                        self.dispatch(stream, peer).await;
+                        self.dispatch(stream, peer, turn).await;
                     }
                 }
                 Err(error) => {
@@ -169,30 +170,30 @@ impl Acceptor {
     }
 
     /// Admits a connection in a task of its own, so that a client that waits delays no other.
-    async fn dispatch(&self, stream: std::net::TcpStream, peer: SocketAddr) {
+    async fn dispatch(&self, stream: std::net::TcpStream, peer: SocketAddr, turn: usize) {
         let awaits_slot = self.entrance.state.load().settings.awaits_slot;
         let awaiting =
             if awaits_slot { Arc::clone(&self.awaiting).acquire_owned().await.ok() } else { None };
         let Some(descriptor) = self.entrance.check(&stream, peer) else { return };
-        let (entrance, threads) = (self.entrance.clone(), Arc::clone(&self.threads));
+        let (entrance, arbiter) = (self.entrance.clone(), self.arbiters[turn].clone());
         actix_rt::spawn(async move {
             let accepted = entrance.admit(stream, peer, descriptor).await;
             drop(awaiting);
             if let Some(accepted) = accepted {
-                serve_on(&threads, entrance.shared, accepted);
+                serve_on(&arbiter, entrance.shared, accepted);
             }
         });
     }
 }
 
-fn serve_on(threads: &SessionThreads, shared: Arc<IngressContext>, accepted: AcceptedConnection) {
+fn serve_on(arbiter: &ArbiterHandle, shared: Arc<IngressContext>, accepted: AcceptedConnection) {
     let serve = move || {
         match accepted.listener.protocol {
             ListenerProtocol::Smtp => actix_rt::spawn(connection::serve(shared, accepted)),
             ListenerProtocol::Http => actix_rt::spawn(http::serve(shared, accepted)),
         };
     };
-    if !threads.spawn(serve) {
+    if !arbiter.spawn_fn(serve) {
         warn!("a connection thread has exited, dropped a connection");
     }
 }
