@@ -65,8 +65,8 @@ fix: ## format, and apply clippy's automatic fixes
 	cargo fmt --all
 	cargo clippy $(TEST_BUILD) --all-targets --fix --allow-dirty --allow-staged
 
-reference: setup-build ## regenerate the generated pages of docs/reference
-	CONVOY_WRITE_REFERENCE=1 cargo test $(TEST_BUILD) --lib --bins -- _reference_is_current
+reference: setup-build ## regenerate the generated pages of docs/reference, and the listing of new Rust signatures
+	CONVOY_WRITE_REFERENCE=1 cargo test $(TEST_BUILD) --lib --bins --test signatures -- _reference_is_current
 
 # Options go into ARGS: make chaos ARGS='--only kill --seed 7'
 chaos: optimised ## inject faults into clusters and check their guarantees; writes chaos-report.json

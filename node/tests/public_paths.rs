@@ -3,6 +3,7 @@
 //!
 //! A compile error here means that a change would break a dependent program. Adapt the change, not
 //! the listing: `docs/development/adr/0013-released-rust-types-do-not-grow.md` says how.
+//! The program `signatures` checks what later releases have added.
 
 #![expect(unused_imports, reason = "the imports are the test")]
 

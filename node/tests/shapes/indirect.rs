@@ -2,7 +2,7 @@
 //!
 //! A program can use their fields and methods, but cannot name them. It thus has no literal, match
 //! or implementation that a new field, variant or method would break: add those to the listing. If
-//! a type moves or is renamed, change its import.
+//! a type moves or is renamed, change its import. The `.txt` listings have all such types.
 
 pub(super) use convoy_accounting::{BreakerDeps, FileService};
 pub(super) use convoy_admin::ports::{NextHop, SourcePlace};
