@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use convoy_state::format::FORMAT;
 use convoy_tests::cluster::Cluster;
 use convoy_tests::history::SubmitResult;
 use convoy_tests::invariants::{Tolerance, check_invariants};
@@ -19,8 +20,6 @@ use tempfile::TempDir;
 
 /// The version of both builds; the newer one adds `+next`.
 const OLD: &str = env!("CARGO_PKG_VERSION");
-/// The newest format of `mtad`.
-const FORMAT: u32 = 5;
 /// The newest format of `mtad-next`.
 const NEXT: u32 = FORMAT + 1;
 /// Messages per second.

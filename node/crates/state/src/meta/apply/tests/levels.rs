@@ -166,7 +166,7 @@ fn a_command_for_the_meta_group_is_drafted_only_from_its_level() {
         (Command::AddTenantAction(Default::default()), Some(5)),
         (Command::Records(Default::default()), None),
     ] {
-        for level in 0..=5 {
+        for level in 0..=crate::format::FORMAT {
             let format = Draft::meta(command.clone(), level).map(|draft| draft.format);
             assert_eq!(format, first.filter(|first| level >= *first), "{command:?} at {level}");
         }
