@@ -4,7 +4,7 @@
 # also name a directory with the mtad and mtactl of one release, and then selects that release.
 RELEASED ?= $(CACHE)/released
 ifeq ($(wildcard $(RELEASED)/mtad),)
-RELEASES := ad9c135 a9beaba4 5d97e881 f4054414
+RELEASES := ad9c135 a9beaba4 5d97e881 f4054414 17935785
 RELEASED_DIRECTORY := $(RELEASED)/%
 else
 # Two releases print the version 0.1.0, so the newest format identifies a release.
@@ -12,6 +12,7 @@ RELEASE_OF_FORMAT_1 := ad9c135
 RELEASE_OF_FORMAT_2 := a9beaba4
 RELEASE_OF_FORMAT_3 := 5d97e881
 RELEASE_OF_FORMAT_4 := f4054414
+RELEASE_OF_FORMAT_5 := 17935785
 RELEASED_FORMAT := $(lastword $(shell $(RELEASED)/mtad --version | grep '^reads format'))
 RELEASES := $(or $(RELEASE_OF_FORMAT_$(RELEASED_FORMAT)),$(error $(RELEASED)/mtad is of no release))
 RELEASED_DIRECTORY := $(RELEASED)

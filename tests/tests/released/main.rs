@@ -1,7 +1,7 @@
 //! Tests of compatibility with the releases 0.1.0 (commit ad9c135), 0.2.0 (commit a9beaba4),
-//! 0.3.0 (commit 5d97e881) and 0.4.0 (commit f4054414): the spool of each opens without loss, the
-//! schemas keep what was released, and a cluster of each release's binaries survives a rolling
-//! upgrade.
+//! 0.3.0 (commit 5d97e881), 0.4.0 (commit f4054414) and 0.5.0 (commit 17935785): the spool of each
+//! opens without loss, the schemas keep what was released, and a cluster of each release's binaries
+//! survives a rolling upgrade.
 //!
 //! The tests that run released binaries are ignored by default. `make upgrade-test` and `make
 //! released-spool` build the binaries and pass their directory in `CONVOY_RELEASED`. They select

@@ -7,8 +7,12 @@ use prost::Message as _;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
 
 /// The descriptors of the releases, relative to the crate's directory.
-const RELEASES: [&str; 3] =
-    ["../proto/released.bin", "fixtures/schemas-5d97e881.bin", "fixtures/schemas-f4054414.bin"];
+const RELEASES: [&str; 4] = [
+    "../proto/released.bin",
+    "fixtures/schemas-5d97e881.bin",
+    "fixtures/schemas-f4054414.bin",
+    "fixtures/schemas-17935785.bin",
+];
 
 /// One line for each item, with all of its properties that must not change.
 fn outline(schemas: &FileDescriptorSet) -> BTreeSet<String> {

@@ -1,11 +1,14 @@
 //! The archived spools of the releases: the mail that each of them has, how a release writes it,
 //! and how this tree delivers it.
 
+mod _17935785;
 mod _5d97e881;
 mod a9beaba4;
 mod ad9c135;
+mod club;
 mod customers;
 mod f4054414;
+mod guild;
 mod shop;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +24,7 @@ use convoy_tests::shim::{Control, Shim};
 use convoy_tests::sink::{Behaviour, Sink, Tls};
 use convoy_tests::{rows, test_message};
 
+use crate::customer::Access;
 use crate::{customer, released, shaping};
 
 /// The time to which the wall clock is set on the node that writes the fixture: 2024-01-01. With a
@@ -125,7 +129,7 @@ impl Writer {
     /// Starts a cluster of one node, with these additions to its own and the shared configuration.
     async fn start(directory: &Path, own: &str, shared: &str) -> Result<Self> {
         let behaviour = Behaviour::new(Tls::NotOffered).answering("deferred", "450 4.2.0 later");
-        let sink = Sink::start(shaping::throttling(behaviour)).await?;
+        let sink = Sink::start(guild::refusing(shaping::throttling(behaviour))).await?;
         let program = Some(released("mtad")?);
         let launch = Launch { program, ..launch_at(directory, WRITTEN_AT_MS)? };
         write_own_config(directory, own)?;
@@ -192,7 +196,7 @@ async fn open(fixture: &str, directory: &Path, own: &str) -> Result<(Node, Sink)
 
 async fn open_with(fixture: &str, launch: &Launch, own: &str) -> Result<(Node, Sink)> {
     let directory = &launch.directory;
-    let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
+    let sink = Sink::start(guild::refusing(Behaviour::new(Tls::NotOffered))).await?;
     let into = directory.display().to_string();
     // With its recorded modification time, the accounting file would expire once it is rotated.
     let extract = ["--extract", "--touch", "--no-same-owner", "--file", fixture, "-C", &into];
@@ -214,6 +218,15 @@ async fn redirect(node: &Node, sink: &Sink) -> Result<()> {
     );
     let path = node.directory.join("cluster.conf");
     std::fs::write(&path, text.as_bytes())?;
+    node.mtactl(&["config", "push", &path.display().to_string()]).await.map(drop)
+}
+
+/// Replaces a text in the configuration that was last pushed, and pushes the result.
+async fn edit_config(node: &Access<'_>, from: &str, to: &str) -> Result<()> {
+    let path = node.files.join("cluster.conf");
+    let config = std::fs::read_to_string(&path)?;
+    ensure!(config.contains(from), "the configuration lacks {from}");
+    std::fs::write(&path, config.replace(from, to))?;
     node.mtactl(&["config", "push", &path.display().to_string()]).await.map(drop)
 }
 

@@ -1,5 +1,6 @@
 //! The steps that the rolling upgrades from all releases have in common.
 
+mod _17935785;
 mod _5d97e881;
 mod a9beaba4;
 mod ad9c135;
@@ -16,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use convoy_state::format::FORMAT;
 use convoy_tests::history::{Sent, SubmitResult, Transaction};
 use convoy_tests::invariants::{Tolerance, check_invariants};
 use convoy_tests::load::{Load, Pace, Source};
@@ -27,8 +29,6 @@ use convoy_tests::topology::Topology;
 use crate::released;
 
 const FINISH: [&str; 3] = ["cluster", "upgrade", "--finish"];
-/// The newest format of this tree.
-const FORMAT: u32 = 5;
 /// The file in the directory of a run that has the pushed configuration.
 const SHARED_FILE: &str = "cluster.conf";
 

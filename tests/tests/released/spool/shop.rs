@@ -25,8 +25,9 @@ const NOTES_FILE: &str = "shop.json";
 const OPENED_AT_MS: i64 = WRITTEN_AT_MS + 6 * 3_600_000;
 /// The provider that throttles a sender domain.
 const PROVIDER: &str = "sender.shaped.test";
-/// The keys of an output that describe the running node and not the stored data.
-const NOT_STORED: [&str; 1] = ["waitingFor"];
+/// The keys of an output whose values change with time, or depend on the order in which a node
+/// has read events.
+const CHANGING: [&str; 4] = ["waitingFor", "waitingSince", "nextRetry", "retries"];
 
 /// The output of commands that show the stored data.
 pub(super) type Shown = BTreeMap<String, Value>;
@@ -51,13 +52,31 @@ pub(super) async fn show(node: &Access<'_>, line: &str) -> Result<Value> {
     Ok(serde_json::from_str::<Value>(&text)?["data"].take())
 }
 
+/// The output of each command, at a moment when it does not warn that accounting is behind.
+pub(super) async fn show_all(node: &Access<'_>, lines: &[&str]) -> Result<Shown> {
+    let mut shown = Shown::new();
+    let is_complete = |output: &Value| output["warning"].as_str().is_none_or(str::is_empty);
+    for line in lines {
+        let complete = async || show(node, line).await.ok().filter(is_complete);
+        shown.insert((*line).to_owned(), eventually(line, complete).await?);
+    }
+    Ok(shown)
+}
+
+pub(super) async fn run_all(node: &Access<'_>, lines: &[&str]) -> Result<()> {
+    for line in lines {
+        node.mtactl(&words(line)).await?;
+    }
+    Ok(())
+}
+
 /// The places at which `found` lacks something that `expected` has. It may have further keys.
 fn differences(place: &str, expected: &Value, found: &Value) -> Vec<String> {
     let below =
         |key: &str, expected, found| differences(&format!("{place}/{key}"), expected, found);
     match (expected, found) {
         (Value::Object(expected), Value::Object(_)) => {
-            let stored = expected.iter().filter(|(key, _)| !NOT_STORED.contains(&key.as_str()));
+            let stored = expected.iter().filter(|(key, _)| !CHANGING.contains(&key.as_str()));
             stored.flat_map(|(key, value)| below(key, value, &found[key])).collect()
         }
         (Value::Array(expected), Value::Array(found)) if expected.len() == found.len() => {

@@ -30,7 +30,7 @@ pub(super) async fn upgrade_cluster(release: Release, module_path: &str) -> Resu
     let ended = command.stdout(Stdio::piped()).spawn()?.wait_with_output();
     let output = timeout(TIME_LIMIT, ended).await.context("the upgrade timed out")??;
     let said = String::from_utf8_lossy(&output.stdout);
-    ensure!(output.status.success() && said.contains(" 1 passed"), "{said}");
+    ensure!(output.status.success() && said.contains(" 1 passed"), "{}: {said}", output.status);
     print!("{said}");
     Ok(())
 }

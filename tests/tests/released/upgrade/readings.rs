@@ -61,15 +61,10 @@ pub(super) fn load() -> Result<(Vec<Reading>, Vec<String>)> {
         match line.split_once(' ') {
             _ if line.is_empty() || line.starts_with('#') => {}
             Some(("changes", commands)) => changes.extend(commands.split(", ").map(str::to_owned)),
-            Some((
-                kind @ ("reads" | "reads-since-0.3.0" | "reads-since-0.4.0" | "reads-since-0.5.0"),
-                line,
-            )) => {
+            Some((kind, line)) if kind.starts_with("reads") => {
                 let since = match kind {
                     "reads" => 0,
-                    "reads-since-0.3.0" => 3,
-                    "reads-since-0.4.0" => 4,
-                    _ => 5,
+                    _ => format_of(kind.trim_start_matches("reads-since-"))?,
                 };
                 readings.push(Reading { line: line.to_owned(), since, checks: Vec::new() });
             }
@@ -83,15 +78,32 @@ pub(super) fn load() -> Result<(Vec<Reading>, Vec<String>)> {
     Ok((readings, changes))
 }
 
+/// The newest format of a release, which so far is the middle number of its version.
+fn format_of(release: &str) -> Result<u32> {
+    let format = (2..=FORMAT).find(|format| release == format!("0.{format}.0"));
+    format.with_context(|| format!("{release} is no release"))
+}
+
+fn parse_condition(text: &str) -> Result<Condition> {
+    let words = words(text);
+    let (releases, node) = match &words[..] {
+        [releases @ .., "old"] => (releases, Some(Version::Old)),
+        [releases @ .., "new"] => (releases, Some(Version::New)),
+        releases => (releases, None),
+    };
+    let formats = match releases {
+        ["since", release] => format_of(release)?..=FORMAT,
+        ["until", release] => 2..=format_of(release)?,
+        [release] => format_of(release)?..=format_of(release)?,
+        _ => bail!("{text} is no condition"),
+    };
+    Ok((formats, node))
+}
+
 fn parse_check(line: &str) -> Result<(Condition, Check)> {
     let (condition, line) = match line.strip_prefix('[').and_then(|rest| rest.split_once("] ")) {
         None => ((2..=FORMAT, None), line),
-        Some(("since 0.3.0", rest)) => ((3..=FORMAT, None), rest),
-        Some(("old", rest)) => ((2..=FORMAT, Some(Version::Old)), rest),
-        Some(("0.2.0", rest)) => ((2..=2, None), rest),
-        Some(("0.2.0 old", rest)) => ((2..=2, Some(Version::Old)), rest),
-        Some(("0.2.0 new", rest)) => ((2..=2, Some(Version::New)), rest),
-        Some((other, _)) => bail!("{other} is no condition"),
+        Some((condition, rest)) => (parse_condition(condition)?, rest),
     };
     if line == "partial" {
         return Ok((condition, Check::Partial));

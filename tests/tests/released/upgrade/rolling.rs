@@ -129,6 +129,10 @@ impl<'a> Upgrade<'a> {
             services.create_objects(&self.access(0)?).await?;
             self.services = Some(services);
         }
+        if self.release.format >= 5 {
+            self.push("hold-refusal-waves yes\n").await?;
+            stock::create_wave_and_silence(&self.access(0)?).await?;
+        }
         Stock::create(&self.trial.cluster, &self.access(0)?, &self.dkim_key).await
     }
 

@@ -66,6 +66,12 @@ impl Stock {
     }
 }
 
+/// Creates the objects that need format 5.
+pub(super) async fn create_wave_and_silence(node: &Access<'_>) -> Result<()> {
+    node.mtactl(&words("wave hold waiting.test --reply unknown")).await?;
+    node.mtactl(&words("notify silence SourceListed --for 1d")).await.map(drop)
+}
+
 async fn write_files(node: &Access<'_>) -> Result<()> {
     let credentials = node.mtactl(&words("cluster operator sweep --role admin")).await?;
     let report = json!({

@@ -4,9 +4,10 @@ use anyhow::{Context, Result};
 use convoy_tests::node::eventually;
 use serde_json::{Value, json};
 
-use super::{Notes, PROVIDER, show};
+use super::{Notes, PROVIDER, run_all, show_all};
 use crate::customer::Access;
 use crate::shaping::{self, Scope};
+use crate::spool::edit_config;
 use crate::{items, string, user, words};
 
 /// The commands whose output must be the same when this tree opens the spool.
@@ -39,13 +40,6 @@ pub(super) fn config() -> String {
     )
 }
 
-async fn run_all(node: &Access<'_>, lines: &[&str]) -> Result<()> {
-    for line in lines {
-        node.mtactl(&words(line)).await?;
-    }
-    Ok(())
-}
-
 pub(super) async fn shop(node: &Access<'_>) -> Result<Notes> {
     let mut notes = create_objects(node).await?;
     queue_mail(node, &mut notes).await?;
@@ -55,9 +49,12 @@ pub(super) async fn shop(node: &Access<'_>) -> Result<Notes> {
     for domain in ["*.shaped.test", "job.test", "user.test"] {
         node.mtactl(&["pause", "queue", &format!("{domain}/*")]).await?;
     }
-    for line in SHOWN {
-        notes.shown.insert(line.to_owned(), show(node, line).await?);
-    }
+    eventually("the last pause in the history", async || {
+        let history = node.mtactl(&words("--json history --user ann")).await.ok()?;
+        history.contains("queue user.test/* was paused").then_some(())
+    })
+    .await?;
+    notes.shown = show_all(node, &SHOWN).await?;
     Ok(notes)
 }
 
@@ -148,9 +145,6 @@ async fn shape(node: &Access<'_>) -> Result<()> {
     shaping::learn(node, "address.shaped.test", Scope::Address).await?;
     shaping::learn(node, PROVIDER, Scope::Sender).await?;
     // Mail is postponed for at most 60 intervals.
-    let path = node.files.join("cluster.conf");
-    let config = std::fs::read_to_string(&path)?;
-    std::fs::write(&path, config.replace("adaptive-interval 2s", "adaptive-interval 1h"))?;
-    node.mtactl(&["config", "push", &path.display().to_string()]).await?;
+    edit_config(node, "adaptive-interval 2s", "adaptive-interval 1h").await?;
     shaping::postpone(node, PROVIDER).await
 }
