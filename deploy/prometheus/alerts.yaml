@@ -1,6 +1,6 @@
 # Prometheus alerts for Convoy. `severity: page` needs immediate action; `ticket` can wait for
 # working hours. The annotation `next` is the first command to run, on any node, and `runbook` is a
-# page in Convoy's source tree.
+# page of the manual, which the packages install below /usr/share/doc/convoy.
 #
 # A target is a Convoy node if the name of its job begins with `convoy`, or if it has the label
 # app_kubernetes_io_name="convoy", as in the usual job `kubernetes-pods`. The nodes with the same
