@@ -50,7 +50,8 @@ impl Site {
         let behaviour = Behaviour { observer: Some(observer), ..Behaviour::new(Tls::NotOffered) };
         let sink = Sink::start(behaviour).await?;
         let shared = format!(
-            "queue-partitions 3\n<source 127.0.0.0/8>\n always-allow-relaying yes\n</source>\n\
+            "queue-partitions 3\nhealth-listener 127.0.0.1:0\n\
+             <source 127.0.0.0/8>\n always-allow-relaying yes\n</source>\n\
              <acct-file acct.csv>\n records d, b\n</acct-file>\n\
              <acct-file events>\n event-stream yes\n</acct-file>\n\
              <domain *>\n smtp-hosts [127.0.0.1]:{}\n domain-affinity no\n\
@@ -156,6 +157,10 @@ async fn a_node_whose_clock_jumps_harms_nothing_and_gives_up_its_leaderships() -
         status.led_by(&site.cluster.member(0).id).is_empty().then_some(())
     })
     .await?;
+    for (node, is_fit) in [(0, false), (1, true)] {
+        let metrics = site.cluster.node(node)?.get_health("/metrics").await?;
+        ensure!(metrics.contains("\nconvoy_step_downs_total 0\n") == is_fit, "{metrics}");
+    }
     let listed = site.cluster.mtactl(1, &["cluster", "operator", "list"]).await?;
     let is_revoked = |line: &str| line.contains("anna") && line.contains("revoked");
     ensure!(listed.lines().any(is_revoked), "{listed}");

@@ -64,6 +64,8 @@ pub(crate) fn text(figures: &MetricsSnapshot) -> String {
     blocklists::write(&mut page, &figures.listings);
     findings::write(&mut page, &figures.findings);
     groups(&mut page, &figures.groups);
+    let about = "Leaderships handed over since startup because this node was unfit to lead.";
+    page.one("convoy_step_downs_total", "counter", about, figures.step_downs);
     stalls(&mut page, &figures.stalls);
     certificates(&mut page, figures);
     page.text
@@ -511,6 +513,7 @@ mod tests {
             }],
             expiring: vec!["smtp".to_owned()],
             unknown: 36,
+            step_downs: 2,
             failed_logins: vec![("smtp", "invalid", 44)],
             is_counted: true,
             queues: 3,
@@ -640,6 +643,7 @@ mod tests {
             r#"convoy_tunnels_opened_total{side="through"} 27"#,
             r#"convoy_tunnels_failed_total{side="through"} 28"#,
             "convoy_groups_led 1",
+            "convoy_step_downs_total 2",
             r#"convoy_group_has_leader{group="meta"} 1"#,
             r#"convoy_group_has_leader{group="p0"} 0"#,
             r#"convoy_group_spare_nodes{group="meta"} 1"#,
@@ -649,7 +653,7 @@ mod tests {
             assert!(text.lines().any(|l| l == line), "{line} is missing in\n{text}");
         }
         let samples = text.lines().filter(|line| !line.starts_with('#')).count();
-        assert_eq!(samples, 196, "{text}");
+        assert_eq!(samples, 197, "{text}");
     }
 
     #[test]

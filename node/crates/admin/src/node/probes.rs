@@ -181,6 +181,7 @@ impl HealthSite {
             shaping: crate::queues::shaping::controllers(ports),
             readiness: self.readiness(),
             groups: self.health.groups(),
+            step_downs: ports.meta.health().process().step_downs(),
             stalls: stalls(ports),
             certificates: self.health.certificates(),
             expiring: self.health.expiring_certificates(Timestamp::now()),

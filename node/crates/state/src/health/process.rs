@@ -22,6 +22,7 @@ struct State {
     may_be_duplicate: bool,
     vacant_address: Option<String>,
     duplicates: BTreeMap<NodeId, (String, Instant)>,
+    step_downs: u64,
 }
 
 impl Process {
@@ -65,6 +66,16 @@ impl Process {
     /// Records that a second process of the member `node` advertises `address`.
     pub fn note_duplicate(&self, node: NodeId, address: String, now: Instant) {
         self.0.lock().duplicates.insert(node, (address, now));
+    }
+
+    /// Records that the node has handed over a group because it was unfit to lead it.
+    pub fn note_step_down(&self) {
+        self.0.lock().step_downs += 1;
+    }
+
+    /// The number of calls of [`Self::note_step_down`].
+    pub fn step_downs(&self) -> u64 {
+        self.0.lock().step_downs
     }
 
     /// The second processes that were seen recently.

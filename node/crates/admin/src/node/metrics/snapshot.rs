@@ -30,6 +30,7 @@ pub(crate) struct MetricsSnapshot {
     pub(crate) shaping: Arc<Controllers>,
     pub(crate) readiness: Result<(), String>,
     pub(crate) groups: Vec<Leadership>,
+    pub(crate) step_downs: u64,
     /// Whether each group's log is stalled, for the groups where this node can tell.
     pub(crate) stalls: Vec<(GroupId, bool)>,
     pub(crate) certificates: Vec<CertificateExpiry>,

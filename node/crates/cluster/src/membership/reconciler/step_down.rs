@@ -82,7 +82,10 @@ async fn hand_over(reconciler: Arc<Reconciler>, group: GroupId, own: Fitness) {
     let is_fitter = |node: &NodeId| reconciler.fitness(*node, group) < own;
     for next in reconciler.candidates(group).into_iter().filter(is_fitter) {
         match reconciler.hand_over(group, next).await {
-            Ok(()) => return info!("{next} leads {group} instead of this node: {reason}"),
+            Ok(()) => {
+                reconciler.meta.health().process().note_step_down();
+                return info!("{next} leads {group} instead of this node: {reason}");
+            }
             Err(kept) => debug!("{kept}"),
         }
     }
