@@ -1,6 +1,7 @@
 //! The externally observed history of a run with faults. It is plain data, collected by the load
 //! generator, the receivers and the harness, and then checked against the invariants.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -224,6 +225,8 @@ pub struct History {
     pub transactions: Vec<Transaction>,
     /// The `RCPT` commands that the receivers saw.
     pub tried: Vec<RcptAttempt>,
+    /// The recipients whose data or final dot has met a middlebox's fault, and when it first did.
+    pub hit_in_data: HashMap<Recipient, At>,
     /// The injected faults.
     pub faults: Vec<Fault>,
     /// The intervals during which a node had no quorum.

@@ -87,6 +87,16 @@ impl std::fmt::Display for EarlyExit {
 
 impl std::error::Error for EarlyExit {}
 
+/// Sends a GET request to a `health-listener` and returns the raw response.
+pub(crate) async fn get(address: SocketAddr, path: &str) -> Result<String> {
+    let mut stream = TcpStream::connect(address).await?;
+    let head = format!("GET {path} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n");
+    stream.write_all(head.as_bytes()).await?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await?;
+    Ok(answer)
+}
+
 /// The directives that every test node needs: the spool, log and admin socket in its directory.
 #[must_use]
 pub fn base_config(directory: &Path) -> String {
@@ -199,6 +209,18 @@ impl Node {
         self.child.id()
     }
 
+    /// The most memory that the process has had resident.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the process has ended.
+    pub fn peak_bytes(&self) -> Result<u64> {
+        let pid = self.pid().context("the node has ended")?;
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
+        let peak = status.lines().find_map(|it| it.strip_prefix("VmHWM:")).context("no VmHWM")?;
+        Ok(peak.trim_end_matches("kB").trim().parse::<u64>()? * 1024)
+    }
+
     /// Sends SIGKILL and waits for the exit.
     ///
     /// # Errors
@@ -270,13 +292,7 @@ impl Node {
     ///
     /// Fails if there is no such listener or it does not respond.
     pub async fn get_health(&self, path: &str) -> Result<String> {
-        let address = self.health.context("no health-listener is configured")?;
-        let mut stream = TcpStream::connect(address).await?;
-        let head = format!("GET {path} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n");
-        stream.write_all(head.as_bytes()).await?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await?;
-        Ok(answer)
+        get(self.health.context("no health-listener is configured")?, path).await
     }
 
     /// Submits a short message with these header lines, each of which must end in a newline.

@@ -1,7 +1,7 @@
 //! Receiving servers for runs with faults, one per domain. They share a log that records every
 //! connection and every message, without its body.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::pin::Pin;
@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::history::{At, Connection, RcptAttempt, Recipient, Transaction};
 use crate::middlebox::fault::{Misbehaviour, Stage};
+use crate::middlebox::rules::{DATA_STAGES, can_follow_dot};
 use crate::sink::{Behaviour, Observer, Received, Sink, Tls};
 use crate::test_message::{self, Kind};
 
@@ -65,11 +66,29 @@ struct Seen {
     /// For each connection, the time of its last `MAIL` command and its most recent messages.
     progress: Vec<Progress>,
     recipients_taken: usize,
+    hit_in_data: HashMap<Recipient, At>,
 }
 
-#[derive(Clone, Copy, Default)]
+impl Seen {
+    /// Notes the message on this connection, if the middlebox can fail it after its final dot.
+    fn note_hit(&mut self, connection: usize, middlebox: &Middlebox, now: At) {
+        let (progress, source) = (&self.progress[connection], self.connections[connection].source);
+        let fails = |stage| middlebox(source, stage).is_some_and(|it| can_follow_dot(stage, it));
+        if progress.is_in_data && DATA_STAGES.into_iter().any(fails) {
+            for to in &progress.envelope {
+                self.hit_in_data.entry(*to).or_insert(now);
+            }
+        }
+    }
+}
+
+#[derive(Default)]
 struct Progress {
     began: At,
+    /// The recipients that were named since then.
+    envelope: Vec<Recipient>,
+    /// Whether `DATA` has followed them, and the reply to the final dot is still to come.
+    is_in_data: bool,
     last: Option<usize>,
     last_but_one: Option<usize>,
 }
@@ -96,6 +115,12 @@ impl ReceiverLog {
     #[must_use]
     pub fn copy(&self) -> (Vec<Connection>, Vec<Transaction>, Vec<RcptAttempt>) {
         self.seen(|seen| (seen.connections.clone(), seen.transactions.clone(), seen.tried.clone()))
+    }
+
+    /// See [`History::hit_in_data`](crate::history::History::hit_in_data).
+    #[must_use]
+    pub fn hit_in_data(&self) -> HashMap<Recipient, At> {
+        self.seen(|seen| seen.hit_in_data.clone())
     }
 
     /// The number of recipients accepted so far, including duplicates.
@@ -182,6 +207,16 @@ impl Receiver {
 
     /// Puts a middlebox in front of the receiver, or removes it.
     pub fn set_middlebox(&self, middlebox: Option<Middlebox>) {
+        let Recorder { number, ledger, .. } = &*self.recorder;
+        if let Some(middlebox) = &middlebox {
+            ledger.seen(|seen| {
+                for at in 0..seen.connections.len() {
+                    if seen.connections[at].receiver == *number {
+                        seen.note_hit(at, middlebox, ledger.now());
+                    }
+                }
+            });
+        }
         *self.recorder.middlebox.lock().expect("the lock is not poisoned") = middlebox;
     }
 
@@ -238,6 +273,7 @@ impl Observer for Recorder {
     fn command(&self, connection: u32, line: &str, encrypted: bool) {
         let now = self.ledger.now();
         let at = connection as usize;
+        let middlebox = self.middlebox.lock().expect("the lock is not poisoned").clone();
         self.ledger.seen(|seen| {
             let connection = &mut seen.connections[at];
             if let Some(name) = line.strip_prefix("EHLO ") {
@@ -245,11 +281,20 @@ impl Observer for Recorder {
                 connection.node = node;
             } else if line.starts_with("MAIL FROM:") {
                 seen.progress[at].began = now;
+                seen.progress[at].envelope.clear();
+                seen.progress[at].is_in_data = false;
                 connection.plaintext_mails += u32::from(!encrypted);
-            } else if line.starts_with("RCPT TO:") {
+            } else if let Some(to) = line.strip_prefix("RCPT TO:") {
+                let named = test_message::recognise(&to.to_ascii_lowercase());
+                seen.progress[at].envelope.extend(named.map(|(_, to)| to));
                 assert!(seen.tried.len() < MAX_RECORDS, "too many recipients for one run");
                 let (receiver, source) = (self.number, connection.source);
                 seen.tried.push(RcptAttempt { receiver, source, at: now });
+            } else if line == "DATA" {
+                seen.progress[at].is_in_data = true;
+                if let Some(middlebox) = &middlebox {
+                    seen.note_hit(at, middlebox, now);
+                }
             } else if line == "QUIT" {
                 connection.ended.get_or_insert(now);
             }
@@ -312,6 +357,7 @@ impl Observer for Recorder {
     fn replied(&self, connection: u32) {
         let now = self.ledger.now();
         self.ledger.seen(|seen| {
+            seen.progress[connection as usize].is_in_data = false;
             if let Some(last) = seen.progress[connection as usize].last {
                 seen.transactions[last].replied.get_or_insert(now);
             }
@@ -328,6 +374,42 @@ impl Observer for Recorder {
         *open = open.saturating_sub(1);
         self.ledger.seen(|seen| {
             seen.connections[connection as usize].ended.get_or_insert(now);
+            seen.progress[connection as usize].is_in_data = false;
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_middlebox_hits_only_the_data_that_is_on_its_path_while_it_is_there() {
+        let [faulty, healthy] = [1, 2].map(|n| IpAddr::from(Ipv4Addr::new(127, 0, 0, n)));
+        let log = ReceiverLog::new(Instant::now(), Arc::new(|_, _| None));
+        let (tls, policy) = (Tls::NotOffered, ReceiverPolicy::default());
+        let receiver = Receiver::start(&log, 0, "a.example", faulty, tls, policy).await.unwrap();
+        let send = |id: u32, source, last| {
+            let connection = receiver.recorder.opened(SocketAddr::new(source, 1)).unwrap();
+            for line in ["MAIL FROM:<>", &format!("RCPT TO:<M{id}.0@A.EXAMPLE>"), last] {
+                receiver.recorder.command(connection, line, false);
+            }
+            connection
+        };
+        receiver.recorder.replied(send(1, faulty, "DATA"));
+        receiver.recorder.closed(send(2, faulty, "DATA"));
+        send(3, faulty, "DATA");
+        receiver.set_middlebox(Some(Arc::new(move |source, stage| {
+            (source == faulty && stage == Stage::AnyPacket).then_some(Misbehaviour::Drop)
+        })));
+        send(4, faulty, "DATA");
+        send(5, faulty, "NOOP");
+        send(6, healthy, "DATA");
+        receiver.set_middlebox(None);
+        send(7, faulty, "DATA");
+        let hit: HashSet<u32> = log.hit_in_data().keys().map(|to| to.id).collect();
+        assert_eq!(hit, HashSet::from([3, 4]));
     }
 }

@@ -364,6 +364,7 @@ impl TestRun {
             connections,
             transactions,
             tried,
+            hit_in_data: self.receiver_log.hit_in_data(),
             faults: self.faults.clone(),
             minorities: self.minorities.clone(),
             limits: self.limits.clone(),

@@ -31,7 +31,7 @@ use super::draw::{describe_round, draw};
 use super::fault::FIRST_RECEIVER;
 use super::objects::ObjectWriter;
 use super::report::{IdleUsage, Outcome};
-use super::rule::{self, Demands, LISTENER_TIME, Period, Queued};
+use super::rule::{self, Demands, LISTENER_TIME, Mail, Period};
 use super::{
     Family, FaultKind, Floating, LOAD_AFTER_LAST_STEP, Limits, NODES, Needs, NodeSelector,
     Scenario, Step,
@@ -46,6 +46,7 @@ use crate::node::eventually;
 use crate::proxy::LinkConditions;
 use crate::receiver::ReceiverPolicy;
 use crate::shim::{self, Shim};
+use crate::simulation::control::is_simulated;
 use crate::test_message::random_text;
 use crate::test_run::{self, RunSpec, TestRun};
 use crate::throttle::Throttle;
@@ -55,9 +56,13 @@ use crate::topology::Topology;
 const SCENARIO_TIMEOUT: Duration = Duration::from_secs(900);
 /// How long to wait for all accepted mail to reach a final result.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(180);
+/// The further time for a middlebox, whose timeouts leave a backlog behind a rate limit.
+const BACKLOG_TIME: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
 const DISK_MIB: u32 = 384;
 const PARTITIONS: &str = "queue-partitions";
+/// The directive that lets a simulation read the nodes' metrics.
+const METRICS_LISTENER: &str = "health-listener 0.0.0.0:0";
 
 /// The options of a chaos run.
 #[derive(Clone, Copy, Debug)]
@@ -101,7 +106,8 @@ pub async fn run(scenario: &Scenario, options: Options) -> Result<Outcome, Strin
 }
 
 fn time_limit(scenario: &Scenario) -> Duration {
-    SCENARIO_TIMEOUT + scenario.draws_for
+    let backlog = if scenario.has_middlebox() { BACKLOG_TIME } else { Duration::ZERO };
+    SCENARIO_TIMEOUT + scenario.draws_for + backlog
 }
 
 fn setting(scenario: &Scenario) -> Result<RunSpec> {
@@ -126,6 +132,9 @@ fn setting(scenario: &Scenario) -> Result<RunSpec> {
     }
     if let Some(count) = scenario.partitions {
         setting.extra_config += &format!("{PARTITIONS} {count}\n");
+    }
+    if is_simulated() && scenario.maintenance.is_none() {
+        setting.extra_config += &format!("{METRICS_LISTENER}\n");
     }
     setting.shim = needs(Needs::Shim).then(|| Shim::build(&directory)).transpose()?;
     if needs(Needs::SmallDisks) {
@@ -215,9 +224,9 @@ async fn attempt_on(
     let plain = Engine::new(trial, &load, &source, outcome, journal);
     let mut engine = Engine { services, listener: listener.as_ref(), ..plain };
     let played = engine.play(scenario).await;
-    engine.check_bystanders();
+    let checked = engine.check_bystanders().await;
     let Engine { mut violations, bulk_sent, periods, .. } = engine;
-    played.with_context(|| {
+    played.and(checked).with_context(|| {
         let earlier: Vec<_> = violations.iter().map(ToString::to_string).collect();
         format!("after the violations {earlier:?}")
     })?;

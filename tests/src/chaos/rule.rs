@@ -2,17 +2,27 @@
 //!
 //! Everything here is a pure function of the injected faults and the observed times.
 
-use std::collections::HashMap;
+mod mail;
+
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+pub(super) use self::mail::Mail;
+use self::mail::Queued;
 use super::fault::{FIRST_RECEIVER, Family, FaultKind, bridged_from};
-use crate::history::{At, Recipient};
+use crate::history::At;
 use crate::invariants::{Invariant, Violation};
 use crate::middlebox::fault::{Layer, Misbehaviour, Stage};
 use crate::middlebox::rules;
 
 /// How soon queued mail must leave, unless a middlebox misbehaves.
 const DELIVERY_TIME: Duration = Duration::from_secs(30);
+/// How long a floating address stays on a node on which its trial has failed.
+const TRIAL_RETURN: Duration = Duration::from_secs(15);
+/// The pause after a failed trial. It doubles with each further trial.
+const TRIAL_PAUSE: Duration = Duration::from_secs(60);
+/// The metric of the leaderships that a node has given up as unfit.
+const STEP_DOWNS: &str = "convoy_step_downs_total";
 /// How soon a floating listener must accept mail.
 pub(super) const LISTENER_TIME: Duration = Duration::from_secs(10);
 
@@ -59,7 +69,7 @@ const fn effect(kind: FaultKind) -> Effect {
 }
 
 /// How soon queued mail must leave during these faults.
-pub(super) fn delivery_time(faults: &[(FaultKind, u8)]) -> Duration {
+pub(super) fn delivery_time(faults: &[(FaultKind, u8)], is_source_floating: bool) -> Duration {
     let of = |(kind, _): &(FaultKind, u8)| match *kind {
         // On a connection that has carried mail, this timeout says nothing about the node. A
         // message that has waited for that connection can then run into its own.
@@ -69,7 +79,29 @@ pub(super) fn delivery_time(faults: &[(FaultKind, u8)]) -> Duration {
         FaultKind::Middlebox(stage, misbehaviour) => rules::delivery_time(stage, misbehaviour),
         _ => DELIVERY_TIME,
     };
-    faults.iter().map(of).max().unwrap_or(DELIVERY_TIME)
+    let time = faults.iter().map(of).max().unwrap_or(DELIVERY_TIME);
+    // The address can be tried on each further node that is cut off, and returns each time.
+    let failed_trials = if is_source_floating { cut_off(faults).saturating_sub(1) } else { 0 };
+    let trial = |earlier| TRIAL_RETURN + TRIAL_PAUSE * (1_u32 << earlier) + DELIVERY_TIME;
+    time + (0..failed_trials).map(trial).sum::<Duration>()
+}
+
+/// The number of nodes from which a floating source address, which is IPv4, reaches no receiver.
+fn cut_off(faults: &[(FaultKind, u8)]) -> usize {
+    let cuts_off = |kind| match kind {
+        FaultKind::Middlebox(stage, _) => stage.layer() == Layer::Tcp,
+        _ => matches!(kind, FaultKind::Uplink(_) | FaultKind::NoFamily(Family::V4)),
+    };
+    let nodes = faults.iter().filter(|(kind, _)| cuts_off(*kind)).map(|(_, node)| node);
+    nodes.collect::<BTreeSet<_>>().len()
+}
+
+/// Whether a message whose data one of these faults hits may wait for its retry.
+pub(super) fn can_fail_after_dot(faults: &[(FaultKind, u8)]) -> bool {
+    faults.iter().any(|(kind, _)| match *kind {
+        FaultKind::Middlebox(stage, it) => rules::can_follow_dot(stage, it),
+        _ => false,
+    })
 }
 
 /// What these nodes must do during these faults. `receivers` has the family of each receiver.
@@ -96,12 +128,10 @@ pub(super) fn demands(faults: &[(FaultKind, u8)], nodes: &[u8], receivers: &[Fam
         return Demands { healthy, ..Demands::default() };
     }
     let first_fails = any(|kind| matches!(kind, FaultKind::Deferrals | FaultKind::ProviderDown));
-    let may_defer =
-        any(|kind| matches!(kind, FaultKind::Middlebox(stage, it) if rules::may_defer(stage, it)));
     let is_reachable = |receiver: &usize| {
         let losses = [None, Some(receivers[*receiver])].map(Effect::Delivering);
         let delivers = |node: &u8| losses.iter().all(|lost| !has(*node, *lost));
-        !may_defer && (*receiver != FIRST_RECEIVER || !first_fails) && usable.iter().any(delivers)
+        (*receiver != FIRST_RECEIVER || !first_fails) && usable.iter().any(delivers)
     };
     Demands {
         healthy,
@@ -117,29 +147,30 @@ pub(super) fn breaks_only_tls(faults: &[(FaultKind, u8)]) -> bool {
     faults.iter().any(|(kind, _)| match *kind {
         FaultKind::Middlebox(_, Delay(_)) => false,
         FaultKind::Middlebox(stage, it) => {
-            stage.layer() == Layer::Tls || matches!(it, NoStartTls | NoExtensions)
+            // A handshake has large packets.
+            stage.layer() == Layer::Tls
+                || stage == Stage::LargePacket
+                || matches!(it, NoStartTls | NoExtensions)
         }
         _ => false,
     })
 }
 
 /// Whether mail can rightly fail on two nodes and not reach a third. A third is tried only if the
-/// second reaches no server, and a floating source address returns after a failed trial.
-pub(super) fn exhausts_attempts(faults: &[(FaultKind, u8)], is_source_floating: bool) -> bool {
+/// second reaches no server. If the second gets as far as the data, only that message may wait.
+pub(super) fn exhausts_attempts(faults: &[(FaultKind, u8)]) -> bool {
     use FaultKind::{Middlebox, NoFamily, Resolver, Uplink};
     faults.iter().any(|&(kind, node)| {
         let fails_elsewhere = |&(other, at): &(FaultKind, u8)| {
             at != node && matches!(other, Uplink(_) | NoFamily(_) | Resolver(_))
         };
-        let Middlebox(stage, misbehaviour) = kind else {
-            let is_cut_off = |kind| matches!(kind, Uplink(_) | NoFamily(Family::V4));
-            let fails_trial = |&(other, at): &(FaultKind, u8)| at != node && is_cut_off(other);
-            return is_source_floating && is_cut_off(kind) && faults.iter().any(fails_trial);
+        let fails_at_server = match kind {
+            Middlebox(Stage::Body | Stage::Dot, _) | Middlebox(_, Misbehaviour::Delay(_)) => false,
+            Middlebox(Stage::LargePacket, _) => true,
+            Middlebox(stage, _) => matches!(stage.layer(), Layer::Tls | Layer::Smtp),
+            _ => false,
         };
-        let reaches_server = matches!(stage.layer(), Layer::Tls | Layer::Smtp);
-        (reaches_server || (is_source_floating && stage.layer() == Layer::Tcp))
-            && !matches!(misbehaviour, Misbehaviour::Delay(_))
-            && faults.iter().any(fails_elsewhere)
+        fails_at_server && faults.iter().any(fails_elsewhere)
     })
 }
 
@@ -152,6 +183,14 @@ pub(super) fn bystanders(faults: &[(FaultKind, u8)], nodes: &[u8]) -> Vec<u8> {
     let has_backlog = faults.iter().any(|(kind, _)| kind.is_backlog());
     let is_bystander = |node: &u8| !has_backlog && !faults.iter().any(|it| concerns(*node, it));
     nodes.iter().copied().filter(is_bystander).collect()
+}
+
+/// Reports unless the `metrics` of a bystander show that it has given up no leadership as unfit.
+pub(super) fn check_bystander(node: u8, metrics: &str) -> Option<Violation> {
+    let count = metrics.lines().find_map(|line| line.strip_prefix(STEP_DOWNS)?.strip_prefix(' '));
+    let what =
+        format!("node {node} has no fault, but {STEP_DOWNS} is {}", count.unwrap_or("absent"));
+    (count != Some("0")).then(|| Violation::new(Invariant::NothingMoves, what))
 }
 
 fn subsets(nodes: &[u8]) -> impl Iterator<Item = Vec<u8>> + '_ {
@@ -168,31 +207,24 @@ pub(super) struct Period {
     pub(super) until: At,
     pub(super) faults: Vec<(FaultKind, u8)>,
     pub(super) demands: Demands,
-}
-
-/// An accepted recipient that its receiver does not reject.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Queued {
-    pub(super) to: Recipient,
-    pub(super) receiver: usize,
-    pub(super) accepted: At,
+    /// The [`delivery_time`] of the faults.
+    pub(super) limit: Duration,
 }
 
 impl Period {
-    /// Reports the mail that waited for longer than `limit` within this period, although it could
-    /// have left. `left` has the time of each recipient's first delivery.
-    pub(super) fn check_delivery(
-        &self,
-        queued: &[Queued],
-        left: &HashMap<Recipient, At>,
-        limit: Duration,
-    ) -> Option<Violation> {
-        let is_late = |mail: &&Queued| {
-            let waited_until = left.get(&mail.to).map_or(self.until, |at| self.until.min(*at));
-            self.demands.receivers.contains(&mail.receiver)
-                && waited_until > mail.accepted.max(self.from) + limit
+    /// Reports the mail that waited for too long within this period, although it could have left.
+    pub(super) fn check_delivery(&self, mail: &Mail) -> Option<Violation> {
+        let Self { from, until, limit, .. } = *self;
+        let excuses_hits = can_fail_after_dot(&self.faults);
+        let is_late = |it: &&Queued| {
+            let ends = [it.left, it.hit_in_data.filter(|_| excuses_hits)];
+            let (began, ended) =
+                (it.accepted.max(from), ends.into_iter().flatten().fold(until, At::min));
+            self.demands.receivers.contains(&it.receiver)
+                && ended > began + limit
+                && ended > began + limit + mail.backlog_time(it.receiver, began, limit)
         };
-        let late: Vec<_> = queued.iter().filter(is_late).map(|mail| mail.to).collect();
+        let late: Vec<_> = mail.queued.iter().filter(is_late).map(|it| it.to).collect();
         let what = format!("waited for more than {limit:?} {}", self.describe());
         Violation::about(Invariant::MailLeaves, &what, &late)
     }
@@ -219,6 +251,9 @@ mod tests {
     use super::FaultKind::*;
     use super::*;
     use crate::dns::Failure;
+    use crate::history::{History, Limit, Recipient, Rule};
+    use crate::load::Load;
+    use crate::middlebox::fault::Refusal;
     use crate::network::Loss;
     use crate::shim::DAY_MS;
 
@@ -232,9 +267,25 @@ mod tests {
         Demands { healthy: healthy.to_vec(), accepts: true, receivers: vec![0, 1] }
     }
 
+    /// A period that begins at 100 s.
+    fn period_until(until: u64, faults: &[(FaultKind, u8)], is_source_floating: bool) -> Period {
+        let (from, until) = (At::from_secs(100), At::from_secs(until));
+        let limit = delivery_time(faults, is_source_floating);
+        Period { from, until, faults: faults.to_vec(), demands: of(faults), limit }
+    }
+
     fn period(faults: &[(FaultKind, u8)]) -> Period {
-        let (from, until) = (At::from_secs(100), At::from_secs(200));
-        Period { from, until, faults: faults.to_vec(), demands: of(faults) }
+        period_until(200, faults, false)
+    }
+
+    /// A recipient of the first receiver.
+    fn queued(accepted: u64, left: Option<u64>) -> Queued {
+        let (to, accepted) = (Recipient { id: 1, n: 0 }, At::from_secs(accepted));
+        Queued { to, receiver: 0, accepted, left: left.map(At::from_secs), hit_in_data: None }
+    }
+
+    fn is_late_in(period: &Period, queued: Queued) -> bool {
+        period.check_delivery(&Mail { queued: vec![queued], rates: Vec::new() }).is_some()
     }
 
     #[test]
@@ -280,29 +331,83 @@ mod tests {
     #[test]
     fn a_middlebox_gives_mail_the_time_of_the_timeout_that_it_causes() {
         let at = |stage| [(Middlebox(stage, Misbehaviour::Hang), 0)];
-        assert_eq!(delivery_time(&at(Stage::Rcpt)), Duration::from_secs(330));
-        assert_eq!(delivery_time(&at(Stage::Mail)), Duration::from_secs(630));
+        assert_eq!(delivery_time(&at(Stage::Rcpt), false), Duration::from_secs(330));
+        assert_eq!(delivery_time(&at(Stage::Mail), false), Duration::from_secs(630));
         assert_eq!(of(&at(Stage::Rcpt)), everything(&[1, 2]));
-        assert!(of(&at(Stage::Dot)).receivers.is_empty());
-        let beside = |stage, node| exhausts_attempts(&[at(stage)[0], (UPLINK, node)], false);
+        let beside = |stage, node| exhausts_attempts(&[at(stage)[0], (UPLINK, node)]);
         assert!(beside(Stage::Rcpt, 1) && !beside(Stage::Rcpt, 0) && !beside(Stage::MxQuery, 1));
+    }
+
+    #[test]
+    fn a_middlebox_excuses_only_the_messages_whose_data_it_has_hit_in_time() {
+        let hit = |at| Queued { hit_in_data: Some(At::from_secs(at)), ..queued(100, None) };
+        for stage in Layer::ALL.into_iter().flat_map(Layer::stages) {
+            for it in stage.misbehaviours(500, 1) {
+                let period = period_until(1_000, &[(Middlebox(*stage, it), 0)], false);
+                assert!(is_late_in(&period, queued(100, None)), "{stage:?} {it:?}");
+            }
+        }
+        let loss = period(&[(Middlebox(Stage::AnyPacket, Misbehaviour::Drop), 0)]);
+        assert!(!is_late_in(&loss, hit(160)) && is_late_in(&loss, hit(161)));
+        assert!(is_late_in(&period(&[]), hit(90)), "the harness retries it after the fault");
+        let refusal = Middlebox(Stage::Dot, Misbehaviour::Reply(Refusal::LocalError));
+        assert!(!is_late_in(&period(&[(refusal, 0)]), hit(101)));
+        assert!(!exhausts_attempts(&[(refusal, 0), (UPLINK, 1)]));
     }
 
     #[test]
     fn only_a_floating_source_address_may_wait_for_a_second_trial() {
         let faults = |node| [(UPLINK, 0), (NoFamily(Family::V4), node)];
-        assert!(exhausts_attempts(&faults(1), true));
-        assert!(!exhausts_attempts(&faults(0), true) && !exhausts_attempts(&faults(1), false));
+        let is_late = |node, is_source_floating, left| {
+            let period = period_until(1_000, &faults(node), is_source_floating);
+            is_late_in(&period, queued(100, Some(left)))
+        };
+        assert!(!exhausts_attempts(&faults(1)));
+        assert!(!is_late(1, true, 235) && is_late(1, true, 236));
+        assert!(is_late(0, true, 131) && is_late(1, false, 131));
+        let three = [0, 1, 2].map(|node| (UPLINK, node));
+        assert_eq!(delivery_time(&three, true), Duration::from_secs(300));
+    }
+
+    #[test]
+    fn a_rate_limit_adds_the_time_that_the_backlog_of_a_timeout_needs() {
+        let is_late = |kind, limited, left| {
+            // At 10 recipients a second, these need a minute.
+            let mut queued = vec![queued(100, Some(left)); 600];
+            queued.extend([self::queued(100, Some(101)); 600]);
+            let mail = Mail { queued, rates: vec![(limited, Duration::from_millis(100))] };
+            period_until(1_000, &[(kind, 0)], false).check_delivery(&mail).is_some()
+        };
+        let hang = Middlebox(Stage::Mail, Misbehaviour::Hang);
+        assert!(!is_late(hang, 0, 790) && is_late(hang, 0, 791));
+        assert!(is_late(hang, 1, 731), "another receiver has the limit");
+        assert!(!is_late(Deaf, 0, 250) && is_late(Deaf, 0, 251), "all were left by a timeout");
+    }
+
+    #[test]
+    fn a_rate_limit_adds_nothing_to_a_run_without_timeouts() {
+        let rule = Rule::Recipients(600, Duration::from_secs(60));
+        let limits = vec![Limit { receiver: 3, source: None, rule }];
+        let (history, load) = (History { limits, ..History::default() }, Load::new(vec![], &[], 0));
+        let rates = |kind| Mail::of(&history, &load, &[period(&[(kind, 0)]), period(&[])]).rates;
+        assert_eq!(rates(UPLINK), []);
+        let hang = Middlebox(Stage::Mail, Misbehaviour::Hang);
+        assert_eq!(rates(hang), [(3, Duration::from_millis(100))]);
+    }
+
+    #[test]
+    fn a_bystander_must_show_that_it_has_not_stepped_down() {
+        let fails = |sample: &str| {
+            check_bystander(0, &format!("# TYPE {STEP_DOWNS} counter\n{sample}\n")).is_some()
+        };
+        assert!(!fails("convoy_step_downs_total 0") && fails("convoy_step_downs_total 2"));
+        assert!(fails("convoy_renamed_total 0"));
     }
 
     #[test]
     fn the_wait_of_mail_counts_from_the_fault_or_its_later_receipt() {
-        let to = Recipient { id: 1, n: 0 };
-        let is_late = |kind, accepted, left: Option<u64>| {
-            let queued = [Queued { to, receiver: 0, accepted: At::from_secs(accepted) }];
-            let left = left.map(|at| (to, At::from_secs(at))).into_iter().collect();
-            period(&[(kind, 0)]).check_delivery(&queued, &left, DELIVERY_TIME).is_some()
-        };
+        let is_late =
+            |kind, accepted, left| is_late_in(&period(&[(kind, 0)]), queued(accepted, left));
         assert!(!is_late(UPLINK, 10, Some(130)) && is_late(UPLINK, 10, Some(131)));
         assert!(!is_late(UPLINK, 150, Some(180)) && is_late(UPLINK, 150, None));
         assert!(!is_late(UPLINK, 180, None), "the period ends first");

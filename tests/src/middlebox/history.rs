@@ -12,8 +12,6 @@ pub struct Message {
     pub accepted: Option<At>,
     /// When the receiver stored each copy.
     pub copies: Vec<At>,
-    /// Whether the fault has hit a transaction that had named the recipient.
-    pub was_hit: bool,
     /// Whether a connection on the faulty path got `354` for it. The message fits into a socket's
     /// buffer, so the node has then written the final dot.
     pub had_faulty_dot: bool,

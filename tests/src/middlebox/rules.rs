@@ -19,6 +19,9 @@ const LIMIT: Duration = Duration::from_secs(60);
 const BYSTANDER_LIMIT: Duration = Duration::from_secs(10);
 /// How long a run goes on after a failure, so that a bounce or a duplicate can appear.
 const AFTER_FAILURE: Duration = Duration::from_secs(10);
+/// The stages whose faults can hit a message's data or its final dot.
+pub(crate) const DATA_STAGES: [Stage; 4] =
+    [Stage::AnyPacket, Stage::LargePacket, Stage::Body, Stage::Dot];
 
 /// Why mail may wait although only one node has the fault. It must still not bounce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -27,8 +30,6 @@ pub enum Exemption {
     NoOtherNode,
     /// A floating address moves only if nothing leaves from it.
     IntermittentFloating,
-    /// A `451` may be greylisting, which does not change the address.
-    PossibleGreylisting,
     /// After the final dot, the retry interval stands.
     FinalDot,
 }
@@ -85,18 +86,10 @@ pub(crate) fn delivery_time(stage: Stage, misbehaviour: Misbehaviour) -> Duratio
     LIMIT.max(timeout(stage, misbehaviour) + FAST_LIMIT)
 }
 
-/// Whether this fault can rightly leave mail waiting for its retry: after the final dot, or after
-/// a reply that may be greylisting.
-pub(crate) const fn may_defer(stage: Stage, misbehaviour: Misbehaviour) -> bool {
-    match misbehaviour {
-        Misbehaviour::Delay(_) => false,
-        Misbehaviour::Reply(Refusal::LocalError) => true,
-        _ => can_follow_dot(stage),
-    }
-}
-
-const fn can_follow_dot(stage: Stage) -> bool {
-    matches!(stage, Stage::AnyPacket | Stage::LargePacket | Stage::Body | Stage::Dot)
+/// Whether this fault can fail a message after its final dot, which rightly leaves that message
+/// waiting for its retry.
+pub(crate) fn can_follow_dot(stage: Stage, misbehaviour: Misbehaviour) -> bool {
+    DATA_STAGES.contains(&stage) && !matches!(misbehaviour, Misbehaviour::Delay(_))
 }
 
 impl Rules {
@@ -121,6 +114,12 @@ impl Rules {
         }
     }
 
+    /// The further time for the health to name a node that fails at a single receiver. That takes
+    /// three failures, and the queue avoids the node for longer after each.
+    fn naming_delay(&self) -> Duration {
+        if self.draw.has_one_receiver(self.way) { LIMIT } else { Duration::ZERO }
+    }
+
     /// How long a cluster with a faulty receiver is watched. An address moves later than a leader.
     fn watch_time(&self) -> Duration {
         let least = if self.draw.sources == Sources::Floating { LIMIT } else { FAST_LIMIT };
@@ -139,7 +138,6 @@ impl Rules {
     }
 
     fn exemption(&self, message: &Message) -> Option<Exemption> {
-        use Misbehaviour::Reply;
         let Draw { stage, misbehaviour, sources, cycle_s, .. } = self.draw;
         let is_bystander =
             self.draw.has_one_receiver(self.way) && message.receiver != FAULTY_RECEIVER;
@@ -147,16 +145,12 @@ impl Rules {
         if is_bystander || stage.layer() == Layer::Dns {
             return None;
         }
-        // An earlier reply concerns the whole queue.
-        let is_per_message = matches!(stage, Stage::Rcpt | Stage::Data | Stage::Dot);
+        let is_after_dot = can_follow_dot(stage, misbehaviour) && message.had_faulty_dot;
         match (sources, misbehaviour) {
             (_, Misbehaviour::Delay(_)) => None,
             (Sources::OneStatic, _) => Some(Exemption::NoOtherNode),
             (Sources::Floating, _) if cycle_s.is_some() => Some(Exemption::IntermittentFloating),
-            (_, Reply(Refusal::LocalError)) if message.was_hit || !is_per_message => {
-                Some(Exemption::PossibleGreylisting)
-            }
-            _ => (can_follow_dot(stage) && message.had_faulty_dot).then_some(Exemption::FinalDot),
+            _ => is_after_dot.then_some(Exemption::FinalDot),
         }
     }
 
@@ -172,7 +166,7 @@ impl Rules {
             && matches!(stage, Stage::LargePacket | Stage::Body | Stage::Dot)
             && history.messages.values().any(|message| message.had_faulty_dot);
         let receiver = FAULTY_RECEIVER;
-        let failed = Message { receiver, was_hit: true, had_faulty_dot, ..Message::default() };
+        let failed = Message { receiver, had_faulty_dot, ..Message::default() };
         let is_exempt = self.is_survivable() || has_recovered || self.exemption(&failed).is_some();
         // One receiver that is unreliable, or blocks an address, concerns that receiver alone.
         let blocks = matches!(
@@ -245,9 +239,8 @@ impl Rules {
         let elapsed = now.saturating_sub(history.began);
         match self.way {
             Way::Receiver => elapsed < self.watch_time().min(LIMIT),
-            Way::Node => {
-                elapsed < LIMIT && (history.first_hit.is_none() || self.lacks_finding(history))
-            }
+            Way::Node if history.first_hit.is_none() => elapsed < LIMIT,
+            Way::Node => elapsed < LIMIT + self.naming_delay() && self.lacks_finding(history),
         }
     }
 
@@ -266,7 +259,7 @@ impl Rules {
         }
         let Some(hit) = history.first_hit else { return now > history.began + LIMIT };
         let wait = if self.lacks_finding(history) {
-            self.limit()
+            self.limit() + self.naming_delay()
         } else if waiting().next().is_some() || self.draw.stage == Stage::Dot {
             self.timeout().min(FAST_LIMIT) + AFTER_FAILURE
         } else {
@@ -367,6 +360,22 @@ mod tests {
         assert_eq!(violations(DRAW, Way::Node, |all, _| all.named.clear()), 1);
         assert_eq!(violations(DRAW, Way::Receiver, |all, _| all.attempts = 7), 1);
         assert_eq!(violations(DRAW, Way::Receiver, |all, _| all.moves.extend([String::new()])), 1);
+    }
+
+    #[test]
+    fn a_local_error_must_be_retried_from_another_node_unless_it_follows_the_final_dot() {
+        let at = |stage| Draw::new(stage, Misbehaviour::Reply(Refusal::LocalError));
+        for stage in [Stage::Greeting, Stage::Ehlo, Stage::Mail, Stage::Rcpt, Stage::Data] {
+            assert_eq!(violations(at(stage), Way::Node, |_, _| {}), 0);
+            assert_eq!(violations(at(stage), Way::Node, |_, it| it.copies.clear()), 1);
+            assert_eq!(violations(at(stage), Way::Node, |all, _| all.named.clear()), 1);
+        }
+        let after_dot = |_: &mut History, it: &mut Message| {
+            it.had_faulty_dot = true;
+            it.copies.clear();
+        };
+        assert_eq!(violations(at(Stage::Dot), Way::Node, after_dot), 0);
+        assert_eq!(violations(at(Stage::Dot), Way::Node, |_, it| it.copies.clear()), 1);
     }
 
     #[test]

@@ -99,7 +99,6 @@ impl Session {
             return None;
         }
         let fault = self.proxy.injector.hit(stage)?;
-        self.proxy.injector.update(self.message, |message| message.was_hit = true);
         self.note(&format!("fault: {fault:?} at {stage:?}"));
         Some(fault)
     }

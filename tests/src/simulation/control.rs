@@ -1,7 +1,7 @@
 //! The harness's commands to the simulated world, which `library/control.c` executes.
 
 use std::io::{self, ErrorKind};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -106,6 +106,15 @@ fn add_rule(packets: Packets, fate: &str) -> Result<()> {
 
 pub(crate) fn heal() -> Result<()> {
     Ok(execute("heal")?)
+}
+
+/// Reads a node's metrics. They include real CPU times and disk space, so their length is kept out
+/// of the digest.
+pub(crate) async fn metrics(listener: SocketAddr) -> Result<String> {
+    execute(&format!("unhashed {}", listener.port()))?;
+    let page = crate::node::get(listener, "/metrics").await;
+    execute("unhashed 0")?;
+    page
 }
 
 /// Advances all clocks at once, in whole seconds. To the nodes, that is a pause of all of them.

@@ -145,7 +145,8 @@ impl Engine<'_> {
     /// Ends all faults, and waits until the cluster has recovered.
     pub(super) async fn end(&mut self) -> Result<()> {
         self.end_period();
-        let may_have_failed = self.demands().receivers.len() < self.trial.receivers.len();
+        let may_have_failed = self.demands().receivers.len() < self.trial.receivers.len()
+            || rule::can_fail_after_dot(&self.faults);
         for (node, from) in std::mem::take(&mut self.minorities) {
             self.trial.record_minority(node, from);
         }

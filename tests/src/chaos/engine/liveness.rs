@@ -1,10 +1,10 @@
 //! Checks what must happen during a fault: roles move, mail flows, and the nodes keep running.
 
-use std::collections::HashMap;
+use std::net::SocketAddr;
 
 use super::*;
 use crate::history::History;
-use crate::simulation::control::is_simulated;
+use crate::simulation::control::metrics;
 
 impl Engine<'_> {
     /// The faults that have begun and not ended, and a crash for each node that a step has stopped.
@@ -19,13 +19,17 @@ impl Engine<'_> {
         let families: Vec<_> = receivers.collect();
         let mut demands =
             rule::demands(&self.active_faults(), &self.trial.cluster.all(), &families);
-        let is_source_floating = self.floating == Floating::Both;
-        if rule::exhausts_attempts(&self.faults, is_source_floating) {
+        if rule::exhausts_attempts(&self.faults) {
             demands.receivers.clear();
-        } else if is_source_floating && rule::breaks_only_tls(&self.faults) {
+        } else if self.floating == Floating::Both && rule::breaks_only_tls(&self.faults) {
             demands.receivers.retain(|it| *it != mail::TLS_RECEIVER);
         }
         demands
+    }
+
+    /// How soon queued mail must leave now.
+    fn delivery_time(&self) -> Duration {
+        rule::delivery_time(&self.faults, self.floating == Floating::Both)
     }
 
     pub(super) fn has_healthy_majority(&self) -> bool {
@@ -36,7 +40,8 @@ impl Engine<'_> {
     pub(super) fn begin_period(&mut self) {
         self.end_period();
         let (from, faults, demands) = (self.trial.now(), self.active_faults(), self.demands());
-        self.periods.push(Period { from, until: At::MAX, faults, demands });
+        let limit = self.delivery_time();
+        self.periods.push(Period { from, until: At::MAX, faults, demands, limit });
     }
 
     /// Notes that the faults are about to change.
@@ -104,26 +109,33 @@ impl Engine<'_> {
 
     /// Each healthy node must accept new mail, and get the rows of all that can be delivered.
     async fn check_flow(&mut self, demands: &Demands) -> Result<()> {
-        let (from, limit) = (self.trial.now(), rule::delivery_time(&self.faults));
+        let (from, limit) = (self.trial.now(), self.delivery_time());
         let healthy = &demands.healthy;
         // The recipients that were accepted until every healthy node had accepted a new message.
         let mut due = None;
         loop {
-            let is_last_try = self.trial.now() > from + limit;
             self.check_exits()?;
-            let sent = self.source.sent();
+            let (sent, waited) = (self.source.sent(), self.trial.now().saturating_sub(from));
+            let is_last_try = waited > limit && {
+                let mail = Mail::of(&self.trial.traffic(sent.clone()), self.load, &self.periods);
+                waited > limit + mail.longest_backlog_time(from, limit)
+            };
             let idle = healthy.iter().find(|node| !has_accepted(&sent, **node, from));
             let problem = match idle {
                 Some(node) => Some(format!("node {node} has accepted no mail")),
                 None => {
                     let due = due.get_or_insert_with(|| self.deliverable(&sent, demands));
+                    if rule::can_fail_after_dot(&self.faults) {
+                        let hit = self.trial.receiver_log.hit_in_data();
+                        due.retain(|to| !hit.contains_key(to));
+                    }
                     self.missing_rows(due, healthy)?
                 }
             };
             match problem {
                 None => return Ok(()),
                 Some(problem) if is_last_try => {
-                    self.violate(Invariant::MailFlows, &format!("after {limit:?}, {problem}"));
+                    self.violate(Invariant::MailFlows, &format!("after {waited:.0?}, {problem}"));
                     return Ok(());
                 }
                 Some(_) => sleep(POLL_INTERVAL).await,
@@ -159,17 +171,18 @@ impl Engine<'_> {
 
     /// Checks that no node has judged itself unfit for another node's fault. Only a simulation
     /// has no other faults than the injected ones: a real machine can starve any node.
-    pub(super) fn check_bystanders(&mut self) {
+    pub(super) async fn check_bystanders(&mut self) -> Result<()> {
         if !is_simulated() {
-            return;
+            return Ok(());
         }
         let faults: Vec<_> = self.periods.iter().flat_map(|it| it.faults.clone()).collect();
-        for node in rule::bystanders(&faults, &self.trial.cluster.all()) {
-            let log = self.trial.cluster.log(node);
-            if let Some(line) = log.lines().find(|line| line.contains(" instead of this node: ")) {
-                self.violate(Invariant::NothingMoves, &format!("node {node} has no fault: {line}"));
-            }
+        let cluster = &self.trial.cluster;
+        for node in rule::bystanders(&faults, &cluster.all()) {
+            let port = cluster.node(node)?.health.context("no health-listener")?.port();
+            let address = SocketAddr::new(cluster.topology.address(node), port);
+            self.violations.extend(rule::check_bystander(node, &metrics(address).await?));
         }
+        Ok(())
     }
 
     fn missing_rows(&self, due: &[Recipient], nodes: &[u8]) -> Result<Option<String>> {
@@ -219,21 +232,10 @@ pub(super) fn check_delivery(
     load: &Load,
     end: At,
 ) -> Vec<Violation> {
-    let mut left = HashMap::new();
-    for transaction in history.transactions.iter().filter(|transaction| transaction.accepted) {
-        for to in &transaction.recipients {
-            left.entry(*to).or_insert(transaction.dot);
-        }
-    }
-    let mut queued = Vec::new();
-    for sent in history.sent.iter().filter(|sent| sent.id < load.total && sent.is_accepted()) {
-        let accepted = sent.attempts.last().map_or(At::ZERO, |attempt| attempt.ended);
-        let wanted = sent.recipients().filter(|to| !sent.refused.contains(&to.n));
-        queued.extend(wanted.map(|to| Queued { to, receiver: load.domain_of(to), accepted }));
-    }
+    let mail = Mail::of(history, load, periods);
     let check = |period: &Period| {
         let period = Period { until: period.until.min(end), ..period.clone() };
-        period.check_delivery(&queued, &left, rule::delivery_time(&period.faults))
+        period.check_delivery(&mail)
     };
     periods.iter().filter_map(check).collect()
 }

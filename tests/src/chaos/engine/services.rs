@@ -109,7 +109,7 @@ impl Engine<'_> {
 
     /// Puts a middlebox between a node and the name server or the receivers.
     pub(super) fn add_middlebox(&self, node: u8, stage: Stage, fault: Misbehaviour) -> Result<()> {
-        ensure!(control::is_simulated(), "a middlebox needs a simulation");
+        ensure!(is_simulated(), "a middlebox needs a simulation");
         let services = self.services.context("the scenario has no services")?;
         match stage.layer() {
             Layer::Dns => {
@@ -119,16 +119,13 @@ impl Engine<'_> {
             Layer::Tcp => {
                 services.receivers.iter().try_for_each(|to| filter(node, *to, stage, fault))?;
             }
-            Layer::Tls | Layer::Smtp => {
-                let is_own = move |source| control::has_address(node, source).unwrap_or(false);
-                let middlebox: Middlebox =
-                    Arc::new(move |source, at| (at == stage && is_own(source)).then_some(fault));
-                self.trial
-                    .receivers
-                    .iter()
-                    .for_each(|it| it.set_middlebox(Some(middlebox.clone())));
-            }
+            Layer::Tls | Layer::Smtp => {}
         }
+        // The receivers apply the faults of TLS and SMTP, and note which data a fault hits.
+        let is_own = move |source| control::has_address(node, source).unwrap_or(false);
+        let middlebox: Middlebox =
+            Arc::new(move |source, at| (at == stage && is_own(source)).then_some(fault));
+        self.trial.receivers.iter().for_each(|it| it.set_middlebox(Some(middlebox.clone())));
         Ok(())
     }
 

@@ -21,8 +21,9 @@ pub(super) async fn push(cluster: &Cluster, lines: &str) -> Result<()> {
     // The file is next to the nodes' directories, because their own disks may be full.
     let path = cluster.member(0).directory.with_file_name("pushed");
     let earlier = std::fs::read_to_string(&path).unwrap_or_else(|_| {
-        let is_local = |line: &str| ["sealing-key-file", PARTITIONS].map(|it| line.starts_with(it));
-        let shared = cluster.shared().lines().filter(|line| !is_local(line).contains(&true));
+        let local = ["sealing-key-file", PARTITIONS, METRICS_LISTENER];
+        let is_local = |line: &str| local.iter().any(|it| line.starts_with(it));
+        let shared = cluster.shared().lines().filter(|line| !is_local(line));
         shared.flat_map(|line| [line, "\n"]).collect()
     });
     std::fs::write(&path, earlier + lines)?;

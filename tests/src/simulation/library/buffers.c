@@ -54,7 +54,8 @@ size_t append(Socket *socket, const struct iovec *parts, size_t count) {
     size_t room = BUFFER_BYTES - (socket->sent - socket->read);
     size_t done = copy(socket, socket->sent, parts, count, room, true);
     socket->sent += done;
-    add_to_digest(&socket->sent, sizeof socket->sent);
+    if (!world->unhashed_port || socket->remote.port != world->unhashed_port)
+        add_to_digest(&socket->sent, sizeof socket->sent);
     return done;
 }
 

@@ -44,6 +44,8 @@ int execute(const char *text, size_t length) {
         return send_signal(first, second);
     else if (sscanf(command, "skip %d", &first) == 1)
         world->skip = first * SECOND;
+    else if (sscanf(command, "unhashed %d", &first) == 1)
+        world->unhashed_port = first;
     else if (strcmp(command, "heal") == 0)
         world->rules_used = 0;
     else

@@ -148,6 +148,8 @@ typedef struct {
     /* Set when a pipe or a Unix socket has changed. Only the kernel knows who waits for it. */
     bool must_poll;
     bool logs_traffic;
+    /* The sizes of the packets from this port are not part of the digest. */
+    int unhashed_port;
     /* A thread that has ended its last turn, and may still be running its exit code. */
     pid_t leaving_pid, leaving_tid;
     Process processes[MAX_PROCESSES];

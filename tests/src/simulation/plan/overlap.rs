@@ -1,7 +1,6 @@
 //! Draws a cluster, and faults that begin one after the other and end together.
 
 use std::fmt;
-use std::time::Duration;
 
 use rand::RngExt as _;
 use rand::rngs::StdRng;
@@ -10,7 +9,6 @@ use super::one_of;
 use crate::chaos::draw::{KINDS, can_combine, order};
 use crate::chaos::{FaultKind, Floating, Limits, Needs, NodeSelector, Scenario, Step, Work};
 use crate::middlebox::fault::{Layer, Misbehaviour, Stage};
-use crate::middlebox::rules::delivery_time;
 
 /// A cluster and its faults.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,18 +99,6 @@ fn draw_work(rng: &mut StdRng, nodes: u8, faults: usize) -> Option<(Work, usize)
     rng.random_bool(0.3).then(|| (work, rng.random_range(1..=faults)))
 }
 
-/// Draws a receiver's recipients per minute. After a long timeout, only the highest limit lets the
-/// backlog leave as soon as the rule demands.
-fn draw_rate_limit(rng: &mut StdRng, faults: &[Fault]) -> u32 {
-    const HIGHEST: u32 = 6_000;
-    let has_long_timeout = |fault: &Fault| match fault.kind {
-        FaultKind::Middlebox(stage, it) => delivery_time(stage, it) > Duration::from_secs(120),
-        _ => false,
-    };
-    let drawn = one_of(rng, &[600, 900, HIGHEST]);
-    if faults.iter().any(has_long_timeout) { HIGHEST } else { drawn }
-}
-
 impl Overlap {
     pub(super) fn draw(rng: &mut StdRng) -> Self {
         let nodes = if rng.random_bool(0.1) { 5 } else { 3 };
@@ -126,7 +112,7 @@ impl Overlap {
             has_features_of_init: rng.random_bool(0.7),
             limits: Limits {
                 connections: one_of(rng, &[5, 8, 20]),
-                per_minute: draw_rate_limit(rng, &faults),
+                per_minute: one_of(rng, &[600, 900, 6_000]),
             },
             gathered: rng.random_bool(0.3).then(|| rng.random_range(0..nodes)),
             work: draw_work(rng, nodes, faults.len()),
@@ -197,14 +183,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_long_timeout_excludes_the_low_rate_limits() {
-        let lowest = |misbehaviour| {
-            let kind = FaultKind::Middlebox(Stage::Mail, misbehaviour);
-            let faults = [Fault { number: 1, kind, node: 0, after_ms: 0 }];
-            (0..100).map(|seed| draw_rate_limit(&mut StdRng::seed_from_u64(seed), &faults)).min()
-        };
-        assert_eq!(lowest(Misbehaviour::Hang), Some(6_000));
-        assert_eq!(lowest(Misbehaviour::Reset), Some(600));
+    fn a_long_timeout_is_drawn_with_the_lowest_rate_limit() {
+        let rng = &mut StdRng::seed_from_u64(1);
+        let hangs = |it: &Fault| it.kind == FaultKind::Middlebox(Stage::Mail, Misbehaviour::Hang);
+        let is_it = |it: Overlap| it.limits.per_minute == 600 && it.faults.iter().any(hangs);
+        assert!((0..20_000).map(|_| Overlap::draw(rng)).any(is_it));
     }
 
     #[test]
