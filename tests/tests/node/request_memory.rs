@@ -64,13 +64,6 @@ fn request(recipients: usize, objects: usize) -> Value {
     })
 }
 
-fn peak_bytes(node: &Node) -> Result<u64> {
-    let pid = node.pid().context("the node has ended")?;
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).context("no VmHWM")?;
-    Ok(peak.trim_end_matches("kB").trim().parse::<u64>()? * 1024)
-}
-
 /// Posts eight requests at once and returns their statuses. Meanwhile `bystander` must be served.
 async fn flood(heavy: &[String], bystander: &[String]) -> Result<Vec<u16>> {
     let mut posts: JoinSet<_> = (0..8).map(|_| post(heavy.to_vec())).collect();
@@ -88,7 +81,7 @@ async fn requests_stay_within_the_memory_limit_and_another_tenant_is_served() ->
     let node = start(directory.path()).await?;
     let heavy = customer(&node, "heavy", &request(20, 10_000)).await?;
     let bystander = customer(&node, "bystander", &request(1, 1)).await?;
-    let before = peak_bytes(&node)?;
+    let before = node.peak_bytes()?;
 
     let statuses = flood(&heavy, &bystander).await?;
     let is_answered = statuses.iter().all(|status| matches!(status, 200 | 503));
@@ -96,7 +89,7 @@ async fn requests_stay_within_the_memory_limit_and_another_tenant_is_served() ->
     node.mtactl(&["tenant", "suspend", "heavy"]).await?;
     assert_eq!(flood(&heavy, &bystander).await?, [429; 8]);
 
-    let growth = peak_bytes(&node)? - before;
+    let growth = node.peak_bytes()? - before;
     ensure!(growth < 2 * LIMIT_BYTES, "the node has grown by {growth} bytes");
     node.stop().await
 }

@@ -35,7 +35,7 @@ const INDIRECT: [&str; 5] = [
     "Deferrals.read_replies",
 ];
 
-/// `METHOD PATH`, and a body or null.
+/// `METHOD PATH`, and a body or null. A string is the text of the body.
 type Request = (String, Value);
 
 #[derive(Clone)]
@@ -46,7 +46,11 @@ struct Key {
 
 impl Key {
     async fn send(&self, (line, body): &Request) -> Result<(u16, Value)> {
-        let body = if body.is_null() { String::new() } else { body.to_string() };
+        let body = match body {
+            Value::Null => String::new(),
+            Value::String(text) => text.clone(),
+            _ => body.to_string(),
+        };
         let text = format!(
             "{} HTTP/1.1\r\nHost: 127.0.0.1\r\nAuthorization: Bearer {}\r\nConnection: close\r\n\
              Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
@@ -118,7 +122,7 @@ struct Site {
     admin: Key,
     description: Value,
     endpoint: Arc<Endpoint>,
-    _node: Node,
+    node: Node,
     _directory: TempDir,
 }
 
@@ -138,7 +142,7 @@ impl Site {
         let key = node.json(&["apikey", "create", "admin", "--scope", "admin"]).await?;
         let admin = Key { port, token: key["token"].as_str().context("no token")?.to_owned() };
         let description = admin.succeed("GET /openapi.json", Value::Null).await?;
-        Ok(Self { admin, description, endpoint, _node: node, _directory: directory })
+        Ok(Self { admin, description, endpoint, node, _directory: directory })
     }
 
     /// Creates a tenant, and a key of the same name with all scopes.
@@ -289,6 +293,37 @@ async fn a_flood_of_any_call_leaves_a_bystander_and_the_operator_alone() -> Resu
         ensure!([if may { expected } else { 403 }, 404].contains(&status), "{name}: {reply}");
     }
     ensure!(5 * refused.len() < operations.len(), "too few valid requests: {refused:#?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_largest_bodies_meet_the_gate_first_and_take_little_memory() -> Result<()> {
+    let site = Site::start().await?;
+    let (loud, quiet) = (site.take_on("loud").await?, site.take_on("quiet").await?);
+    let stopped = site.take_on("stopped").await?;
+    site.admin.succeed("POST /tenants/stopped/suspend", Value::Null).await?;
+    let (before, items) = (site.node.peak_bytes()?, r#""a","#.repeat(1_000_000));
+    for operation in site.operations() {
+        let (line, Value::Object(body)) = site.request(&operation, own("loud")) else { continue };
+        let list = if operation.scope == "webhooks" { "events" } else { "addresses" };
+        let largest = Value::from(format!(r#"{{"{list}": [{items}"a"]}}"#));
+        let (largest, small) = ((line.clone(), largest), (line.clone(), body.into()));
+        let (flood, _) = tokio::try_join!(
+            loud.flood(vec![largest.clone()]),
+            quiet.succeed("POST /suppressions", json!({"entries": [{"address": "a@b.example"}]}))
+        )?;
+        assert_eq!(flood, [400; 4], "{line}");
+        let may = operation.scope == "webhooks" || WHILE_SUSPENDED.contains(&operation.path);
+        let (status, reply) = stopped.send(&largest).await?;
+        assert_eq!(status, if may { 400 } else { 403 }, "{line}: {reply}");
+        ensure!(!may || reply.to_string().contains("at most 10000 items"), "{line}: {reply}");
+        if operation.path == "/mail/cancel" {
+            loud.flood(vec![small; 14]).await?;
+            assert_eq!(loud.send(&largest).await?.0, 503);
+        }
+    }
+    let grown = site.node.peak_bytes()? - before;
+    ensure!(grown < 128 << 20, "the node has grown by {grown} bytes");
     Ok(())
 }
 

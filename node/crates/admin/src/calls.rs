@@ -11,6 +11,7 @@ use convoy_base::id::Role;
 use futures_util::future::BoxFuture;
 use tonic::{Request, Response, Status};
 
+pub use crate::ports::call_quota::Cost;
 pub use crate::rpc::reply::Stream;
 
 /// A call in progress.
@@ -22,6 +23,8 @@ pub struct Call<Q, R> {
     pub service: &'static str,
     /// The minimum role of the caller.
     pub role: Role,
+    /// The cost for a tenant, as far as it is known without the request.
+    pub cost: fn() -> Option<Cost>,
     pub(crate) start: fn(&Services, Request<Q>) -> Pending<'_, R>,
 }
 

@@ -4,11 +4,12 @@
 use std::sync::Arc;
 
 use convoy_base::id::{Peer, Role};
-use tonic::{Request, Response, Status};
+use tonic::{Extensions, Request, Response, Status};
 
-use crate::calls::{Call, Services};
+use crate::calls::{Call, Cost, Services};
 pub use crate::rpc::caller::Accepted;
 use crate::rpc::caller::FromTenant;
+use crate::rpc::gate;
 use crate::rpc::redaction::SeesRecipients;
 
 /// Makes calls on behalf of one authenticated caller.
@@ -45,6 +46,21 @@ impl Client {
     #[must_use]
     pub fn noting(self, accepted: Accepted) -> Self {
         Self { accepted: Some(accepted), ..self }
+    }
+
+    /// Takes a tenant through the gate before the body of a request for `route` is parsed. The
+    /// route has a quota and turns of its own, and the result holds the turn.
+    ///
+    /// # Errors
+    ///
+    /// Fails as a call with this cost would.
+    pub async fn admit(&self, route: &str, cost: Option<Cost>) -> Result<Extensions, Status> {
+        let mut request = Extensions::new();
+        if let (Some(tenant), Some(ports)) = (&self.tenant, self.services.tenants.ports()) {
+            request.insert(FromTenant(tenant.clone()));
+            gate::enter(ports, route, cost, &mut request).await?;
+        }
+        Ok(request)
     }
 
     /// Makes a call.

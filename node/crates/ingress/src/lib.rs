@@ -75,7 +75,9 @@ use self::admission::memory;
 pub use self::admission::memory::Usage as MemoryUsage;
 use self::context::{CommitTimeouts, IngressContext, Phase};
 pub use self::deps::{IngressDeps, StartManagementRequest};
-pub use self::http::grpc::{GrpcBody, GrpcCaller, GrpcRefusal, MAX_GRPC_REQUEST_BYTES};
+pub use self::http::grpc::{
+    FieldCounter, GrpcBody, GrpcCaller, GrpcRefusal, MAX_GRPC_REQUEST_BYTES,
+};
 use self::http::grpc::{GrpcEndpoint, party_of_key};
 pub use self::metrics::{Counters, IngressStats};
 use self::policy::auth::CertificateUsers;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE};
 use axum::http::{HeaderMap, Method};
 use convoy_admin::access::role_of_key;
-use convoy_admin::calls::{Call, Services, SuppressionEntries, Suppressions};
+use convoy_admin::calls::{Call, Cost, Services, SuppressionEntries, Suppressions};
 use convoy_admin::client;
 use convoy_admin::web::{Client, ProxyUser, Refused};
 use convoy_base::clock::Timestamp;
@@ -60,6 +60,7 @@ pub(crate) struct Requirement {
     role: Role,
     /// The scope that can stand in for the role.
     scope: Option<TenantScope>,
+    pub(crate) cost: Option<Cost>,
 }
 
 impl Requirement {
@@ -67,7 +68,7 @@ impl Requirement {
     pub(crate) fn of<Q, R>(call: &Call<Q, R>) -> Self {
         let is_for_lists = [Suppressions::NAME, SuppressionEntries::NAME].contains(&call.service);
         let scope = is_for_lists.then_some(TenantScope::Suppress);
-        Self { role: call.role, scope }
+        Self { role: call.role, scope, cost: (call.cost)() }
     }
 
     /// The same requirement, which `scope` meets too.
@@ -225,7 +226,7 @@ pub(crate) struct Caller {
     /// When that tenant was created; 0 without one. Earlier mail is that of a deleted tenant which
     /// had the same name.
     pub(crate) created_ms: u64,
-    client: client::Client,
+    pub(crate) client: client::Client,
 }
 
 impl Caller {

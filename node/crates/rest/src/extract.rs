@@ -3,33 +3,78 @@
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
-use axum::extract::rejection::JsonRejection;
-use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
+use axum::body::to_bytes;
+use axum::extract::{FromRequest, FromRequestParts, MatchedPath, Path, Query, Request};
 use axum::http::Uri;
-use axum::http::header::IF_MATCH;
+use axum::http::header::{CONTENT_TYPE, IF_MATCH};
 use axum::http::request::Parts;
+use convoy_admin::objects::suppressions::MAX_ENTRIES;
+use convoy_base::fair_share::Party;
 use serde::de::DeserializeOwned;
+use tokio::task::spawn_blocking;
 use utoipa::IntoParams;
 
-use crate::access::Caller;
+use crate::access::{Caller, Requirement};
 use crate::error::{Error, ErrorCode, Result};
 use crate::routes::Shared;
 use crate::values::MapOnly;
 
-/// A body that is a JSON object.
+/// A body up to this size is parsed on the request's thread, which also runs Raft.
+const MAX_INLINE_BYTES: usize = 16 << 10;
+
+/// A body that is a JSON object. It is parsed only after its tenant has passed the gate.
 pub(crate) struct Input<T>(pub(crate) T);
 
-impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Input<T> {
+impl<T: DeserializeOwned + Send + 'static> FromRequest<Shared> for Input<T> {
     type Rejection = Error;
 
-    async fn from_request(request: Request, state: &S) -> Result<Self> {
-        match axum::Json::from_request(request, state).await {
-            Ok(axum::Json(MapOnly(value))) => Ok(Self(value)),
-            Err(JsonRejection::MissingJsonContentType(_)) => Err(ErrorCode::UnsupportedMediaType
-                .because("send a JSON body with `Content-Type: application/json`")),
-            Err(other) => Err(invalid("body", &other.body_text())),
+    async fn from_request(request: Request, backend: &Shared) -> Result<Self> {
+        let (mut head, body) = request.into_parts();
+        let caller = Caller::from_request_parts(&mut head, backend).await?;
+        let route = head.extensions.get().map_or("", MatchedPath::as_str);
+        let cost = head.extensions.get::<Requirement>().and_then(|needed| needed.cost);
+        let _turn = caller.client.admit(route, cost).await?;
+        let kind =
+            head.headers.get(CONTENT_TYPE).and_then(|it| it.to_str().ok()?.split(';').next());
+        let kind = kind.unwrap_or_default().trim().to_ascii_lowercase();
+        if !kind
+            .strip_prefix("application/")
+            .is_some_and(|it| it == "json" || it.ends_with("+json"))
+        {
+            let text = "send a JSON body with `Content-Type: application/json`";
+            return Err(ErrorCode::UnsupportedMediaType.because(text));
+        }
+        // The listener has limited the body, and has read it.
+        let json = to_bytes(body, usize::MAX).await.unwrap_or_default();
+        if json.len() <= MAX_INLINE_BYTES {
+            return parse(&json).map(Self);
+        }
+        let thread = backend.parser.acquire(&Party::of(caller.tenant.as_deref()), 1).await;
+        let parsed = spawn_blocking(move || (parse(&json), thread).0).await;
+        parsed.map_err(|error| ErrorCode::Internal.because(error.to_string()))?.map(Self)
+    }
+}
+
+/// Counts the items of each open array and object first, because a parsed item takes many times
+/// the memory of its text.
+fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T> {
+    let (mut open, mut is_text, mut bytes) = (Vec::new(), false, json.iter());
+    while let Some(byte) = bytes.next() {
+        match (byte, open.last_mut()) {
+            (b'\\', _) => _ = bytes.next(),
+            (b'"', _) => is_text = !is_text,
+            _ if is_text => {}
+            (b'[' | b'{', _) => open.push(1),
+            (b']' | b'}', _) => _ = open.pop(),
+            (b',', Some(items)) => *items += 1,
+            _ => {}
+        }
+        if open.len() > MAX_ENTRIES || open.last() > Some(&MAX_ENTRIES) {
+            return Err(Error::invalid(format!("a list has at most {MAX_ENTRIES} items")));
         }
     }
+    let parsed = axum::Json::from_bytes(json).map_err(|it| invalid("body", &it.body_text()));
+    parsed.map(|axum::Json(MapOnly(value))| value)
 }
 
 /// Query parameters.
@@ -79,7 +124,7 @@ impl FromRequestParts<Shared> for Caller {
 
     async fn from_request_parts(parts: &mut Parts, backend: &Shared) -> Result<Self> {
         let unchecked = || ErrorCode::Internal.because("the route has no access rule");
-        let grant = parts.extensions.remove().ok_or_else(unchecked)?;
+        let grant = parts.extensions.get().cloned().ok_or_else(unchecked)?;
         Ok(Self::new(grant, Arc::clone(&backend.services)))
     }
 }

@@ -105,6 +105,7 @@ async fn guard(
         info!("REST API: call of {} by {}", request.uri().path(), grant.name);
     }
     request.extensions_mut().insert(grant);
+    request.extensions_mut().insert(rules.needed);
     let Params(query) = Params::<Vec<(String, String)>>::of(request.uri())?;
     if let Some((name, _)) = query.iter().find(|(name, _)| !rules.query.contains(name)) {
         let known = if rules.query.is_empty() { "none".to_owned() } else { rules.query.join(", ") };

@@ -42,6 +42,7 @@ use std::sync::Arc;
 
 use convoy_admin::calls::Services;
 use convoy_admin::web::API_PREFIX;
+use convoy_base::fair_share::{Policy, Pool};
 use utoipa::OpenApi;
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
 use utoipa_axum::router::OpenApiRouter;
@@ -54,12 +55,14 @@ use crate::timeouts::Timeouts;
 /// The state of all routes.
 pub(crate) struct Backend {
     pub(crate) services: Arc<Services>,
+    /// The one thread that parses large bodies.
+    pub(crate) parser: Pool,
     scans: Scans,
 }
 
 impl Backend {
     pub(crate) fn new(services: Arc<Services>, timeouts: Timeouts) -> Self {
-        Self { services, scans: Scans::new(timeouts) }
+        Self { services, parser: Pool::new(1, Policy::Turns), scans: Scans::new(timeouts) }
     }
 }
 

@@ -49,6 +49,7 @@ async fn guard(
     let anonymous = || ErrorCode::Unauthenticated.because("this needs an API key");
     let grant = request.extensions().get::<Identity>().ok_or_else(anonymous)?.authorise(needed)?;
     request.extensions_mut().insert(grant);
+    request.extensions_mut().insert(needed);
     Ok(next.run(request).await)
 }
 

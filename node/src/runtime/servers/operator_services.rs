@@ -8,7 +8,7 @@ use convoy_admin::backup::service as backup;
 use convoy_admin::calls::Services;
 use convoy_admin::objects::suppressions;
 use convoy_console::Console;
-use convoy_ingress::Ingress;
+use convoy_ingress::{FieldCounter, Ingress};
 use convoy_rest::Api;
 use convoy_schema::addresses::addresses_server::AddressesServer;
 use convoy_schema::backlog::queue_states_server::QueueStatesServer;
@@ -27,10 +27,16 @@ use convoy_schema::senders::senders_server::SendersServer;
 use convoy_schema::warmup::warm_ups_server::WarmUpsServer;
 use convoy_schema::webhooks::webhooks_server::WebhooksServer;
 use convoy_store::Queue;
+use futures_util::StreamExt as _;
+use http_body_util::{BodyStream, StreamBody};
 use tokio::runtime::Handle;
-use tonic::service::{Routes, RoutesBuilder};
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::http::Request;
+use tonic::service::{LayerExt as _, Routes, RoutesBuilder};
 use tonic_health::pb::health_server::HealthServer;
 use tonic_reflection::server::Builder;
+use tower::util::MapRequestLayer;
 use tracing::error;
 
 use super::grpc_health::NodeHealth;
@@ -96,7 +102,7 @@ impl OperatorServices {
         let jobs = Arc::new(admin::JobService::new(ports()));
         let suppressions = Arc::new(suppressions::Service::new(ports()));
         let backups = Arc::new(backup::Service::new(ports(), queue.clone(), queue.clone()));
-        let mut grpc = Routes::builder();
+        let (mut grpc, lists) = (Routes::builder(), MapRequestLayer::new(limit_entries));
         grpc.add_service(admin::server(commands.clone()))
             .add_service(backup::server(Arc::clone(&backups)))
             .add_service(MachinesServer::new(commands.clone()))
@@ -112,8 +118,8 @@ impl OperatorServices {
             .add_service(TenantsServer::new(commands.clone()))
             .add_service(CredentialsServer::new(commands.clone()))
             .add_service(SigningKeysServer::new(commands.clone()))
-            .add_service(suppressions::entries::server(Arc::clone(&suppressions)))
-            .add_service(suppressions::server(Arc::clone(&suppressions)))
+            .add_service(lists.named_layer(suppressions::entries::server(suppressions.clone())))
+            .add_service(lists.named_layer(suppressions::server(suppressions.clone())))
             .add_service(WarmUpsServer::new(commands.clone()))
             .add_service(WebhooksServer::from_arc(Arc::clone(&webhooks)))
             .add_service(NotificationsServer::from_arc(Arc::clone(&notifications)))
@@ -166,6 +172,21 @@ impl OperatorServices {
             }))
         }));
     }
+}
+
+/// Refuses a request with far too many entries before they are decoded.
+fn limit_entries(request: Request<Body>) -> Request<Body> {
+    let ((head, body), mut fields) = (request.into_parts(), FieldCounter::default());
+    let frames = BodyStream::new(body).map(move |frame| {
+        let (frame, most) = (frame?, suppressions::MAX_ENTRIES);
+        if frame.data_ref().is_some_and(|data| fields.count(data) > 2 * most) {
+            return Err(Status::invalid_argument(format!(
+                "a request has at most {most} addresses"
+            )));
+        }
+        Ok(frame)
+    });
+    Request::from_parts(head, Body::new(StreamBody::new(frames)))
 }
 
 /// Adds both versions of the reflection service, because many clients know only `v1alpha`.

@@ -69,6 +69,8 @@ macro_rules! services {
                 /// The service's methods. Unlike with the tonic trait, an implementation may leave
                 /// some out, and these then fail as they do on a gRPC server that lacks them.
                 pub trait Methods: Send + Sync {
+                    /// The node whose gate the calls pass, if there is one.
+                    fn ports(&self) -> Option<&$crate::Ports> { None }
                     $(
                         /// The gRPC method of this name.
                         fn $method(&self, _: tonic::Request<$request>) -> Pending<'_, $reply> {
@@ -79,12 +81,14 @@ macro_rules! services {
                 }
 
                 impl Methods for $implementation {
+                    fn ports(&self) -> Option<&$crate::Ports> { Some(&self.ports) }
                     $(fn $method(&self, request: tonic::Request<$request>) -> Pending<'_, $reply> {
                         $server::$tonic::$method(self, request)
                     })*
                 }
 
                 #[allow(non_upper_case_globals, reason = "a call has the name of its method")]
+                #[allow(unused_variables, reason = "few costs depend on the request")]
                 impl super::$service {
                     /// The full gRPC name of the service.
                     pub const NAME: &str = $name;
@@ -93,6 +97,10 @@ macro_rules! services {
                         pub const $method: Call<$request, $reply> = Call {
                             service: $name,
                             role: convoy_base::id::Role::$role,
+                            cost: || {
+                                let $input = tonic::Request::new(<$request>::default());
+                                cost!($($($cost)+)?)
+                            },
                             start: |services, request| services.$field.$method(request),
                         };
                     }})*

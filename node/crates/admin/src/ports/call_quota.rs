@@ -12,7 +12,7 @@ const WINDOW: Duration = Duration::from_secs(60);
 
 /// The kind of work that a call of a tenant causes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Cost {
+pub enum Cost {
     /// Reads an object or a page.
     Read,
     /// Reads a page of a list that is computed from the queue.
@@ -73,7 +73,7 @@ struct Usage {
 
 /// The recent and running calls, by tenant, name and cost.
 #[derive(Debug, Default)]
-pub(crate) struct CallQuota(HashMap<(String, &'static str, Cost), Usage>);
+pub(crate) struct CallQuota(HashMap<(String, String, Cost), Usage>);
 
 impl CallQuota {
     /// Counts a call, and returns the tenant's turns for it. If the quota is used up, the
@@ -81,11 +81,11 @@ impl CallQuota {
     pub(crate) fn admit(
         &mut self,
         tenant: &str,
-        call: &'static str,
+        call: &str,
         cost: Cost,
         now: Instant,
     ) -> Result<Arc<Semaphore>, Duration> {
-        let (key, limits) = ((tenant.to_owned(), call, cost), cost.limits());
+        let (key, limits) = ((tenant.to_owned(), call.to_owned(), cost), cost.limits());
         if !self.0.contains_key(&key) {
             self.0.retain(|_, usage| now < usage.until || Arc::strong_count(&usage.turns) > 1);
         }

@@ -29,7 +29,7 @@ pub(crate) struct Turn {
 /// Admits or refuses a request for `call`. A caller that is no tenant passes at once.
 pub(crate) async fn enter(
     ports: &Ports,
-    call: &'static str,
+    call: &str,
     cost: Option<Cost>,
     request: &mut Extensions,
 ) -> Result<Option<Turn>, Status> {

@@ -22,6 +22,7 @@ use convoy_state::sharing::BodyOwner;
 use tokio::sync::oneshot;
 
 pub use self::body::GrpcBody;
+pub use self::fields::FieldCounter;
 pub use self::refusal::GrpcRefusal;
 use super::credential::{Credential, KeyError, authenticate, lapsed_key};
 use super::response::ApiError;

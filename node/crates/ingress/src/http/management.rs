@@ -38,7 +38,7 @@ impl ApiConnection {
         lease: ByteLease,
     ) -> ApiResponse {
         let (config, mut upload) = (self.shared.config.load_full(), Upload::new(body, lease));
-        let body = match read_body(&config, &mut upload).await {
+        let body = match read_body(&config, head, &mut upload).await {
             Ok(body) => body.freeze(),
             Err(refusal) => {
                 discard(upload, head, refusal.status);
@@ -53,7 +53,11 @@ impl ApiConnection {
         let Some(task) = self.shared.management.get().and_then(|start| start(key, request)) else {
             return unavailable();
         };
-        let Ok((status, text, wait)) = task.await else { return unavailable() };
+        // The task continues if the client disconnects, so the lease has to outlast this future.
+        let mut lease = upload.lease.take();
+        lease.end_upload();
+        let ended = actix_rt::spawn(async move { (task.await, lease).0 }).await;
+        let Ok(Ok((status, text, wait))) = ended else { return unavailable() };
         ApiResponse::new(status, text).retry_after(wait)
     }
 }

@@ -36,6 +36,8 @@ use crate::submission::{ConnectionInfo, Personalise, RequestOptions, SubmitChann
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// How long a request waits for its turn to be read, and again for the memory to be parsed.
 const MEMORY_WAIT: Duration = Duration::from_secs(30);
+/// Maximum size of a body that is no transmission.
+const MAX_LIST_BYTES: u64 = 4 << 20;
 /// A body up to this size is measured on the connection's thread.
 const MAX_INLINE_BYTES: usize = 32 * 1024;
 /// Limits on the time and bytes spent discarding a body that is too large.
@@ -66,7 +68,7 @@ impl ApiConnection {
         let mut upload = Upload::new(body, self.shared.lease(party, Class::Request));
         let call = Call { config, client, settings, credential, head };
         let read = match self.admit_request(&call, &upload) {
-            Ok(()) => read_body(config, &mut upload).await,
+            Ok(()) => read_body(config, head, &mut upload).await,
             Err(refusal) => Err(refusal),
         };
         let lease = upload.lease.take();
@@ -91,7 +93,7 @@ impl ApiConnection {
                         GET /api/v1/mail/scheduled of the REST API";
             return Err(refused(StatusCode::METHOD_NOT_ALLOWED, "method not allowed", text));
         }
-        check_length(config, upload.announced_bytes())?;
+        check_length(config, head, upload.announced_bytes())?;
         // The tenant's limits come later: they do not refuse the repetition of a stored request.
         let tenant = self.shared.tenants.find(credential.tenant.as_deref(), settings);
         tenant.map_err(|reply| ApiResponse::from_reply(&reply))?;
@@ -228,6 +230,7 @@ impl ApiConnection {
 /// Reads the request body, subject to the size and memory limits.
 pub(super) async fn read_body(
     config: &Config,
+    head: &Parts,
     upload: &mut Upload<Incoming>,
 ) -> Result<BytesMut, ApiResponse> {
     let interrupted = |why| match why {
@@ -241,7 +244,7 @@ pub(super) async fn read_body(
         // A frame without data is a trailer, which is ignored.
         let Ok(piece) = frame.into_data() else { continue };
         let length = upload.received_bytes();
-        check_length(config, length)?;
+        check_length(config, head, length.max(upload.announced_bytes()))?;
         if !upload.lease.grow(footprint::of_text(length)).await {
             return Err(unavailable());
         }
@@ -258,7 +261,7 @@ pub(super) fn discard(upload: Upload<Incoming>, head: &Parts, status: StatusCode
     if is_withheld || status == StatusCode::REQUEST_TIMEOUT {
         return;
     }
-    if status == StatusCode::PAYLOAD_TOO_LARGE {
+    if status == StatusCode::PAYLOAD_TOO_LARGE && !ApiConnection::is_management(head) {
         actix_rt::spawn(timeout(OVERSIZED_LINGER, upload.discard(MAX_OVERSIZED_LINGER_BYTES)));
     } else {
         actix_rt::spawn(upload.discard(MAX_BODY_BYTES));
@@ -274,8 +277,9 @@ fn key_of(owner: BodyOwner, key: &HeaderValue, json: &[u8]) -> Result<KeyedReque
 }
 
 /// Rejects a request body of `length` bytes, announced or received, if it is too large.
-fn check_length(config: &Config, length: u64) -> Result<(), ApiResponse> {
-    let longest = (config.server.max_bytes_in_flight / 2).min(MAX_BODY_BYTES);
+fn check_length(config: &Config, head: &Parts, length: u64) -> Result<(), ApiResponse> {
+    let most = if ApiConnection::is_management(head) { MAX_LIST_BYTES } else { MAX_BODY_BYTES };
+    let longest = (config.server.max_bytes_in_flight / 2).min(most);
     if length <= longest {
         return Ok(());
     }

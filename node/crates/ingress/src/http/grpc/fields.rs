@@ -17,7 +17,7 @@ enum Item {
 
 /// Counts the top-level fields. Invalid input gives some count, and is left to the decoder.
 #[derive(Debug, Default)]
-pub(super) struct FieldCounter {
+pub struct FieldCounter {
     fields: usize,
     /// The number of bytes that have been read of the prefix, and the length so far.
     prefix: (u8, u32),
@@ -30,7 +30,7 @@ pub(super) struct FieldCounter {
 
 impl FieldCounter {
     /// Reads the next bytes, and returns the number of fields so far.
-    pub(super) fn count(&mut self, mut bytes: &[u8]) -> usize {
+    pub fn count(&mut self, mut bytes: &[u8]) -> usize {
         while let Some(&byte) = bytes.first() {
             let taken = match (self.left, self.item) {
                 (0, _) => {
