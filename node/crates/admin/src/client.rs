@@ -42,6 +42,12 @@ impl Client {
         Self { sees_recipients, ..self }
     }
 
+    /// Changes the role, for a call whose reply the caller does not get to see.
+    #[must_use]
+    pub fn in_role(self, role: Role) -> Self {
+        Self { role, ..self }
+    }
+
     /// Lets a caller that stops waiting learn whether its call goes on.
     #[must_use]
     pub fn noting(self, accepted: Accepted) -> Self {

@@ -241,6 +241,11 @@ impl Caller {
         Self { client: self.client.noting(accepted), ..self }
     }
 
+    /// See [`client::Client::in_role`].
+    pub(crate) fn in_role(self, role: Role) -> Self {
+        Self { client: self.client.in_role(role), ..self }
+    }
+
     /// The tenant that a request is about: the caller's own, or else the one that it names. The
     /// refusal of another tenant does not depend on whether that tenant exists.
     pub(crate) fn tenant_for(&self, named: Option<Text>) -> Result<Option<String>> {

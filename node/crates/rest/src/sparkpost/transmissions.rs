@@ -2,11 +2,14 @@
 
 use axum::Json;
 use axum::http::StatusCode;
-use convoy_admin::calls::{Admin, Jobs, Lookups};
-use convoy_base::id::MessageId;
+use convoy_admin::calls::{Admin, Jobs, Lookups, MessageEvents};
+use convoy_base::id::{MessageId, Role};
 use convoy_schema::admin::{DeleteRequest, Filter, HistoryEventKind};
+use convoy_schema::events::{EventType, MessageEvent, ReadEventsRequest};
 use convoy_schema::jobs::{ControlAction, ControlReply, ControlRequest, TenantMail};
 use convoy_schema::lookups::{FoundMessage, MessageLookup};
+use convoy_schema::text_codec::OwnFailure;
+use convoy_state::meta::own_pauses::transmission_ids;
 use serde_json::{Value, json};
 use tokio_stream::StreamExt as _;
 
@@ -17,6 +20,8 @@ use crate::values::Time;
 
 /// The most messages of a transmission that are read for its state.
 const MAX_MESSAGES_READ: u128 = 100;
+/// The most pages of bounces that are searched for its other messages.
+const MAX_PAGES_READ: usize = 32;
 
 pub(super) async fn get(caller: Caller, Segments(id): Segments<String>) -> Result<Json<Value>> {
     let queued = caller.call(Jobs::show, mail(&caller, &id)?).await?;
@@ -29,31 +34,54 @@ pub(super) async fn get(caller: Caller, Segments(id): Segments<String>) -> Resul
     } else if queued.recipients == 0 {
         let mut first = message(&caller, id.clone()).await?;
         shown["campaign_id"] = json!(first.message.take().unwrap_or_default().job_id);
-        shown["state"] = json!(final_state(&caller, parse(&id)?, first).await?);
+        shown["state"] = json!(final_state(caller, parse(&id)?, first).await?);
     }
     Ok(Json(json!({"results": {"transmission": shown}})))
 }
 
-/// The first message that was deleted or delivered decides. One that has bounced says nothing,
-/// because a suppressed recipient bounces even before the start.
+/// A transmission is cancelled if any of its recipients was deleted. Its first messages are read by
+/// id. The others, and those after a gap in the ids, are found among the tenant's bounces.
 async fn final_state(
-    caller: &Caller,
+    caller: Caller,
     id: MessageId,
     mut found: FoundMessage,
 ) -> Result<&'static str> {
+    let mut pages = MAX_PAGES_READ;
     for read in 1..=MAX_MESSAGES_READ {
         if has(&found, HistoryEventKind::Deleted) {
             return Ok("Canceled");
         }
-        let has_bounced =
-            has(&found, HistoryEventKind::Bounced) && !has(&found, HistoryEventKind::Delivered);
-        if !has_bounced || read == MAX_MESSAGES_READ {
+        let Ok(next) = message(&caller, MessageId(id.0.saturating_add(read)).to_string()).await
+        else {
+            pages = 1;
+            break;
+        };
+        found = next;
+    }
+    let mut request = ReadEventsRequest {
+        tenant: caller.tenant.clone().unwrap_or_default(),
+        types: vec![EventType::Bounce.into()],
+        since_ms: id.time().0,
+        page_size: 1000,
+        ..ReadEventsRequest::default()
+    };
+    let is_deletion = |event: &MessageEvent| {
+        OwnFailure::of_event(&event.reply) == Some(OwnFailure::Deleted)
+            && event.message_id.parse().is_ok_and(|it| transmission_ids(id).contains(&it))
+    };
+    let caller = caller.in_role(Role::Operator);
+    for _ in 0..pages {
+        let page = match caller.call(MessageEvents::read, request.clone()).await {
+            // The history is turned off.
+            Err(error) if error.code() == ErrorCode::WrongState => break,
+            page => page?,
+        };
+        if page.events.iter().any(is_deletion) {
+            return Ok("Canceled");
+        } else if !page.more {
             break;
         }
-        found = match message(caller, MessageId(id.0.saturating_add(read)).to_string()).await {
-            Err(error) if error.code() == ErrorCode::NotFound => break,
-            next => next?,
-        };
+        request.after = page.position;
     }
     Ok("Success")
 }
