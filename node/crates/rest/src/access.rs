@@ -213,7 +213,7 @@ pub(crate) struct Grant {
     role: Role,
     /// Whether the key has the route's [`TenantScope`].
     has_scope: bool,
-    tenant: Option<String>,
+    pub(crate) tenant: Option<String>,
     created_ms: u64,
 }
 

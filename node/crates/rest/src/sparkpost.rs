@@ -6,7 +6,7 @@ mod transmissions;
 
 use axum::Router;
 use axum::extract::{Request, State};
-use axum::http::StatusCode;
+use axum::http::{Method, StatusCode};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use axum::routing::{delete, get};
@@ -17,7 +17,12 @@ use serde_json::json;
 use self::suppression_list as list;
 use crate::access::{Identity, Requirement, TenantScope};
 use crate::error::{Error, ErrorCode, Result};
+use crate::extract::Params;
 use crate::routes::Shared;
+
+/// The query parameters by which SparkPost's API selects entries or mail. No change takes them.
+const SELECTORS: &str =
+    "campaign_id domain from list_id source sources subaccount_id subaccounts to type types";
 
 pub(crate) fn routes() -> Router<Shared> {
     let [read, control, suppress] = [
@@ -48,9 +53,29 @@ async fn guard(
 ) -> Result<Response> {
     let anonymous = || ErrorCode::Unauthenticated.because("this needs an API key");
     let grant = request.extensions().get::<Identity>().ok_or_else(anonymous)?.authorise(needed)?;
+    let is_change = ![Method::GET, Method::HEAD].contains(request.method());
+    if is_change || request.uri().path().starts_with("/api/v1/suppression-list") {
+        for value in request.headers().get_all("x-msys-subaccount") {
+            let named = String::from_utf8_lossy(value.as_bytes());
+            check_subaccount(&named, grant.tenant.as_deref(), "X-MSYS-SUBACCOUNT")?;
+        }
+    }
+    for (name, value) in Params::<Vec<(String, String)>>::of(request.uri())?.0 {
+        if is_change && !value.is_empty() && SELECTORS.split(' ').any(|it| it == name) {
+            return Err(Error::invalid(format!("nothing was changed: `{name}` is not supported")));
+        }
+    }
     request.extensions_mut().insert(grant);
     request.extensions_mut().insert(needed);
     Ok(next.run(request).await)
+}
+
+/// Only the API key selects a tenant. The subaccount 0 is the key's own account.
+fn check_subaccount(named: &str, tenant: Option<&str>, field: &str) -> Result<()> {
+    if ["", "0", tenant.unwrap_or_default()].contains(&named) {
+        return Ok(());
+    }
+    Err(Error::invalid(format!("{field} is not supported: omit it, and use a key of the tenant")))
 }
 
 async fn unknown() -> Error {

@@ -190,9 +190,15 @@ impl Service {
         let (total, now) = (entries.len(), self.ports.meta.now());
         let no_domains =
             check_feature(&self.ports, Feature::SuppressionDomains, "whole domains").err();
+        // The quota refuses a command as a whole. A tenant's request has at most 4 MiB.
+        let has_quota =
+            |it: &String| directory(&self.ports).tenant_options(it).max_suppressions.is_some();
+        let is_whole = author == Author::Tenant && tenants.iter().any(has_quota);
+        let max_bytes = if is_whole { MAX_REQUEST_BYTES } else { COMMAND_BYTES };
         // Checking thousands of entries takes milliseconds, and Raft runs on this runtime.
         let (commands, skipped) =
-            off_thread(move || sort_out(entries, call, now, no_domains.as_ref())).await?;
+            off_thread(move || sort_out(entries, call, now, no_domains.as_ref(), max_bytes))
+                .await?;
         let mut changed = 0;
         // A suspended tenant must not remove an entry by replacing it with one that expires.
         let keep_stronger = call == Call::Import
@@ -351,6 +357,7 @@ fn sort_out(
     call: Call,
     now: Timestamp,
     no_domains: Option<&Status>,
+    max_bytes: usize,
 ) -> (Vec<Vec<Suppression>>, Vec<SkippedEntry>) {
     let (mut commands, mut skipped) = (Vec::new(), Vec::new());
     let (mut command, mut bytes) = (Vec::with_capacity(entries.len()), 0);
@@ -359,7 +366,7 @@ fn sort_out(
             skipped.push(SkippedEntry { position, reason });
             continue;
         }
-        if bytes >= COMMAND_BYTES {
+        if bytes >= max_bytes {
             commands.push(std::mem::take(&mut command));
             bytes = 0;
         }

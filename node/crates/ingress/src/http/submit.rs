@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use convoy_config::settings::{Config, SourceSettings};
+use convoy_schema::objects::Tenant;
 use convoy_smtp::merge::MessageOrBatch;
 use convoy_state::idempotency::KeyedRequest;
 use convoy_state::model::SubmitError;
@@ -34,6 +35,8 @@ use crate::submission::{ConnectionInfo, Personalise, RequestOptions, SubmitChann
 
 /// The request header by which a client marks the repetitions of a request.
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
+/// The request header that selects a subaccount. Here, only the API key selects a tenant.
+const SUBACCOUNT: &str = "x-msys-subaccount";
 /// How long a request waits for its turn to be read, and again for the memory to be parsed.
 const MEMORY_WAIT: Duration = Duration::from_secs(30);
 /// Maximum size of a body that is no transmission.
@@ -94,6 +97,12 @@ impl ApiConnection {
             return Err(refused(StatusCode::METHOD_NOT_ALLOWED, "method not allowed", text));
         }
         check_length(config, head, upload.announced_bytes())?;
+        let named = head.headers.get(SUBACCOUNT).and_then(|name| name.to_str().ok());
+        let is_tenant = |name: &str| self.shared.directory.get::<Tenant>(name).is_some();
+        if credential.tenant.is_none() && named.is_some_and(is_tenant) {
+            let text = "X-MSYS-SUBACCOUNT is not supported: use an API key of that tenant";
+            return Err(ApiResponse::unparsed(&[ApiError::invalid(text)]));
+        }
         // The tenant's limits come later: they do not refuse the repetition of a stored request.
         let tenant = self.shared.tenants.find(credential.tenant.as_deref(), settings);
         tenant.map_err(|reply| ApiResponse::from_reply(&reply))?;
@@ -161,7 +170,10 @@ impl ApiConnection {
                 refused(StatusCode::UNPROCESSABLE_ENTITY, "conflict", KEY_CONFLICT)
             }
         })?;
-        let warnings: Vec<_> = warnings.into_iter().chain(stored.warning).collect();
+        let unused = head.headers.get(SUBACCOUNT).filter(|name| *name != "0");
+        let unused =
+            unused.map(|_| ApiError::ignored("X-MSYS-SUBACCOUNT has no effect".to_owned()));
+        let warnings: Vec<_> = warnings.into_iter().chain(unused).chain(stored.warning).collect();
         Ok(ApiResponse::stored(stored.id, accepted, &rejected, &warnings))
     }
 

@@ -8,14 +8,16 @@ use axum::Json;
 use axum::http::{StatusCode, Uri};
 use bytes::Bytes;
 use convoy_admin::calls::{SuppressionEntries, Suppressions};
-use convoy_admin::objects::suppressions::MAX_ENTRIES;
 use convoy_schema::objects::{self as proto, Suppression};
+use convoy_state::meta::suppression::shorten;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use serde::Deserialize;
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
+use super::check_subaccount;
 use crate::access::Caller;
 use crate::error::{Error, ErrorCode, Result};
 use crate::extract::{Input, Params, Segments};
@@ -34,11 +36,24 @@ pub(super) struct NewEntry {
     transactional: Option<bool>,
     non_transactional: Option<bool>,
     description: Option<String>,
+    list_id: Option<String>,
+    subaccount_id: Option<Box<RawValue>>,
 }
 
 #[derive(Deserialize)]
 pub(super) struct NewEntries {
     recipients: Vec<NewEntry>,
+    list_id: Option<String>,
+    subaccount_id: Option<Box<RawValue>>,
+}
+
+/// Refuses the fields that would confine an entry to a part of the caller's mail.
+fn check_reach(caller: &Caller, list: Option<&str>, subaccount: Option<&RawValue>) -> Result<()> {
+    if list.is_some_and(|id| !id.is_empty()) {
+        return Err(Error::invalid("nothing was changed: `list_id` is not supported"));
+    }
+    let named = subaccount.map_or("", |it| it.get().trim_matches('"'));
+    check_subaccount(named, caller.tenant.as_deref(), "`subaccount_id`")
 }
 
 pub(super) async fn put(
@@ -51,16 +66,16 @@ pub(super) async fn put(
         new.transactional.get_or_insert(false);
     }
     new.recipient = Some(address);
-    put_all(caller, Input(NewEntries { recipients: vec![new] })).await
+    let all = NewEntries { recipients: vec![new], list_id: None, subaccount_id: None };
+    put_all(caller, Input(all)).await
 }
 
 /// Only `"transactional": false` weakens an existing entry.
 pub(super) async fn put_all(caller: Caller, Input(new): Input<NewEntries>) -> Result<Json<Value>> {
-    if new.recipients.len() > MAX_ENTRIES {
-        return Err(Error::invalid(format!("a request has at most {MAX_ENTRIES} recipients")));
-    }
+    check_reach(&caller, new.list_id.as_deref(), new.subaccount_id.as_deref())?;
     let (mut replacing, mut adding) = (Vec::new(), Vec::new());
     for new in new.recipients {
+        check_reach(&caller, new.list_id.as_deref(), new.subaccount_id.as_deref())?;
         let has = |name: &str, flag: Option<bool>| {
             new.r#type.as_deref() == Some(name) || flag == Some(true)
         };
@@ -68,26 +83,35 @@ pub(super) async fn put_all(caller: Caller, Input(new): Input<NewEntries>) -> Re
         if !stops_all && !has("non_transactional", new.non_transactional) {
             return Err(Error::invalid("the type must be transactional or non_transactional"));
         }
-        let replaces = stops_all || new.transactional.is_some();
-        let entries = if replaces { &mut replacing } else { &mut adding };
-        entries.push(Suppression {
+        let address = new.recipient.or(new.email).unwrap_or_default();
+        // An unsubscribe of `@example.com` has lost its local part, and an import refuses it.
+        let is_bare = address.trim_start().starts_with('@');
+        let replaces = stops_all || (new.transactional.is_some() && !is_bare);
+        let mut entry = Suppression {
             tenant: caller.tenant.clone().unwrap_or_default(),
-            address: new.recipient.or(new.email).unwrap_or_default(),
+            address: if is_bare && stops_all { format!("*{}", address.trim()) } else { address },
             reason: new.description.unwrap_or_default(),
             source: "api".to_owned(),
             allows_transactional: !stops_all,
             ..Suppression::default()
-        });
+        };
+        shorten(&mut entry);
+        if replaces { &mut replacing } else { &mut adding }.push(entry);
     }
     // If an address comes with both types, the stronger entry must be the later one.
     replacing.sort_by_key(|entry| !entry.allows_transactional);
-    let mut skipped: Vec<proto::SkippedEntry> = Vec::new();
-    for (call, entries) in [(Suppressions::add, replacing), (Suppressions::import, adding)] {
+    // The first call has every address, so that the quota refuses all or none.
+    if !adding.is_empty() {
+        adding.extend_from_slice(&replacing);
+    }
+    let mut skipped = None;
+    for (call, entries) in [(Suppressions::import, adding), (Suppressions::add, replacing)] {
         if !entries.is_empty() {
             let request = proto::AddSuppressionsRequest { entries };
-            skipped.extend(caller.call(call, request).await?.skipped);
+            skipped.get_or_insert(caller.call(call, request).await?.skipped);
         }
     }
+    let skipped = skipped.unwrap_or_default();
     let Some(proto::SkippedEntry { reason, .. }) = skipped.first() else {
         return Ok(Json(json!({"results": {"message": "Suppression List successfully updated"}})));
     };
