@@ -158,6 +158,29 @@ async fn a_cluster_diverts_to_one_member_and_stops_when_that_is_blocked() -> Res
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_of_the_other_family_passes_its_mail_to_an_unblocked_member() -> Result<()> {
+    let (provider, directory) = (Arc::new(Provider::default()), TempDir::new()?);
+    let observer = Some(Arc::clone(&provider) as Arc<dyn Observer>);
+    let sink = Sink::start(Behaviour { observer, ..Behaviour::new(Tls::NotOffered) }).await?;
+    // The IPv6 member is the first that is not blocked, and so becomes the substitute.
+    let shared = format!(
+        "{}<domain x.test>\n retry-after 1h\n smtp-hosts relay.test:{}\n</domain>\n",
+        POOL.replace("127.0.0.22", "::1"),
+        sink.address.port()
+    );
+    let names = dns::serve([("relay.test", Entry::Address(Ipv4Addr::LOCALHOST))].into()).await?;
+    let spec = ClusterSpec::steady(3, directory.path(), format!("name-server {names}\n{shared}"));
+    let cluster = Cluster::bootstrap(spec).await?;
+    cluster.mtactl(0, &["disable", "source", "127.0.0.21", "x.test/*"]).await?;
+    for number in cluster.all() {
+        diversion(cluster.node(number)?, "x.test", "active").await?;
+    }
+    send_by_each(&cluster, "u", "x.test").await?;
+    assert_eq!(provider.next(9).await.with_context(|| cluster.logs())?, "c".repeat(9));
+    Ok(())
+}
+
 /// A node whose domains `r1.test` and `r2.test` are in a rollup, and `alias.test` by `queue-to`.
 async fn node_with_all_ways_in(directory: &TempDir, sink: &Sink, port: u16) -> Result<Node> {
     let mx = || Entry::Mx(vec![(10, "mx.big.test")]);

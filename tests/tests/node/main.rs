@@ -1,6 +1,7 @@
 //! Integration tests whose subject is one node.
 
 mod accepting;
+mod address_families;
 mod address_service;
 mod administration;
 mod anymail;

@@ -5,6 +5,7 @@ mod former_target;
 pub(crate) mod manual_bounce;
 pub(crate) mod manual_reroute;
 pub(crate) mod no_source_ip;
+pub(crate) mod other_family;
 pub(crate) mod postpone;
 pub(crate) mod probe_search;
 pub(crate) mod reroute;

@@ -153,10 +153,20 @@ impl Wait<'_> {
 /// The candidates of a route, as far as their lookups have finished.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Route {
-    /// The candidates, in the order in which they should be tried.
+    /// The candidates, in the order in which they should be tried. Empty if the hosts have only
+    /// addresses of the family that the sender lacks.
     pub candidates: Vec<Candidate>,
     /// Whether unfinished lookups may add candidates.
     pub is_partial: bool,
+    /// Why a lookup has failed that might have added candidates.
+    pub failure: Option<String>,
+}
+
+impl Route {
+    fn into_candidates(self) -> Result<Vec<Candidate>, RouteError> {
+        let text = self.failure.unwrap_or_else(|| "no host has the sender's address family".into());
+        Some(self.candidates).filter(|all| !all.is_empty()).ok_or(RouteError::Temporary(text))
+    }
 }
 
 /// Resolves the route to `domain`, a name or an address literal, from its MX records. `seed`
@@ -171,14 +181,13 @@ pub async fn plan(
     sender: &RouteOrigin,
     seed: u64,
 ) -> Result<Vec<Candidate>, RouteError> {
-    let route = route_by_mx(resolver, domain, port, sender, seed, Wait::ForAll).await?;
-    Ok(route.candidates)
+    route_by_mx(resolver, domain, port, sender, seed, Wait::ForAll).await?.into_candidates()
 }
 
 /// Like [`plan`], but waits only for the lookups that `wait` selects.
 ///
 /// # Errors
-/// Fails if there is no address to connect to.
+/// Fails if no host has an address of either family.
 pub async fn route_by_mx(
     resolver: &dyn Resolve,
     domain: &str,
@@ -221,7 +230,7 @@ pub async fn plan_hosts(
     seed: u64,
 ) -> Result<Vec<Candidate>, RouteError> {
     match route_by_hosts(resolver, levels, sender, seed, Wait::ForAll).await {
-        Ok(route) => Ok(route.candidates),
+        Ok(route) => route.into_candidates(),
         Err(failures) => {
             let errors = failures.into_iter().map(|(_, error)| error);
             Err(errors.fold(RouteError::NoMx, error_to_report))
@@ -255,20 +264,23 @@ pub async fn route_by_hosts(
     let is_useful = |result: &Result<Route, RouteError>| {
         result.iter().flat_map(|route| &route.candidates).any(|one| wait.ends_with(one.address))
     };
-    let (mut route, mut failures) = (Route::default(), Vec::new());
+    let (mut route, mut failures, count) = (Route::default(), Vec::new(), hops.len());
     for (result, (preference, hop)) in gather(lookups, is_useful).await.into_iter().zip(hops) {
         match result {
-            Some(Ok(Route { candidates, is_partial })) => {
+            Some(Ok(Route { candidates, is_partial, failure })) => {
                 let candidates = candidates.into_iter().map(|c| Candidate { preference, ..c });
                 route.candidates.extend(candidates);
                 route.is_partial |= is_partial;
+                route.failure = route.failure.or(failure);
             }
             Some(Err(error)) => failures.push((hop.target.clone(), error)),
             None => route.is_partial = true,
         }
     }
     route.candidates.truncate(CANDIDATES_MAX);
-    if route.candidates.is_empty() { Err(failures) } else { Ok(route) }
+    let unanswered = failures.iter().find(|(_, error)| matches!(error, RouteError::Temporary(_)));
+    route.failure = route.failure.or(unanswered.map(|(_, error)| error.to_string()));
+    if failures.len() == count { Err(failures) } else { Ok(route) }
 }
 
 /// Reads `[192.0.2.1]` and `[IPv6:2001:db8::1]` (RFC 5321 4.1.3).

@@ -5,7 +5,7 @@
 //! Some messages also move to another queue at once, unless the only problem is that the proxies
 //! are down. A message submitted to a pool moves to another pool member that can send. A message in
 //! the queue of a cold virtual MTA (one that is still being warmed up) moves to a virtual MTA that
-//! warms it up.
+//! warms it up. In a queue that lacks the address family of its hosts, the scan only moves mail.
 //!
 //! A long queue is scanned in full only once. Later scans cover only newly due messages, until an
 //! address returns or the configuration changes.
@@ -22,6 +22,7 @@ use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::model::{Due, Excerpt, OpenRecipient, RecipientResult, Wait, Wake};
 use futures_util::{StreamExt as _, stream};
 
+use super::other_family;
 use super::scan::{drop_paused_domains, spread_index};
 use crate::content::rewrite;
 use crate::context::SharedContext;
@@ -66,13 +67,15 @@ pub(crate) struct NoSourceScan {
     queue: QueueName,
     /// The reason why the queue is deferred.
     outcome: Outcome,
+    lacks_family: bool,
 }
 
 impl NoSourceScan {
     pub(crate) fn new(shared: &Arc<SharedContext>, queue: &QueueName, outcome: Outcome) -> Self {
         let config = shared.config.load_full();
         let settings = config.queue(&queue.domain, &queue.vmta);
-        Self { shared: Arc::clone(shared), config, settings, queue: queue.clone(), outcome }
+        let (lacks_family, queue) = (shared.schedule.no_source.lacks_family(queue), queue.clone());
+        Self { shared: Arc::clone(shared), config, settings, queue, outcome, lacks_family }
     }
 
     /// Waits briefly for further mail, then scans the new messages.
@@ -82,7 +85,8 @@ impl NoSourceScan {
             .paused_by(&self.queue)
             .is_some();
         let is_cut_off = self.lacks_proxy() || !self.can_send(&self.queue.vmta);
-        if self.shared.schedule.no_source.begin_scan(&self.queue) && !is_paused && is_cut_off {
+        let is_needed = !is_paused && (is_cut_off || self.lacks_family);
+        if self.shared.schedule.no_source.begin_scan(&self.queue) && is_needed {
             self.run().await;
         }
     }
@@ -159,6 +163,11 @@ impl NoSourceScan {
         drop_paused_domains(&mut stored, &held);
         if stored.waiting.is_empty() || held.holds(&stored.envelope) {
             return true;
+        }
+        if self.lacks_family {
+            let moving =
+                other_family::move_mail(&self.shared, &self.queue, term, &stored, &stored.waiting);
+            return moving.await != Some(false);
         }
         // If the body is damaged, the accounting records lack their header fields. A session
         // handles the damage later.

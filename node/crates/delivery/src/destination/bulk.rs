@@ -11,6 +11,7 @@ use futures_util::FutureExt as _;
 
 use super::{Destination, PAUSE, Reachability};
 use crate::bulk::no_source_ip::NoSourceScan;
+use crate::bulk::other_family::has_others;
 use crate::bulk::scan::{SecondOpinion, Sweep, SweepResult};
 use crate::bulk::unreachable_delay_dsn::DelayNotifier;
 use crate::outcome::attempt::DeliveryPath;
@@ -30,7 +31,12 @@ impl Destination {
         self.lanes.restart(|_| false);
         self.sweeping = true;
         let second_opinion = self.second_opinion(failure.outcome(), &path);
-        let awaits_address = matches!(failure, QueueFailure::NoSource(_)) && !path.is_unconfirmed;
+        let has_no_source = matches!(failure, QueueFailure::NoSource(_)) && !path.lacks_family;
+        let awaits_address = has_no_source && !path.is_unconfirmed;
+        let moves = path.lacks_family && has_others(&self.config, &self.queue.vmta);
+        if moves {
+            self.shared.schedule.no_source.put_lacking(&self.queue, failure.outcome(), true);
+        }
         let (bounces_all, is_ordered) = (failure.bounces_all(), failure.is_from_pattern());
         let sweep = Sweep::after_failure(
             failure,
@@ -41,16 +47,8 @@ impl Destination {
             path,
         );
         let sweep = sweep.asking(second_opinion);
-        let no_source_scan = match failure {
-            QueueFailure::NoSource(outcome) => {
-                Some(NoSourceScan::new(&self.shared, &self.queue, outcome.clone()))
-            }
-            QueueFailure::Retry(_)
-            | QueueFailure::RetryDns(_)
-            | QueueFailure::Defer(_)
-            | QueueFailure::BounceQueue(_)
-            | QueueFailure::Bounce { .. } => None,
-        };
+        let mut no_source_scan = (has_no_source || moves)
+            .then(|| NoSourceScan::new(&self.shared, &self.queue, failure.outcome().clone()));
         let delay_notifier = DelayNotifier {
             store: Arc::clone(&self.shared.store),
             schedule: Arc::clone(&self.shared.schedule),
@@ -65,6 +63,10 @@ impl Destination {
         let is_due = decides || self.sweep_hold.is_none_or(|hold| hold <= monotonic());
         let is_due = is_due && !(awaits_address && self.floats());
         let running = async move {
+            // Mail that another virtual MTA can send must not expire here.
+            if let Some(scan) = no_source_scan.take_if(|_| moves) {
+                scan.run().await;
+            }
             let swept =
                 if is_due { sweep.run(groups.clone()).await } else { SweepResult::default() };
             if !bounces_all {

@@ -52,6 +52,8 @@ pub(crate) struct DeliveryPath {
     pub(crate) retries_soon: bool,
     /// Whether the connection has failed while the queue had others on the same path.
     pub(crate) is_extra: bool,
+    /// Whether all known addresses of the hosts are of the family that the virtual MTA lacks.
+    pub(crate) lacks_family: bool,
     /// When the recipients that a wave of refusals holds are due.
     pub(crate) held_until: Option<Timestamp>,
     /// The cause and scope of each failure at a remote host, by the number of the recipient.

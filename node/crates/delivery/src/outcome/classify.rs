@@ -29,9 +29,8 @@ pub(crate) struct MatchedAction {
 pub(crate) enum QueueFailure {
     /// The queue is retried according to `retry-after`.
     Retry(Outcome),
-    /// No source address is on a live node, or no proxy accepts connections. The queue waits for
-    /// `retry-after` or until one is available, and each message gets the reason as its last
-    /// result.
+    /// No source address of the hosts' family exists or is on a live node, or no proxy accepts
+    /// connections. The queue waits for `retry-after` or until one is available.
     NoSource(Outcome),
     /// The queue is retried according to `retry-after-dns-error`.
     RetryDns(Outcome),

@@ -21,6 +21,8 @@ pub(crate) struct NoRoute {
     pub(crate) error: RouteError,
     /// Whether a lookup failed, as opposed to finding no records.
     pub(crate) is_unanswered: bool,
+    /// Whether the next hop has addresses, but only of the family that the virtual MTA lacks.
+    pub(crate) lacks_family: bool,
 }
 
 /// The source addresses of a virtual MTA, or `None` if it does not exist. An empty list lets the
@@ -82,21 +84,43 @@ pub(crate) async fn plan(
     let port = settings.default_smtp_port;
     if settings.smtp_hosts.is_empty() {
         let route = mx_route::route_by_mx(resolver, domain, port, &sender, seed, wait).await;
-        return route.map_err(|error| {
+        let route = route.map_err(|error| {
             let is_unanswered = matches!(error, RouteError::Temporary(_));
             let error = match configured_role(config, domain) {
                 Some(role) => RouteError::Temporary(cause(&format!("{role} {domain}"), &error)),
                 None => error,
             };
-            NoRoute { error, is_unanswered }
+            NoRoute { error, is_unanswered, lacks_family: false }
         });
+        return reachable(route?, sources);
     }
     let hop =
         |host: &RouteHost| Hop { target: target(&host.target), port: host.port.unwrap_or(port) };
     let levels: Vec<Vec<Hop>> =
         settings.smtp_hosts.iter().map(|level| level.iter().map(hop).collect()).collect();
     let route = mx_route::route_by_hosts(resolver, &levels, &sender, seed, wait).await;
-    route.map_err(|failures| no_smart_host(&failures))
+    reachable(route.map_err(|failures| no_smart_host(&failures))?, sources)
+}
+
+/// Fails unless a candidate can be reached. One that is given as an address of the missing family
+/// is reached from the machine's default address, unless that would bypass a proxy.
+fn reachable(route: Route, sources: &[SourceHost]) -> Result<Route, NoRoute> {
+    let is_direct = sources.iter().all(|source| source.way.is_none());
+    if route
+        .candidates
+        .iter()
+        .any(|to| is_direct || !of_family(sources, to.address.ip()).is_empty())
+    {
+        return Ok(route);
+    }
+    let family = if sources.iter().any(|it| it.address.is_ipv4()) { "IPv6" } else { "IPv4" };
+    let is_unanswered = route.failure.is_some();
+    let text = route.failure.unwrap_or_else(|| {
+        format!(
+            "the virtual MTA has no {family} source address, and the next hop has only {family}"
+        )
+    });
+    Err(NoRoute { error: RouteError::Temporary(text), is_unanswered, lacks_family: true })
 }
 
 fn no_smart_host(failures: &[(Target, RouteError)]) -> NoRoute {
@@ -109,6 +133,7 @@ fn no_smart_host(failures: &[(Target, RouteError)]) -> NoRoute {
     NoRoute {
         error: RouteError::Temporary(causes.join("; ")),
         is_unanswered: failures.iter().any(|(_, error)| matches!(error, RouteError::Temporary(_))),
+        lacks_family: false,
     }
 }
 

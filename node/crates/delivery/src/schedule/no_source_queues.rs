@@ -25,6 +25,8 @@ pub(crate) struct NoSourceQueues {
 struct NoSourceState {
     /// The reason for the deferral.
     outcome: Outcome,
+    /// Whether the queue's hosts have only the address family that its virtual MTA lacks.
+    lacks_family: bool,
     /// Whether a scan for new mail is already scheduled.
     scan_scheduled: bool,
     /// For each partition, the Raft term and the due time up to which messages have been given the
@@ -34,10 +36,28 @@ struct NoSourceState {
 
 impl NoSourceQueues {
     pub(crate) fn put(&self, queue: &QueueName, outcome: &Outcome) {
-        let scanned_until = HashMap::new();
-        let new =
-            || NoSourceState { outcome: outcome.clone(), scan_scheduled: false, scanned_until };
-        self.queues.lock().get_or_insert_with(queue.clone(), new).outcome.clone_from(outcome);
+        self.put_lacking(queue, outcome, false);
+    }
+
+    /// Like [`Self::put`]. A queue that `lacks_family` is scanned from its start again, because a
+    /// member of the pool may have become able to take its mail.
+    pub(crate) fn put_lacking(&self, queue: &QueueName, outcome: &Outcome, lacks_family: bool) {
+        let (mut queues, scanned_until) = (self.queues.lock(), HashMap::new());
+        let new = || NoSourceState {
+            outcome: outcome.clone(),
+            lacks_family,
+            scan_scheduled: false,
+            scanned_until,
+        };
+        let state = queues.get_or_insert_with(queue.clone(), new);
+        state.outcome.clone_from(outcome);
+        if std::mem::replace(&mut state.lacks_family, lacks_family) || lacks_family {
+            state.scanned_until.clear();
+        }
+    }
+
+    pub(crate) fn lacks_family(&self, queue: &QueueName) -> bool {
+        self.queues.lock().get(queue).is_some_and(|state| state.lacks_family)
     }
 
     /// Lists a queue that waits for a floating address. Returns true if the reason is new.

@@ -26,6 +26,7 @@ use super::context::SessionContext;
 use super::next_step::{NextStep, TransferResult, next_step, pattern_step};
 use super::outgoing::{LoadedBatch, PreparedMessage};
 use crate::backoff::ModeTrigger;
+use crate::bulk::other_family;
 use crate::messages::{Batch, BatchEnd};
 use crate::observe::alignment::Alignment;
 use crate::observe::causes;
@@ -303,7 +304,7 @@ fn count_results(session: &SessionContext, loaded: &LoadedBatch, outcomes: &[Ind
     counters.count_results(&session.queue, &loaded.stored.envelope, &senders, results);
 }
 
-/// Defers or bounces a message for which no connection could be opened.
+/// Defers, bounces or moves a message for which no connection could be opened.
 pub(crate) async fn report_unreachable(
     session: &SessionContext,
     batch: &Batch,
@@ -311,7 +312,15 @@ pub(crate) async fn report_unreachable(
     path: &DeliveryPath,
     failure: &QueueFailure,
 ) -> BatchEnd {
-    let waited = Timestamp::now().since(loaded.stored.envelope.received_at);
+    let (SessionContext { shared, queue, .. }, stored) = (session, &loaded.stored);
+    if path.lacks_family
+        && let Some(is_committed) =
+            Box::pin(other_family::move_mail(shared, queue, batch.term, stored, &loaded.waiting))
+                .await
+    {
+        return if is_committed { BatchEnd::NotTried } else { BatchEnd::Lost };
+    }
+    let waited = Timestamp::now().since(stored.envelope.received_at);
     let outcome = failure.for_message(waited);
     let all = (0..loaded.waiting.len()).map(|i| (i, outcome.clone(), true)).collect();
     report(session, batch, loaded, path, all).await

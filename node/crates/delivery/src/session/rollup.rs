@@ -104,8 +104,8 @@ async fn first(session: &SessionContext, batch: &Batch, is_counted: &mut bool) -
         Err(OpenError::NoRoute { failure, path, .. }) => (failure, path, None),
         Err(OpenError::Failed { failure, path, hosts, .. }) => (failure, path, Some(hosts)),
     };
-    if !failure.is_from_pattern() && !matches!(failure, QueueFailure::NoSource(_)) && !path.is_extra
-    {
+    let has_no_source = matches!(failure, QueueFailure::NoSource(_)) && !path.lacks_family;
+    if !failure.is_from_pattern() && !has_no_source && !path.is_extra {
         // Defer this message even if the failure affects the whole queue, so that the next attempt
         // starts with another domain.
         domains::keep_only(session, &mut loaded, &domain);

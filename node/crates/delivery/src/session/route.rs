@@ -605,14 +605,14 @@ async fn resolve<'a>(
             }
             Ok((sources, candidates, late))
         }
-        Err(plan::NoRoute { error, is_unanswered }) => {
+        Err(plan::NoRoute { error, is_unanswered, lacks_family }) => {
             let text = format!("cannot resolve {domain}: {error}");
             transcript.write(LineKind::Resolution, &text);
             session.event(&text);
             // A temporary DNS error may be a DNSSEC validation failure, which would not affect
             // messages that do not need DNSSEC.
             let by_domain = is_unanswered && asker.needs_dnssec();
-            let mut path = Box::new(smtp_path());
+            let mut path = Box::new(DeliveryPath { lacks_family, ..smtp_path() });
             path.source_ip = sources
                 .first()
                 .map_or_else(|| "0.0.0.0".to_owned(), |source| source.address.to_string());
@@ -620,7 +620,14 @@ async fn resolve<'a>(
                 path.situation =
                     Some(dnssec_failed(session, domain, asker.situation(), &error.to_string()));
             }
-            let failure = classify::route(&error, &session.settings);
+            let failure = match lacks_family && !is_unanswered {
+                true => QueueFailure::NoSource(classify::local_outcome(
+                    Class::Deferred,
+                    Status(4, 4, 0),
+                    error.to_string(),
+                )),
+                false => classify::route(&error, &session.settings),
+            };
             Err(OpenError::NoRoute { failure, path, by_domain })
         }
     }

@@ -35,12 +35,12 @@ impl Planner<'_> {
             Target::Host(host) => {
                 let name = host.trim_end_matches('.');
                 let hosts = [Mx { preference: 0, host: name.to_owned() }];
-                let (mut answers, is_partial) = self.addresses(&hosts, hop.port).await;
+                let (mut answers, route) = self.addresses(&hosts, hop.port).await;
                 let addresses = match answers.pop().unwrap_or(Err(DnsError::NoRecords)) {
                     Ok(addresses) => addresses,
                     Err(error) => search_smart_host(self.resolver, host, error).await?,
                 };
-                Ok(Route { candidates: self.candidates(name, 0, addresses, hop.port)?, is_partial })
+                Ok(Route { candidates: self.candidates(name, 0, addresses, hop.port), ..route })
             }
             Target::Mx(domain) => self.mx(domain, hop.port).await,
         }
@@ -90,8 +90,8 @@ impl Planner<'_> {
     }
 
     /// Looks up both address families of all hosts concurrently. Returns each host's addresses,
-    /// and whether a lookup was left unfinished. Such a lookup counts as having found no records.
-    async fn addresses(&self, hosts: &[Mx], port: u16) -> (Vec<Addresses>, bool) {
+    /// and the route without its candidates. An unfinished lookup counts as finding no records.
+    async fn addresses(&self, hosts: &[Mx], port: u16) -> (Vec<Addresses>, Route) {
         let mut lookups = Vec::new();
         for Mx { preference, host } in hosts {
             for family in [Family::V6, Family::V4] {
@@ -104,24 +104,29 @@ impl Planner<'_> {
         };
         let results = gather(lookups, is_useful).await;
         let is_partial = results.iter().any(Option::is_none);
+        let failure =
+            results.iter().flatten().find_map(|it| it.as_ref().err()?.clone().temporary());
+        let route = Route { candidates: Vec::new(), is_partial, failure };
         let mut results = results.into_iter();
         let mut next = || results.next().flatten().unwrap_or(Err(DnsError::NoRecords));
-        (hosts.iter().map(|_| merge_families(next(), next())).collect(), is_partial)
+        (hosts.iter().map(|_| merge_families(next(), next())).collect(), route)
     }
 
     /// Resolves the hosts. If one has this server's own address, removes it and all
     /// hosts that are not preferred over it.
     async fn reachable(&mut self, records: Vec<Mx>, port: u16) -> Result<Route, RouteError> {
-        let (answers, is_partial) = self.addresses(&records, port).await;
+        let (answers, route) = self.addresses(&records, port).await;
+        let mut has_other_family = false;
         let (mut found, mut why, mut own) = (Vec::new(), RouteError::NoMx, None);
         for (mx, answer) in records.iter().zip(answers) {
             let candidates = answer
                 .map_err(RouteError::from)
-                .and_then(|a| self.candidates(&mx.host, mx.preference, a, port));
+                .map(|a| self.candidates(&mx.host, mx.preference, a, port));
             match candidates {
                 Ok(new) if new.iter().any(|c| self.sender.listens_on(c.address)) => {
                     own = own.or(Some(mx.preference));
                 }
+                Ok(new) if new.is_empty() => has_other_family = true,
                 Ok(new) => found.extend(new),
                 // A nonexistent MX host does not mean that the domain does not exist.
                 Err(RouteError::NoSuchDomain) => {}
@@ -132,7 +137,9 @@ impl Planner<'_> {
             found.retain(|c| c.preference < own);
             why = error_to_report(RouteError::Loop, why);
         }
-        if found.is_empty() { Err(why) } else { Ok(Route { candidates: found, is_partial }) }
+        (has_other_family || !found.is_empty())
+            .then_some(Route { candidates: found, ..route })
+            .ok_or(why)
     }
 
     /// The candidates for one host, alternating between address families and starting with IPv6.
@@ -142,13 +149,9 @@ impl Planner<'_> {
         preference: u16,
         addresses: Vec<IpAddr>,
         port: u16,
-    ) -> Result<Vec<Candidate>, RouteError> {
+    ) -> Vec<Candidate> {
         let (mut v6, mut v4): (Vec<_>, Vec<_>) =
             addresses.into_iter().filter(|a| self.sender.reaches(*a)).partition(|a| a.is_ipv6());
-        if v6.is_empty() && v4.is_empty() {
-            let text = format!("{host} has only addresses of a family that is not sent from");
-            return Err(RouteError::Temporary(text));
-        }
         v6.shuffle(&mut self.rng);
         v4.shuffle(&mut self.rng);
         let count = v6.len() + v4.len();
@@ -161,11 +164,11 @@ impl Planner<'_> {
             preference,
             domain: None,
         };
-        Ok(interleaved.map(candidate).collect())
+        interleaved.map(candidate).collect()
     }
 }
 
 fn by_address(address: SocketAddr) -> Route {
     let only = Candidate { host: address.ip().to_string(), address, preference: 0, domain: None };
-    Route { candidates: vec![only], is_partial: false }
+    Route { candidates: vec![only], ..Route::default() }
 }

@@ -249,7 +249,9 @@ async fn an_unreachable_address_family_is_a_temporary_error() {
     let zone = Zone::new(&["d.test mx 10 six.test", "six.test a 2001:db8::1"]);
     let old = RouteOrigin { ipv6: false, ..sender() };
     let found = plan(&zone, "d.test", 25, &old, 0).await;
-    assert!(matches!(&found, Err(RouteError::Temporary(text)) if text.contains("six.test")));
+    assert!(matches!(&found, Err(RouteError::Temporary(text)) if text.contains("family")));
+    let route = route_by_mx(&zone, "d.test", 25, &old, 0, Wait::ForAll).await;
+    assert_eq!(route, Ok(Route::default()));
 }
 
 #[tokio::test]

@@ -104,7 +104,7 @@ impl<'a> LateHosts<'a> {
 
     /// Returns the candidates of `route` that have not been handed out yet.
     fn take(&mut self, route: Route) -> Vec<Candidate> {
-        let Route { mut candidates, is_partial } = route;
+        let Route { mut candidates, is_partial, .. } = route;
         candidates.retain(|one| !self.known.contains(&one.address));
         self.known.extend(candidates.iter().map(|one| one.address));
         self.sender.hosts.lock().clone_from(&self.known);
