@@ -6,12 +6,13 @@
 
 mod dname;
 mod name_servers;
+mod negative_cache;
+mod state;
 mod unsigned_zones;
 mod upstream;
 mod validating;
 mod wire;
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -20,6 +21,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use convoy_base::descriptors::{self, Consumer};
 use convoy_base::fair_share::{Permit, Policy, Pool};
 use convoy_base::serial::Mutex;
@@ -31,17 +33,14 @@ use hickory_resolver::net::{DnsError as NetDnsError, NetError};
 use hickory_resolver::proto::dnssec::Proof;
 use hickory_resolver::proto::op::{Query, ResponseCode};
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
-use hickory_resolver::{Hosts, Resolver, system_conf};
+use hickory_resolver::system_conf;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use self::name_servers::NameServers;
-use self::unsigned_zones::UnsignedZones;
-use self::upstream::Upstream;
+use self::state::{Settings, State};
 use self::validating::Anchors;
 pub use self::validating::{AnchorsError, anchors};
-use crate::search::SearchList;
 use crate::{DnsError, Family, Mx, Resolve, merge_families, non_empty, party};
 
 /// Why a resolver cannot be created.
@@ -63,8 +62,6 @@ const CACHE_ENTRIES: u64 = 32_768;
 /// The maximum TTL of negative responses, regardless of the zone's own: operators repair zones and
 /// then expect mail to flow.
 const NEGATIVE_TTL_MAX: Duration = Duration::from_secs(15 * 60);
-/// The maximum TTL of positive responses.
-const POSITIVE_TTL_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The timeout for one lookup, including its retries and CNAMEs. The DNAME fallback, which follows
 /// aliases one by one, gets the same time again.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -84,9 +81,6 @@ const QUERIED_TYPES: [RecordType; 9] = [
     RecordType::TLSA,
     RecordType::TXT,
 ];
-/// The timeout of one try and the number of retries. Both are the defaults of resolv.conf(5).
-const TRY_TIMEOUT: Duration = Duration::from_secs(5);
-const RETRIES: usize = 2;
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// The port of the name servers in resolv.conf.
 const DNS_PORT: u16 = 53;
@@ -107,12 +101,9 @@ type SharedLookup = Shared<BoxFuture<'static, Result<Lookup, NetError>>>;
 /// A caching resolver. Sockets belong to the runtime that it was created on; look-ups may come
 /// from any thread and any runtime.
 pub struct SystemResolver {
-    resolver: Resolver<Upstream>,
-    /// Present if the resolver validates DNSSEC.
-    unsigned: Option<Arc<UnsignedZones>>,
-    in_flight: Arc<Mutex<HashMap<(Name, RecordType), SharedLookup>>>,
-    hosts: Arc<Hosts>,
-    search: SearchList,
+    state: ArcSwap<State>,
+    /// What `state` was built from.
+    settings: Mutex<Settings>,
     runtime: Handle,
     permits: Pool,
 }
@@ -136,9 +127,8 @@ impl SystemResolver {
 
     /// Ignores the hosts file, so that names resolve as they do for other machines.
     #[must_use]
-    pub fn without_hosts_file(mut self) -> Self {
-        self.hosts = Arc::default();
-        self.resolver.set_hosts(Arc::default());
+    pub fn without_hosts_file(self) -> Self {
+        self.state.store(Arc::new(State::clone(&self.state.load()).with_hosts(Arc::default())));
         self
     }
 
@@ -147,59 +137,32 @@ impl SystemResolver {
         udp_bytes: Option<u16>,
         anchors: Option<Anchors>,
     ) -> Result<Self, ResolverError> {
-        let hosts = Hosts::from_system().unwrap_or_default();
-        let (servers, mut options) = if name_servers.is_empty() {
-            let (config, options) = system(std::fs::read(RESOLV_CONF))?;
-            let servers = config.name_servers.iter();
-            (servers.map(|server| SocketAddr::new(server.ip, DNS_PORT)).collect(), options)
-        } else {
-            let mut options = ResolverOpts::default();
-            options.timeout = TRY_TIMEOUT;
-            options.attempts = RETRIES;
-            (name_servers.to_vec(), options)
-        };
-        options.cache_size = CACHE_ENTRIES;
-        options.negative_max_ttl = Some(NEGATIVE_TTL_MAX);
-        options.positive_max_ttl = Some(POSITIVE_TTL_MAX);
-        if let Some(bytes) = udp_bytes {
-            options.edns0 = true;
-            options.edns_payload_len = bytes;
-        }
-        let file = std::fs::read(RESOLV_CONF).unwrap_or_default();
-        let search = SearchList::parse(&String::from_utf8_lossy(&file));
-        Ok(Self { search, ..Self::with(servers, options, hosts, anchors)? })
+        let settings = Settings::read(name_servers, udp_bytes, anchors);
+        Ok(Self::with(settings.build()?, settings))
     }
 
-    fn with(
-        servers: Vec<SocketAddr>,
-        options: ResolverOpts,
-        hosts: Hosts,
-        anchors: Option<Anchors>,
-    ) -> Result<Self, ResolverError> {
-        let (keys, owners) = anchors.map(|anchors| (anchors.keys, anchors.owners)).unzip();
-        let unsigned = owners.map(|owners| Arc::new(UnsignedZones::new(owners)));
-        let upstream = Upstream::new(NameServers::new(servers, options.timeout), unsigned.clone());
-        let mut builder =
-            Resolver::builder_with_config(Upstream::config(), upstream).with_options(options);
-        if let Some(keys) = keys {
-            builder = builder.with_trust_anchor(Arc::new(keys));
-        }
-        let mut resolver =
-            builder.build().map_err(|error| ResolverError::Setup(error.to_string()))?;
-        let hosts = Arc::new(hosts);
-        resolver.set_hosts(Arc::clone(&hosts));
-        Ok(Self {
-            resolver,
-            unsigned,
-            in_flight: Arc::default(),
-            hosts,
-            search: SearchList::default(),
+    fn with(state: State, settings: Settings) -> Self {
+        Self {
+            state: ArcSwap::from_pointee(state),
+            settings: Mutex::new(settings),
             runtime: Handle::current(),
             permits: Pool::new(LOOKUPS_MAX, LOOKUP_POLICY),
-        })
+        }
+    }
+
+    /// Reads the hosts file and resolv.conf again, which blocks. Returns whether one has changed,
+    /// which empties the cache, and a warning for each that cannot be used.
+    #[doc(hidden)]
+    pub fn reload(&self) -> (bool, Vec<String>) {
+        let mut settings = self.settings.lock();
+        let (state, warnings) = settings.reload();
+        (state.map(|state| self.state.store(Arc::new(state))).is_some(), warnings)
     }
 
     async fn lookup(&self, name: Name, kind: RecordType) -> Result<Lookup, DnsError> {
+        if let Some((reason, _)) = self.state.load().denials.get(&name, kind) {
+            return Err(reason);
+        }
         match self.raw(name.clone(), kind).await {
             Ok(found) => Ok(found),
             Err(none) => Err(self.classify_failure(&name, none).await),
@@ -209,18 +172,25 @@ impl SystemResolver {
     /// Performs one lookup. If validation fails, retries alias by alias, in case the name is below
     /// a signed DNAME record.
     async fn raw(&self, name: Name, kind: RecordType) -> Result<Lookup, NetError> {
-        match self.query(name.clone(), kind).await {
+        let denials = Arc::clone(&self.state.load().denials);
+        let result = match self.query(name.clone(), kind).await {
             Err(NetError::Dns(NetDnsError::DnssecBogus)) => {
-                let again = timeout(LOOKUP_TIMEOUT, self.alias_by_alias(name, kind));
+                let again = timeout(LOOKUP_TIMEOUT, self.alias_by_alias(name.clone(), kind));
                 again.await.unwrap_or(Err(NetError::Timeout))
             }
             other => other,
+        };
+        if let Err(error) = &result
+            && self.validates()
+        {
+            denials.note(name, kind, error);
         }
+        result
     }
 
     /// Queries hickory.
     async fn query(&self, name: Name, kind: RecordType) -> Result<Lookup, NetError> {
-        let running = self.in_flight.lock().get(&(name.clone(), kind)).cloned();
+        let running = self.state.load().in_flight.lock().get(&(name.clone(), kind)).cloned();
         let lookup = match running {
             Some(lookup) => lookup,
             // A lookup is shared only once it has a permit. Otherwise a caller could join one that
@@ -256,27 +226,26 @@ impl SystemResolver {
     /// runs to its end and fills the cache even if its callers stop waiting. Sharing it keeps one
     /// unresponsive name from taking all permits.
     fn join_or_start(&self, name: &Name, kind: RecordType, permit: Permit) -> SharedLookup {
-        let key = (name.clone(), kind);
+        let (key, state) = ((name.clone(), kind), self.state.load_full());
         let (sender, receiver) = oneshot::channel();
         let given_up = |_| Err(NetError::from("it was given up".to_owned()));
-        let shared = match self.in_flight.lock().entry(key.clone()) {
+        let shared = match state.in_flight.lock().entry(key.clone()) {
             Entry::Occupied(running) => return running.get().clone(),
             Entry::Vacant(free) => {
                 let result = receiver.map(move |sent| sent.unwrap_or_else(given_up));
                 free.insert(result.boxed().shared()).clone()
             }
         };
-        let resolver = self.resolver.clone();
-        let (in_flight, name) = (Arc::clone(&self.in_flight), name.clone());
+        let name = name.clone();
         self.runtime.spawn(async move {
             let lookup = async {
                 let _permit = permit;
                 let _sockets = descriptors::lease(Consumer::Dns).await;
-                resolver.lookup(name, kind).await
+                state.resolver.lookup(name, kind).await
             };
             // A panic must not leave the lookup registered.
             let ended = AssertUnwindSafe(timeout(LOOKUP_TIMEOUT, lookup)).catch_unwind().await;
-            in_flight.lock().remove(&key);
+            state.in_flight.lock().remove(&key);
             if let Ok(result) = ended {
                 // Sending fails if all callers have stopped waiting.
                 let _sent = sender.send(result.unwrap_or(Err(NetError::Timeout)));
@@ -351,7 +320,8 @@ impl SystemResolver {
 
     /// The addresses of a name in the hosts file. If there are any, DNS is not consulted.
     fn static_addresses(&self, name: &Name) -> Option<Vec<IpAddr>> {
-        let of = |kind| self.hosts.lookup_static_host(&Query::query(name.clone(), kind));
+        let state = self.state.load();
+        let of = |kind| state.hosts.lookup_static_host(&Query::query(name.clone(), kind));
         let found: Vec<_> = [RecordType::AAAA, RecordType::A]
             .into_iter()
             .filter_map(of)
@@ -388,24 +358,28 @@ impl Resolve for SystemResolver {
 
     fn search_names(&self, host: &str) -> Vec<String> {
         let is_static = fully_qualified(host).is_ok_and(|it| self.static_addresses(&it).is_some());
-        if is_static { vec![host.to_owned()] } else { self.search.names(host) }
+        if is_static { vec![host.to_owned()] } else { self.state.load().search.names(host) }
     }
 
     fn clear_cache(&self) {
-        self.resolver.clear_cache();
-        if let Some(unsigned) = &self.unsigned {
+        let state = self.state.load();
+        state.resolver.clear_cache();
+        state.denials.clear();
+        if let Some(unsigned) = &state.unsigned {
             unsigned.clear();
         }
     }
 
     fn forget(&self, name: &str) {
         let Ok(name) = fully_qualified(name) else { return };
-        if let Some(unsigned) = &self.unsigned {
+        let state = self.state.load();
+        state.denials.forget(&name);
+        if let Some(unsigned) = &state.unsigned {
             unsigned.forget(&name);
         }
         QUERIED_TYPES
             .into_iter()
-            .for_each(|kind| self.resolver.clear_lookup_cache(name.clone(), kind));
+            .for_each(|kind| state.resolver.clear_lookup_cache(name.clone(), kind));
     }
 }
 

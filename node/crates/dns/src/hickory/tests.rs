@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use convoy_base::fair_share::Party;
 use convoy_base::testing::time::fast_forward_while;
+use hickory_resolver::Hosts;
 use hickory_resolver::proto::op::Message;
 use hickory_resolver::proto::rr::Record;
 use hickory_resolver::proto::rr::rdata::{A, AAAA, CNAME, MX, NULL, PTR, SOA, TXT};
@@ -13,6 +14,9 @@ use tokio::net::UdpSocket;
 use tokio::sync::watch;
 
 use super::*;
+
+/// The default timeout of one try.
+const TRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A local name server that answers from a fixed zone.
 struct Server {
@@ -63,7 +67,8 @@ impl Server {
         options.attempts = 0;
         let mut table = Hosts::default();
         table.read_hosts_conf(hosts.as_bytes()).unwrap();
-        SystemResolver::with(vec![self.address], options, table, None).expect("a resolver")
+        let state = State::new(vec![self.address], options, None).expect("a resolver");
+        SystemResolver::with(state.with_hosts(Arc::new(table)), Settings::default())
     }
 }
 
@@ -321,7 +326,7 @@ fn look_ups_may_come_from_other_runtimes() {
             own.block_on(Resolve::addresses(&*asked, "mx1.d.test".to_owned()))
         });
         assert_eq!(asking.join().unwrap().map(|found| found.len()), Ok(2));
-        resolver.resolver.clear_cache();
+        resolver.clear_cache();
     }
 }
 

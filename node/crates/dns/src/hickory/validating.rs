@@ -57,6 +57,7 @@ pub fn anchors(path: &Path) -> Result<TrustAnchors, AnchorsError> {
 }
 
 /// Trust anchors, with the zones that they belong to.
+#[derive(Clone)]
 pub(super) struct Anchors {
     pub(super) keys: TrustAnchors,
     pub(super) owners: Vec<Name>,
@@ -99,7 +100,23 @@ impl SystemResolver {
         Self::build(name_servers, udp_bytes, Some(anchors))
     }
 
+    /// Whether the root zone's keys validate. They do not if the name servers strip signatures or
+    /// cannot reach the root.
+    #[doc(hidden)]
+    pub async fn has_signed_root(&self) -> bool {
+        let keys = self.signed(Name::root(), RecordType::DNSKEY).await;
+        keys.is_ok_and(|keys| keys.security == Security::Secure)
+    }
+
     async fn signed(&self, name: Name, kind: RecordType) -> Result<ValidatedLookup, DnssecError> {
+        if let Some((_, security)) = self.state.load().denials.get(&name, kind) {
+            return Ok(ValidatedLookup {
+                records: Vec::new(),
+                kind,
+                security,
+                unsigned: vec![name],
+            });
+        }
         match self.raw(name, kind).await {
             Ok(found) => Ok(ValidatedLookup::of(found, kind)),
             Err(error) => ValidatedLookup::from_error(error),
@@ -107,7 +124,7 @@ impl SystemResolver {
     }
 
     pub(super) fn validates(&self) -> bool {
-        self.resolver.options().validate
+        self.state.load().resolver.options().validate
     }
 
     /// Converts a failed lookup to a `DnsError`. When validating, an unproven denial becomes a
@@ -324,6 +341,14 @@ impl ValidatedLookup {
         }
         Some(Canonical { name: host_text(name), first })
     }
+}
+
+/// The denial that a lookup error is, if it can be trusted without further lookups.
+pub(super) fn trusted_denial(name: &Name, error: &NetError) -> Option<(DnsError, Security)> {
+    let found = ValidatedLookup::from_error(error.clone()).ok()?;
+    let reason = super::error(error.clone());
+    (found.is_trusted_for(name) && !matches!(reason, DnsError::Temporary(_)))
+        .then_some((reason, found.security))
 }
 
 /// Whether the records belong to the queried name or to its CNAME chain. Hickory checks each record

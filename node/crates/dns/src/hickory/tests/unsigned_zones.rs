@@ -2,6 +2,7 @@
 //! servers have quirks.
 
 use convoy_base::clock::Timestamp;
+use convoy_base::testing::time::fast_forward;
 use data_encoding::BASE32_DNSSEC;
 use hickory_resolver::proto::dnssec::crypto::Ed25519SigningKey;
 use hickory_resolver::proto::dnssec::rdata::{
@@ -238,4 +239,51 @@ async fn an_unsigned_alias_does_not_affect_the_cached_answer_of_its_target() {
     assert_eq!(host_security(&resolver, "alias.plain").await, Ok(Security::Insecure));
     assert_eq!(host_security(&resolver, "mx.signed").await, Ok(Security::Secure));
     assert_eq!(host_security(&resolver, "alias.plain").await, Ok(Security::Insecure));
+}
+
+/// A resolver whose server denies TLSA records with a TTL of 9 seconds. Only the denial for the
+/// host `mx.signed` has a proof, and all others cite the unsigned zone.
+async fn denying_resolver() -> (SystemResolver, Server) {
+    let key = Ed25519SigningKey::from_pkcs8(&Ed25519SigningKey::generate_pkcs8().unwrap()).unwrap();
+    let mut keys = TrustAnchors::empty();
+    keys.insert_with_name(&key.to_public_key().unwrap(), (&Name::root()).into());
+    let zones = Zones { key, denial: Denial::Nsec, quirk: Quirk::None };
+    let server = Server::with(move |query| {
+        let (mut reply, question) = (zones.reply(query)?, &query.queries[0]);
+        let (asked, zone) = (question.name(), name("signed."));
+        if question.query_type() == RecordType::TLSA && name("mx.signed.").zone_of(asked) {
+            let nsec = NSEC::new(name("zz.signed."), [RecordType::TXT]);
+            let nsec = record(asked, RData::DNSSEC(DNSSECRData::NSEC(nsec)));
+            reply.add_authorities(zones.signed(&zone, soa(&zone)));
+            reply.add_authorities(zones.signed(&zone, nsec));
+        } else if question.query_type() == RecordType::TLSA {
+            reply.add_authority(soa(&name("plain.")));
+        }
+        Some(reply)
+    });
+    let (server, anchors) = (server.await, Anchors { keys, owners: vec![Name::root()] });
+    (SystemResolver::build(&[server.address], None, Some(anchors)).unwrap(), server)
+}
+
+#[tokio::test]
+async fn only_trusted_denials_are_cached_until_their_ttl_ends_or_the_cache_is_cleared() {
+    let (resolver, server) = denying_resolver().await;
+    assert!(resolver.has_signed_root().await);
+    // The status of a denial, and whether the server was asked.
+    let tlsa = async |host: &str| {
+        let before = server.queries.load(Ordering::SeqCst);
+        let found = resolver.signed_tlsa(format!("_587._tcp.{host}")).await;
+        (found.ok().map(|it| it.security), server.queries.load(Ordering::SeqCst) > before)
+    };
+    for (host, security) in [("mx.signed", Security::Secure), ("mx.plain", Security::Insecure)] {
+        let (asked, cached) = ((Some(security), true), (Some(security), false));
+        assert_eq!([tlsa(host).await, tlsa(host).await], [asked, cached]);
+        resolver.clear_cache();
+        assert_eq!([tlsa(host).await, tlsa(host).await], [asked, cached]);
+        resolver.forget(host);
+        assert_eq!([tlsa(host).await, tlsa(host).await], [asked, cached]);
+        fast_forward(Duration::from_secs(10)).await;
+        assert_eq!(tlsa(host).await, asked);
+    }
+    assert_eq!([tlsa("forged.signed").await, tlsa("forged.signed").await], [(None, true); 2]);
 }
