@@ -18,7 +18,7 @@ use crate::output::{CommandOutput, Output};
 /// Subcommands of `clear`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Clear {
-    /// Clear cached DNS responses on all nodes
+    /// Clear cached DNS responses and reread /etc/hosts and /etc/resolv.conf, on all nodes
     #[command(after_help = "Examples:\n  mtactl clear dnscache yahoo.com\n  mtactl clear dnscache")]
     Dnscache {
         /// Clear only the entries for this domain and its MX hosts

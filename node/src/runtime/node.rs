@@ -339,6 +339,7 @@ impl Controls {
             delivery: Arc::clone(delivery),
             floating: Arc::clone(&components.floating),
             tunnels: Arc::clone(tunnels),
+            resolvers: Arc::clone(&components.resolvers),
             log: Arc::clone(&log),
             certificates: Arc::clone(&certificates),
             reload_lock,

@@ -1,4 +1,4 @@
-//! Tests of the search domains, on a real node that has the resolv.conf of a Kubernetes pod.
+//! Tests of the search domains and the hosts file, on a real node that has its own system files.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
@@ -9,6 +9,7 @@ use anyhow::{Context, Result, ensure};
 use convoy_tests::dns::{self, Entry};
 use convoy_tests::node::{Launch, Node, base_config, eventually};
 use convoy_tests::sink::{Behaviour, Sink, Tls};
+use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 
@@ -143,5 +144,50 @@ async fn only_a_global_webhook_is_searched() -> Result<()> {
     run(&format!("webhook create all --url {url}")).await?;
     ensure!(run("webhook test all").await.is_err(), "the endpoint sends no response");
     endpoint.wait("the global webhook", &node).await?;
+    node.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changed_system_files_are_read_again_and_unusable_ones_are_reported() -> Result<()> {
+    let directory = TempDir::new()?;
+    let (etc, entry) = (directory.path().join("etc"), Entry::Address([127, 0, 0, 9].into()));
+    let names = dns::serve(HashMap::from([("relay.office", entry)])).await?;
+    let config = format!(
+        "{}smtp-listener 127.0.0.1:0\nname-server {names}\n\
+         <domain *>\n smtp-hosts relay\n</domain>\n",
+        base_config(directory.path())
+    );
+    std::fs::write(directory.path().join("config"), config)?;
+    std::fs::create_dir(&etc)?;
+    let mut command_prefix: Vec<_> = IN_POD.map(String::from).into();
+    command_prefix[4] = r#"mount --bind etc /etc; exec "$0" "$@""#.to_owned();
+    let launch = Launch { directory: directory.path().into(), command_prefix, ..Launch::default() };
+    let node = Node::launch(&launch).await?;
+    let is_at = async |host: usize| {
+        let shown = node.mtactl(&["resolve", "x.example"]).await;
+        shown.is_ok_and(|text| text.contains(&format!("relay A 127.0.0.{host}")))
+    };
+    std::fs::write(etc.join("resolv.conf"), "search office\n")?;
+    ensure!(!is_at(9).await);
+    let said = node.mtactl(&["reload"]).await?;
+    ensure!(is_at(9).await && !said.contains("/etc/hosts"), "{said}");
+
+    let commands = [&["reload"][..], &["clear", "dnscache"], &["clear", "dnscache", "x.example"]];
+    for (host, command) in (1..).zip(commands) {
+        let line = format!("127.0.0.{host} relay # ");
+        std::fs::write(etc.join("hosts"), [line.as_bytes(), b"B\xfcro\n"].concat())?;
+        node.mtactl(command).await?;
+        ensure!(is_at(host).await, "{command:?}");
+    }
+    std::fs::write(etc.join("hosts"), "127.0.0.4 relay\n")?;
+    node.signal(Signal::HUP)?;
+    eventually("the new address", async || is_at(4).await.then_some(())).await?;
+
+    std::fs::remove_file(etc.join("hosts"))?;
+    let failed = node.mtactl(&["clear", "dnscache"]).await.err().context("no warning")?;
+    ensure!(failed.to_string().contains("cannot use /etc/hosts"), "{failed}");
+    let reloaded = node.json(&["reload"]).await?.to_string();
+    ensure!(reloaded.contains("cannot use /etc/hosts"), "{reloaded}");
+    ensure!(is_at(4).await);
     node.stop().await
 }

@@ -169,7 +169,7 @@ services! {
         Operator: send_test(SendTestRequest) -> Stream<SendTestItem> as SendTestStream, "send-test"
             = send_test::send(ports, request);
         Operator: clear_dns_cache(ClearDnsCacheRequest) -> ClearDnsCacheReply, "clear dnscache"
-            = control::clear_dns_cache(ports, scope, request).map(Ok);
+            = control::clear_dns_cache(ports, scope, request);
         Operator: forget_broken_tls(ForgetBrokenTlsRequest) -> ForgetBrokenTlsReply, "tls forget"
             = stats::forget(ports, scope, request);
         Operator: reset_counters(ResetCountersRequest) -> ResetCountersReply, "reset counters"

@@ -578,6 +578,12 @@ pub trait RuntimePort: Send + Sync + 'static {
         Err(Refusal::Failed("this node cannot create a resolver".to_owned()))
     }
 
+    /// Reads the hosts file and resolv.conf again, and warns of each that cannot be used.
+    #[doc(hidden)]
+    fn reload_resolvers(&self) -> BoxFuture<'_, Vec<String>> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
+
     /// If the connection limits exceed the budget of file descriptors: the problem, and what to do
     /// about it.
     fn descriptor_shortfall(&self) -> Option<(String, String)> {

@@ -287,6 +287,10 @@ impl RuntimePort for RuntimeAdapter {
         Ok(Arc::new(resolver.map_err(failed)?.without_hosts_file()))
     }
 
+    fn reload_resolvers(&self) -> BoxFuture<'_, Vec<String>> {
+        self.reloader.resolvers.reload().boxed()
+    }
+
     fn descriptor_shortfall(&self) -> Option<(String, String)> {
         open_files::shortfall_and_remedy(descriptors::budget()?, &self.config.load())
     }

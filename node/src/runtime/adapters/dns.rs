@@ -17,6 +17,8 @@ pub(crate) struct Resolvers {
     pub(crate) default: Arc<dyn Resolve>,
     pub(crate) validating: Arc<dyn Validate>,
     pub(crate) mx_cache: Arc<MxCache>,
+    /// The default and the validating resolver.
+    system: [Arc<SystemResolver>; 2],
 }
 
 impl Resolvers {
@@ -25,12 +27,26 @@ impl Resolvers {
     pub(crate) fn new(server: &Server) -> Result<(Self, impl Future<Output = ()> + use<>)> {
         let (servers, udp_bytes) = (&server.name_servers, server.edns_udp_bytes);
         let default = SystemResolver::new(servers, udp_bytes);
-        let default: Arc<dyn Resolve> = Arc::new(default.context("cannot set up name resolution")?);
+        let default = Arc::new(default.context("cannot set up name resolution")?);
         let anchors = server.dnssec_trust_anchors.as_deref();
         let validating = SystemResolver::validating(servers, udp_bytes, anchors);
         let validating = Arc::new(validating.context("cannot set up DNSSEC")?);
-        let (mx_cache, lookup_task) = MxCache::new(Arc::clone(&default));
-        Ok((Self { default, validating, mx_cache }, lookup_task))
+        let (mx_cache, lookup_task) = MxCache::new(default.clone());
+        let system = [default.clone(), validating.clone()];
+        Ok((Self { default, validating, mx_cache, system }, lookup_task))
+    }
+
+    /// Reads the hosts file and resolv.conf again. Logs and returns a warning for each that cannot
+    /// be used.
+    pub(crate) async fn reload(&self) -> Vec<String> {
+        let system = self.system.clone();
+        let reading = tokio::task::spawn_blocking(move || system.map(|it| it.reload()));
+        let Ok([(has_changed, warnings), _]) = reading.await else { return Vec::new() };
+        if has_changed {
+            self.mx_cache.clear();
+        }
+        warnings.iter().for_each(|text| tracing::warn!("{text}"));
+        warnings
     }
 }
 

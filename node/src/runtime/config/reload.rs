@@ -26,6 +26,7 @@ use tracing::{error, info, warn};
 use super::certificates::CertificateState;
 use super::check::{self, Checked, Shared};
 use super::versions;
+use crate::runtime::adapters::dns::Resolvers;
 use crate::runtime::log::{Log, LogSettings};
 use crate::runtime::open_files;
 
@@ -43,6 +44,7 @@ pub(crate) struct Reloader {
     pub(crate) delivery: Arc<Delivery>,
     pub(crate) floating: Arc<floating::Driver>,
     pub(crate) tunnels: Arc<Tunnels>,
+    pub(crate) resolvers: Arc<Resolvers>,
     pub(crate) log: Arc<Log>,
     pub(crate) certificates: Arc<CertificateState>,
     /// Serializes reloads of the configuration and of the certificates.
@@ -136,6 +138,8 @@ impl Reloader {
     }
 
     async fn reload_locked(&self) -> Result<Vec<proto::Diagnostic>, Refusal> {
+        // The system's files are no part of the configuration, and apply even if that is refused.
+        let of_files = self.resolvers.reload().await;
         let shared = versions::active(&*self.queue)?;
         let version = shared.as_ref().and_then(|shared| shared.version).unwrap_or(0);
         let path = self.path.clone();
@@ -149,6 +153,7 @@ impl Reloader {
         let diagnostics = self.with_objects(&diagnostics, config.as_ref());
         log_all(&diagnostics);
         let mut findings: Vec<proto::Diagnostic> = diagnostics.iter().map(to_proto).collect();
+        findings.extend(of_files.into_iter().map(|text| general(proto::Severity::Warning, text)));
         let Some(config) = config else {
             error!("the configuration is refused; the previous one stays in effect");
             self.record_rejection(version, &versions::reason(&diagnostics));

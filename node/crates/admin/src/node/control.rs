@@ -162,23 +162,29 @@ pub(crate) async fn rotate_log(
 }
 
 /// Clears the DNS cache for one domain, or entirely if none is given, on all nodes in `scope`.
+/// Each also reads the system's files again, and fails if it cannot use one.
 pub(crate) async fn clear_dns_cache(
     ports: &Ports,
     scope: Scope,
     request: proto::ClearDnsCacheRequest,
-) -> proto::ClearDnsCacheReply {
+) -> Result<proto::ClearDnsCacheReply, Status> {
     let others = fan_out::call_all(ports, scope, fan_out::DEADLINE, |mut peer| {
         let request = request.clone();
         async move { peer.clear_dns_cache(request).await }
     });
     let own = async {
+        let warnings = ports.runtime.reload_resolvers().await;
         match request.domain.as_str() {
             "" => ports.dns.clear_cache(),
             domain => evict_domain(ports.dns.as_ref(), domain).await,
         }
+        warnings.join("; ")
     };
-    let ((), (_, missing)) = tokio::join!(own, others);
-    proto::ClearDnsCacheReply { missing }
+    let (warning, (_, missing)) = tokio::join!(own, others);
+    if !warning.is_empty() {
+        return Err(Status::failed_precondition(format!("cleared the DNS cache, but {warning}")));
+    }
+    Ok(proto::ClearDnsCacheReply { missing })
 }
 
 /// Stops accepting mail and transfers all leadership to other nodes.
