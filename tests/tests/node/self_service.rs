@@ -1,5 +1,6 @@
 //! Tests of a tenant's sender domains, its lists of mail, and SparkPost's management routes.
 
+use std::net::SocketAddr;
 
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use convoy_schema::objects::{AddSuppressionsRequest, Suppression};
 use convoy_tests::certificates::TestCa;
 use convoy_tests::dns::{Entry, Zone};
+use convoy_tests::dnssec::{self, SignedZones, Signing};
 use convoy_tests::node::{Node, eventually};
 use convoy_tests::objects::Objects;
 use convoy_tests::programs::{free_port, run};
@@ -24,8 +26,12 @@ struct Site {
 
 impl Site {
     async fn start(lines: &str) -> Result<Self> {
-        let (directory, zone, port) = (TempDir::new()?, Zone::default(), free_port()?);
-        let (names, ca) = (zone.serve().await?, TestCa::new("test")?);
+        let zone = Zone::default();
+        Self::with_name_server(zone.serve().await?, zone, lines).await
+    }
+
+    async fn with_name_server(names: SocketAddr, zone: Zone, lines: &str) -> Result<Self> {
+        let (directory, port, ca) = (TempDir::new()?, free_port()?, TestCa::new("test")?);
         let pem =
             ca.issue(&["mta.example", "127.0.0.1"])?.write(&directory.path().join("api.pem"))?;
         std::fs::write(directory.path().join("ca.pem"), ca.pem())?;
@@ -132,6 +138,35 @@ async fn a_tenant_adds_only_a_free_domain_that_has_its_own_record() -> Result<()
     assert_eq!(site.claim(&open, "open.example").await?["error"]["code"], "wrong_state");
     let shown = site.node.mtactl(&["tenant", "show", "acme"]).await?;
     ensure!(shown.contains("acme.example") && shown.matches(".example").count() == 1, "{shown}");
+    site.node.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_that_does_not_validate_proves_no_domain() -> Result<()> {
+    let directory = TempDir::new()?;
+    let zones =
+        [("signed", Signing::Valid), ("plain", Signing::None), ("forged", Signing::WrongKey)];
+    let zones = zones.map(|(name, signing)| dnssec::Zone {
+        name,
+        signing,
+        records: "_convoy-verify.d 300 IN TXT other\n".to_owned(),
+    });
+    let names = SignedZones::start(directory.path(), &zones).await?;
+    let lines = format!(
+        "tenant-domain-verification yes\ndnssec-trust-anchors {}\n",
+        names.anchors.display()
+    );
+    let site = Site::with_name_server(names.address, Zone::default(), &lines).await?;
+    let acme = site.tenant("acme", "none").await?;
+    for (domain, problem) in [
+        ("d.signed", "lacks this TXT record"),
+        ("absent.signed", "lacks this TXT record"),
+        ("d.plain", "lacks this TXT record"),
+        ("d.forged", "does not validate"),
+    ] {
+        let reply = site.claim(&acme, domain).await?;
+        ensure!(reply["dns_problem"].to_string().contains(problem), "{reply}");
+    }
     site.node.stop().await
 }
 

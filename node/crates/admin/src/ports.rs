@@ -584,6 +584,12 @@ pub trait RuntimePort: Send + Sync + 'static {
         Box::pin(std::future::ready(Vec::new()))
     }
 
+    /// The resolver for records that prove control of a domain, if it is not that of delivery.
+    #[doc(hidden)]
+    fn proof_resolver(&self) -> BoxFuture<'_, Option<Arc<dyn Resolve>>> {
+        Box::pin(std::future::ready(None))
+    }
+
     /// If the connection limits exceed the budget of file descriptors: the problem, and what to do
     /// about it.
     fn descriptor_shortfall(&self) -> Option<(String, String)> {

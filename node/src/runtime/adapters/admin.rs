@@ -291,6 +291,10 @@ impl RuntimePort for RuntimeAdapter {
         self.reloader.resolvers.reload().boxed()
     }
 
+    fn proof_resolver(&self) -> BoxFuture<'_, Option<Arc<dyn Resolve>>> {
+        self.reloader.resolvers.for_proofs().map(Some).boxed()
+    }
+
     fn descriptor_shortfall(&self) -> Option<(String, String)> {
         open_files::shortfall_and_remedy(descriptors::budget()?, &self.config.load())
     }

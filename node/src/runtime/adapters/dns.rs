@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use convoy_config::settings::Server;
@@ -12,6 +13,9 @@ use convoy_dns::mx_cache::MxCache;
 use convoy_dns::{DnsError, Family, Mx, Resolve};
 use futures_util::future::BoxFuture;
 
+/// How long the name servers may take to supply the root zone's keys.
+const ROOT_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// The default resolver, together with the other components that cache DNS results.
 pub(crate) struct Resolvers {
     pub(crate) default: Arc<dyn Resolve>,
@@ -19,6 +23,7 @@ pub(crate) struct Resolvers {
     pub(crate) mx_cache: Arc<MxCache>,
     /// The default and the validating resolver.
     system: [Arc<SystemResolver>; 2],
+    has_own_anchors: bool,
 }
 
 impl Resolvers {
@@ -32,8 +37,8 @@ impl Resolvers {
         let validating = SystemResolver::validating(servers, udp_bytes, anchors);
         let validating = Arc::new(validating.context("cannot set up DNSSEC")?);
         let (mx_cache, lookup_task) = MxCache::new(default.clone());
-        let system = [default.clone(), validating.clone()];
-        Ok((Self { default, validating, mx_cache, system }, lookup_task))
+        let (system, has_own_anchors) = ([default.clone(), validating.clone()], anchors.is_some());
+        Ok((Self { default, validating, mx_cache, system, has_own_anchors }, lookup_task))
     }
 
     /// Reads the hosts file and resolv.conf again. Logs and returns a warning for each that cannot
@@ -47,6 +52,18 @@ impl Resolvers {
         }
         warnings.iter().for_each(|text| tracing::warn!("{text}"));
         warnings
+    }
+
+    /// The validating resolver, unless no trust anchors are configured and the name servers do not
+    /// support DNSSEC, so that it would fail every lookup.
+    pub(crate) async fn for_proofs(&self) -> Arc<dyn Resolve> {
+        let [default, validating] = self.system.clone();
+        let root = tokio::time::timeout(ROOT_TIMEOUT, validating.has_signed_root());
+        if self.has_own_anchors || root.await == Ok(true) {
+            return validating.clone();
+        }
+        tracing::info!("verifying a domain without DNSSEC: the root zone's keys do not validate");
+        default
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use convoy_dns::DnsError;
+use convoy_dns::{DnsError, Resolve};
 use convoy_mailauth::dkim::published_problems;
 use convoy_schema::objects::{DkimKey, DkimKeyReply, DkimKeyState};
 use convoy_state::meta::directory::{self, Entry, Object as _};
@@ -31,9 +31,9 @@ pub(crate) struct Lookup {
 }
 
 /// The TXT records of a name, bypassing this node's cache, or why the lookup has failed.
-pub(crate) async fn published_texts(ports: &Ports, name: &str) -> Result<Vec<String>, String> {
-    ports.dns.forget(name);
-    let answer = tokio::time::timeout(LOOKUP_TIMEOUT, ports.dns.texts(name.to_owned())).await;
+pub(crate) async fn published_texts(dns: &dyn Resolve, name: &str) -> Result<Vec<String>, String> {
+    dns.forget(name);
+    let answer = tokio::time::timeout(LOOKUP_TIMEOUT, dns.texts(name.to_owned())).await;
     match answer.unwrap_or_else(|_| Err(DnsError::Temporary("timed out".into()))) {
         Ok(published) => Ok(published),
         Err(DnsError::NoSuchDomain | DnsError::NoRecords) => Ok(Vec::new()),
@@ -44,7 +44,7 @@ pub(crate) async fn published_texts(ports: &Ports, name: &str) -> Result<Vec<Str
 /// Looks up a key's record, bypassing this node's cache.
 pub(crate) async fn look_up(ports: &Ports, key: &DkimKey) -> Lookup {
     let name = record_name(&key.selector, &key.domain);
-    let published = match published_texts(ports, &name).await {
+    let published = match published_texts(&*ports.dns, &name).await {
         Ok(published) => published,
         Err(problem) => {
             let problems = vec![problem];

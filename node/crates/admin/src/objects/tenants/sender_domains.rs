@@ -44,7 +44,8 @@ pub(crate) async fn add(
         ..SenderDomainReply::default()
     };
     if !is_listed(&tenant.value, &reply.domain)? {
-        match published_texts(ports, &reply.dns_name).await {
+        let dns = ports.runtime.proof_resolver().await.unwrap_or_else(|| ports.dns.clone());
+        match published_texts(&*dns, &reply.dns_name).await {
             Ok(texts) if texts.iter().any(|text| text.trim() == reply.dns_record) => {
                 reply.changed = Box::pin(store(ports, &request.tenant, &reply)).await?;
             }
