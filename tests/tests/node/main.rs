@@ -6,6 +6,7 @@ mod address_service;
 mod administration;
 mod anymail;
 mod arbitrary_input;
+mod archive;
 mod backoff;
 mod bounces_and_complaints;
 mod configuration;

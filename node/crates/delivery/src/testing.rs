@@ -576,7 +576,14 @@ impl Message<'_> {
             let address = Address::parse(to).unwrap();
             let domain = self.queue_domain.map_or_else(|| address.domain_key(), str::to_owned);
             let queue = QueueName { domain, vmta: self.vmta.to_owned() };
-            Recipient { address, notify: self.notify, orcpt: None, queue, priority: None }
+            Recipient {
+                address,
+                notify: self.notify,
+                orcpt: None,
+                queue,
+                priority: None,
+                is_archive: false,
+            }
         };
         let recipients: Vec<_> = self.to.iter().map(recipient).collect();
         let waiting = |recipient| OpenRecipient {

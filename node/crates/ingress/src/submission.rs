@@ -40,6 +40,7 @@ use convoy_message::{
 use convoy_smtp::command::RcptTo;
 use convoy_smtp::reply::Reply;
 use convoy_smtp::server::{HEADROOM_BYTES, Incoming, MAX_HEADER_BYTES, Tls};
+use convoy_state::format::Feature;
 use convoy_state::model::Submission;
 use convoy_state::partition::tenants::Volume;
 use convoy_state::sharing::BodyOwner;
@@ -170,7 +171,9 @@ impl Reception<'_> {
         let reports = ProcessedReport::new(self.config, directory, named, text);
 
         let mut annotation = std::mem::take(&mut wishes.annotation);
-        if let Some(copy) = added_recipient(&incoming) {
+        // Beside a tenant's recipients, the history knows the copy by its lack of a tenant.
+        let is_named = incoming.choices.is_copy || !self.is_archived(&incoming);
+        if let Some(copy) = self.added_recipient(&incoming).filter(|_| is_named) {
             annotation.copy = self.resolve_postmaster(&copy.address).to_string();
         }
         let mut envelope = self.envelope(&incoming, wishes, &reports);
@@ -223,8 +226,9 @@ impl Reception<'_> {
     /// See [`Self::compose`].
     pub(crate) fn measure(&self, header: Incoming, size_bytes: u64) -> Result<Volume, Reply> {
         let rest = size_bytes.saturating_sub((header.body.len() - HEADROOM_BYTES) as u64);
-        let envelope = self.draft(header)?.envelope;
-        Ok(Volume::of_message(envelope.recipients.len(), envelope.size_bytes + rest))
+        let mut envelope = self.draft(header)?.envelope;
+        envelope.size_bytes += rest;
+        Ok(crate::tenants::volume_of(&envelope))
     }
 
     /// Finds the message's tenant, and applies its rules for senders and virtual MTAs.
@@ -500,6 +504,7 @@ impl Reception<'_> {
                     notify: Notify::Never,
                     orcpt: None,
                     priority: None,
+                    is_archive: false,
                     queue: QueueName {
                         domain: reads.queue_domain().to_owned(),
                         vmta: DEFAULT_VMTA.to_owned(),
@@ -521,8 +526,10 @@ impl Reception<'_> {
         let forwards = forwards.into_iter().filter_map(|to| Address::parse(to).ok());
         let forwards =
             forwards.map(|address| RcptTo { address, notify: Notify::Unspecified, orcpt: None });
-        let others = forwards.chain(added_recipient(incoming));
-        recipients.extend(others.map(|rcpt| self.recipient(&rcpt, choice)));
+        recipients.extend(forwards.map(|rcpt| self.recipient(&rcpt, choice)));
+        let copy = self.added_recipient(incoming).map(|rcpt| self.recipient(&rcpt, choice));
+        recipients
+            .extend(copy.map(|it| Recipient { is_archive: self.is_archived(incoming), ..it }));
         recipients
     }
 
@@ -539,7 +546,8 @@ impl Reception<'_> {
             None => self.config.queue_domain(&domain, &vmta),
         };
         let queue = QueueName { domain, vmta };
-        Recipient { address, notify: rcpt.notify, orcpt: rcpt.orcpt.clone(), queue, priority: None }
+        let (notify, orcpt) = (rcpt.notify, rcpt.orcpt.clone());
+        Recipient { address, notify, orcpt, queue, priority: None, is_archive: false }
     }
 
     fn records(&self, envelope: &Envelope, headers: &[(String, String)]) -> Vec<Record> {
@@ -572,7 +580,8 @@ pub(crate) fn attach_annotation(
     if passage.channel != SubmitChannel::Api {
         return;
     }
-    let given = passage.request.annotations.as_deref();
+    let given =
+        passage.request.annotations.as_deref().filter(|_| !submission.envelope.is_archive());
     let own = given.and_then(|given| given.recipients.get(recipient)).cloned().unwrap_or_default();
     let annotation = Annotation {
         transmission: Some(first).filter(|first| *first != submission.envelope.id),
@@ -738,13 +747,20 @@ fn sender(incoming: &Incoming) -> &ReversePath {
     plain.unwrap_or(&incoming.mail.path)
 }
 
-/// The `bcc` recipient to add to this message, if any.
-fn added_recipient(incoming: &Incoming) -> Option<RcptTo> {
-    let is_apart = incoming.choices.sender.is_some() && !incoming.choices.is_copy;
-    bcc_recipient(incoming).filter(|_| !is_apart)
-}
-
 impl Reception<'_> {
+    /// The `bcc` recipient to add to this message, if any.
+    fn added_recipient(&self, incoming: &Incoming) -> Option<RcptTo> {
+        let is_apart = incoming.choices.sender.is_some() && !incoming.choices.is_copy;
+        self.bcc_recipient(incoming).filter(|_| !is_apart)
+    }
+
+    /// Whether the message is a tenant's, and has a `bcc` copy that belongs to the operator.
+    fn is_archived(&self, incoming: &Incoming) -> bool {
+        incoming.settings.bcc.is_some()
+            && crate::tenants::name_of(self.tenant, &incoming.settings).is_some()
+            && self.tenants.supports(Feature::OperatorCopies)
+    }
+
     /// Whether the `bcc` copy of this message must be a separate message.
     pub(crate) fn needs_separate_copy(&self, mut incoming: Incoming) -> bool {
         if incoming.choices.sender.is_none() || incoming.settings.bcc.is_none() {
@@ -752,16 +768,18 @@ impl Reception<'_> {
         }
         self.qualify_address(&mut incoming);
         expand_aliases(self.config, &mut incoming.recipients);
-        bcc_recipient(&incoming).is_some()
+        self.bcc_recipient(&incoming).is_some()
     }
-}
 
-/// The `bcc` address, unless it is already a recipient. No DSN is sent for the copy.
-fn bcc_recipient(incoming: &Incoming) -> Option<RcptTo> {
-    let to = Address::parse(incoming.settings.bcc.as_ref()?).ok()?;
-    let mailbox = to.mailbox();
-    let is_there = incoming.recipients.iter().any(|rcpt| rcpt.address.mailbox() == mailbox);
-    (!is_there).then_some(RcptTo { address: to, notify: Notify::Never, orcpt: None })
+    /// The `bcc` address, unless it is already a recipient that no tenant can suppress or delete.
+    /// No DSN is sent for the copy.
+    fn bcc_recipient(&self, incoming: &Incoming) -> Option<RcptTo> {
+        let to = Address::parse(incoming.settings.bcc.as_ref()?).ok()?;
+        let mailbox = to.mailbox();
+        let is_there = incoming.recipients.iter().any(|rcpt| rcpt.address.mailbox() == mailbox);
+        let copy = RcptTo { address: to, notify: Notify::Never, orcpt: None };
+        (!is_there || self.is_archived(incoming)).then_some(copy)
+    }
 }
 
 #[cfg(test)]

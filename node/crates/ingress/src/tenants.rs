@@ -49,9 +49,10 @@ pub(crate) struct Demand<'a> {
     pub(crate) volumes: &'a [Volume],
 }
 
-/// The volume of a composed message.
-pub(crate) const fn volume_of(envelope: &Envelope) -> Volume {
-    Volume::of_message(envelope.recipients.len(), envelope.size_bytes)
+/// The volume of a composed message, without its archive copy.
+pub(crate) fn volume_of(envelope: &Envelope) -> Volume {
+    let own = envelope.recipients.iter().filter(|it| !it.is_archive).count();
+    if own == 0 { Volume::default() } else { Volume::of_message(own, envelope.size_bytes) }
 }
 
 /// The tenants of the cluster, and what this node has reserved for them.
@@ -147,6 +148,11 @@ impl Tenants {
     /// Fails with the first limit that would be exceeded.
     pub(crate) fn check_room(&self, tenant: &Tenant, wanted: Volume) -> Result<(), Refusal> {
         if has_limits(tenant) { self.ledger.check(tenant, wanted) } else { Ok(()) }
+    }
+
+    /// Whether the cluster level allows `feature`.
+    pub(crate) fn supports(&self, feature: Feature) -> bool {
+        feature.is_enabled_at(self.cluster.borrow().level)
     }
 
     /// Checks that the tenant need not leave the rest of the disk to others.

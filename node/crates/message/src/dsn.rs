@@ -428,6 +428,7 @@ mod tests {
             address: address("user@example.org"),
             notify: Notify::Unspecified,
             orcpt: Some("rfc822;original@example.org".to_owned()),
+            is_archive: false,
             priority: None,
             queue: "example.org/v1".parse::<QueueName>().unwrap(),
         };

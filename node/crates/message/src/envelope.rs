@@ -50,7 +50,8 @@ pub struct Envelope {
     pub dated_when_sent: bool,
     /// The time spans in which the message may be sent, if it has a schedule.
     pub schedule: Option<Box<Schedule>>,
-    /// The tenant that submitted the message.
+    /// The tenant that submitted the message, for which it is signed and routed. What the tenant
+    /// controls and is measured by depends on [`Self::owner_of`].
     pub tenant: Option<String>,
     /// Whether the sender marked the message as transactional, such as a password reset.
     pub transactional: bool,
@@ -100,6 +101,25 @@ impl Envelope {
             tenant_created_ms: 0,
             is_imported: false,
         }
+    }
+
+    /// The tenant to which one of the recipients belongs.
+    #[must_use]
+    pub fn owner_of(&self, recipient: &Recipient) -> Option<&str> {
+        self.tenant.as_deref().filter(|_| !recipient.is_archive)
+    }
+
+    /// The tenant to which any of the recipients belongs.
+    #[must_use]
+    pub fn owner(&self) -> Option<&str> {
+        self.tenant.as_deref().filter(|_| !self.is_archive())
+    }
+
+    /// Whether the only recipient is an archive copy. Such a copy is always the last recipient, and
+    /// has a lane of its own, so a session never sends it together with the tenant's recipients.
+    #[must_use]
+    pub fn is_archive(&self) -> bool {
+        self.recipients.first().is_some_and(|first| first.is_archive)
     }
 }
 
@@ -178,6 +198,8 @@ pub struct Recipient {
     pub queue: QueueName,
     /// The [priority] given at submission, if any.
     pub priority: Option<priority::Given>,
+    /// Whether this is the operator's archive copy of a tenant's message.
+    pub is_archive: bool,
 }
 
 /// Protocol version and cipher suite of a TLS connection, with the OpenSSL names that accounting

@@ -185,6 +185,8 @@ pub struct Record {
     /// Whether the row exists only for `learned`, `signal`, the message history or the table of
     /// outcomes, and is not written to accounting files.
     pub is_unlogged: bool,
+    /// As in the recipient.
+    pub is_archive: bool,
     /// As in the envelope. This field and the following ones are for the table of outcomes.
     pub from_domain: String,
     /// As in the envelope.
@@ -268,6 +270,7 @@ impl Record {
             signal: None,
             sent_copy: None,
             is_unlogged: false,
+            is_archive: false,
             from_domain: String::new(),
             tenant_created_ms: 0,
             transactional: false,
@@ -293,12 +296,13 @@ impl Record {
             orcpt: recipient.orcpt.clone().unwrap_or_default(),
             vmta: recipient.queue.vmta.clone(),
             job_id: envelope.job.clone().unwrap_or_default(),
-            tenant: envelope.tenant.clone().unwrap_or_default(),
+            tenant: envelope.owner_of(recipient).unwrap_or_default().to_owned(),
+            is_archive: recipient.is_archive,
             env_id: envelope.envid.clone().unwrap_or_default(),
             queue: [&recipient.queue.domain, "/", &recipient.queue.vmta].concat(),
             vmta_pool: envelope.vmta_pool.clone().unwrap_or_default(),
             from_domain: envelope.from_domain.clone(),
-            tenant_created_ms: envelope.tenant_created_ms,
+            tenant_created_ms: if recipient.is_archive { 0 } else { envelope.tenant_created_ms },
             transactional: envelope.transactional,
             ..Self::new(kind, logged_at)
         };

@@ -68,6 +68,8 @@ pub enum Feature {
     Notifications,
     /// Tenants, users, API keys and DKIM keys.
     Objects,
+    /// Archive copies that do not belong to the tenant of their message.
+    OperatorCopies,
     /// The table of outcomes, which replaces the counters of the statistics and the reports.
     OutcomeTable,
     /// Pause rules that have a note.
@@ -192,6 +194,7 @@ impl Feature {
             | Self::SkippedEvents
             | Self::SuppressionDomains
             | Self::TenantActions => 5,
+            Self::OperatorCopies => 6,
         }
     }
 

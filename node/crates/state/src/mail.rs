@@ -319,10 +319,12 @@ impl Excerpt {
     }
 
     /// Creates an excerpt without open recipients. `envelope` has only the recipients with the
-    /// given `numbers`, which come from [`Self::select`].
+    /// given `numbers`, which come from [`Self::select`]. An archive copy does not follow the
+    /// tenant's schedule, which could make it expire.
     #[must_use]
-    pub fn new(locator: Locator, envelope: Envelope, numbers: Vec<u16>) -> Self {
+    pub fn new(locator: Locator, mut envelope: Envelope, numbers: Vec<u16>) -> Self {
         debug_assert!(numbers.is_sorted() && numbers.len() == envelope.recipients.len());
+        envelope.schedule = envelope.schedule.take().filter(|_| !envelope.is_archive());
         Self { locator, envelope, waiting: Vec::new(), numbers }
     }
 
@@ -337,7 +339,7 @@ impl Excerpt {
             waiting.retain(|open| numbers.binary_search(&open.recipient).is_ok());
             waiting.shrink_to_fit();
         }
-        Self { locator, envelope, waiting, numbers }
+        Self { waiting, ..Self::new(locator, envelope, numbers) }
     }
 
     /// The numbers of the selected recipients, open or not.
@@ -373,7 +375,7 @@ impl Excerpt {
 impl From<Stored> for Excerpt {
     fn from(Stored { locator, envelope, waiting }: Stored) -> Self {
         let numbers = (0..=u16::MAX).take(envelope.recipients.len()).collect();
-        Self { locator, envelope, waiting, numbers }
+        Self { waiting, ..Self::new(locator, envelope, numbers) }
     }
 }
 

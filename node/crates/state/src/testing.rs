@@ -47,7 +47,14 @@ pub(crate) fn envelope(id: u128, recipients: &[&str]) -> Envelope {
     let recipient = |address: &&str| {
         let address = Address::parse(address).unwrap();
         let queue = QueueName { domain: address.domain_key(), vmta: "v1".to_owned() };
-        Recipient { address, notify: Notify::Unspecified, orcpt: None, queue, priority: None }
+        Recipient {
+            address,
+            notify: Notify::Unspecified,
+            orcpt: None,
+            queue,
+            priority: None,
+            is_archive: false,
+        }
     };
     let sender = ReversePath::Address(Address::parse("from@sender.example").unwrap());
     let recipients = recipients.iter().map(recipient).collect();

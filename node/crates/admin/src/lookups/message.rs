@@ -163,7 +163,7 @@ fn with_results(mut message: MessageReply, timelines: &[Timeline]) -> MessageRep
     let finished: HashMap<&str, &Timeline> = finished.map(|it| (it.rcpt.as_str(), it)).collect();
     for state in message.recipients.iter_mut().filter(|state| state.finished) {
         if let Some(timeline) = finished.get(state.rcpt.as_str()) {
-            *state = recipient(timeline);
+            *state = RecipientState { is_archive: state.is_archive, ..recipient(timeline) };
         }
     }
     message
@@ -191,7 +191,8 @@ fn recipient(timeline: &Timeline) -> RecipientState {
 
 /// Leaves out the cluster's layout and the operator's diagnosis, which can quote the replies to
 /// other tenants' mail in the same queue.
-fn for_tenant(message: MessageReply) -> MessageReply {
+fn for_tenant(mut message: MessageReply) -> MessageReply {
+    message.recipients.retain(|state| !state.is_archive);
     let recipient = |state: RecipientState| RecipientState {
         waiting_for: String::new(),
         // Before an attempt, this is the reason of a content filter or of a move.

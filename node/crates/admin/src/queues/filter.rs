@@ -115,6 +115,7 @@ impl Filter {
             .filter(move |waiting| message_matches && (!self.unknown || waiting.unknown.is_some()))
             .filter_map(|w| Some((w, stored.envelope.recipients.get(usize::from(w.recipient))?)))
             .filter(|(_, recipient)| self.matches_recipient(recipient))
+            .filter(|(_, recipient)| self.tenant.is_none() || !recipient.is_archive)
     }
 
     fn matches_message(&self, stored: &Stored, now: Timestamp) -> bool {

@@ -257,7 +257,7 @@ fn describe(
         orig: envelope.sender.to_string(),
         received_ms: envelope.received_at.as_millis(),
         bytes: envelope.size_bytes,
-        tenant: envelope.tenant.clone().unwrap_or_default(),
+        tenant: envelope.owner().unwrap_or_default().to_owned(),
         job_id: envelope.job.clone().unwrap_or_default(),
         env_id: envelope.envid.clone().unwrap_or_default(),
         vmta_pool: envelope.vmta_pool.clone().unwrap_or_default(),
@@ -308,6 +308,7 @@ fn recipient_state(
     let state = proto::RecipientState {
         rcpt: recipient.address.to_string(),
         queue: recipient.queue.to_string(),
+        is_archive: recipient.is_archive,
         ..proto::RecipientState::default()
     };
     let Some(waiting) = stored.waiting.iter().find(|w| usize::from(w.recipient) == number) else {

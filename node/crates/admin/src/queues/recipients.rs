@@ -277,7 +277,7 @@ fn row(
         orig: envelope.sender.to_string(),
         rcpt: recipient.address.to_string(),
         queue: recipient.queue.to_string(),
-        tenant: envelope.tenant.clone().unwrap_or_default(),
+        tenant: envelope.owner_of(recipient).unwrap_or_default().to_owned(),
         job_id: envelope.job.clone().unwrap_or_default(),
         env_id: envelope.envid.clone().unwrap_or_default(),
         received_ms: envelope.received_at.as_millis(),

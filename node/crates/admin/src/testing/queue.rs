@@ -25,6 +25,7 @@ pub(crate) fn stored(n: u64, at_ms: u64) -> Stored {
         address: Address::parse(address).unwrap(),
         notify: Notify::Unspecified,
         orcpt: None,
+        is_archive: false,
         priority: None,
         queue: queue.parse().unwrap(),
     };

@@ -154,7 +154,7 @@ impl Counters {
         let owner = Owner {
             senders,
             job: envelope.job.as_deref().unwrap_or_default(),
-            tenant: envelope.tenant.as_deref().unwrap_or_default(),
+            tenant: envelope.owner().unwrap_or_default(),
         };
         self.by_owner.lock().add(monotonic(), &queue.domain, owner, &counts);
         if counts.failed() > 0 {
@@ -203,7 +203,7 @@ impl Counters {
         count_failures(&mut counters.total, report);
         if let Some((message, first)) = message.zip(report.results.first()) {
             let queue = &message.recipient(first.recipient).queue;
-            let tenant = message.envelope.tenant.as_deref().unwrap_or_default();
+            let tenant = message.envelope.owner().unwrap_or_default();
             let series = counters.labelled.select(now, queue, tenant, recipients);
             count_failures(series, report);
             series.deliver(delivered, now.since(message.envelope.received_at));

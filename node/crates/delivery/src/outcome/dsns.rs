@@ -187,6 +187,7 @@ pub(crate) fn internal_envelope(
         address: to.clone(),
         notify: Notify::Never,
         orcpt: None,
+        is_archive: false,
         priority: None,
         queue: QueueName { domain, vmta: DEFAULT_VMTA.to_owned() },
     };

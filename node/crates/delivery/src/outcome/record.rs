@@ -48,8 +48,9 @@ pub(crate) fn of_recipient(
     let kind =
         if discarded && discards_as_bounce(settings) { RecordType::Bounce } else { kind(outcome) };
     let is_wave = Reason::is_wave(outcome);
-    let learned = hard_bounce::learned(attempt, waiting, outcome).filter(|_| !is_wave);
-    let signal = signal::of(attempt, waiting, outcome).filter(|_| !is_wave);
+    let is_evidence = !is_wave && !stored.recipient(waiting.recipient).is_archive;
+    let learned = hard_bounce::learned(attempt, waiting, outcome).filter(|_| is_evidence);
+    let signal = signal::of(attempt, waiting, outcome).filter(|_| is_evidence);
     let is_unlogged = !is_wanted(config, settings, kind);
     if is_unlogged && learned.is_none() && signal.is_none() && !attempt.keeps_history {
         return None;

@@ -169,7 +169,7 @@ impl SessionContext {
 
     /// Records whose mail the connection carries.
     pub(super) fn carry(&self, envelope: &Envelope) {
-        let tenant = envelope.tenant.as_deref().unwrap_or_default();
+        let tenant = envelope.owner().unwrap_or_default();
         self.permit.carry(tenant, || {
             let directory = self.shared.store.source.restraints().borrow().directory.clone();
             Owner::of(&Lane::new(0, tenant, ""), &directory)

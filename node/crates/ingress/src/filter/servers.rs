@@ -89,8 +89,14 @@ impl FilterServers {
         let address = address.map_err(|error| error.to_string())?;
         let header = format!("From: <{address}>\r\nSubject: Convoy filter check\r\n");
         let queue = QueueName { domain: host_name.clone(), vmta: DEFAULT_VMTA.to_owned() };
-        let to =
-            Recipient { address, notify: Notify::Unspecified, orcpt: None, priority: None, queue };
+        let to = Recipient {
+            address,
+            notify: Notify::Unspecified,
+            orcpt: None,
+            priority: None,
+            queue,
+            is_archive: false,
+        };
         let envelope =
             &Envelope::new(MessageId::generate(), Timestamp::now(), ReversePath::Null, vec![to]);
         let (header, body) = (header.as_bytes(), b"This message is neither stored nor sent.\r\n");

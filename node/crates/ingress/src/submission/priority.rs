@@ -24,7 +24,8 @@ impl Reception<'_> {
             } else {
                 Given::ByOperator(level)
             };
-            envelope.recipients.iter_mut().for_each(|recipient| recipient.priority = Some(given));
+            let own = envelope.recipients.iter_mut().filter(|it| !it.is_archive);
+            own.for_each(|recipient| recipient.priority = Some(given));
         } else if let Some(list) = &incoming.settings.pattern_list
             && lists.has_priorities()
         {

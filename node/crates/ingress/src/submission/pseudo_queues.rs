@@ -96,7 +96,7 @@ pub(crate) fn hold_until_scheduled(submission: &mut Submission, now: Timestamp) 
     if schedule.turn(now) == ScheduleState::Now {
         return;
     }
-    let queues = envelope.recipients.iter_mut().map(|recipient| &mut recipient.queue);
+    let queues = envelope.recipients.iter_mut().filter(|it| !it.is_archive).map(|it| &mut it.queue);
     for queue in queues.filter(|queue| !sends_nothing(&queue.domain)) {
         queue.domain = PseudoQueue::Scheduled.to_string();
     }

@@ -66,7 +66,10 @@ async fn divert_suppressed(lists: &dyn Suppressions, envelope: &mut Envelope) {
     };
     // If the lists cannot be read, the check before sending defers the message until they can.
     let Ok(entries) = lists.find(query).await else { return };
-    for (recipient, entry) in envelope.recipients.iter_mut().zip(entries) {
+    // An archive copy is checked only before it is sent, against the global list.
+    for (recipient, entry) in
+        envelope.recipients.iter_mut().zip(entries).filter(|it| !it.0.is_archive)
+    {
         if let Some(entry) = entry.filter(|_| !sends_nothing(&recipient.queue.domain)) {
             let list = if entry.tenant.is_empty() { "global" } else { "tenant" };
             recipient.queue.domain = PseudoQueue::Suppressed(list).to_string();

@@ -155,6 +155,7 @@ fn recipient(r: &Recipient) -> proto::Recipient {
         orcpt: r.orcpt.clone(),
         queue: Some(queue_name(&r.queue)),
         priority: r.priority.map(|given| priority::to_byte(given).into()),
+        is_archive: r.is_archive,
     }
 }
 
@@ -174,5 +175,6 @@ fn read_recipient(r: proto::Recipient) -> Result<Recipient> {
         orcpt: r.orcpt,
         queue: read_queue_name(r.queue)?,
         priority: read_given_priority(r.priority)?,
+        is_archive: r.is_archive,
     })
 }

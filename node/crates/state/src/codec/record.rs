@@ -94,6 +94,7 @@ pub fn encode_record(r: Record) -> Bytes {
         transactional: r.transactional,
         reply_cause: r.reply_cause,
         reply_scope: r.reply_scope,
+        is_archive: r.is_archive,
         headers: r.headers.into_iter().map(header).collect(),
         report: r.report.map(|facts| proto::ReportFacts {
             format: facts.format,
@@ -234,6 +235,7 @@ pub(super) fn from_fields(r: proto::Record) -> Result<Record> {
         transactional: r.transactional,
         reply_cause: r.reply_cause,
         reply_scope: r.reply_scope,
+        is_archive: r.is_archive,
         headers: read_headers(r.headers),
         report: r.report.map(|facts| {
             Box::new(ReportFields {

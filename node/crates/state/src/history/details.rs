@@ -26,7 +26,7 @@ pub(super) fn of(
         at_ms: record.logged_at.0,
         accepted_ms: record.queued_at.map_or(0, |at| at.0),
         bounce_category: if is_failure { record.bounce_cat.clone() } else { String::new() },
-        submitter: matches!(kind, Kind::Accepted | Kind::Bounced)
+        submitter: (matches!(kind, Kind::Accepted | Kind::Bounced) && !record.is_archive)
             .then(|| submitter(record, &value)),
         ..EventDetails::default()
     };

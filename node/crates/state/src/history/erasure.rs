@@ -208,7 +208,8 @@ fn without_unused_texts(events: &[RecipientEvent], continued: &[u8]) -> Vec<Reci
     let mut chunk = Vec::new();
     for old in events {
         let mut event = old.clone();
-        let mut others = events.iter().filter(|it| it.id == old.id && is_acceptance(it));
+        let others = events.iter().filter(|it| it.id == old.id && is_acceptance(it));
+        let mut others = others.filter(|it| it.tenant == old.tenant);
         if is_erased(old)
             && old.id != continued
             && let Some(given) = annotation_mut(&mut event)

@@ -94,7 +94,7 @@ impl NewEvents {
                 submitter.api_key.clone_from(&annotation.api_key);
             }
             if let Some(details) = event.details.as_mut().filter(|_| self.has_outcomes) {
-                details.tenant_created_ms = envelope.tenant_created_ms;
+                details.tenant_created_ms = record.tenant_created_ms;
                 details.sender_domain = match envelope.sender.address() {
                     Some(sender) if envelope.from_domain.is_empty() => sender.domain().to_owned(),
                     _ => envelope.from_domain.clone(),

@@ -307,11 +307,12 @@ impl<'a> Acceptances<'a> {
             }
             self.wanted.remove(&id[..]);
         }
+        // An archive copy has no tenant, unlike the first recipient of its message.
         Ok(self
             .known
             .get(id)
             .map(|it| &**it)
-            .filter(|acceptance| acceptance.tenant == event.tenant))
+            .filter(|acceptance| acceptance.tenant == event.tenant || event.tenant.is_empty()))
     }
 }
 
@@ -388,7 +389,8 @@ fn annotate(event: &mut MessageEvent, acceptance: &RecipientEvent) {
     event.transactional = acceptance.details.as_ref().is_some_and(|it| it.transactional);
     let transmission_id = id_text(&given.transmission_id);
     event.transmission_id = transmission_id.unwrap_or_else(|| event.message_id.clone());
-    event.copy = !given.copy.is_empty() && given.copy.eq_ignore_ascii_case(&event.recipient);
+    event.copy = event.tenant != acceptance.tenant
+        || !given.copy.is_empty() && given.copy.eq_ignore_ascii_case(&event.recipient);
     // Applications find their contact by the metadata, and a copy says nothing about the contact.
     if !event.copy {
         event.metadata = merge_metadata(&given.metadata, &given.recipient_metadata);

@@ -37,6 +37,8 @@ pub(super) fn events_of(
     let reported = member.details.as_ref().filter(|_| is_report(&member));
     let rcpt = reported.map_or(&member.rcpt, |details| &details.recipient);
     let mut events = own_events(reader, &member.id, rcpt)?;
+    // An archive copy can have the address of one of the tenant's recipients.
+    events.retain(|(_, event)| event.tenant == member.tenant);
     let first_segment = events.last().map_or(reader.bounds.first, |(at, _)| at.segment);
     if let Some(acceptance) = events.last().filter(|(_, it)| kind(it) == Kind::Accepted).cloned() {
         events.extend(reports_of(reader, &acceptance)?);

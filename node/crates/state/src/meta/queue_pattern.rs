@@ -103,10 +103,13 @@ impl PauseMatcher {
     /// Whether a message must wait because of its job, its tenant or its user.
     #[must_use]
     pub fn holds(&self, envelope: &Envelope) -> bool {
+        self.holds_as(envelope.owner(), envelope)
+    }
+
+    fn holds_as(&self, tenant: Option<&str>, envelope: &Envelope) -> bool {
         let job = envelope.job.as_deref().unwrap_or_default();
-        let tenant = envelope.tenant.as_deref();
         self.is_job_stopped(tenant.unwrap_or_default(), job)
-            || self.own_pause(envelope).is_some()
+            || tenant.and_then(|_| self.own_pause(envelope)).is_some()
             || tenant.is_some_and(|tenant| self.is_tenant_held(tenant))
             || self.user_paused_by(envelope).is_some()
     }
@@ -114,7 +117,8 @@ impl PauseMatcher {
     /// Whether a recipient of a message must wait because of any pause.
     #[must_use]
     pub fn holds_recipient(&self, envelope: &Envelope, recipient: &Recipient) -> bool {
-        self.holds(envelope) || self.recipient_paused_by(recipient).is_some()
+        self.holds_as(envelope.owner_of(recipient), envelope)
+            || self.recipient_paused_by(recipient).is_some()
     }
 }
 

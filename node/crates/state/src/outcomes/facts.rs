@@ -109,8 +109,9 @@ impl<'a> Fact<'a> {
 
     fn of_acceptance(envelope: &'a Envelope, recipient: &'a Recipient) -> Self {
         let Recipient { address, queue, .. } = recipient;
-        let mut fact = Self::new(ACCEPTED, envelope.received_at, envelope.tenant_created_ms);
-        fact.set(Label::Tenant, envelope.tenant.as_deref().unwrap_or_default());
+        let generation = if recipient.is_archive { 0 } else { envelope.tenant_created_ms };
+        let mut fact = Self::new(ACCEPTED, envelope.received_at, generation);
+        fact.set(Label::Tenant, envelope.owner_of(recipient).unwrap_or_default());
         fact.set_provider(&queue.domain, address.domain());
         fact.set(Label::Vmta, &queue.vmta);
         fact.set(Label::Pool, envelope.vmta_pool.as_deref().unwrap_or_default());

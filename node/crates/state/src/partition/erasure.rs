@@ -116,9 +116,11 @@ pub fn page(
         let Some(at) = keys::read_message(group, &row.key) else { continue };
         let row: proto::MessageRow = decode(&row.value)?;
         let envelope: proto::Envelope = decode(&row.envelope)?;
-        let (tenant, at_ms) = (envelope.tenant(), envelope.received_at);
+        let is_archive = envelope.recipients.iter().all(|it| it.is_archive);
+        let (tenant, at_ms) =
+            (if is_archive { "" } else { envelope.tenant() }, envelope.received_at);
         let is_dsn = match &envelope.recipients[..] {
-            [only] => person.in_dsn(tenant, &only.address, at_ms).is_some(),
+            [only] if !is_archive => person.in_dsn(tenant, &only.address, at_ms).is_some(),
             _ => false,
         };
         if is_dsn || person.covers(tenant, at_ms) {
@@ -161,6 +163,7 @@ fn examine(
     for (number, recipient) in (0..=u16::MAX).zip(&envelope.recipients) {
         match open.get(&number) {
             None => found.has_erasable |= names(person, recipient),
+            Some(_) if !covers(person, recipient) => found.has_others = true,
             Some(_) if person.is(&recipient.address) => {
                 found.own.push(number);
                 found.has_erasable = true;
@@ -176,10 +179,16 @@ fn examine(
     found
 }
 
+/// An erasure for one tenant leaves the archive copy alone.
+fn covers(person: &Person, recipient: &proto::Recipient) -> bool {
+    person.is_everywhere() || !recipient.is_archive
+}
+
 fn names(person: &Person, recipient: &proto::Recipient) -> bool {
     let texts =
         [recipient.address.as_str(), recipient.orcpt(), recipient.malformed(), recipient.given()];
-    person.is(&recipient.address) || texts.iter().any(|text| person.is_in(text.as_bytes()))
+    covers(person, recipient)
+        && (person.is(&recipient.address) || texts.iter().any(|text| person.is_in(text.as_bytes())))
 }
 
 /// Replaces the finished recipients that have the address. All recipients keep their numbers.

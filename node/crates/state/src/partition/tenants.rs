@@ -7,7 +7,7 @@ mod usage;
 use std::collections::BTreeMap;
 
 use convoy_schema::peer::MailVolume;
-use convoy_schema::storage::{RecipientRow, TenantRow};
+use convoy_schema::storage::{EnvelopeOutline, RecipientOutline, RecipientRow, TenantRow};
 use prost::Message as _;
 
 pub use self::index::{TenantIndex, TenantIndexView};
@@ -22,6 +22,12 @@ impl From<Volume> for MailVolume {
     fn from(Volume { messages, recipients, bytes }: Volume) -> Self {
         Self { messages, recipients, bytes }
     }
+}
+
+/// The tenant to which a recipient belongs; empty if there is none.
+#[must_use]
+pub fn owner_of<'a>(envelope: &'a EnvelopeOutline, recipient: &RecipientOutline) -> &'a str {
+    if recipient.is_archive { "" } else { &envelope.tenant }
 }
 
 pub(crate) fn key(tenant: &str) -> Vec<u8> {

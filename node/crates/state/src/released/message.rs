@@ -47,7 +47,7 @@ frozen! {
         orcpt: Option<String>,
         queue: QueueName,
         priority: Option<u8> [priority_byte, given_priority],
-    }
+    } + added { is_archive }
 
     #[derive(Clone, Debug, PartialEq, Eq)]
     Record for convoy_message::Record {
@@ -95,7 +95,8 @@ frozen! {
         signal: Option<Signal>,
         is_unlogged: bool,
     } + added {
-        sent_copy, from_domain, tenant_created_ms, transactional, reply_cause, reply_scope
+        sent_copy, from_domain, tenant_created_ms, transactional, reply_cause, reply_scope,
+        is_archive
     } by [sent_copy::into_headers, sent_copy::out_of_headers]
 }
 

@@ -1,6 +1,7 @@
 //! Dequeueing: the queue's implementation of the interfaces for delivery, the accounting streamer
 //! and the collector.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -13,6 +14,7 @@ use convoy_state::api::{DeliverySource, LanePage, Outbox, Propose, ReportError};
 use convoy_state::codec;
 use convoy_state::codec::entry_size::{self, ITEM_OVERHEAD_BYTES, MAX_ENTRY_BYTES};
 use convoy_state::command::{Draft, ENTRY_ROWS, Proposal};
+use convoy_state::format::Feature;
 use convoy_state::lane::{DueLanes, Lane, LaneRead};
 use convoy_state::machine::MachineError;
 use convoy_state::meta::model::Cluster;
@@ -257,7 +259,13 @@ impl DeliverySource for Queue {
         report: &'a AttemptReport,
     ) -> BoxFuture<'a, Result<(), ReportError>> {
         Box::pin(async move {
-            let group = report.locator.group;
+            let (group, mut report) = (report.locator.group, Cow::Borrowed(report));
+            let has_tenant = report.copy.as_ref().is_some_and(|it| it.envelope.tenant.is_some());
+            if has_tenant && self.supports(Feature::OperatorCopies) {
+                let copy = report.to_mut().copy.iter_mut();
+                copy.flat_map(|it| &mut it.envelope.recipients).for_each(|it| it.is_archive = true);
+            }
+            let report = &*report;
             let pieces = async |mail: &Submission| {
                 let id = mail.envelope.id;
                 self.room_for_generated(group, term, mail.body.len())

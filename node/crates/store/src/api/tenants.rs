@@ -101,6 +101,9 @@ impl Queue {
     /// of its former cluster.
     pub(super) fn label(&self, Submission { envelope, body, .. }: &mut Submission) {
         (envelope.from_domain, envelope.tenant_created_ms) = (String::new(), 0);
+        if !self.supports(Feature::OperatorCopies) {
+            envelope.recipients.iter_mut().for_each(|it| it.is_archive = false);
+        }
         if envelope.origin == Origin::Internal || !self.supports(Feature::OutcomeTable) {
             envelope.is_imported = false;
             return;

@@ -329,7 +329,7 @@ impl Reconciling<'_> {
                 held: envelope.hold_reason.is_some() && !self.queued.contains_key(&(at, number)),
                 size_bytes: envelope.size_bytes,
                 job: envelope.job.clone(),
-                tenant: envelope.tenant.clone(),
+                tenant: tenants::owner_of(envelope, recipient).to_owned(),
                 lane: self.lane((at, number), envelope, recipient).stored().clone(),
                 ..proto::RecipientRow::default()
             };
@@ -355,7 +355,7 @@ impl Reconciling<'_> {
             return lane.clone();
         }
         let given = codec::read_given_priority(recipient.priority).unwrap_or_default();
-        let (tenant, job) = (&envelope.tenant, &envelope.job);
+        let (tenant, job) = (tenants::owner_of(envelope, recipient), &envelope.job);
         Lane::of_new_recipient(self.replica.format, given, envelope.transactional, tenant, job)
     }
 

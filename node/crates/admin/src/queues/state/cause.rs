@@ -24,11 +24,13 @@ pub(crate) fn of(
     if open.held {
         return group(Cause::Held, 1);
     }
-    if let Some(paused) = paused(envelope, recipient, pauses) {
+    if pauses.holds_recipient(envelope, recipient)
+        && let Some(paused) = paused(envelope, recipient, pauses)
+    {
         return paused;
     }
     let until = |cause, at: Timestamp| Waiting { until_ms: at.as_millis(), ..group(cause, 1) };
-    match envelope.schedule.as_ref().map(|schedule| schedule.turn(now)) {
+    match envelope.schedule.as_ref().filter(|_| !recipient.is_archive).map(|it| it.turn(now)) {
         Some(ScheduleState::From(start)) => until(Cause::Scheduled, start),
         _ if open.due <= now => group(Cause::Sending, 1),
         _ => match open.postponed_for.as_deref() {

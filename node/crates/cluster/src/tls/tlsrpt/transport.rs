@@ -67,7 +67,14 @@ impl PendingReport<'_> {
     fn recipient(&self, address: Address) -> Recipient {
         let domain = self.config.queue_domain(&address.domain_key(), DEFAULT_VMTA);
         let queue = QueueName { domain, vmta: DEFAULT_VMTA.to_owned() };
-        Recipient { address, notify: Notify::Never, orcpt: None, queue, priority: None }
+        Recipient {
+            address,
+            notify: Notify::Never,
+            orcpt: None,
+            queue,
+            priority: None,
+            is_archive: false,
+        }
     }
 
     fn envelope(&self, recipients: Vec<Recipient>, body: &Bytes) -> Envelope {

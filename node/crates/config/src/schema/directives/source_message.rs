@@ -223,9 +223,9 @@ pub(super) const TABLE: &[Directive] = &[
         .doc("Add a Message-Id header when there is none."),
     Directive::new("bcc", SOURCE, EMAIL).since("5.0").example("bcc archive@example.com").doc(
         "Add this address as a recipient of each message, unless the address is already a \
-             recipient. Convoy writes accounting records for the added recipient as for any \
-             other, but sends the sender no DSNs about that recipient. An empty string clears an \
-             inherited address.",
+             recipient of mail without a tenant. The copy belongs to no tenant. Convoy writes \
+             accounting records for it as for any other recipient, but sends the sender no DSNs \
+             about it. An empty string clears an inherited address.",
     ),
     Directive::new("verp-default", SOURCE, BOOLEAN).default("no").example("verp-default no").doc(
         "Use VERP: give each recipient its own return path, so that a bounce identifies the \

@@ -85,6 +85,7 @@ pub(crate) mod tests {
             address: Address::parse(recipient).unwrap(),
             notify: Notify::Unspecified,
             orcpt: None,
+            is_archive: false,
             priority: None,
             queue: QueueName { domain: String::new(), vmta: String::new() },
         };

@@ -30,7 +30,7 @@ pub(crate) fn record_failures(
         };
         let text = format!("{}: {what}", recipient.address);
         let envelope = &loaded.stored.envelope;
-        let message = (envelope.tenant.as_deref().unwrap_or_default(), envelope.received_at);
+        let message = (envelope.owner().unwrap_or_default(), envelope.received_at);
         let status = &session.shared.observer.status;
         status.recipient_failed(&session.queue, message, Timestamp::now(), &text);
     }

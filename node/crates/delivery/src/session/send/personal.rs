@@ -64,6 +64,7 @@ impl Purposes {
                 && (learns || store.feeds_breakers(&current, envelope));
         let applies = (options.one_click || needs_reports)
             && envelope.origin != Origin::Internal
+            && !envelope.is_archive()
             && envelope.sender.address().is_some();
         applies.then(|| Self {
             one_click: options.one_click,

@@ -30,7 +30,7 @@ fn lists<'a>(session: &'a SessionContext, loaded: &LoadedBatch) -> Option<&'a dy
         sends_nothing(domain)
             && !matches!(PseudoQueue::of(domain), Some(PseudoQueue::Suppressed(_)))
     };
-    let applies = lists.may_have_entries(envelope.tenant.as_deref().unwrap_or_default())
+    let applies = lists.may_have_entries(envelope.owner().unwrap_or_default())
         && envelope.origin != Origin::Internal
         && !is_exempt(&session.queue.domain);
     applies.then_some(lists)
@@ -48,7 +48,7 @@ pub(super) async fn find(
 ) -> Result<Vec<(usize, Outcome, bool)>, ListsUnreadable> {
     let Some(lists) = lists(session, loaded) else { return Ok(Vec::new()) };
     let envelope = &loaded.stored.envelope;
-    let tenant = envelope.tenant.as_deref().unwrap_or_default();
+    let tenant = envelope.owner().unwrap_or_default();
     let address = |waiting: &OpenRecipient| &loaded.stored.recipient(waiting.recipient).address;
     let query = SuppressionQuery {
         tenant: tenant.to_owned(),

@@ -27,6 +27,7 @@ fn envelope() -> Envelope {
         address: Address::parse(address).unwrap(),
         notify: Notify::Unspecified,
         orcpt: None,
+        is_archive: false,
         priority: None,
         queue: QueueName { domain: String::new(), vmta: String::new() },
     };

@@ -15,6 +15,7 @@ use crate::model::Due;
 use crate::partition::index::{Effect, TenantJob};
 use crate::partition::keys;
 use crate::partition::recent_cache::{CacheUpdate, CachedBody, CachedMessage};
+use crate::partition::tenants::owner_of;
 
 /// The maximum number of deduplication keys, and of chunks, that one `Expire` command removes.
 const EXPIRE_ROWS: usize = 5000;
@@ -80,7 +81,7 @@ impl ApplyContext<'_> {
     fn open_recipients(
         &mut self,
         at: Locator,
-        envelope: proto::EnvelopeOutline,
+        mut envelope: proto::EnvelopeOutline,
     ) -> Result<(), MachineError> {
         let count = u16::try_from(envelope.recipients.len())
             .map_err(|_| MachineError::Inconsistent("too many recipients".to_owned()))?;
@@ -89,9 +90,10 @@ impl ApplyContext<'_> {
             let open = u32::from(count).to_be_bytes().to_vec();
             self.changes.insert(Table::Message, keys::open_count(at), open);
         }
-        for (number, recipient) in (0..).zip(envelope.recipients) {
-            let lane =
-                self.lane(&envelope.tenant, &envelope.job, envelope.transactional, &recipient)?;
+        for (number, recipient) in (0..).zip(std::mem::take(&mut envelope.recipients)) {
+            let tenant = owner_of(&envelope, &recipient);
+            let is_urgent = envelope.transactional && !recipient.is_archive;
+            let lane = self.lane(tenant, &envelope.job, is_urgent, &recipient)?;
             let row = proto::RecipientRow {
                 lane: lane.stored().clone(),
                 due: self.proposed_at,
@@ -104,7 +106,7 @@ impl ApplyContext<'_> {
                 job: envelope.job.clone(),
                 unknown: None,
                 unknown_attempts: 0,
-                tenant: envelope.tenant.clone(),
+                tenant: tenant.to_owned(),
             };
             let key = keys::recipient(at, number);
             self.changes.insert(Table::Recipient, key, row.encode_to_vec());

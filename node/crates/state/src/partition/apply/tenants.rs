@@ -23,8 +23,10 @@ impl ApplyContext<'_> {
         tenant_created_at: u64,
     ) -> Result<(), MachineError> {
         let at = self.proposed_at;
-        let Some(row) = self.tenant_row(&envelope.tenant)? else { return Ok(()) };
-        let volume = Volume::of_message(envelope.recipients.len(), envelope.size_bytes);
+        let own = envelope.recipients.iter().filter(|it| !it.is_archive).count();
+        let tenant = if own == 0 { "" } else { &envelope.tenant };
+        let Some(row) = self.tenant_row(tenant)? else { return Ok(()) };
+        let volume = Volume::of_message(own, envelope.size_bytes);
         row.accepted += volume.recipients;
         row.open_recipients += volume.recipients;
         row.open_bytes += volume.bytes;
