@@ -142,7 +142,7 @@ structs! {
         accepted: u64, delivered: u64, bounced: u64, deleted: u64, queued_recipients: u64,
         queued_bytes: u64,
     }
-    Usage { queued: Volume, recent: [Volume; 4] }
+    Usage { accepted: u64, queued: Volume, recent: [Volume; 4] }
     Volume { messages: u64, recipients: u64, bytes: u64 }
     WebhookSecret { 0: Vec<u8> }
 }

@@ -23,6 +23,7 @@ mod dkim;
 mod dkim_keys;
 mod doctor;
 mod dummy_smtp;
+mod erasure;
 mod esp;
 mod fairness;
 mod hostile;

@@ -10,16 +10,18 @@ use convoy_base::id::{GroupId, NodeId};
 use convoy_config::text::visible;
 use convoy_schema::admin::Missing;
 use convoy_schema::erasure::erasures_client::ErasuresClient;
-use convoy_schema::erasure::{EraseReply, EraseRequest, EraseStep, StepResult, Subject};
+use convoy_schema::erasure::{EraseReply, EraseRequest, EraseStep, Findings, StepResult, Subject};
 use convoy_state::api::{Erase, ErasureStep, Withdraw};
 use convoy_state::erasure::{self, Owned, Person};
 use convoy_state::format::Feature;
 use convoy_state::meta::suppression::normalise;
 use convoy_state::model::Target;
+use icu_normalizer::{ComposingNormalizerBorrowed, DecomposingNormalizerBorrowed};
 use tokio::sync::Mutex;
 use tonic::{Request, Response, Status};
 
 use crate::actions::Action;
+use crate::objects::commit::check_tenant;
 use crate::ports::Ports;
 use crate::ports::samples::Samples;
 use crate::rpc::caller::{self, Accepted};
@@ -190,6 +192,7 @@ impl Service {
     ) -> Result<EraseReply, Status> {
         let mut subject = request.subject.unwrap_or_default();
         subject.verp_senders.clear();
+        subject.tenant.make_ascii_lowercase();
         tidy(&mut subject.address);
         subject.addresses.iter_mut().for_each(tidy);
         let is_format_5 = self.has(Feature::ErasureByOwnership);
@@ -240,8 +243,22 @@ impl Service {
         }
         if !person.subject().tenant.is_empty() {
             reply.out_of_reach.extend(OUT_OF_A_TENANTS_REACH.map(str::to_owned));
+            self.check_name(&person.subject().tenant, &reply).await?;
         }
         Ok(reply)
+    }
+
+    /// Refuses a name that no tenant has, unless a deleted tenant has left mail or data under it.
+    async fn check_name(&self, tenant: &str, reply: &EraseReply) -> Result<(), Status> {
+        // An action can be about a name that was mistyped before.
+        let found = Findings { actions: 0, ..reply.findings.clone().unwrap_or_default() };
+        let is_unused = found == Findings::default()
+            && self.ports.queue.tenant_counters(tenant).await.is_ok_and(|it| it.accepted == 0);
+        if is_unused && reply.unfinished.is_empty() {
+            check_tenant(&self.ports, tenant)
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -304,7 +321,20 @@ fn checked(subject: &Subject) -> Result<Person, Status> {
             }
         }
     }
-    normalised(subject)
+    let forms = subject.addresses.iter().flat_map(|it| normal_forms(it));
+    let addresses = subject.addresses.iter().cloned().chain(forms).collect();
+    normalised(&Subject { addresses, ..subject.clone() })
+}
+
+/// An address with its accents composed (NFC) and separate (NFD). Replicas get both in the list,
+/// because their Unicode tables may differ.
+fn normal_forms(address: &str) -> impl Iterator<Item = String> {
+    let lower = Some(address).filter(|it| !it.is_ascii()).map(str::to_lowercase);
+    let forms = lower.into_iter().flat_map(|it| {
+        let composed = ComposingNormalizerBorrowed::new_nfc().normalize(&it).into_owned();
+        [composed, DecomposingNormalizerBorrowed::new_nfd().normalize(&it).into_owned()]
+    });
+    forms.filter(|it| check(it).is_ok())
 }
 
 /// For a subject that has been checked before. It may have lost the quotes around `*` and `?`.

@@ -250,6 +250,9 @@ async fn resume_tenant_job(
     let is_tripped =
         rules.get(PauseType::TenantJob, tenant, id).is_some_and(|it| it.is_by_breaker());
     let changed = end_tripped_job(ports, tenant, id).await?;
+    if !changed && rules.list(PauseType::TenantJob, tenant).is_empty() {
+        commit::check_tenant(ports, tenant)?;
+    }
     let mut reply = proto::SwitchReply { changed, ..proto::SwitchReply::default() };
     let mut patterns = rules.pauses_of(&[PauseType::TenantJob], tenant);
     patterns.retain(|it| it.name != id && !is_by_breaker(it));

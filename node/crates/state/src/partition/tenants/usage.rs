@@ -55,6 +55,8 @@ impl From<MailVolume> for Volume {
 /// What counts towards a tenant's limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
+    /// The recipients ever accepted under the name, including those of deleted tenants.
+    pub accepted: u64,
     /// The open recipients and their bytes.
     pub queued: Volume,
     /// The messages and recipients submitted within each of [`PERIODS`].
@@ -69,6 +71,7 @@ impl Usage {
 
     /// Adds the counters of one partition, without the submissions before the tenant's creation.
     pub fn add_since(&mut self, row: &TenantRow, created_at: u64, now: Timestamp) {
+        self.accepted += row.accepted;
         self.queued.recipients += row.open_recipients;
         self.queued.bytes += row.open_bytes;
         let own = row.recent.iter().filter(|slot| slot.last_at >= created_at);
