@@ -90,7 +90,7 @@ pub(super) const TABLE: &[Directive] = &[
         .node_local()
         .at_restart()
         .since("convoy 0.1")
-        .example("health-listener 127.0.0.1:8080")
+        .example("health-listener 127.0.0.1:8081")
         .doc(
             "Serve HTTP health checks for load balancers and monitoring on this address; the \
              default port is 8080. /health/live reports that the server is running, \
