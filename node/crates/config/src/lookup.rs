@@ -240,6 +240,15 @@ impl Config {
         self.rules.sources.settings(client, &names, source_settings)
     }
 
+    /// Whether the identity of a queue's first or second signature is `sender-or-from`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn prefers_sender_identity(&self, queue: &QueueName, is_first: bool) -> bool {
+        let name = if is_first { "dkim-identity" } else { "second-dkim-identity" };
+        let text = self.rules.domains.view(&queue.domain, &queue.vmta).text(name);
+        text.is_some_and(|text| text.eq_ignore_ascii_case("sender-or-from"))
+    }
+
     /// The settings of the queue `domain/vmta`, merged from the virtual MTA's `<domain>` sections,
     /// its pool's, and the global ones.
     #[must_use]

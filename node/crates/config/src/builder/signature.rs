@@ -34,19 +34,19 @@ pub(super) fn signature(view: &View<'_>, prefix: &str) -> SignatureSettings {
     }
 }
 
-/// Parses a DKIM identity: `sender-or-from`, `strict-from`, `local@domain`, `@domain` or `domain`.
+/// Parses a DKIM identity: a keyword, `local@domain`, `@domain` or `domain`.
 ///
 /// # Errors
 /// Returns a message for the operator if the text has none of these forms.
 pub(crate) fn identity(text: &str) -> Result<Identity, String> {
-    if text.eq_ignore_ascii_case("sender-or-from") {
+    if ["from-or-sender", "sender-or-from"].iter().any(|word| text.eq_ignore_ascii_case(word)) {
         return Ok(Identity::Author);
     }
     if text.eq_ignore_ascii_case("strict-from") {
         return Ok(Identity::StrictFrom);
     }
     let (local, domain) = text.rsplit_once('@').unwrap_or(("", text));
-    let wrong = |_| format!("`{text}` is not an address, a domain or sender-or-from");
+    let wrong = |_| format!("`{text}` is not an address, a domain or from-or-sender");
     let domain = parse_host(domain).map_err(wrong)?;
     Ok(Identity::Fixed { local: local.to_owned(), domain })
 }

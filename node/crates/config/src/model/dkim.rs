@@ -48,7 +48,7 @@ pub enum Sign {
 /// `dkim-identity`: on whose behalf mail is signed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Identity {
-    /// `sender-or-from`: the address in the `Sender` header, or else in `From`.
+    /// `from-or-sender` or `sender-or-from`: the first of these headers for which a key matches.
     Author,
     /// `strict-from`: the address in `From`, signed only with a key of exactly that domain.
     StrictFrom,

@@ -114,7 +114,7 @@ fn unusable_signing_settings_are_reported() {
         (
             "<domain *>\n dkim-identity a@b..c\n dkim-headers From, a:b\n</domain>",
             &[
-                "2:16 error `a@b..c` is not an address, a domain or sender-or-from",
+                "2:16 error `a@b..c` is not an address, a domain or from-or-sender",
                 "3:21 error `a:b` is not a valid header name",
             ],
         ),

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
-use convoy_base::id::Locator;
+use convoy_base::id::{Locator, QueueName};
 use convoy_base::serial::Mutex;
 use convoy_config::settings::{Sign, SignatureSettings};
 use convoy_config::{Config, DomainSettings};
@@ -133,7 +133,7 @@ impl Signer {
     pub(crate) fn input(
         &self,
         (config, settings): (Arc<Config>, Arc<DomainSettings>),
-        vmta: &str,
+        queue: &QueueName,
         stored: &Excerpt,
         message: &Bytes,
         section: Option<&HeaderSection>,
@@ -159,7 +159,7 @@ impl Signer {
         Some(SigningInput {
             config,
             settings,
-            vmta: vmta.to_owned(),
+            queue: queue.clone(),
             locator: stored.locator,
             options: envelope.dkim.clone(),
             is_internal,

@@ -61,15 +61,16 @@ pub(super) const FIRST: &[Directive] = &[
              another instance breaks the signature.",
         ),
     Directive::new("dkim-identity", DOMAIN, WORD)
-        .default("sender-or-from")
+        .default("from-or-sender")
         .example("dkim-identity @news.example.com")
         .doc(
             "Identity on whose behalf the message is signed (the i= tag). The domain of the \
-             identity selects the key. The value is an address, a domain, or one of two keywords. \
-             The keyword \"sender-or-from\" uses the address in the Sender header or, if the \
-             message has no Sender header, the address in the From header. The keyword \
-             \"strict-from\" uses the address in the From header and requires a key for exactly \
-             that domain; keys of parent domains are not used.",
+             identity selects the key. The value is an address, a domain, or one of three \
+             keywords. The keyword \"from-or-sender\" uses the address in the From header or, if \
+             no key matches it, the address in the Sender header. The keyword \"sender-or-from\" \
+             tries them in the opposite order. The keyword \"strict-from\" uses the address in the \
+             From header and requires a key for exactly that domain; keys of parent domains are \
+             not used.",
         ),
     Directive::new("dkim-identity-fallback", DOMAIN, WORD)
         .since("5.0")
@@ -162,7 +163,7 @@ pub(super) const SECOND: &[Directive] = &[
              a header breaks the signature.",
         ),
     Directive::new("second-dkim-identity", DOMAIN, WORD)
-        .default("sender-or-from")
+        .default("from-or-sender")
         .example("second-dkim-identity @news.example.com")
         .doc("Identity of the second signature; its domain selects the key."),
     Directive::new("second-dkim-identity-fallback", DOMAIN, WORD)

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use convoy_base::id::Locator;
+use convoy_base::id::{Locator, QueueName};
 use convoy_config::settings::{Identity, SignatureSettings};
 use convoy_config::{Config, DomainSettings};
 use convoy_mailauth::dkim::{self, Algorithm, Key};
@@ -29,7 +29,7 @@ pub(crate) struct SigningInput {
     pub(super) config: Arc<Config>,
     /// The settings of the message's queue.
     pub(super) settings: Arc<DomainSettings>,
-    pub(super) vmta: String,
+    pub(super) queue: QueueName,
     pub(super) locator: Locator,
     pub(super) options: Option<Box<MessageDkimOptions>>,
     pub(super) is_internal: bool,
@@ -102,7 +102,6 @@ pub(super) struct KeySelector<'a> {
     message_keys: &'a MessageKeyCache,
     directory: &'a Directory,
     headers: &'a Headers<'a>,
-    author: Option<Address>,
     /// The key used for the previous signature.
     previous_key: Option<PrivateKey>,
 }
@@ -114,14 +113,7 @@ impl<'a> KeySelector<'a> {
         message_keys: &'a MessageKeyCache,
         directory: &'a Directory,
     ) -> Self {
-        Self {
-            input,
-            message_keys,
-            directory,
-            headers,
-            author: dkim::responsible_address(headers),
-            previous_key: None,
-        }
+        Self { input, message_keys, directory, headers, previous_key: None }
     }
 
     /// Selects the key for one signature. Per-message DKIM options apply only to the first
@@ -133,18 +125,25 @@ impl<'a> KeySelector<'a> {
     ) -> Result<SelectedKey, SigningFailure> {
         let options = self.input.options.as_deref().filter(|_| is_first);
         let options = options.cloned().unwrap_or_default();
-        let who = match &options.identity {
-            Some(identity) => Some(SigningIdentity::parse(identity)),
-            None => self.resolve_identity(&settings.identity),
+        let identities = match &options.identity {
+            Some(identity) => vec![SigningIdentity::parse(identity)],
+            None => self.identities(&settings.identity, || {
+                // A message that names its own key or domain has chosen them for its sender.
+                let has_chosen = options.key.is_some() || options.domain.is_some();
+                has_chosen || self.input.config.prefers_sender_identity(&self.input.queue, is_first)
+            }),
         };
-        let mut choice = match &options.key {
-            Some(key) => message_key(self.message_keys, key, &options, who.as_ref()),
-            None => self.matching_key(&options, who.as_ref()),
+        let key_for = |who| match &options.key {
+            Some(key) => message_key(self.message_keys, key, &options, who),
+            None => self.matching_key(&options, who),
         };
-        if let (Err(_), Some(fallback)) = (&choice, &settings.identity_fallback)
-            && let Some(who) = self.resolve_identity(fallback)
-        {
-            choice = self.matching_key(&MessageDkimOptions::default(), Some(&who));
+        let mut choice = key_for(identities.first());
+        for who in identities.iter().skip(1) {
+            choice = choice.or_else(|reason| key_for(Some(who)).or(Err(reason)));
+        }
+        for who in settings.identity_fallback.iter().flat_map(|it| self.identities(it, || false)) {
+            choice =
+                choice.or_else(|_| self.matching_key(&MessageDkimOptions::default(), Some(&who)));
         }
         let mut choice = choice?;
         choice.query_method = options.query_method.filter(|method| method.len() <= MAX_TAG_BYTES);
@@ -152,17 +151,28 @@ impl<'a> KeySelector<'a> {
         Ok(choice)
     }
 
-    fn resolve_identity(&self, identity: &Identity) -> Option<SigningIdentity> {
+    /// The identities to find a key for, in order. `From` comes before `Sender` unless
+    /// `prefers_sender` says otherwise, because DMARC only accepts a signature for `From`.
+    fn identities(
+        &self,
+        identity: &Identity,
+        prefers_sender: impl FnOnce() -> bool,
+    ) -> Vec<SigningIdentity> {
+        let from = dkim::first_from_address(self.headers).as_ref().map(SigningIdentity::of);
         match identity {
-            Identity::Fixed { local, domain } => Some(SigningIdentity {
-                local: local.clone(),
-                domain: domain.clone(),
-                is_strict: false,
-            }),
-            Identity::Author => self.author.as_ref().map(SigningIdentity::of),
+            Identity::Fixed { local, domain } => {
+                let (local, domain) = (local.clone(), domain.clone());
+                vec![SigningIdentity { local, domain, is_strict: false }]
+            }
+            Identity::Author if self.headers.count("sender") == 0 => Vec::from_iter(from),
+            Identity::Author => {
+                let sender = dkim::responsible_address(self.headers);
+                let sender = sender.as_ref().map(SigningIdentity::of);
+                let order = if prefers_sender() { [sender, from] } else { [from, sender] };
+                order.into_iter().flatten().collect()
+            }
             Identity::StrictFrom => {
-                let from = dkim::first_from_address(self.headers)?;
-                Some(SigningIdentity { is_strict: true, ..SigningIdentity::of(&from) })
+                Vec::from_iter(from.map(|from| SigningIdentity { is_strict: true, ..from }))
             }
         }
     }
@@ -181,7 +191,7 @@ impl<'a> KeySelector<'a> {
         let config = &self.input.config;
         let fits = match &options.key_list {
             Some(list) => config.domain_keys.fitting_in(list, &domain),
-            None => config.domain_keys.fitting(&self.input.vmta, &domain),
+            None => config.domain_keys.fitting(&self.input.queue.vmta, &domain),
         };
         let is_strict = who.is_some_and(|who| who.is_strict);
         let wanted = |choice: &SelectedKey| {

@@ -1,5 +1,6 @@
 //! Sealing keys and replicated DKIM keys for tests.
 
+use convoy_base::id::QueueName;
 use convoy_mailauth::dkim::{self, Algorithm, Key};
 use convoy_schema::objects::{DkimKey, DkimKeyState, Tenant};
 use convoy_secret::seal::{Owner, SealingKeys};
@@ -20,6 +21,11 @@ impl Signer {
         }
         self.directory.insert(key.value, key.secret);
     }
+}
+
+/// The queue of the messages that are signed.
+pub(super) fn queue() -> QueueName {
+    QueueName { domain: "x.example".to_owned(), vmta: "v1".to_owned() }
 }
 
 /// Sealing key number `n`.

@@ -4,6 +4,7 @@ use convoy_base::id::Locator;
 use convoy_tls::cert::dkim_keys;
 use convoy_tlsrpt::{Report, mail};
 
+use super::testing::queue;
 use super::*;
 use crate::testing::{GROUP, Message};
 
@@ -43,7 +44,7 @@ fn sign_sent(
     let stored = Message::default().stored(locator, Timestamp(at));
     let settings = (Arc::clone(config), config.queue("x.example", "v1"));
     let message = Bytes::copy_from_slice(text);
-    let input = signer.input(settings, "v1", &stored, &message, section);
+    let input = signer.input(settings, &queue(), &stored, &message, section);
     input.map(|input| signer.sign(&input, None, Timestamp(at))).unwrap_or_default()
 }
 
@@ -135,6 +136,31 @@ fn missing_signatures_are_counted_and_reported() {
 }
 
 #[test]
+fn from_signs_before_sender_unless_the_identity_says_otherwise() {
+    let directory = tempfile::tempdir().unwrap();
+    config(directory.path(), "");
+    let path = directory.path().join("key.pem").display().to_string();
+    let (sender_first, fallback) =
+        ("dkim-identity sender-or-from", "dkim-identity-fallback c@mta.example");
+    for (line, from, sender, expected) in [
+        ("", "mta", "x", Some("from@mta.example")),
+        ("", "mta", "mta", Some("from@mta.example")),
+        ("", "x", "mta", Some("sender@mta.example")),
+        ("", "x", "y", None),
+        (sender_first, "mta", "mta", Some("sender@mta.example")),
+        (sender_first, "mta", "x", Some("from@mta.example")),
+        ("dkim-identity c@mta.example", "mta", "mta", Some("c@mta.example")),
+        (fallback, "x", "mta", Some("sender@mta.example")),
+        (fallback, "x", "y", Some("c@mta.example")),
+    ] {
+        let config = with_key(&path, &format!("dkim-sign yes\n{line}\n"));
+        let text = format!("Sender: sender@{sender}.example\r\nFrom: from@{from}.example\r\n\r\n");
+        let signatures = sign(&Signer::default(), &config, 1, text.as_bytes(), 0);
+        assert_eq!(tag(&signatures.fields, "i").as_deref(), expected, "{line} {text}");
+    }
+}
+
+#[test]
 fn strict_from_requires_a_key_for_the_exact_from_domain() {
     let directory = tempfile::tempdir().unwrap();
     let config = config(directory.path(), "dkim-sign yes\ndkim-identity strict-from\n");
@@ -190,7 +216,8 @@ fn only_mail_that_gets_a_signature_needs_a_worker() {
         let config =
             Arc::new(Config::from_text(&format!("<domain *>\n{line}\n</domain>\n")).unwrap());
         let (settings, text) = (config.queue("x.example", "v1"), format!("{field}: s=1\r\n\r\n"));
-        let input = Signer::default().input((config, settings), "v1", &stored, &text.into(), None);
+        let input =
+            Signer::default().input((config, settings), &queue(), &stored, &text.into(), None);
         assert_eq!(input.is_some(), expected, "{line}, {field}");
     }
 }
@@ -207,7 +234,7 @@ fn only_a_key_over_2048_bits_is_large() {
         let stored = Message::default().stored(locator, Timestamp(0));
         let settings = (Arc::clone(&config), config.queue("x.example", "v1"));
         let message = Bytes::from_static(b"From: a@mta.example\r\n\r\nhello\r\n");
-        let input = Signer::default().input(settings, "v1", &stored, &message, None).unwrap();
+        let input = Signer::default().input(settings, &queue(), &stored, &message, None).unwrap();
         assert_eq!(Signer::default().has_large_key(&input), is_large, "{bits}");
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::fair_share::Party;
+use convoy_base::id::QueueName;
 use convoy_config::{Config, DomainSettings};
 use convoy_message::transport::{self, Width};
 use convoy_message::{BodyType, RequireTls};
@@ -224,10 +225,10 @@ pub(crate) fn start_job(
     batch: &Batch,
     loaded: &LoadedBatch,
 ) -> Option<Job<JobOutput>> {
-    let (content, vmta) = (&session.shared.content, &session.queue.vmta);
+    let (content, queue) = (&session.shared.content, &session.queue);
     let offers_8bit = link.driver.client.extensions().eight_bit;
     let (cost, job) =
-        signing_job(&content.signer, current_config(session), vmta, offers_8bit, loaded)?;
+        signing_job(&content.signer, current_config(session), queue, offers_8bit, loaded)?;
     // A few large messages must not hold back the lane's other mail.
     let counted = (cost != Cost::Slow).then(|| content.pacer.count_job(&batch.lane));
     let job = move || {
@@ -242,7 +243,7 @@ pub(crate) fn start_job(
 pub(super) fn signing_job(
     signer: &Arc<Signer>,
     (config, settings): (Arc<Config>, Arc<DomainSettings>),
-    vmta: &str,
+    queue: &QueueName,
     offers_8bit: bool,
     loaded: &LoadedBatch,
 ) -> Option<(Cost, impl FnOnce() -> JobOutput + Send + use<>)> {
@@ -250,7 +251,7 @@ pub(super) fn signing_job(
     let width = if converts { Width::SevenBit } else { Width::EightBit };
     let unfit = Some(loaded.pieces()).filter(|pieces| !adapt::fits(pieces, width));
     let section = loaded.section.as_ref();
-    let input = signer.input((config, settings), vmta, &loaded.stored, &loaded.body, section);
+    let input = signer.input((config, settings), queue, &loaded.stored, &loaded.body, section);
     if unfit.is_none() && input.is_none() {
         return None;
     }

@@ -40,7 +40,7 @@ pub(crate) async fn preview(
     }
     let signer = Arc::new(shared.content.signer.detached());
     let offers_8bit = !settings.ignore_8bitmime;
-    let job = signing_job(&signer, (Arc::clone(&config), settings), vmta, offers_8bit, &loaded);
+    let job = signing_job(&signer, (Arc::clone(&config), settings), queue, offers_8bit, &loaded);
     let (adapted, signatures) = match job {
         Some((_, job)) => {
             shared.content.workers.run(Cost::Slow, &Party::Operator, job).await.ok()?

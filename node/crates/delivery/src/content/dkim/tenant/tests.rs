@@ -11,7 +11,7 @@ use convoy_message::{KeyText, MessageDkimOptions};
 use convoy_schema::objects::DkimKey;
 
 use super::*;
-use crate::content::dkim::testing::{sealed, sealing};
+use crate::content::dkim::testing::{queue, sealed, sealing};
 use crate::content::dkim::{Signatures, Signer};
 use crate::testing::{GROUP, Message};
 
@@ -48,7 +48,7 @@ fn sign(
     stored.envelope.dkim = options.map(Box::new);
     let settings = (Arc::new(config.clone()), config.queue("x.example", "v1"));
     let message = Bytes::from(format!("{header}\r\n\r\nhello\r\n"));
-    let input = signer.input(settings, "v1", &stored, &message, None);
+    let input = signer.input(settings, &queue(), &stored, &message, None);
     input.map(|input| signer.sign(&input, None, Timestamp(0))).unwrap_or_default()
 }
 
