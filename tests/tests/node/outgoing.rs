@@ -6,6 +6,7 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 use convoy_tests::client::Client;
 use convoy_tests::node::{Node, eventually};
+use convoy_tests::programs::free_port;
 use convoy_tests::rows;
 use convoy_tests::sink::{Behaviour, Received, Sink, Tls};
 use tempfile::TempDir;
@@ -89,6 +90,29 @@ async fn senders_are_rewritten_and_headers_removed() -> Result<()> {
     let dsn = to("news@bounces.example");
     ensure!(dsn.mail.starts_with("<>") && text(dsn).contains("gone@x.example"), "{dsn:?}");
     node.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_loop_ends_although_its_received_fields_are_removed_or_omitted() -> Result<()> {
+    for (source, domain) in [
+        ("remove-received-headers yes", ""),
+        ("remove-received-headers yes\n add-received-header no", ""),
+        ("add-received-header no", ""),
+        ("", "remove-header Received"),
+    ] {
+        let (directory, port) = (TempDir::new()?, free_port()?);
+        let config = format!(
+            "smtp-listener 127.0.0.1:{port}\n{FILES}<source 127.0.0.1>\n\
+             always-allow-relaying yes\n max-message-hops 3\n {source}\n</source>\n\
+             <domain *>\n smtp-hosts [127.0.0.1]:{port}\n {domain}\n</domain>\n"
+        );
+        let node = Node::start(directory.path(), &config).await?;
+        node.submit("ann@x.example", "").await?;
+        let bounce = node.row("b", "ann@x.example").await?;
+        ensure!(bounce["dsnDiag"].contains("too many hops"), "{source} {domain}: {bounce:?}");
+        node.stop().await?;
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::id::QueueName;
-use convoy_message::RecordType;
 use convoy_message::outcome::Stage;
+use convoy_message::{Origin, RecordType};
 
 use crate::builder::domain::{domain_settings, limit_in_backoff};
 use crate::builder::source::source_settings;
@@ -238,6 +238,22 @@ impl Config {
         let user = user.map(|user| user.source.as_deref().unwrap_or(AUTH_SOURCE));
         let names: Vec<&str> = user.into_iter().chain(listener_source).collect();
         self.rules.sources.settings(client, &names, source_settings)
+    }
+
+    /// The source settings for a queued message that came by SMTP or from the pickup directory. A
+    /// message does not record its listener, so the source of that is not applied.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn source_of(&self, origin: &Origin) -> Option<Arc<SourceSettings>> {
+        let named = |user| self.users.get(user).and_then(|user| user.source.as_deref());
+        match origin {
+            Origin::Smtp { client, user, .. } => {
+                let name = user.as_ref().map(|user| named(user).unwrap_or(AUTH_SOURCE));
+                Some(self.source(*client, name, None))
+            }
+            Origin::Pickup { .. } => Some(Arc::new(self.pickup_source())),
+            Origin::Api { .. } | Origin::Internal => None,
+        }
     }
 
     /// Whether the identity of a queue's first or second signature is `sender-or-from`.

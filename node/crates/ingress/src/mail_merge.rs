@@ -15,7 +15,6 @@ use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::fair_share::Party;
 use convoy_base::id::MessageId;
 use convoy_config::settings::Config;
-use convoy_message::headers::Headers;
 use convoy_message::received;
 use convoy_smtp::merge::{Batch, CopiedText, ExpandOptions, ScannedTemplate, SizeCheck};
 use convoy_smtp::reply::Reply;
@@ -33,7 +32,7 @@ use crate::context::{IdSource, IngressContext, Submitted, Unconfirmed};
 use crate::filter::{Chain, Scanned};
 use crate::policy::sender_checks::CheckResults;
 use crate::replies::{busy, commit_timeout_reply, refusal};
-use crate::submission::dedup::{CommitState, DedupEntry, Fingerprint, MergeHasher};
+use crate::submission::dedup::{CommitState, DedupEntry, Fingerprint, MergeHasher, message_id};
 use crate::submission::sharing::merged_body;
 use crate::submission::{
     ConnectionInfo, Reception, RequestOptions, SubmitChannel, attach_annotation,
@@ -296,7 +295,7 @@ impl Merge<'_> {
     /// Whether the template has a `Message-ID`.
     fn has_message_id(&self) -> bool {
         let header = self.batch.header(&self.batch.recipients[0], &self.terms);
-        Headers::first(&header.body[HEADROOM_BYTES..], "message-id").is_some()
+        message_id(&header.body[HEADROOM_BYTES..]).is_some()
     }
 
     /// Scans the template, unless storing it once would save nothing or there is no memory for its

@@ -4,6 +4,7 @@
 mod alias;
 pub(crate) mod annotation;
 pub(crate) mod dedup;
+mod header_edits;
 mod header_options;
 mod job_header;
 mod logged;
@@ -35,7 +36,7 @@ use convoy_message::received::{self, Protocol, ReceivedInfo};
 use convoy_message::schedule::Timing;
 use convoy_message::{
     Envelope, Notify, Origin, Recipient, Record, RecordType, RequireTls, Ret, Schedule, TlsInfo,
-    bare_names, from_field,
+    bare_names, from_field, hops,
 };
 use convoy_smtp::command::RcptTo;
 use convoy_smtp::reply::Reply;
@@ -47,6 +48,7 @@ use convoy_state::sharing::BodyOwner;
 use futures_util::future::BoxFuture;
 
 use self::alias::expand_aliases;
+use self::header_edits::{adds_date, complete, dropped_fields};
 use self::header_options::{dkim_options, require_tls};
 use self::msys_api::MsysApi;
 pub(crate) use self::reception::{Reception, SubmitChannel};
@@ -163,7 +165,7 @@ impl Reception<'_> {
         let mut section =
             self.header_section(&incoming, &headers, wishes.job.as_deref(), dates_when_sent);
         if let Some(amendments) = amendments {
-            section = amendments.edit(section);
+            section = header_edits::amend(section, amendments, &incoming.settings);
             wishes.choice = amendments.vmta.clone().unwrap_or(wishes.choice);
         }
         let body_offset = HEADROOM_BYTES + headers.body_offset();
@@ -257,7 +259,7 @@ impl Reception<'_> {
         headers: &Headers<'_>,
     ) -> Result<MessageOptions, Reply> {
         let (settings, choices) = (&*incoming.settings, &incoming.choices);
-        if headers.count("received") as u64 > u64::from(settings.max_message_hops) {
+        if hops::count(headers) > u64::from(settings.max_message_hops) {
             return Err(Reply::new(554, 4, 6, "too many hops, mail loop suspected"));
         }
         let MsysApi { transactional, campaign_id, annotation, times, has_unreadable_time, .. } =
@@ -336,13 +338,16 @@ impl Reception<'_> {
         if settings.add_received_header {
             section.extend_from_slice(self.received(incoming).as_bytes());
         }
-        if settings.add_message_id_header && headers.count("message-id") == 0 {
-            section.extend_from_slice(format!("Message-Id: <{}@{host}>\r\n", self.id).as_bytes());
-        }
-        if !dates_when_sent && adds_date(settings, headers) {
-            section.extend_from_slice(format!("Date: {}\r\n", received::date(self.at)).as_bytes());
-        }
+        section.extend_from_slice(self.hop_count(incoming, headers).as_bytes());
         let mut dropped = dropped_fields(settings);
+        if settings.add_message_id_header {
+            let own = || Some(format!("<{}@{host}>", self.id));
+            section.extend(complete("Message-Id", own, headers, &mut dropped).bytes());
+        }
+        if settings.add_date_header != AddDate::No {
+            let own = || (!dates_when_sent).then(|| received::date(self.at));
+            section.extend(complete("Date", own, headers, &mut dropped).bytes());
+        }
         dropped.extend(self.config.esp.processes_msys_api.then_some(msys_api::FIELD));
         if let Some(field) = job_header::replacement(settings, headers, job) {
             section.extend_from_slice(field.as_bytes());
@@ -615,41 +620,6 @@ fn header(text: &[u8]) -> Result<Headers<'_>, Reply> {
 
 fn tls_info(tls: &Tls) -> TlsInfo {
     TlsInfo { protocol: tls.protocol.clone(), cipher: tls.cipher.clone() }
-}
-
-/// The names of the header fields to remove from the message.
-fn dropped_fields(settings: &SourceSettings) -> Vec<&str> {
-    let mut names: Vec<&str> = settings.remove_headers.iter().map(String::as_str).collect();
-    if settings.process_x_virtual_mta && !settings.retain_x_virtual_mta {
-        names.push("x-virtual-mta");
-    }
-    if settings.process_x_job && !settings.retain_x_job {
-        names.push("x-job");
-    }
-    if settings.process_x_envid {
-        names.push("x-envid");
-    }
-    if settings.process_x_schedule && !settings.retain_x_schedule {
-        names.push("x-schedule");
-    }
-    if settings.process_x_dkim_options && !settings.retain_x_dkim_options {
-        names.push("x-dkim-options");
-    }
-    if settings.process_x_dkim_key && !settings.retain_x_dkim_key {
-        names.push("x-dkim-key");
-    }
-    if settings.add_date_header == AddDate::Override {
-        names.push("date");
-    }
-    names
-}
-
-fn adds_date(settings: &SourceSettings, headers: &Headers<'_>) -> bool {
-    match settings.add_date_header {
-        AddDate::No => false,
-        AddDate::Yes => headers.count("date") == 0,
-        AddDate::Override => true,
-    }
 }
 
 /// Prepends the source's `jobid-prefix` to a job id.

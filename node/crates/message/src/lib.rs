@@ -15,6 +15,7 @@ pub mod esmtp_params;
 pub mod from_field;
 pub mod header_repair;
 pub mod headers;
+pub mod hops;
 pub mod learning;
 pub mod loose_address;
 pub mod outcome;

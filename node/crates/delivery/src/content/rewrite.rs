@@ -4,10 +4,11 @@
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
+use convoy_config::settings::AddDate;
 use convoy_config::{Config, DomainSettings};
 use convoy_message::address::ReversePath;
 use convoy_message::headers::Headers;
-use convoy_message::{Envelope, Origin, from_field, received};
+use convoy_message::{Envelope, Origin, from_field, hops, received};
 
 use super::feedback_id;
 
@@ -75,7 +76,18 @@ pub(crate) fn rewrite_headers(
     });
     let may_add = |field: &str| is_kept(field) && headers.count(field) == 0;
     let mut last = feedback.filter(|_| is_kept(feedback_id::FIELD)).unwrap_or_default();
-    if envelope.dated_when_sent && may_add(DATE_FIELD) {
+    if !is_kept("Received") {
+        last.push_str(&hops::field(headers.count("Received"), &settings.remove_headers));
+    }
+    // A removed field is replaced if the message's source adds a missing one. The HTTP API and
+    // Convoy's own messages always have both fields.
+    let source = || config.source_of(&envelope.origin);
+    if !is_kept("Message-Id") && source().is_none_or(|it| it.add_message_id_header) {
+        last.push_str(&format!("Message-Id: <{}@{}>\r\n", envelope.id, config.server.host_name));
+    }
+    if envelope.dated_when_sent && may_add(DATE_FIELD)
+        || !is_kept(DATE_FIELD) && source().is_none_or(|it| it.add_date_header != AddDate::No)
+    {
         last.push_str(&format!("{DATE_FIELD}: {}\r\n", received::date(now)));
     }
     if envelope.names_vmta && may_add(VMTA_FIELD) {
@@ -244,6 +256,29 @@ mod tests {
             let found = rewrite_headers(&config, &settings, DEFAULT_VMTA, &envelope, message, now);
             let expected = expected.map(|field| Bytes::from(format!("To: a\r\n{field}\r\n")));
             assert_eq!(found.map(|section| section.text), expected, "{domain} {tenant:?}");
+        }
+    }
+
+    #[test]
+    fn a_domain_replaces_the_fields_that_the_source_would_add() {
+        let text = "host-name mta.example\n<domain *>\nremove-header message-id, date, received\n\
+            </domain>\n<source {auth}>\nadd-message-id-header yes\nadd-date-header yes\n</source>\n";
+        let config = Config::from_text(text).unwrap();
+        let message = b"Received: a\r\nReceived: b\r\nMessage-ID: <1@db7>\r\nDate: x\r\n\r\n";
+        let (client, local) = ([192, 0, 2, 1].into(), [192, 0, 2, 2].into());
+        let smtp = |user| Origin::Smtp { helo: String::new(), client, local, user, tls: None };
+        for (origin, is_completed) in [
+            (smtp(None), false),
+            (smtp(Some("app".to_owned())), true),
+            (Origin::Api { client, local, tls: None }, true),
+        ] {
+            let (envelope, now) = (envelope("n@a.example", origin), Timestamp(0));
+            let settings = config.queue("x.example", DEFAULT_VMTA);
+            let found = rewrite_headers(&config, &settings, DEFAULT_VMTA, &envelope, message, now);
+            let (id, date) = (envelope.id, received::date(now));
+            let own = format!("Message-Id: <{id}@mta.example>\r\nDate: {date}\r\n");
+            let own = if is_completed { own.as_str() } else { "" };
+            assert_eq!(found.unwrap().text, format!("X-Hop-Count: 2\r\n{own}\r\n"));
         }
     }
 

@@ -34,6 +34,7 @@ use super::unknown_fields::Object;
 use super::{address_fields, annotations, link_attributes, mime_builder};
 use crate::pickup::parser::allowed_spelling;
 use crate::submission::annotation::RequestAnnotations;
+use crate::submission::dedup::message_id;
 
 /// Maximum characters in a job id or virtual MTA name.
 const MAX_NAME_CHARS: usize = 255;
@@ -338,7 +339,7 @@ impl RequestParser {
         if !text.is_ascii() {
             mail.body = BodyType::EightBitMime;
         }
-        let is_named = Headers::first(text, "message-id").is_some();
+        let is_named = message_id(text).is_some();
         let is_same = !letter.is_built || readers.iter().all(|reader| reader.to == readers[0].to);
         let has_paths = readers.iter().any(|reader| reader.sender.is_some());
         // VERP and a `bcc` copy make several messages, and only a batch built here has `choices`.

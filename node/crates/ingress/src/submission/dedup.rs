@@ -19,6 +19,8 @@ use convoy_smtp::merge::{Batch, MergeRecipient};
 use convoy_smtp::server::{HEADROOM_BYTES, Incoming, MAX_HEADER_BYTES};
 use sha2::{Digest, Sha256};
 
+use super::header_options::has_value;
+
 /// How long a submission is remembered. The queue must remember message ids for longer than this.
 const LIFETIME: Duration = Duration::from_secs(600);
 /// Maximum number of entries for this node's submissions. The party with the most loses its oldest.
@@ -50,6 +52,11 @@ pub enum DedupStatus {
 pub trait DedupPeers: Send + Sync + 'static {
     /// Sends an update to the other nodes. Does not wait, and the update may be lost.
     fn tell(&self, told: DedupUpdate);
+}
+
+/// The `Message-ID` that the client has given a message. An empty one identifies nothing.
+pub(crate) fn message_id(text: &[u8]) -> Option<String> {
+    Headers::first(text, "message-id").filter(|id| has_value(id))
 }
 
 /// Identifies a submission by its client address, envelope, size and content.
@@ -88,7 +95,7 @@ impl Fingerprint {
     pub(crate) fn of(client: IpAddr, incoming: &Incoming) -> (Self, bool) {
         let text = &incoming.body[HEADROOM_BYTES..];
         let start = &text[..text.len().min(MAX_HEADER_BYTES)];
-        let message_id = Headers::first(start, "message-id").unwrap_or_default();
+        let message_id = message_id(start).unwrap_or_default();
         let mut hash = Sha256::new();
         add_address(&mut hash, client);
         let mut add = |part: &[u8]| add_to(&mut hash, part);

@@ -42,6 +42,11 @@ pub(super) fn dkim_options(
     Some(MessageDkimOptions { key, ..MessageDkimOptions::parse(&options) })
 }
 
+/// Whether a field has more than white space, comments and punctuation such as `<>`.
+pub(super) fn has_value(value: &str) -> bool {
+    without_comments(value).contains(char::is_alphanumeric)
+}
+
 /// Strips parenthesised comments from a structured field value (RFC 5322 3.2.2).
 fn without_comments(value: &str) -> String {
     let (mut depth, mut escaped) = (0_usize, false);

@@ -283,6 +283,8 @@ fn the_date_header_can_be_deferred_until_delivery() {
         ("add-date-header yes", "A: b\r\n\r\n", "A: b\r\n\r\n", true),
         ("add-date-header yes", "Date: x\r\n\r\n", "Date: x\r\n\r\n", false),
         ("add-date-header override", "Date: x\r\nA: b\r\n\r\n", "A: b\r\n\r\n", true),
+        ("add-date-header yes", "Date: \r\nA: b\r\n\r\n", "A: b\r\n\r\n", true),
+        ("add-date-header yes\nremove-header date", "Date: x\r\n\r\n", "\r\n", true),
         ("add-date-header no", "A: b\r\n\r\n", "A: b\r\n\r\n", false),
     ] {
         let source = format!("{source}\ndate-header-time delivery\nadd-received-header no");
@@ -451,6 +453,62 @@ fn date_and_message_id_are_added_as_configured() {
     assert_eq!(add.rest(present), present);
     let stored = case(&format!("{base}add-date-header override")).rest(present);
     assert!(!stored.contains("then") && stored.starts_with("Date: "), "{stored}");
+}
+
+#[test]
+fn empty_removed_and_repeated_dates_and_message_ids_become_one_field() {
+    let own_date = received::date(Timestamp(1_700_000_000_000));
+    let own_id = "<00000000000000000000000001@mta.example>";
+    for (name, own) in [("Date", own_date.as_str()), ("Message-ID", own_id)] {
+        for (removed, fields, expected) in [
+            ("A", "N:\r\n", own),
+            ("A", "N : \r\n \t\r\n", own),
+            ("A", "N: <>\r\nN: (none)\r\n", own),
+            ("A", "N:\r\n one\r\n", "one"),
+            ("A", "N:\r\nN: one\r\nN: two\r\n", "one"),
+            (name, "N: one\r\nN: two\r\n", own),
+        ] {
+            let adds = "add-date-header yes\nadd-message-id-header yes";
+            let case = case(&format!("{adds}\nremove-header {removed}"));
+            let stored = case.rest(&format!("{}\r\n", fields.replace('N', name)));
+            let values = Vec::from_iter(Headers::parse(stored.as_bytes()).all(name));
+            assert_eq!(values, [expected], "{name} {fields:?}");
+        }
+    }
+    assert!(case("").rest("Date:\r\nDate:\r\n\r\n").ends_with("\nDate:\r\nDate:\r\n\r\n"));
+}
+
+#[test]
+fn an_empty_message_id_does_not_identify_a_retry() {
+    let case = case("");
+    for (id, is_named) in [("", false), ("<>", false), ("<1@b>", true)] {
+        let incoming = case.incoming(&["c@d.example"], &format!("Message-ID: {id}\r\n\r\n"));
+        assert_eq!(dedup::Fingerprint::of([192, 0, 2, 1].into(), &incoming).1, is_named, "{id}");
+    }
+}
+
+#[test]
+fn removed_and_omitted_hops_are_counted() {
+    let (removes, omits) = ("remove-received-headers yes\n", "add-received-header no\n");
+    let two = "Received: inside\r\nReceived: inside\r\n";
+    for (source, fields, hops, counters) in [
+        (removes, "", 1, 0),
+        (removes, two, 3, 1),
+        ("remove-header RECEIVED", "Received: inside\r\nX-Hop-Count: 7\r\n", 9, 2),
+        (&format!("{removes}{omits}"), two, 3, 1),
+        (&format!("{removes}{omits}remove-header X-Hop-Count"), two, 0, 0),
+        (omits, "", 0, 0),
+        (omits, "X-Hop-Count: 1\r\nX-Hop-Count: many\r\n", 2, 3),
+    ] {
+        let stored = case(source).rest(&format!("{fields}A: b\r\n\r\n"));
+        let headers = Headers::parse(stored.as_bytes());
+        assert_eq!(
+            (hops::count(&headers), headers.count(hops::FIELD)),
+            (hops, counters),
+            "{stored}"
+        );
+        assert!(!stored.contains("inside"), "{stored}");
+    }
 }
 
 #[test]

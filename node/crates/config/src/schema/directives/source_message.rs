@@ -21,8 +21,9 @@ pub(super) const TABLE: &[Directive] = &[
         .since("5.0")
         .example("max-message-hops 100")
         .doc(
-            "Maximum number of Received headers in a message. A message with more is assumed to \
-             be looping and is rejected with 554.",
+            "Maximum number of Received headers in a message, including the removed ones that its \
+             X-Hop-Count headers stand for. A message with more is assumed to be looping and is \
+             rejected with 554.",
         ),
     Directive::new("max-rcpt-per-message", SOURCE, LIMIT)
         .default("0")
@@ -174,8 +175,8 @@ pub(super) const TABLE: &[Directive] = &[
         .since("3.0")
         .example("add-received-header yes")
         .doc(
-            "Prepend a Received header to each message. If set to no, Convoy cannot detect mail \
-             loops, because it detects them by counting Received headers.",
+            "Prepend a Received header to each message. If set to no, a message that may be \
+             looping gets an X-Hop-Count header instead, which names no host.",
         ),
     Directive::new("hide-message-source", SOURCE, BOOLEAN)
         .default("no")
@@ -190,9 +191,8 @@ pub(super) const TABLE: &[Directive] = &[
         .since("3.0")
         .example("remove-received-headers no")
         .doc(
-            "Remove the Received headers that a message arrives with. They are counted for \
-             max-message-hops before removal, but a loop through this server is no longer \
-             detected.",
+            "Remove the Received headers that a message arrives with. An X-Hop-Count header \
+             keeps their number, so that max-message-hops still ends a mail loop.",
         ),
     Directive::new(
         "add-date-header",
@@ -202,8 +202,9 @@ pub(super) const TABLE: &[Directive] = &[
     .default("no")
     .example("add-date-header yes")
     .doc(
-        "Add a Date header to messages. If set to yes, Convoy adds the header only if the message \
-         has none. If set to \"override\", Convoy also replaces an existing Date header.",
+        "Add a Date header to messages. If set to yes, Convoy adds the header if the message has \
+         none, or if it is empty or removed by remove-header. If set to \"override\", Convoy \
+         replaces any Date header.",
     ),
     Directive::new(
         "date-header-time",
@@ -220,7 +221,10 @@ pub(super) const TABLE: &[Directive] = &[
     Directive::new("add-message-id-header", SOURCE, BOOLEAN)
         .default("no")
         .example("add-message-id-header yes")
-        .doc("Add a Message-Id header when there is none."),
+        .doc(
+            "Add a Message-Id header if the message has none, or if it is empty or removed by \
+             remove-header.",
+        ),
     Directive::new("bcc", SOURCE, EMAIL).since("5.0").example("bcc archive@example.com").doc(
         "Add this address as a recipient of each message, unless the address is already a \
              recipient of mail without a tenant. The copy belongs to no tenant. Convoy writes \
