@@ -144,6 +144,15 @@ fn submission_settings(password_hash: &str) -> String {
     add-date-header yes
 </source>
 
+# Files in a pickup directory get these fields too.
+<source {{pickup}}>
+    add-message-id-header yes
+    add-date-header yes
+</source>
+
+# Recipients do not see the Bcc field that some applications leave in a message.
+remove-bcc-headers yes
+
 # Authenticated users may send to any domain. `mtactl user create NAME` adds another user.
 <source {{auth}}>
     always-allow-relaying yes

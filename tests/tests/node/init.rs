@@ -161,6 +161,33 @@ async fn a_new_node_signs_the_mail_of_its_user_and_refuses_all_other_clients() -
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_new_node_corrects_the_header_of_mail_from_smtp_and_files() -> Result<()> {
+    let (place, sink) = (TempDir::new()?, Sink::start(Behaviour::new(Tls::NotOffered)).await?);
+    let site = Site::first(place.path().join("node"), &sink).await?;
+    let [inbox, bad, file] = ["in", "bad", "message"].map(|name| place.path().join(name));
+    [&inbox, &bad].into_iter().try_for_each(std::fs::create_dir)?;
+    site.append(&format!("pickup {} {}\n", text(&inbox), text(&bad)))?;
+    site.append("<source {auth}>\n remove-header Message-ID\n</source>\n")?;
+    let message = "From: news@example.com\nSender: www@web1.example.org\nDate:\nMessage-ID: <>\n\
+        BCC: blind@x.example,\n blind@y.example\nResent-Bcc : blind@z.example\n\nhello\n";
+    std::fs::write(&file, message.replace("<>", "<blind@db7.example>"))?;
+    let envelope = "x-sender: news@example.com\nx-receiver: bob@example.net\n";
+    std::fs::write(inbox.join("1"), format!("{envelope}{message}"))?;
+    let node = site.start().await?;
+    let options = format!("--tls {} --data @{}", site.login()?, text(&file));
+    submit(node.listeners[1], "ann@example.net", &options).await?;
+    for message in sink.wait_for(2).await {
+        let text = String::from_utf8_lossy(&message.data).to_lowercase();
+        let values = |name| Vec::from_iter(text.lines().filter_map(|it| it.strip_prefix(name)));
+        ensure!(matches!(values("message-id:")[..], [id] if id.contains("@mx1.")), "{text}");
+        ensure!(matches!(values("date:")[..], [date] if date.contains(',')), "{text}");
+        ensure!(!text.contains("blind"), "{text}");
+    }
+    site.verify(&sink).await?;
+    node.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn three_nodes_share_the_user_and_the_key_and_work_without_the_first() -> Result<()> {
     let (place, sink) = (TempDir::new()?, Sink::start(Behaviour::new(Tls::NotOffered)).await?);
     let first = Site::first(place.path().join("mx1"), &sink).await?;

@@ -14,9 +14,10 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// Fields without which a message would go out unsigned or by the wrong route, or which the
 /// recipient must not see. If one of them first occurs between a stray line and the blank line, the
 /// header continues up to the blank line, and only the stray lines are moved.
-const ESSENTIAL_FIELDS: [&str; 8] = [
+const ESSENTIAL_FIELDS: [&str; 9] = [
     "from",
     "bcc",
+    "resent-bcc",
     "x-virtual-mta",
     "x-job",
     "x-envid",
@@ -94,7 +95,7 @@ struct Reader<'a> {
     at: usize,
     header: Vec<u8>,
     /// One bit for each of the [`ESSENTIAL_FIELDS`] that has been read.
-    seen: u8,
+    seen: u16,
 }
 
 impl Reader<'_> {

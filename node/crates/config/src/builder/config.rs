@@ -214,8 +214,8 @@ fn domain_table<'a>(
 /// Builds the table of `<source>` sections. A section whose name parses as a network matches
 /// clients by address.
 fn sources(global: &Settings, root: &Checked) -> SourceTable {
-    let always = global.all("always-allow-relaying").iter().cloned();
-    let mut table = SourceTable::new(Settings::new(always));
+    let for_all = ["always-allow-relaying", "remove-bcc-headers"].map(|name| global.all(name));
+    let mut table = SourceTable::new(Settings::new(for_all.into_iter().flatten().cloned()));
     for section in sections(root, Scope::Source) {
         let settings = section.settings.clone();
         let name = section.name.as_str();

@@ -87,6 +87,9 @@ pub(crate) fn source_settings(name: String, view: &View<'_>) -> SourceSettings {
 fn removed(view: &View<'_>) -> Vec<String> {
     let mut names = view.list("remove-header");
     names.extend(view.flag("remove-received-headers").then(|| "received".to_owned()));
+    if view.flag("remove-bcc-headers") {
+        names.extend(["bcc", "resent-bcc"].map(str::to_owned));
+    }
     names
 }
 

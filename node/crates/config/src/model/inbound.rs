@@ -135,8 +135,8 @@ pub struct SourceSettings {
     pub retain_x_dkim_key: bool,
     pub add_received_header: bool,
     pub hide_message_source: bool,
-    /// The headers to remove: those named by `remove-header`, plus `received` if
-    /// `remove-received-headers` is set.
+    /// The headers to remove: those named by `remove-header`, and those of
+    /// `remove-received-headers` and `remove-bcc-headers`.
     pub remove_headers: Vec<String>,
     /// A name in [`crate::Config::rewrite_lists`].
     pub rewrite_list: Option<String>,

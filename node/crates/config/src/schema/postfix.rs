@@ -23,6 +23,7 @@ const EQUIVALENTS: &[(&str, &str)] = &[
     ("message_size_limit", "`max-message-size` in <source>"),
     ("smtpd_milters non_smtpd_milters", "`milter` in <content-filter>, and `content-filters`"),
     ("header_checks", "`remove-header` in <source>, or a <content-filter>"),
+    ("message_drop_headers", "`remove-bcc-headers yes`, and `remove-header` in <source>"),
     ("body_checks content_filter", "a <content-filter>"),
     ("always_bcc", "`bcc` in <source>"),
     ("alias_maps virtual_alias_maps recipient_canonical_maps", "`alias`"),

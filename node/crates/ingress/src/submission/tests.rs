@@ -488,6 +488,19 @@ fn an_empty_message_id_does_not_identify_a_retry() {
 }
 
 #[test]
+fn bcc_fields_are_removed_in_every_spelling() {
+    let case = case("remove-bcc-headers yes\nremove-header A\nadd-received-header no");
+    for (fields, body) in [
+        ("Bcc: a@x,\r\n\tb@x\r\nBCC:c@x\r\n", ""),
+        ("bcc\t: a@x\r\nResent-BCC :\r\n b@x\r\n", ""),
+        ("stray\r\nResent-Bcc: a@x\r\n", "stray\r\n"),
+    ] {
+        let stored = case.rest(&format!("To: t\r\n{fields}\r\nBcc: text\r\n"));
+        assert_eq!(stored, format!("To: t\r\n\r\n{body}Bcc: text\r\n"), "{fields:?}");
+    }
+}
+
+#[test]
 fn removed_and_omitted_hops_are_counted() {
     let (removes, omits) = ("remove-received-headers yes\n", "add-received-header no\n");
     let two = "Received: inside\r\nReceived: inside\r\n";

@@ -1,5 +1,7 @@
 //! Finds what a configuration lacks that `mtad init` writes. Performs no I/O.
 
+use std::net::Ipv4Addr;
+
 use convoy_config::Config;
 use convoy_config::settings::{AddDate, SourceSettings};
 use convoy_schema::admin::DoctorFinding;
@@ -10,14 +12,35 @@ use super::findings::Check;
 const NAMED_MAX: usize = 5;
 
 pub(super) fn judge(config: &Config) -> Vec<DoctorFinding> {
-    headers(config).into_iter().chain(monitoring(config)).collect()
+    headers(config).into_iter().chain(blind_copies(config)).chain(monitoring(config)).collect()
+}
+
+/// The sources that may relay by SMTP, and that of the pickup directory if there is one.
+fn submitting_sources(config: &Config) -> Vec<SourceSettings> {
+    let pickup = |_| SourceSettings { name: "{pickup}".to_owned(), ..config.pickup_source() };
+    config.relaying_sources().into_iter().chain(config.server.pickup.as_ref().map(pickup)).collect()
+}
+
+/// The recipients of a message must not learn of its blind copies (RFC 5322 3.6.3).
+fn blind_copies(config: &Config) -> Option<DoctorFinding> {
+    let removes_both = |source: &SourceSettings| {
+        let removes = |field| source.remove_headers.iter().any(|it| it.eq_ignore_ascii_case(field));
+        removes("bcc") && removes("resent-bcc")
+    };
+    let api = config.api_source(Ipv4Addr::LOCALHOST.into());
+    (!submitting_sources(config).iter().chain([&*api]).all(removes_both)).then(|| {
+        Check::Headers.warning(
+            "a Bcc or Resent-Bcc field in submitted mail can reach every recipient",
+            "set `remove-bcc-headers yes` at the top level, and let no <source> turn it off",
+        )
+    })
 }
 
 /// A submission server adds `Date` and `Message-ID` (RFC 6409 8.2, 8.3).
 fn headers(config: &Config) -> Option<DoctorFinding> {
     let adds_both =
         |it: &SourceSettings| it.add_message_id_header && it.add_date_header != AddDate::No;
-    let sources = config.relaying_sources();
+    let sources = submitting_sources(config);
     let lacking = sources.iter().filter(|source| !adds_both(source));
     let names = Vec::from_iter(lacking.map(|source| format!("<source {}>", source.name)));
     if names.is_empty() {
@@ -84,11 +107,34 @@ mod tests {
             (relay("{auth}", ""), Some("<source {auth}> can")),
             (relay("10.0.0.0/8", "add-date-header yes\n"), Some("<source 10.0.0.0/8> can")),
             (relay("{auth}", BOTH) + &relay("::1", ""), Some("from <source ::1/128> can")),
+            (source("0/0", BOTH) + "pickup /in /bad\n", Some("from <source {pickup}> can")),
             (source("0/0", BOTH) + &relay("{auth}", "") + &relay("10.0.0.1", ""), Some("gets one")),
         ] {
             let found = headers(&Config::from_text(&text).unwrap()).map(|it| it.detail);
             assert_eq!(found.is_some(), expected.is_some(), "{text}");
             assert!(found.iter().zip(expected).all(|(all, part)| all.contains(part)), "{found:?}");
+        }
+    }
+
+    #[test]
+    fn every_way_of_submission_must_remove_the_bcc_fields() {
+        let source = |name: &str, line: &str| {
+            format!("<source {name}>\nalways-allow-relaying yes\n{line}\n</source>\n")
+        };
+        let (on, by_name) = ("remove-bcc-headers yes\n", "remove-header BCC, Resent-Bcc");
+        for (text, warns) in [
+            (String::new(), true),
+            (format!("{on}pickup /in /bad\n{}", source("{auth}", "remove-header X-A")), false),
+            (format!("{on}{}", source("10/8", "remove-bcc-headers no")), true),
+            (source("127.0.0.1", by_name), false),
+            (source("127.0.0.1", "remove-header Bcc"), true),
+            (source("127.0.0.1", by_name) + "pickup /in /bad\n", true),
+            (
+                source("127.0.0.1", by_name) + &source("{transmissions-api}", "remove-header A"),
+                true,
+            ),
+        ] {
+            assert_eq!(blind_copies(&Config::from_text(&text).unwrap()).is_some(), warns, "{text}");
         }
     }
 

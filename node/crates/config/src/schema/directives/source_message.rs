@@ -1,7 +1,7 @@
 //! Directives of `<source>` that control how a submitted message is processed before it is queued.
 
 use super::shorthand::{BOOLEAN, COUNT, EMAIL, LIMIT, LIST, NAME, SIZE_LIMIT, SOURCE, WORD};
-use crate::schema::directive::{Arg, Directive, Kind};
+use crate::schema::directive::{Arg, Directive, Kind, Scope};
 
 /// Size limits, headers, selection of the virtual MTA and job, and DSNs.
 pub(super) const TABLE: &[Directive] = &[
@@ -193,6 +193,15 @@ pub(super) const TABLE: &[Directive] = &[
         .doc(
             "Remove the Received headers that a message arrives with. An X-Hop-Count header \
              keeps their number, so that max-message-hops still ends a mail loop.",
+        ),
+    Directive::new("remove-bcc-headers", &[Scope::Global, Scope::Source], BOOLEAN)
+        .default("no")
+        .since("convoy 0.6")
+        .example("remove-bcc-headers yes")
+        .doc(
+            "Remove the Bcc and Resent-Bcc headers, which would show the blind recipients to all \
+             others. At the top level, the directive applies to every way of submission, unless \
+             a <source> sets it to no. It is independent of remove-header.",
         ),
     Directive::new(
         "add-date-header",

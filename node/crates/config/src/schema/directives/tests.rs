@@ -21,6 +21,7 @@ const VERSIONS: &[&str] = &[
     "convoy 0.3",
     "convoy 0.4",
     "convoy 0.5",
+    "convoy 0.6",
 ];
 
 fn rows() -> impl Iterator<Item = &'static Directive> {
