@@ -10,6 +10,7 @@ use std::io::{self, Write as _};
 use std::time::Duration;
 
 use convoy_schema::format::shell_word;
+use convoy_schema::suggestion::mtactl;
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
@@ -105,8 +106,8 @@ fn undo(name: &Name, names: &[Name]) -> Option<String> {
         (Kind::Job, Some(tenant)) => format!("job --tenant {}", shell_word(&tenant.text)),
         _ => return None,
     };
-    let name = shell_word(&name.text);
-    Some(format!("the pause applies to later mail; to undo it: mtactl resume {what} {name}"))
+    let command = mtactl(&format!("resume {what} %"), &[&name.text]);
+    Some(format!("the pause applies to later mail; to undo it: {command}"))
 }
 
 fn hint(near: &str) -> String {

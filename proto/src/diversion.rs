@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use crate::format::{plain, time_zoned};
 use crate::objects::{Diversion, DiversionState};
+use crate::suggestion::mtactl;
 
 impl Diversion {
     /// The name of the state in JSON.
@@ -60,7 +61,7 @@ impl Diversion {
             | DiversionState::Ended
             | DiversionState::Unspecified => ("to keep the mail where it is", "disable"),
         };
-        (purpose, plain(&format!("mtactl {verb} diversion '{}' '{}'", self.pool, self.provider)))
+        (purpose, mtactl(&format!("{verb} diversion '%' '%'"), &[&self.pool, &self.provider]))
     }
 
     /// The diversion in the JSON output of `mtactl`.

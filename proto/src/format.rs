@@ -6,6 +6,7 @@ use jiff::tz::TimeZone;
 use crate::admin::{DamagedFile, DeleteProgress, HistoryEventKind, SwitchReply};
 use crate::idn::to_ascii;
 use crate::objects::{Pause, PauseTarget};
+use crate::suggestion::mtactl;
 
 /// Replaces control characters with `?`, because text from a remote host must not control the
 /// terminal.
@@ -115,32 +116,22 @@ pub fn paused_name(pause: &Pause) -> String {
 /// The command that ends a circuit breaker's pause, and no other.
 #[must_use]
 pub fn resume_command(pause: &Pause) -> String {
-    let tenant = pause.tenant.as_deref().map(|name| format!(" --tenant {}", shell_word(name)));
-    let separator = if pause.name.starts_with('-') { " --" } else { "" };
-    let (target, name) = (pause_kind(pause), shell_word(&pause.name));
-    format!("mtactl resume {target}{}{separator} {name}", tenant.unwrap_or_default())
+    let target = pause_kind(pause);
+    match &pause.tenant {
+        Some(tenant) => mtactl(&format!("resume {target} --tenant % %"), &[tenant, &pause.name]),
+        None => mtactl(&format!("resume {target} %"), &[&pause.name]),
+    }
 }
 
 /// The command that deletes the mail that a circuit breaker has paused. `delete` takes patterns and
 /// cannot select mail without a tenant, so where it would match other mail too, this is its help.
 #[must_use]
 pub fn delete_command(pause: &Pause) -> String {
-    let name = pause.name.as_str();
-    let options = match pause.target() {
-        PauseTarget::Job => {
-            vec![("tenant", pause.tenant.as_deref().unwrap_or_default()), ("jobid", name)]
-        }
-        _ => vec![("tenant", name)],
-    };
-    let mut command = "mtactl delete".to_owned();
-    for (option, value) in options {
-        if value.is_empty() || value.contains('*') {
-            return "mtactl delete --help".to_owned();
-        }
-        let separator = if value.starts_with('-') { '=' } else { ' ' };
-        command += &format!(" --{option}{separator}{}", shell_word(value));
+    let tenant = pause.tenant.as_deref().unwrap_or_default();
+    match pause.target() {
+        PauseTarget::Job => mtactl("delete --tenant %name --jobid %name", &[&tenant, &pause.name]),
+        _ => mtactl("delete --tenant %name", &[&pause.name]),
     }
-    command
 }
 
 /// What the diagnosis of a queue adds to a circuit breaker's pause. Empty for other pauses.

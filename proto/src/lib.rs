@@ -15,6 +15,8 @@ pub mod obstacles;
 pub mod powermta;
 pub mod shaping_text;
 pub mod status_text;
+#[doc(hidden)]
+pub mod suggestion;
 pub mod tree;
 pub mod wildcard;
 pub mod xml;

@@ -109,7 +109,8 @@ async fn a_bad_list_is_stopped_early_and_other_mail_is_not() -> Result<()> {
 
     let resume = "mtactl resume job --tenant acme '<i>*'";
     let mail = wait_for(&sink, "ops@ops.test", 1).await?.remove(0);
-    has_all(&mail, &["Subject: circuit breaker lists paused a job", "100% hard bounces", resume])?;
+    has_all(&mail, &["Subject: circuit breaker lists paused a job", "100% hard bounces"])?;
+    ensure!(!mail.contains("mtactl resume"), "{mail}");
     send(node.listeners[0], "<i>*", "held@list.test", 1).await?;
     for (listener, job) in [(0, "<i>2"), (0, ""), (1, "<i>*")] {
         send(node.listeners[listener], job, "free@list.test", 1).await?;

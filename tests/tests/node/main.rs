@@ -60,6 +60,7 @@ mod service_names;
 mod shared_configuration;
 mod small_directives;
 mod sparkpost_client;
+mod suggestions;
 mod support_bundle;
 mod suppression_lists;
 mod tenant_gate;

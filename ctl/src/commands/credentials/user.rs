@@ -1,10 +1,10 @@
 //! The `user` commands, which manage SMTP users.
 
 use clap::{ArgGroup, Args, Subcommand};
-use convoy_schema::format::shell_word;
 use convoy_schema::objects::{
     CreateUserRequest, GetRequest, UpdateUserRequest, User, UserOptions, UserReply,
 };
+use convoy_schema::suggestion::mtactl;
 use serde_json::{Value, json};
 
 use super::password::Password;
@@ -241,12 +241,13 @@ fn shown(account: &Account) -> CommandOutput {
 
 /// A configured user is not restored by a new password, as a stored one is.
 fn revoked(reply: UserReply) -> CommandOutput {
-    let name = reply.user.as_ref().filter(|_| reply.configured).map(|user| shell_word(&user.name));
+    let user = reply.user.as_ref().filter(|_| reply.configured);
+    let command = user.map(|user| mtactl("user restore %", &[&user.name]));
     let mut answer = changed(reply, "Revoked");
-    if let Some(name) = name {
+    if let Some(command) = command {
         answer.message += &plain(&format!(
             " Its queued mail is still sent. After you have changed its password in the \
-             configuration: mtactl user restore {name}"
+             configuration: {command}"
         ));
     }
     answer

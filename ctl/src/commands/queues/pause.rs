@@ -13,6 +13,7 @@ use convoy_schema::jobs::PauseJobRequest;
 use convoy_schema::jobs::jobs_client::JobsClient;
 use convoy_schema::objects::{GetRequest, PauseTarget};
 use convoy_schema::senders::PauseUserRequest;
+use convoy_schema::suggestion::mtactl;
 use serde_json::json;
 
 use self::options::{Pause, PauseOptions, Resume, Schedule, Set};
@@ -235,8 +236,9 @@ pub(crate) async fn suggest_other_vmtas(
 fn hint(pattern: &str, command: &str, state: &str, rows: &[QueueRow]) -> Option<String> {
     let other = rows.iter().find(|row| !row.name.ends_with("/{default}"))?;
     Some(format!(
-        "Other queues of {pattern} {state}, such as {}: mtactl {command} '{pattern}/*'",
-        plain(&other.name)
+        "Other queues of {pattern} {state}, such as {}: {}",
+        plain(&other.name),
+        mtactl(&format!("{command} %"), &[&format!("{pattern}/*")])
     ))
 }
 
@@ -260,7 +262,8 @@ pub(crate) fn print_result(
 /// Renders the confirmation, and the other patterns that still apply to some of the queues.
 fn render(reply: &SwitchReply, said: &str, remedy: &str) -> CommandOutput {
     let still = |pattern: &String| {
-        format!("Some are still held by {pattern}: mtactl {remedy} '{pattern}'\n")
+        let command = mtactl(&format!("{remedy} '%'"), &[pattern]);
+        format!("Some are still held by {pattern}: {command}\n")
     };
     let caveats = caveats(reply).into_iter().map(|sentence| sentence + "\n");
     let unchanged =

@@ -20,6 +20,7 @@ use convoy_schema::controllers::ListedController;
 use convoy_schema::format::{breaker_notes, is_by_breaker, resume_command, shell_word};
 use convoy_schema::objects::{Diversion, Pause};
 use convoy_schema::obstacles::{disabled_sources, exhausted_limits};
+use convoy_schema::suggestion::mtactl;
 use convoy_schema::text_codec::{FailureEvent, OwnFailure};
 use convoy_schema::tree;
 use serde_json::{Value, json};
@@ -232,8 +233,9 @@ fn no_mail_text(pattern: &str, domain: &str) -> String {
         );
     }
     format!(
-        "No mail waits in {pattern}.\nIf it was delivered or bounced: mtactl acct find --rcpt \
-         '*@{domain}' FILE, where `mtactl acct status` names the files\n"
+        "No mail waits in {pattern}.\nIf it was delivered or bounced: {}, where `mtactl acct \
+         status` names the files\n",
+        mtactl("acct find --rcpt % FILE", &[&format!("*@{domain}")])
     )
 }
 
@@ -270,7 +272,9 @@ fn explain_queue(row: &QueueRow, asked: &str, found: &QueueDetails) -> String {
     if row.mode() == QueueMode::Backoff {
         line(match row.avoids_retry() {
             true => queues::backoff(row),
-            false => format!("{}: mtactl set queue --mode=normal {queue}", queues::backoff(row)),
+            false => {
+                queues::backoff(row) + ": " + &mtactl("set queue --mode=normal %", &[&row.name])
+            }
         });
     }
     explain_limits(row, found, &mut line);
@@ -286,7 +290,10 @@ fn explain_queue(row: &QueueRow, asked: &str, found: &QueueDetails) -> String {
             && row.known_cause().is_none()
             && state.is_none_or(may_be_unreachable)
         {
-            line(format!("can its servers be reached? mtactl resolve {queue} --connect"));
+            line(format!(
+                "can its servers be reached? {}",
+                mtactl("resolve % --connect", &[&queue])
+            ));
         }
     }
     text
@@ -317,10 +324,8 @@ fn explain_limits(row: &QueueRow, found: &QueueDetails, mut line: impl FnMut(Str
     for one in disabled_sources(&row.name, &found.disabled) {
         let (source, reason) = (&one.source, plain(&one.reason));
         let when = if row.must_await_unblocking(one) { "; only after delisting" } else { "" };
-        line(format!(
-            "{source} is disabled: {reason}{when}: mtactl enable source {source} '{}'",
-            one.queues
-        ));
+        let command = mtactl("enable source % '%'", &[source, &one.queues]);
+        line(format!("{source} is disabled: {reason}{when}: {command}"));
     }
     for limit in exhausted_limits(&row.name, &found.limits.rows) {
         let amount = limits::amount(limit, limit.limit);

@@ -83,11 +83,21 @@ fn colour(level: i32) -> Style {
 }
 
 /// Breaks `text` at spaces into lines of at most `width` characters, where its words allow that.
+/// A command in backticks stays on one line, or is left out.
 fn wrap(text: &str, width: u16, style: Style) -> Vec<Line<'static>> {
     let mut lines: Vec<String> = Vec::new();
-    for word in text.split(' ') {
+    let (mut rest, mut is_command) = (text, false);
+    let is_break = |c: char| {
+        is_command = rest.starts_with("`mtactl ") || (is_command && c != '`');
+        rest = &rest[c.len_utf8()..];
+        c == ' ' && !is_command
+    };
+    let columns = |text: &str| Line::from(text).width();
+    for word in text.split(is_break) {
+        let is_cut = word.contains("`mtactl ") && columns(word) > usize::from(width);
+        let word = if is_cut { "(widen the window for the command)" } else { word };
         match lines.last_mut() {
-            Some(line) if line.chars().chain(word.chars()).count() < usize::from(width) => {
+            Some(line) if columns(line) + columns(word) < usize::from(width) => {
                 line.extend([" ", word]);
             }
             _ => lines.push(word.to_owned()),

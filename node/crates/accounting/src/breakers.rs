@@ -197,10 +197,14 @@ fn notification(trip: &BreakerTrip) -> (String, Vec<String>) {
     let (target, name) = (pause_target(pause.target()), paused_name(&pause));
     let (did, advice) = match trip.pauses {
         true => {
-            let (delete, resume) = (delete_command(&pause), resume_command(&pause));
+            // Once this pause has ended, such a name is a pattern that resumes other jobs.
+            let resume = match pause.name.contains('*') {
+                true => "see mtactl top".to_owned(),
+                false => resume_command(&pause),
+            };
             let choices = [
                 format!("Its mail stays queued. To send it: {resume}"),
-                format!("To delete it instead: {delete}"),
+                format!("To delete it instead: {}", delete_command(&pause)),
             ];
             ("paused", choices.to_vec())
         }

@@ -55,7 +55,7 @@ impl Service {
         let finding = HealthFinding {
             name: "Test".to_owned(),
             level: HealthLevel::Warning.into(),
-            evidence: "an operator ran `mtactl notify test`; no action is needed".to_owned(),
+            evidence: "an operator ran mtactl notify test; no action is needed".to_owned(),
             since_ms: self.ports.meta.now().0,
             ..HealthFinding::default()
         };

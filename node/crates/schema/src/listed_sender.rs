@@ -1,7 +1,8 @@
 //! The words in which `mtactl`, the console and the metrics describe a top sender.
 
-use crate::format::{plain, shell_word, time};
+use crate::format::{plain, time};
 use crate::senders::{Sender, SenderKind};
+use crate::suggestion::mtactl;
 
 impl SenderKind {
     /// The name that operators and scripts use.
@@ -63,11 +64,11 @@ impl Sender {
     /// What to do next if its mail is spam: stop the submissions, then the queued mail.
     #[must_use]
     pub fn next_step(&self) -> String {
-        let name = shell_word(&self.name);
+        let name = &self.name;
         plain(&match (self.kind(), self.stopped) {
-            (SenderKind::User, false) => format!("mtactl user revoke {name}"),
-            (SenderKind::User, true) => format!("mtactl delete --user {name} --dry-run"),
-            (SenderKind::ApiKey, false) => format!("mtactl apikey revoke {name}"),
+            (SenderKind::User, false) => mtactl("user revoke %", &[name]),
+            (SenderKind::User, true) => mtactl("delete --user %name --dry-run", &[name]),
+            (SenderKind::ApiKey, false) => mtactl("apikey revoke %", &[name]),
             (SenderKind::ApiKey, true) if self.tenant.is_empty() => "mtactl show jobs".to_owned(),
             (SenderKind::ApiKey, true) => format!("mtactl list --tenant {}", self.tenant),
             (SenderKind::Tenant, false) => format!("mtactl tenant suspend {name}"),

@@ -3,10 +3,12 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use convoy_schema::admin::{Filter, HistoryEvent, HistoryEventKind as Kind, ListRow, Timeline};
 use convoy_schema::backlog::QueueState;
 use convoy_schema::format::{history_event, pause, shell_word};
+use convoy_schema::suggestion::mtactl;
 use convoy_schema::waves::Wave;
 use convoy_schema::{idn, tree};
 use serde_json::{Value, json};
@@ -90,7 +92,7 @@ impl Group<'_> {
         if filter.queue.is_empty() {
             filter.queue.clone_from(queue);
         }
-        format!("until it is released: mtactl list{} --maxitems 0 --release", options(&filter))
+        format!("until it is released: {}", list_command(&filter, " --release"))
     }
 
     pub(super) fn text(&self) -> String {
@@ -102,8 +104,8 @@ impl Group<'_> {
     }
 }
 
-/// The options of `list` for `filter`, each after a space.
-pub(super) fn options(filter: &Filter) -> String {
+/// The command that lists all mail of `filter`, followed by the fixed words `rest`.
+pub(super) fn list_command(filter: &Filter, rest: &str) -> String {
     let age = match filter.older_than_ms / 1000 {
         0 => String::new(),
         seconds => format!("{seconds}s"),
@@ -112,8 +114,10 @@ pub(super) fn options(filter: &Filter) -> String {
     let names = ["queue", "sender", "rcpt", "tenant", "user", "job", "envid", "older-than"];
     let all = names.into_iter().zip([queue, orig, rcpt, tenant, user, job_id, env_id, &age]);
     let given = all.filter(|(_, value)| !value.is_empty());
-    let words = given.map(|(name, value)| format!(" --{name} {}", shell_word(value)));
-    words.chain(filter.unknown.then(|| " --unknown".to_owned())).collect()
+    let (options, values): (String, Vec<&dyn Display>) =
+        given.map(|(name, value)| (format!(" --{name} %"), value as &dyn Display)).unzip();
+    let unknown = if filter.unknown { " --unknown" } else { "" };
+    mtactl(&format!("list{options}{unknown} --maxitems 0{rest}"), &values)
 }
 
 fn first_line(mail: &Mail, groups: &[Group<'_>]) -> String {
@@ -217,20 +221,20 @@ fn history_lines(mail: &Mail) -> Vec<String> {
         lines.extend(bounced.next().map(|event| format!("    latest bounce: {}", event.reply)));
     }
     if !found.next_page_token.is_empty() || (mail.subject.is_bulk() && !mail.is_empty()) {
-        lines.push(format!("For more: mtactl history {}", history_option(&mail.subject)));
+        lines.push(format!("For more: {}", history_command(&mail.subject)));
     }
     lines.extend((!found.warning.is_empty()).then(|| format!("Warning: {}.", found.warning)));
     lines
 }
 
-fn history_option(subject: &Subject) -> String {
+fn history_command(subject: &Subject) -> String {
     let option = match subject {
         Subject::Recipient(_) => "rcpt",
         Subject::Message(_) => "message-id",
         Subject::Job(_) => "job",
         Subject::Tenant(_) => "tenant",
     };
-    format!("--{option} {}", shell_word(subject.parts().1))
+    mtactl(&format!("history --{option} %"), &[&subject.parts().1])
 }
 
 fn group_data(group: &Group<'_>) -> Value {

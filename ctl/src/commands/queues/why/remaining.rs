@@ -114,8 +114,7 @@ async fn of_recipients(connection: &Connection, filter: Filter) -> Result<Vec<St
         lines.extend(groups().flat_map(|group| describe(state, group)));
     }
     if end.more || groups.len().max(queues.len()) > most {
-        let options = answer::options(&filter);
-        lines.push(format!("not all mail was examined: mtactl list{options} --maxitems 0"));
+        lines.push(format!("not all mail was examined: {}", answer::list_command(&filter, "")));
     }
     lines.extend(missing::text(&end.missing).lines().map(str::to_owned));
     Ok(lines)

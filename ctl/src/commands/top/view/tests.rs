@@ -172,3 +172,14 @@ fn without_colour_the_banner_still_stands_out() {
     assert!(buffer.content.iter().all(|cell| (cell.fg, cell.bg) == (Color::Reset, Color::Reset)));
     assert!(buffer[(79, 0)].modifier.contains(Modifier::REVERSED));
 }
+
+#[test]
+fn a_command_is_on_one_line_or_left_out() {
+    let command = "`mtactl resume job --tenant shop '\u{6625} ; b'`";
+    for width in 36..70 {
+        let lines = wrap(&format!("a 'job' is paused: run {command} now"), width, Style::new());
+        assert!(lines.iter().all(|line| line.width() <= usize::from(width)));
+        let has = |part: &str| lines.iter().any(|line| line.to_string().contains(part));
+        assert_eq!([has(command), has("mtactl")], [width >= 42; 2], "{width}");
+    }
+}

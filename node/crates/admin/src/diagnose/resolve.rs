@@ -13,6 +13,7 @@ use convoy_config::model::rollups::is_rollup;
 use convoy_config::settings::{DeliveryType, RouteHost, RouteTarget};
 use convoy_dns::{DnsError, Mx, Resolve, search};
 use convoy_schema::admin as proto;
+use convoy_schema::suggestion::mtactl;
 use convoy_state::meta::queue_pattern::QueuePattern;
 use futures_util::future::{BoxFuture, select_all};
 use futures_util::stream::BoxStream;
@@ -216,7 +217,9 @@ async fn resolve_route(
             let host = &to.url.host;
             addresses(reporter, host, search::service_addresses(dns, host).boxed()).await?;
             let queue = &route.visit.queue;
-            reporter.fact(format!("the next post is shown by mtactl trace {queue}")).await?;
+            reporter
+                .fact(format!("the next post is shown by {}", mtactl("trace %", &[&queue])))
+                .await?;
         }
         return Ok(());
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use convoy_base::clock::Timestamp;
 use convoy_schema::admin::HealthFinding;
 use convoy_schema::event_formats::time;
+use convoy_schema::finding::Kind;
 use convoy_schema::format::{plain, time_zoned};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -22,6 +23,25 @@ fn public(text: &str) -> String {
     let words = text.split(' ').map(|word| if word.contains('@') { "***" } else { word });
     let text = plain(&words.collect::<Vec<_>>().join(" "));
     text[..text.floor_char_boundary(MAX_TEXT_BYTES)].to_owned()
+}
+
+/// A text that may have a name, which must not look like a suggested command.
+fn prose(text: &str) -> String {
+    public(text).replace('`', "'")
+}
+
+/// The next step, unless masking or the markup of a chat or of Alertmanager's receivers could
+/// change its command. The finding may come from an older node, so the step is judged as a whole.
+fn next_step(finding: &HealthFinding) -> String {
+    let (step, shown) = (&finding.next_step, public(&finding.next_step));
+    let is_inert = |c: char| c.is_alphanumeric() || " `'-_.,:;/=+*%{}()".contains(c);
+    // Once a breaker's pause has ended, a name with `*` is a pattern that resumes other jobs.
+    let may_select_others = finding.is(Kind::BreakerTripped) && step.contains('*');
+    let is_whole = shown == *step && step.chars().all(is_inert) && !step.contains("  ");
+    match (is_whole && !may_select_others) || !step.contains("mtactl ") {
+        true => shown,
+        false => "see the next step in `mtactl top`".to_owned(),
+    }
 }
 
 /// A subject as a label. A label identifies an alert or a series, so a hash tells apart the
@@ -52,15 +72,15 @@ pub(super) fn lines(notification: &Notification) -> Vec<String> {
     let named = |it: &HealthFinding| {
         let is_reporter = is_about_quorum(it) && !it.subject.is_empty();
         let role = if is_reporter { "reported by " } else { "" };
-        public(format!("{} {role}{}", it.name, it.subject).trim_end())
+        prose(format!("{} {role}{}", it.name, it.subject).trim_end())
     };
     let mut lines = Vec::new();
     for finding in &notification.begun {
         let (level, since) = (finding.severity().to_uppercase(), time_zoned(finding.since_ms));
         lines.push(format!("{level} {}, since {since}", named(finding)));
-        lines.push(format!("  {}", public(&finding.evidence)));
+        lines.push(format!("  {}", prose(&finding.evidence)));
         if !finding.next_step.is_empty() {
-            lines.push(format!("  Next: {}", public(&finding.next_step)));
+            lines.push(format!("  Next: {}", next_step(finding)));
         }
     }
     lines.extend(notification.ended.iter().map(|finding| format!("ENDED {}", named(finding))));
@@ -97,8 +117,8 @@ pub(super) fn alerts(
                 "cluster": cluster,
             },
             "annotations": {
-                "summary": public(&finding.evidence),
-                "description": public(&finding.next_step),
+                "summary": prose(&finding.evidence),
+                "description": next_step(finding),
             },
             "startsAt": time(finding.since_ms.min(end.0)),
             "endsAt": time(end.0),
@@ -111,8 +131,6 @@ pub(super) fn alerts(
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::finding::Kind;
-
     use super::*;
 
     #[test]
@@ -137,6 +155,23 @@ mod tests {
         let [ann, bob, app] = [0_usize, 1, 2].map(|at| &posted[at]["labels"]["subject"]);
         assert_ne!(ann, bob);
         assert_eq!(app.as_str(), Some("user app"));
+    }
+
+    #[test]
+    fn a_command_is_whole_or_left_out_in_every_form() {
+        let long = "a".repeat(600);
+        let changed = ["a@b ; c", "a&b", "<a>", "a](b", "a  b", "a\nb", "*", "a\u{a0}b", &long];
+        for name in changed.into_iter().chain(["Spring sale; day 2"]) {
+            let step = format!("run `mtactl resume job '{name}'`");
+            let finding = Kind::BreakerTripped.of("job `id`", "job `id`").with_step(&step);
+            let all = Notification { begun: vec![finding], ..Notification::default() };
+            let posted = alerts("c", &all, Timestamp(1), Timestamp(1))[0]["annotations"].clone();
+            for form in [chat("mta", &all).to_string(), posted.to_string(), lines(&all).concat()] {
+                let is_kept = !changed.contains(&name);
+                assert_eq!([form.contains("resume"), form.contains(&step)], [is_kept; 2], "{form}");
+                assert!(!form.contains("`id`"), "{form}");
+            }
+        }
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::collections::HashMap;
 
 use convoy_schema::admin::{FindingStart, HealthFinding, HealthLevel};
 use convoy_schema::finding::Area;
+use convoy_schema::format::plain;
 
 /// The most findings of one name that have an entry of their own.
 const NAMED_MAX: usize = 50;
@@ -46,6 +47,10 @@ fn harm(one: &HealthFinding) -> (bool, u64, i32, bool, bool) {
 
 fn with_step(one: HealthFinding) -> HealthFinding {
     let step = match one.area() {
+        // In a command, this name would end the backticks early or not be shown as it is.
+        Some(Area::Sending) if one.subject.contains('`') || plain(&one.subject) != one.subject => {
+            "see `mtactl show pauses` and `mtactl show senders`".to_owned()
+        }
         _ if !one.next_step.is_empty() => one.next_step.clone(),
         Some(Area::Cluster) => "see the groups and members in `mtactl cluster status`".to_owned(),
         Some(_) | None => "run `mtactl doctor`".to_owned(),

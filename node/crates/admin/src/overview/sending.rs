@@ -10,7 +10,8 @@ use convoy_config::settings::DeliveryType;
 use convoy_schema::admin::HealthFinding;
 use convoy_schema::finding::Kind;
 use convoy_schema::format::{is_by_breaker, resume_command};
-use convoy_schema::senders::{ListSendersRequest, Sender};
+use convoy_schema::senders::{ListSendersRequest, Sender, SenderKind};
+use convoy_schema::suggestion::mtactl;
 
 use crate::ports::listings::Listings;
 use crate::ports::{Ports, SourcePlace};
@@ -66,9 +67,9 @@ pub(super) fn stranded(ports: &Ports) -> Vec<HealthFinding> {
     }
     let finding = |(vmta, recipients): (String, u64)| {
         let (fault, step) = if config.vmtas.contains_key(&vmta) {
+            let command = mtactl("schedule %", &[&format!("*/{vmta}")]);
             let step = format!(
-                "add the address to a node or correct smtp-source-host, then run \
-                 `mtactl schedule '*/{vmta}'`"
+                "add the address to a node or correct smtp-source-host, then run `{command}`"
             );
             ("has no source address on a node that is up", step)
         } else {
@@ -141,7 +142,8 @@ pub(super) async fn unusual_senders(ports: &Ports) -> Vec<HealthFinding> {
     let finding = |one: &Sender| {
         let finding =
             Kind::SenderUnusual.of(format!("{} {}", one.kind().name(), one.name), one.finding());
-        let step = format!("if it is spam: {}", one.next_step());
+        let mark = if one.kind() == SenderKind::Client { "" } else { "`" };
+        let step = format!("if it is spam: {mark}{}{mark}", one.next_step());
         finding.since(one.unusual_since_ms).with_step(&step)
     };
     senders.iter().filter(|one| one.is_unusual() && !one.stopped).map(finding).collect()

@@ -12,8 +12,9 @@ use convoy_message::sender_domains::SenderDomains;
 use convoy_message::{Origin, Outcome, Recipient};
 use convoy_schema::admin as proto;
 use convoy_schema::backlog::{Cause, QueueState};
-use convoy_schema::format::{is_by_breaker, shell_word};
+use convoy_schema::format::is_by_breaker;
 use convoy_schema::shaping::{Scope as ControllerScope, ScopedController};
+use convoy_schema::suggestion::mtactl;
 use convoy_schema::text_codec::{NEXT_ATTEMPT, RESUMED};
 use convoy_schema::waves::Wave;
 use convoy_state::activity::Activity;
@@ -390,7 +391,7 @@ fn why_not_now(
         let mut groups = around.state.iter().flat_map(|state| &state.waiting);
         let due = groups.find(|it| matches!(it.cause(), Cause::Unreachable | Cause::NoSource));
         let due = due.filter(|it| !must_wait && !it.command.is_empty());
-        let command = due.map_or_else(|| format!("mtactl why {queue}"), |it| it.command.clone());
+        let command = due.map_or_else(|| mtactl("why %", &[queue]), |it| it.command.clone());
         let error = error.map(|(_, text)| format!(" ({text})")).unwrap_or_default();
         return format!("until its queue is tried again at {until}{error}: {command}");
     }
@@ -426,13 +427,11 @@ pub(crate) fn waiting_for(
     let (queue, command) = (&recipient.queue, &group.command);
     match group.cause() {
         Cause::Held => {
-            let address = shell_word(&recipient.address.to_string());
+            let command =
+                mtactl("list --queue % --rcpt %name --release", &[queue, &recipient.address]);
             let reason = first_hold(stored, waiting).map(|it| format!(" ({it})"));
             let reason = reason.unwrap_or_default();
-            format!(
-                "until it is released{reason}: mtactl list --queue {queue} --rcpt {address} \
-                 --release"
-            )
+            format!("until it is released{reason}: {command}")
         }
         Cause::QueuePaused => format!("until its queue {RESUMED}: {command}"),
         Cause::JobPaused => {
@@ -450,13 +449,13 @@ pub(crate) fn waiting_for(
         Cause::Throttled => for_controller(&group.subject, recipient),
         Cause::Wave => format!("for the end of refusal wave {}: mtactl wave list", group.subject),
         // Whether an early retry would do harm depends on the replies to the whole queue.
-        Cause::Retry => format!("for its {NEXT_ATTEMPT}: mtactl why {queue}"),
+        Cause::Retry => format!("for its {NEXT_ATTEMPT}: {}", mtactl("why %", &[queue])),
         Cause::Unspecified
         | Cause::Sending
         | Cause::Limit
         | Cause::NoSource
         | Cause::Unreachable => {
-            format!("for its queue to send it: mtactl why {queue}")
+            format!("for its queue to send it: {}", mtactl("why %", &[queue]))
         }
     }
 }

@@ -10,6 +10,7 @@ use std::sync::LazyLock;
 
 use convoy_base::id::{Peer, Role};
 use convoy_schema::admin::{self, domain_item, queue_item};
+use convoy_schema::text_codec::Wait;
 use convoy_schema::{
     backlog, controllers, delays, lookups, objects, shaping, warmup, waves, webhooks,
 };
@@ -69,12 +70,27 @@ pub(crate) trait Redact {
 impl Redact for String {
     fn redact(&mut self) {
         let parts = local_parts(self);
-        let masked = LOCAL_PART.replace_all(self, "***$1").into_owned();
         let mask = |word: &Captures<'_>| {
             let is_local_part = parts.contains(&word[0].to_lowercase());
             if is_local_part { "***".to_owned() } else { word[0].to_owned() }
         };
-        *self = WORD.replace_all(&masked, mask).into_owned();
+        let masked = |text: &str| {
+            WORD.replace_all(&LOCAL_PART.replace_all(text, "***$1"), mask).into_owned()
+        };
+        // A masked command could lose a quote or select other mail, so it is left out.
+        let (whole, statement) = (masked(self), Wait::of(self).1);
+        *self = if whole.ends_with(&self[statement.len()..]) { whole } else { masked(statement) };
+    }
+}
+
+/// A next step names no recipient, and stays whole.
+impl Redact for admin::HealthFinding {
+    fn redact(&mut self) {
+        self.evidence.redact();
+        match self.next_step.clone().as_str() {
+            "" => self.text.redact(),
+            step => *self = std::mem::take(self).with_step(step),
+        }
     }
 }
 
@@ -111,12 +127,11 @@ macro_rules! redacted {
 redacted! {
     admin::AcctRow: rcpt, diag;
     admin::Advice: reply, summary, steps, urls;
-    admin::AdviceStep: text, command;
+    admin::AdviceStep: text;
     admin::ClusterStatusReply: all_findings;
     admin::DisabledSource: reason;
     admin::DisabledSourcesReply: sources, diversions;
     admin::DomainRow: last_error;
-    admin::HealthFinding: text, evidence;
     admin::HistoryEvent: remote, reply;
     admin::HistoryReply: timelines;
     admin::MessageReply: orig, env_id, recipients, outcomes;
@@ -211,6 +226,24 @@ mod tests {
             text.redact();
             assert_eq!(text, expected);
         }
+    }
+
+    #[test]
+    fn a_command_is_whole_or_left_out() {
+        for (text, expected) in [
+            ("waits: mtactl resume job 'a@b ; c'", "waits"),
+            ("waits: mtactl resume job 'mtactl@b ; c'", "waits"),
+            ("<why@b> is full: mtactl why b", "<***@b> is full"),
+            ("<ann@b> is full: mtactl why b", "<***@b> is full: mtactl why b"),
+        ] {
+            let mut text = text.to_owned();
+            text.redact();
+            assert_eq!(text, expected);
+        }
+        let kind = convoy_schema::finding::Kind::BreakerTripped;
+        let mut finding = kind.of("", "550 ann@b").with_step("run `mtactl resume job 'a@b ; c'`");
+        finding.redact();
+        assert_eq!(finding.text, "550 ***@b; next: run `mtactl resume job 'a@b ; c'`");
     }
 
     #[test]

@@ -34,11 +34,12 @@ impl Config {
             true => self.vmtas.keys().filter(|name| *name != DEFAULT_VMTA).take(2).collect(),
             false => self.pools.keys().take(2).collect(),
         };
+        let quoted = |word: &str| format!("'{}'", word.replace('\'', r"'\''"));
         let target = match targets[..] {
             [] => format!("'{DEFAULT_VMTA}'"),
-            [only] => format!("'{only}'"),
+            [only] => quoted(only),
             _ => "VMTA".to_owned(),
         };
-        format!("mtactl reroute --queue '*/{vmta}' --to {target}")
+        format!("mtactl reroute --queue {} --to {target}", quoted(&format!("*/{vmta}")))
     }
 }

@@ -7,11 +7,14 @@ use convoy_base::id::{MessageId, QueueName};
 use convoy_config::Config;
 use convoy_message::address::Address;
 use convoy_message::received;
+use convoy_schema::suggestion::mtactl;
 use convoy_state::model::Submission;
 
 use crate::outcome::dsns::internal_envelope;
 
-/// Maximum characters per line of text (RFC 5322 2.1.1 allows 998 octets).
+/// A paragraph is broken only if RFC 5322 2.1.1 requires it, because it may have a command.
+const LINE_MAX_BYTES: usize = 998;
+/// The characters in each line of a paragraph that is broken.
 const LINE_MAX: usize = 200;
 
 /// Builds the emails about a queue, with `what` in their subject. `text` may quote a remote server.
@@ -24,7 +27,7 @@ pub(super) fn mails(
 ) -> Vec<Submission> {
     let paragraphs = [
         format!("Queue {queue}: {text}"),
-        format!("Its state now: mtactl show queues {queue} --mode-events"),
+        format!("Its state now: {}", mtactl("show queues % --mode-events", &[queue])),
     ];
     operator_mails(config, to, &format!("{queue}: {what}"), &paragraphs, now)
 }
@@ -75,7 +78,8 @@ fn compose(
     for paragraph in paragraphs {
         mail += "\r\n";
         let characters: Vec<char> = paragraph.replace(char::is_control, " ").chars().collect();
-        for line in characters.chunks(LINE_MAX) {
+        let width = if paragraph.len() <= LINE_MAX_BYTES { LINE_MAX_BYTES } else { LINE_MAX };
+        for line in characters.chunks(width) {
             mail.extend(line);
             mail += "\r\n";
         }

@@ -9,6 +9,7 @@ use convoy_base::id::QueueName;
 use convoy_config::settings::{DeliveryType, SourceHost};
 use convoy_dns::mx_cache::routed_by;
 use convoy_schema::admin::{DoctorFinding, DoctorStatus, ResolveStep, StepKind};
+use convoy_schema::suggestion::mtactl;
 use convoy_schema::text_codec::NO_SOURCE;
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
@@ -301,7 +302,8 @@ fn judge(
     let kind = if origin.is_relayed { "the smart host " } else { "" };
     let from = hop.local.map(|local| format!(" from {local}")).unwrap_or_default();
     let host = format!("{kind}{} ({})", hop.host, hop.address);
-    let details = format!("`mtactl resolve '{queue}' --connect` shows the whole session");
+    let details =
+        format!("`{}` shows the whole session", mtactl("resolve '%' --connect", &[&queue]));
     let refusal = format!("look up the reply in the receiver's postmaster pages; {details}");
     let why = match (greeting, problem) {
         (Some(greeting), _) if !greeting.starts_with('2') => {

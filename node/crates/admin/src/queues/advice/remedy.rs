@@ -4,6 +4,7 @@ use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_config::model::reply_table::{Cause, Reading, Scope};
 use convoy_schema::admin::{Advice, AdviceKind, AdviceStep, QueueMode, QueueRow};
+use convoy_schema::suggestion::mtactl;
 
 /// The advice for a reading in a queue, without the parts that come from the reply.
 pub(super) fn for_reading(config: &Config, reading: Reading, row: &QueueRow) -> Advice {
@@ -102,16 +103,15 @@ fn steps(
     is_shaped: bool,
 ) -> Vec<AdviceStep> {
     let vmta = &queue.vmta;
-    let preflight = |text| step(text, &format!("mtactl preflight MESSAGE.eml --vmta {vmta}"));
+    let preflight = |text| step(text, &mtactl("preflight MESSAGE.eml --vmta %", &[vmta]));
     let lower = |directive| match is_shaped {
         true => step(
             "see how adaptive shaping has reacted",
             &format!("mtactl show shaping {} --history", queue.domain),
         ),
-        false => step(
-            &format!("if this recurs, lower {directive}"),
-            &format!("mtactl show limits {queue}"),
-        ),
+        false => {
+            step(&format!("if this recurs, lower {directive}"), &mtactl("show limits %", &[queue]))
+        }
     };
     let find_job = || step("find the job that causes it, and pause it", "mtactl show jobs");
     let check_rules = || preflight("check that the mail meets the rules for bulk senders");
@@ -139,7 +139,7 @@ fn steps(
         AdviceKind::Authentication => vec![preflight("find the record or directive to change")],
         AdviceKind::ReverseDns => vec![step(
             "find the address whose records are wrong",
-            &format!("mtactl check sources {vmta}"),
+            &mtactl("check sources %", &[vmta]),
         )],
         AdviceKind::DomainListed => {
             vec![find_job(), step("ask the operator of the list to remove the domain", "")]
@@ -147,11 +147,11 @@ fn steps(
         AdviceKind::AddressBlocked => vec![
             step(
                 "look the address up, and ask the provider or the list to remove it",
-                &format!("mtactl check sources {vmta} --blocklist zen.spamhaus.org"),
+                &mtactl("check sources % --blocklist zen.spamhaus.org", &[vmta]),
             ),
             step(
                 "meanwhile, reroute only mail that did not cause the block",
-                &format!("mtactl reroute --queue {queue} --job JOB --to VMTA"),
+                &mtactl("reroute --queue % --job JOB --to VMTA", &[queue]),
             ),
         ],
     }

@@ -5,7 +5,8 @@ use convoy_base::clock::Timestamp;
 use convoy_message::schedule::ScheduleState;
 use convoy_message::{Envelope, Recipient};
 use convoy_schema::backlog::{Cause, Waiting};
-use convoy_schema::format::{resume_command, shell_word};
+use convoy_schema::format::resume_command;
+use convoy_schema::suggestion::mtactl;
 use convoy_schema::text_codec::{WAVE_HELD, WAVE_UNTRIED};
 use convoy_schema::waves::Wave;
 use convoy_state::meta::own_pauses::OwnMail;
@@ -68,8 +69,7 @@ fn paused(envelope: &Envelope, recipient: &Recipient, pauses: &PauseMatcher) -> 
         return Some(queue_pause(pattern.to_string(), 1));
     }
     if let Some(job) = pauses.job_paused_by(envelope.job.as_deref().unwrap_or_default()) {
-        let command = format!("mtactl resume job '{}'", job.replace('\'', r"'\''"));
-        return pause(Cause::JobPaused, job, command);
+        return pause(Cause::JobPaused, job, mtactl("resume job '%'", &[&job]));
     }
     if let Some(tripped) = pauses.tripped_job(envelope) {
         return pause(Cause::JobPaused, &tripped.name, resume_command(&tripped));
@@ -85,12 +85,12 @@ fn paused(envelope: &Envelope, recipient: &Recipient, pauses: &PauseMatcher) -> 
         return pause(Cause::JobPaused, &subject, format!("mtactl tenant show {tenant}"));
     }
     let user = pauses.user_paused_by(envelope)?;
-    pause(Cause::UserPaused, user, format!("mtactl resume user {}", shell_word(user)))
+    pause(Cause::UserPaused, user, mtactl("resume user %", &[&user]))
 }
 
 /// The group of recipients whose queue or domain `pattern` pauses.
 pub(super) fn queue_pause(pattern: String, recipients: u64) -> Waiting {
-    let command = format!("mtactl resume queue '{pattern}'");
+    let command = mtactl("resume queue '%'", &[&pattern]);
     Waiting { subject: pattern, command, ..group(Cause::QueuePaused, recipients) }
 }
 

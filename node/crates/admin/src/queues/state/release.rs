@@ -4,6 +4,7 @@
 use convoy_schema::backlog::{Cause, Limit, LimitKind, Waiting};
 use convoy_schema::controllers::ControllerScope;
 use convoy_schema::format::shell_word;
+use convoy_schema::suggestion::mtactl;
 
 use super::facts::{Facts, Source};
 
@@ -36,11 +37,11 @@ pub(super) fn add(group: &mut Waiting, limit: Option<&Limit>, facts: &Facts) {
 fn of_queue(cause: Cause, limit: Option<&Limit>, facts: &Facts) -> (Vec<String>, bool) {
     let (queue, mut steps) = (&facts.queue, Vec::new());
     if cause != Cause::Limit {
-        let enable = |it: &Source| format!("mtactl enable source {} {queue}", it.address);
+        let enable = |it: &Source| mtactl("enable source % %", &[&it.address, queue]);
         steps.extend(facts.disabled.iter().map(enable));
     }
     if limit.is_some_and(|limit| limit.name.starts_with("backoff-")) {
-        steps.push(format!("mtactl set queue --mode=normal {queue}"));
+        steps.push(mtactl("set queue --mode=normal %", &[queue]));
     }
     let overrules_reply = facts.is_restricted_by_reply && !steps.is_empty();
     let sources = if facts.sources.is_empty() { &facts.disabled } else { &facts.sources };
@@ -58,8 +59,8 @@ fn of_queue(cause: Cause, limit: Option<&Limit>, facts: &Facts) -> (Vec<String>,
         });
     }
     match cause {
-        Cause::Unreachable => steps.push(format!("mtactl schedule {queue}")),
-        Cause::Retry => steps.push(format!("mtactl schedule {queue} --retry-recipients")),
+        Cause::Unreachable => steps.push(mtactl("schedule %", &[queue])),
+        Cause::Retry => steps.push(mtactl("schedule % --retry-recipients", &[queue])),
         _ => {}
     }
     (steps, facts.avoids_retry || overrules_reply || is_shaped)

@@ -2,6 +2,7 @@
 
 use convoy_base::clock::Timestamp;
 use convoy_schema::backlog::{Cause, Limit, LimitKind, QueueCensus, Waiting};
+use convoy_schema::suggestion::mtactl;
 
 use super::facts::Facts;
 
@@ -16,7 +17,7 @@ pub(super) fn of(
     facts: &Facts,
 ) -> (String, String) {
     let (queue, subject, until) = (&facts.queue, &group.subject, Timestamp(group.until_ms));
-    let (list, why) = (format!("mtactl list --queue '{queue}'"), format!("mtactl why '{queue}'"));
+    let (list, why) = (mtactl("list --queue '%'", &[queue]), mtactl("why '%'", &[queue]));
     if let (Cause::Unreachable | Cause::Retry, Some(address)) = (group.cause(), facts.absent) {
         let text = format!("for the source address {address}, which no running node has");
         return (text, "mtactl doctor".to_owned());
@@ -31,7 +32,7 @@ pub(super) fn of(
         Cause::Limit => due(limit, census, facts),
         Cause::NoSource => (
             "for a source address, because none is enabled".to_owned(),
-            format!("mtactl show disabled sources {queue}"),
+            mtactl("show disabled sources %", &[queue]),
         ),
         Cause::Unreachable | Cause::Retry if facts.reroute.is_some() => (
             "for a virtual MTA that is no longer configured".to_owned(),
@@ -85,11 +86,11 @@ fn due(limit: Option<&Limit>, census: &QueueCensus, facts: &Facts) -> (String, S
                     0 => "for a connection".to_owned(),
                     open => format!("behind the mail on {open} connection(s)"),
                 };
-                (text, format!("mtactl trace {}", facts.queue))
+                (text, mtactl("trace %", &[&facts.queue]))
             }
         };
     };
-    let (text, show_limits) = (limit.text(), format!("mtactl show limits '{}'", limit.queue));
+    let (text, show_limits) = (limit.text(), mtactl("show limits '%'", &[&limit.queue]));
     match limit.kind() {
         LimitKind::Shaping => (format!("for {text}"), show_shaping(facts)),
         LimitKind::Rate | LimitKind::Unspecified => (format!("for {text}"), show_limits),
