@@ -14,6 +14,7 @@ use convoy_base::clock::Timestamp;
 use convoy_schema::backup::ImportOutcomesRequest;
 use convoy_schema::labels::{ACCEPTED, BOUNCED, DEFERRED, DELIVERED, NO, YES};
 use convoy_schema::outcomes::{Block, Blocks, KeyedBlock, Label, Projection, Step};
+use convoy_state::format::FORMAT;
 use convoy_state::machine::{BodyPart, Changes, MachineError, Row, Table, View};
 use convoy_state::outcomes::block::{self, Sums, Values};
 use convoy_state::outcomes::fold::fold;
@@ -145,7 +146,7 @@ impl Generator {
             }
         }
         let mut table = Rows::default();
-        fold(&journal, MAX_DAYS, now, &mut table)?;
+        fold(&journal, MAX_DAYS, (now, FORMAT), &mut table)?;
         for (key, value) in table.0 {
             let bytes = key.len() + value.len();
             day.blocks.push((key, Block::decode(value.as_slice())?, bytes));

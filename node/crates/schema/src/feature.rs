@@ -70,6 +70,8 @@ pub enum Feature {
     Objects,
     /// Archive copies that do not belong to the tenant of their message.
     OperatorCopies,
+    /// The same limit for all of a tenant's blocks in the table of outcomes, and for all others.
+    OutcomeLimits,
     /// The table of outcomes, which replaces the counters of the statistics and the reports.
     OutcomeTable,
     /// Pause rules that have a note.
@@ -194,7 +196,7 @@ impl Feature {
             | Self::SkippedEvents
             | Self::SuppressionDomains
             | Self::TenantActions => 5,
-            Self::OperatorCopies => 6,
+            Self::OperatorCopies | Self::OutcomeLimits => 6,
         }
     }
 

@@ -167,7 +167,7 @@ impl<D: Disk> CollectorCore<D> {
             return Ok(Vec::new());
         }
         if let Some(page) = &entry.outcomes {
-            self.outcomes.restore(page, Timestamp(entry.now_ms), changes)?;
+            self.outcomes.restore(page, (Timestamp(entry.now_ms), committed.format), changes)?;
             return Ok(Vec::new());
         }
         let ran_without_table = self.log_id.is_some() && self.outcomes.due().is_none();
@@ -235,7 +235,12 @@ impl<D: Disk> CollectorCore<D> {
         if has_table {
             let all = records.iter().map(|(_, _, record)| record);
             batches.push(facts::of_late(all, &late, at, changes)?);
-            self.outcomes.append(batches, self.layout.outcome_days, at, changes)?;
+            self.outcomes.append(
+                batches,
+                self.layout.outcome_days,
+                (at.0, at.1, format),
+                changes,
+            )?;
         }
         Ok(records)
     }

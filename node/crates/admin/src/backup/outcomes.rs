@@ -57,8 +57,11 @@ pub(crate) async fn import(
     // Only the collector can store a page, so `--local` has no effect.
     let scope = if caller::is_node(&request) { Scope::Here } else { Scope::Everywhere };
     let page = request.into_inner().page.unwrap_or_default();
-    let page = off_thread(move || transfer::is_valid(&page).then_some(page)).await?;
-    let page = page.ok_or_else(|| refused("a page of outcomes is malformed or too large"))?;
+    let level = ports.meta.cluster().borrow().level;
+    let page = off_thread(move || transfer::is_valid(&page, level).then_some(page)).await?;
+    let page = page.ok_or_else(|| {
+        refused("a page of outcomes is malformed, or too large for the cluster level")
+    })?;
     let until = monotonic() + COLLECTOR_WAIT;
     loop {
         let reply = Box::pin(store(ports, scope, &page)).await;

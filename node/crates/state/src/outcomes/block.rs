@@ -7,7 +7,7 @@ use convoy_schema::labels::{LABELS, OUTCOMES};
 use convoy_schema::outcomes::{Block, Label, Projection};
 use prost::Message as _;
 
-use super::layout::{CELL_BYTES, Key, has_delays, labels, steps};
+use super::layout::{Key, has_delays, labels, steps};
 
 /// Stands for the values that are not counted separately. Real values have no control characters.
 pub const OTHERS: &str = "\u{1}";
@@ -96,18 +96,19 @@ fn is_storable(name: &str) -> bool {
     name == OTHERS || !name.bytes().any(|byte| byte.is_ascii_control())
 }
 
-/// Whether a block is well-formed, within its limits, and belongs to its key.
+/// Whether a block is well-formed, within the limits of `format`, and belongs to its key.
 #[must_use]
-pub fn is_valid(key: &Key<'_>, block: &Block) -> bool {
+pub fn is_valid(key: &Key<'_>, block: &Block, format: u32) -> bool {
+    let (max_cells, max_bytes) = key.limits(format);
     let fits = |cell: &Cell<'_>| {
         OUTCOMES.contains(&cell.values[Label::Outcome as usize])
             && cell.values[Label::Tenant as usize] == key.tenant
             && cell.delays.iter().all(|delay| delay[0] <= LAST_BUCKET)
     };
     let length = |cell: Cell<'_>| labels(key.projection).len() + 2 + 2 * cell.delays.len();
-    let good = cells(block, key.projection).take(key.max_cells()).take_while(fits);
+    let good = cells(block, key.projection).take(max_cells).take_while(fits);
     steps(key.projection).contains(&key.step)
-        && block.encoded_len() <= key.max_cells() * CELL_BYTES
+        && block.encoded_len() <= max_bytes
         && block.names.split(SEPARATOR).all(is_storable)
         && good.map(length).sum::<usize>() == block.cells.len()
 }

@@ -33,13 +33,17 @@ pub(super) fn is_needed(view: &dyn View) -> Result<bool, MachineError> {
 }
 
 /// Converts the newest of the counters that are left.
-pub(super) fn step(origin: u64, changes: &mut dyn Changes) -> Result<(), MachineError> {
-    convert(origin, ENTRY_CELLS, changes)
+pub(super) fn step(
+    origin: u64,
+    format: u32,
+    changes: &mut dyn Changes,
+) -> Result<(), MachineError> {
+    convert((origin, format), ENTRY_CELLS, changes)
 }
 
 /// A [`step`] that ends after about `cells_left` cells.
 pub(super) fn convert(
-    origin: u64,
+    (origin, format): (u64, u32),
     mut cells_left: usize,
     changes: &mut dyn Changes,
 ) -> Result<(), MachineError> {
@@ -52,7 +56,7 @@ pub(super) fn convert(
             } else {
                 period.take_day(cells_left, changes)?;
             }
-            fold::add(&period.encode(origin), changes)?;
+            fold::add(&period.encode(origin), format, changes)?;
             cells_left = cells_left.saturating_sub(period.cells);
             if cells_left == 0 {
                 return Ok(());

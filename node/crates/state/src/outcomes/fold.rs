@@ -29,7 +29,7 @@ type Parts<'a> = BTreeMap<Key<'a>, Vec<Part<'a>>>;
 pub fn fold(
     journal: &[KeyedBlock],
     kept_days: u32,
-    now: Timestamp,
+    (now, format): (Timestamp, u32),
     changes: &mut dyn Changes,
 ) -> Result<(), MachineError> {
     // Most cells recur in many entries, and are projected only once after this.
@@ -48,13 +48,17 @@ pub fn fold(
         parts
     };
     let rows: Vec<_> = PROJECTIONS.into_par_iter().flat_map_iter(project).collect();
-    store(&rows, changes)
+    store(&rows, format, changes)
 }
 
 /// Adds each block to the row of its own key.
-pub(super) fn add(blocks: &[KeyedBlock], changes: &mut dyn Changes) -> Result<(), MachineError> {
+pub(super) fn add(
+    blocks: &[KeyedBlock],
+    format: u32,
+    changes: &mut dyn Changes,
+) -> Result<(), MachineError> {
     let rows: Vec<_> = by_key(blocks).into_iter().collect();
-    store(&rows, changes)
+    store(&rows, format, changes)
 }
 
 fn by_key(blocks: &[KeyedBlock]) -> Parts<'_> {
@@ -90,7 +94,11 @@ fn sum<'a>(parts: impl IntoIterator<Item = Part<'a>>, onto: Projection) -> (Sums
     (sums, oldest_ms)
 }
 
-fn store(rows: &[(Key<'_>, Vec<Part<'_>>)], changes: &mut dyn Changes) -> Result<(), MachineError> {
+fn store(
+    rows: &[(Key<'_>, Vec<Part<'_>>)],
+    format: u32,
+    changes: &mut dyn Changes,
+) -> Result<(), MachineError> {
     for chunk in rows.chunks(CHUNK_ROWS) {
         let keys: Vec<Vec<u8>> = chunk.iter().map(|(key, _)| key.encode()).collect();
         let old = keys.iter().map(|key| changes.get(Table::State, key));
@@ -98,7 +106,7 @@ fn store(rows: &[(Key<'_>, Vec<Part<'_>>)], changes: &mut dyn Changes) -> Result
         // Each block is a job of its own, because the largest ones are neighbours.
         let jobs = chunk.par_iter().zip(old).with_max_len(1);
         let new: Vec<Vec<u8>> =
-            jobs.map(|((key, parts), old)| updated(key, old.as_deref(), parts)).collect();
+            jobs.map(|((key, parts), old)| updated(key, old.as_deref(), parts, format)).collect();
         for (key, value) in keys.iter().zip(&new) {
             changes.put(Table::State, key, value);
         }
@@ -106,9 +114,9 @@ fn store(rows: &[(Key<'_>, Vec<Part<'_>>)], changes: &mut dyn Changes) -> Result
     Ok(())
 }
 
-fn updated(key: &Key<'_>, row: Option<&[u8]>, parts: &[Part<'_>]) -> Vec<u8> {
+fn updated(key: &Key<'_>, row: Option<&[u8]>, parts: &[Part<'_>], format: u32) -> Vec<u8> {
     let old: Option<Block> = row.and_then(decode_or_log);
     let stored = old.iter().map(|block| (block, key.projection));
     let (sums, oldest_ms) = sum(stored.chain(parts.iter().copied()), key.projection);
-    trim::encode(sums, key, oldest_ms).encode_to_vec()
+    trim::encode(sums, key, oldest_ms, format).encode_to_vec()
 }

@@ -1,11 +1,12 @@
 //! The projections of the table, their limits and retention, and the keys of their rows. Replicas
-//! must agree on all of these, so they are part of format 5.
+//! must agree on all of these, so they change only with the format.
 
 use convoy_base::clock::Timestamp;
 use convoy_schema::labels::{LABELS, OUTCOMES};
 use convoy_schema::outcomes::{Blocks, KeyedBlock, Label, Projection, Step, TableState};
 use rayon::prelude::*;
 
+use crate::format::{Feature, formats};
 use crate::machine::{MachineError, Table, View};
 use crate::undecodable::{decode_or_log, get_or_log};
 
@@ -20,7 +21,10 @@ const HOURS_BY_MINUTE: u64 = 6;
 const DAYS_BY_HOUR: u64 = 15;
 
 /// The bytes that a block may have for each cell of its limit.
-pub(super) const CELL_BYTES: usize = 48;
+const CELL_BYTES: usize = 48;
+/// The same for a tenant from format 6. It fits two cells for each job with the longest name.
+const TENANT_CELL_BYTES: usize = 160;
+const TENANT_CELLS: usize = 2048;
 /// Mail without a tenant, which may be all mail, has this many times the cells of a tenant.
 const NO_TENANT_FACTOR: usize = 16;
 
@@ -89,8 +93,20 @@ pub const fn steps(projection: Projection) -> &'static [Step] {
     }
 }
 
-/// The most cells in a block.
-pub(super) fn max_cells(projection: Projection, step: Step, has_tenant: bool) -> usize {
+/// The most cells and bytes in a block that an entry of `format` writes.
+fn limits(projection: Projection, step: Step, has_tenant: bool, format: u32) -> (usize, usize) {
+    let (cells, cell_bytes) =
+        if is_totals(projection) || !Feature::OutcomeLimits.is_enabled_at(format) {
+            (cells_of_format_5(projection, step, has_tenant), CELL_BYTES)
+        } else if has_tenant && is_per_tenant(projection) {
+            (TENANT_CELLS, TENANT_CELL_BYTES)
+        } else {
+            (TENANT_CELLS * NO_TENANT_FACTOR, CELL_BYTES)
+        };
+    (cells, cells * cell_bytes)
+}
+
+fn cells_of_format_5(projection: Projection, step: Step, has_tenant: bool) -> usize {
     // By step: minute, quarter, hour and day.
     let limits: [usize; 4] = match projection {
         Projection::Totals | Projection::TenantTotals => return OUTCOMES.len(),
@@ -165,17 +181,18 @@ pub fn first_kept_ms(projection: Projection, step: Step, kept_days: u32, now: Ti
 /// The size of all blocks before compression, if every one of them is full.
 #[must_use]
 pub fn max_bytes(tenants: u64, kept_days: u32) -> u64 {
-    let mut cells = 0;
+    let mut bytes = 0;
     for projection in PROJECTIONS {
         let tenants = if is_per_tenant(projection) { tenants } else { 0 };
         for &step in steps(projection) {
             let (units, unit) = retention(projection, step, kept_days);
             let periods = (units + 1) * length_ms(unit) / length_ms(step);
-            let limit = |has_tenant| max_cells(projection, step, has_tenant) as u64;
-            cells += periods * (limit(false) + tenants * limit(true));
+            let limit =
+                |has_tenant| limits(projection, step, has_tenant, formats().newest).1 as u64;
+            bytes += periods * (limit(false) + tenants * limit(true));
         }
     }
-    cells * CELL_BYTES as u64
+    bytes
 }
 
 /// The key of a block. Its fields are stored in this order, with a zero byte after the tenant.
@@ -233,8 +250,8 @@ impl<'a> Key<'a> {
         self.start_ms() >= first_kept_ms(self.projection, self.step, kept_days, now)
     }
 
-    pub(super) fn max_cells(&self) -> usize {
-        max_cells(self.projection, self.step, !self.tenant.is_empty())
+    pub(super) fn limits(&self, format: u32) -> (usize, usize) {
+        limits(self.projection, self.step, !self.tenant.is_empty(), format)
     }
 }
 

@@ -11,6 +11,7 @@ use super::block::{self, Cell, OTHERS, Sums, Values};
 use super::layout::{self, BLOCKS, Key, PROJECTIONS, length_ms};
 use super::writer::{Batch, Writer};
 use super::{transfer, trim};
+use crate::format::FORMAT;
 use crate::machine::{Changes as _, Memory, Table, View as _};
 
 const MINUTE: u64 = length_ms(Step::Minute);
@@ -52,12 +53,12 @@ fn batch(key: Key<'_>, outcome: &str, count: u64) -> Batch {
 /// Applies an entry as after a restart.
 fn append(memory: &mut Memory, batches: Vec<Batch>, kept_days: u32, now_ms: u64) {
     let mut writer = Writer::open(memory).unwrap();
-    writer.append(batches, kept_days, (Timestamp(now_ms), 1), memory).unwrap();
+    writer.append(batches, kept_days, (Timestamp(now_ms), 1, FORMAT), memory).unwrap();
     assert!(writer.due().unwrap().0 > now_ms);
 }
 
 fn restore(memory: &mut Memory, page: &Blocks) {
-    Writer::open(memory).unwrap().restore(page, Timestamp(START), memory).unwrap();
+    Writer::open(memory).unwrap().restore(page, (Timestamp(START), FORMAT), memory).unwrap();
 }
 
 /// A table whose journal has five deliveries.
@@ -72,7 +73,7 @@ fn total(memory: &Memory, projection: Projection, step: Step, of: impl Fn(Cell<'
     let mut total = 0;
     for row in memory.scan(Table::State, &from, &to, usize::MAX).unwrap() {
         let stored = Block::decode(row.value.as_slice()).unwrap();
-        assert!(block::is_valid(&Key::parse(&row.key).unwrap(), &stored));
+        assert!(block::is_valid(&Key::parse(&row.key).unwrap(), &stored, FORMAT));
         total += block::cells(&stored, projection).map(&of).sum::<u64>();
     }
     total
@@ -163,12 +164,12 @@ fn a_full_block_keeps_all_events_and_its_heaviest_cell_in_any_order() {
             for name in names {
                 sums.add(values(DELIVERED, "shop", label, name), 2, &[[9, 2]]);
             }
-            trim::encode(sums, &key, START)
+            trim::encode(sums, &key, START, 5)
         };
         let stored = trimmed(&names);
         names.reverse();
         assert_eq!(stored, trimmed(&names));
-        assert!(block::is_valid(&key, &stored), "{label:?}");
+        assert!(block::is_valid(&key, &stored, 5), "{label:?}");
         let cells = || block::cells(&stored, key.projection);
         assert_eq!(cells().map(events).sum::<u64>(), 1201);
         assert_eq!(cells().map(delays).sum::<u64>(), 1200);
@@ -178,6 +179,65 @@ fn a_full_block_keeps_all_events_and_its_heaviest_cell_in_any_order() {
         assert_eq!(has_others(Label::Provider), label == Label::Provider);
         assert_eq!(has_others(Label::Sender), label != Label::Job);
     }
+}
+
+/// A table of `format` with one event in each of `count` cells, of which two share a value.
+fn filled(tenant: &str, label: Label, (count, width): (usize, usize), format: u32) -> Memory {
+    let names: Vec<String> = (0..count).map(|n| format!("{:0width$}", n / 2)).collect();
+    let (key, mut sums, mut memory) = (key(tenant, START), Sums::default(), Memory::default());
+    for (name, outcome) in names.iter().zip([DELIVERED, BOUNCED].into_iter().cycle()) {
+        sums.add(values(outcome, tenant, label, name), 1, &[[9, 1]]);
+    }
+    let block = Some(sums.encode(key.projection, START));
+    let blocks = vec![KeyedBlock { key: key.encode().into(), block }];
+    let batches = vec![Batch { blocks, cells: 1 << 20, ..Batch::default() }];
+    Writer::default().append(batches, 0, (Timestamp(START), 1, format), &mut memory).unwrap();
+    memory
+}
+
+/// The events that have lost a value, in all projections and steps.
+fn merged(memory: &Memory) -> u64 {
+    let lost = |cell: Cell<'_>| cell.count * u64::from(cell.values.contains(&OTHERS));
+    let of = |it| layout::steps(it).iter().map(move |step| total(memory, it, *step, lost));
+    PROJECTIONS.into_iter().flat_map(of).sum()
+}
+
+#[test]
+fn no_value_is_merged_within_the_documented_limits() {
+    for (tenant, label, limit, width) in [
+        ("shop", Label::Job, 2048, 255),
+        ("shop", Label::Provider, 2048, 60),
+        ("shop", Label::Status, 2048, 5),
+        ("shop", Label::Source, 2048, 39),
+        ("", Label::Status, 32_768, 5),
+    ] {
+        assert_eq!(merged(&filled(tenant, label, (limit, width), FORMAT)), 0, "{label:?}");
+    }
+    assert!(merged(&filled("shop", Label::Job, (2049, 5), FORMAT)) > 0);
+}
+
+#[test]
+fn an_entry_of_format_5_folds_and_restores_within_the_limits_of_that_format() {
+    let [older, newer] = [5, 6].map(|format| filled("shop", Label::Job, (1200, 5), format));
+    let lost = |cell: Cell<'_>| cell.count * u64::from(cell.values.contains(&OTHERS));
+    assert_eq!(total(&older, Projection::TenantJobs, Step::Hour, lost), 1200 - 512);
+    assert_eq!(total(&older, Projection::TenantDetail, Step::Minute, lost), 1200 - 256);
+    let page = transfer::export(&newer, b"").unwrap().page.unwrap();
+    for (format, expected) in [(5, 0), (6, 1200)] {
+        let mut memory = table(2);
+        let mut writer = Writer::open(&memory).unwrap();
+        writer.restore(&page, (Timestamp(START), format), &mut memory).unwrap();
+        assert_eq!(total(&memory, Projection::TenantJobs, Step::Hour, events), 5 + expected);
+        assert_eq!(transfer::is_valid(&page, format), expected > 0);
+    }
+}
+
+#[test]
+fn the_documented_size_is_the_largest() {
+    let shared = layout::max_bytes(0, 0);
+    let tenths_of_gb =
+        [shared, layout::max_bytes(1, 0) - shared].map(|it| it.div_ceil(100_000_000));
+    assert_eq!(tenths_of_gb, [132, 12]);
 }
 
 #[test]
@@ -230,7 +290,7 @@ fn a_restore_counts_no_event_twice() {
             restore(&mut memory, &page);
             assert_eq!(billed(&memory), expected);
         }
-        assert!(transfer::missing(&memory, &page, Timestamp(START)).unwrap().is_empty());
+        assert!(transfer::missing(&memory, &page, Timestamp(START), FORMAT).unwrap().is_empty());
     }
     append(&mut saved, vec![batch(key("shop", START), BOUNCED, 1)], 0, START);
     restore(&mut saved, &page);
@@ -248,7 +308,10 @@ fn only_imported_mail_from_before_a_restored_backup_is_already_counted() {
         Writer::open(state).unwrap().has_restored(&mail)
     };
     assert!(!is_counted(&memory, true, START));
-    Writer::open(&memory).unwrap().restore(&page, Timestamp(START + HOUR), &mut memory).unwrap();
+    Writer::open(&memory)
+        .unwrap()
+        .restore(&page, (Timestamp(START + HOUR), FORMAT), &mut memory)
+        .unwrap();
     assert!(is_counted(&memory, true, START + MINUTE));
     assert!(!is_counted(&memory, true, START + MINUTE + 1));
     assert!(!is_counted(&memory, false, START));
@@ -277,8 +340,9 @@ fn malformed_blocks_are_not_restored() {
     let good = batch(key("shop", START), DELIVERED, 1).blocks.remove(0);
     let is_taken = |keyed: KeyedBlock| {
         let page = Blocks { blocks: vec![keyed], ..Blocks::default() };
-        let missing = transfer::missing(&Memory::default(), &page, Timestamp(START)).unwrap();
-        assert_eq!(missing.len(), usize::from(transfer::is_valid(&page)));
+        let missing =
+            transfer::missing(&Memory::default(), &page, Timestamp(START), FORMAT).unwrap();
+        assert_eq!(missing.len(), usize::from(transfer::is_valid(&page, FORMAT)));
         !missing.is_empty()
     };
     let no_such_step = Key { step: Step::Quarter, ..key("shop", 0) };

@@ -7,6 +7,7 @@ use prost::Message as _;
 
 use super::block;
 use super::layout::{self, BLOCKS, Key, MAX_DAYS, period_of};
+use crate::format::formats;
 use crate::machine::{MachineError, Table, View};
 use crate::undecodable::{decode_or_log, get_or_log};
 
@@ -30,7 +31,7 @@ pub fn export(view: &dyn View, page_token: &[u8]) -> Result<ExportOutcomesReply,
         next = [row.key.as_slice(), &[0]].concat();
         let keyed = KeyedBlock { key: row.key.into(), block: decode_or_log(row.value.as_slice()) };
         // One damaged block must not make a restore refuse the others.
-        if checked(&keyed).is_some() {
+        if checked(&keyed, formats().newest).is_some() {
             blocks.push(keyed);
         } else {
             "some stored outcomes are damaged, and were left out".clone_into(&mut reply.warning);
@@ -49,15 +50,16 @@ pub fn export(view: &dyn View, page_token: &[u8]) -> Result<ExportOutcomesReply,
     Ok(reply)
 }
 
-fn checked(keyed: &KeyedBlock) -> Option<(Key<'_>, &Block)> {
+fn checked(keyed: &KeyedBlock, format: u32) -> Option<(Key<'_>, &Block)> {
     let (key, content) = (Key::parse(&keyed.key)?, keyed.block.as_ref()?);
-    block::is_valid(&key, content).then_some((key, content))
+    block::is_valid(&key, content, format).then_some((key, content))
 }
 
-/// Whether a page is within its size limit and has only valid blocks.
+/// Whether a page is within its size limit and has only blocks that are valid in `format`.
 #[must_use]
-pub fn is_valid(page: &Blocks) -> bool {
-    page.encoded_len() <= MAX_PAGE_BYTES && page.blocks.iter().all(|it| checked(it).is_some())
+pub fn is_valid(page: &Blocks, format: u32) -> bool {
+    page.encoded_len() <= MAX_PAGE_BYTES
+        && page.blocks.iter().all(|it| checked(it, format).is_some())
 }
 
 fn events_in(content: &Block, projection: Projection) -> u64 {
@@ -74,12 +76,13 @@ pub fn missing<'a>(
     view: &dyn View,
     page: &'a Blocks,
     now: Timestamp,
+    format: u32,
 ) -> Result<Vec<&'a KeyedBlock>, MachineError> {
     let kept_days = layout::state(view)?.map_or(MAX_DAYS, |state| state.kept_days);
     let tomorrow = period_of(Step::Day, now.0).saturating_add(1);
     let mut missing = Vec::new();
     for keyed in &page.blocks {
-        let Some((key, saved)) = checked(keyed) else { continue };
+        let Some((key, saved)) = checked(keyed, format) else { continue };
         if key.is_kept(kept_days, now) && period_of(Step::Day, key.start_ms()) <= tomorrow {
             let stored = get_or_log::<Block>(view, Table::State, &keyed.key)?.unwrap_or_default();
             if events_in(&stored, key.projection) < events_in(saved, key.projection) {

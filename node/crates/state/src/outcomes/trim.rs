@@ -7,7 +7,7 @@ use convoy_schema::outcomes::{Block, Label, Projection};
 use prost::Message as _;
 
 use super::block::{EMPTY_ID, Ids, OTHERS_ID, Sum, Sums};
-use super::layout::{CELL_BYTES, Key, labels};
+use super::layout::{Key, labels};
 
 /// The order in which rare cells lose their values.
 const STAGES: [&[Label]; 6] = [
@@ -23,13 +23,13 @@ const EXACT: [Label; 4] = [Label::Outcome, Label::Tenant, Label::Transactional, 
 /// Failures are rarer than deliveries, and their details are asked for more often.
 const FAILURE_WEIGHT: u64 = 10;
 
-/// Encodes the block of `key`, within its limits of cells and bytes.
-pub(super) fn encode(mut sums: Sums<'_>, key: &Key<'_>, oldest_ms: u64) -> Block {
-    let mut limit = key.max_cells();
+/// Encodes the block of `key`, within the limits of cells and bytes that `format` has.
+pub(super) fn encode(mut sums: Sums<'_>, key: &Key<'_>, oldest_ms: u64, format: u32) -> Block {
+    let (mut limit, max_bytes) = key.limits(format);
     loop {
         reduce(&mut sums, key.projection, limit);
         let block = sums.encode(key.projection, oldest_ms);
-        if limit == 0 || block.encoded_len() <= key.max_cells() * CELL_BYTES {
+        if limit == 0 || block.encoded_len() <= max_bytes {
             return block;
         }
         limit /= 2;

@@ -53,7 +53,7 @@ impl Writer {
         &mut self,
         mut batches: Vec<Batch>,
         kept_days: u32,
-        (now, log_id): (Timestamp, u64),
+        (now, log_id, format): (Timestamp, u64, u32),
         changes: &mut dyn Changes,
     ) -> Result<(), MachineError> {
         let mut state = match self.state {
@@ -62,7 +62,7 @@ impl Writer {
         };
         state.kept_days = layout::effective_days(kept_days);
         if state.is_carrying {
-            carry::step(log_id, changes)?;
+            carry::step(log_id, format, changes)?;
             state.is_carrying = carry::is_needed(changes)?;
         }
         for pair in batches.iter_mut().flat_map(|it| std::mem::take(&mut it.rollups)) {
@@ -78,7 +78,7 @@ impl Writer {
         if state.journal_cells >= JOURNAL_CELLS
             || now.0.abs_diff(state.journal_since_ms) >= JOURNAL_MS
         {
-            fold_journal(&mut state, now, changes)?;
+            fold_journal(&mut state, (now, format), changes)?;
         }
         self.save(state, changes);
         Ok(())
@@ -93,13 +93,13 @@ impl Writer {
     pub fn restore(
         &mut self,
         page: &Blocks,
-        now: Timestamp,
+        (now, format): (Timestamp, u32),
         changes: &mut dyn Changes,
     ) -> Result<(), MachineError> {
         let Some(mut state) = self.state else { return Ok(()) };
         // The backup may include the events of the journal, which must not be added to it later.
-        fold_journal(&mut state, now, changes)?;
-        for keyed in transfer::missing(changes, page, now)? {
+        fold_journal(&mut state, (now, format), changes)?;
+        for keyed in transfer::missing(changes, page, now, format)? {
             if let Some(block) = &keyed.block {
                 changes.put(Table::State, &keyed.key, &block.encode_to_vec());
             }
@@ -190,14 +190,14 @@ fn extend_journal(
 
 fn fold_journal(
     state: &mut TableState,
-    now: Timestamp,
+    (now, format): (Timestamp, u32),
     changes: &mut dyn Changes,
 ) -> Result<(), MachineError> {
     if !has_journal(state) {
         return Ok(());
     }
     let journal = layout::journal(changes, state)?;
-    fold::fold(&journal, state.kept_days, expiry_time(state, now), changes)?;
+    fold::fold(&journal, state.kept_days, (expiry_time(state, now), format), changes)?;
     // A range tombstone for each fold would slow down all reads.
     for number in state.journal_first..state.journal_next {
         changes.delete(Table::State, &journal_key(number));

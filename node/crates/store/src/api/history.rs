@@ -22,7 +22,7 @@ use convoy_schema::outcomes::{Blocks, Label};
 use convoy_schema::senders::{ListSendersReply, ListSendersRequest};
 use convoy_state::api::{DeliverySource, History, Propose, ReportError};
 use convoy_state::command::Draft;
-use convoy_state::format::Feature;
+use convoy_state::format::{Feature, formats};
 use convoy_state::history::{self, EventQuery, EventsError, Query, SearchError, traffic};
 use convoy_state::machine::{MachineError, View};
 use convoy_state::model::Submission;
@@ -236,7 +236,7 @@ impl History for Queue {
             Propose::leads(self, GroupId::ACCOUNTING).ok_or(ReportError::LostLeadership)?;
             let now = Timestamp::now();
             let found = self.search_replica(Party::Operator, move |view| {
-                let missing = transfer::missing(view, &page, now)?.len() as u64;
+                let missing = transfer::missing(view, &page, now, formats().newest)?.len() as u64;
                 Ok(layout::state(view)?.map(|_| (missing, page)))
             });
             let (missing, page) = found.await.flatten().ok_or(ReportError::LostLeadership)?;

@@ -14,7 +14,7 @@ use convoy_schema::senders::ListSendersRequest;
 use super::*;
 use crate::codec::Acceptance;
 use crate::erasure::{Person, queue};
-use crate::format::Feature;
+use crate::format::{FORMAT, Feature};
 use crate::history;
 use crate::machine::Memory;
 use crate::outcomes::read::{Created, read};
@@ -194,7 +194,7 @@ fn a_domain_is_reported_under_its_rollup_while_its_mail_goes_there() {
         ];
         let early = of_rows(std::slice::from_ref(&mail), records.iter(), (now, 7));
         let late = of_late(records.iter(), &[], (now, 7), &mut state).unwrap();
-        writer.append(vec![early, late], 0, (now, 7), &mut state).unwrap();
+        writer.append(vec![early, late], 0, (now, 7, FORMAT), &mut state).unwrap();
         let events = |name: &str, filters| -> u64 {
             let (bounds_ms, by) = (vec![day * DAY_MS, now.0], vec![i32::from(Label::Provider)]);
             let request = OutcomesRequest { bounds_ms, filters, by, ..OutcomesRequest::default() };

@@ -7,6 +7,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
+use crate::format::FORMAT;
 use crate::machine::Memory;
 use crate::outcomes::block::{OTHERS, Sums};
 use crate::outcomes::layout::Key;
@@ -35,7 +36,7 @@ fn table(blocks: &[KeyedBlock]) -> Memory {
     let (mut state, mut writer) = (Memory::default(), Writer::default());
     for cells in [1 << 20, 1] {
         let batch = Batch { blocks: blocks.to_vec(), cells, ..Batch::default() };
-        writer.append(vec![batch], 0, (NOW, 1), &mut state).unwrap();
+        writer.append(vec![batch], 0, (NOW, 1, FORMAT), &mut state).unwrap();
     }
     state
 }

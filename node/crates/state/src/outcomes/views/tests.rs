@@ -7,6 +7,7 @@ use convoy_schema::lookups::{ReportSpan, Subject};
 use convoy_schema::outcomes::Block;
 
 use super::*;
+use crate::format::FORMAT;
 use crate::machine::{Memory, Table};
 use crate::outcomes::block;
 use crate::outcomes::layout::{BLOCKS, Key};
@@ -54,10 +55,10 @@ fn format_4() -> Memory {
 fn upgraded(single_steps: u32) -> Memory {
     let mut state = format_4();
     for _ in 0..single_steps {
-        carry::convert(1, 1, &mut state).unwrap();
+        carry::convert((1, FORMAT), 1, &mut state).unwrap();
     }
     assert!(carry::is_needed(&state).unwrap());
-    Writer::default().append(Vec::new(), 0, (NOW, 1), &mut state).unwrap();
+    Writer::default().append(Vec::new(), 0, (NOW, 1, FORMAT), &mut state).unwrap();
     assert!(!carry::is_needed(&state).unwrap());
     state
 }
@@ -124,7 +125,7 @@ fn the_carried_days_of_every_projection_have_all_events() {
     for row in upgraded(9).scan(Table::State, BLOCKS[0], BLOCKS[1], usize::MAX).unwrap() {
         let key = Key::parse(&row.key).unwrap();
         let block: Block = decode_or_log(row.value.as_slice()).unwrap();
-        assert!(block::is_valid(&key, &block), "{key:?}");
+        assert!(block::is_valid(&key, &block, FORMAT), "{key:?}");
         if key.step == Step::Day {
             totals[key.projection as usize] +=
                 block::cells(&block, key.projection).map(|cell| cell.count).sum::<u64>();
