@@ -193,8 +193,7 @@ impl Reception<'_> {
         let reported = self.report_records(&incoming.greeting.name, &reports);
         // If a bounce or FBL processor discards the message for all recipients and there is no
         // `bcc` copy, the body is never delivered, so only the header is stored.
-        let goes_nowhere = reports.discards_all(incoming.recipients.len());
-        let body = if goes_nowhere && incoming.settings.bcc.is_none() {
+        let body = if reports.discards_all(incoming.recipients.len()) && settings.bcc.is_none() {
             Bytes::from(section)
         } else {
             replace_header(incoming.body, body_offset, &section)

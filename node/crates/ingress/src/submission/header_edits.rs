@@ -63,7 +63,7 @@ pub(super) fn complete<'a>(
     given.or_else(own).map(|value| format!("{name}: {value}\r\n")).unwrap_or_default()
 }
 
-/// Applies the content filters' changes, and keeps the number of `Received` fields that they remove.
+/// Applies the content filters' changes, and counts the `Received` fields that they remove.
 pub(super) fn amend(section: Vec<u8>, changes: &Amendments, source: &SourceSettings) -> Vec<u8> {
     let listed = |section: &[u8]| Headers::parse(section).count("received");
     let (before, edited) = (listed(&section), changes.edit(section));
