@@ -240,7 +240,8 @@ async fn only_a_deliberate_entry_suppresses_a_domain() -> Result<()> {
     let key = site.tenant("acme", "acme.example").await?;
     for address in ["@x.example", " @X.example.", "<@x.example>"] {
         let flags = json!({"email": address, "transactional": false, "non_transactional": true});
-        for one in [flags, entry(address, "non_transactional")] {
+        let both = json!({"email": address, "transactional": true, "non_transactional": true});
+        for one in [flags, both, entry(address, "non_transactional")] {
             let others = entry("ann@x.example", "transactional");
             assert_eq!(site.put(&key, [others, one.clone()]).await?, 400, "{one}");
             let line = "PUT /suppression-list/@x.example";
@@ -283,7 +284,6 @@ async fn what_narrows_a_change_is_refused() -> Result<()> {
             ("PUT /suppression-list/b@x.example", r#"{"type":"transactional","list_id":"news"}"#),
             ("PUT /suppression-list/b@x.example", r#"{"type":"transactional","subaccount_id":7}"#),
             ("PUT /suppression-list", r#"{"recipients":[],"list_id":"news"}"#),
-            (&format!("DELETE /transmissions/{id} 7"), ""),
             (&format!("DELETE /transmissions/{id}?campaign_id=a"), ""),
         ] {
             assert_eq!(site.sparkpost(key, line, body).await?.0, 400, "{line} {body}");
@@ -293,7 +293,7 @@ async fn what_narrows_a_change_is_refused() -> Result<()> {
         for (line, body, status) in [
             (format!("PUT /suppression-list/b@x.example {own}"), whole, 200),
             (format!("DELETE /suppression-list/ann@x.example?list_id=&_=1 {own}"), "", 204),
-            (format!("DELETE /transmissions/{id} {own}"), "", 204),
+            (format!("DELETE /transmissions/{id} 7"), "", 204),
         ] {
             assert_eq!(site.sparkpost(key, &line, body).await?.0, status, "{line}");
         }

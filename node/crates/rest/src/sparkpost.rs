@@ -54,7 +54,8 @@ async fn guard(
     let anonymous = || ErrorCode::Unauthenticated.because("this needs an API key");
     let grant = request.extensions().get::<Identity>().ok_or_else(anonymous)?.authorise(needed)?;
     let is_change = ![Method::GET, Method::HEAD].contains(request.method());
-    if is_change || request.uri().path().starts_with("/api/v1/suppression-list") {
+    // The header narrows nothing where an id names the mail.
+    if request.uri().path().starts_with("/api/v1/suppression-list") {
         for value in request.headers().get_all("x-msys-subaccount") {
             let named = String::from_utf8_lossy(value.as_bytes());
             check_subaccount(&named, grant.tenant.as_deref(), "X-MSYS-SUBACCOUNT")?;

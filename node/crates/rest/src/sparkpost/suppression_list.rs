@@ -80,16 +80,22 @@ pub(super) async fn put_all(caller: Caller, Input(new): Input<NewEntries>) -> Re
             new.r#type.as_deref() == Some(name) || flag == Some(true)
         };
         let stops_all = has("transactional", new.transactional);
-        if !stops_all && !has("non_transactional", new.non_transactional) {
+        let unsubscribes = has("non_transactional", new.non_transactional);
+        if !stops_all && !unsubscribes {
             return Err(Error::invalid("the type must be transactional or non_transactional"));
         }
         let address = new.recipient.or(new.email).unwrap_or_default();
         // An unsubscribe of `@example.com` has lost its local part, and an import refuses it.
         let is_bare = address.trim_start().starts_with('@');
-        let replaces = stops_all || (new.transactional.is_some() && !is_bare);
+        let is_truncated = is_bare && unsubscribes;
+        let replaces = !is_truncated && (stops_all || new.transactional.is_some());
         let mut entry = Suppression {
             tenant: caller.tenant.clone().unwrap_or_default(),
-            address: if is_bare && stops_all { format!("*{}", address.trim()) } else { address },
+            address: if is_bare && !is_truncated {
+                format!("*{}", address.trim())
+            } else {
+                address
+            },
             reason: new.description.unwrap_or_default(),
             source: "api".to_owned(),
             allows_transactional: !stops_all,

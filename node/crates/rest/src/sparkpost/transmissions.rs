@@ -40,7 +40,8 @@ pub(super) async fn get(caller: Caller, Segments(id): Segments<String>) -> Resul
 }
 
 /// A transmission is cancelled if any of its recipients was deleted. Its first messages are read by
-/// id. The others, and those after a gap in the ids, are found among the tenant's bounces.
+/// id, which waits for a result that the history still lacks. The others are searched among the
+/// tenant's bounces, but only in one page if an unknown id, normally the end, has been reached.
 async fn final_state(
     caller: Caller,
     id: MessageId,
@@ -51,8 +52,8 @@ async fn final_state(
         if has(&found, HistoryEventKind::Deleted) {
             return Ok("Canceled");
         }
-        let Ok(next) = message(&caller, MessageId(id.0.saturating_add(read)).to_string()).await
-        else {
+        let next = message(&caller, MessageId(id.0.saturating_add(read)).to_string()).await;
+        let Some(next) = if_found(next)? else {
             pages = 1;
             break;
         };
@@ -84,6 +85,13 @@ async fn final_state(
         request.after = page.position;
     }
     Ok("Success")
+}
+
+fn if_found(result: Result<FoundMessage>) -> Result<Option<FoundMessage>> {
+    match result {
+        Err(error) if error.code() == ErrorCode::NotFound => Ok(None),
+        other => other.map(Some),
+    }
 }
 
 fn has(found: &FoundMessage, kind: HistoryEventKind) -> bool {
@@ -136,4 +144,15 @@ fn mail(caller: &Caller, id: &str) -> Result<TenantMail> {
 async fn message(caller: &Caller, id: String) -> Result<FoundMessage> {
     let (tenant, not_before_ms) = (caller.tenant.clone().unwrap_or_default(), caller.created_ms);
     caller.call(Lookups::message, MessageLookup { id, tenant, not_before_ms }).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_unknown_id_ends_a_transmission() {
+        assert!(matches!(if_found(Err(ErrorCode::NotFound.because("unknown"))), Ok(None)));
+        assert!(if_found(Err(ErrorCode::Unavailable.because("no answer"))).is_err());
+    }
 }
