@@ -256,11 +256,10 @@ impl Config {
         }
     }
 
-    /// Whether the identity of a queue's first or second signature is `sender-or-from`.
+    /// Whether the queue's directive `name`, an identity or its fallback, is `sender-or-from`.
     #[doc(hidden)]
     #[must_use]
-    pub fn prefers_sender_identity(&self, queue: &QueueName, is_first: bool) -> bool {
-        let name = if is_first { "dkim-identity" } else { "second-dkim-identity" };
+    pub fn prefers_sender_identity(&self, queue: &QueueName, name: &str) -> bool {
         let text = self.rules.domains.view(&queue.domain, &queue.vmta).text(name);
         text.is_some_and(|text| text.eq_ignore_ascii_case("sender-or-from"))
     }

@@ -67,7 +67,8 @@ pub(super) const FIRST: &[Directive] = &[
             "Identity on whose behalf the message is signed (the i= tag). The domain of the \
              identity selects the key. The value is an address, a domain, or one of three \
              keywords. The keyword \"from-or-sender\" uses the address in the From header or, if \
-             no key matches it, the address in the Sender header. The keyword \"sender-or-from\" \
+             no key matches it, the address in the Sender header. A key for * yields to a key that \
+             names the domain of Sender. The keyword \"sender-or-from\" \
              tries them in the opposite order. The keyword \"strict-from\" uses the address in the \
              From header and requires a key for exactly that domain; keys of parent domains are \
              not used.",

@@ -125,12 +125,19 @@ impl<'a> KeySelector<'a> {
     ) -> Result<SelectedKey, SigningFailure> {
         let options = self.input.options.as_deref().filter(|_| is_first);
         let options = options.cloned().unwrap_or_default();
+        let [name, fallback_name] = if is_first {
+            ["dkim-identity", "dkim-identity-fallback"]
+        } else {
+            ["second-dkim-identity", "second-dkim-identity-fallback"]
+        };
+        let input = self.input;
+        let prefers_sender = |name: &str| input.config.prefers_sender_identity(&input.queue, name);
         let identities = match &options.identity {
             Some(identity) => vec![SigningIdentity::parse(identity)],
-            None => self.identities(&settings.identity, || {
+            None => self.identities(&settings.identity, options.key_list.as_deref(), || {
                 // A message that names its own key or domain has chosen them for its sender.
                 let has_chosen = options.key.is_some() || options.domain.is_some();
-                has_chosen || self.input.config.prefers_sender_identity(&self.input.queue, is_first)
+                has_chosen || prefers_sender(name)
             }),
         };
         let key_for = |who| match &options.key {
@@ -141,7 +148,10 @@ impl<'a> KeySelector<'a> {
         for who in identities.iter().skip(1) {
             choice = choice.or_else(|reason| key_for(Some(who)).or(Err(reason)));
         }
-        for who in settings.identity_fallback.iter().flat_map(|it| self.identities(it, || false)) {
+        let fallbacks = settings.identity_fallback.iter();
+        for who in
+            fallbacks.flat_map(|it| self.identities(it, None, || prefers_sender(fallback_name)))
+        {
             choice =
                 choice.or_else(|_| self.matching_key(&MessageDkimOptions::default(), Some(&who)));
         }
@@ -151,11 +161,12 @@ impl<'a> KeySelector<'a> {
         Ok(choice)
     }
 
-    /// The identities to find a key for, in order. `From` comes before `Sender` unless
-    /// `prefers_sender` says otherwise, because DMARC only accepts a signature for `From`.
+    /// The identities to find a key for, in order. `From` comes first, because DMARC only accepts a
+    /// signature for it, unless `prefers_sender` says otherwise or only `Sender` has a named key.
     fn identities(
         &self,
         identity: &Identity,
+        key_list: Option<&str>,
         prefers_sender: impl FnOnce() -> bool,
     ) -> Vec<SigningIdentity> {
         let from = dkim::first_from_address(self.headers).as_ref().map(SigningIdentity::of);
@@ -168,13 +179,30 @@ impl<'a> KeySelector<'a> {
             Identity::Author => {
                 let sender = dkim::responsible_address(self.headers);
                 let sender = sender.as_ref().map(SigningIdentity::of);
-                let order = if prefers_sender() { [sender, from] } else { [from, sender] };
+                let is_named = |who: Option<&SigningIdentity>| {
+                    who.is_some_and(|who| self.has_named_key(key_list, &who.domain))
+                };
+                let sender_first =
+                    prefers_sender() || (!is_named(from.as_ref()) && is_named(sender.as_ref()));
+                let order = if sender_first { [sender, from] } else { [from, sender] };
                 order.into_iter().flatten().collect()
             }
             Identity::StrictFrom => {
                 Vec::from_iter(from.map(|from| SigningIdentity { is_strict: true, ..from }))
             }
         }
+    }
+
+    /// Whether a key other than one for `*` matches `domain`.
+    fn has_named_key(&self, key_list: Option<&str>, domain: &str) -> bool {
+        let keys = &self.input.config.domain_keys;
+        let fits = match key_list {
+            Some(list) => keys.fitting_in(list, domain),
+            None => keys.fitting(&self.input.queue.vmta, domain),
+        };
+        let shared = || self.directory.matching_dkim_keys("", domain, DkimKeyState::Active);
+        fits.iter().any(|fit| fit.key.domains != "*")
+            || (key_list.is_none() && !shared().is_empty())
     }
 
     /// The first matching key of the configuration, or else of the replicated keys without a

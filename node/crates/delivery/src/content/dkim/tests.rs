@@ -161,6 +161,32 @@ fn from_signs_before_sender_unless_the_identity_says_otherwise() {
 }
 
 #[test]
+fn a_named_key_and_an_explicit_fallback_put_sender_first() {
+    let directory = tempfile::tempdir().unwrap();
+    config(directory.path(), "");
+    let path = directory.path().join("key.pem").display().to_string();
+    let any = format!("dkim-sign yes\n</domain>\ndomain-key s2,*,{path}\n<domain y.example>");
+    let fallback = |prefix: &str, order: &str| {
+        format!(
+            "{prefix}-sign yes\n{prefix}-identity c@x.example\n{prefix}-identity-fallback {order}"
+        )
+    };
+    for (lines, from, sender, expected) in [
+        (any.clone(), "x", "mta", "sender@mta.example"),
+        (any.clone(), "mta", "x", "from@mta.example"),
+        (any, "x", "y", "from@x.example"),
+        (fallback("dkim", "sender-or-from"), "mta", "mta", "sender@mta.example"),
+        (fallback("second-dkim", "sender-or-from"), "mta", "mta", "sender@mta.example"),
+        (fallback("dkim", "from-or-sender"), "mta", "mta", "from@mta.example"),
+    ] {
+        let config = with_key(&path, &format!("{lines}\n"));
+        let text = format!("Sender: sender@{sender}.example\r\nFrom: from@{from}.example\r\n\r\n");
+        let signatures = sign(&Signer::default(), &config, 1, text.as_bytes(), 0);
+        assert_eq!(tag(&signatures.fields, "i").as_deref(), Some(expected), "{lines} {text}");
+    }
+}
+
+#[test]
 fn strict_from_requires_a_key_for_the_exact_from_domain() {
     let directory = tempfile::tempdir().unwrap();
     let config = config(directory.path(), "dkim-sign yes\ndkim-identity strict-from\n");
