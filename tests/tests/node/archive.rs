@@ -181,3 +181,19 @@ async fn a_tenant_cannot_erase_a_copy_on_delivery() -> Result<()> {
     site.wait_for_copies(1).await?;
     site.node.stop().await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_copy_outlasts_the_tenants_expiry_time_in_a_shared_queue() -> Result<()> {
+    let down = format!(
+        "<domain archive.example>\n smtp-hosts [127.0.0.1]:{}\n retry-after 1s\n</domain>",
+        free_port()?
+    );
+    let site = Site::start(&format!(" bcc {VAULT}"), &down).await?;
+    let soon = Timestamp(Timestamp::now().0 + 5000).local();
+    let options = json!({"options": {"expires_at": soon.strftime("%FT%T%:z").to_string()}});
+    site.node.submit("ann@archive.example", &format!("X-MSYS-API: {options}\n")).await?;
+    site.node.row("b", "ann@archive.example").await?;
+    let queued = site.ctl("list").await?;
+    ensure!(queued.contains(VAULT), "{queued}");
+    site.node.stop().await
+}

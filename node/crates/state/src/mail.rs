@@ -4,7 +4,7 @@ use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{Locator, NodeId, QueueName};
 use convoy_message::annotation::Annotation;
-use convoy_message::{Class, Envelope, Outcome, Outcomes, Recipient, Record};
+use convoy_message::{Class, Envelope, Outcome, Outcomes, Recipient, Record, RequireTls};
 
 /// A received message to be stored.
 #[derive(Clone, Debug)]
@@ -319,12 +319,14 @@ impl Excerpt {
     }
 
     /// Creates an excerpt without open recipients. `envelope` has only the recipients with the
-    /// given `numbers`, which come from [`Self::select`]. An archive copy does not follow the
-    /// tenant's schedule, which could make it expire.
+    /// given `numbers`, which come from [`Self::select`]. An archive copy follows neither the
+    /// tenant's schedule nor its demands on TLS, with which the tenant could make it bounce.
     #[must_use]
     pub fn new(locator: Locator, mut envelope: Envelope, numbers: Vec<u16>) -> Self {
         debug_assert!(numbers.is_sorted() && numbers.len() == envelope.recipients.len());
-        envelope.schedule = envelope.schedule.take().filter(|_| !envelope.is_archive());
+        if envelope.is_archive() {
+            (envelope.schedule, envelope.require_tls) = (None, RequireTls::Unasked);
+        }
         Self { locator, envelope, waiting: Vec::new(), numbers }
     }
 
@@ -388,4 +390,23 @@ pub struct Located {
     pub term: Option<u64>,
     /// The stored message; `None` if all its recipients are finished.
     pub stored: Option<Stored>,
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_base::id::GroupId;
+
+    use super::*;
+
+    #[test]
+    fn an_archive_copy_ignores_the_tenants_demands_on_tls() {
+        for asked in [RequireTls::Required, RequireTls::NotRequired] {
+            let mut envelope = crate::testing::envelope(1, &["ann@a.example", "vault@b.example"]);
+            (envelope.require_tls, envelope.recipients[1].is_archive) = (asked, true);
+            let locator = Locator { group: GroupId::partition(0), index: 1, slot: 0 };
+            let stored = Stored { locator, envelope, waiting: Vec::new() };
+            let of = |number| Excerpt::of(stored.clone(), &[number]).envelope.require_tls;
+            assert_eq!([of(0), of(1)], [asked, RequireTls::Unasked]);
+        }
+    }
 }

@@ -140,7 +140,7 @@ impl NoSourceScan {
     /// Processes one page of rows. Returns false if results can no longer be committed.
     async fn page(&self, term: u64, due: &[Due]) -> bool {
         let messages: Vec<(Locator, Vec<u16>)> = due
-            .chunk_by(|a, b| a.locator == b.locator)
+            .chunk_by(|a, b| (a.locator, &a.lane) == (b.locator, &b.lane))
             .map(|rows| (rows[0].locator, rows.iter().map(|row| row.recipient).collect()))
             .collect();
         let commits =

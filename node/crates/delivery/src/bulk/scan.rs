@@ -245,8 +245,9 @@ impl Sweep {
     async fn page(&self, term: u64, due: Vec<Due>, young_from: u64) -> Vec<MessageResult> {
         let old = |row: &&Due| self.is_for_all_ages() || row.locator.index < young_from;
         let rows: Vec<_> = due.iter().filter(old).collect();
+        // An archive copy has a lane of its own, and does not share its message's schedule.
         let messages: Vec<(Due, Vec<u16>)> = rows
-            .chunk_by(|a, b| a.locator == b.locator)
+            .chunk_by(|a, b| (a.locator, &a.lane) == (b.locator, &b.lane))
             .map(|rows| (rows[0].clone(), rows.iter().map(|row| row.recipient).collect()))
             .collect();
         let page_results = messages.into_iter().map(|(first, all)| self.message(term, first, all));

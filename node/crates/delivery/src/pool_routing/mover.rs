@@ -182,7 +182,7 @@ impl Scan<'_> {
     async fn page(&self, page: &[Due]) -> Vec<MessageResult> {
         let config = self.shared.config.load_full();
         let router = Router::new(self.shared, &config, self.shared.backoff.cluster());
-        let messages = page.chunk_by(|a, b| a.locator == b.locator);
+        let messages = page.chunk_by(|a, b| (a.locator, &a.lane) == (b.locator, &b.lane));
         let moving: Vec<_> = messages.map(|rows| self.message(&router, rows)).collect();
         stream::iter(moving).buffer_unordered(CONCURRENCY).collect().await
     }

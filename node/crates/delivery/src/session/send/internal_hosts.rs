@@ -34,7 +34,7 @@ pub(crate) fn is_forbidden(
         plan::is_configured(&session.config, &session.settings, &domain)
     };
     // Unlike a webhook, mail may go to the cluster's own public addresses, as reports do.
-    loaded.stored.envelope.tenant.is_some()
+    loaded.stored.envelope.owner().is_some()
         && session.config.esp.restricts_tenant_delivery
         && !guard::permits(link.host.ip(), |_| false, |_| false)
         && !loaded.waiting.iter().all(is_configured)
