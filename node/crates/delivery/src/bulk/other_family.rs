@@ -33,10 +33,13 @@ pub(crate) async fn move_mail(
 ) -> Option<bool> {
     let config = shared.config.load_full();
     let members = config.pool_members(&stored.envelope);
-    let others = match members.contains(&from.vmta) {
-        true => members.iter().collect(),
-        false => config.warmer_than(&from.vmta),
-    };
+    let mut others = config.warmer_than(&from.vmta);
+    if members.contains(&from.vmta) {
+        others = members.iter().collect();
+    } else if others.len() > 1 {
+        // The mail may not use every virtual MTA that shares its cold one.
+        others.retain(|vmta| members.contains(vmta));
+    }
     let has_ipv4 = plan::sources(&config, &from.vmta)?.first()?.address.is_ipv4();
     let mut targets = HashMap::new();
     for OpenRecipient { recipient, .. } in waiting {
