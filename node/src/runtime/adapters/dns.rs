@@ -59,7 +59,7 @@ impl Resolvers {
     pub(crate) async fn for_proofs(&self) -> Arc<dyn Resolve> {
         let [default, validating] = self.system.clone();
         let root = tokio::time::timeout(ROOT_TIMEOUT, validating.has_signed_root());
-        if self.has_own_anchors || root.await == Ok(true) {
+        if self.has_own_anchors || root.await != Ok(false) {
             return validating.clone();
         }
         tracing::info!("verifying a domain without DNSSEC: the root zone's keys do not validate");
