@@ -511,6 +511,8 @@ fn removed_and_omitted_hops_are_counted() {
         (&format!("{removes}{omits}"), two, 3, 1),
         (&format!("{removes}{omits}remove-header X-Hop-Count"), two, 0, 0),
         (omits, "", 0, 0),
+        // The documented limit: a hop from another installation is not counted.
+        (omits, "Received: outside\r\n", 1, 0),
         (omits, "X-Hop-Count: 1\r\nX-Hop-Count: many\r\n", 2, 3),
     ] {
         let stored = case(source).rest(&format!("{fields}A: b\r\n\r\n"));

@@ -176,7 +176,8 @@ pub(super) const TABLE: &[Directive] = &[
         .example("add-received-header yes")
         .doc(
             "Prepend a Received header to each message. If set to no, a message that may be \
-             looping gets an X-Hop-Count header instead, which names no host.",
+             looping gets an X-Hop-Count header instead, which names no host. Convoy cannot detect \
+             a loop with another installation if no server in the loop adds a Received header.",
         ),
     Directive::new("hide-message-source", SOURCE, BOOLEAN)
         .default("no")
