@@ -154,7 +154,6 @@ impl HealthSite {
             self.accounting()
         );
         let queues = ports.queue.queues();
-        let sum = |of: fn(&QueueStats) -> u64| queues.iter().map(|(_, figures)| of(figures)).sum();
         let breakdown = Breakdown::new(
             ports.delivery.labelled_attempts(),
             &queues,
@@ -188,8 +187,8 @@ impl HealthSite {
             unknown: self.health.marked_unknown(),
             is_counted: counted.is_ok(),
             queues: queues.len() as u64,
-            recipients: sum(|figures| figures.recipients),
-            bytes: sum(|figures| figures.bytes),
+            recipients: queues.iter().map(|(_, figures)| figures.recipients).sum(),
+            bytes: queues.iter().map(|(_, figures)| figures.bytes).sum(),
             oldest: oldest.ok().flatten(),
             held: held(ports, &queues),
             tripped: crate::queues::pause::list::tripped(ports),
