@@ -322,6 +322,20 @@ async fn a_transmission_is_cancelled_if_any_recipient_was_deleted() -> Result<()
         site.sparkpost(&key, &format!("DELETE {path}"), "").await?;
         expected.push((path, state));
     }
+    for (address, queued, state) in
+        [("e@x.example", 0, "Success"), ("e@slow.example", 1, "Canceled")]
+    {
+        let mail = transmission([address.to_owned()].into_iter());
+        let (_, sent) = site.sparkpost(&key, "POST /transmissions", &mail).await?;
+        let path = format!("/transmissions/{}", sent["results"]["id"].as_str().context("no id")?);
+        eventually("the history before the erasure", async || {
+            let shown = site.node.mtactl(&["history", "--rcpt", address]).await.ok()?;
+            shown.contains(if queued == 0 { "delivered" } else { "accepted" }).then_some(())
+        })
+        .await?;
+        site.node.mtactl(&["erase", address]).await?;
+        expected.push((path, state));
+    }
     for (path, state) in expected.into_iter().rev() {
         eventually(state, async || {
             let (_, shown) = site.sparkpost(&key, &format!("GET {path}"), "").await.ok()?;

@@ -73,7 +73,7 @@ async fn guard(
 
 /// Only the API key selects a tenant. The subaccount 0 is the key's own account.
 fn check_subaccount(named: &str, tenant: Option<&str>, field: &str) -> Result<()> {
-    if ["", "0", tenant.unwrap_or_default()].contains(&named) {
+    if ["", "0", tenant.unwrap_or_default()].iter().any(|own| own.eq_ignore_ascii_case(named)) {
         return Ok(());
     }
     Err(Error::invalid(format!("{field} is not supported: omit it, and use a key of the tenant")))

@@ -4,11 +4,12 @@ use axum::Json;
 use axum::http::StatusCode;
 use convoy_admin::calls::{Admin, Jobs, Lookups, MessageEvents};
 use convoy_base::id::{MessageId, Role};
-use convoy_schema::admin::{DeleteRequest, Filter, HistoryEventKind};
+use convoy_schema::admin::{DeleteRequest, Filter, HistoryEventKind as Kind, Timeline};
 use convoy_schema::events::{EventType, MessageEvent, ReadEventsRequest};
 use convoy_schema::jobs::{ControlAction, ControlReply, ControlRequest, TenantMail};
 use convoy_schema::lookups::{FoundMessage, MessageLookup};
 use convoy_schema::text_codec::OwnFailure;
+use convoy_state::erasure::PLACEHOLDER;
 use convoy_state::meta::own_pauses::transmission_ids;
 use serde_json::{Value, json};
 use tokio_stream::StreamExt as _;
@@ -49,7 +50,7 @@ async fn final_state(
 ) -> Result<&'static str> {
     let mut pages = MAX_PAGES_READ;
     for read in 1..=MAX_MESSAGES_READ {
-        if has(&found, HistoryEventKind::Deleted) {
+        if found.history.iter().flat_map(|history| &history.timelines).any(is_deleted) {
             return Ok("Canceled");
         }
         let next = message(&caller, MessageId(id.0.saturating_add(read)).to_string()).await;
@@ -94,9 +95,13 @@ fn if_found(result: Result<FoundMessage>) -> Result<Option<FoundMessage>> {
     }
 }
 
-fn has(found: &FoundMessage, kind: HistoryEventKind) -> bool {
-    let timelines = found.history.iter().flat_map(|history| &history.timelines);
-    timelines.flat_map(|timeline| &timeline.events).any(|event| event.kind() == kind)
+/// An erasure deletes a queued recipient without an event. All erased recipients of a message have
+/// one timeline, so their results are counted.
+fn is_deleted(timeline: &Timeline) -> bool {
+    let count = |kind| timeline.events.iter().filter(|event| event.kind() == kind).count();
+    let results = count(Kind::Delivered) + count(Kind::Bounced);
+    let is_erased = timeline.rcpt == PLACEHOLDER && timeline.omitted_events == 0;
+    count(Kind::Deleted) > 0 || is_erased && results < count(Kind::Accepted)
 }
 
 pub(super) async fn delete(caller: Caller, Segments(id): Segments<String>) -> Result<StatusCode> {
