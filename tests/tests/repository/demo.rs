@@ -11,7 +11,9 @@ use tempfile::TempDir;
 async fn the_demo_ends_as_the_manual_shows_and_keeps_its_accounting_file() -> Result<()> {
     let directory = TempDir::new()?;
     let temporary = format!("TMPDIR={}", directory.path().display());
-    let output = run("env", &[&temporary, &program("demo").display().to_string()]).await?;
+    // Under nextest, the harness appends a report on the node.
+    let demo = program("demo").display().to_string();
+    let output = run("env", &["-u", "NEXTEST", &temporary, &demo]).await?;
 
     let summary = "demo: accepted=12 delivered=12 encrypted=4 clear=8 csv=";
     let csv = output.lines().last().and_then(|line| line.strip_prefix(summary));
