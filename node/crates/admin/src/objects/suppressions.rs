@@ -48,6 +48,8 @@ const BULK_IN_FLIGHT: usize = 3;
 const LAST_TIME: u64 = 253_370_764_799_999;
 /// The number of characters of an invalid address that an error message quotes.
 const QUOTED_CHARS: usize = 80;
+/// A longer text is refused unread, because converting a domain of megabytes delays other calls.
+const MAX_TEXT_BYTES: usize = 4096;
 
 /// The service for suppression lists.
 pub struct Service {
@@ -435,11 +437,14 @@ fn prepare(
 }
 
 fn normalise(address: &str) -> Result<String, String> {
+    let start = || address.chars().take(QUOTED_CHARS).collect::<String>();
+    if address.trim().len() > MAX_TEXT_BYTES {
+        return Err(format!("{:?} is not a mail address: it is too long", start()));
+    }
     domain::row_name(address).map_err(|error| {
-        let start: String = address.chars().take(QUOTED_CHARS).collect();
         let whole = domain::name(address).ok().filter(|name| name.contains('.'));
         let hint = whole.map(|name| format!("; for the whole domain, write *{name}"));
-        format!("{start:?} is not a mail address: {error}{}", hint.unwrap_or_default())
+        format!("{:?} is not a mail address: {error}{}", start(), hint.unwrap_or_default())
     })
 }
 

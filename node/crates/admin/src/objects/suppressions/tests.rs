@@ -237,3 +237,9 @@ fn only_a_deliberate_entry_is_a_whole_domain() {
         assert_eq!(name.as_deref(), is_stored.then_some("@x.example"), "{address}");
     }
 }
+
+#[test]
+fn a_huge_address_is_refused_before_it_is_converted() {
+    let error = normalise(&format!("a@{}.example", "ü".repeat(1 << 20))).unwrap_err();
+    assert!(error.ends_with("it is too long") && error.len() < 300, "{error}");
+}
