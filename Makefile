@@ -65,7 +65,7 @@ fix: ## format, and apply clippy's automatic fixes
 	cargo fmt --all
 	cargo clippy $(TEST_BUILD) --all-targets --fix --allow-dirty --allow-staged
 
-reference: setup-build ## regenerate the generated pages of docs/reference, and the listing of new Rust signatures
+reference: setup-build ## regenerate the pages of docs/reference, the table of decisions and the listing of new Rust signatures
 	CONVOY_WRITE_REFERENCE=1 cargo test $(TEST_BUILD) --lib --bins --test signatures -- _reference_is_current
 
 # Options go into ARGS: make chaos ARGS='--only kill --seed 7'

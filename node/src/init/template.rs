@@ -12,6 +12,10 @@ use super::layout::{
 use super::web_ports::WebPorts;
 use super::{NewNode, Ports, Role, USER};
 
+// Delivery's table of decisions is recorded with these two files too.
+const DOMAIN_SETTINGS: &str = include_str!("domains.conf");
+const PROTECTION_SETTINGS: &str = include_str!("protection.conf");
+
 pub(super) fn config(node: &NewNode, role: &Role) -> String {
     let own = node_settings(node);
     let rest = match role {
@@ -173,51 +177,12 @@ fn delivery_settings(domain: &str) -> String {
         "\
 # Sign mail from {domain} and its subdomains. Encrypt if the receiver offers STARTTLS.
 include {DKIM_FILE}
-<domain *>
-    dkim-sign yes
-    use-starttls yes
-    max-smtp-out 20
-    retry-after 10m
-    bounce-after 4d12h
-
-    # A receiver that limits or blocks the source address makes mail wait, even with a 5xx reply.
-    # Its queue slows down, or uses another address. The large providers have their own values.
-    smtp-pattern-list providers
-    bounce-upon-5xx-greeting no
-    backoff-max-smtp-out 2
-    backoff-max-msg-rate 60/m
-    backoff-retry-after 10m
-    backoff-to-normal-after 10m
-    reenable-source-ip-after 30m
-</domain>
-
+{DOMAIN_SETTINGS}
 # Limits and back-off rules for the large mailbox providers.
 include {PROVIDERS_FILE}
 "
     )
 }
-
-const PROTECTION_SETTINGS: &str = "\
-# Send no more mail to an address that does not exist. `mtactl suppress` shows and edits the lists.
-suppress-hard-bounces yes
-
-# Keep mail queued while a provider refuses many addresses that it has recently accepted.
-hold-refusal-waves yes
-
-# In a cluster, try one other node when a server, or a filter on the way, refuses a node's address.
-retry-from-other-node yes
-
-# Deliver no tenant's mail to loopback or private addresses, unless smtp-hosts names the host.
-restrict-tenant-delivery yes
-
-# Pause a tenant that mails a list of dead addresses, before providers block the source addresses
-# that all mail shares. Its mail stays queued until `mtactl resume tenant NAME`.
-<circuit-breaker dead-addresses>
-    applies-to tenant
-    max-hard-bounce-rate 10%
-    min-recipients 500
-</circuit-breaker>
-";
 
 fn accounting_settings(domain: &str) -> String {
     format!(

@@ -1,6 +1,7 @@
 mod alternatives;
 mod connection_limits;
 mod content;
+mod decisions;
 mod egress;
 mod fairness;
 mod faults;
