@@ -134,9 +134,6 @@ impl BuiltinRules {
     fn category(&self, text: &str, reading: Reading, stage: Stage) -> &'static str {
         let (status, diagnostic) = text.split_once(';').unwrap_or((text, ""));
         let status = self.stated_status(status, diagnostic);
-        if let Some(category) = by_cause::implied(reading, &status) {
-            return category;
-        }
         let text = [status.as_bytes(), b";", &self.without_names(diagnostic)].concat();
         // The weakest evidence that is accepted. A temporary failure proves nothing about an
         // address, even if the message has expired because of it.
@@ -152,7 +149,8 @@ impl BuiltinRules {
         let mut accepted = self.rules.iter().filter(|(evidence, _, category)| {
             *evidence <= weakest && by_cause::allows(reading, &status, category)
         });
-        accepted.find(|(_, regex, _)| regex.is_match(&text)).map_or(OTHER, |rule| rule.2)
+        let worded = accepted.find(|(_, regex, _)| regex.is_match(&text)).map(|rule| rule.2);
+        worded.or_else(|| by_cause::implied(reading, &status)).unwrap_or(OTHER)
     }
 
     /// The status code that the server stated. It may stand anywhere in the reply, as in qmail's

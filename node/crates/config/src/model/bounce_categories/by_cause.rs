@@ -3,7 +3,7 @@
 use crate::model::builtin_categories::{BLOCK_CATEGORIES, HARD_CATEGORIES, OTHER};
 use crate::model::reply_table::{Cause, Reading, Scope};
 
-/// The category of a failure with this `status`, if the reading leaves no choice.
+/// The category that a reading implies. It applies unless [`allows`] lets the wording decide.
 pub(super) fn implied(reading: Reading, status: &str) -> Option<&'static str> {
     match reading.cause {
         Cause::Rate if reading.scope == Some(Scope::Mailbox) => Some("quota-issues"),
@@ -29,11 +29,14 @@ pub(super) fn implied(reading: Reading, status: &str) -> Option<&'static str> {
     }
 }
 
-/// Whether the wording may choose `category` for a reading that implies none.
+/// Whether the wording may choose `category`.
 pub(super) fn allows(reading: Reading, status: &str, category: &str) -> bool {
     let is_block = BLOCK_CATEGORIES.contains(&category) || category == "content-related";
     let is_hard = HARD_CATEGORIES.contains(&category);
     match reading.cause {
+        // Spectrum reports its limits as `sender rejected`, and names them only by a code.
+        Cause::Rate | Cause::Connections if !reading.is_narrow() => category == "invalid-sender",
+        _ if implied(reading, status).is_some() => false,
         // An address is removed permanently, so the wording must confirm that it is dead.
         Cause::Unknown | Cause::BadMailbox => true,
         _ if reading.is_temporary && status.starts_with('5') => !is_block && !is_hard,
