@@ -63,12 +63,13 @@ impl<K: Eq + Hash, V, const MAX: usize> BoundedMap<K, V, MAX> {
         self.entries.remove(key).map(|(value, _)| value)
     }
 
+    #[cfg(test)]
     pub(crate) fn keys(&self) -> impl ExactSizeIterator<Item = &K> {
         self.entries.keys()
     }
 
-    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
-        self.entries.values_mut().map(|(value, _)| value)
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut V)> {
+        self.entries.iter_mut().map(|(key, (value, _))| (key, value))
     }
 }
 

@@ -63,7 +63,7 @@ use crate::queue_limits::QueueLimits;
 use crate::queue_limits::narrow::NarrowLimits;
 use crate::route::skipped_hosts::SkippedHosts;
 use crate::schedule::due_queues::QueueSchedule;
-use crate::schedule::reconnects;
+use crate::schedule::memory::RECONNECT_INTERVAL;
 
 /// Maximum delay before opening another connection when one has failed but others are working.
 const CONNECT_HOLD_MAX: Duration = Duration::from_secs(60);
@@ -442,9 +442,9 @@ impl Destination {
 
     fn start_session(&mut self, permit: Permit, ticket: Option<Ticket>, ctx: &Context<Self>) {
         let Some(alive) = self.shared.runtime.session_token() else { return };
-        let history = &self.shared.schedule.reconnects;
-        if self.sessions.len() == 0 && history.record(&self.queue, monotonic()) {
-            self.min_idle = reconnects::INTERVAL;
+        let (schedule, now) = (&self.shared.schedule, monotonic());
+        if self.sessions.len() == 0 && schedule.memory(&self.queue, |it| it.reconnects(now)) {
+            self.min_idle = RECONNECT_INTERVAL;
         }
         self.address_changes = self.shared.routing.address_changes();
         let is_for_probe = self.lanes.probes() > self.sessions.available();

@@ -127,7 +127,7 @@ impl Delivery {
         self.shared.tls.broken_hosts.clear();
         self.shared.content.signer.config_changed();
         self.shared.routing.prune_rotations(&self.shared.config.load());
-        self.shared.schedule.no_source.reset_scans();
+        self.shared.schedule.reset_scans();
         self.notify_scheduler(SettingsChanged);
     }
 
@@ -308,7 +308,8 @@ impl Delivery {
     pub fn wake_unreachable(&self) {
         // A queue with a connection that still hangs waits before it opens another.
         let connected = self.connections_by_queue().into_iter().map(|(queue, _)| queue);
-        let queues = self.shared.schedule.last_failures.queues().into_iter().chain(connected);
+        let unreachable = self.shared.schedule.select(|it| it.notified_at.is_some());
+        let queues = unreachable.into_iter().chain(connected);
         queues.filter(|queue| self.is_free(queue)).for_each(|queue| self.wake(queue));
     }
 

@@ -4,8 +4,7 @@
 //! the actor. It handles [`NewWork`], [`Idle`], `SettingsChanged` and `RetryNow`, and sends
 //! `WorkAvailable`, [`Refresh`] and [`TryNow`] to destinations.
 
-pub(crate) mod early_retry;
-pub(crate) mod tls_optional_retry;
+pub(crate) mod new_mail;
 
 use std::cell::LazyCell;
 use std::collections::{HashMap, HashSet};

@@ -102,7 +102,7 @@ async fn run_smtp(session: &SessionContext, assignments: &mut mpsc::Receiver<Bat
         () = session.permit.preempted() => return SessionEnd::Finished,
     };
     if !opened.as_ref().is_err_and(OpenError::is_domain_policy) {
-        session.shared.schedule.tls_blocked.remove(&session.queue);
+        session.memory(|it| it.tls_search = None);
     }
     let (link, unreachable) = match opened {
         Ok(opened) => opened,

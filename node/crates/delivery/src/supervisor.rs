@@ -12,10 +12,11 @@ use convoy_state::meta::throttle::ThrottleTarget;
 use convoy_state::model::Wake;
 
 use crate::backoff::sync::one_queue;
-use crate::bulk::{bring_forward, no_source_ip};
+use crate::bulk::bring_forward;
 use crate::context::SharedContext;
 use crate::messages::{BackoffChanged, NewWork, RetryNow, SettingsChanged};
-use crate::scheduler::{Scheduler, early_retry, tls_optional_retry};
+use crate::schedule::memory::QueueMemory;
+use crate::scheduler::{Scheduler, new_mail};
 use crate::{content, pool_routing, runtime};
 
 /// Minimum interval between polls for new work, so that wake-ups are batched.
@@ -85,6 +86,7 @@ async fn supervise(
     let mut pause_rules = shared.store.pause_rules.clone();
     let mut addresses = shared.routing.egress.changes();
     let mut proxies = shared.routing.proxies.recoveries();
+    let awaiting_address = || shared.schedule.select(QueueMemory::end_wait_for_address);
     let mut unsent = UnsentToScheduler::default();
     let mut next_poll = tokio::time::Instant::now();
     loop {
@@ -106,28 +108,25 @@ async fn supervise(
                 shared.store.source.wakes().await
             } => {
                 next_poll = tokio::time::Instant::now() + WAKE_BATCH_INTERVAL;
-                no_source_ip::on_new_work(&shared, &wakes);
                 pool_routing::mover::on_new_work(&shared, &wakes);
-                let SharedContext { store, schedule, runtime, .. } = &*shared;
-                tls_optional_retry::on_new_work(store, schedule, runtime, &scheduler, &wakes);
-                early_retry::on_new_work(&shared, &scheduler, &wakes);
+                new_mail::on_new_work(&shared, &scheduler, &wakes);
                 unsent.wakes = wakes.into();
             }
             changed = pause_rules.changed() => match changed {
                 Ok(()) => {
                     // Earlier scans may have skipped mail that is no longer paused.
-                    shared.schedule.no_source.reset_scans();
+                    shared.schedule.reset_scans();
                     unsent.settings_changed = true;
                 }
                 Err(_) => return,
             },
             // Never fails: the sender lives as long as the shared context.
-            Ok(()) = addresses.changed() => unsent.to_retry = shared.schedule.no_source.take(),
-            Ok(()) = proxies.changed() => unsent.to_retry = shared.schedule.no_source.take(),
+            Ok(()) = addresses.changed() => unsent.to_retry = awaiting_address(),
+            Ok(()) = proxies.changed() => unsent.to_retry = awaiting_address(),
             changed = shared.backoff.changed() => {
                 // A queue may be waiting for a source address that has just been re-enabled.
                 if changed.iter().any(|subject| subject.source.is_some()) {
-                    unsent.to_retry = shared.schedule.no_source.take();
+                    unsent.to_retry = awaiting_address();
                     unsent.to_retry.extend(changed.iter().filter_map(|it| restored(&shared, it)));
                 }
                 unsent.backoff_changes = changed;

@@ -19,7 +19,7 @@ use convoy_base::id::{GroupId, Locator, QueueName};
 use convoy_config::{Config, DomainSettings};
 use convoy_message::{Class, Envelope, Outcome};
 use convoy_state::meta::queue_pattern::PauseMatcher;
-use convoy_state::model::{Due, Excerpt, OpenRecipient, RecipientResult, Wait, Wake};
+use convoy_state::model::{Due, Excerpt, OpenRecipient, RecipientResult, Wait};
 use futures_util::{StreamExt as _, stream};
 
 use super::other_family;
@@ -31,6 +31,7 @@ use crate::outcome::classify;
 use crate::outcome::record::needs_headers;
 use crate::outcome::results::{AttemptResults, Pending};
 use crate::route::plan;
+use crate::schedule::memory::NoSource;
 use crate::store::commit::commit_results;
 
 pub(crate) const PAGE_ROWS: usize = 512;
@@ -43,21 +44,6 @@ const VISIBILITY_LAG_MS: u64 = 30_000;
 const SCAN_DELAY: Duration = Duration::from_secs(1);
 /// How many messages are processed concurrently.
 const CONCURRENCY: usize = 16;
-
-/// Schedules a scan of newly due mail in queues without a source address. Such mail gets no
-/// attempts while its queue is deferred.
-pub(crate) fn on_new_work(shared: &Arc<SharedContext>, wakes: &[Wake]) {
-    for Wake { queue, .. } in wakes {
-        if let Some(outcome) = shared.schedule.no_source.schedule_scan(queue) {
-            // Spawning fails only if the arbiter has stopped, which means that the node is
-            // stopping.
-            shared
-                .runtime
-                .arbiter()
-                .spawn(NoSourceScan::new(shared, queue, outcome).run_after_delay());
-        }
-    }
-}
 
 /// A scan of a queue that has no usable source address.
 pub(crate) struct NoSourceScan {
@@ -74,19 +60,22 @@ impl NoSourceScan {
     pub(crate) fn new(shared: &Arc<SharedContext>, queue: &QueueName, outcome: Outcome) -> Self {
         let config = shared.config.load_full();
         let settings = config.queue(&queue.domain, &queue.vmta);
-        let (lacks_family, queue) = (shared.schedule.no_source.lacks_family(queue), queue.clone());
+        let lacks_family = progress(shared, queue, |it| it.lacks_family) == Some(true);
+        let queue = queue.clone();
         Self { shared: Arc::clone(shared), config, settings, queue, outcome, lacks_family }
     }
 
     /// Waits briefly for further mail, then scans the new messages.
-    async fn run_after_delay(self) {
+    pub(crate) async fn run_after_delay(self) {
         tokio::time::sleep(SCAN_DELAY).await;
         let is_paused = PauseMatcher::new(&self.shared.store.pause_rules.borrow())
             .paused_by(&self.queue)
             .is_some();
         let is_cut_off = self.lacks_proxy() || !self.can_send(&self.queue.vmta);
         let is_needed = !is_paused && (is_cut_off || self.lacks_family);
-        if self.shared.schedule.no_source.begin_scan(&self.queue) && is_needed {
+        // Later mail schedules another scan.
+        let begin = |it: &mut NoSource| std::mem::take(&mut it.is_scheduled);
+        if progress(&self.shared, &self.queue, begin) == Some(true) && is_needed {
             self.run().await;
         }
     }
@@ -94,7 +83,7 @@ impl NoSourceScan {
     fn can_send(&self, vmta: &str) -> bool {
         let queue = QueueName { domain: self.queue.domain.clone(), vmta: vmta.to_owned() };
         plan::can_send(&self.config, vmta, self.shared.routing.egress.as_ref())
-            && !self.shared.schedule.no_source.is_cut_off(&queue)
+            && !self.shared.schedule.memory(&queue, |it| it.is_cut_off())
     }
 
     /// Whether the queue uses proxies and all of them are down.
@@ -114,7 +103,10 @@ impl NoSourceScan {
     async fn group(&self, group: GroupId, term: u64) {
         let began = Timestamp::now();
         let changes = self.shared.routing.egress.changes();
-        let mut from = self.shared.schedule.no_source.scanned_until(&self.queue, group, term);
+        let scanned =
+            progress(&self.shared, &self.queue, |it| it.scanned_until.get(&group).copied());
+        let mut from =
+            scanned.flatten().filter(|(of, _)| *of == term).map_or(Timestamp(0), |it| it.1);
         let mut limit = PAGE_ROWS;
         loop {
             let due =
@@ -134,7 +126,7 @@ impl NoSourceScan {
             (from, limit) = next_page(from, last, limit);
         }
         let until = Timestamp(began.0.saturating_sub(VISIBILITY_LAG_MS));
-        self.shared.schedule.no_source.set_scanned_until(&self.queue, group, term, until);
+        progress(&self.shared, &self.queue, |it| it.scanned_until.insert(group, (term, until)));
     }
 
     /// Processes one page of rows. Returns false if results can no longer be committed.
@@ -239,6 +231,15 @@ impl NoSourceScan {
         let domain = self.config.queue_domain(&address.domain_key(), vmta);
         Some(QueueName { domain, vmta: (*vmta).clone() })
     }
+}
+
+/// Uses the state of the queue's scans. Returns `None` if the queue no longer lacks an address.
+fn progress<T>(
+    shared: &SharedContext,
+    queue: &QueueName,
+    access: impl FnOnce(&mut NoSource) -> T,
+) -> Option<T> {
+    shared.schedule.memory(queue, |it| it.no_source.as_mut().map(access))
 }
 
 /// The start and size of the next page. Pages start at a due time, so if all rows of a page have

@@ -86,7 +86,7 @@ fn keeps_mail(shared: &SharedContext, config: &Config, queue: &QueueName, ipv4: 
     let settings = config.queue(&queue.domain, &queue.vmta);
     plan::sources(config, &queue.vmta)
         .is_some_and(|all| all.is_empty() || all.iter().any(is_usable))
-        && !shared.schedule.no_source.is_cut_off(queue)
+        && !shared.schedule.memory(queue, |it| it.is_cut_off())
         && settings.reroute_to.is_none()
         && (settings.backoff.reroute_to.is_none() || !shared.backoff.is_backoff(queue, &settings))
 }

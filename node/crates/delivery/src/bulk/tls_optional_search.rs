@@ -10,7 +10,8 @@ use convoy_message::RequireTls;
 use convoy_state::model::Due;
 
 use super::no_source_ip::{PAGE_ROWS, next_page};
-use crate::schedule::tls_blocked::TlsBlockedQueues;
+use crate::context::SharedContext;
+use crate::schedule::tls_search::TlsSearch;
 use crate::store::QueueStore;
 
 /// Maximum pages read per partition in one search. The next search continues from there.
@@ -31,16 +32,15 @@ pub(crate) struct TlsOptionalMessage {
 
 /// Continues from where the last search ended and returns the messages found. An empty result means
 /// that there are no more for now.
-pub(crate) async fn search(
-    store: &QueueStore,
-    blocked: &TlsBlockedQueues,
-    queue: &QueueName,
-) -> Vec<TlsOptionalMessage> {
+pub(crate) async fn search(shared: &SharedContext, queue: &QueueName) -> Vec<TlsOptionalMessage> {
+    let store = &shared.store;
     let mut found = Vec::new();
     for (group, term) in store.source.led() {
         let mut limit = PAGE_ROWS;
         for _ in 0..PAGES_MAX {
-            let Some(from) = blocked.next(queue, group, term) else { return found };
+            let Some(from) = progress(shared, queue, |it| it.next(group, term)) else {
+                return found;
+            };
             let now = Timestamp::now();
             let rows = store.source.due(group, queue.clone(), from, now, limit).await;
             let last = rows.last().filter(|_| rows.len() >= limit).map(|row| row.at);
@@ -51,7 +51,7 @@ pub(crate) async fn search(
             }
             limit = length;
             found.extend(tls_optional_in(store, term, &rows).await);
-            blocked.advance(queue, group, next);
+            progress(shared, queue, |it| it.advance(group, next));
             if found.len() >= FOUND_MAX {
                 return found;
             }
@@ -61,6 +61,20 @@ pub(crate) async fn search(
         }
     }
     found
+}
+
+/// Makes the queue's next attempt find a message again that has not been sent.
+pub(crate) fn mark_unsent(shared: &SharedContext, queue: &QueueName, message: &TlsOptionalMessage) {
+    progress(shared, queue, |it| it.mark_unsent(message.locator.group, message.due));
+}
+
+/// Uses the progress of the queue's search. Returns `None` if the queue is no longer blocked.
+pub(crate) fn progress<T>(
+    shared: &SharedContext,
+    queue: &QueueName,
+    access: impl FnOnce(&mut TlsSearch) -> T,
+) -> Option<T> {
+    shared.schedule.memory(queue, |it| it.tls_search.as_mut().map(access))
 }
 
 /// The messages with `TLS-Required: no` among the rows of one page.

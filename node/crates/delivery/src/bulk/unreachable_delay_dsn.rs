@@ -40,7 +40,8 @@ impl DelayNotifier {
     pub(crate) async fn run(self, groups: Vec<GroupId>) {
         let Some(interval) = self.settings.notify_of_delay_every else { return };
         let now = Timestamp::now();
-        let since = self.schedule.last_failures.put(&self.queue, now).unwrap_or(now - self.wait);
+        let since = self.schedule.memory(&self.queue, |it| it.notified_at.replace(now));
+        let since = since.unwrap_or(now - self.wait);
         for (group, term) in self.store.source.led() {
             if !groups.contains(&group) {
                 continue;

@@ -35,7 +35,7 @@ impl Destination {
         let awaits_address = has_no_source && !path.is_unconfirmed;
         let moves = path.lacks_family && has_others(&self.config, &self.queue.vmta);
         if moves {
-            self.shared.schedule.no_source.put_lacking(&self.queue, failure.outcome(), true);
+            self.shared.schedule.memory(&self.queue, |it| it.lack_source(failure.outcome(), true));
         }
         let (bounces_all, is_ordered) = (failure.bounces_all(), failure.is_from_pattern());
         let sweep = Sweep::after_failure(
@@ -96,7 +96,10 @@ impl Destination {
         if !self.may_work() || self.sweep_hold.is_some_and(|hold| hold > monotonic()) {
             return;
         }
-        let Some((stall, reach)) = self.shared.schedule.stalls.take(&self.queue) else { return };
+        let Some((stall, reach)) = self.shared.schedule.memory(&self.queue, |it| it.stalls.take())
+        else {
+            return;
+        };
         let (domains, since) = match reach {
             Reach::Queue => (None, Timestamp(0)),
             Reach::Domains(domains) => (Some(domains), Timestamp(0)),
@@ -171,7 +174,7 @@ impl Destination {
     /// see.
     pub(super) fn move_all(&mut self, sweep: Sweep, how: String, ctx: &mut Context<Self>) {
         self.lanes.restart(|_| false);
-        self.shared.schedule.no_source.remove(&self.queue);
+        self.shared.schedule.memory(&self.queue, |it| it.regain_source());
         self.sweeping = true;
         let moving = sweep.run(self.lanes.groups()).into_actor(self);
         ctx.spawn(moving.map(move |SweepResult { done: moved, .. }, this, ctx| {

@@ -17,6 +17,7 @@ use crate::outcome::attempt::DeliveryPath;
 use crate::outcome::classify::QueueFailure;
 use crate::outcome::{record, retry};
 use crate::route::departures::name_of;
+use crate::schedule::memory::EarlyRetry;
 
 /// A name that only `<domain *>` matches.
 const ANY_DOMAIN: &str = "invalid";
@@ -40,11 +41,10 @@ impl Destination {
             self.shared.observer.status.reached(&self.queue);
         }
         self.report_smart_host(None);
-        self.shared.schedule.no_source.remove(&self.queue);
-        self.shared.schedule.last_failures.remove(&self.queue);
-        if self.settings.retry_upon_new_mail {
-            self.shared.schedule.retry_on_new_mail.remove(&self.queue);
-        }
+        self.shared.schedule.memory(&self.queue, |it| {
+            it.regain_source();
+            (it.notified_at, it.early_retry) = (None, None);
+        });
         self.sessions.opened(number, source);
     }
 
@@ -183,10 +183,9 @@ impl Destination {
         if self.settings.retry_upon_new_mail {
             let is_unreached =
                 matches!(failure, QueueFailure::Retry(_) | QueueFailure::RetryDns(_));
-            match is_unreached {
-                true => self.shared.schedule.retry_on_new_mail.put(&self.queue, monotonic()),
-                false => self.shared.schedule.retry_on_new_mail.remove(&self.queue),
-            }
+            let retry = EarlyRetry { failed_at: monotonic(), is_scheduled: false };
+            let retry = is_unreached.then_some(retry);
+            self.shared.schedule.memory(&self.queue, |it| it.early_retry = retry);
         }
         let retry_at = (!failure.bounces_all()).then_some(until);
         self.shared.observer.status.failed(&self.queue, now, text, retry_at);

@@ -47,7 +47,7 @@ pub(crate) fn on_new_work(shared: &SharedContext, wakes: &[Wake]) {
                 .matching(&queue.domain)
                 .any(|it| it.blocked.contains(&queue.vmta));
         if is_blocked || config.strands(queue) {
-            let mut new_work = shared.schedule.diverted_work.0.lock();
+            let mut new_work = shared.schedule.diverted_work.lock();
             let earliest = new_work.entry((queue.clone(), *group)).or_insert(END);
             *earliest = (*earliest).min(*due);
         }
@@ -80,7 +80,7 @@ pub(crate) async fn run(shared: &SharedContext) {
             active_at = began;
         }
         config = current;
-        let has_new_work = !shared.schedule.diverted_work.0.lock().is_empty();
+        let has_new_work = !shared.schedule.diverted_work.lock().is_empty();
         if has_new_work || !progress.is_empty() || !shared.backoff.cluster().diversions.is_empty() {
             active_at = began;
         }
@@ -93,7 +93,7 @@ pub(crate) async fn run(shared: &SharedContext) {
 
 /// Scans the diverted queues as far as needed, and returns the progress of each.
 async fn round(shared: &SharedContext, config: &Config, mut old: ProgressTable) -> ProgressTable {
-    let new_work = std::mem::take(&mut *shared.schedule.diverted_work.0.lock());
+    let new_work = std::mem::take(&mut *shared.schedule.diverted_work.lock());
     let mut progress = ProgressTable::new();
     for (queue, versions) in diverted_queues(shared, config) {
         let senders = throttled_senders(shared, &queue.domain);

@@ -1,12 +1,7 @@
-//! What a queue's next connection should do differently because of an earlier failure. The table
-//! outlives the destination, which stops while its queue waits.
+//! What a queue's next connection should do differently because of an earlier failure.
 
 use std::net::{IpAddr, SocketAddr};
 
-use convoy_base::id::QueueName;
-use convoy_base::serial::Mutex;
-
-use crate::bounded_map::BoundedMap;
 use crate::route::nodes::NodePath;
 
 /// Preferences for a new connection. One that cannot be met does not prevent the connection.
@@ -20,23 +15,4 @@ pub(crate) struct Preference {
     pub(crate) max_recipients: Option<usize>,
     /// The nodes to use last.
     pub(crate) failed_on: Option<NodePath>,
-}
-
-/// The preference for each queue's next connection. An eviction costs the queue one attempt.
-#[derive(Debug, Default)]
-pub(crate) struct NextConnections(Mutex<BoundedMap<QueueName, Preference>>);
-
-impl NextConnections {
-    pub(crate) fn put(&self, queue: &QueueName, preference: Preference) {
-        self.0.lock().insert(queue.clone(), preference);
-    }
-
-    /// Like [`Self::put`], but keeps a preference that another session has left.
-    pub(crate) fn put_if_absent(&self, queue: &QueueName, preference: Preference) {
-        self.0.lock().get_or_insert_with(queue.clone(), || preference);
-    }
-
-    pub(crate) fn take(&self, queue: &QueueName) -> Option<Preference> {
-        self.0.lock().remove(queue)
-    }
 }

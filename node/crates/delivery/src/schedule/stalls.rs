@@ -11,11 +11,9 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
-use convoy_base::id::{MessageId, QueueName};
-use convoy_base::serial::Mutex;
+use convoy_base::id::MessageId;
 use convoy_message::Outcome;
 
-use crate::bounded_map::BoundedMap;
 use crate::outcome::attempt::DeliveryPath;
 
 /// A domain is stalled after this many different messages, and a queue after this many domains.
@@ -45,69 +43,57 @@ pub(crate) enum Reach {
 
 /// The stalls of one queue.
 #[derive(Default)]
-struct History {
+pub(crate) struct Stalls {
     /// The messages that have stalled since the last delivery to their domain, oldest first.
     recent: VecDeque<(String, MessageId)>,
     /// Up to `PROOF` domains that have stalled since the queue's last delivery.
     domains: BTreeSet<String>,
     /// The latest stall, until it is taken.
-    latest: Option<Stall>,
+    latest: Option<Box<Stall>>,
     delivered_at: Option<Instant>,
 }
 
-impl History {
-    fn stalled_domains(&self) -> BTreeSet<String> {
-        let count = |domain: &String| self.recent.iter().filter(|it| it.0 == *domain).count();
-        self.recent.iter().filter(|it| count(&it.0) >= PROOF).map(|it| it.0.clone()).collect()
-    }
-}
-
-/// The recent stalls of each queue.
-#[derive(Default)]
-pub(crate) struct Stalls(Mutex<BoundedMap<QueueName, History>>);
-
 impl Stalls {
-    pub(crate) fn record(&self, queue: &QueueName, stall: Stall) {
-        let mut queues = self.0.lock();
-        let history = queues.get_or_insert_with(queue.clone(), History::default);
-        history.recent.retain(|(domain, id)| *id != stall.message || *domain != stall.domain);
-        if history.recent.len() >= RECENT_MAX {
-            history.recent.pop_front();
+    pub(super) fn any(&self) -> bool {
+        !self.recent.is_empty()
+    }
+
+    pub(crate) fn record(&mut self, stall: Stall) {
+        self.recent.retain(|(domain, id)| *id != stall.message || *domain != stall.domain);
+        if self.recent.len() >= RECENT_MAX {
+            self.recent.pop_front();
         }
-        history.recent.push_back((stall.domain.clone(), stall.message));
-        if history.domains.len() < PROOF {
-            history.domains.insert(stall.domain.clone());
+        self.recent.push_back((stall.domain.clone(), stall.message));
+        if self.domains.len() < PROOF {
+            self.domains.insert(stall.domain.clone());
         }
-        history.latest = Some(stall);
+        self.latest = Some(Box::new(stall));
     }
 
     /// Forgets the stalls of the domains to which the queue has just delivered.
-    pub(crate) fn delivered(&self, queue: &QueueName, domains: impl Iterator<Item = String>) {
-        let mut queues = self.0.lock();
+    pub(crate) fn delivered(&mut self, domains: impl Iterator<Item = String>) {
         for domain in domains {
-            let Some(history) = queues.get_mut(queue) else {
-                let history = queues.get_or_insert_with(queue.clone(), History::default);
-                history.delivered_at = Some(monotonic());
+            self.recent.retain(|it| it.0 != domain);
+            self.domains.clear();
+            self.delivered_at = Some(monotonic());
+            if self.recent.is_empty() {
                 return;
-            };
-            history.recent.retain(|it| it.0 != domain);
-            history.domains.clear();
-            history.delivered_at = Some(monotonic());
+            }
         }
     }
 
     /// Returns the latest stall once, if it bounces any mail.
-    pub(crate) fn take(&self, queue: &QueueName) -> Option<(Stall, Reach)> {
-        let mut queues = self.0.lock();
-        let history = queues.get_mut(queue)?;
-        let stall = history.latest.take()?;
-        if history.domains.len() >= PROOF {
+    pub(crate) fn take(&mut self) -> Option<(Stall, Reach)> {
+        let stall = *self.latest.take()?;
+        if self.domains.len() >= PROOF {
             return Some((stall, Reach::Queue));
         }
-        let domains = history.stalled_domains();
+        let count = |domain: &String| self.recent.iter().filter(|it| it.0 == *domain).count();
+        let stalled = self.recent.iter().filter(|it| count(&it.0) >= PROOF);
+        let domains: BTreeSet<String> = stalled.map(|it| it.0.clone()).collect();
         // Transactions that were in progress may still have ended early in the stall.
         let is_early = |at: Instant| stall.at.saturating_duration_since(at) > stall.lasted / 2;
-        if !domains.contains(&stall.domain) && history.delivered_at.is_none_or(is_early) {
+        if !domains.contains(&stall.domain) && self.delivered_at.is_none_or(is_early) {
             return Some((stall, Reach::Waiting));
         }
         (!domains.is_empty()).then_some((stall, Reach::Domains(domains)))
@@ -125,19 +111,19 @@ mod tests {
     /// for domain `a`, and `a+` is a delivery to that domain during the later stalls. `?` is
     /// the mail that has expired behind the last stall.
     fn stalled(events: &str) -> String {
-        let (table, queue) = (Stalls::default(), "q.example/v".parse::<QueueName>().unwrap());
+        let mut table = Stalls::default();
         for event in events.split(' ') {
             let domain = event[..1].to_owned();
             let Ok(message) = event[1..].parse::<u128>().map(MessageId) else {
-                table.delivered(&queue, std::iter::once(domain));
+                table.delivered(std::iter::once(domain));
                 continue;
             };
             let (at, outcome) = (monotonic(), local_outcome(Class::Deferred, Status(4, 4, 2), ""));
             let (lasted, path) = (Duration::from_secs(3600), Box::default());
-            table.record(&queue, Stall { at, lasted, domain, message, outcome, path });
+            table.record(Stall { at, lasted, domain, message, outcome, path });
         }
-        let found = table.take(&queue);
-        assert!(table.take(&queue).is_none(), "a stall is taken once");
+        let found = table.take();
+        assert!(table.take().is_none(), "a stall is taken once");
         match found {
             None => String::new(),
             Some((_, Reach::Queue)) => "*".to_owned(),

@@ -24,8 +24,8 @@ use crate::outcome::classify::node_fault::NodeFault;
 use crate::route::nodes::NodePath;
 use crate::smtp_connection::SmtpConnection;
 
-/// How often a queue checks whether the trial of another address has ended.
-const TRIAL_POLL: Duration = Duration::from_millis(500);
+/// How often a queue checks whether its attempt from a second address has ended.
+const SECOND_ADDRESS_POLL: Duration = Duration::from_millis(500);
 
 /// An open connection, and the hosts that failed before it.
 type Opened = Result<(SmtpConnection, Vec<SocketAddr>), OpenError>;
@@ -35,8 +35,7 @@ pub(super) async fn open(session: &SessionContext, mut purpose: Requirements<'_>
     let transcript = route::begin(session, &mut purpose);
     let why = match Box::pin(Opening { session, transcript: &transcript, purpose }.run()).await {
         Ok((mut link, unreachable)) => {
-            let table = &session.shared.schedule.failed_nodes;
-            let mark = |path: NodePath| table.mark_open(&session.queue, path.node, link.host);
+            let mark = |path: NodePath| session.memory(|it| it.mark_open(path.node, link.host));
             link.scope.open_mark = link.scope.node_path.map(mark);
             return Ok((link, unreachable));
         }
@@ -55,14 +54,16 @@ struct Opening<'a> {
 impl Opening<'_> {
     async fn run(self) -> Opened {
         let Self { session, transcript, purpose } = self;
-        let (table, now) = (&session.shared.schedule.failed_nodes, monotonic());
+        let now = monotonic();
+        let (busy_until, avoided) =
+            session.memory(|it| (it.second_address_until, it.avoided.at(now)));
         let preference = purpose.preference.unwrap_or_default();
-        if preference.failed_on.is_none() && table.has_trial(&session.queue, now) {
-            return Err(OpenError::Throttled { until: now + TRIAL_POLL });
+        if preference.failed_on.is_none() && busy_until > Some(now) {
+            return Err(OpenError::Throttled { until: now + SECOND_ADDRESS_POLL });
         }
         // A greylisted message keeps its configured address.
         let is_free = preference.source.is_none() || session.sources().is_empty();
-        let of_queue = table.avoided(&session.queue, now).filter(|_| is_free);
+        let of_queue = avoided.filter(|_| is_free);
         let first = SendingNode::avoiding(session, preference.failed_on.or(of_queue));
         let mut attempt = Box::pin(stages::open(session, transcript, purpose, &first));
         if session.shared.routing.nodes().is_none() {
@@ -174,8 +175,7 @@ impl Opening<'_> {
     /// their number.
     fn is_extra(self, first: &SendingNode<'_>) -> bool {
         let (session, node) = (self.session, first.path().node);
-        let table = &session.shared.schedule.failed_nodes;
-        let is_open = |host: &SocketAddr| table.is_open(&session.queue, node, *host);
+        let is_open = |host: &SocketAddr| session.memory(|it| it.open_mark(node, *host)).is_some();
         self.purpose.is_counted && first.hosts.lock().iter().any(is_open)
     }
 
@@ -187,7 +187,7 @@ impl Opening<'_> {
         let (failure, path) = error.parts().filter(|(failure, _)| !failure.is_from_pattern())?;
         if matches!(failure, QueueFailure::NoSource(_)) {
             let is_default = session.sources().is_empty();
-            let is_cut_off = session.shared.schedule.no_source.is_cut_off(&session.queue);
+            let is_cut_off = session.memory(|it| it.is_cut_off());
             path.is_unconfirmed = is_default || is_cut_off;
             path.retries_soon = is_cut_off && first.path().host.is_some();
             let may_change = is_enabled || !session.shared.backoff.has_disabled_sources();
@@ -214,7 +214,7 @@ impl Opening<'_> {
 
     fn switch(self, first: &SendingNode<'_>, to: NodePath) {
         let (session, from) = (self.session, first.path());
-        session.shared.schedule.failed_nodes.avoid(&session.queue, from, monotonic());
+        session.memory(|it| it.avoided.set(from, monotonic()));
         session.event(&match from.node == to.node {
             true => format!("using the resolver of {} instead of {}", to.resolver, from.resolver),
             false => format!("sending through {} after a failure on {}", to.node, from.node),
@@ -229,7 +229,6 @@ impl Opening<'_> {
         may_send: bool,
     ) -> Opened {
         let (session, own) = (self.session, first.path());
-        let table = &session.shared.schedule.failed_nodes;
         let mut second = match opened {
             Ok(opened) if may_send => {
                 self.switch(first, other);
@@ -241,7 +240,7 @@ impl Opening<'_> {
                 return Err(error);
             }
             Err(OpenError::Throttled { until }) if may_send && first.avoided.is_none() => {
-                table.avoid(&session.queue, own, until);
+                session.memory(|it| it.avoided.set(own, until));
                 return Err(OpenError::Throttled { until });
             }
             Err(second) => second,
@@ -259,7 +258,7 @@ impl Opening<'_> {
             if bounces(failure) && failure.outcome().status != seen.outcome().status {
                 *failure = QueueFailure::Retry(failure.while_waiting());
             }
-            table.forget(&session.queue);
+            session.memory(|it| it.avoided.clear());
         } else if may_send && own.source.is_some() && *first.fault.lock() != NodeFault::Block {
             // Whether a block moves mail within a pool is up to `route-around-blocks`.
             path.is_unconfirmed = !self.leave_to_pool(own, failure);
@@ -281,17 +280,19 @@ impl Opening<'_> {
         {
             return false;
         }
-        let no_source = &shared.schedule.no_source;
         let of = |vmta: &String| QueueName { domain: queue.domain.clone(), vmta: vmta.clone() };
-        if members.into_iter().any(|vmta| no_source.has_just_failed(&of(vmta))) {
+        let has_failed = |vmta| shared.schedule.memory(&of(vmta), |it| it.was_just_cut_off());
+        if members.into_iter().any(has_failed) {
             // The other failure need not have been permanent.
             *failure = QueueFailure::Retry(failure.while_waiting());
             return true;
         }
         let reason = text_of(failure.outcome()).to_owned();
         *failure = QueueFailure::NoSource(Outcome { reason, ..failure.while_waiting() });
-        no_source.put_cut_off(queue);
-        no_source.put(queue, failure.outcome());
+        self.session.memory(|it| {
+            it.cut_off_at = Some(monotonic());
+            it.lack_source(failure.outcome(), false);
+        });
         false
     }
 }

@@ -83,7 +83,7 @@ pub(super) async fn open(host: &mut HostAttempt<'_>) -> Result<Driver, HostError
                 return Err(host.ended(deferred(Status(4, 4, 1), reason), false));
             }
             Err(DialError::CutOff(reason)) => {
-                host.session.shared.schedule.no_source.put_cut_off(&host.session.queue);
+                host.session.memory(|it| it.cut_off_at = Some(monotonic()));
                 host.transcript.write(LineKind::Connection, &reason);
                 host.sources.node_failed(reason).await.map_err(HostError::NoSource)?;
                 host.sources.ready().await;

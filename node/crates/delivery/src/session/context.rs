@@ -24,6 +24,7 @@ use crate::route::nodes::{NodePath, Observation};
 use crate::route::plan;
 use crate::route::pool_members::OtherNodes;
 use crate::route::skipped_hosts::SkipSnapshot;
+use crate::schedule::memory::QueueMemory;
 use crate::tls::policy_lookup::PolicyLookup;
 
 /// The parameters with which a session is started.
@@ -85,6 +86,11 @@ impl SessionContext {
         }
     }
 
+    /// Reads or changes what the node remembers about the queue.
+    pub(super) fn memory<T>(&self, access: impl FnOnce(&mut QueueMemory) -> T) -> T {
+        self.shared.schedule.memory(&self.queue, access)
+    }
+
     /// The queue's configured source addresses.
     pub(super) fn sources(&self) -> &[SourceHost] {
         plan::sources(&self.config, &self.queue.vmta).unwrap_or_default()
@@ -115,7 +121,7 @@ impl SessionContext {
     /// Ends the queue's wait after a failure on `path` when a source address moves or recovers.
     pub(super) fn retry_when_addresses_change(&self, path: NodePath) {
         if path.source.is_some() && self.shared.routing.has_peers() {
-            self.shared.schedule.no_source.put_waiting(&self.queue, "");
+            self.memory(|it| it.awaited_address = Some(String::new()));
         }
     }
 

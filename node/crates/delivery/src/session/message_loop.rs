@@ -212,8 +212,8 @@ fn closed(session: &SessionContext, link: &mut SmtpConnection, failure: &Failure
         return SessionEnd::Finished;
     }
     let failure = classify::session(failure, &link.mta, &session.settings);
-    let (table, now) = (&session.shared.schedule.failed_nodes, monotonic());
-    let avoided = table.avoided(&session.queue, now);
+    let now = monotonic();
+    let avoided = session.memory(|it| it.avoided.at(now));
     let is_unconfirmed =
         avoided.zip(link.scope.node_path).is_none_or(|(other, own)| other.node == own.node);
     let fault = replies::node_fault(session, failure.outcome());
@@ -222,7 +222,7 @@ fn closed(session: &SessionContext, link: &mut SmtpConnection, failure: &Failure
         && fault.is_some_and(|it| it.allows_other_node(session.config.retries_from_other_node))
         && has_other_address(session, path)
     {
-        table.avoid(&session.queue, path, now);
+        session.memory(|it| it.avoided.set(path, now));
         return SessionEnd::Finished;
     }
     let skip = link.scope.has_other_hosts.then_some(link.host);

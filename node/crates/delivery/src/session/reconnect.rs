@@ -206,7 +206,7 @@ pub(super) async fn if_preferred(
             Reconnected::Yes => link.scope.is_single_use = preference.avoided.is_some(),
             Reconnected::RateLimited => return not_tried(NextStep::Ready),
             Reconnected::No => {
-                session.shared.schedule.next_connections.put(&session.queue, preference);
+                session.memory(|it| it.preference = Some(preference));
                 return not_tried(NextStep::Closed);
             }
         }

@@ -251,7 +251,7 @@ pub(crate) async fn report(
     let path = failed.as_deref().unwrap_or(path);
     let delivered = outcomes.iter().filter(|(_, outcome, _)| outcome.class == Class::Delivered);
     let domains = delivered.map(|(i, ..)| loaded.address(*i).domain_key());
-    session.shared.schedule.stalls.delivered(&session.queue, domains);
+    session.memory(|it| it.stalls.delivered(domains));
     let is_deferred = |(_, outcome, _): &IndexedOutcome| outcome.class == Class::Deferred;
     if !loaded.head.is_empty() && outcomes.iter().any(is_deferred) {
         session.shared.content.signer.keep_deferred(loaded.stored.locator);

@@ -69,7 +69,7 @@ pub(super) struct Route<'a> {
 pub(super) fn begin(session: &SessionContext, purpose: &mut Requirements<'_>) -> Arc<Transcript> {
     session.permit.forget_refusals();
     if purpose.is_counted {
-        purpose.preference = session.shared.schedule.next_connections.take(&session.queue);
+        purpose.preference = session.memory(|it| it.preference.take());
     }
     let number = session.shared.observer.connection_number();
     let traces = &session.shared.observer.traces;
@@ -288,8 +288,7 @@ pub(super) async fn fail(
 
 /// Sets the preference for the queue's next connection after this one could not be opened.
 fn pass_on_preference(session: &SessionContext, preference: Option<Preference>, why: &OpenError) {
-    let keep =
-        |preference| session.shared.schedule.next_connections.put(&session.queue, preference);
+    let keep = |preference| session.memory(|it| it.preference = Some(preference));
     match why {
         OpenError::Failed { failure, path, hosts, .. } if !hosts.is_empty() => {
             keep_source_if_greylisted(session, failure, path.source_ip.parse().ok());
@@ -310,7 +309,7 @@ pub(crate) fn keep_source_if_greylisted(
     let cause = session.config.read_reply(&failure.outcome().reply, &Echoes::default()).cause;
     if greylisting::keeps_source(failure.outcome(), cause, session.failures.saturating_add(1)) {
         let preference = Preference { source, ..Preference::default() };
-        session.shared.schedule.next_connections.put(&session.queue, preference);
+        session.memory(|it| it.preference = Some(preference));
     }
 }
 
@@ -559,17 +558,19 @@ fn no_source_error(
     transcript.write(LineKind::Connection, &reason);
     session.event(&reason);
     let outcome = classify::local_outcome(Class::Deferred, Status(4, 4, 0), reason);
-    session.shared.schedule.no_source.put(&session.queue, &outcome);
+    session.memory(|it| it.lack_source(&outcome, false));
     Some(last_host_error(QueueFailure::NoSource(outcome), Box::new(smtp_path())))
 }
 
 /// Makes the queue's next connection use a floating address as soon as it has arrived.
 fn await_address(session: &SessionContext, transcript: &Transcript, source: IpAddr, reason: &str) {
-    let (schedule, queue) = (&session.shared.schedule, &session.queue);
     transcript.write(LineKind::Connection, reason);
     let preference = Preference { source: Some(source), ..Preference::default() };
-    schedule.next_connections.put_if_absent(queue, preference);
-    if schedule.no_source.put_waiting(queue, reason) {
+    let known = session.memory(|it| {
+        it.preference.get_or_insert(preference);
+        it.awaited_address.replace(reason.to_owned())
+    });
+    if known.as_deref() != Some(reason) {
         session.event(reason);
     }
 }

@@ -1,11 +1,8 @@
 //! Sends messages with `TLS-Required: no` (RFC 8689 3) over a separate connection while their queue
 //! is blocked by the recipient domain's TLS policy.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use convoy_base::clock::Timestamp;
-use convoy_base::id::GroupId;
 use convoy_message::RequireTls;
 
 use super::context::SessionContext;
@@ -37,42 +34,31 @@ enum SendResult {
 
 /// Sends all of the queue's `TLS-Required: no` messages, including those that arrive meanwhile.
 pub(crate) async fn deliver(session: &SessionContext) {
-    session.shared.schedule.tls_blocked.put(&session.queue);
-    let (mut link, mut left) = (None, BTreeMap::new());
+    session.memory(|it| it.tls_search.get_or_insert_default().rewind());
+    let mut link = None;
     while !session.shared.runtime.is_stopping() {
-        let found = tls_optional_search::search(
-            &session.shared.store,
-            &session.shared.schedule.tls_blocked,
-            &session.queue,
-        )
-        .await;
-        if found.is_empty() || !send_all(session, &mut link, &found, &mut left).await {
+        let found = tls_optional_search::search(&session.shared, &session.queue).await;
+        if found.is_empty() || !send_all(session, &mut link, &found).await {
             break;
         }
-    }
-    for (group, due) in left {
-        session.shared.schedule.tls_blocked.mark_unsent(&session.queue, group, due);
     }
     if let Some(link) = &mut link {
         link.quit().await;
     }
 }
 
-/// Sends the messages in `found`. Returns false if no more can be sent for now. `left` receives the
-/// earliest due time of the unsent messages in each partition.
+/// Sends the messages in `found`. Returns false if no more can be sent for now.
 async fn send_all(
     session: &SessionContext,
     link: &mut Option<SmtpConnection>,
     found: &[TlsOptionalMessage],
-    left: &mut BTreeMap<GroupId, Timestamp>,
 ) -> bool {
     let mut is_over = false;
     for message in found {
         let sent = if is_over { SendResult::Stop } else { send(session, link, message).await };
         is_over = matches!(sent, SendResult::Stop);
         if !matches!(sent, SendResult::Reported) {
-            let first = left.entry(message.locator.group).or_insert(message.due);
-            *first = message.due.min(*first);
+            tls_optional_search::mark_unsent(&session.shared, &session.queue, message);
         }
     }
     !is_over

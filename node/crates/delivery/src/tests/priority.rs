@@ -128,7 +128,9 @@ async fn new_mail_triggers_a_retry_of_an_unreachable_queue() {
     ));
     site.queue.submit(to(&["a@x.example"]));
     site.queue.until(|state| (state.records.len() == 1).then_some(())).await;
-    site.delivery.shared.schedule.retry_on_new_mail.advance_time(Duration::from_secs(60));
+    site.delivery.shared.schedule.memory(&"x.example".parse().unwrap(), |it| {
+        it.early_retry.as_mut().unwrap().failed_at -= Duration::from_secs(60);
+    });
     site.queue.submit(to(&["b@x.example"]));
     site.queue.until(|state| (state.records.len() == 2).then_some(())).await;
 }

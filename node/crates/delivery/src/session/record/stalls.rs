@@ -37,5 +37,5 @@ pub(crate) fn note(
         outcome: classify::local_outcome(Class::Deferred, Status(4, 4, 2), reason),
         path: Box::new(path.clone()),
     };
-    session.shared.schedule.stalls.record(&session.queue, stall);
+    session.memory(|it| it.stalls.record(stall));
 }

@@ -147,5 +147,5 @@ pub(crate) const fn preference(link: &SmtpConnection, alternative: Alternative) 
 }
 
 pub(crate) fn leave_to_next_connection(session: &SessionContext, preference: Preference) {
-    session.shared.schedule.next_connections.put(&session.queue, preference);
+    session.memory(|it| it.preference = Some(preference));
 }

@@ -111,11 +111,12 @@ pub(super) fn choose(
         table.messages.lock().insert(key(loaded), failed);
     }
     if has_address {
-        table.avoid(&session.queue, path, monotonic());
+        session.memory(|it| it.avoided.set(path, monotonic()));
         link.scope.is_single_use = true;
     }
     if is_repeated {
-        let waits = fault == NodeFault::Block && !table.begin_trial(&session.queue, monotonic());
+        let waits =
+            fault == NodeFault::Block && !session.memory(|it| it.try_second_address(monotonic()));
         return Some(Alternative::OtherNode { path, waits });
     }
     if has_address || has_member || awaits_move {
@@ -147,7 +148,7 @@ fn after_second_failure(
         table.messages.lock().insert(key(loaded), first);
         return planned;
     }
-    table.forget(&session.queue);
+    session.memory(|it| it.avoided.clear());
     if second.is_permanent && !first.is_permanent {
         table.messages.lock().insert(key(loaded), second);
         defer_bounces(session, link, ended);
@@ -228,7 +229,7 @@ fn report_success(
         && ended.verdicts.iter().any(|verdict| matches!(verdict, RcptResult::Accepted(_)))
     {
         link.scope.reported_at = Some(now);
-        session.shared.schedule.failed_nodes.end_trial(&session.queue);
+        session.memory(|it| it.second_address_until = None);
         let domain = domains::first_domain(session, &ended.prepared.loaded);
         session.observe(domain.as_deref(), path, None);
     }

@@ -39,7 +39,7 @@ pub(crate) fn has_failed(
         // A connection with a preference is always a new one. The source address stays the same,
         // because the refusal may be greylisting.
         let preference = Preference { source: link.source, ..Preference::default() };
-        session.shared.schedule.next_connections.put_if_absent(&session.queue, preference);
+        session.memory(|it| it.preference = it.preference.or(Some(preference)));
     } else {
         link.driver.release_replies();
     }
