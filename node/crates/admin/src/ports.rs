@@ -302,6 +302,12 @@ pub trait DeliveryPort: Send + Sync + 'static {
     /// it are then on hold or belong to a paused job.
     fn is_on_hold(&self, queue: &QueueName) -> bool;
 
+    /// Whether a large message of the queue has recently waited in vain for memory.
+    #[doc(hidden)]
+    fn lacks_memory(&self, _queue: &QueueName) -> bool {
+        false
+    }
+
     /// Streams the SMTP transcript of the queue's next connection, from start to end. The channel
     /// is bounded, and lines are dropped if the reader is too slow. Dropping the receiver ends the
     /// trace.

@@ -241,6 +241,15 @@ impl Delivery {
         self.shared.schedule.due_queues.lock().is_on_hold(queue)
     }
 
+    /// Whether a large message of the queue has waited in vain for memory in the last minute. A
+    /// session that goes on waiting gives up more often than that.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lacks_memory(&self, queue: &QueueName) -> bool {
+        let at = self.shared.schedule.memory(queue, |it| it.starved_at);
+        at.is_some_and(|at| at.elapsed().as_secs() < 60)
+    }
+
     /// Subscribes to the SMTP transcript of the queue's next connection. The channel is bounded, so
     /// a slow reader misses lines. Returns `None` if there are too many subscribers.
     #[must_use]

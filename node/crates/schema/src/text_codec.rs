@@ -18,9 +18,6 @@ pub const WAVE_HELD: &str = "held during a wave of refusals";
 pub const WAVE_UNTRIED: &str = "not tried during a wave of refusals";
 /// Separates the failure from the host in the event for a failed connection.
 pub const WHILE_CONNECTING: &str = " while connecting to ";
-/// The event of a queue that waits for memory.
-pub const NO_MEMORY: &str =
-    "large messages wait for each other: max-bytes-in-delivery is exhausted";
 /// Begins the error for an unusable source address.
 pub const NO_SOURCE: &str = "cannot send from";
 /// Precedes the key's name in the name of a caller with an API key.

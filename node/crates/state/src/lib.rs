@@ -6,12 +6,13 @@
 //! 2. `erasure`, which spans the groups.
 //! 3. `partition`, `command` and the state of the accounting group: `outcomes`, `history`,
 //!    `statistics`, `senders` and `events`.
-//! 4. Values: `model`, `released`, `codec`, `mail` and `lane`.
+//! 4. Values: `model`, `released`, `codec`, `mail`, `lane` and `blocker`.
 //! 5. `meta`, the state of the meta group.
 //! 6. What all groups use, such as `person`, `machine` and `format`.
 
 pub mod activity;
 pub mod api;
+pub mod blocker;
 pub mod codec;
 pub mod command;
 pub mod damage;

@@ -115,6 +115,10 @@ impl DeliveryPort for DeliveryAdapter {
         self.delivery.is_on_hold(queue)
     }
 
+    fn lacks_memory(&self, queue: &QueueName) -> bool {
+        self.delivery.lacks_memory(queue)
+    }
+
     fn trace(&self, queue: QueueName) -> Result<mpsc::Receiver<(Timestamp, String)>, Refusal> {
         let too_many = || Refusal::Unavailable("too many traces are already pending".to_owned());
         self.delivery.trace(queue).ok_or_else(too_many)

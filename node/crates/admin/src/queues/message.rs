@@ -9,9 +9,9 @@ use convoy_config::Config;
 use convoy_config::model::reply_table::Echoes;
 use convoy_config::settings::AcctTarget;
 use convoy_message::sender_domains::SenderDomains;
-use convoy_message::{Origin, Outcome, Recipient};
+use convoy_message::{Envelope, Origin, Outcome, Recipient};
 use convoy_schema::admin as proto;
-use convoy_schema::backlog::{Cause, QueueState};
+use convoy_schema::backlog::{Cause, QueueState, Waiting};
 use convoy_schema::format::is_by_breaker;
 use convoy_schema::shaping::{Scope as ControllerScope, ScopedController};
 use convoy_schema::suggestion::mtactl;
@@ -19,6 +19,7 @@ use convoy_schema::text_codec::{NEXT_ATTEMPT, RESUMED};
 use convoy_schema::waves::Wave;
 use convoy_state::activity::Activity;
 use convoy_state::api::Located;
+use convoy_state::blocker::{Blocker, Mail, QueueFacts, WaitFor, blocker};
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::model::{OpenRecipient, Stored, UnknownAttempt};
 use tonic::Status;
@@ -340,14 +341,14 @@ fn recipient_state(
 /// The result of the recipient's last attempt. Before the first, the reason for which it was stored
 /// on hold, until it is released.
 pub(crate) fn last_event(stored: &Stored, waiting: &OpenRecipient) -> String {
-    let reason = first_hold(stored, waiting).map(str::to_owned);
+    let reason = first_hold(&stored.envelope, waiting).map(str::to_owned);
     reason.or_else(|| waiting.last_as_shown().as_ref().map(explanation)).unwrap_or_default()
 }
 
 /// The reason for which a content filter or an import holds the recipient. A move to another queue
 /// leaves an outcome but no attempt, so only an attempt shows that the hold has ended.
-fn first_hold<'a>(stored: &'a Stored, waiting: &OpenRecipient) -> Option<&'a str> {
-    stored.envelope.hold_reason.as_deref().filter(|_| waiting.held && waiting.attempts == 0)
+fn first_hold<'a>(envelope: &'a Envelope, waiting: &OpenRecipient) -> Option<&'a str> {
+    envelope.hold_reason.as_deref().filter(|_| waiting.held && waiting.attempts == 0)
 }
 
 /// The server's SMTP reply, or the local reason if there was no reply.
@@ -370,42 +371,59 @@ fn why_not_now(
     recipient: &Recipient,
     around: &SendContext<'_>,
 ) -> String {
-    let SendContext { held, now, leader, is_leader: here, activity, .. } = around;
-    let queue = &recipient.queue;
-    let basic_reason = waiting_for(stored, waiting, recipient, held, around.waves, *now);
-    let ready =
-        !waiting.held && !held.holds_recipient(&stored.envelope, recipient) && waiting.due <= *now;
-    if leader.is_none() {
+    let SendContext { held: pauses, waves, now, activity, .. } = *around;
+    if around.leader.is_none() {
         return format!("for a leader of {}: see mtactl cluster status", stored.locator.group);
     }
-    if !ready || !*here {
-        return basic_reason;
+    let mail = Mail { envelope: &stored.envelope, recipient, open: waiting, pauses, waves, now };
+    if !around.is_leader {
+        return waiting_for(&mail);
     }
-    let retry_at = activity.and_then(|activity| activity.retry_at);
-    if let Some(until) = retry_at.filter(|until| until > now) {
-        let error = activity.and_then(|activity| activity.last_error.as_ref());
-        let addresses = [&recipient.address.to_string(), &stored.envelope.sender.to_string()];
-        let echoes = Echoes::default().with_addresses(addresses);
-        let mut replies = waiting.last.iter().map(|it| &it.reply).chain(error.map(|it| &it.1));
-        let must_wait = replies.any(|it| advice::calls_for_waiting(around.config, it, &echoes));
-        let mut groups = around.state.iter().flat_map(|state| &state.waiting);
-        let due = groups.find(|it| matches!(it.cause(), Cause::Unreachable | Cause::NoSource));
-        let due = due.filter(|it| !must_wait && !it.command.is_empty());
-        let command = due.map_or_else(|| mtactl("why %", &[queue]), |it| it.command.clone());
-        let error = error.map(|(_, text)| format!(" ({text})")).unwrap_or_default();
-        return format!("until its queue is tried again at {until}{error}: {command}");
-    }
-    if let Some(controller) = around.controller {
-        return for_controller(&controller.describe_subject(), recipient);
-    }
-    let mut groups = around.state.iter().flat_map(|state| &state.waiting);
-    if let Some(due) = groups.find(|it| matches!(it.cause(), Cause::Limit | Cause::NoSource)) {
-        return due.with_command();
-    }
-    match activity.and_then(|activity| activity.events.last()) {
-        Some(event) => format!("{basic_reason} (last: {})", event.text),
-        None => basic_reason,
-    }
+    let group = |cause| around.state?.waiting.iter().find(|it| it.cause() == cause);
+    let (no_source, limit) = (group(Cause::NoSource), group(Cause::Limit));
+    let queue = QueueFacts {
+        lacks_source: no_source.is_some(),
+        retry_at: activity.and_then(|it| it.retry_at).filter(|until| *until > now),
+        refusal: (around.controller.is_some() || limit.is_some()).then_some(WaitFor::Rate),
+        ..QueueFacts::default()
+    };
+    let found = blocker(Some(&mail), &queue);
+    let of_queue = match found.as_ref().map(|it| it.waits_for) {
+        Some(WaitFor::Source) => no_source.map(Waiting::with_command),
+        Some(WaitFor::Hosts) => {
+            queue.retry_at.map(|until| for_hosts(&mail, until, group(Cause::Unreachable), around))
+        }
+        Some(WaitFor::Rate) => match around.controller {
+            Some(controller) => Some(for_controller(&controller.describe_subject(), recipient)),
+            None => limit.map(Waiting::with_command),
+        },
+        Some(_) => None,
+        None => {
+            let event = activity.and_then(|it| it.events.last());
+            event.map(|event| format!("{} (last: {})", in_words(None, &mail), event.text))
+        }
+    };
+    of_queue.unwrap_or_else(|| in_words(found, &mail))
+}
+
+/// Describes the wait for the queue's retry time. `due` is the group of the queue's due mail.
+fn for_hosts(
+    mail: &Mail<'_>,
+    until: Timestamp,
+    due: Option<&Waiting>,
+    around: &SendContext<'_>,
+) -> String {
+    let error = around.activity.and_then(|activity| activity.last_error.as_ref());
+    let addresses = [&mail.recipient.address.to_string(), &mail.envelope.sender.to_string()];
+    let echoes = Echoes::default().with_addresses(addresses);
+    let mut replies = mail.open.last.iter().map(|it| &it.reply).chain(error.map(|it| &it.1));
+    let must_wait = replies.any(|it| advice::calls_for_waiting(around.config, it, &echoes));
+    let command = match due.filter(|it| !must_wait && !it.command.is_empty()) {
+        Some(due) => due.command.clone(),
+        None => mtactl("why %", &[&mail.recipient.queue]),
+    };
+    let error = error.map(|(_, text)| format!(" ({text})")).unwrap_or_default();
+    format!("until its queue is tried again at {until}{error}: {command}")
 }
 
 /// Describes the wait for the controller of `subject`, such as `sender domain a.example`.
@@ -414,29 +432,26 @@ fn for_controller(subject: &str, recipient: &Recipient) -> String {
     format!("for adaptive shaping of {subject}: mtactl show shaping {provider}")
 }
 
-/// Describes what the recipient is waiting for, and the command that ends the wait.
-pub(crate) fn waiting_for(
-    stored: &Stored,
-    waiting: &OpenRecipient,
-    recipient: &Recipient,
-    held: &PauseMatcher,
-    waves: &[Wave],
-    now: Timestamp,
-) -> String {
-    let group = cause::of(&stored.envelope, (waiting, recipient), held, waves, now);
+/// Describes what the recipient itself is waiting for, and the command that ends the wait.
+pub(crate) fn waiting_for(mail: &Mail<'_>) -> String {
+    in_words(blocker(Some(mail), &QueueFacts::default()), mail)
+}
+
+fn in_words(blocker: Option<Blocker>, mail: &Mail<'_>) -> String {
+    let Mail { envelope, recipient, open, .. } = *mail;
+    let group = cause::of(blocker, Some(mail));
     let (queue, command) = (&recipient.queue, &group.command);
     match group.cause() {
         Cause::Held => {
             let command =
                 mtactl("list --queue % --rcpt %name --release", &[queue, &recipient.address]);
-            let reason = first_hold(stored, waiting).map(|it| format!(" ({it})"));
+            let reason = first_hold(envelope, open).map(|it| format!(" ({it})"));
             let reason = reason.unwrap_or_default();
             format!("until it is released{reason}: {command}")
         }
         Cause::QueuePaused => format!("until its queue {RESUMED}: {command}"),
         Cause::JobPaused => {
-            let is_tripped =
-                held.tripped_job(&stored.envelope).is_some_and(|it| is_by_breaker(&it));
+            let is_tripped = mail.tripped_job().is_some_and(|it| is_by_breaker(&it));
             let after = if is_tripped { " after a circuit breaker's pause" } else { "" };
             format!("until its job {RESUMED}{after}: {command}")
         }
@@ -506,6 +521,33 @@ mod tests {
     }
 
     #[test]
+    fn a_message_and_its_queue_name_the_same_wait() {
+        let (config, stored) = (Config::from_text("").unwrap(), stored(1, 1000));
+        let activity = Activity { retry_at: Some(Timestamp(9000)), ..Activity::default() };
+        for (cause, expected) in [
+            (Cause::NoSource, "as the queue says"),
+            (Cause::Unreachable, "until its queue is tried again at "),
+        ] {
+            let text = "as the queue says".to_owned();
+            let group = Waiting { cause: cause.into(), text, ..Waiting::default() };
+            let around = SendContext {
+                config: &config,
+                held: &PauseMatcher::new(&PauseRules::default()),
+                waves: &[],
+                now: Timestamp(5000),
+                leader: Some(NodeId(1)),
+                is_leader: true,
+                activity: Some(&activity),
+                state: Some(&QueueState { waiting: vec![group], ..QueueState::default() }),
+                controller: None,
+                backoff: None,
+            };
+            let why = recipient_state(&stored, 0, &around).waiting_for;
+            assert!(why.starts_with(expected), "{why}");
+        }
+    }
+
+    #[test]
     fn the_reason_of_a_filter_outlasts_a_move_but_not_a_release() {
         let (reason, moved) = ("held by content filter a: spam", "moved from a/b to a/c");
         let mut stored = stored(1, 1000);
@@ -523,7 +565,9 @@ mod tests {
             let waiting =
                 OpenRecipient { held, attempts, last: last.clone(), ..stored.waiting[0].clone() };
             assert_eq!(last_event(&stored, &waiting), expected);
-            let why = waiting_for(&stored, &waiting, recipient, &pauses, &[], Timestamp(1000));
+            let (envelope, open, now) = (&stored.envelope, &waiting, Timestamp(1000));
+            let why =
+                waiting_for(&Mail { envelope, recipient, open, pauses: &pauses, waves: &[], now });
             assert_eq!(why.contains(reason), expected == reason, "{why}");
         }
     }

@@ -11,6 +11,7 @@ use convoy_schema::admin as proto;
 use convoy_schema::admin::list_item::Item;
 use convoy_schema::delays::DelayReport;
 use convoy_schema::waves::Wave;
+use convoy_state::blocker::Mail;
 use convoy_state::format::Feature;
 use convoy_state::history::delays::report;
 use convoy_state::meta::queue_pattern::PauseMatcher;
@@ -272,6 +273,7 @@ fn row(
     now: Timestamp,
 ) -> proto::ListRow {
     let envelope = &stored.envelope;
+    let mail = Mail { envelope, recipient, open: waiting, pauses: held, waves, now };
     proto::ListRow {
         message: envelope.id.to_string(),
         orig: envelope.sender.to_string(),
@@ -288,7 +290,7 @@ fn row(
         priority: Some(waiting.priority.into()),
         last_error: message::last_event(stored, waiting),
         unknown: waiting.unknown.map(message::unknown),
-        next: message::waiting_for(stored, waiting, recipient, held, waves, now),
+        next: message::waiting_for(&mail),
     }
 }
 

@@ -155,7 +155,7 @@ fn cold_schedule(view: &View<'_>) -> Arc<[u64]> {
 }
 
 /// The back-off mode counterparts of a queue's limit directives.
-const BACKOFF_LIMITS: [&str; 4] = [
+pub const BACKOFF_LIMITS: [&str; 4] = [
     "backoff-max-smtp-out",
     "backoff-max-msg-rate",
     "backoff-max-connect-rate",

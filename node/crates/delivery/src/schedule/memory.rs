@@ -44,6 +44,8 @@ pub(crate) struct QueueMemory {
     /// Until when one message of the blocked queue tries a second address, while the rest wait.
     pub(crate) second_address_until: Option<Instant>,
     pub(crate) stalls: Stalls,
+    /// When a large message last waited in vain for `max-bytes-in-delivery`.
+    pub(crate) starved_at: Option<Instant>,
     /// The nodes and hosts between which the queue may have connections open.
     open: Vec<((NodeId, SocketAddr), Weak<()>)>,
     /// When the queue last needed a connection while it had none.

@@ -78,11 +78,10 @@ impl PauseMatcher {
         rules.filter_map(|rule| rule.own.as_ref()).find(|mail| mail.selects(envelope))
     }
 
-    /// The pause of a message's job that is confined to its tenant, if any.
+    /// The pause of a job that is confined to its tenant, if any.
     #[must_use]
-    pub fn tripped_job(&self, envelope: &Envelope) -> Option<Pause> {
-        let tenant = envelope.tenant.as_deref().unwrap_or_default();
-        let job = envelope.job.as_deref().unwrap_or_default();
+    pub fn tripped_job(&self, tenant: Option<&str>, job: Option<&str>) -> Option<Pause> {
+        let (tenant, job) = (tenant.unwrap_or_default(), job.unwrap_or_default());
         let rule = self.0.of_tenant_job(tenant, job)?;
         Some(TenantJob.pause(tenant, &rule.name, rule.note.clone()))
     }

@@ -97,7 +97,7 @@ impl PauseMatcher {
     /// The pause of a message's job that is confined to its tenant, if any.
     #[must_use]
     pub fn tripped_job(&self, envelope: &Envelope) -> Option<Pause> {
-        self.0.tripped_job(&envelope.outline(Vec::new()))
+        self.0.tripped_job(envelope.tenant.as_deref(), envelope.job.as_deref())
     }
 
     /// Whether a message must wait because of its job, its tenant or its user.

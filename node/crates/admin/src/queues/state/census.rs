@@ -13,9 +13,8 @@ use convoy_config::Config;
 use convoy_message::{Envelope, Outcomes};
 use convoy_schema::admin::QueueRow;
 use convoy_schema::backlog::{Cause, CensusRequest, LimitInUse, QueueCensus, Waiting};
-use convoy_schema::text_codec::NO_MEMORY;
 use convoy_schema::waves::Wave;
-use convoy_state::activity::Activity;
+use convoy_state::blocker::{Mail, QueueFacts, blocker};
 use convoy_state::meta::queue_pattern::{PauseMatcher, matches};
 use convoy_state::model::{OpenRecipient, PauseRules};
 use convoy_state::sample::{SampleSize, Sampled};
@@ -34,8 +33,6 @@ const THOROUGH: (SampleSize, Duration) =
     (SampleSize { keys: 100_000, rows: 1000 }, Duration::from_millis(1500));
 const QUICK: (SampleSize, Duration) =
     (SampleSize { keys: 10_000, rows: 100 }, Duration::from_millis(500));
-/// For how long the event about a lack of memory describes a queue. Delivery repeats it sooner.
-const MEMORY_EVENT_AGE: Duration = Duration::from_secs(60);
 
 /// The census of each requested queue in the partitions that this node leads.
 pub(crate) async fn here(ports: &Ports, request: &CensusRequest) -> Vec<QueueCensus> {
@@ -149,7 +146,7 @@ impl<'a> Node<'a> {
         let has_mail = totals.recipients > 0;
         let Outcomes { delivered, deferred, bounced } =
             self.recent.get(queue).copied().unwrap_or_default();
-        census.limits = self.limits(queue, has_mail.then_some(&activity), now);
+        census.limits = self.limits(queue, has_mail);
         if let Some((at, text)) = activity.last_error {
             (census.last_error_ms, census.last_error) = (at.as_millis(), text);
         }
@@ -164,14 +161,9 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// The limits that apply to a queue. `activity` is given if this node has some of its mail. If
-    /// it has none, its limits delay nothing, and only its connections count.
-    fn limits(
-        &self,
-        queue: &QueueName,
-        activity: Option<&Activity>,
-        now: Timestamp,
-    ) -> Vec<LimitInUse> {
+    /// The limits that apply to a queue. If this node has none of its mail, its limits delay
+    /// nothing, and only its connections count.
+    fn limits(&self, queue: &QueueName, has_mail: bool) -> Vec<LimitInUse> {
         let of_vmta = QueueName { domain: "*".to_owned(), vmta: queue.vmta.clone() };
         let of_provider = QueueName { domain: queue.domain.clone(), vmta: "*".to_owned() };
         let named = [queue, &of_vmta, &of_provider].map(|name| self.limits.get(name));
@@ -182,20 +174,19 @@ impl<'a> Node<'a> {
             limit: limit.limit,
             period_ms: u64::try_from(limit.period.as_millis()).unwrap_or(u64::MAX),
             used: limit.used,
-            is_exhausted: activity.is_some() && (!limit.wait.is_zero() || limit.granted == 0),
+            is_exhausted: has_mail && (!limit.wait.is_zero() || limit.granted == 0),
         };
         let mut all: Vec<_> = named.into_iter().flatten().flatten().map(in_use).collect();
-        let Some(activity) = activity else { return all };
         let reached = |name: &str, limit| LimitInUse {
             name: name.to_owned(),
             limit,
             used: limit,
             ..LimitInUse::default()
         };
-        all.extend(self.full_at.map(|most| reached(NODE_CONNECTION_LIMIT, most)));
-        let mut recent = activity.events.iter().filter(|it| now.since(it.at) < MEMORY_EVENT_AGE);
-        let lacks_memory = recent.any(|event| event.text == NO_MEMORY);
-        all.extend(lacks_memory.then(|| reached(MEMORY_LIMIT, 0)));
+        if has_mail {
+            all.extend(self.full_at.map(|most| reached(NODE_CONNECTION_LIMIT, most)));
+            all.extend(self.ports.delivery.lacks_memory(queue).then(|| reached(MEMORY_LIMIT, 0)));
+        }
         all
     }
 }
@@ -243,8 +234,9 @@ impl<'a> Tally<'a> {
             if open.held || recipient.queue != *queue {
                 continue;
             }
-            let mut waiting =
-                cause::of(&message.envelope, (open, recipient), self.pauses, self.waves, self.now);
+            let Self { pauses, waves, now, .. } = *self;
+            let mail = Mail { envelope: &message.envelope, recipient, open, pauses, waves, now };
+            let mut waiting = cause::of(blocker(Some(&mail), &QueueFacts::default()), Some(&mail));
             if matches!(waiting.cause(), Cause::Sending | Cause::Retry)
                 && self
                     .without_vmta

@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use convoy_base::clock::Timestamp;
 use convoy_message::attempt_stats::RECENT_WINDOW;
 use convoy_schema::backlog::{Cause, Limit, LimitKind, QueueCensus, QueueState, Trouble, Waiting};
+use convoy_state::blocker::{QueueFacts, WaitFor, blocker};
 
-use super::cause::{group, merge, queue_pause};
+use super::cause::{self, group, merge};
 use super::facts::Facts;
 use super::limit::{self, Demand};
 use super::{release, wording};
@@ -66,26 +67,37 @@ pub(super) fn state(census: &QueueCensus, facts: &Facts) -> QueueState {
     state
 }
 
+fn queue_facts<'a>(census: &QueueCensus, facts: &'a Facts) -> QueueFacts<'a> {
+    QueueFacts {
+        paused_by: facts.paused_by.as_deref(),
+        lacks_source: facts.lacks_sources,
+        retry_at: (census.retry_ms > 0).then_some(Timestamp(census.retry_ms)),
+        ..QueueFacts::default()
+    }
+}
+
 /// The groups of the census, with the causes that concern the whole queue, the largest first.
 fn groups(census: &QueueCensus, facts: &Facts) -> Vec<Waiting> {
-    let is_unreachable = census.retry_ms > 0 && census.connections == 0;
+    let mut queue = queue_facts(census, facts);
+    // Each node has its own retry time, so the queue does not wait while one has a connection.
+    queue.retry_at.take_if(|_| census.connections > 0);
+    let of_queue = cause::of(blocker(None, &queue), None);
     let mut counted = census.waiting.clone();
     counted.sort_by_key(|one| Reverse(one.recipients));
     let mut groups: Vec<Waiting> = Vec::new();
     for one in counted {
         let (cause, count) = (one.cause(), one.recipients);
         let named = groups.iter().filter(|known| known.cause() == cause).count();
-        let one = match (cause, &facts.paused_by) {
-            (Cause::Held, _) => one,
-            (_, Some(pattern)) => queue_pause(pattern.clone(), count),
-            // Mail that moves within its pool does not wait with this queue.
-            (Cause::Sending, None) if !one.subject.is_empty() => one,
-            (Cause::Sending, None) if facts.lacks_sources => group(Cause::NoSource, count),
-            (Cause::Sending, None) if is_unreachable => {
-                Waiting { until_ms: census.retry_ms, ..group(Cause::Unreachable, count) }
-            }
-            (_, None) if named >= NAMED_SUBJECTS => group(cause, count),
-            (_, None) => one,
+        // Due mail with a subject moves within its pool, and so does not wait with this queue.
+        let waits_with_queue = match of_queue.cause() {
+            Cause::QueuePaused => cause != Cause::Held,
+            _ => cause == Cause::Sending && one.subject.is_empty(),
+        };
+        let one = match cause {
+            _ if waits_with_queue => Waiting { recipients: count, ..of_queue.clone() },
+            Cause::Sending => one,
+            _ if named >= NAMED_SUBJECTS => group(cause, count),
+            _ => one,
         };
         merge(&mut groups, one);
     }
@@ -143,7 +155,8 @@ fn expiring(census: &QueueCensus, limit: &Limit) -> u64 {
 fn trouble(state: &QueueState, census: &QueueCensus, facts: &Facts, backlog: u64) -> Vec<Trouble> {
     let has_mail = backlog + stopped(state) + state.recipients_with(Cause::Throttled) > 0;
     let is_blocked = !facts.sources.is_empty() && facts.sources.iter().all(|it| it.is_blocked);
-    let is_cut_off = is_blocked || census.retry_ms > 0 || facts.lacks_sources;
+    let waits_for = |what| queue_facts(census, facts).waits().any(|it| it == what);
+    let is_cut_off = is_blocked || waits_for(WaitFor::Hosts) || waits_for(WaitFor::Source);
     let kind = state.limit.as_ref().map(Limit::kind);
     let shaped = state.limit.as_ref().filter(|_| kind == Some(LimitKind::Shaping));
     let shaped_s = shaped.and_then(|limit| limit.per_hour).map(|rate| seconds(backlog, rate));
@@ -158,14 +171,14 @@ fn trouble(state: &QueueState, census: &QueueCensus, facts: &Facts, backlog: u64
         && !matches!(kind, Some(LimitKind::Rate | LimitKind::ConnectRate));
     let all = [
         (has_mail && is_blocked, Trouble::Blocked),
-        (has_mail && census.retry_ms > 0 && facts.reroute.is_none(), Trouble::Unreachable),
-        (has_mail && facts.lacks_sources, Trouble::NoSource),
+        (has_mail && waits_for(WaitFor::Hosts) && facts.reroute.is_none(), Trouble::Unreachable),
+        (has_mail && waits_for(WaitFor::Source), Trouble::NoSource),
         (state.recipients_with(Cause::Wave) > 0, Trouble::Wave),
         (state.expiring > 0, Trouble::Expiring),
         (is_throttled && !is_blocked, Trouble::Throttled),
         (is_stalled && !is_cut_off && !is_throttled, Trouble::Stalled),
         (facts.is_in_backoff, Trouble::Backoff),
-        (facts.paused_by.is_some(), Trouble::Paused),
+        (waits_for(WaitFor::QueuePause), Trouble::Paused),
     ];
     all.into_iter().filter_map(|(holds, trouble)| holds.then_some(trouble)).collect()
 }

@@ -1,6 +1,7 @@
 //! Finds the commands that release mail which the queue itself delays. A retry alone sends nothing
 //! while the queue has no source address or no rate, so those are restored first. Performs no I/O.
 
+use convoy_config::BACKOFF_LIMITS;
 use convoy_schema::backlog::{Cause, Limit, LimitKind, Waiting};
 use convoy_schema::controllers::ControllerScope;
 use convoy_schema::format::shell_word;
@@ -40,7 +41,7 @@ fn of_queue(cause: Cause, limit: Option<&Limit>, facts: &Facts) -> (Vec<String>,
         let enable = |it: &Source| mtactl("enable source % %", &[&it.address, queue]);
         steps.extend(facts.disabled.iter().map(enable));
     }
-    if limit.is_some_and(|limit| limit.name.starts_with("backoff-")) {
+    if limit.is_some_and(|limit| BACKOFF_LIMITS.contains(&limit.name.as_str())) {
         steps.push(mtactl("set queue --mode=normal %", &[queue]));
     }
     let overrules_reply = facts.is_restricted_by_reply && !steps.is_empty();

@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use convoy_base::clock::Timestamp;
+use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::fair_share::Party;
 use convoy_base::id::QueueName;
 use convoy_config::{Config, DomainSettings};
 use convoy_message::transport::{self, Width};
 use convoy_message::{BodyType, RequireTls};
-use convoy_schema::text_codec::NO_MEMORY;
 use convoy_smtp::client::{Rcpt, Transaction};
 use convoy_state::model::{BodyFault, Excerpt, OpenRecipient};
 
@@ -148,7 +147,8 @@ async fn load_large(
         () = session.shared.runtime.stopped() => return Err(BatchEnd::NotTried),
         () = session.permit.preempted() => return Err(BatchEnd::NotTried),
         () = tokio::time::sleep(MEMORY_WAIT_TIMEOUT) => {
-            session.event(NO_MEMORY);
+            session.event("large messages wait for each other: max-bytes-in-delivery is exhausted");
+            session.memory(|it| it.starved_at = Some(monotonic()));
             return Err(BatchEnd::NotTried);
         }
     };
