@@ -8,7 +8,6 @@ pub(crate) mod no_source_ip;
 pub(crate) mod other_family;
 pub(crate) mod postpone;
 pub(crate) mod probe_search;
-pub(crate) mod reroute;
 pub(crate) mod scan;
 pub(crate) mod tls_optional_search;
 pub(crate) mod unreachable_delay_dsn;

@@ -1,36 +1,39 @@
 //! The destination actor, which runs one queue (`domain/vmta`) while it has work.
 //!
-//! It owns the queue's lanes, its limits, its list of skipped hosts and its sessions. It handles
-//! `WorkAvailable`, [`FromSession`], [`Refresh`] and [`TryNow`], sends batches to sessions, and
-//! sends [`Idle`] to the scheduler. It reads only as much from the queue as its sessions can send
-//! soon. Every handler ends by calling [`Destination::pump`], which decides what to do next.
+//! Its state is divided among parts, each of which owns one subject and knows nothing of the actor.
+//! The actor passes events to them, runs the futures that they return, and sets the timer. Every
+//! event ends with [`Destination::pump`], which does what [`blocker`] allows:
+//!
+//! 1. `reader` reads pages from the store, but only as much as the sessions can send soon.
+//! 2. `screen` takes out the mail that must wait, and `lanes` keeps the rest in order.
+//! 3. `assignment` charges batches to the rates, and gives them to the sessions in `pool`.
+//! 4. `connector` opens another connection if batches are left and `hosts` allows it.
+//! 5. `sweeper` bounces or moves the mail that no session will get.
+//! 6. `delays` tells the message history what the mail has waited for.
+//!
+//! It handles [`FromScheduler`] and [`FromSession`], and sends [`Idle`] to the scheduler.
 
-mod applicant;
-mod bulk;
+mod assignment;
 pub(crate) mod can_send;
+mod connector;
 mod cursor;
 mod delays;
+mod hosts;
 mod lanes;
 mod narrow;
-mod pacer_request;
-mod pacing;
-mod permit;
 mod pool;
 mod probes;
 mod ramp_up;
-mod rate_budget;
-mod reading;
+mod reader;
+mod refusals;
 mod rollup;
-mod screening;
-mod session_events;
-mod shaping;
+mod screen;
+mod sweeper;
 mod tenancy;
 mod throttled;
 mod turns;
-mod waits;
 mod waves;
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,565 +41,500 @@ use actix::{
     Actor, ActorContext as _, ActorFutureExt as _, AsyncContext as _, Context, Handler, Recipient,
     SpawnHandle, WrapFuture as _,
 };
-use actix_rt::Arbiter;
 use convoy_base::clock::{Instant, Timestamp, monotonic};
-use convoy_base::id::QueueName;
-use convoy_config::settings::DeliveryType;
-use convoy_config::{Config, DomainSettings};
-use convoy_dns::party;
-use convoy_state::meta::queue_pattern::PauseMatcher;
-use tokio::sync::{Notify, watch};
+use convoy_state::blocker::{Blocker, QueueFacts, WaitFor, blocker};
 
+use self::connector::{Connector, Pacing};
+use self::delays::Delays;
+use self::hosts::Hosts;
 use self::lanes::Lanes;
-use self::pacer_request::Pacing;
 use self::pool::SessionPool;
-use self::ramp_up::{BACKLOG_BATCHES, RampUp};
-use self::waits::ReportedDelays;
-use crate::backoff::EffectiveSettings;
-use crate::bulk::probe_search::Probing;
-use crate::bulk::reroute::{RerouteTarget, resolve_reroute};
+use self::probes::Probes;
+use self::reader::Reader;
+use self::refusals::Refusals;
+use self::rollup::{Found, Rollup};
+use self::screen::Screen;
+use self::sweeper::Sweeper;
 use crate::content::pacing::Ticket;
-use crate::context::SharedContext;
-use crate::limits::{Applicant, Owner, Permit};
-use crate::messages::{FromSession, Idle, Refresh, SessionEvent, TryNow, WorkAvailable};
-use crate::queue_limits::QueueLimits;
-use crate::queue_limits::narrow::NarrowLimits;
-use crate::route::skipped_hosts::SkippedHosts;
+use crate::messages::{
+    Batch, BatchEnd, FromScheduler, FromSession, Idle, SessionEnd, SessionEvent,
+};
+use crate::outcome::attempt::DeliveryPath;
+use crate::outcome::classify::QueueFailure;
+use crate::queue_context::QueueContext;
 use crate::schedule::due_queues::QueueSchedule;
-use crate::schedule::memory::RECONNECT_INTERVAL;
 
-/// Maximum delay before opening another connection when one has failed but others are working.
-const CONNECT_HOLD_MAX: Duration = Duration::from_secs(60);
-/// Delay before reading again after work was lost to another node or a sweep made no progress.
-const PAUSE: Duration = Duration::from_secs(1);
-/// How often a partition that is set aside is checked for a lease.
-const LEASE_POLL: Duration = Duration::from_millis(200);
-/// How often to check for sessions that ended without notifying the destination.
-const REAP_INTERVAL: Duration = Duration::from_secs(30);
-/// Minimum time that an idle session is kept open unless another queue needs its slot or its
-/// connection. When mail is spread over many domains, each domain sees a message only occasionally.
-const MIN_IDLE: Duration = Duration::from_secs(2);
-/// How long an idle session is kept open for work that is only delayed by a rate limit.
-const RATE_IDLE_MAX: Duration = Duration::from_secs(10);
-/// How long a connection may be idle while its queue waits for its turn at a rate.
-const STANDBY_IDLE_MAX: Duration = Duration::from_secs(45);
-
-/// Whether the queue's hosts are reachable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reachability {
-    /// Unknown; a single connection is opened to find out.
-    Probing,
-    /// The hosts are reachable.
-    Open,
-    /// The hosts were unreachable; the next attempt is at this time.
-    Waiting(Timestamp),
-    /// A reply pattern deferred the queue until this time, although the hosts may be reachable.
-    DeferredByPattern(Timestamp),
-}
-
-impl Reachability {
-    /// The time before which no attempt is made, if the queue is deferred.
-    const fn until(self) -> Option<Timestamp> {
-        match self {
-            Self::Waiting(until) | Self::DeferredByPattern(until) => Some(until),
-            Self::Probing | Self::Open => None,
-        }
-    }
-}
-
-/// Whether the queue's mail is known to stay in this queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum RollupStatus {
-    /// The mail stays, regardless of the domain's MX records.
-    Here,
-    /// The mail stays; the MX records must be checked again after this time.
-    HereUntil(Instant),
-    Unknown,
-    /// An MX lookup is in progress.
-    Resolving,
-}
+/// How often a queue checks whether a handover still waits for its slow server.
+const HANDOVER_POLL: Duration = Duration::from_secs(1);
 
 /// The actor that delivers the mail of one queue.
 pub(crate) struct Destination {
-    shared: Arc<SharedContext>,
+    queue: Arc<QueueContext>,
+    lanes: Lanes,
+    reader: Reader,
+    screen: Screen,
+    probes: Probes,
+    rollup: Rollup,
+    sweeper: Sweeper,
+    hosts: Hosts,
+    connector: Connector,
+    sessions: SessionPool,
+    delays: Delays,
+    /// What the limits have answered in the latest round.
+    refusals: Refusals,
     scheduler: Recipient<Idle>,
     /// The number by which the scheduler knows this actor.
     number: u64,
-    queue: QueueName,
-    config: Arc<Config>,
-    settings: Arc<DomainSettings>,
-    /// Whether `settings` are the back-off settings. `mode_until` is when back-off mode ends, if it
-    /// has an end.
-    in_backoff: bool,
-    mode_until: Option<Timestamp>,
-    /// The virtual MTAs to which the queue's mail is rerouted. If empty, the mail is delivered from
-    /// this queue.
-    reroute_targets: Vec<String>,
-    /// The targets if no queue were in back-off mode. They apply to a throttled sender's mail.
-    permanent_targets: Vec<String>,
-    /// Whether a reroute sweep is needed even with no batch ready, to move messages that are not
-    /// yet due.
-    must_move: bool,
-    rollup: RollupStatus,
-    lanes: Lanes,
-    /// The store's count of priority changes when the ready batches were read.
-    priority_changes: u64,
-    sessions: SessionPool,
-    skipped_hosts: SkippedHosts,
-    delays: ReportedDelays,
-    reachability: Reachability,
-    failures: u32,
-    /// Whether paused mail was skipped, so that a change of the pause rules requires a rewind.
-    has_paused: bool,
-    /// Whether each page is checked for paused mail before its batches become ready.
-    is_screening: bool,
-    paused: bool,
-    last_wake: u64,
-    /// The count of source address changes when the latest session started.
-    address_changes: u64,
-    limits: QueueLimits,
-    /// The narrow limits under which pages are screened, if there are any.
-    narrow: Option<NarrowLimits>,
-    /// They admit no waiting batch before this time.
-    narrow_hold: Option<Instant>,
-    /// The number of screened recipients whose new due time or queue is being committed.
-    rescheduling: usize,
-    /// Whether pages are screened because a wave of refusals stops first attempts.
-    is_refused: bool,
-    probing: Probing,
-    /// No further connection is opened before this time.
-    connect_hold: Option<Instant>,
-    /// Whether `connect_hold` ends with the last session.
-    is_at_server_limit: bool,
-    ramp_up: RampUp,
-    /// The ready batches wait for the open connections until this time.
-    ramp_hold: Option<Instant>,
-    pacing: Pacing,
-    /// Whether the next connection is held back because the signers have a backlog.
-    awaits_signers: bool,
-    /// The minimum idle timeout, which is longer if the queue reconnects often.
-    min_idle: Duration,
-    /// Tells the sessions whether more batches are coming, in which case they are not idle.
-    has_backlog: watch::Sender<bool>,
-    /// After its connection has gone to another queue, the actor runs until this time, so that the
-    /// next message does not have to start it again.
-    linger_until: Option<Instant>,
-    /// No page is read before this time.
-    read_hold: Option<Instant>,
-    /// When to re-read the rows that were skipped because another task had claimed them.
-    reread_at: Option<Instant>,
-    /// A rate limit allows no message before this time.
-    message_hold: Option<Instant>,
-    /// The queue is not scanned for expired messages before this time.
-    sweep_hold: Option<Instant>,
-    /// The number of idle connections whose slots are offered to other nodes.
-    offered: u64,
-    reading: bool,
-    sweeping: bool,
-    acquiring: bool,
-    /// The tenant of the latest request for a connection permit, and when to review that choice.
-    owner: Owner,
-    review_at: Instant,
-    /// Notified when a pending request for a connection permit must be restarted with new limits,
-    /// or is not needed.
-    changed: Arc<Notify>,
-    going_idle: bool,
+    /// How many messages the scheduler has sent to it.
+    received: u64,
+    is_going_idle: bool,
     /// The pending timer and its deadline.
     timer: Option<(Instant, SpawnHandle)>,
 }
 
 impl Destination {
     pub(crate) fn new(
-        shared: Arc<SharedContext>,
+        queue: Arc<QueueContext>,
         scheduler: Recipient<Idle>,
         number: u64,
-        queue: QueueName,
         rest: &QueueSchedule,
     ) -> Self {
-        let config = shared.config.load_full();
-        let settings = config.queue(&queue.domain, &queue.vmta);
-        let directory = shared.store.source.restraints().borrow().directory.clone();
-        let mut lanes = Lanes::new(Arc::clone(&shared.store.claims), directory);
+        let store = &queue.shared.store;
+        let mut lanes = Lanes::new(Arc::clone(&store.claims), store.directory.clone());
         rest.due.iter().for_each(|(group, due)| lanes.add_work(*group, *due));
-        let mut destination = Self {
+        lanes.set_held_tenants(Arc::clone(&store.pause_rules.borrow().held_tenants));
+        Self {
             lanes,
-            priority_changes: shared.store.source.priority_changes(&queue),
+            reader: Reader::new(&queue),
+            screen: Screen::new(rest.has_paused),
+            probes: Probes::default(),
+            rollup: Rollup::new(&queue),
+            sweeper: Sweeper::new(rest.sweep_hold),
+            hosts: Hosts::new(rest.failures),
+            connector: Connector::default(),
+            sessions: SessionPool::default(),
+            delays: Delays::default(),
+            refusals: Refusals::default(),
+            queue,
             scheduler,
             number,
-            queue,
-            config,
-            settings,
-            in_backoff: false,
-            mode_until: None,
-            reroute_targets: Vec::new(),
-            permanent_targets: Vec::new(),
-            must_move: false,
-            rollup: RollupStatus::Here,
-            sessions: SessionPool::default(),
-            skipped_hosts: SkippedHosts::default(),
-            delays: ReportedDelays::default(),
-            reachability: Reachability::Probing,
-            failures: rest.failures,
-            has_paused: rest.has_paused,
-            is_screening: rest.has_paused,
-            paused: false,
-            last_wake: 0,
-            address_changes: 0,
-            limits: QueueLimits::default(),
-            narrow: None,
-            narrow_hold: None,
-            rescheduling: 0,
-            is_refused: false,
-            probing: Probing::default(),
-            connect_hold: None,
-            is_at_server_limit: false,
-            ramp_up: RampUp::default(),
-            ramp_hold: None,
-            pacing: Pacing::default(),
-            awaits_signers: false,
-            min_idle: MIN_IDLE,
-            has_backlog: watch::Sender::new(true),
-            linger_until: None,
-            read_hold: None,
-            reread_at: None,
-            message_hold: None,
-            sweep_hold: rest.sweep_hold,
-            offered: 0,
-            reading: false,
-            sweeping: false,
-            acquiring: false,
-            owner: Owner::default(),
-            review_at: monotonic(),
-            changed: Arc::default(),
-            going_idle: false,
+            received: 0,
+            is_going_idle: false,
             timer: None,
-            shared,
+        }
+    }
+
+    /// What the queue's due mail waits for.
+    fn blocker(&self) -> Option<Blocker> {
+        let retry_at = self.hosts.retry_at();
+        // Under narrow limits, throttled mail stays, and is sent from here unless the hosts fail.
+        let keeps_mail = self.screen.narrow().is_some() && retry_at.is_none();
+        let facts = QueueFacts {
+            paused_by: self.queue.paused_by.as_deref(),
+            is_stopping: self.queue.shared.runtime.is_stopping(),
+            is_sweeping: self.sweeper.is_running(),
+            is_rerouted: self.queue.is_rerouted() && !keeps_mail,
+            // Only a session finds that out, and then defers the queue.
+            lacks_source: false,
+            retry_at,
+            refusal: self.refusals.first,
         };
-        destination.refresh();
-        destination
-    }
-
-    /// Advances the destination: reads pages, assigns batches, opens and closes sessions, and sets
-    /// the timer.
-    fn pump(&mut self, ctx: &mut Context<Self>) {
-        self.lanes.set_time(Timestamp::now());
-        self.sync_mode();
-        self.reap();
-        self.follow_priorities();
-        self.follow_leases();
-        self.follow_narrow_limits();
-        self.follow_waves();
-        self.reread_claimed();
-        // Clear `message_hold`; it is recomputed below if a rate limit still applies. A deadline
-        // left in the past would make the timer fire continuously.
-        self.message_hold = None;
-        self.narrow_hold = None;
-        self.ramp_hold = None;
-        self.awaits_signers = false;
-        self.linger_until = self.linger_until.filter(|until| *until > monotonic());
-        self.connect_hold = self.connect_hold.filter(|hold| *hold > monotonic());
-        if self.reachability.until().is_some_and(|until| until <= Timestamp::now()) {
-            self.reachability = Reachability::Probing;
-            self.skipped_hosts.clear();
-        }
-        if self.may_work() {
-            self.read(ctx);
-            // Under narrow limits, screening moves the mail that is to be rerouted.
-            if !self.reroute_targets.is_empty() && self.narrow.is_none() {
-                self.reroute(ctx);
-            } else if self.is_held_for_switch() {
-                self.message_hold = Some(monotonic() + PAUSE);
-            } else if self.reachability.until().is_none() && self.check_rollup(ctx) {
-                self.assign();
-                while self.admit_throttled() {
-                    self.assign();
-                }
-                self.search_probes(ctx);
-                // The turn may have passed to a lane that has no batch ready.
-                self.read(ctx);
-                self.open(ctx);
-            }
-        }
-        self.release();
-        self.review_request();
-        self.offer_idle_connections();
-        self.has_paused |= self.lanes.take_skipped();
-        self.report_delays();
-        self.report_idle(ctx);
-        self.arm_timer(ctx);
-    }
-
-    /// Whether a transfer, a move or a stop waits for this queue's slow server.
-    fn is_held_for_switch(&self) -> bool {
-        let is_moving = |source| self.shared.routing.egress.is_about_to_move(source);
-        self.shared.store.in_flight.holds(&self.queue, is_moving)
+        blocker(None, &facts)
     }
 
     fn may_work(&self) -> bool {
-        !self.paused
-            && self.waits_until().is_none()
-            && !self.sweeping
-            && !self.shared.runtime.is_stopping()
+        self.blocker().is_none_or(|it| !it.waits_for.stops_queue())
     }
 
-    /// The time before which no attempt is made. Mail that is being rerouted ignores this queue's
-    /// retry delay.
-    fn waits_until(&self) -> Option<Timestamp> {
-        self.reachability.until().filter(|_| self.reroute_targets.is_empty())
+    /// Runs one round: follows changes, moves mail as far as it may go, and sets the timer.
+    fn pump(&mut self, ctx: &mut Context<Self>) {
+        self.follow_changes();
+        self.refusals = Refusals::default();
+        self.read(ctx);
+        match self.blocker().map(|it| it.waits_for) {
+            None => self.dispatch(ctx),
+            // Under narrow limits, screening moves the mail that is to be rerouted.
+            Some(WaitFor::Reroute)
+                if self.screen.narrow().is_none() && self.sweeper.must_move(&self.lanes) =>
+            {
+                self.move_all(None, ctx);
+            }
+            Some(_) => {}
+        }
+        let may_work = self.may_work();
+        if !may_work && self.lanes.has_batches() {
+            self.lanes.restart(|_| false);
+        }
+        // A read continues a wait, but starts none.
+        let is_delayed = self.lanes.ready() > 0 || (self.reader.is_busy() && self.delays.is_open());
+        if is_delayed && self.refusals.first.is_none() {
+            self.refusals.add(self.connector.waits_for(&self.queue, &self.sessions), None);
+        }
+        let (queue, blocker) = (&self.queue, self.blocker());
+        let waits_for = blocker.as_ref().map(|it| it.waits_for);
+        self.delays.report_limit(queue, waits_for.filter(|it| is_delayed && it.is_limit()));
+        self.delays.report_modes(queue, self.hosts.retry_at(), self.screen.narrow().is_some());
+        let has_mail = self.reader.has_due_mail(&self.lanes);
+        let until = |at: Timestamp| monotonic() + at.since(Timestamp::now());
+        let times = [
+            blocker.and_then(|it| it.until).map(until),
+            self.refusals.retry_at,
+            queue.mode_until.map(until),
+            self.reader.next_round(&mut self.lanes, may_work),
+            self.sessions.tidy(queue, waits_for, self.lanes.ready(), has_mail),
+            self.connector.review(queue, &self.lanes, &self.sessions, has_mail && may_work),
+        ];
+        self.report_idle(may_work, ctx);
+        self.arm_timer(times.into_iter().flatten().min(), ctx);
     }
 
-    /// Removes sessions whose task panicked, and re-reads their work.
-    fn reap(&mut self) {
+    fn follow_changes(&mut self) {
+        self.lanes.set_time(Timestamp::now());
+        self.follow_mode();
+        // The work of a session whose task has panicked must be read again.
         if self.sessions.reap() {
             self.lanes.rewind();
         }
-    }
-
-    /// Hands ready batches to idle sessions as far as the rate limits allow. With a backlog, busy
-    /// sessions get batches too, so that they can pipeline the next message.
-    fn assign(&mut self) {
-        self.drop_unsendable_batches();
-        self.drop_oversized_batches();
-        if self.lanes.ready() == 0 {
-            return;
+        self.reader.follow(&self.queue, &mut self.lanes);
+        if !self.reader.is_busy() && self.screen.follow(&self.queue, &mut self.lanes) {
+            self.sweeper.move_again();
         }
-        self.assign_to(self.sessions.idle());
-        let is_backlog = self.lanes.ready() >= BACKLOG_BATCHES.max(self.sessions.len());
-        // Do not assign batches in advance under a rate limit. A batch is charged to the limit when
-        // it is assigned, so it must be sent at that moment.
-        if is_backlog && self.limits.messages.is_empty() && !self.limits.needs_sizes {
-            self.assign_to(self.sessions.prefetchable(self.settings.max_msg_per_connection));
+        if self.hosts.retry_at().is_some_and(|until| until <= Timestamp::now()) {
+            self.hosts.retry_now();
         }
     }
 
-    fn assign_to(&mut self, sessions: Vec<(u64, Option<IpAddr>)>) {
-        let now = monotonic();
-        for (number, source) in sessions {
-            let Some(mut batch) = self.lanes.pop() else { return };
-            if let Err(when) = self.may_send(&mut batch, source, now) {
-                // A session with a different source address may still be within its limits.
-                self.message_hold = Some(self.message_hold.map_or(when, |hold| hold.min(when)));
-                self.lanes.put_back(batch);
-                continue;
-            }
-            batch.admissions.clear();
-            let (lane, recipients) = (batch.lane.clone(), batch.claim.recipients.len());
-            let takes_turn = !batch.is_probe;
-            if let Err(mut batch) = self.sessions.give(number, batch) {
-                // The session is closing. Refund the batch's volume charges; it is charged again
-                // when another session takes it.
-                batch.volumes.clear();
-                self.lanes.put_back(batch);
-            } else if takes_turn {
-                self.lanes.end_turn(&lane, recipients);
-            }
+    /// Refreshes the settings if the queue has entered or left back-off mode.
+    fn follow_mode(&mut self) {
+        let QueueContext { shared, name, settings, in_backoff, .. } = &*self.queue;
+        if shared.backoff.is_backoff(name, settings) != *in_backoff {
+            self.refresh();
         }
     }
 
-    /// Opens connections while there are more batches than sessions to take them.
-    fn open(&mut self, ctx: &mut Context<Self>) {
-        let now = monotonic();
-        let max_sessions = match self.reachability {
-            Reachability::Probing => 1,
-            Reachability::Open => {
-                self.settings.max_smtp_out.map_or(usize::MAX, |max_sessions| max_sessions as usize)
-            }
-            Reachability::Waiting(_) | Reachability::DeferredByPattern(_) => 0,
-        };
-        let enough =
-            self.lanes.ready() <= self.sessions.available() || self.sessions.len() >= max_sessions;
-        let is_served = self.settings.delivery_type == DeliveryType::Smtp
-            && self.lanes.ready() > 0
-            && self.sessions.working() > 0;
-        self.ramp_hold = self.ramp_up.hold(self.lanes.ready(), is_served, now).filter(|_| !enough);
-        let message_hold = self.message_hold.filter(|_| !self.shapes_several_sources());
-        let holds = [self.connect_hold, message_hold, self.ramp_hold];
-        let held = holds.into_iter().flatten().any(|hold| hold > now);
-        if self.acquiring || enough || held || self.is_rate_limited(now) {
-            return;
+    /// Reloads the queue's settings, mode and pause, and tells the parts what has changed.
+    fn refresh(&mut self) {
+        let new = QueueContext::load(Arc::clone(&self.queue.shared), self.queue.name.clone());
+        let old = std::mem::replace(&mut self.queue, Arc::clone(&new));
+        if !Arc::ptr_eq(&new.config, &old.config) {
+            // A session keeps the configuration with which it started.
+            self.sessions.retire();
         }
-        if !self.is_admitted(ctx, now) {
-            return;
+        if new.in_backoff && !old.in_backoff {
+            // Back-off mode may allow fewer connections.
+            self.sessions.close_idle(Duration::ZERO);
         }
-        let ticket = self.pacing.take_ticket();
-        self.awaits_signers = false;
-        self.acquiring = true;
-        let more = (self.lanes.ready() - self.sessions.available())
-            .min(max_sessions - self.sessions.len()) as u64;
-        let applicant = self.applicant();
-        let acquiring = self.acquire_permit(more, applicant);
-        ctx.spawn(acquiring.into_actor(self).map(|permit, this, ctx| {
-            this.acquiring = false;
-            if let Some(permit) = permit
-                && this.may_work()
-                && this.lanes.ready() > 0
-            {
-                match this.shared.limits.spend(&this.limits.charged_upfront, 1, monotonic()) {
-                    Ok(()) => this.start_session(permit, ticket, ctx),
-                    Err(when) => this.connect_hold = Some(when),
-                }
-            }
+        if old.in_backoff && !new.in_backoff && self.hosts.retry_at().is_some() {
+            // The retry delay came from back-off mode and ends with it.
+            self.hosts.retry_now();
+        }
+        // The batches were screened for other targets, or lack the sizes for a new limit.
+        if (self.screen.narrow().is_some() && new.reroute_targets != old.reroute_targets)
+            || (new.limits.needs_sizes && !old.limits.needs_sizes)
+        {
+            self.lanes.release();
+        }
+        if new.settings.priority != old.settings.priority
+            || new.limits.connections != old.limits.connections
+        {
+            self.connector.ask_again();
+        }
+        let held_tenants = Arc::clone(&new.shared.store.pause_rules.borrow().held_tenants);
+        self.lanes.set_held_tenants(held_tenants);
+        self.sweeper.move_again();
+        self.rollup = Rollup::new(&new);
+    }
+
+    /// Runs `work`, and then passes its result to `then` and runs a round.
+    fn spawn<T: 'static>(
+        &self,
+        ctx: &mut Context<Self>,
+        work: impl Future<Output = T> + 'static,
+        then: impl FnOnce(&mut Self, T, &mut Context<Self>) + 'static,
+    ) {
+        ctx.spawn(work.into_actor(self).map(move |result, this, ctx| {
+            then(this, result, ctx);
             this.pump(ctx);
         }));
     }
 
-    fn start_session(&mut self, permit: Permit, ticket: Option<Ticket>, ctx: &Context<Self>) {
-        let Some(alive) = self.shared.runtime.session_token() else { return };
-        let (schedule, now) = (&self.shared.schedule, monotonic());
-        if self.sessions.len() == 0 && schedule.memory(&self.queue, |it| it.reconnects(now)) {
-            self.min_idle = RECONNECT_INTERVAL;
+    /// Searches for lanes if there is new work, and reads pages if few batches are ready.
+    fn read(&mut self, ctx: &mut Context<Self>) {
+        if !self.may_work() {
+            return;
         }
-        self.address_changes = self.shared.routing.address_changes();
-        let is_for_probe = self.lanes.probes() > self.sessions.available();
-        let (number, assignments, presence) = self.sessions.add(ticket);
-        let session = crate::session::SessionContext {
-            shared: Arc::clone(&self.shared),
-            config: Arc::clone(&self.config),
-            settings: Arc::clone(&self.settings),
-            in_backoff: self.in_backoff,
-            is_rollup: self.config.is_shared(&self.queue.domain, &self.queue.vmta),
-            is_for_probe,
-            is_first: self.sessions.len() == 1,
-            queue: self.queue.clone(),
-            number,
-            destination: ctx.address().recipient(),
-            failures: self.failures,
-            skipped: self.skipped_hosts.snapshot(monotonic()),
-            connects: self.limits.connects.clone(),
-            counted: self.limits.charged_upfront.clone(),
-            permit: Arc::new(permit),
-            has_backlog: self.has_backlog.subscribe(),
-            liveness: presence,
-            alive,
+        let Some(searching) = self.reader.search(&self.queue, &mut self.lanes) else {
+            return self.read_pages(ctx);
         };
-        // Run a queue's only session on the destination's thread. Another thread would gain
-        // nothing, and every actor message between the two would cost a thread wake-up.
-        let arbiter = match self.sessions.len() {
-            1 => Arbiter::current(),
-            _ => self.shared.runtime.arbiter().clone(),
-        };
-        let running = crate::session::run(session, assignments);
-        // Spawning fails only if the arbiter has stopped, which means that the node is stopping.
-        arbiter.spawn(party::on_behalf_of(self.lanes.tenancy().party(), running));
-    }
-
-    /// Closes sessions that have been idle too long, and releases batches that cannot be sent now.
-    fn release(&mut self) {
-        let stopping = self.paused || self.shared.runtime.is_stopping();
-        if !self.may_work() && self.lanes.has_batches() {
-            self.lanes.restart(|_| false);
-        }
-        let idle_timeout = if stopping { Duration::ZERO } else { self.idle_timeout() };
-        self.sessions.close_idle(idle_timeout, monotonic());
-        let has_work = self.has_due_mail() && self.may_work();
-        self.has_backlog.send_if_modified(|old| {
-            // A read continues a backlog but starts none, or each would wake all idle sessions.
-            let has_backlog = has_work && (*old || self.lanes.ready() > 0);
-            std::mem::replace(old, has_backlog) != has_backlog
+        self.spawn(ctx, searching, |this, found, ctx| {
+            this.reader.end_search(&this.queue, &mut this.lanes, found);
+            // Read before the next search, so that a stream of new work cannot prevent reads.
+            if this.may_work() {
+                this.read_pages(ctx);
+            }
         });
-        if self.acquiring && !has_work {
-            // A request that stayed in line would evict a connection for nothing.
-            self.changed.notify_waiters();
+    }
+
+    fn read_pages(&mut self, ctx: &mut Context<Self>) {
+        let Some(reading) = self.reader.read(&self.queue, &mut self.lanes, &self.sessions) else {
+            return;
+        };
+        ctx.spawn(reading.into_actor(self).map(|(pages, version), this, ctx| {
+            let batches = this.lanes.take(&pages, this.queue.batch_max());
+            if batches.is_empty() || !this.screen.applies(&this.queue) {
+                return this.end_read(batches, version, ctx);
+            }
+            let loading = this.screen.load(Arc::clone(&this.queue), batches).into_actor(this);
+            ctx.spawn(loading.map(move |loaded, this, ctx| {
+                let sorted = this.screen.sort(&this.queue, &mut this.lanes, loaded);
+                if !sorted.rescheduled.is_empty() {
+                    let queue = Arc::clone(&this.queue);
+                    let commit = this.screen.reschedule(queue, &mut this.lanes, sorted.rescheduled);
+                    this.spawn(ctx, commit, |it, done, _| {
+                        it.screen.rescheduled(&mut it.lanes, done)
+                    });
+                }
+                this.end_read(sorted.ready, version, ctx);
+            }));
+        }));
+    }
+
+    /// `version` is the count of priority changes when the read began.
+    fn end_read(&mut self, batches: Vec<Batch>, version: u64, ctx: &mut Context<Self>) {
+        self.reader.end_read(&self.queue, &mut self.lanes, batches);
+        self.pump(ctx);
+        // The pages may predate a change. Sessions get the first batches even so, or a long
+        // `set priority` would stop the queue; the next event gives up the others.
+        self.reader.set_priority_changes(version);
+    }
+
+    /// Hands the ready batches to sessions and opens a connection, as far as the limits allow.
+    fn dispatch(&mut self, ctx: &mut Context<Self>) {
+        let QueueContext { shared, name, .. } = &*self.queue;
+        if shared.store.in_flight.holds(name, |it| shared.routing.egress.is_about_to_move(it)) {
+            return self.refusals.add(WaitFor::Handover, Some(monotonic() + HANDOVER_POLL));
+        }
+        if let Some(lookup) = self.rollup.look_up(&self.queue, &self.lanes) {
+            self.spawn(ctx, lookup, |this, lookup, ctx| {
+                match this.rollup.found(&this.queue, lookup, this.sessions.working() > 0) {
+                    Found::Nothing => {}
+                    Found::Rollup(rollup) => {
+                        this.sessions.close_idle(Duration::ZERO);
+                        this.move_all(Some(rollup), ctx);
+                    }
+                    Found::Failure(failure, path) => this.failed(&failure, path, ctx),
+                }
+            });
+        }
+        if self.rollup.is_resolving() {
+            return self.refusals.add(WaitFor::MxLookup, None);
+        }
+        let Self { queue, lanes, reader, screen, sessions, refusals, .. } = self;
+        assignment::assign(queue, (lanes, reader), sessions, refusals);
+        while screen.narrow().is_some_and(|limits| narrow::admit(queue, lanes, limits)) {
+            assignment::assign(queue, (lanes, reader), sessions, refusals);
+        }
+        refusals.retry(lanes.throttled().retry_at());
+        if let Some(searching) = self.probes.search(&self.queue, &self.lanes) {
+            self.spawn(ctx, searching, |it, found, _| {
+                it.probes.add(&it.queue, &mut it.lanes, found)
+            });
+        }
+        // The turn may have passed to a lane that has no batch ready.
+        self.read(ctx);
+        self.open(ctx);
+    }
+
+    /// Asks for a connection if there are more batches than sessions to take them.
+    fn open(&mut self, ctx: &mut Context<Self>) {
+        let Self { queue, lanes, hosts, connector, sessions, refusals, .. } = self;
+        let room = hosts.max_sessions(queue).saturating_sub(sessions.len());
+        let more = lanes.ready().saturating_sub(sessions.available()).min(room);
+        if !connector.may_ask(queue, sessions, (lanes.ready(), more), refusals) {
+            return;
+        }
+        match connector.pace(queue, lanes, sessions, refusals) {
+            Pacing::Waiting => {}
+            Pacing::Queued(admission) => {
+                ctx.spawn(admission.into_actor(self).map(|_, this, ctx| {
+                    this.pump(ctx);
+                    // The queue may not need the connection any more.
+                    this.connector.take_ticket();
+                }));
+            }
+            Pacing::Admitted(ticket) => self.connect(ticket, more, ctx),
         }
     }
 
-    /// How long a session may stay idle before it is closed.
-    fn idle_timeout(&self) -> Duration {
-        let idle = self.settings.connection_idle_timeout.max(self.min_idle);
-        if self.is_on_standby() {
-            return idle.max(STANDBY_IDLE_MAX);
-        }
-        if self.has_due_mail() { idle.max(RATE_IDLE_MAX) } else { idle }
+    fn connect(&mut self, ticket: Option<Ticket>, more: usize, ctx: &mut Context<Self>) {
+        let queue = Arc::clone(&self.queue);
+        let acquiring = self.connector.acquire(queue, &mut self.lanes, self.number, more);
+        self.spawn(ctx, acquiring, move |this, permit, ctx| {
+            let permit = permit.filter(|_| this.may_work() && this.lanes.ready() > 0);
+            if let Some(permit) = this.connector.acquired(&this.queue, permit) {
+                let Self { queue, lanes, hosts, sessions, .. } = this;
+                sessions.start(queue, lanes, hosts, (permit, ticket), ctx.address().recipient());
+            }
+        });
     }
 
-    /// Whether the queue has, or is about to read, due mail that is not assigned to a session.
-    fn has_due_mail(&self) -> bool {
-        self.reading || self.lanes.has_due_mail(Timestamp::now())
+    fn batch_ended(&mut self, number: u64, result: BatchEnd, is_last: bool) {
+        let batch = self.sessions.ended(number, is_last);
+        if is_last {
+            pool::read_again(&mut self.lanes, self.sessions.take_unfinished(number));
+        }
+        // Recipients that were in flight during the last reroute sweep still have to be moved.
+        self.sweeper.move_again();
+        match (result, batch) {
+            (BatchEnd::Reported { later: Some(later) }, Some(batch)) => {
+                self.lanes.add_work(batch.group, later);
+            }
+            (BatchEnd::Reported { .. }, _) => {}
+            (BatchEnd::Paused, batch) => {
+                self.screen.expect_paused(&mut self.lanes);
+                pool::read_again(&mut self.lanes, batch);
+            }
+            (BatchEnd::NotTried, batch) => pool::read_again(&mut self.lanes, batch),
+            (BatchEnd::Lost, batch) => {
+                self.lanes.rewind();
+                // A partition without a lease is not read again, so the others need not wait.
+                if batch.is_none_or(|it| reader::has_lease(&self.queue, it.group) == Some(true)) {
+                    self.reader.pause();
+                }
+            }
+        }
+    }
+
+    fn session_gone(&mut self, number: u64, end: SessionEnd, ctx: &mut Context<Self>) {
+        // The session reported no result for these batches.
+        let left = self.sessions.remove(number);
+        let was_idle = left.is_empty()
+            && (self.lanes.ready() == 0
+                || matches!(self.refusals.first, Some(WaitFor::Handover | WaitFor::Rate)));
+        pool::read_again(&mut self.lanes, left);
+        let queue = Arc::clone(&self.queue);
+        let counters = queue.shared.store.counters();
+        match end {
+            SessionEnd::Finished => {}
+            SessionEnd::PassedOn => self.sessions.linger(),
+            // Not a failure: the server timed out a connection while there was nothing to send.
+            SessionEnd::Unused { .. } if was_idle => {}
+            // The address may have arrived since, and its wake-up may have preceded this event.
+            SessionEnd::Throttled { .. }
+            | SessionEnd::Failed { failure: QueueFailure::NoSource(_), .. }
+                if self.sessions.have_addresses_changed(&queue) => {}
+            SessionEnd::Throttled { until } => self.connector.hold(Some(until)),
+            // The session has counted each host that it could not connect to.
+            SessionEnd::Failed { failure, path, .. } => self.failed(&failure, path, ctx),
+            SessionEnd::Unused { failure, path, skip: None } => {
+                counters.count_failed_connection(&queue.name, &path.source_ip);
+                self.failed(&failure, path, ctx);
+            }
+            SessionEnd::HostUnavailable { host, failure, path }
+            | SessionEnd::Unused { failure, path, skip: host @ Some(_) } => {
+                counters.count_failed_connection(&queue.name, &path.source_ip);
+                let outcome = failure.while_waiting();
+                hosts::record(&queue, &self.lanes, &outcome, &path);
+                if let Some(host) = host {
+                    self.hosts.skip(&queue, host, Some(outcome));
+                }
+            }
+        }
+        if self.sessions.len() == 0 {
+            self.connector.last_session_ended();
+            self.hosts.last_session_ended();
+        }
+    }
+
+    /// Handles a failed connection attempt.
+    fn failed(&mut self, failure: &QueueFailure, path: Box<DeliveryPath>, ctx: &mut Context<Self>) {
+        let Self { queue, lanes, sweeper, hosts, connector, sessions, .. } = self;
+        let (bounces_all, is_ordered) = (failure.bounces_all(), failure.is_from_pattern());
+        // If the queue is already deferred, another connection has reported the same failure.
+        if hosts.retry_at().is_some() && (!bounces_all || !is_ordered || sweeper.is_running()) {
+            return;
+        }
+        if path.is_extra {
+            connector.reach_server_limit();
+        }
+        if (sessions.working() > 0 || path.is_extra) && !is_ordered {
+            return connector.hold(Some(hosts.refused_one(queue, lanes, failure, &path)));
+        }
+        let wait = hosts.defer(queue, lanes, failure, &path);
+        let sweep = sweeper.after_failure(queue, lanes, (failure, path), wait);
+        self.spawn(ctx, sweep, move |this, swept, _| {
+            this.sweeper.ended(swept);
+            if bounces_all && (swept.done > 0 || is_ordered) {
+                this.hosts.start_over();
+            }
+        });
+    }
+
+    fn move_all(&mut self, rollup: Option<String>, ctx: &mut Context<Self>) {
+        let sweep = self.sweeper.move_all(Arc::clone(&self.queue), &mut self.lanes, rollup);
+        self.spawn(ctx, sweep, |this, swept, _| {
+            this.sweeper.ended(swept);
+            if swept.done == 0 {
+                this.reader.pause();
+            }
+        });
     }
 
     /// Notifies the scheduler when the destination has nothing to do, and stops the actor if the
     /// scheduler agrees.
-    fn report_idle(&mut self, ctx: &mut Context<Self>) {
-        let active = self.reading || self.sweeping || self.acquiring || self.going_idle;
-        let now = Timestamp::now();
-        let soon = self.may_work() && self.lanes.has_due_mail(now);
-        let holds_mail = self.lanes.has_batches() || self.rescheduling > 0;
-        if active || soon || holds_mail || self.sessions.len() > 0 {
-            return;
-        }
-        // Another task, perhaps a session of this queue's previous destination actor, has claimed
-        // some of the mail. Keep this actor running so that it re-reads those rows soon.
-        if self.may_work() && self.lanes.has_foreign_claims() {
-            return;
-        }
-        if self.may_work() && self.linger_until.is_some() {
+    fn report_idle(&mut self, may_work: bool, ctx: &mut Context<Self>) {
+        let is_busy = self.sessions.len() > 0
+            || self.lanes.has_batches()
+            || self.reader.is_busy()
+            || self.screen.is_rescheduling()
+            || self.sweeper.is_running()
+            || self.connector.is_acquiring();
+        // Another task, perhaps a session of this queue's previous destination, may have claimed
+        // some of the mail. This actor then keeps running, so that it reads those rows again soon.
+        let expects_mail = || {
+            self.reader.has_due_mail(&self.lanes)
+                || self.lanes.has_foreign_claims()
+                || self.sessions.lingers()
+        };
+        if is_busy || self.is_going_idle || (may_work && expects_mail()) {
             return;
         }
         self.lanes.reread_claimed();
-        self.going_idle = true;
-        let rest = QueueSchedule {
+        self.is_going_idle = true;
+        // Mail that is being rerouted ignores this queue's retry time.
+        let not_before = self.hosts.retry_at().filter(|_| !self.queue.is_rerouted());
+        let schedule = QueueSchedule {
             due: self.lanes.due_times(),
-            not_before: self.waits_until().unwrap_or_default(),
-            failures: self.failures,
-            has_paused: self.has_paused,
-            sweep_hold: self.sweep_hold,
+            not_before: not_before.unwrap_or_default(),
+            failures: self.hosts.failures(),
+            has_paused: self.screen.has_paused(&mut self.lanes),
+            sweep_hold: self.sweeper.hold(),
         };
-        let (queue, from) = (self.queue.clone(), self.number);
-        let idle = Idle { queue, from, last_wake: self.last_wake, schedule: rest };
-        let asking = self.scheduler.send(idle).into_actor(self);
-        ctx.spawn(asking.map(|answer, this, ctx| {
-            this.going_idle = false;
+        let (queue, from, received) = (self.queue.name.clone(), self.number, self.received);
+        let asking = self.scheduler.send(Idle { queue, from, received, schedule });
+        ctx.spawn(asking.into_actor(self).map(|answer, this, ctx| {
+            this.is_going_idle = false;
             // If the scheduler has died, its replacement starts a new destination.
-            if answer.unwrap_or(true) {
-                ctx.stop();
-            } else {
-                this.pump(ctx);
-            }
+            if answer.unwrap_or(true) { ctx.stop() } else { this.pump(ctx) }
         }));
     }
 
-    /// Sets the timer for the earliest pending deadline.
-    fn arm_timer(&mut self, ctx: &mut Context<Self>) {
-        let now = monotonic();
-        let until = |at: Timestamp| now + at.since(Timestamp::now());
-        let next_read =
-            if self.may_work() && !self.reading { self.lanes.next_read() } else { None };
-        let next_read =
-            next_read.map(until).map(|at| self.read_hold.map_or(at, |hold| hold.max(at)));
-        let times = [
-            next_read,
-            self.reread_at,
-            self.lanes.has_set_aside().then(|| now + LEASE_POLL),
-            self.reachability.until().map(until),
-            self.mode_until.map(until),
-            self.connect_hold.filter(|_| self.lanes.ready() > 0),
-            self.message_hold,
-            self.narrow_hold,
-            self.ramp_hold,
-            self.linger_until,
-            (self.acquiring && self.lanes.tenancy().is_shared()).then_some(self.review_at),
-            self.sessions.next_expiry(self.idle_timeout()),
-            (self.sessions.len() > 0).then(|| now + REAP_INTERVAL),
-        ];
-        let first = times.into_iter().flatten().min();
-        // Keep the existing timer if it fires no later than needed. Firing early is harmless, and
-        // this avoids resetting the timer whenever a message postpones the deadline.
-        if let (Some((rings, _)), Some(first)) = (&self.timer, first)
-            && *rings <= first
-        {
+    /// Makes sure that the next round is at `first` or earlier. Firing early is harmless, and
+    /// avoids resetting the timer whenever a message postpones the deadline.
+    fn arm_timer(&mut self, first: Option<Instant>, ctx: &mut Context<Self>) {
+        if self.timer.zip(first).is_some_and(|((rings, _), first)| rings <= first) {
             return;
         }
         if let Some((_, timer)) = self.timer.take() {
             ctx.cancel_future(timer);
         }
-        if let Some(at) = first {
-            let at = at.max(now + Duration::from_millis(5));
-            let timer = ctx.run_later(at.saturating_duration_since(now), |this, ctx| {
-                this.timer = None;
-                this.pump(ctx);
-            });
-            self.timer = Some((at, timer));
-        }
+        let (Some(first), now) = (first, monotonic()) else { return };
+        let at = first.max(now + Duration::from_millis(5));
+        let timer = ctx.run_later(at.saturating_duration_since(now), |this, ctx| {
+            this.timer = None;
+            this.pump(ctx);
+        });
+        self.timer = Some((at, timer));
     }
 }
 
@@ -607,52 +545,42 @@ impl Actor for Destination {
         // Each session has at most two messages pending; further senders wait for space in the
         // mailbox.
         ctx.set_mailbox_capacity(64);
-        // A destination that starts without work is about to receive `WorkAvailable`.
+        // A destination that starts without work is about to receive some.
         if !self.lanes.due_times().is_empty() {
             self.pump(ctx);
         }
     }
 }
 
-impl Handler<WorkAvailable> for Destination {
+impl Handler<FromScheduler> for Destination {
     type Result = ();
 
-    fn handle(&mut self, message: WorkAvailable, ctx: &mut Self::Context) {
-        let WorkAvailable { number, group, due, arrivals } = message;
-        self.last_wake = number;
-        match arrivals {
-            Some(arrivals) => self.accept_arrivals(group, &arrivals),
-            None => self.lanes.add_work(group, due),
+    fn handle(&mut self, message: FromScheduler, ctx: &mut Self::Context) {
+        self.received += 1;
+        match message {
+            FromScheduler::Work { group, arrivals: Some(arrivals), .. } => {
+                // New recipients become ready without a read, unless they must be screened.
+                let queue = &self.queue;
+                let is_free =
+                    self.may_work() && !queue.is_rerouted() && !self.screen.applies(queue);
+                self.lanes.set_time(Timestamp::now());
+                self.lanes.add_arrivals(group, &arrivals, is_free.then(|| queue.batch_max()));
+            }
+            FromScheduler::Work { group, due, arrivals: None } => self.lanes.add_work(group, due),
+            FromScheduler::Refresh => {
+                // Lanes that the new rules make it skip must stay noted for the next change.
+                let had_paused = self.screen.take_paused(&mut self.lanes);
+                self.refresh();
+                if had_paused {
+                    let led = self.queue.shared.store.source.led();
+                    self.lanes.rewind_in(led.into_iter().map(|(group, _)| group));
+                }
+            }
+            FromScheduler::TryNow => {
+                self.hosts.retry_now();
+                self.connector.hold(None);
+            }
         }
-        self.pump(ctx);
-    }
-}
-
-impl Handler<Refresh> for Destination {
-    type Result = ();
-
-    fn handle(&mut self, Refresh { number }: Refresh, ctx: &mut Self::Context) {
-        self.last_wake = number;
-        self.is_screening = false;
-        self.refresh();
-        if std::mem::take(&mut self.has_paused) {
-            let led = self.shared.store.source.led();
-            self.lanes.rewind_in(led.into_iter().map(|(group, _)| group));
-        }
-        self.pump(ctx);
-    }
-}
-
-impl Handler<TryNow> for Destination {
-    type Result = ();
-
-    fn handle(&mut self, TryNow { number }: TryNow, ctx: &mut Self::Context) {
-        self.last_wake = number;
-        if self.reachability.until().is_some() {
-            self.reachability = Reachability::Probing;
-        }
-        self.skipped_hosts.clear();
-        self.connect_hold = None;
         self.pump(ctx);
     }
 }
@@ -663,131 +591,25 @@ impl Handler<FromSession> for Destination {
     fn handle(&mut self, FromSession { session, what }: FromSession, ctx: &mut Self::Context) {
         // The session may have just changed the back-off mode, and its event must be handled under
         // the new mode.
-        self.sync_mode();
+        self.follow_mode();
         match what {
             SessionEvent::WantsFirstBatch => self.sessions.wants_first_batch(session),
             SessionEvent::Ready { unreachable, source } => {
-                self.session_ready(session, &unreachable, source);
+                unreachable.into_iter().for_each(|host| self.hosts.skip(&self.queue, host, None));
+                self.hosts.reached(&self.queue);
+                self.sessions.opened(session, source);
             }
-            SessionEvent::Unreachable(hosts) => self.skip(&hosts),
+            SessionEvent::Unreachable(hosts) => {
+                hosts.into_iter().for_each(|host| self.hosts.skip(&self.queue, host, None));
+            }
             SessionEvent::Ended { result, last } => self.batch_ended(session, result, last),
             SessionEvent::Gone(end) => self.session_gone(session, end, ctx),
         }
-        self.sweep_if_stalled(ctx);
+        if self.may_work()
+            && let Some(sweep) = self.sweeper.after_stall(&self.queue, &mut self.lanes)
+        {
+            self.spawn(ctx, sweep, |this, swept, _| this.sweeper.ended(swept));
+        }
         self.pump(ctx);
-    }
-}
-
-// Acquires the permit that a destination needs to open another connection.
-
-impl Destination {
-    /// Waits for a connection permit. `more` is how many connections the queue could use. Returns
-    /// `None` if the queue's priority, limits or tenant change meanwhile, in which case the caller
-    /// must ask again, or if the queue runs out of mail.
-    fn acquire_permit(
-        &self,
-        more: u64,
-        applicant: Applicant,
-    ) -> impl Future<Output = Option<Permit>> + use<> {
-        let (shared, queue) = (Arc::clone(&self.shared), self.queue.clone());
-        let places = self.limits.connections.clone();
-        let (changed, rates) = (Arc::clone(&self.changed), self.limits.charged_upfront.clone());
-        async move {
-            let (limits, status) = (&shared.limits, &shared.observer.status);
-            tokio::select! {
-                biased;
-                permit = permit::wait(limits, status, &queue, &places, more, &applicant) => {
-                    permit::await_connect_shares(limits, &rates).await;
-                    Some(permit)
-                }
-                () = changed.notified() => None,
-            }
-        }
-    }
-}
-
-// Selects the settings that a queue currently uses: those of its normal or back-off mode, and its
-// reroute targets.
-
-impl Destination {
-    /// Reloads the queue's settings, mode and pause state.
-    fn refresh(&mut self) {
-        let config = self.shared.config.load_full();
-        if !Arc::ptr_eq(&config, &self.config) {
-            // A session keeps the configuration with which it started, so retire the existing ones.
-            self.sessions.retire();
-        }
-        self.config = config;
-        let EffectiveSettings { settings, in_backoff, until } =
-            self.shared.backoff.effective_settings(&self.config, &self.queue, Timestamp::now());
-        if in_backoff && !self.in_backoff {
-            // Close idle connections from normal mode, since back-off mode may allow fewer.
-            self.sessions.close_idle(Duration::ZERO, monotonic());
-        }
-        if !in_backoff && self.in_backoff && self.reachability.until().is_some() {
-            // The retry delay came from back-off mode and ends with it.
-            self.reachability = Reachability::Probing;
-            self.skipped_hosts.clear();
-        }
-        let priority = self.settings.priority;
-        (self.settings, self.in_backoff, self.mode_until) = (settings, in_backoff, until);
-        self.refresh_targets();
-        let limits = QueueLimits::new(&self.config, &self.settings, &self.queue);
-        if limits.needs_sizes && !self.limits.needs_sizes {
-            self.reload_with_sizes();
-        }
-        let is_other =
-            self.settings.priority != priority || limits.connections != self.limits.connections;
-        if self.acquiring && is_other {
-            self.changed.notify_one();
-        }
-        self.limits = limits;
-        let held = PauseMatcher::new(&self.shared.store.pause_rules.borrow());
-        self.paused = held.paused_by(&self.queue).is_some();
-        let tenants = Arc::clone(&self.shared.store.pause_rules.borrow().held_tenants);
-        self.lanes.set_held_tenants(tenants);
-        let (domain, vmta) = (&self.queue.domain, &self.queue.vmta);
-        let may_leave = self.config.may_roll_up(domain, vmta);
-        self.rollup = if may_leave { RollupStatus::Unknown } else { RollupStatus::Here };
-    }
-
-    /// Refreshes the settings if the queue has entered or left back-off mode.
-    fn sync_mode(&mut self) {
-        if self.shared.backoff.is_backoff(&self.queue, &self.settings) != self.in_backoff {
-            self.refresh();
-        }
-    }
-
-    fn refresh_targets(&mut self) {
-        let (config, now) = (&self.config, Timestamp::now());
-        let (mut current, mut permanent) = (Vec::new(), Vec::new());
-        if self.settings.reroute_to.is_some() {
-            current = self.targets(|queue| {
-                let in_force = self.shared.backoff.effective_settings(config, queue, now);
-                in_force.settings.reroute_to.clone()
-            });
-            permanent = self.targets(|it| config.queue(&it.domain, &it.vmta).reroute_to.clone());
-        }
-        if self.narrow.is_some() && current != self.reroute_targets {
-            // The batches were screened for other targets.
-            self.lanes.release();
-        }
-        self.must_move = !current.is_empty();
-        (self.reroute_targets, self.permanent_targets) = (current, permanent);
-    }
-
-    /// The virtual MTAs to which the queue's mail is rerouted if `next` names each queue's target.
-    fn targets(&self, next: impl Fn(&QueueName) -> Option<String>) -> Vec<String> {
-        match resolve_reroute(&self.config, &self.queue, next) {
-            RerouteTarget::Stays => Vec::new(),
-            RerouteTarget::MovesTo(vmtas) => vmtas,
-            RerouteTarget::Loops => {
-                tracing::error!(
-                    "{}: the reroute settings form a loop, mail stays in this queue",
-                    self.queue
-                );
-                Vec::new()
-            }
-        }
     }
 }

@@ -27,6 +27,7 @@ mod observe;
 mod outcome;
 mod pool_routing;
 mod probe;
+mod queue_context;
 mod queue_limits;
 mod released;
 pub mod route;

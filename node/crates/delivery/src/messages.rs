@@ -2,7 +2,7 @@
 //! together.
 //!
 //! ```text
-//! queue --NewWork--> Scheduler --WorkAvailable--> Destination --Batch--> session (task)
+//! queue --NewWork--> Scheduler --FromScheduler--> Destination --Batch--> session (task)
 //!                    Scheduler <------Idle------- Destination <--FromSession--
 //! ```
 
@@ -45,47 +45,34 @@ pub(crate) struct BackoffChanged(pub(crate) BTreeSet<ThrottleTarget>);
 pub(crate) struct RetryNow(pub(crate) QueueName);
 
 /// To the scheduler: a destination has nothing to do. The reply is true if it may stop, and false
-/// if a `WorkAvailable` or `Refresh` message is in flight to it.
+/// if a message of the scheduler is in flight to it.
 #[derive(Debug, Message)]
 #[rtype(result = "bool")]
 pub(crate) struct Idle {
     pub(crate) queue: QueueName,
     /// The number that the scheduler gave to the destination.
     pub(crate) from: u64,
-    /// The sequence number of the last `WorkAvailable` or `Refresh` that the destination has
-    /// handled.
-    pub(crate) last_wake: u64,
+    /// How many messages of the scheduler the destination has handled.
+    pub(crate) received: u64,
     /// The work that remains for later.
     pub(crate) schedule: QueueSchedule,
 }
 
-/// To a destination: its queue has work due.
+/// To a destination: a message of the scheduler.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct WorkAvailable {
-    /// The sequence number of this message, starting at 1.
-    pub(crate) number: u64,
-    pub(crate) group: GroupId,
-    pub(crate) due: Timestamp,
-    /// The new rows themselves, if the work consists only of a few newly arrived recipients.
-    pub(crate) arrivals: Option<Arrivals>,
-}
-
-/// To a destination: the settings or pause rules have changed, so paused recipients may be sendable
-/// again.
-#[derive(Clone, Copy, Debug, Message)]
-#[rtype(result = "()")]
-pub(crate) struct Refresh {
-    /// Numbered in one sequence with `WorkAvailable`.
-    pub(crate) number: u64,
-}
-
-/// To a destination: cancel the retry delay and try now.
-#[derive(Clone, Copy, Debug, Message)]
-#[rtype(result = "()")]
-pub(crate) struct TryNow {
-    /// Counted with `WorkAvailable`, so that a destination does not stop before it has seen it.
-    pub(crate) number: u64,
+pub(crate) enum FromScheduler {
+    /// The queue has work due.
+    Work {
+        group: GroupId,
+        due: Timestamp,
+        /// The new rows themselves, if the work consists only of a few newly arrived recipients.
+        arrivals: Option<Arrivals>,
+    },
+    /// The settings or pause rules have changed, so paused recipients may be sendable again.
+    Refresh,
+    /// Cancel the retry delay and try now.
+    TryNow,
 }
 
 /// To a session: recipients of one message that are sent in one transaction.

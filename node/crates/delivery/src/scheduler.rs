@@ -2,7 +2,7 @@
 //!
 //! It owns the sets of active and paused queues. Due times are kept in `DueQueues`, which outlives
 //! the actor. It handles [`NewWork`], [`Idle`], `SettingsChanged` and `RetryNow`, and sends
-//! `WorkAvailable`, [`Refresh`] and [`TryNow`] to destinations.
+//! [`FromScheduler`] to destinations.
 
 pub(crate) mod new_mail;
 
@@ -17,13 +17,12 @@ use convoy_base::id::{GroupId, QueueName};
 use convoy_base::serial::{Part, Scope};
 use convoy_state::meta::queue_pattern::{PauseMatcher, QueuePattern};
 use convoy_state::meta::throttle::ThrottleTarget;
-use convoy_state::model::{Arrivals, Wake};
+use convoy_state::model::Wake;
 
 use crate::context::SharedContext;
 use crate::destination::Destination;
-use crate::messages::{
-    BackoffChanged, Idle, NewWork, Refresh, RetryNow, SettingsChanged, TryNow, WorkAvailable,
-};
+use crate::messages::{BackoffChanged, FromScheduler, Idle, NewWork, RetryNow, SettingsChanged};
+use crate::queue_context::QueueContext;
 use crate::runtime::start_actor;
 use crate::schedule::due_queues::QueueSchedule;
 
@@ -39,38 +38,21 @@ struct ActiveDestination {
     address: Addr<Destination>,
     /// Tells this destination from earlier ones of the same queue.
     number: u64,
-    /// The number of `WorkAvailable`, `Refresh` and `TryNow` messages sent to it.
-    wakes_sent: u64,
+    /// The number of messages sent to it.
+    sent: u64,
 }
 
 impl ActiveDestination {
-    /// Notifies the destination of new work. Returns false if its mailbox is full or it has
-    /// stopped.
-    fn wake(&mut self, group: GroupId, due: Timestamp, arrivals: Option<Arrivals>) -> bool {
-        let number = self.wakes_sent + 1;
-        let is_sent = self.address.try_send(WorkAvailable { number, group, due, arrivals }).is_ok();
-        if is_sent {
-            self.wakes_sent = number;
-        }
+    /// Returns false if the destination's mailbox is full or it has stopped.
+    fn send(&mut self, message: FromScheduler) -> bool {
+        let is_sent = self.address.try_send(message).is_ok();
+        self.sent += u64::from(is_sent);
         is_sent
-    }
-
-    /// Ends the destination's retry delay. If its mailbox is full, it is busy and has none.
-    fn try_now(&mut self) {
-        let number = self.wakes_sent + 1;
-        if self.address.try_send(TryNow { number }).is_ok() {
-            self.wakes_sent = number;
-        }
     }
 
     /// Tells the destination that its settings have changed. Returns false if its mailbox is full.
     fn refresh(&mut self) -> bool {
-        let number = self.wakes_sent + 1;
-        let is_sent = self.address.try_send(Refresh { number }).is_ok();
-        if is_sent {
-            self.wakes_sent = number;
-        }
-        is_sent || !self.address.connected()
+        self.send(FromScheduler::Refresh) || !self.address.connected()
     }
 }
 
@@ -168,7 +150,7 @@ impl Scheduler {
             return Ok(());
         };
         while let Some((group, due)) = rest.due.pop_first() {
-            if !live.wake(group, due, None) {
+            if !live.send(FromScheduler::Work { group, due, arrivals: None }) {
                 rest.due.insert(group, due);
                 return Err(rest);
             }
@@ -180,7 +162,10 @@ impl Scheduler {
     /// through the due-time index instead.
     fn forward(&mut self, wake: &Wake, now: Timestamp) -> bool {
         let live = self.live.get_mut(&wake.queue).filter(|_| wake.due <= now);
-        live.is_some_and(|live| live.wake(wake.group, wake.due, wake.arrivals.clone()))
+        let Wake { group, due, ref arrivals, .. } = *wake;
+        live.is_some_and(|it| {
+            it.send(FromScheduler::Work { group, due, arrivals: arrivals.clone() })
+        })
     }
 
     /// Starts the destinations of empty queues that have new mail, so that it can be forwarded to
@@ -209,9 +194,9 @@ impl Scheduler {
         let (scheduler, number) = (ctx.address().recipient(), self.started);
         let part = Part::task("destination", Scope::Queue).frequent();
         let address = start_actor(self.shared.runtime.arbiter(), part, move || {
-            Destination::new(shared, scheduler, number, name, &rest)
+            Destination::new(QueueContext::load(shared, name), scheduler, number, &rest)
         });
-        self.live.insert(queue.clone(), ActiveDestination { address, number, wakes_sent: 0 });
+        self.live.insert(queue.clone(), ActiveDestination { address, number, sent: 0 });
     }
 
     /// Finds destinations that have panicked and restarts their queues.
@@ -284,14 +269,14 @@ impl Handler<Idle> for Scheduler {
     type Result = bool;
 
     fn handle(&mut self, idle: Idle, ctx: &mut Self::Context) -> bool {
-        let Idle { queue, from, last_wake: kicks, schedule: rest } = idle;
+        let Idle { queue, from, received, schedule: rest } = idle;
         // A destination that stopped without its `Refresh` would leave resumed mail unread.
         if self.must_refresh {
             self.refresh();
         }
         match self.live.get(&queue) {
             Some(live) if live.number != from => return true,
-            Some(live) if live.wakes_sent != kicks => return false,
+            Some(live) if live.sent != received => return false,
             Some(_) | None => {}
         }
         self.live.remove(&queue);
@@ -368,7 +353,8 @@ impl Handler<RetryNow> for Scheduler {
 
     fn handle(&mut self, RetryNow(queue): RetryNow, ctx: &mut Self::Context) {
         match self.live.get_mut(&queue) {
-            Some(live) => live.try_now(),
+            // A destination whose mailbox is full is busy, and has no retry delay.
+            Some(live) => _ = live.send(FromScheduler::TryNow),
             None => self.retry_now([queue]),
         }
         self.run(ctx);

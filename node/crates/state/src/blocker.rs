@@ -89,6 +89,12 @@ impl WaitFor {
         (Self::QueuePause..=Self::UserPause).contains(&self)
     }
 
+    /// Whether the queue neither sends nor moves any mail meanwhile.
+    #[must_use]
+    pub fn stops_queue(self) -> bool {
+        self != Self::Reroute && !self.is_limit()
+    }
+
     /// Whether the queue is sending, or will as soon as a limit allows it.
     #[must_use]
     pub fn is_limit(self) -> bool {

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_base::id::{GroupId, QueueName};
-use convoy_config::{Config, DomainSettings};
+use convoy_base::id::GroupId;
 use convoy_message::{Class, Outcome, Status};
 use convoy_state::lane::Lane;
 use convoy_state::model::{AttemptReport, DueCursor, Excerpt, OpenRecipient, RecipientResult};
@@ -17,7 +16,7 @@ use crate::content::rewrite;
 use crate::messages::Batch;
 use crate::outcome::attempt::DeliveryPath;
 use crate::outcome::classify;
-use crate::store::QueueStore;
+use crate::queue_context::QueueContext;
 use crate::store::commit::commit_reports;
 
 /// How many messages are processed concurrently.
@@ -63,13 +62,11 @@ pub(crate) fn result(
 /// Commits changes and releases their claims. Returns the positions from which lanes must be read
 /// again.
 pub(crate) async fn commit(
-    store: Arc<QueueStore>,
-    config: Arc<Config>,
-    settings: Arc<DomainSettings>,
-    queue: QueueName,
+    queue: Arc<QueueContext>,
     changes: Vec<Rescheduled>,
 ) -> Vec<(Lane, GroupId, DueCursor)> {
-    let bouncer = Bouncer { store: &store, config: &config, settings: &settings, queue: &queue };
+    let QueueContext { shared, config, settings, name, .. } = &*queue;
+    let bouncer = Bouncer { store: &shared.store, config, settings, queue: name };
     let commits = stream::iter(changes).map(|one| commit_one(bouncer, one));
     let work: Vec<_> = commits.buffer_unordered(CONCURRENCY).collect().await;
     work.into_iter().flatten().collect()

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use convoy_base::clock::{Instant, Timestamp};
+use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, QueueName};
 use convoy_message::Recipient;
 use convoy_schema::shaping::Suspects;
@@ -26,17 +26,6 @@ const CONCURRENCY: usize = 16;
 
 /// For each partition, the due time at which the next search begins.
 pub(crate) type Positions = BTreeMap<GroupId, Timestamp>;
-
-/// What a destination remembers between searches.
-#[derive(Default)]
-pub(crate) struct Probing {
-    /// The suspects for which `positions` hold.
-    pub(crate) suspects: Vec<Suspects>,
-    pub(crate) positions: Positions,
-    /// No search begins before this time.
-    pub(crate) hold: Option<Instant>,
-    pub(crate) is_searching: bool,
-}
 
 /// Recipients of one message that may serve as probes.
 pub(crate) struct Found {

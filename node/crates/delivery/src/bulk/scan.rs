@@ -28,6 +28,7 @@ use crate::outcome::classify::{self, QueueFailure};
 use crate::outcome::damaged_body;
 use crate::outcome::results::{self, AttemptResults, RecipientOutcome};
 use crate::outcome::retry::{UNCONFIRMED_GRACE, expires_at, reaches_age};
+use crate::queue_context::QueueContext;
 use crate::store::QueueStore;
 use crate::store::commit::{commit_reports, commit_results};
 
@@ -48,10 +49,10 @@ pub(crate) type SecondOpinion = Shared<BoxFuture<'static, bool>>;
 
 /// One sweep over a queue.
 pub(crate) struct Sweep {
-    pub(crate) store: Arc<QueueStore>,
-    pub(crate) config: Arc<Config>,
-    pub(crate) settings: Arc<DomainSettings>,
-    pub(crate) queue: QueueName,
+    store: Arc<QueueStore>,
+    config: Arc<Config>,
+    settings: Arc<DomainSettings>,
+    queue: QueueName,
     action: SweepAction,
     /// Whether messages that are not yet due are included.
     all: bool,
@@ -63,7 +64,7 @@ pub(crate) struct Sweep {
 }
 
 /// What to do with each message.
-enum SweepAction {
+pub(crate) enum SweepAction {
     /// Bounce the message if it is at least `after` old.
     Bounce { outcome: Outcome, after: Duration, path: Box<DeliveryPath> },
     /// Move the message to one of these virtual MTAs, round-robin.
@@ -94,16 +95,30 @@ enum MessageResult {
 }
 
 impl Sweep {
-    /// The sweep to run after a queue failure.
+    /// A sweep that applies `action` to all messages, including those that are not yet due.
+    pub(crate) fn new(queue: &QueueContext, action: SweepAction) -> Self {
+        Self {
+            store: Arc::clone(&queue.shared.store),
+            config: Arc::clone(&queue.config),
+            settings: Arc::clone(&queue.settings),
+            queue: queue.name.clone(),
+            action,
+            all: true,
+            second_opinion: None,
+            domains: None,
+            expired_since: Timestamp(0),
+        }
+    }
+
+    /// The sweep to run after a queue failure. It asks for `second_opinion` before it lets a
+    /// message expire.
     pub(crate) fn after_failure(
+        queue: &QueueContext,
         failure: &QueueFailure,
-        store: Arc<QueueStore>,
-        config: Arc<Config>,
-        settings: Arc<DomainSettings>,
-        queue: QueueName,
         path: Box<DeliveryPath>,
+        second_opinion: Option<SecondOpinion>,
     ) -> Self {
-        let end = settings.bounce_after;
+        let end = queue.settings.bounce_after;
         let (outcome, after) = match failure {
             QueueFailure::Retry(outcome)
             | QueueFailure::NoSource(outcome)
@@ -114,21 +129,10 @@ impl Sweep {
         };
         let all = matches!(failure, QueueFailure::BounceQueue(_));
         Self {
-            store,
-            config,
-            settings,
-            queue,
-            action: SweepAction::Bounce { outcome, after, path },
             all,
-            second_opinion: None,
-            domains: None,
-            expired_since: Timestamp(0),
+            second_opinion,
+            ..Self::new(queue, SweepAction::Bounce { outcome, after, path })
         }
-    }
-
-    /// Makes the sweep ask before it lets a message expire.
-    pub(crate) fn asking(self, second_opinion: Option<SecondOpinion>) -> Self {
-        Self { second_opinion, ..self }
     }
 
     /// Confines the sweep to the recipients in `domains`, unless that is `None`, and to the
@@ -139,48 +143,6 @@ impl Sweep {
         expired_since: Timestamp,
     ) -> Self {
         Self { domains, expired_since, ..self }
-    }
-
-    /// A sweep that moves all messages to the given virtual MTAs.
-    pub(crate) fn rerouting(
-        vmtas: Vec<String>,
-        store: Arc<QueueStore>,
-        config: Arc<Config>,
-        settings: Arc<DomainSettings>,
-        queue: QueueName,
-    ) -> Self {
-        Self {
-            store,
-            config,
-            settings,
-            queue,
-            action: SweepAction::Move { to: vmtas },
-            all: true,
-            second_opinion: None,
-            domains: None,
-            expired_since: Timestamp(0),
-        }
-    }
-
-    /// A sweep that moves all messages to a rollup's queue.
-    pub(crate) fn to_rollup(
-        rollup: String,
-        store: Arc<QueueStore>,
-        config: Arc<Config>,
-        settings: Arc<DomainSettings>,
-        queue: QueueName,
-    ) -> Self {
-        Self {
-            store,
-            config,
-            settings,
-            queue,
-            action: SweepAction::Join { rollup },
-            all: true,
-            second_opinion: None,
-            domains: None,
-            expired_since: Timestamp(0),
-        }
     }
 
     /// Sweeps the queue in the partitions that this node leads.

@@ -9,8 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_base::id::{GroupId, QueueName};
-use convoy_config::{Config, DomainSettings};
+use convoy_base::id::GroupId;
 use convoy_message::Outcome;
 use convoy_state::model::{BodyFault, Due, Wait};
 
@@ -18,17 +17,12 @@ use super::no_source_ip::{PAGE_ROWS, next_page};
 use crate::content::rewrite;
 use crate::outcome::attempt::{Attempt, DeliveryPath};
 use crate::outcome::{damaged_body, results};
-use crate::schedule::ScheduleTables;
-use crate::store::QueueStore;
+use crate::queue_context::QueueContext;
 use crate::store::commit::commit_results;
 
 /// Sends the delay DSNs for one queue after a failure.
 pub(crate) struct DelayNotifier {
-    pub(crate) store: Arc<QueueStore>,
-    pub(crate) schedule: Arc<ScheduleTables>,
-    pub(crate) config: Arc<Config>,
-    pub(crate) settings: Arc<DomainSettings>,
-    pub(crate) queue: QueueName,
+    pub(crate) queue: Arc<QueueContext>,
     /// The reason why the queue is deferred.
     pub(crate) outcome: Outcome,
     /// The current retry interval, which approximates the time since the previous failure.
@@ -38,16 +32,17 @@ pub(crate) struct DelayNotifier {
 impl DelayNotifier {
     /// Sends every delay DSN that is due, in the partitions that this node leads.
     pub(crate) async fn run(self, groups: Vec<GroupId>) {
-        let Some(interval) = self.settings.notify_of_delay_every else { return };
+        let QueueContext { shared, settings, name, .. } = &*self.queue;
+        let Some(interval) = settings.notify_of_delay_every else { return };
         let now = Timestamp::now();
-        let since = self.schedule.memory(&self.queue, |it| it.notified_at.replace(now));
+        let since = self.queue.memory(|it| it.notified_at.replace(now));
         let since = since.unwrap_or(now - self.wait);
-        for (group, term) in self.store.source.led() {
+        for (group, term) in shared.store.source.led() {
             if !groups.contains(&group) {
                 continue;
             }
-            let (queue, newest) = (self.queue.clone(), now - interval);
-            let first = self.store.source.due(group, queue, Timestamp(0), newest, 1).await;
+            let (queue, newest) = (name.clone(), now - interval);
+            let first = shared.store.source.due(group, queue, Timestamp(0), newest, 1).await;
             let Some(oldest) = first.first().map(|row| row.at) else { continue };
             for (from, to) in spans(oldest, since, now, interval) {
                 self.span(group, term, from, to).await;
@@ -56,9 +51,9 @@ impl DelayNotifier {
     }
 
     async fn span(&self, group: GroupId, term: u64, mut from: Timestamp, to: Timestamp) {
-        let mut limit = PAGE_ROWS;
+        let (store, mut limit) = (&self.queue.shared.store, PAGE_ROWS);
         loop {
-            let due = self.store.source.due(group, self.queue.clone(), from, to, limit).await;
+            let due = store.source.due(group, self.queue.name.clone(), from, to, limit).await;
             let full = due.len() >= limit;
             let Some(last) = due.last().map(|row| row.at) else { return };
             let next = next_page(from, last, limit);
@@ -68,7 +63,7 @@ impl DelayNotifier {
                 let whole = |row: &&Due| !full || row.at < next.0;
                 let rows: Vec<_> = due.iter().filter(whole).collect();
                 for rows in rows.chunk_by(|a, b| a.locator == b.locator) {
-                    if self.store.is_stopping() || !self.message(term, rows).await {
+                    if store.is_stopping() || !self.message(term, rows).await {
                         return;
                     }
                 }
@@ -82,35 +77,34 @@ impl DelayNotifier {
 
     /// Sends the delay DSN for one message. Returns false if results can no longer be committed.
     async fn message(&self, term: u64, rows: &[&Due]) -> bool {
-        let locator = rows[0].locator;
+        let QueueContext { shared, config, settings, name, .. } = &*self.queue;
+        let (store, locator) = (&*shared.store, rows[0].locator);
         let recipients = rows.iter().map(|row| row.recipient);
         // Skip a message that another task has claimed.
-        let Some(claim) = self.store.claims.take(locator, recipients) else { return true };
-        let Some(mut stored) = self.store.source.load_excerpt(locator, &claim.recipients).await
-        else {
+        let Some(claim) = store.claims.take(locator, recipients) else { return true };
+        let Some(mut stored) = store.source.load_excerpt(locator, &claim.recipients).await else {
             return true;
         };
         if !stored.envelope.recipients.iter().any(|recipient| recipient.notify.delay()) {
             return true;
         }
-        let body = self.store.source.body(locator).await;
-        let is_lost =
-            body.is_none() && self.store.source.body_fault(locator) == Some(BodyFault::Lost);
+        let body = store.source.body(locator).await;
+        let is_lost = body.is_none() && store.source.body_fault(locator) == Some(BodyFault::Lost);
         // If the body is being repaired and cannot be read, the DSN is sent without the original
         // message's content.
         let body = body.unwrap_or_default();
-        rewrite::rewrite_sender(&self.config, &self.queue.vmta, &mut stored.envelope);
+        rewrite::rewrite_sender(config, &name.vmta, &mut stored.envelope);
         let attempt = Attempt {
-            config: &self.config,
-            settings: &self.settings,
-            directory: &self.store.directory,
+            config,
+            settings,
+            directory: &store.directory,
             stored: &stored,
             body: &body,
             path: &DeliveryPath::default(),
             learns: false,
             feeds_breakers: false,
             counts_deferrals: false,
-            keeps_history: self.store.source.keeps_history(),
+            keeps_history: store.source.keeps_history(),
             now: Timestamp::now(),
         };
         let results = if is_lost {
@@ -119,7 +113,7 @@ impl DelayNotifier {
         } else {
             results::delay_dsns(&attempt, &claim.recipients, &self.outcome)
         };
-        commit_results(&self.store, term, results, Wait::No).await
+        commit_results(store, term, results, Wait::No).await
     }
 }
 

@@ -3,6 +3,7 @@
 use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_config::settings::SourceHost;
+use convoy_state::blocker::{QueueFacts, blocker};
 use convoy_state::meta::queue_pattern::PauseMatcher;
 
 use crate::context::SharedContext;
@@ -14,11 +15,11 @@ use crate::route::plan;
 pub(crate) fn can_send_now(shared: &SharedContext, queue: &QueueName) -> bool {
     let config = shared.config.load();
     let settings = config.queue(&queue.domain, &queue.vmta);
-    let is_paused =
-        PauseMatcher::new(&shared.store.pause_rules.borrow()).paused_by(queue).is_some();
-    !is_paused
-        && !shared.backoff.is_backoff(queue, &settings)
-        && has_source(shared, &config, queue, settings.adaptive_shaping.is_some())
+    let pauses = PauseMatcher::new(&shared.store.pause_rules.borrow());
+    let paused_by = pauses.paused_by(queue).map(ToString::to_string);
+    let lacks_source = !has_source(shared, &config, queue, settings.adaptive_shaping.is_some());
+    let facts = QueueFacts { paused_by: paused_by.as_deref(), lacks_source, ..Default::default() };
+    blocker(None, &facts).is_none() && !shared.backoff.is_backoff(queue, &settings)
 }
 
 fn has_source(shared: &SharedContext, config: &Config, queue: &QueueName, is_shaped: bool) -> bool {

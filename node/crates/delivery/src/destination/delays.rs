@@ -1,142 +1,248 @@
 //! Tells the message history what delays a whole queue: failures, back-off mode and limits.
 
+use std::time::Duration;
+
 use convoy_base::clock::Timestamp;
 use convoy_message::Outcome;
 use convoy_schema::delays::{Delay, DelayCause};
+use convoy_state::blocker::WaitFor;
 use convoy_state::history::delays::report;
 
-use super::Destination;
-use super::pacer_request::Pacing;
-use super::waits::{Obstacle, RENEWAL, Wait};
+use crate::queue_context::QueueContext;
 
-impl Destination {
-    /// Reports a failure that defers the queue `until` its next attempt.
-    pub(super) fn report_failure(&self, outcome: &Outcome, until: Timestamp) {
-        let Outcome { status, reply, reason, mta, .. } = outcome;
-        let what = if reply.is_empty() { reason } else { reply };
-        let text = if mta.is_empty() { what.clone() } else { format!("{mta}: {what}") };
-        let delay = report::delay(DelayCause::QueueFailure, (Timestamp::now(), until), &text);
-        self.report_delay(Delay { status: status.to_string(), ..delay });
+/// Due mail that waits for less than this is not reported.
+const WAIT_MIN: Duration = Duration::from_secs(2);
+/// How often a delay that continues is reported at least, while its queue is active.
+const RENEWAL: Duration = Duration::from_secs(60);
+
+/// What a destination has reported. The reports are cheap while nothing is delayed.
+#[derive(Debug, Default)]
+pub(super) struct Delays {
+    episode: Option<Episode>,
+    /// Until when back-off mode has been reported.
+    backoff_until: Option<Timestamp>,
+    /// Until when the limits of sender and recipient domains have been reported.
+    narrow_until: Timestamp,
+}
+
+impl Delays {
+    /// Whether mail was waiting for a limit in the last round.
+    pub(super) const fn is_open(&self) -> bool {
+        self.episode.is_some()
     }
 
-    /// Reports that a queue which had failed has reached a host.
-    pub(super) fn report_recovery(&self) {
-        self.report_end(DelayCause::QueueFailure);
-        if !self.in_backoff {
-            // An earlier actor may have reported the mode until the retry time.
-            self.report_end(DelayCause::Backoff);
+    /// Records the limit for which due mail waits from now on, if any.
+    pub(super) fn report_limit(&mut self, queue: &QueueContext, limit: Option<WaitFor>) {
+        if limit.is_none() && self.episode.is_none() {
+            return;
         }
+        let now = Timestamp::now();
+        let mut episode = self.episode.unwrap_or_else(|| Episode::new(now));
+        episode.observe(now, limit);
+        if episode.is_due(now, limit.is_none()) {
+            let (from, main) = episode.take_report(now);
+            let text = format!("mail waited {}", describe(queue, main));
+            add(queue, report::delay(DelayCause::Limit, (from, now), &text));
+        }
+        self.episode = limit.map(|_| episode);
     }
 
-    /// Reports the limits and the mode, if that is due. This is cheap while nothing is delayed.
-    pub(super) fn report_delays(&mut self) {
-        self.report_wait();
-        self.report_backoff();
-        if self.narrow.is_some() && self.delays.narrow_until <= Timestamp::now() {
+    /// Reports narrow limits, and back-off mode up to the queue's next attempt, if that is due.
+    pub(super) fn report_modes(
+        &mut self,
+        queue: &QueueContext,
+        retry_at: Option<Timestamp>,
+        is_narrow: bool,
+    ) {
+        if is_narrow && self.narrow_until <= Timestamp::now() {
             let (now, text) = (Timestamp::now(), "adaptive shaping limited some domains' mail");
-            self.delays.narrow_until = now + RENEWAL;
-            self.report_delay(report::delay(DelayCause::Limit, (now, now + RENEWAL * 2), text));
+            self.narrow_until = now + RENEWAL;
+            add(queue, report::delay(DelayCause::Limit, (now, now + RENEWAL * 2), text));
         }
-    }
-
-    fn report_backoff(&mut self) {
-        if !self.in_backoff {
-            if self.delays.backoff_until.take().is_some() {
-                self.report_end(DelayCause::Backoff);
+        if !queue.in_backoff {
+            if self.backoff_until.take().is_some() {
+                end(queue, DelayCause::Backoff);
             }
             return;
         }
         let now = Timestamp::now();
-        let needed = self.reachability.until().map_or(now, |retry| retry.max(now));
-        if self.delays.backoff_until.is_some_and(|until| needed < until) {
+        let needed = retry_at.map_or(now, |retry| retry.max(now));
+        if self.backoff_until.is_some_and(|until| needed < until) {
             return;
         }
-        let until = needed + RENEWAL;
-        self.delays.backoff_until = Some(until);
-        let until = self.mode_until.map_or(until, |end| end.min(until));
-        let cluster = self.shared.store.source.restraints();
-        let reason = cluster.borrow().restraints.last_word(&self.queue, None).cloned();
-        let reason = reason.filter(|it| it.holds).map(|it| it.reason).unwrap_or_default();
-        self.report_delay(report::delay(DelayCause::Backoff, (now, until), &reason));
+        let until = *self.backoff_until.insert(needed + RENEWAL);
+        let until = queue.mode_until.map_or(until, |end| end.min(until));
+        let cluster = queue.shared.backoff.cluster();
+        let setting = cluster.restraints.last_word(&queue.name, None).filter(|it| it.holds);
+        let reason = setting.map_or("", |it| &it.reason);
+        add(queue, report::delay(DelayCause::Backoff, (now, until), reason));
     }
+}
 
-    fn report_wait(&mut self) {
-        let obstacle = self.obstacle();
-        if obstacle.is_none() && self.delays.wait.is_none() {
-            return;
-        }
+/// Reports a failure, with the text `what`, that defers the queue `until` its next attempt.
+pub(super) fn report_failure(
+    queue: &QueueContext,
+    outcome: &Outcome,
+    what: &str,
+    until: Timestamp,
+) {
+    let Outcome { status, mta, .. } = outcome;
+    let text = if mta.is_empty() { what.to_owned() } else { format!("{mta}: {what}") };
+    let delay = report::delay(DelayCause::QueueFailure, (Timestamp::now(), until), &text);
+    add(queue, Delay { status: status.to_string(), ..delay });
+}
+
+/// Reports that a queue which had failed has reached a host.
+pub(super) fn report_recovery(queue: &QueueContext) {
+    end(queue, DelayCause::QueueFailure);
+    if !queue.in_backoff {
+        // An earlier actor may have reported the mode until the retry time.
+        end(queue, DelayCause::Backoff);
+    }
+}
+
+fn add(queue: &QueueContext, delay: Delay) {
+    if queue.shared.store.source.keeps_history() {
+        queue.shared.observer.delays.add(report::of_queue(&queue.name, delay, Timestamp::now()));
+    }
+}
+
+fn end(queue: &QueueContext, cause: DelayCause) {
+    if queue.shared.store.source.keeps_history() {
         let now = Timestamp::now();
-        let mut wait = self.delays.wait.unwrap_or_else(|| Wait::new(now));
-        wait.observe(now, obstacle);
-        if wait.is_due(now, obstacle.is_none()) {
-            let (from, main) = wait.take_report(now);
-            let text = self.describe_obstacle(main);
-            self.report_delay(report::delay(DelayCause::Limit, (from, now), &text));
+        let ended = report::of_queue(&queue.name, report::delay(cause, (now, now), ""), now);
+        queue.shared.observer.delays.add(report::end_of(ended, now));
+    }
+}
+
+/// Completes "mail waited" for one of the limits.
+fn describe(queue: &QueueContext, limit: WaitFor) -> String {
+    let QueueContext { limits, settings, .. } = queue;
+    let (bounds, others): (Vec<_>, _) = match limit {
+        WaitFor::Handover => return "for a partition or source address to move".into(),
+        WaitFor::MxLookup => return "for the domain's MX records".into(),
+        WaitFor::Rate => {
+            let has_own = !settings.source_ip_max_msg_rate.is_empty()
+                || !settings.source_ip_max_data_volume_rate.is_empty();
+            let of_sources = if has_own { "the rate of a source address" } else { "" };
+            let is_shaped = settings.adaptive_shaping.is_some();
+            let bounds = limits.messages.iter().chain(&limits.volumes).collect();
+            (bounds, if is_shaped { "adaptive shaping" } else { of_sources })
         }
-        self.delays.wait = obstacle.map(|_| wait);
+        WaitFor::NewConnection if limits.charged_upfront.is_empty() => {
+            return "until a source address or host allowed a connection".into();
+        }
+        WaitFor::NewConnection => (limits.charged_upfront.iter().collect(), ""),
+        WaitFor::Slot => (limits.connections.iter().collect(), "total-max-smtp-out"),
+        WaitFor::Greeting => return "for a server to answer".into(),
+        WaitFor::Commits => return "for earlier results to be stored".into(),
+        WaitFor::Signers => return "for the CPU to sign earlier mail".into(),
+        _ => return "for the queue's busy connections".into(),
+    };
+    let mut names: Vec<&str> =
+        bounds.iter().filter_map(|bound| bound.key.as_str().split(' ').next()).collect();
+    names.extend(Some(others).filter(|name| !name.is_empty()));
+    names.dedup();
+    format!("for {}", names.join(" or "))
+}
+
+/// A time in which the queue has had due mail that no session could take.
+#[derive(Clone, Copy, Debug)]
+struct Episode {
+    since: Timestamp,
+    /// The episode has been reported up to this time.
+    reported: Timestamp,
+    /// Of the limits since then, the one that takes precedence. It explains the others.
+    first: WaitFor,
+    /// The part of that time in which the mail waited for [`WaitFor::Signers`].
+    for_signers: Duration,
+    /// The same for [`WaitFor::Commits`].
+    for_commits: Duration,
+    /// The latest observation.
+    last: (Timestamp, Option<WaitFor>),
+}
+
+impl Episode {
+    const fn new(now: Timestamp) -> Self {
+        let (first, [for_signers, for_commits]) = (WaitFor::EarlierMail, [Duration::ZERO; 2]);
+        Self { since: now, reported: now, first, for_signers, for_commits, last: (now, None) }
     }
 
-    /// What the queue's due mail waits for now, unless that is reported in another way.
-    fn obstacle(&self) -> Option<Obstacle> {
-        // A read continues a wait, but starts none.
-        let has_mail = self.lanes.ready() > 0 || (self.reading && self.delays.wait.is_some());
-        if !has_mail || !self.may_work() {
-            return None;
+    /// Records what the mail waits for from now on, or that the episode has ended.
+    fn observe(&mut self, now: Timestamp, limit: Option<WaitFor>) {
+        match self.last {
+            (at, Some(WaitFor::Signers)) => self.for_signers += now.since(at),
+            (at, Some(WaitFor::Commits)) => self.for_commits += now.since(at),
+            _ => {}
         }
-        let pacer = &self.shared.content.pacer;
-        let awaits_commits =
-            || matches!(&self.pacing, Pacing::Waiting(it) if pacer.has_late_commits(&it.lane));
-        Some(match self.sessions.len() {
-            _ if self.message_hold.is_some() => Obstacle::Rate,
-            _ if self.connect_hold.is_some() => Obstacle::NewConnection,
-            _ if self.awaits_signers => Obstacle::Signers,
-            0 if awaits_commits() => Obstacle::Commits,
-            0 if matches!(self.pacing, Pacing::Waiting(_)) => Obstacle::Signers,
-            0 => Obstacle::Slot,
-            _ if self.sessions.working() == 0 => Obstacle::Connecting,
-            _ => Obstacle::EarlierMail,
-        })
+        self.last = (now, limit);
+        self.first = limit.map_or(self.first, |limit| limit.min(self.first));
     }
 
-    fn describe_obstacle(&self, obstacle: Obstacle) -> String {
-        let (limits, settings) = (&self.limits, &self.settings);
-        let (bounds, others): (Vec<_>, _) = match obstacle {
-            Obstacle::EarlierMail => return "mail waited for the queue's busy connections".into(),
-            Obstacle::Connecting => return "mail waited for a server to answer".into(),
-            Obstacle::Signers => return "mail waited for the CPU to sign earlier mail".into(),
-            Obstacle::Commits => return "mail waited for earlier results to be stored".into(),
-            Obstacle::Slot => (limits.connections.iter().collect(), "total-max-smtp-out"),
-            Obstacle::NewConnection if limits.charged_upfront.is_empty() => {
-                return "mail waited until a source address or host allowed a connection".into();
-            }
-            Obstacle::NewConnection => (limits.charged_upfront.iter().collect(), ""),
-            Obstacle::Rate => {
-                let has_own = !settings.source_ip_max_msg_rate.is_empty()
-                    || !settings.source_ip_max_data_volume_rate.is_empty();
-                let of_sources = if has_own { "the rate of a source address" } else { "" };
-                let is_shaped = settings.adaptive_shaping.is_some();
-                let bounds = limits.messages.iter().chain(&limits.volumes).collect();
-                (bounds, if is_shaped { "adaptive shaping" } else { of_sources })
-            }
+    /// Ends the period of a report. Returns its start and its main limit.
+    fn take_report(&mut self, now: Timestamp) -> (Timestamp, WaitFor) {
+        // A wait for the pacer always ends with a moment of getting a slot and connecting.
+        let is_paced = (self.for_signers + self.for_commits) * 2 > now.since(self.reported);
+        let main = match is_paced {
+            true if self.for_commits > self.for_signers => WaitFor::Commits,
+            true => WaitFor::Signers,
+            false => self.first,
         };
-        let mut names: Vec<&str> =
-            bounds.iter().filter_map(|bound| bound.key.as_str().split(' ').next()).collect();
-        names.extend(Some(others).filter(|name| !name.is_empty()));
-        names.dedup();
-        format!("mail waited for {}", names.join(" or "))
+        let report = (self.reported, main);
+        (self.reported, self.for_signers, self.for_commits) = (now, Duration::ZERO, Duration::ZERO);
+        self.first = self.last.1.unwrap_or(WaitFor::EarlierMail);
+        report
     }
 
-    fn report_delay(&self, delay: Delay) {
-        if self.shared.store.source.keeps_history() {
-            self.shared.observer.delays.add(report::of_queue(&self.queue, delay, Timestamp::now()));
+    /// Whether a report is due. The reports of a long episode become less frequent.
+    fn is_due(self, now: Timestamp, has_ended: bool) -> bool {
+        let lasted = now.since(self.since);
+        let interval = (lasted / 4).clamp(WAIT_MIN, RENEWAL);
+        lasted >= WAIT_MIN && (has_ended || now.since(self.reported) >= interval)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_wait_is_not_reported_and_a_long_one_once_a_minute() {
+        for (reported_s, now_s, has_ended, expected) in [
+            (0, 1, true, false),
+            (0, 2, false, true),
+            (2, 3, false, false),
+            (2, 3, true, true),
+            (3600, 3659, false, false),
+            (3600, 3660, false, true),
+        ] {
+            let at = |seconds: u64| Timestamp(seconds * 1000);
+            let wait = Episode { reported: at(reported_s), ..Episode::new(at(0)) };
+            assert_eq!(wait.is_due(at(now_s), has_ended), expected, "{reported_s} {now_s}");
         }
     }
 
-    fn report_end(&self, cause: DelayCause) {
-        if self.shared.store.source.keeps_history() {
-            let now = Timestamp::now();
-            let ended = report::of_queue(&self.queue, report::delay(cause, (now, now), ""), now);
-            self.shared.observer.delays.add(report::end_of(ended, now));
+    #[test]
+    fn a_wait_is_blamed_on_the_signers_only_if_they_took_most_of_it() {
+        for (admitted_ms, expected) in [(9_990, WaitFor::Signers), (100, WaitFor::Slot)] {
+            let mut wait = Episode::new(Timestamp(0));
+            wait.observe(Timestamp(0), Some(WaitFor::Signers));
+            wait.observe(Timestamp(admitted_ms), Some(WaitFor::Slot));
+            wait.observe(Timestamp(10_000), Some(WaitFor::Greeting));
+            assert_eq!(wait.take_report(Timestamp(10_000)), (Timestamp(0), expected));
+            wait.observe(Timestamp(13_000), None);
+            assert_eq!(wait.take_report(Timestamp(13_000)).1, WaitFor::Greeting);
+        }
+    }
+
+    #[test]
+    fn a_paced_wait_is_blamed_on_its_longer_cause() {
+        for (late_from_ms, expected) in [(6_000, WaitFor::Signers), (4_000, WaitFor::Commits)] {
+            let mut wait = Episode::new(Timestamp(0));
+            wait.observe(Timestamp(0), Some(WaitFor::Signers));
+            wait.observe(Timestamp(late_from_ms), Some(WaitFor::Commits));
+            wait.observe(Timestamp(10_000), Some(WaitFor::Greeting));
+            assert_eq!(wait.take_report(Timestamp(10_000)).1, expected);
         }
     }
 }

@@ -5,29 +5,24 @@
 //! uses no connection, none of the queue's rates and no turn of its lane while it waits.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{ActorFutureExt as _, AsyncContext as _, Context, WrapFuture as _};
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_message::ScheduleState;
 use convoy_message::sender_domains::SenderDomains;
 use convoy_state::lane::Lane;
 use convoy_state::model::{AttemptReport, Excerpt, OpenRecipient};
 
-use super::Destination;
-use super::throttled::Rates;
+use super::lanes::Lanes;
+use super::throttled::{Rates, ThrottledMail};
 use crate::bulk::postpone::{self, Change, Rescheduled};
 use crate::bulk::scan::reroute_report;
-use crate::context::SharedContext;
 use crate::limits::shared_rate::Backlog;
 use crate::messages::Batch;
 use crate::outcome::retry;
+use crate::queue_context::QueueContext;
 use crate::queue_limits::narrow::{NarrowLimits, ShapedRate, Subject};
 use crate::shaping::MAX_RATE_WAIT;
-
-/// While more recipients than this are being rescheduled, no lane with throttled mail is read.
-const RESCHEDULING_MAX: usize = 1024;
 
 /// The outcome of screening the pages of one read.
 #[derive(Default)]
@@ -36,58 +31,28 @@ pub(super) struct Sorted {
     pub(super) rescheduled: Vec<Rescheduled>,
 }
 
-impl Destination {
-    /// Takes over changed controllers. That waits for the end of a read, so that each page is
-    /// screened under one set of limits.
-    pub(super) fn follow_narrow_limits(&mut self) {
-        if self.reading || (self.settings.adaptive_shaping.is_none() && self.narrow.is_none()) {
-            return;
-        }
-        let shaping = &self.shared.shaping;
-        let limits = shaping
-            .interval(&self.settings)
-            .and_then(|period| NarrowLimits::new(shaping.controllers(), &self.queue.domain, period))
-            .filter(|limits| {
-                // A reroute that takes all mail to the same targets needs no screening.
-                self.reroute_targets.is_empty()
-                    || (limits.has_senders() && self.reroute_targets != self.permanent_targets)
-            });
-        let must_screen_again = match (&self.narrow, &limits) {
-            (Some(old), Some(new)) => new.has_more_than(old),
-            (old, new) => old.is_some() != new.is_some(),
-        };
-        self.narrow = limits;
-        if must_screen_again {
-            self.lanes.release();
-            self.must_move = !self.reroute_targets.is_empty();
-        }
-        self.lanes.set_draining(self.narrow.is_some() && !self.reroute_targets.is_empty());
-    }
-
-    /// Decides whether the recipients of a screened batch are ready, wait, or leave the queue.
-    pub(super) fn sort(
+impl Sorted {
+    /// Decides whether the due recipients of a batch are ready, wait for `limits`, or leave.
+    pub(super) fn add(
         &mut self,
+        queue: &QueueContext,
+        lanes: &mut Lanes,
         limits: &NarrowLimits,
         mut batch: Batch,
         (mut stored, senders): (Excerpt, SenderDomains),
-        sorted: &mut Sorted,
     ) {
         let now = Timestamp::now();
-        self.keep_due(&mut batch, &mut stored, now);
-        if stored.waiting.is_empty() {
-            return;
-        }
         // Back-off mode must not expose other addresses to a sender that the provider throttles.
         let is_throttled = limits.throttles(&senders);
-        let targets = if is_throttled { &self.permanent_targets } else { &self.reroute_targets };
+        let targets = if is_throttled { &queue.permanent_targets } else { &queue.reroute_targets };
         if !targets.is_empty() {
-            let report = reroute_report(&self.config, &self.queue, targets, &stored, now);
+            let report = reroute_report(&queue.config, &queue.name, targets, &stored, now);
             let change = Change::Report(Box::new(report));
-            return sorted.rescheduled.push(Rescheduled { batch, change });
+            return self.rescheduled.push(Rescheduled { batch, change });
         }
         // A session reschedules mail that is outside its schedule, which needs no limit.
         if stored.envelope.schedule.as_ref().is_some_and(|it| it.turn(now) != ScheduleState::Now) {
-            return sorted.ready.push(batch);
+            return self.ready.push(batch);
         }
         let mut by_subjects = BTreeMap::<_, Vec<_>>::new();
         for one in std::mem::take(&mut stored.waiting) {
@@ -97,118 +62,70 @@ impl Destination {
         for (mut others, recipients) in by_subjects {
             let Some(slowest) = others.pop() else { continue };
             let part = batch.split_off(&numbers(&recipients));
-            let limit = (&slowest, limits.rate(&slowest));
-            sorted.rescheduled.extend(self.throttle(part, &stored, &recipients, limit, &others));
+            let (limit, mail) = ((&slowest, limits.rate(&slowest)), (&stored, &recipients[..]));
+            self.rescheduled.extend(throttle(queue, lanes.throttled(), part, mail, limit, &others));
         }
         if !batch.claim.recipients.is_empty() {
-            sorted.ready.push(batch);
+            self.ready.push(batch);
         }
     }
+}
 
-    /// Reduces a batch and its message to the recipients that are still due in this queue. The page
-    /// may have been read just before some were rescheduled.
-    fn keep_due(&mut self, batch: &mut Batch, stored: &mut Excerpt, now: Timestamp) {
-        let mut due = std::mem::take(&mut stored.waiting);
-        due.retain(|one| {
-            let is_here = stored.recipient(one.recipient).queue == self.queue;
-            is_here && !one.held && batch.claim.recipients.contains(&one.recipient)
-        });
-        if let Some(later) = due.extract_if(.., |one| one.due > now).map(|one| one.due).min() {
-            self.lanes.add_lane_work(&batch.lane, batch.claim.locator.group, later.into());
-        }
-        batch.claim.release(|number| due.iter().all(|one| one.recipient != *number));
-        stored.waiting = due;
-    }
-
-    /// Lets as many recipients of a batch wait in memory as fit, and returns the others.
-    fn throttle(
-        &mut self,
-        mut batch: Batch,
-        stored: &Excerpt,
-        recipients: &[OpenRecipient],
-        (subject, rate): (&Subject, ShapedRate),
-        others: &[Subject],
-    ) -> Option<Rescheduled> {
-        let (throttled, now) = (self.lanes.throttled(), monotonic());
-        let mut overflow: Vec<(&OpenRecipient, Duration)> = Vec::new();
-        for part in recipients.chunks(rate.batch_max()) {
-            // Postponing would erase the record of an attempt with an unknown result.
-            let delay = match part.iter().any(|one| one.unknown.is_some()) {
-                true => None,
-                false => throttled.delay_for((subject, rate), &batch.lane, part.len(), now),
-            };
-            let Some(delay) = delay else {
-                throttled.push(batch.split_off(&numbers(part)), subject.clone(), others.to_vec());
-                continue;
-            };
-            // The rest of a long backlog is spread out, so that it never comes due all at once.
-            let delay = delay.min(rate.max_delay().mul_f64(rand::random_range(0.5..1.0)));
-            overflow.extend(part.iter().map(|one| (one, delay)));
-        }
-        if overflow.is_empty() {
-            return None;
-        }
-        let (now, end) = (Timestamp::now(), retry::expires_at(&self.settings, &stored.envelope));
-        let subject = subject.to_string();
-        let change = if end <= now {
-            let mut stored = Box::new(stored.clone());
-            stored.waiting = overflow.into_iter().map(|(one, _)| one.clone()).collect();
-            Change::Expiry { stored, subject }
-        } else {
-            let result =
-                |(one, delay): (_, Duration)| postpone::result(one, &subject, now + delay, end);
-            let results = overflow.into_iter().map(result).collect();
-            Change::Report(Box::new(AttemptReport::of(stored.locator, results)))
+/// Lets as many recipients of a batch wait in memory as fit, and returns the others.
+fn throttle(
+    queue: &QueueContext,
+    throttled: &mut ThrottledMail,
+    mut batch: Batch,
+    (stored, recipients): (&Excerpt, &[OpenRecipient]),
+    (subject, rate): (&Subject, ShapedRate),
+    others: &[Subject],
+) -> Option<Rescheduled> {
+    let now = monotonic();
+    let mut overflow: Vec<(&OpenRecipient, Duration)> = Vec::new();
+    for part in recipients.chunks(rate.batch_max()) {
+        // Postponing would erase the record of an attempt with an unknown result.
+        let delay = match part.iter().any(|one| one.unknown.is_some()) {
+            true => None,
+            false => throttled.delay_for((subject, rate), &batch.lane, part.len(), now),
         };
-        Some(Rescheduled { batch, change })
-    }
-
-    /// Commits changes while the destination goes on with other mail.
-    pub(super) fn reschedule(&mut self, changes: Vec<Rescheduled>, ctx: &mut Context<Self>) {
-        let count: usize = changes.iter().map(|one| one.batch.claim.recipients.len()).sum();
-        if count == 0 {
-            return;
-        }
-        self.set_rescheduling(self.rescheduling + count);
-        let (store, config) = (Arc::clone(&self.shared.store), Arc::clone(&self.config));
-        let (settings, queue) = (Arc::clone(&self.settings), self.queue.clone());
-        let committing = postpone::commit(store, config, settings, queue, changes);
-        ctx.spawn(committing.into_actor(self).map(move |work, this, ctx| {
-            this.set_rescheduling(this.rescheduling - count);
-            this.lanes.set_time(Timestamp::now());
-            for (lane, group, from) in work {
-                this.lanes.add_lane_work(&lane, group, from);
-            }
-            this.pump(ctx);
-        }));
-    }
-
-    fn set_rescheduling(&mut self, recipients: usize) {
-        self.rescheduling = recipients;
-        self.lanes.set_congested(recipients > RESCHEDULING_MAX);
-    }
-
-    /// Moves the waiting batches that their limits allow into their lanes. Returns whether there
-    /// were any.
-    pub(super) fn admit_throttled(&mut self) -> bool {
-        let throttled = self.lanes.throttled();
-        let Some(limits) = self.narrow.as_ref().filter(|_| !throttled.is_empty()) else {
-            self.narrow_hold = None;
-            return false;
+        let Some(delay) = delay else {
+            throttled.push(batch.split_off(&numbers(part)), subject.clone(), others.to_vec());
+            continue;
         };
-        let now = monotonic();
-        let mut rates = ClusterRates { shared: &self.shared, limits, now, has_unsendable: false };
-        let admitted = throttled.admit(&mut rates, now);
-        let (has_unsendable, has_admitted) = (rates.has_unsendable, !admitted.is_empty());
-        self.narrow_hold = throttled.retry_at();
-        for (batch, ahead) in admitted {
-            self.lanes.insert_admitted(batch, ahead);
-        }
-        if has_unsendable {
-            self.drop_unsendable();
-        }
-        has_admitted
+        // The rest of a long backlog is spread out, so that it never comes due all at once.
+        let delay = delay.min(rate.max_delay().mul_f64(rand::random_range(0.5..1.0)));
+        overflow.extend(part.iter().map(|one| (one, delay)));
     }
+    if overflow.is_empty() {
+        return None;
+    }
+    let (now, end) = (Timestamp::now(), retry::expires_at(&queue.settings, &stored.envelope));
+    let subject = subject.to_string();
+    let change = if end <= now {
+        let mut stored = Box::new(stored.clone());
+        stored.waiting = overflow.into_iter().map(|(one, _)| one.clone()).collect();
+        Change::Expiry { stored, subject }
+    } else {
+        let result =
+            |(one, delay): (_, Duration)| postpone::result(one, &subject, now + delay, end);
+        let results = overflow.into_iter().map(result).collect();
+        Change::Report(Box::new(AttemptReport::of(stored.locator, results)))
+    };
+    Some(Rescheduled { batch, change })
+}
+
+/// Moves the waiting batches that their limits allow into their lanes. Returns whether there were
+/// any.
+pub(super) fn admit(queue: &QueueContext, lanes: &mut Lanes, limits: &NarrowLimits) -> bool {
+    let now = monotonic();
+    let mut rates = ClusterRates { queue, limits, now, has_unsendable: false };
+    let admitted = lanes.throttled().admit(&mut rates, now);
+    let has_admitted = !admitted.is_empty();
+    admitted.into_iter().for_each(|(batch, ahead)| lanes.insert_admitted(batch, ahead));
+    if rates.has_unsendable {
+        lanes.restart(|batch| queue.may_begin(batch));
+    }
+    has_admitted
 }
 
 fn numbers(recipients: &[OpenRecipient]) -> Vec<u16> {
@@ -217,7 +134,7 @@ fn numbers(recipients: &[OpenRecipient]) -> Vec<u16> {
 
 /// The narrow limits, as this node shares them with the others.
 struct ClusterRates<'a> {
-    shared: &'a SharedContext,
+    queue: &'a QueueContext,
     limits: &'a NarrowLimits,
     now: Instant,
     /// Whether a batch was refused because this node may not send for its partition.
@@ -230,7 +147,7 @@ impl Rates for ClusterRates<'_> {
     }
 
     fn weight(&self, lane: &Lane) -> u32 {
-        lane.weight(&self.shared.store.metadata.borrow().directory)
+        lane.weight(&self.queue.shared.store.metadata.borrow().directory)
     }
 
     fn spend(
@@ -241,11 +158,11 @@ impl Rates for ClusterRates<'_> {
         backlog: Backlog,
     ) -> Result<(), Instant> {
         let latest = self.now + MAX_RATE_WAIT;
-        if !self.shared.store.source.may_begin(batch.claim.locator.group, batch.term) {
+        if !self.queue.may_begin(batch) {
             self.has_unsendable = true;
             return Err(latest);
         }
-        let (limits, bound) = (&self.shared.limits, self.limits.limit(subject));
+        let (limits, bound) = (&self.queue.shared.limits, self.limits.limit(subject));
         let count = u32::try_from(recipients).unwrap_or(u32::MAX);
         let spent = match backlog {
             Backlog::Remains => limits.spend_from_backlog(bound.as_slice(), count, self.now),

@@ -1,20 +1,43 @@
-//! The session pool of a queue: the destination's view of its sessions.
+//! The sessions of a queue: starts them, knows what each is doing, and closes the idle ones.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use convoy_base::clock::{Instant, Timestamp, monotonic};
+use actix::Recipient;
+use actix_rt::Arbiter;
+use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::GroupId;
+use convoy_dns::party;
+use convoy_state::blocker::WaitFor;
 use convoy_state::lane::Lane;
-use tokio::sync::mpsc;
+use convoy_state::model::DueCursor;
+use tokio::sync::{mpsc, watch};
 
+use super::hosts::Hosts;
+use super::lanes::Lanes;
 use crate::content::pacing::Ticket;
-use crate::messages::Batch;
-use crate::session::MAX_IN_DOUBT;
-use crate::store::claims::Key;
+use crate::limits::Permit;
+use crate::messages::{Batch, FromSession};
+use crate::queue_context::QueueContext;
+use crate::schedule::memory::RECONNECT_INTERVAL;
+use crate::session::{self, MAX_IN_DOUBT, SessionContext};
 
+/// How often to check for sessions that ended without notifying the destination.
+const REAP_INTERVAL: Duration = Duration::from_secs(30);
+/// Minimum time that an idle session is kept open unless another queue needs its slot or its
+/// connection. When mail is spread over many domains, each domain sees a message only occasionally.
+const MIN_IDLE: Duration = Duration::from_secs(2);
+/// How long an idle session is kept open for work that is only delayed by a rate limit.
+const RATE_IDLE_MAX: Duration = Duration::from_secs(10);
+/// How long a connection may be idle while its queue waits for its turn at a rate.
+const STANDBY_IDLE_MAX: Duration = Duration::from_secs(45);
+/// A queue that waits for its node's turn at a rate keeps a connection open if the rate allows
+/// messages at least this often. At lower rates, the time to connect matters little.
+const STANDBY_GAP_MAX: Duration = Duration::from_secs(1);
+/// With a `max-smtp-out` below this, one node's idle connections can leave another with none.
+const FEW_CONNECTIONS: u32 = 10;
 /// Maximum batches assigned to one session: one that is finishing, one pipelined after it, and one
 /// to start when the first has finished.
 const MAX_ASSIGNED: usize = 3;
@@ -26,13 +49,14 @@ const SLOW_BATCH: Duration = Duration::from_millis(400);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct AssignedBatch {
     pub(super) group: GroupId,
-    pub(super) lane: Lane,
-    pub(super) due: Timestamp,
-    pub(super) recipients: Vec<Key>,
+    lane: Lane,
+    /// The position of its message in the lane.
+    position: DueCursor,
+    recipients: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum State {
+enum State {
     /// The session is connecting to the server.
     Opening,
     /// The session has had no work since this time.
@@ -44,7 +68,7 @@ pub(super) enum State {
 
 /// The destination's record of one session.
 #[derive(Debug)]
-pub(super) struct PooledSession {
+struct PooledSession {
     number: u64,
     /// Sends batches to the session. Dropping it makes the session close.
     assign: Option<mpsc::Sender<Batch>>,
@@ -72,8 +96,8 @@ impl PooledSession {
         let task = AssignedBatch {
             group: batch.claim.locator.group,
             lane: batch.lane.clone(),
-            due: batch.due,
-            recipients: batch.claim.recipients.iter().map(|r| (batch.claim.locator, *r)).collect(),
+            position: DueCursor { at: batch.due, message: Some(batch.claim.locator) },
+            recipients: batch.claim.recipients.len(),
         };
         let given = match &self.assign {
             Some(assign) => assign.try_send(batch).map_err(|error| error.into_inner()),
@@ -107,6 +131,17 @@ pub(super) struct SessionPool {
     next: u64,
     /// The moving average of the time that a session takes for a batch.
     batch_time: Option<Duration>,
+    /// Whether the queue reconnects often, and so keeps idle sessions longer.
+    reconnects_often: bool,
+    /// Tells the sessions whether more batches are coming, in which case they are not idle.
+    has_backlog: watch::Sender<bool>,
+    /// The number of idle connections whose slots are offered to other nodes.
+    offered: u64,
+    /// After its connection has gone to another queue, the destination runs until this time, so
+    /// that the next message does not have to start it again.
+    linger_until: Option<Instant>,
+    /// The count of source address changes when the latest session started.
+    address_changes: u64,
 }
 
 impl SessionPool {
@@ -119,16 +154,26 @@ impl SessionPool {
         self.slots.get_mut(place)
     }
 
-    /// Adds a session. Returns its number, the receiver for its batches, and a liveness token that
-    /// its task must hold.
-    pub(super) fn add(&mut self, ticket: Option<Ticket>) -> (u64, mpsc::Receiver<Batch>, Arc<()>) {
+    /// Starts a session that reports to `destination`, unless the node is stopping.
+    pub(super) fn start(
+        &mut self,
+        queue: &QueueContext,
+        lanes: &Lanes,
+        hosts: &mut Hosts,
+        (permit, ticket): (Permit, Option<Ticket>),
+        destination: Recipient<FromSession>,
+    ) {
+        let Some(alive) = queue.shared.runtime.session_token() else { return };
+        let (is_first, is_for_probe) = (self.len() == 0, lanes.probes() > self.available());
+        self.reconnects_often |= is_first && queue.memory(|it| it.reconnects(monotonic()));
+        self.address_changes = queue.shared.routing.address_changes();
         let (assign, assignments) = mpsc::channel(MAX_ASSIGNED);
-        let presence = Arc::new(());
+        let liveness = Arc::new(());
         self.next += 1;
         self.slots.push(PooledSession {
             number: self.next,
             assign: Some(assign),
-            liveness: Arc::downgrade(&presence),
+            liveness: Arc::downgrade(&liveness),
             state: State::Opening,
             is_open: false,
             ticket,
@@ -138,7 +183,46 @@ impl SessionPool {
             source: None,
             recent_recipients: [0; MAX_IN_DOUBT],
         });
-        (self.next, assignments, presence)
+        let session = SessionContext {
+            shared: Arc::clone(&queue.shared),
+            config: Arc::clone(&queue.config),
+            settings: Arc::clone(&queue.settings),
+            in_backoff: queue.in_backoff,
+            is_rollup: queue.config.is_shared(&queue.name.domain, &queue.name.vmta),
+            is_for_probe,
+            is_first,
+            queue: queue.name.clone(),
+            number: self.next,
+            destination,
+            failures: hosts.failures(),
+            skipped: hosts.skipped(),
+            connects: queue.limits.connects.clone(),
+            counted: queue.limits.charged_upfront.clone(),
+            permit: Arc::new(permit),
+            has_backlog: self.has_backlog.subscribe(),
+            liveness,
+            alive,
+        };
+        // Run a queue's only session on the destination's thread. Another thread would gain
+        // nothing, and every actor message between the two would cost a thread wake-up.
+        let arbiter =
+            if is_first { Arbiter::current() } else { queue.shared.runtime.arbiter().clone() };
+        let running = session::run(session, assignments);
+        // Spawning fails only if the arbiter has stopped, which means that the node is stopping.
+        arbiter.spawn(party::on_behalf_of(lanes.tenancy().party(), running));
+    }
+
+    /// Whether a source address has moved or recovered since the latest session started.
+    pub(super) fn have_addresses_changed(&self, queue: &QueueContext) -> bool {
+        self.address_changes != queue.shared.routing.address_changes()
+    }
+
+    pub(super) fn linger(&mut self) {
+        self.linger_until = Some(monotonic() + MIN_IDLE);
+    }
+
+    pub(super) const fn lingers(&self) -> bool {
+        self.linger_until.is_some()
     }
 
     pub(super) fn len(&self) -> usize {
@@ -170,7 +254,7 @@ impl SessionPool {
     /// committed yet.
     pub(super) fn recipients(&self) -> usize {
         let of_slot = |slot: &PooledSession| {
-            let now: usize = slot.tasks.iter().map(|task| task.recipients.len()).sum();
+            let now: usize = slot.tasks.iter().map(|task| task.recipients).sum();
             now + slot.recent_recipients.iter().sum::<usize>()
         };
         self.slots.iter().map(of_slot).sum()
@@ -238,7 +322,7 @@ impl SessionPool {
             slot.set_idle();
         }
         slot.recent_recipients.rotate_right(1);
-        slot.recent_recipients[0] = task.as_ref().map_or(0, |task| task.recipients.len());
+        slot.recent_recipients[0] = task.as_ref().map_or(0, |task| task.recipients);
         let now = monotonic();
         let time = now.saturating_duration_since(std::mem::replace(&mut slot.began, now));
         self.batch_time = Some(self.batch_time.map_or(time, |mean| (mean * 7 + time) / 8));
@@ -266,7 +350,8 @@ impl SessionPool {
     }
 
     /// Closes the sessions that have been idle for `idle_timeout`.
-    pub(super) fn close_idle(&mut self, idle_timeout: Duration, now: Instant) {
+    pub(super) fn close_idle(&mut self, idle_timeout: Duration) {
+        let now = monotonic();
         for slot in &mut self.slots {
             if matches!(slot.state, State::Idle(since) if since + idle_timeout <= now) {
                 slot.assign = None;
@@ -286,12 +371,69 @@ impl SessionPool {
         }
     }
 
-    /// When the first idle session will reach `idle_timeout`.
-    pub(super) fn next_expiry(&self, idle_timeout: Duration) -> Option<Instant> {
-        let expiry = |slot: &PooledSession| match slot.state {
-            State::Idle(since) => Some(since + idle_timeout),
-            State::Opening | State::Busy | State::Leaving => None,
+    /// Closes the sessions that have been idle too long, and tells the others and the cluster what
+    /// to expect. The queue has `ready` batches, and `has_mail` if any due mail is not assigned.
+    /// Returns when to do this again.
+    pub(super) fn tidy(
+        &mut self,
+        queue: &QueueContext,
+        waits_for: Option<WaitFor>,
+        ready: usize,
+        has_mail: bool,
+    ) -> Option<Instant> {
+        let least = if self.reconnects_often { RECONNECT_INTERVAL } else { MIN_IDLE };
+        let usual = queue.settings.connection_idle_timeout.max(least);
+        let timeout = match waits_for {
+            Some(WaitFor::QueuePause | WaitFor::Shutdown) => Duration::ZERO,
+            _ if is_on_standby(queue, ready) => usual.max(STANDBY_IDLE_MAX),
+            _ if has_mail => usual.max(RATE_IDLE_MAX),
+            _ => usual,
         };
-        self.slots.iter().filter_map(expiry).min()
+        self.close_idle(timeout);
+        let has_work = has_mail && !waits_for.is_some_and(WaitFor::stops_queue);
+        self.has_backlog.send_if_modified(|old| {
+            // A read continues a backlog but starts none, or each would wake all idle sessions.
+            let has_backlog = has_work && (*old || ready > 0);
+            std::mem::replace(old, has_backlog) != has_backlog
+        });
+        // Other nodes may have the slots of connections that cannot be used. The queue's own
+        // `max-smtp-out` is the first of its connection limits.
+        let is_offered = has_few_connections(queue) && (!has_mail || awaits_turn(queue, ready));
+        let idle = if is_offered { self.idle().len() as u64 } else { 0 };
+        if std::mem::replace(&mut self.offered, idle) != idle
+            && let Some(bound) = queue.limits.connections.first()
+        {
+            queue.shared.limits.set_idle_connections(&bound.key, idle);
+        }
+        let now = monotonic();
+        self.linger_until.take_if(|until| *until <= now);
+        let next_check = |slot: &PooledSession| match slot.state {
+            State::Idle(since) => (since + timeout).min(now + REAP_INTERVAL),
+            State::Opening | State::Busy | State::Leaving => now + REAP_INTERVAL,
+        };
+        self.slots.iter().map(next_check).chain(self.linger_until).min()
     }
+}
+
+/// Schedules unfinished batches to be read again. The cursor moves back only as far as these
+/// batches, because the earlier rows may mostly belong to a paused job and would be read for
+/// nothing.
+pub(super) fn read_again(lanes: &mut Lanes, left: impl IntoIterator<Item = AssignedBatch>) {
+    left.into_iter().for_each(|it| lanes.add_lane_work(&it.lane, it.group, it.position));
+}
+
+/// Whether a queue with `ready` batches should keep a connection for its node's turn at a rate.
+pub(super) fn is_on_standby(queue: &QueueContext, ready: usize) -> bool {
+    awaits_turn(queue, ready)
+        && !has_few_connections(queue)
+        && queue.limits.messages.iter().all(|bound| bound.gap() <= STANDBY_GAP_MAX)
+}
+
+/// Whether mail is waiting because other nodes hold all of a message rate.
+fn awaits_turn(queue: &QueueContext, ready: usize) -> bool {
+    ready > 0 && queue.limits.messages.iter().any(|bound| queue.shared.limits.lacks_share(bound))
+}
+
+fn has_few_connections(queue: &QueueContext) -> bool {
+    queue.settings.max_smtp_out.is_some_and(|max| max < FEW_CONNECTIONS)
 }

@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
-use actix::{ActorFutureExt as _, AsyncContext as _, Context, WrapFuture as _};
-use convoy_base::clock::monotonic;
-use convoy_schema::shaping::{Controller, Scope};
+use convoy_base::clock::{Instant, monotonic};
+use convoy_schema::shaping::{Controller, Scope, Suspects};
 
-use super::Destination;
-use crate::bulk::probe_search::{Found, ProbeSearch};
+use super::lanes::Lanes;
+use crate::bulk::probe_search::{Found, Positions, ProbeSearch};
 use crate::messages::Batch;
+use crate::queue_context::QueueContext;
 use crate::queue_limits::narrow::ShapedRate;
 
 /// The number of searches in one control period.
@@ -19,63 +19,80 @@ const SEARCHES_PER_INTERVAL: u32 = 4;
 const PROBES_MIN: usize = 3;
 const PROBES_MAX: usize = 256;
 
-impl Destination {
+/// What a destination remembers between searches.
+#[derive(Default)]
+pub(super) struct Probes {
+    /// The suspects for which `positions` hold.
+    suspects: Vec<Suspects>,
+    positions: Positions,
+    /// No search begins before this time.
+    hold: Option<Instant>,
+    is_searching: bool,
+}
+
+impl Probes {
     /// Starts a search if mail waits at an address that has suspects. This needs no timer, because
     /// a destination that waits for an adaptive rate wakes at least once a second.
-    pub(super) fn search_probes(&mut self, ctx: &mut Context<Self>) {
-        let Some(interval) = self.shared.shaping.interval(&self.settings) else { return };
-        let (provider, controllers) = (&self.queue.domain, self.shared.shaping.controllers());
+    pub(super) fn search(
+        &mut self,
+        queue: &QueueContext,
+        lanes: &Lanes,
+    ) -> Option<impl Future<Output = (Vec<Found>, Positions)> + use<>> {
+        let (shaping, provider) = (&queue.shared.shaping, &queue.name.domain);
+        let (interval, controllers) = (shaping.interval(&queue.settings)?, shaping.controllers());
         if !controllers.has_scoped(provider, Scope::Suspects)
-            || self.lanes.ready() == 0
-            || self.lanes.probes() > 0
-            || self.probing.is_searching
-            || self.probing.hold.is_some_and(|hold| hold > monotonic())
+            || lanes.ready() == 0
+            || lanes.probes() > 0
+            || self.is_searching
+            || self.hold.is_some_and(|hold| hold > monotonic())
         {
-            return;
+            return None;
         }
         let pause = interval / SEARCHES_PER_INTERVAL;
         let with_rate = |(source, row): (_, &Controller)| {
-            let suspects = controllers.suspects(provider, source).filter(|_| self.uses(source))?;
+            let suspects = controllers.suspects(provider, source).filter(|_| queue.uses(source))?;
             Some((suspects.clone(), row.limits?.per_hour?))
         };
         let (mut suspects, rates): (Vec<_>, Vec<_>) =
             controllers.of(provider).filter_map(with_rate).unzip();
-        self.probing.hold = Some(monotonic() + pause);
-        let Some(per_hour) = rates.into_iter().min() else { return };
-        let wanted = ShapedRate { per_hour, interval }.recipients_in(pause / 2);
-        let is_blocked = controllers.of(provider).any(|(source, _)| {
-            self.shared.shaping.is_blocked(provider, source) && self.uses(source)
-        });
+        self.hold = Some(monotonic() + pause);
+        let rate = ShapedRate { per_hour: rates.into_iter().min()?, interval };
+        let wanted = rate.recipients_in(pause / 2).clamp(PROBES_MIN, PROBES_MAX);
+        let is_blocked = controllers
+            .of(provider)
+            .any(|(it, _)| shaping.is_blocked(provider, it) && queue.uses(it));
         suspects.dedup();
-        if self.probing.suspects != suspects {
-            self.probing.suspects.clone_from(&suspects);
-            self.probing.positions.clear();
+        if self.suspects != suspects {
+            self.suspects.clone_from(&suspects);
+            self.positions.clear();
         }
-        let (shared, queue) = (Arc::clone(&self.shared), self.queue.clone());
-        let wanted = wanted.clamp(PROBES_MIN, PROBES_MAX);
-        let search = ProbeSearch { shared, queue, suspects, wanted, is_blocked };
-        self.probing.is_searching = true;
-        let searching = search.run(self.probing.positions.clone()).into_actor(self);
-        ctx.spawn(searching.map(|(found, positions), this, ctx| {
-            (this.probing.positions, this.probing.is_searching) = (positions, false);
-            this.add_probes(found);
-            this.pump(ctx);
-        }));
+        self.is_searching = true;
+        let (shared, queue) = (Arc::clone(&queue.shared), queue.name.clone());
+        Some(
+            ProbeSearch { shared, queue, suspects, wanted, is_blocked }.run(self.positions.clone()),
+        )
     }
 
-    fn add_probes(&mut self, found: Vec<Found>) {
-        if found.is_empty() || !self.reroute_targets.is_empty() {
+    /// Ends a search, and puts the recipients that it has found ahead of the lanes.
+    pub(super) fn add(
+        &mut self,
+        queue: &QueueContext,
+        lanes: &mut Lanes,
+        (found, positions): (Vec<Found>, Positions),
+    ) {
+        (self.positions, self.is_searching) = (positions, false);
+        if found.is_empty() || queue.is_rerouted() {
             return;
         }
         // The recipients may be in ready batches, behind the suspects.
-        self.lanes.release_ready();
-        let batch_max = self.batch_max();
+        lanes.release_ready();
+        let batch_max = queue.batch_max();
         for Found { term, first, recipients, size_bytes } in found {
             for part in recipients.chunks(batch_max) {
-                let claim = self.shared.store.claims.take(first.locator, part.iter().copied());
+                let claim = queue.shared.store.claims.take(first.locator, part.iter().copied());
                 let Some(claim) = claim else { continue };
                 let (lane, batch) = (first.lane.clone(), Batch::new(term, first.at, claim));
-                self.lanes.add_probe(Batch { lane, size_bytes, is_probe: true, ..batch });
+                lanes.add_probe(Batch { lane, size_bytes, is_probe: true, ..batch });
             }
         }
     }

@@ -4,86 +4,86 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{ActorFutureExt as _, AsyncContext as _, Context, WrapFuture as _};
-use convoy_base::clock::monotonic;
+use convoy_base::clock::{Instant, monotonic};
 use convoy_dns::mx_cache::MX_CACHE_TTL;
 use convoy_dns::mx_route::RouteError;
 use convoy_dns::party;
 
-use super::{Destination, RollupStatus};
-use crate::bulk::scan::Sweep;
+use super::lanes::Lanes;
 use crate::outcome::attempt::DeliveryPath;
-use crate::outcome::classify;
+use crate::outcome::classify::{self, QueueFailure};
+use crate::queue_context::QueueContext;
 use crate::route::ResolverDown;
 
 /// How soon a failed MX lookup is retried while the queue's sessions are working.
 const LOOKUP_RETRY: Duration = Duration::from_secs(10);
 
-impl Destination {
-    /// Whether messages may be sent from this queue. If that is unknown, starts an MX lookup and
-    /// returns false.
-    pub(super) fn check_rollup(&mut self, ctx: &mut Context<Self>) -> bool {
-        match self.rollup {
-            RollupStatus::Here => true,
-            RollupStatus::HereUntil(until) if monotonic() < until => true,
-            // No lookup is needed while there is nothing to send.
-            RollupStatus::HereUntil(_) | RollupStatus::Unknown if self.lanes.ready() == 0 => true,
-            RollupStatus::HereUntil(_) | RollupStatus::Unknown => {
-                self.find_rollup(ctx);
-                false
-            }
-            RollupStatus::Resolving => false,
+/// The rollup of a domain if it has one, or why its MX records are not known.
+type Lookup = Result<Result<Option<String>, String>, ResolverDown>;
+
+/// What a lookup means for the queue.
+pub(super) enum Found {
+    Nothing,
+    Rollup(String),
+    Failure(QueueFailure, Box<DeliveryPath>),
+}
+
+/// Whether the queue's mail is known to stay in this queue.
+pub(super) struct Rollup {
+    /// When the MX records must be checked again, or `None` if the mail stays whatever they are.
+    check_at: Option<Instant>,
+    is_resolving: bool,
+}
+
+impl Rollup {
+    pub(super) fn new(queue: &QueueContext) -> Self {
+        let may_leave = queue.config.may_roll_up(&queue.name.domain, &queue.name.vmta);
+        Self { check_at: may_leave.then(monotonic), is_resolving: false }
+    }
+
+    pub(super) const fn is_resolving(&self) -> bool {
+        self.is_resolving
+    }
+
+    /// Begins a lookup if one is due and mail is ready. Its result must go to [`Self::found`].
+    pub(super) fn look_up(
+        &mut self,
+        queue: &Arc<QueueContext>,
+        lanes: &Lanes,
+    ) -> Option<impl Future<Output = Lookup> + use<>> {
+        if self.check_at? > monotonic() || self.is_resolving || lanes.ready() == 0 {
+            return None;
         }
+        self.is_resolving = true;
+        let queue = Arc::clone(queue);
+        Some(party::on_behalf_of(lanes.tenancy().party(), async move {
+            let QueueContext { shared, config, name, .. } = &*queue;
+            let lookup = shared.routing.mx_cache.rollup(config, &name.domain, &name.vmta);
+            shared.routing.look_up(lookup, Result::is_err).await
+        }))
     }
 
-    fn find_rollup(&mut self, ctx: &mut Context<Self>) {
-        self.rollup = RollupStatus::Resolving;
-        let (routing, config) = (Arc::clone(&self.shared.routing), Arc::clone(&self.config));
-        let queue = self.queue.clone();
-        let finding = async move {
-            let lookup = routing.mx_cache.rollup(&config, &queue.domain, &queue.vmta);
-            routing.look_up(lookup, Result::is_err).await
-        };
-        let finding = party::on_behalf_of(self.lanes.tenancy().party(), finding);
-        ctx.spawn(finding.into_actor(self).map(|found, this, ctx| {
-            match found {
-                Err(ResolverDown) => this.rollup = RollupStatus::Unknown,
-                Ok(Ok(Some(rollup))) => {
-                    this.rollup = RollupStatus::Unknown;
-                    this.move_to_rollup(rollup, ctx);
-                }
-                Ok(Ok(None)) => this.rollup = RollupStatus::HereUntil(monotonic() + MX_CACHE_TTL),
-                Ok(Err(_)) if this.sessions.working() > 0 => {
-                    this.rollup = RollupStatus::HereUntil(monotonic() + LOOKUP_RETRY);
-                }
-                Ok(Err(text)) => {
-                    this.rollup = RollupStatus::Unknown;
-                    let failure = classify::route(&RouteError::Temporary(text), &this.settings);
-                    // The cache has asked a second node, if there is one.
-                    let is_unconfirmed = !this.shared.routing.has_peers();
-                    let path = DeliveryPath {
-                        dlv_type: "smtp",
-                        is_unconfirmed,
-                        ..DeliveryPath::default()
-                    };
-                    this.failed(failure, Box::new(path), ctx);
-                }
+    /// `is_connected` says whether the queue has sessions that are working.
+    pub(super) fn found(
+        &mut self,
+        queue: &QueueContext,
+        lookup: Lookup,
+        is_connected: bool,
+    ) -> Found {
+        let (valid_for, found) = match lookup {
+            Err(ResolverDown) => (Duration::ZERO, Found::Nothing),
+            Ok(Ok(Some(rollup))) => (Duration::ZERO, Found::Rollup(rollup)),
+            Ok(Ok(None)) => (MX_CACHE_TTL, Found::Nothing),
+            Ok(Err(_)) if is_connected => (LOOKUP_RETRY, Found::Nothing),
+            Ok(Err(text)) => {
+                let failure = classify::route(&RouteError::Temporary(text), &queue.settings);
+                // The cache has asked a second node, if there is one.
+                let is_unconfirmed = !queue.shared.routing.has_peers();
+                let path = DeliveryPath { dlv_type: "smtp", is_unconfirmed, ..Default::default() };
+                (Duration::ZERO, Found::Failure(failure, Box::new(path)))
             }
-            this.pump(ctx);
-        }));
-    }
-
-    /// Moves all mail, including messages that are not yet due, to the rollup's queue.
-    fn move_to_rollup(&mut self, rollup: String, ctx: &mut Context<Self>) {
-        let to = rollup.clone();
-        let sweep = Sweep::to_rollup(
-            rollup,
-            Arc::clone(&self.shared.store),
-            Arc::clone(&self.config),
-            Arc::clone(&self.settings),
-            self.queue.clone(),
-        );
-        self.sessions.close_idle(Duration::ZERO, monotonic());
-        self.move_all(sweep, format!("to the queue of {to}"), ctx);
+        };
+        *self = Self { check_at: Some(monotonic() + valid_for), is_resolving: false };
+        found
     }
 }
