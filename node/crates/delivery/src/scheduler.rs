@@ -1,6 +1,6 @@
 //! The scheduler actor, one per node, which starts a destination for each queue that has work due.
 //!
-//! It owns the sets of active and paused queues. Due times are kept in `DueQueues`, which outlives
+//! It owns the set of active queues. Due times are kept in `DueQueues`, which outlives
 //! the actor. It handles [`NewWork`], [`Idle`], `SettingsChanged` and `RetryNow`, and sends
 //! [`FromScheduler`] to destinations.
 
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use actix::{Actor, Addr, AsyncContext as _, Context, Handler, SpawnHandle};
 use convoy_base::clock::{Instant, Timestamp, monotonic};
-use convoy_base::id::{GroupId, QueueName};
+use convoy_base::id::QueueName;
 use convoy_base::serial::{Part, Scope};
 use convoy_state::meta::queue_pattern::{PauseMatcher, QueuePattern};
 use convoy_state::meta::throttle::ThrottleTarget;
@@ -62,8 +62,6 @@ pub(crate) struct Scheduler {
     live: HashMap<QueueName, ActiveDestination>,
     /// The number of destinations started so far.
     started: u64,
-    /// Queues that have work and are paused.
-    parked: HashSet<QueueName>,
     /// Whether some destination still has to be sent a `Refresh`.
     must_refresh: bool,
     /// When to next check for destinations that have died.
@@ -73,30 +71,25 @@ pub(crate) struct Scheduler {
 
 impl Scheduler {
     pub(crate) fn new(shared: Arc<SharedContext>) -> Self {
-        let (live, parked) = (HashMap::new(), HashSet::new());
-        Self {
-            shared,
-            live,
-            started: 0,
-            parked,
-            must_refresh: false,
-            next_watch: monotonic(),
-            timer: None,
-        }
-    }
-
-    fn led(&self) -> Vec<GroupId> {
-        self.shared.store.source.led().into_iter().map(|(group, _)| group).collect()
+        let (live, next_watch) = (HashMap::new(), monotonic());
+        Self { shared, live, started: 0, must_refresh: false, next_watch, timer: None }
     }
 
     /// Makes the queues due immediately, to be read from their beginning in all partitions that
     /// this node leads.
     fn retry_now(&self, queues: impl IntoIterator<Item = QueueName>) {
-        let groups = self.led();
+        let groups: Vec<_> = self.shared.store.source.led().iter().map(|it| it.0).collect();
         let mut due_queues = self.shared.schedule.due_queues.lock();
         for queue in queues {
             due_queues.retry_now(&queue, &groups);
         }
+    }
+
+    /// Retries the queues that are checked out but have no destination: those that were paused when
+    /// they came due, and those that an earlier scheduler had started.
+    fn retry_unattended(&self) {
+        let taken = self.shared.schedule.due_queues.lock().taken();
+        self.retry_now(taken.into_iter().filter(|queue| !self.live.contains_key(queue)));
     }
 
     /// Starts or wakes the destinations of all queues that are due.
@@ -113,49 +106,25 @@ impl Scheduler {
         }
         let due = self.shared.schedule.due_queues.lock().take_due(Timestamp::now(), START_MAX);
         let held = PauseMatcher::new(&self.shared.store.pause_rules.borrow());
-        let mut again = Vec::new();
+        let mut is_full = false;
         for (queue, rest) in due {
-            if held.paused_by(&queue).is_some() && !self.live.contains_key(&queue) {
-                self.parked.insert(queue);
-            } else if let Err(rest) = self.dispatch(&queue, rest, ctx) {
-                again.push((queue, rest));
-            }
-        }
-        let full = !again.is_empty();
-        if full {
-            // A failed send may mean that a destination has died, so check soon.
-            self.next_watch = now;
-        }
-        let mut due_queues = self.shared.schedule.due_queues.lock();
-        for (queue, rest) in again {
+            let Some(live) = self.live.get_mut(&queue) else {
+                // A paused queue stays checked out until the pause rules change.
+                if held.paused_by(&queue).is_none() {
+                    self.start(&queue, rest, ctx);
+                }
+                continue;
+            };
             for (group, due) in rest.due {
-                due_queues.add_work(&queue, group, due);
+                if !live.send(FromScheduler::Work { group, due, arrivals: None }) {
+                    self.shared.schedule.due_queues.lock().add_work(&queue, group, due);
+                    // A failed send may mean that the destination has died, so check soon.
+                    (is_full, self.next_watch) = (true, now);
+                }
             }
         }
-        let next = due_queues.next();
-        drop(due_queues);
-        self.arm_timer(next, full, ctx);
-    }
-
-    /// Hands work to the queue's destination, starting one if needed. Returns the work that did not
-    /// fit in its mailbox.
-    fn dispatch(
-        &mut self,
-        queue: &QueueName,
-        mut rest: QueueSchedule,
-        ctx: &Context<Self>,
-    ) -> Result<(), QueueSchedule> {
-        let Some(live) = self.live.get_mut(queue) else {
-            self.start(queue, rest, ctx);
-            return Ok(());
-        };
-        while let Some((group, due)) = rest.due.pop_first() {
-            if !live.send(FromScheduler::Work { group, due, arrivals: None }) {
-                rest.due.insert(group, due);
-                return Err(rest);
-            }
-        }
-        Ok(())
+        let next = self.shared.schedule.due_queues.lock().next();
+        self.arm_timer(next, is_full, ctx);
     }
 
     /// Forwards due work directly to a running destination. Returns false if the work must go
@@ -238,10 +207,7 @@ impl Actor for Scheduler {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(256);
-        // After a restart, recheck the queues that the previous scheduler had handed to
-        // destinations.
-        let taken = self.shared.schedule.due_queues.lock().taken();
-        self.retry_now(taken);
+        self.retry_unattended();
         self.run(ctx);
     }
 }
@@ -291,10 +257,9 @@ impl Handler<SettingsChanged> for Scheduler {
 
     fn handle(&mut self, _: SettingsChanged, ctx: &mut Self::Context) {
         self.refresh();
-        let mut free = self.shared.schedule.due_queues.lock().with_paused_jobs();
-        let parked = std::mem::take(&mut self.parked);
-        free.extend(parked);
-        self.retry_now(free);
+        let with_paused = self.shared.schedule.due_queues.lock().with_paused_jobs();
+        self.retry_now(with_paused);
+        self.retry_unattended();
         self.run(ctx);
     }
 }

@@ -21,14 +21,7 @@ const EXTRA_ROWS_MAX: usize = 4096;
 /// that is still due.
 const PAUSED_MAX: usize = 4096;
 
-/// When a partition next has rows to read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum NextRead {
-    At(Timestamp),
-    Never,
-}
-
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Cursor {
     /// The read position. All earlier rows have been handed out, and possibly some recipients of
     /// the message at this position.
@@ -38,7 +31,8 @@ struct Cursor {
     seen: DueCursor,
     /// Recipients of paused jobs that are due at the time of `from` or later. Reads skip them.
     paused: HashMap<Key, Timestamp>,
-    more: NextRead,
+    /// When the partition next has rows to read.
+    more: Option<Timestamp>,
     /// Extra rows to request, because the last page held only one message and not all of its
     /// recipients.
     extra: usize,
@@ -131,7 +125,7 @@ impl QueueReader {
     pub(crate) fn requests(&mut self, now: Timestamp, rows: usize) -> Vec<DuePageRequest> {
         let mut requests = Vec::new();
         for (group, cursor) in &mut self.cursors {
-            if matches!(cursor.more, NextRead::At(at) if at <= now) {
+            if cursor.more.is_some_and(|at| at <= now) {
                 cursor.noted = None;
                 let limit = rows + cursor.extra + cursor.paused_ahead();
                 requests.push(DuePageRequest { group: *group, from: cursor.from, limit });
@@ -149,7 +143,7 @@ impl QueueReader {
             // during the read, the node has become leader again, so keep the cursor; otherwise
             // remove it.
             match cursor.noted.take() {
-                Some(work) => cursor.more = NextRead::At(work.at),
+                Some(work) => cursor.more = Some(work.at),
                 None => _ = self.cursors.remove(&page.request.group),
             }
             return Vec::new();
@@ -231,12 +225,12 @@ impl QueueReader {
 
     /// The earliest time at which there is more to read.
     pub(crate) fn next(&self) -> Option<Timestamp> {
-        self.cursors.values().filter_map(|cursor| cursor.next()).min()
+        self.cursors.values().filter_map(|cursor| cursor.more).min()
     }
 
     /// Per partition, the earliest time at which there is more to read.
     pub(crate) fn due_times(&self) -> BTreeMap<GroupId, Timestamp> {
-        self.cursors.iter().filter_map(|(group, cursor)| Some((*group, cursor.next()?))).collect()
+        self.cursors.iter().filter_map(|(group, cursor)| Some((*group, cursor.more?))).collect()
     }
 }
 
@@ -288,21 +282,7 @@ const fn start_of((message, _): &Key, due: Timestamp) -> DueCursor {
 
 impl Cursor {
     fn new(from: DueCursor) -> Self {
-        Self {
-            from,
-            seen: DueCursor::default(),
-            paused: HashMap::new(),
-            more: NextRead::Never,
-            extra: 0,
-            noted: None,
-        }
-    }
-
-    const fn next(&self) -> Option<Timestamp> {
-        match self.more {
-            NextRead::At(at) => Some(at),
-            NextRead::Never => None,
-        }
+        Self { from, ..Self::default() }
     }
 
     /// How many paused recipients lie at or after the cursor and will appear in the next pages.
@@ -319,10 +299,7 @@ impl Cursor {
 
     fn add_work(&mut self, work: DueCursor) {
         self.noted = Some(self.noted.map_or(work, |noted| noted.min(work)));
-        self.more = match self.more {
-            NextRead::At(at) => NextRead::At(at.min(work.at)),
-            NextRead::Never => NextRead::At(work.at),
-        };
+        self.more = Some(self.more.map_or(work.at, |at| at.min(work.at)));
     }
 
     fn advance(&mut self, page: &Page, nothing_new: bool) {
@@ -339,8 +316,7 @@ impl Cursor {
         }
         if !page.is_full() {
             let noted = self.noted.map(|noted| noted.at);
-            let next = [page.later, noted].into_iter().flatten().min();
-            self.more = next.map_or(NextRead::Never, NextRead::At);
+            self.more = page.later.into_iter().chain(noted).min();
         }
     }
 }

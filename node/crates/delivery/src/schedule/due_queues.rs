@@ -24,6 +24,11 @@ pub(crate) struct QueueSchedule {
 }
 
 impl QueueSchedule {
+    fn add_work(&mut self, group: GroupId, due: Timestamp) {
+        let known = self.due.entry(group).or_insert(due);
+        *known = due.min(*known);
+    }
+
     /// When the scheduler should next start the queue.
     fn next_start(&self) -> Option<Timestamp> {
         self.due.values().min().map(|due| self.not_before.max(*due))
@@ -43,10 +48,7 @@ pub(crate) struct DueQueues {
 impl DueQueues {
     /// Records that `queue` has work in `group` that is due at `due`.
     pub(crate) fn add_work(&mut self, queue: &QueueName, group: GroupId, due: Timestamp) {
-        self.change(queue, |rest| {
-            let known = rest.due.entry(group).or_insert(due);
-            *known = due.min(*known);
-        });
+        self.change(queue, |rest| rest.add_work(group, due));
     }
 
     /// Checks a queue back in when its destination stops; `rest` is the remaining work. A queue
@@ -55,10 +57,7 @@ impl DueQueues {
         self.taken.remove(queue);
         self.change(queue, |known| {
             let noted = std::mem::replace(known, rest);
-            for (group, due) in noted.due {
-                let known = known.due.entry(group).or_insert(due);
-                *known = due.min(*known);
-            }
+            noted.due.into_iter().for_each(|(group, due)| known.add_work(group, due));
         });
         let empty = |rest: &QueueSchedule| rest.due.is_empty() && !rest.has_paused;
         if self.queues.get(queue).is_some_and(empty) {
@@ -66,7 +65,7 @@ impl DueQueues {
         }
     }
 
-    /// The queues that are currently checked out. A restarted scheduler must recheck them.
+    /// The queues that are currently checked out.
     pub(crate) fn taken(&self) -> Vec<QueueName> {
         self.taken.iter().cloned().collect()
     }
