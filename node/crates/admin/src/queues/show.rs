@@ -11,7 +11,6 @@ use convoy_schema::backlog::QueueState;
 use convoy_schema::idn;
 use convoy_state::activity::{Activity, Event, EventKind};
 use convoy_state::meta::queue_pattern::{PauseMatcher, QueuePattern, matches};
-use convoy_state::model::QueueStats;
 use tonic::Status;
 
 use super::advice::{advise, queued_replies};
@@ -20,6 +19,7 @@ use super::filter::queues_or_all;
 use super::listed::Listed;
 use super::oldest;
 use super::selection::Selection;
+use super::state::cause::earlier;
 use super::state::{self, Effort};
 use super::why::PauseIndex;
 use crate::cluster::members::Leaders;
@@ -27,27 +27,21 @@ use crate::ports::Ports;
 use crate::rpc::fan_out::{self, Scope};
 use crate::rpc::reply::{Stream, stream};
 
-/// One queue's contents and delivery activity.
-struct QueueSummary {
-    name: QueueName,
-    figures: QueueStats,
-    activity: Activity,
-    /// Whether none of its recipients is due, now or later.
-    is_on_hold: bool,
-}
+/// The rows of queues, as nodes send them to each other: with all events, and with both the
+/// queue's retry time and the first due time of its recipients.
+type Rows = BTreeMap<QueueName, proto::QueueRow>;
 
 /// Number of events kept per queue when the nodes' rows are merged. If a single node reports more
 /// events, its number is used instead.
 const MAX_EVENTS: usize = 10;
 
-/// The matching queues, summed over the nodes in `scope` and sorted by name, and the nodes that did
-/// not respond.
+/// The matching queues, summed over the nodes in `scope`, and the nodes that did not respond.
 async fn summaries(
     ports: &Ports,
     scope: Scope,
     pattern: &str,
     wanted: impl Fn(&QueueName) -> bool,
-) -> (Vec<QueueSummary>, Vec<proto::Missing>) {
+) -> (Rows, Vec<proto::Missing>) {
     let request = proto::QueuesRequest {
         pattern: pattern.to_owned(),
         unfiltered: true,
@@ -60,137 +54,80 @@ async fn summaries(
         async move { fan_out::collect(peer.queues(request).await?.into_inner()).await }
     });
     ports.queue.counted().await;
-    let own = local_summaries(ports, &wanted);
+    let mut all = local_rows(ports, &wanted);
     let (others, missing) = others.await;
     let missing = leaders.gaps(ports, missing).await;
-    if others.is_empty() {
-        return (own, missing);
-    }
-    let mut all: BTreeMap<QueueName, QueueSummary> =
-        own.into_iter().map(|queue| (queue.name.clone(), queue)).collect();
-    for (_, items) in others {
-        let rows = items.into_iter().filter_map(|item| match item.item? {
-            proto::queue_item::Item::Row(row) => Some(of_row(row)),
-            proto::queue_item::Item::End(_) => None,
-        });
-        for queue in rows.filter(|queue| wanted(&queue.name)) {
-            match all.entry(queue.name.clone()) {
-                std::collections::btree_map::Entry::Vacant(free) => drop(free.insert(queue)),
-                std::collections::btree_map::Entry::Occupied(mut known) => {
-                    known.get_mut().add(queue);
-                }
-            }
-        }
-    }
-    (all.into_values().collect(), missing)
-}
-
-/// Converts a queue row received from another node.
-fn of_row(row: proto::QueueRow) -> QueueSummary {
-    let given = |ms: u64| (ms > 0).then_some(Timestamp(ms));
-    let event = |event: proto::QueueEvent| Event {
-        kind: match event.kind() {
-            proto::EventKind::Unspecified | proto::EventKind::QueueEvent => EventKind::Queue,
-            proto::EventKind::RecipientEvent => EventKind::Recipient,
-            proto::EventKind::ModeEvent => EventKind::Mode,
-        },
-        at: Timestamp(event.at_ms),
-        text: event.text,
-    };
-    // Parsing a queue name cannot fail.
-    let Ok(name) = row.name.parse::<QueueName>();
-    QueueSummary {
-        name,
-        figures: QueueStats {
-            recipients: row.recipients,
-            bytes: row.bytes,
-            next_due: given(row.next_due_ms),
-        },
-        activity: Activity {
-            connections: row.connections,
-            retry_at: given(row.retry_ms),
-            next_due: None,
-            last_error: given(row.last_error_ms).map(|at| (at, row.last_error)),
-            events: row.events.into_iter().map(event).collect(),
-        },
-        is_on_hold: row.on_hold,
-    }
-}
-
-impl QueueSummary {
-    /// Whether no recipient is due. This is also true for a node that has none of the queue's
-    /// recipients, so that such a node does not change the result when summaries are merged.
-    const fn has_none_due(&self) -> bool {
-        self.is_on_hold || self.figures.recipients == 0
-    }
-
-    /// Merges in another node's part of the same queue.
-    fn add(&mut self, other: Self) {
-        self.is_on_hold = self.has_none_due() && other.has_none_due();
-        add(&mut self.figures, other.figures);
-        let (own, other) = (&mut self.activity, other.activity);
-        own.connections += other.connections;
-        own.retry_at = match (own.retry_at, other.retry_at) {
-            (Some(one), Some(another)) => Some(one.min(another)),
-            (one, another) => one.or(another),
-        };
-        if other.last_error.as_ref().map(|(at, _)| *at) > own.last_error.as_ref().map(|(at, _)| *at)
-        {
-            own.last_error = other.last_error;
-        }
-        let most = MAX_EVENTS.max(own.events.len()).max(other.events.len());
-        own.events.extend(other.events);
-        own.events.sort_by_key(|event| event.at);
-        // Every node reports each mode change, so remove the duplicates.
-        own.events.dedup_by(|one, other| one.kind == EventKind::Mode && one == other);
-        let surplus = own.events.len().saturating_sub(most);
-        own.events.drain(..surplus);
-    }
-}
-
-/// This node's queues that hold recipients or have delivery activity, sorted by name.
-fn local_summaries(ports: &Ports, wanted: impl Fn(&QueueName) -> bool) -> Vec<QueueSummary> {
-    let mut activity = ports.delivery.activity();
-    let mut figures: BTreeMap<QueueName, QueueStats> = BTreeMap::new();
-    for (name, more) in ports.queue.queues() {
+    for item in others.into_iter().flat_map(|(_, items)| items) {
+        let Some(proto::queue_item::Item::Row(row)) = item.item else { continue };
+        let Ok(name) = row.name.parse::<QueueName>();
         if wanted(&name) {
-            add(figures.entry(name).or_default(), more);
+            add(all.entry(name).or_default(), row);
         }
     }
-    for name in activity.keys().filter(|name| wanted(name)) {
-        figures.entry(name.clone()).or_default();
+    (all, missing)
+}
+
+/// Adds another part of the same queue.
+fn add(sum: &mut proto::QueueRow, part: proto::QueueRow) {
+    // A part without recipients says nothing about whether any is due.
+    let has_none_due = |row: &proto::QueueRow| row.on_hold || row.recipients == 0;
+    sum.on_hold = has_none_due(sum) && has_none_due(&part) && sum.recipients + part.recipients > 0;
+    sum.recipients += part.recipients;
+    sum.bytes += part.bytes;
+    sum.connections += part.connections;
+    sum.next_due_ms = earlier(sum.next_due_ms, part.next_due_ms);
+    sum.retry_ms = earlier(sum.retry_ms, part.retry_ms);
+    if part.last_error_ms > sum.last_error_ms {
+        (sum.last_error, sum.last_error_ms) = (part.last_error, part.last_error_ms);
     }
-    let modes = Modes::new(ports);
-    figures
-        .into_iter()
-        .map(|(name, mut figures)| {
-            let mut activity = activity.remove(&name).unwrap_or_default();
-            // A reply to one recipient is no error of the queue, unless it has caused back-off.
-            if let Some(cause) = modes.backoff(&name).and_then(Backoff::into_reply)
-                && activity.last_error.as_ref().is_none_or(|(at, _)| *at < cause.0)
-            {
-                activity.last_error = Some(cause);
-            }
+    let most = MAX_EVENTS.max(sum.events.len()).max(part.events.len());
+    sum.events.extend(part.events);
+    sum.events.sort_by_key(|event| event.at_ms);
+    // Every node reports each mode change, so remove the duplicates.
+    sum.events.dedup_by(|one, other| one.kind() == proto::EventKind::ModeEvent && one == other);
+    sum.events.drain(..sum.events.len().saturating_sub(most));
+}
+
+/// This node's queues that hold recipients or have delivery activity.
+fn local_rows(ports: &Ports, wanted: impl Fn(&QueueName) -> bool) -> Rows {
+    let (mut activity, modes) = (ports.delivery.activity(), Modes::new(ports));
+    let active = activity.keys().filter(|name| wanted(name));
+    let mut all: Rows = active.map(|name| (name.clone(), proto::QueueRow::default())).collect();
+    let ms = |at: Option<Timestamp>| at.map_or(0, Timestamp::as_millis);
+    for (name, stats) in ports.queue.queues().into_iter().filter(|(name, _)| wanted(name)) {
+        let row = all.entry(name).or_default();
+        row.recipients += stats.recipients;
+        row.bytes += stats.bytes;
+        row.next_due_ms = earlier(row.next_due_ms, ms(stats.next_due));
+    }
+    for (name, row) in &mut all {
+        let Activity { connections, retry_at, next_due, last_error, events } =
+            activity.remove(name).unwrap_or_default();
+        // A reply to one recipient is no error of the queue, unless it has caused back-off.
+        let errors =
+            modes.backoff(name).and_then(Backoff::into_reply).into_iter().chain(last_error);
+        let (at, text) = errors.max_by_key(|(at, _)| *at).unwrap_or_default();
+        (row.last_error, row.last_error_ms) = (text, at.as_millis());
+        (row.connections, row.retry_ms) = (connections, ms(retry_at));
+        row.events = events.into_iter().map(event).collect();
+        if row.recipients > 0 {
             // The store's due time may belong to a recipient that has since been tried, so prefer
             // the due time from the delivery engine.
-            if figures.recipients > 0 {
-                let scheduled = activity.next_due.or_else(|| ports.delivery.next_due(&name));
-                figures.next_due = scheduled.or(figures.next_due);
-            }
-            let is_on_hold = figures.recipients > 0 && ports.delivery.is_on_hold(&name);
-            QueueSummary { name, figures, activity, is_on_hold }
-        })
-        .collect()
+            let scheduled = next_due.or_else(|| ports.delivery.next_due(name));
+            row.next_due_ms = scheduled.map_or(row.next_due_ms, |at| at.as_millis().max(1));
+            row.on_hold = ports.delivery.is_on_hold(name);
+        }
+    }
+    all
 }
 
-/// Adds the totals of another partition.
-fn add(sum: &mut QueueStats, more: QueueStats) {
-    sum.recipients += more.recipients;
-    sum.bytes += more.bytes;
-    sum.next_due = match (sum.next_due, more.next_due) {
-        (Some(one), Some(other)) => Some(one.min(other)),
-        (one, other) => one.or(other),
+fn event(Event { kind, at, text }: Event) -> proto::QueueEvent {
+    let kind = match kind {
+        EventKind::Queue => proto::EventKind::QueueEvent,
+        EventKind::Recipient => proto::EventKind::RecipientEvent,
+        EventKind::Mode => proto::EventKind::ModeEvent,
     };
+    proto::QueueEvent { kind: kind.into(), at_ms: at.as_millis(), text }
 }
 
 /// Sorts the rows by name or in descending size, and truncates them to `most` (0 keeps all).
@@ -282,9 +219,9 @@ pub(crate) async fn with_states(
         summaries(ports, scope, &selection.enclosing(), |name| selection.matches(name)).await;
     let rows = all
         .into_iter()
-        .map(|queue| {
-            let paused = paused_by(&queue.name).is_some();
-            proto::QueueRow { paused, ..queue_row(queue, &modes, request, now) }
+        .map(|(name, row)| {
+            let (paused, backoff) = (paused_by(&name).is_some(), modes.backoff(&name));
+            proto::QueueRow { name: name.to_string(), paused, ..shown(row, backoff, request, now) }
         })
         .filter(|row| wants_queue(request, row))
         .collect();
@@ -331,68 +268,32 @@ fn add_advice_and_pauses(
     }
 }
 
-fn queue_row(
-    queue: QueueSummary,
-    modes: &Modes,
+/// Adds the queue's mode to its row, and leaves out what the request does not ask for.
+fn shown(
+    mut row: proto::QueueRow,
+    backoff: Option<Backoff>,
     request: &proto::QueuesRequest,
     now: Timestamp,
 ) -> proto::QueueRow {
-    let QueueSummary { name, figures, activity, is_on_hold } = queue;
-    let backoff = modes.backoff(&name);
-    let idle = activity.connections == 0;
-    let next_due = figures.next_due.filter(|due| idle && *due > now);
-    let retry_at = activity.retry_at;
-    let (error_at, last_error) = activity.last_error.unwrap_or_default();
-    proto::QueueRow {
-        recipients: figures.recipients,
-        bytes: figures.bytes,
-        connections: activity.connections,
-        mode: match &backoff {
-            Some(_) => proto::QueueMode::Backoff,
-            None => proto::QueueMode::Normal,
-        }
-        .into(),
-        mode_since_ms: backoff.as_ref().map_or(0, |backoff| backoff.since.as_millis()),
-        mode_until_ms: backoff.as_ref().and_then(|b| b.until).map_or(0, Timestamp::as_millis),
-        mode_reason: backoff.map(|backoff| backoff.reason).unwrap_or_default(),
-        retry_ms: match request.unfiltered {
-            true => retry_at,
-            false => retry_at.or(next_due),
-        }
-        .map_or(0, Timestamp::as_millis),
-        next_due_ms: match request.unfiltered {
-            true => figures.next_due,
-            false => next_due.filter(|_| retry_at.is_none()),
-        }
-        .map_or(0, Timestamp::as_millis),
-        last_error,
-        last_error_ms: error_at.as_millis(),
-        events: activity
-            .events
-            .into_iter()
-            .filter(|event| match event.kind {
-                EventKind::Queue => true,
-                EventKind::Recipient => !request.no_recipient_events,
-                EventKind::Mode => request.mode_events,
-            })
-            .map(|event| proto::QueueEvent {
-                kind: event_kind(event.kind).into(),
-                at_ms: event.at.as_millis(),
-                text: event.text,
-            })
-            .collect(),
-        name: name.to_string(),
-        on_hold: is_on_hold && figures.recipients > 0,
-        ..proto::QueueRow::default()
+    row.set_mode(proto::QueueMode::Normal);
+    if let Some(Backoff { since, until, reason }) = backoff {
+        row.set_mode(proto::QueueMode::Backoff);
+        (row.mode_since_ms, row.mode_reason) = (since.as_millis(), reason);
+        row.mode_until_ms = until.map_or(0, Timestamp::as_millis);
     }
-}
-
-const fn event_kind(kind: EventKind) -> proto::EventKind {
-    match kind {
-        EventKind::Queue => proto::EventKind::QueueEvent,
-        EventKind::Recipient => proto::EventKind::RecipientEvent,
-        EventKind::Mode => proto::EventKind::ModeEvent,
+    row.events.retain(|event| match event.kind() {
+        proto::EventKind::Unspecified | proto::EventKind::QueueEvent => true,
+        proto::EventKind::RecipientEvent => !request.no_recipient_events,
+        proto::EventKind::ModeEvent => request.mode_events,
+    });
+    if !request.unfiltered {
+        // An idle queue without a retry time of its own shows that of its first recipient.
+        if row.retry_ms > 0 || row.connections > 0 || row.next_due_ms <= now.as_millis() {
+            row.next_due_ms = 0;
+        }
+        row.retry_ms = row.retry_ms.max(row.next_due_ms);
     }
+    row
 }
 
 fn wants_queue(request: &proto::QueuesRequest, row: &proto::QueueRow) -> bool {
@@ -440,18 +341,14 @@ pub(crate) async fn list_domains(
     };
     let mut rows: BTreeMap<String, proto::DomainRow> = BTreeMap::new();
     let (all, missing) = summaries(ports, scope, "", wanted).await;
-    for queue in all {
-        let row = rows.entry(queue.name.domain.clone()).or_insert_with(|| proto::DomainRow {
-            name: queue.name.domain.clone(),
-            ..proto::DomainRow::default()
-        });
-        row.recipients += queue.figures.recipients;
-        row.bytes += queue.figures.bytes;
-        row.connections += queue.activity.connections;
-        if let Some((at, error)) = queue.activity.last_error
-            && at.as_millis() >= row.last_error_ms
-        {
-            (row.last_error, row.last_error_ms) = (error, at.as_millis());
+    for (QueueName { domain: name, .. }, queue) in all {
+        let new = proto::DomainRow { name: name.clone(), ..proto::DomainRow::default() };
+        let row = rows.entry(name).or_insert(new);
+        row.recipients += queue.recipients;
+        row.bytes += queue.bytes;
+        row.connections += queue.connections;
+        if queue.last_error_ms >= row.last_error_ms {
+            (row.last_error, row.last_error_ms) = (queue.last_error, queue.last_error_ms);
         }
     }
     let rows = rows
@@ -485,19 +382,17 @@ pub(crate) async fn list_vmtas(
 ) -> Listed<proto::VmtaRow> {
     let mut rows: BTreeMap<String, proto::VmtaRow> = BTreeMap::new();
     let mut all_recipients = 0;
-    let holding = |q: &QueueSummary| q.figures.recipients > 0 || q.activity.connections > 0;
-    let (all, missing) = summaries(ports, scope, "", |_| true).await;
-    for queue in all.into_iter().filter(holding) {
-        all_recipients += queue.figures.recipients;
-        let row = rows.entry(queue.name.vmta.clone()).or_insert_with(|| proto::VmtaRow {
-            name: queue.name.vmta.clone(),
-            ..proto::VmtaRow::default()
-        });
+    let (mut all, missing) = summaries(ports, scope, "", |_| true).await;
+    all.retain(|_, queue| queue.recipients > 0 || queue.connections > 0);
+    for (QueueName { vmta: name, .. }, queue) in all {
+        all_recipients += queue.recipients;
+        let new = proto::VmtaRow { name: name.clone(), ..proto::VmtaRow::default() };
+        let row = rows.entry(name).or_insert(new);
         // Within a virtual MTA, each queue is one domain.
         row.domains += 1;
-        row.recipients += queue.figures.recipients;
-        row.bytes += queue.figures.bytes;
-        row.connections += queue.activity.connections;
+        row.recipients += queue.recipients;
+        row.bytes += queue.bytes;
+        row.connections += queue.connections;
     }
     let rows = rows.into_values().map(|row| proto::VmtaRow { all_recipients, ..row }).collect();
     let size = |row: &proto::VmtaRow| (row.recipients, row.bytes);

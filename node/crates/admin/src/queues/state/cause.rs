@@ -61,6 +61,6 @@ pub(super) fn is_same(one: &Waiting, other: &Waiting) -> bool {
 }
 
 /// The earlier of two times, of which 0 stands for none.
-pub(super) fn earlier(one_ms: u64, other_ms: u64) -> u64 {
+pub(crate) fn earlier(one_ms: u64, other_ms: u64) -> u64 {
     [one_ms, other_ms].into_iter().filter(|ms| *ms > 0).min().unwrap_or(0)
 }
