@@ -267,6 +267,11 @@ impl FakeQueue {
                         waiting.due = result.next_due;
                         waiting.attempts += u32::from(result.counts_as_attempt);
                         waiting.last = Some(result.outcome.clone());
+                        let is_limited =
+                            result.reason.is_some_and(convoy_message::Reason::is_limited);
+                        waiting.limited_deferrals +=
+                            u32::from(is_limited && result.counts_as_attempt);
+                        waiting.reason = result.reason;
                         waiting.postponed_for.clone_from(&result.postponed_for);
                     }
                     if let Some(queue) = &result.moved_to {
@@ -586,16 +591,8 @@ impl Message<'_> {
             }
         };
         let recipients: Vec<_> = self.to.iter().map(recipient).collect();
-        let waiting = |recipient| OpenRecipient {
-            recipient,
-            due: received_at,
-            attempts: 0,
-            first_attempt_at: None,
-            last: None,
-            postponed_for: None,
-            held: false,
-            unknown: None,
-            priority: convoy_message::priority::DEFAULT,
+        let waiting = |recipient| {
+            OpenRecipient::new(recipient, received_at, convoy_message::priority::DEFAULT)
         };
         let count = u16::try_from(recipients.len()).unwrap();
         let id = MessageId::new(received_at, u128::from(locator.index));

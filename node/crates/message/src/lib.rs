@@ -20,6 +20,7 @@ pub mod learning;
 pub mod loose_address;
 pub mod outcome;
 pub mod priority;
+mod reason;
 pub mod received;
 pub mod record;
 pub mod reply_urls;
@@ -40,6 +41,7 @@ pub use self::envelope::{
     TlsInfo,
 };
 pub use self::outcome::{Class, Outcome, Status};
+pub use self::reason::Reason;
 pub use self::record::{Record, RecordType, ReportFields};
 pub use self::schedule::{Schedule, ScheduleState, Span};
 pub use self::tls_incompatibility::TlsIncompatibility;

@@ -12,7 +12,7 @@ use convoy_base::id::MessageId;
 use crate::annotation::SentCopy;
 use crate::learning::Learned;
 use crate::signal::{Harm, Signal};
-use crate::{Class, Envelope, Origin, Outcome, TlsInfo, status};
+use crate::{Class, Envelope, Origin, Outcome, Reason, TlsInfo, status};
 
 /// The kind of event, `type` in an accounting file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -197,6 +197,8 @@ pub struct Record {
     pub reply_cause: String,
     /// Whose mail that failure is about, if its reply says so.
     pub reply_scope: String,
+    /// Convoy's reason for the outcome.
+    pub reason: Option<Reason>,
 }
 
 /// The accounting fields that only inbound bounces and complaints have.
@@ -276,6 +278,7 @@ impl Record {
             transactional: false,
             reply_cause: String::new(),
             reply_scope: String::new(),
+            reason: None,
         }
     }
 

@@ -78,6 +78,8 @@ pub enum Feature {
     PauseNotes,
     /// The diversions of pools around blocked members.
     PoolRouting,
+    /// The reason of a recipient's last outcome as a type, and the count of its limited deferrals.
+    Reasons,
     /// The secrets for the tokens in unsubscribe links and `X-Convoy-Ref`.
     RecipientTokens,
     /// The waves of refusals, and the calls with which nodes recognise them.
@@ -196,7 +198,7 @@ impl Feature {
             | Self::SkippedEvents
             | Self::SuppressionDomains
             | Self::TenantActions => 5,
-            Self::OperatorCopies | Self::OutcomeLimits => 6,
+            Self::OperatorCopies | Self::OutcomeLimits | Self::Reasons => 6,
         }
     }
 

@@ -11,13 +11,14 @@ mod ids;
 mod origin;
 pub(crate) mod postponed;
 pub(crate) mod priority;
+pub(crate) mod reason;
 mod record;
 pub(crate) mod sent_copy;
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, NodeId};
-use convoy_message::{Class, Outcome, Status};
+use convoy_message::{Class, Outcome, Reason, Status};
 use convoy_schema::storage as proto;
 use prost::Message as _;
 
@@ -112,6 +113,7 @@ pub fn report(r: &AttemptReport, notice: Option<proto::Submit>) -> proto::Report
         counts_as_attempt: r.counts_as_attempt,
         record: r.record.clone(),
         moved_to: r.moved_to.as_ref().map(queue_name),
+        reason: (r.outcome.class == Class::Deferred).then(|| reason::encode(r.reason)),
     };
     proto::Report {
         message: Some(position(r.locator)),
@@ -184,13 +186,24 @@ pub fn operation(operation: &Operation) -> proto::Operation {
 /// Decodes the state of an open recipient.
 pub fn read_waiting(recipient: u16, row: proto::RecipientRow) -> Result<OpenRecipient> {
     let mut last = row.last.map(read_outcome).transpose()?;
+    let postponed_for = last.as_mut().and_then(|last| postponed::take_note(&mut last.reason));
+    let (reason, limited_deferrals) = match &row.reason {
+        Some(stored) => (reason::decode(stored), row.limited_deferrals),
+        // An older row has no count, so all attempts count if the last one does.
+        None => match last.as_ref().and_then(reason::of_older_row) {
+            found if found.is_some_and(Reason::is_limited) => (found, row.attempts),
+            found => (found, 0),
+        },
+    };
     Ok(OpenRecipient {
         recipient,
         due: Timestamp(row.due),
         attempts: row.attempts,
         first_attempt_at: row.first_attempt_at.map(Timestamp),
-        postponed_for: last.as_mut().and_then(|last| postponed::take_note(&mut last.reason)),
         last,
+        reason,
+        limited_deferrals,
+        postponed_for,
         held: row.held,
         priority: Lane::from_stored(row.lane).priority(),
         unknown: row.unknown.map(|unknown| UnknownAttempt {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{Locator, NodeId, QueueName};
 use convoy_message::annotation::Annotation;
-use convoy_message::{Class, Envelope, Outcome, Outcomes, Recipient, Record, RequireTls};
+use convoy_message::{Class, Envelope, Outcome, Outcomes, Reason, Recipient, Record, RequireTls};
 
 /// A received message to be stored.
 #[derive(Clone, Debug)]
@@ -58,6 +58,10 @@ pub struct OpenRecipient {
     pub first_attempt_at: Option<Timestamp>,
     /// The result of the last attempt.
     pub last: Option<Outcome>,
+    /// The reason of `last`, if a later step depends on it.
+    pub reason: Option<Reason>,
+    /// How many attempts were deferred for a reason that [`Reason::is_limited`].
+    pub limited_deferrals: u32,
     /// What adaptive shaping has postponed the recipient for since `last`, such as `sender domain
     /// a.example`. If it is set, so is `last`.
     pub postponed_for: Option<String>,
@@ -70,6 +74,39 @@ pub struct OpenRecipient {
 }
 
 impl OpenRecipient {
+    /// A recipient that has had no attempt.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn new(recipient: u16, due: Timestamp, priority: u8) -> Self {
+        Self {
+            recipient,
+            due,
+            attempts: 0,
+            first_attempt_at: None,
+            last: None,
+            reason: None,
+            limited_deferrals: 0,
+            postponed_for: None,
+            held: false,
+            unknown: None,
+            priority,
+        }
+    }
+
+    /// The result that changes only the due time. `untried` makes the outcome if there is none yet.
+    #[doc(hidden)]
+    pub fn rescheduled(
+        &self,
+        due: Timestamp,
+        untried: impl FnOnce() -> Outcome,
+    ) -> RecipientResult {
+        RecipientResult {
+            reason: self.reason,
+            postponed_for: self.postponed_for.clone(),
+            ..RecipientResult::new(self.recipient, self.last.clone().unwrap_or_else(untried), due)
+        }
+    }
+
     /// Whether `outcome` is the last thing that has happened to the recipient.
     #[must_use]
     pub fn is_last(&self, outcome: &Outcome) -> bool {
@@ -209,6 +246,8 @@ pub struct RecipientResult {
     /// What happened. With `Class::Deferred` the recipient stays queued; the other classes finish
     /// it.
     pub outcome: Outcome,
+    /// Convoy's reason for the outcome.
+    pub reason: Option<Reason>,
     /// For a deferred recipient: when to retry.
     pub next_due: Timestamp,
     /// Whether the attempt got as far as this recipient's SMTP transaction, and so counts as an
@@ -223,6 +262,22 @@ pub struct RecipientResult {
 }
 
 impl RecipientResult {
+    /// A result that does not count as an attempt, and has no accounting record.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn new(recipient: u16, outcome: Outcome, next_due: Timestamp) -> Self {
+        Self {
+            recipient,
+            outcome,
+            reason: None,
+            next_due,
+            counts_as_attempt: false,
+            moved_to: None,
+            postponed_for: None,
+            record: None,
+        }
+    }
+
     /// The recipient's outcome as counters; a deferral counts only if it was an attempt.
     #[must_use]
     pub fn outcomes(&self) -> Outcomes {

@@ -95,6 +95,7 @@ pub fn result(recipient: u16, class: Class) -> RecipientResult {
     RecipientResult {
         recipient,
         outcome: outcome(class),
+        reason: None,
         next_due: Timestamp(1_000_000),
         counts_as_attempt: true,
         moved_to: None,

@@ -55,6 +55,8 @@ pub(crate) fn stored(n: u64, at_ms: u64) -> Stored {
         attempts: 0,
         first_attempt_at: None,
         last: None,
+        reason: None,
+        limited_deferrals: 0,
         postponed_for: None,
         held: false,
         unknown: None,

@@ -102,6 +102,8 @@ mod tests {
             attempts: 1,
             first_attempt_at: None,
             last: Some(local_outcome(Class::Deferred, Status(4, 7, 1), deferral_reason(first))),
+            reason: None,
+            limited_deferrals: 0,
             postponed_for: None,
             held: false,
             unknown: None,

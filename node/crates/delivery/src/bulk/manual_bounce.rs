@@ -108,15 +108,8 @@ impl Bouncer<'_> {
             keeps_history: self.store.source.keeps_history(),
         };
         let pending = |target: Target| {
-            let result = RecipientResult {
-                recipient: target.recipient,
-                outcome: self.outcome.clone(),
-                next_due: now,
-                counts_as_attempt: false,
-                moved_to: None,
-                postponed_for: None,
-                record: target.record.map(encode_record),
-            };
+            let result = RecipientResult::new(target.recipient, self.outcome.clone(), now);
+            let result = RecipientResult { record: target.record.map(encode_record), ..result };
             Pending { dsn: dsn_kind(&attempt, &result), result, row_for: None }
         };
         let pending: Vec<_> = targets.into_iter().map(pending).collect();

@@ -199,16 +199,9 @@ impl NoSourceScan {
             None if waiting.is_last(&self.outcome) => return None,
             None => self.outcome.clone(),
         };
-        let result = RecipientResult {
-            recipient: waiting.recipient,
-            record: None,
-            outcome,
-            // The recipient stays due; only the queue is deferred.
-            next_due: waiting.due,
-            counts_as_attempt: false,
-            moved_to,
-            postponed_for: None,
-        };
+        // The recipient stays due; only the queue is deferred.
+        let result = RecipientResult::new(waiting.recipient, outcome, waiting.due);
+        let result = RecipientResult { moved_to, ..result };
         Some(Pending { result, row_for: Some(waiting), dsn: None })
     }
 

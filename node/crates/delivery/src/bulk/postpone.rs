@@ -48,15 +48,8 @@ pub(crate) fn result(
     let shift = (1000 + waiting.due.0 % 1000 - due.0 % 1000) % 1000;
     let due = if waiting.attempts > 0 { Timestamp(due.0 + shift) } else { due };
     let untried = || classify::local_outcome(Class::Deferred, Status(4, 4, 5), "");
-    RecipientResult {
-        recipient: waiting.recipient,
-        outcome: waiting.last.clone().unwrap_or_else(untried),
-        next_due: due.min(end),
-        counts_as_attempt: false,
-        moved_to: None,
-        postponed_for: Some(subject.to_owned()),
-        record: None,
-    }
+    let result = waiting.rescheduled(due.min(end), untried);
+    RecipientResult { postponed_for: Some(subject.to_owned()), ..result }
 }
 
 /// Commits changes and releases their claims. Returns the positions from which lanes must be read

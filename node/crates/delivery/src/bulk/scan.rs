@@ -412,18 +412,9 @@ pub(crate) fn move_report<'a>(
     let result = |waiting: &OpenRecipient| {
         let (queue, next_due) = next(waiting);
         let moved = || format!("moved from {from} to {queue}");
-        RecipientResult {
-            recipient: waiting.recipient,
-            // No attempt was made, so keep the last outcome.
-            outcome: waiting.last.clone().unwrap_or_else(|| {
-                classify::local_outcome(Class::Deferred, Status(4, 0, 0), moved())
-            }),
-            next_due,
-            counts_as_attempt: false,
-            moved_to: Some(queue),
-            postponed_for: waiting.postponed_for.clone(),
-            record: None,
-        }
+        let untried = || classify::local_outcome(Class::Deferred, Status(4, 0, 0), moved());
+        let result = waiting.rescheduled(next_due, untried);
+        RecipientResult { moved_to: Some(queue), ..result }
     };
     AttemptReport::of(message, recipients.into_iter().map(result).collect())
 }

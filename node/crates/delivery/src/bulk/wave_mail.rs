@@ -279,14 +279,10 @@ async fn make_due(shared: &SharedContext, term: u64, at: Locator, recipients: Ve
     let Some(stored) = store.source.load_excerpt(at, &claim.recipients).await else { return true };
     let now = Timestamp::now();
     let result = |one: OpenRecipient| {
+        let last = one.last.filter(|_| one.due > now && one.unknown.is_none())?;
         Some(RecipientResult {
-            recipient: one.recipient,
-            outcome: one.last.filter(|_| one.due > now && one.unknown.is_none())?,
-            next_due: now,
-            counts_as_attempt: false,
-            moved_to: None,
-            postponed_for: None,
-            record: None,
+            reason: one.reason,
+            ..RecipientResult::new(one.recipient, last, now)
         })
     };
     let results: Vec<_> = stored.waiting.into_iter().filter_map(result).collect();

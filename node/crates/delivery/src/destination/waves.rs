@@ -2,8 +2,7 @@
 
 use convoy_base::clock::Timestamp;
 use convoy_message::address::Address;
-use convoy_message::{Class, Origin, Status};
-use convoy_schema::text_codec::WAVE_UNTRIED;
+use convoy_message::{Class, Origin, Reason, Status};
 use convoy_schema::waves::Wave;
 use convoy_state::model::{AttemptReport, Excerpt, OpenRecipient, RecipientResult};
 
@@ -32,14 +31,15 @@ pub(super) fn postpone(
     let postpone = |one: &OpenRecipient| {
         let stops = |wave: &&Wave| wave.refuses_all && wave_mail::covers(wave, stored, one, now);
         let wave = rows.iter().find(stops)?;
-        (!waves.tally.lock().admits(wave.id, kind, now)).then(|| RecipientResult {
-            outcome: classify::local_outcome(Class::Deferred, Status(4, 3, 0), WAVE_UNTRIED),
-            recipient: one.recipient,
-            next_due: end.min(*spread.get_or_insert_with(|| due_time(wave))),
-            counts_as_attempt: false,
-            moved_to: None,
-            postponed_for: None,
-            record: None,
+        (!waves.tally.lock().admits(wave.id, kind, now)).then(|| {
+            let reason = Reason::WaveUntried;
+            let outcome =
+                classify::local_outcome(Class::Deferred, Status(4, 3, 0), reason.to_string());
+            let due = end.min(*spread.get_or_insert_with(|| due_time(wave)));
+            RecipientResult {
+                reason: Some(reason),
+                ..RecipientResult::new(one.recipient, outcome, due)
+            }
         })
     };
     let is_first = |one: &&OpenRecipient| one.attempts == 0 && one.unknown.is_none();

@@ -47,14 +47,7 @@ pub(crate) fn results<'a>(
 fn defer<'a>(attempt: &Attempt<'_>, waiting: &'a OpenRecipient) -> Pending<'a> {
     let outcome = classify::local_outcome(Class::Deferred, Status(4, 3, 0), BODY_UNAVAILABLE);
     let is_first = !waiting.is_last(&outcome);
-    let result = RecipientResult {
-        recipient: waiting.recipient,
-        outcome,
-        next_due: attempt.now + if is_first { FIRST_WAIT } else { LATER_WAIT },
-        counts_as_attempt: false,
-        moved_to: None,
-        postponed_for: None,
-        record: None,
-    };
+    let due = attempt.now + if is_first { FIRST_WAIT } else { LATER_WAIT };
+    let result = RecipientResult::new(waiting.recipient, outcome, due);
     Pending { result, row_for: is_first.then_some(waiting), dsn: None }
 }

@@ -80,13 +80,8 @@ fn result(attempt: &Attempt<'_>, tried: RecipientOutcome<'_>, jitter: f64) -> Re
         }
     }
     RecipientResult {
-        recipient: waiting.recipient,
-        record: None,
-        outcome,
-        next_due,
         counts_as_attempt: counts,
-        moved_to: None,
-        postponed_for: None,
+        ..RecipientResult::new(waiting.recipient, outcome, next_due)
     }
 }
 
@@ -102,14 +97,8 @@ pub(crate) fn delay_dsns<'a>(
         let number = waiting.recipient;
         recipients.contains(&number) && attempt.stored.recipient(number).notify.delay()
     };
-    let result = |waiting: &OpenRecipient| RecipientResult {
-        recipient: waiting.recipient,
-        outcome: outcome.clone(),
-        next_due: waiting.due,
-        counts_as_attempt: false,
-        moved_to: None,
-        postponed_for: None,
-        record: None,
+    let result = |waiting: &OpenRecipient| {
+        RecipientResult::new(waiting.recipient, outcome.clone(), waiting.due)
     };
     let pending =
         |waiting| Pending { result: result(waiting), row_for: None, dsn: Some(Kind::Delay) };

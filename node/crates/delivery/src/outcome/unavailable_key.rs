@@ -24,15 +24,8 @@ pub(crate) fn results<'a>(
 ) -> AttemptResults<'a> {
     let defer = |waiting: &'a OpenRecipient| {
         let is_first = !waiting.is_last(outcome);
-        let result = RecipientResult {
-            recipient: waiting.recipient,
-            outcome: outcome.clone(),
-            next_due: attempt.now + if is_first { FIRST_WAIT } else { LATER_WAIT },
-            counts_as_attempt: false,
-            moved_to: None,
-            postponed_for: None,
-            record: None,
-        };
+        let due = attempt.now + if is_first { FIRST_WAIT } else { LATER_WAIT };
+        let result = RecipientResult::new(waiting.recipient, outcome.clone(), due);
         Pending { result, row_for: is_first.then_some(waiting), dsn: None }
     };
     AttemptResults::new(attempt, recipients.iter().map(defer).collect())

@@ -55,15 +55,8 @@ pub(crate) async fn after_refusal(store: &QueueStore, term: u64, refused: &Attem
 }
 
 fn held(recipient: u16, reason: String) -> RecipientResult {
-    RecipientResult {
-        recipient,
-        outcome: classify::local_outcome(Class::Deferred, Status(4, 3, 0), reason),
-        next_due: Timestamp::now(),
-        counts_as_attempt: false,
-        moved_to: None,
-        postponed_for: None,
-        record: None,
-    }
+    let outcome = classify::local_outcome(Class::Deferred, Status(4, 3, 0), reason);
+    RecipientResult::new(recipient, outcome, Timestamp::now())
 }
 
 async fn hold(

@@ -30,17 +30,7 @@ impl Case {
         let tenant = Some("acme".to_owned());
         Self {
             envelope: Envelope { origin, tenant, ..envelope(1, &["a@x.example"]) },
-            open: OpenRecipient {
-                recipient: 0,
-                due: NOW,
-                attempts: 0,
-                first_attempt_at: None,
-                last: None,
-                postponed_for: None,
-                held: false,
-                unknown: None,
-                priority: 50,
-            },
+            open: OpenRecipient::new(0, NOW, 50),
             rules: PauseRules::default(),
             waves: Vec::new(),
             queue: QueueFacts::default(),

@@ -11,7 +11,7 @@ use convoy_schema::storage as proto;
 use prost::Message as _;
 
 use super::ids::{Result, Unreadable, message_id, read_message_id};
-use super::sent_copy;
+use super::{reason, sent_copy};
 
 const fn record_type(kind: RecordType) -> proto::RecordType {
     match kind {
@@ -95,6 +95,7 @@ pub fn encode_record(r: Record) -> Bytes {
         reply_cause: r.reply_cause,
         reply_scope: r.reply_scope,
         is_archive: r.is_archive,
+        reason: r.reason.map(|it| reason::encode(Some(it))),
         headers: r.headers.into_iter().map(header).collect(),
         report: r.report.map(|facts| proto::ReportFacts {
             format: facts.format,
@@ -236,6 +237,7 @@ pub(super) fn from_fields(r: proto::Record) -> Result<Record> {
         reply_cause: r.reply_cause,
         reply_scope: r.reply_scope,
         is_archive: r.is_archive,
+        reason: r.reason.as_ref().and_then(reason::decode),
         headers: read_headers(r.headers),
         report: r.report.map(|facts| {
             Box::new(ReportFields {

@@ -54,16 +54,10 @@ impl CachedMessage {
     /// Decodes the message into the form in which delivery would load it from the store.
     fn read(self, locator: Locator) -> Result<(Stored, CachedBody), Unreadable> {
         let envelope = codec::read_envelope(&self.envelope)?;
-        let waiting = |(recipient, named): (u16, &Recipient)| OpenRecipient {
-            recipient,
-            due: self.due,
-            attempts: 0,
-            first_attempt_at: None,
-            last: None,
-            postponed_for: None,
-            held: envelope.hold_reason.is_some(),
-            unknown: None,
-            priority: priority::effective(named.priority, envelope.transactional),
+        let waiting = |(recipient, named): (u16, &Recipient)| {
+            let priority = priority::effective(named.priority, envelope.transactional);
+            let held = envelope.hold_reason.is_some();
+            OpenRecipient { held, ..OpenRecipient::new(recipient, self.due, priority) }
         };
         let waiting = (0..).zip(&envelope.recipients).map(waiting).collect();
         Ok((Stored { locator, envelope, waiting }, self.body))

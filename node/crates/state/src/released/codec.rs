@@ -48,7 +48,7 @@ pub fn submit(submission: &Submission, body: Vec<proto::BodyRef>) -> proto::Subm
 #[must_use]
 pub fn report(report: &AttemptReport, notice: Option<proto::Submit>) -> proto::Report {
     let storage::Report { message, results, .. } = codec::report(&report.clone().into(), None);
-    proto::Report { message, results, notice }
+    proto::Report { message, results: results.iter().map(convert).collect(), notice }
 }
 
 /// Encodes an operator command.
@@ -59,7 +59,7 @@ pub fn operation(operation: &Operation) -> proto::Operation {
 
 /// Decodes the state of an open recipient.
 pub fn read_waiting(recipient: u16, row: proto::RecipientRow) -> Result<OpenRecipient, Unreadable> {
-    codec::read_waiting(recipient, row).map(Into::into)
+    codec::read_waiting(recipient, convert(&row)).map(Into::into)
 }
 
 /// Encodes the pause rules.

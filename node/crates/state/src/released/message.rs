@@ -96,7 +96,7 @@ frozen! {
         is_unlogged: bool,
     } + added {
         sent_copy, from_domain, tenant_created_ms, transactional, reply_cause, reply_scope,
-        is_archive
+        is_archive, reason
     } by [sent_copy::into_headers, sent_copy::out_of_headers]
 }
 

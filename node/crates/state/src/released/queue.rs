@@ -9,6 +9,7 @@ use super::annotation;
 use super::convert::{all, some};
 use super::message::{Envelope, Record};
 use crate::codec::postponed::{add_note, take_note};
+use crate::codec::reason::of_older_row;
 use crate::mail::{self, UnknownAttempt};
 
 frozen! {
@@ -36,7 +37,7 @@ frozen! {
         held: bool,
         unknown: Option<UnknownAttempt>,
         priority: u8,
-    } + added { postponed_for } by [note_last, read_note_of_last]
+    } + added { postponed_for, reason, limited_deferrals } by [note_last, read_note_of_last]
 
     #[derive(Clone, Debug)]
     Stored for mail::Stored {
@@ -67,7 +68,7 @@ frozen! {
         counts_as_attempt: bool,
         moved_to: Option<QueueName>,
         record: Option<Bytes>,
-    } + added { postponed_for } by [note_result, read_note_of_result]
+    } + added { postponed_for, reason } by [note_result, read_note_of_result]
 
     #[derive(Clone, Debug, PartialEq, Eq)]
     Target for mail::Target {
@@ -100,6 +101,8 @@ fn note_last(mut open: mail::OpenRecipient) -> mail::OpenRecipient {
 
 fn read_note_of_last(mut open: mail::OpenRecipient) -> mail::OpenRecipient {
     open.postponed_for = open.last.as_mut().and_then(|last| take_note(&mut last.reason));
+    open.reason = open.last.as_ref().and_then(of_older_row);
+    open.limited_deferrals = open.attempts;
     open
 }
 
@@ -110,6 +113,7 @@ fn note_result(mut result: mail::RecipientResult) -> mail::RecipientResult {
 
 fn read_note_of_result(mut result: mail::RecipientResult) -> mail::RecipientResult {
     result.postponed_for = take_note(&mut result.outcome.reason);
+    result.reason = of_older_row(&result.outcome);
     result
 }
 

@@ -138,6 +138,8 @@ mod tests {
                     attempts,
                     first_attempt_at: None,
                     last: Some(outcome.clone()),
+                    reason: None,
+                    limited_deferrals: 0,
                     postponed_for: None,
                     held: false,
                     unknown: None,

@@ -172,14 +172,6 @@ fn rescheduled(
     let queue = &loaded.stored.recipient(waiting.recipient).queue;
     let new =
         || classify::local_outcome(Class::Deferred, Status(4, 0, 0), "it waits for its schedule");
-    RecipientResult {
-        recipient: waiting.recipient,
-        // No attempt was made, so keep the last outcome.
-        outcome: waiting.last.clone().unwrap_or_else(new),
-        next_due: due,
-        counts_as_attempt: false,
-        moved_to: (*queue != session.queue).then(|| queue.clone()),
-        postponed_for: waiting.postponed_for.clone(),
-        record: None,
-    }
+    let moved_to = (*queue != session.queue).then(|| queue.clone());
+    RecipientResult { moved_to, ..waiting.rescheduled(due, new) }
 }

@@ -8,13 +8,14 @@
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::Locator;
-use convoy_message::Class;
+use convoy_message::{Class, Reason};
 use convoy_schema::storage as proto;
 use prost::Message;
 
 use super::machine::{ApplyContext, decode, ensure, part_of};
 use super::tenants::Ending;
 use crate::codec;
+use crate::format::Feature;
 use crate::machine::{CommandResult, MachineError, Table};
 use crate::partition::index::{Effect, TenantJob};
 use crate::partition::keys;
@@ -72,6 +73,12 @@ impl ApplyContext<'_> {
                 if result.counts_as_attempt {
                     next.attempts += 1;
                     next.first_attempt_at = next.first_attempt_at.or(Some(self.proposed_at));
+                }
+                if Feature::Reasons.is_enabled_at(self.format) {
+                    let reason = result.reason.as_ref().and_then(codec::reason::decode);
+                    let is_limited = reason.is_some_and(Reason::is_limited);
+                    next.limited_deferrals += u32::from(is_limited && result.counts_as_attempt);
+                    next.reason = result.reason;
                 }
                 match result.moved_to {
                     Some(queue) => self.move_to(at, number, &row, next, queue)?,

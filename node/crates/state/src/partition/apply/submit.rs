@@ -97,16 +97,12 @@ impl ApplyContext<'_> {
             let row = proto::RecipientRow {
                 lane: lane.stored().clone(),
                 due: self.proposed_at,
-                attempts: 0,
-                first_attempt_at: None,
-                last: None,
                 held: envelope.hold_reason.is_some(),
                 queue: recipient.queue,
                 size_bytes: envelope.size_bytes,
                 job: envelope.job.clone(),
-                unknown: None,
-                unknown_attempts: 0,
                 tenant: tenant.to_owned(),
+                ..proto::RecipientRow::default()
             };
             let key = keys::recipient(at, number);
             self.changes.insert(Table::Recipient, key, row.encode_to_vec());

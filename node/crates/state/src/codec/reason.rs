@@ -1,0 +1,96 @@
+//! The stored form of a [`Reason`]. Only the reasons on which a later step depends are stored.
+//!
+//! Below cluster level 6, a recipient's row has only the sentence. [`of_older_row`] decodes that,
+//! so the sentences of the reasons in [`STORED`] must not change.
+
+use convoy_message::{Outcome, Reason};
+use convoy_schema::storage::{self as proto, reason::Kind};
+
+const STORED: [(Reason, Kind); 14] = [
+    (Reason::Suppressed, Kind::Suppressed),
+    (Reason::Deleted, Kind::Deleted),
+    (Reason::Unsigned, Kind::Unsigned),
+    (Reason::BodyDamaged, Kind::BodyDamaged),
+    (Reason::NoSuchDomain, Kind::NoSuchDomain),
+    (Reason::QueueBounced, Kind::QueueBounced),
+    (Reason::UnknownSenderRefusal, Kind::UnknownSenderRefusal),
+    (Reason::FellBackToPlaintext, Kind::FellBackToPlaintext),
+    (Reason::BdatRefused, Kind::BdatRefused),
+    (Reason::WaveHeld, Kind::WaveHeld),
+    (Reason::WaveUntried, Kind::WaveUntried),
+    (Reason::WaveRecheck, Kind::WaveRecheck),
+    (Reason::WaveUnjudged, Kind::WaveUnjudged),
+    (Reason::WaveExpired, Kind::WaveExpired),
+];
+
+pub(crate) fn encode(reason: Option<Reason>) -> proto::Reason {
+    if let Some(Reason::HasDisabled(source)) = reason {
+        return proto::Reason { kind: Kind::HasDisabled.into(), source: source.to_string() };
+    }
+    let found = STORED.iter().find(|(stored, _)| Some(*stored) == reason);
+    proto::Reason { kind: found.map_or(Kind::Other, |it| it.1).into(), source: String::new() }
+}
+
+pub(crate) fn decode(stored: &proto::Reason) -> Option<Reason> {
+    match stored.kind() {
+        Kind::HasDisabled => stored.source.parse().ok().map(Reason::HasDisabled),
+        kind => STORED.iter().find(|it| it.1 == kind).map(|it| it.0),
+    }
+}
+
+/// The reason of a deferral that was stored without one.
+pub(crate) fn of_older_row(Outcome { reason: text, .. }: &Outcome) -> Option<Reason> {
+    if text.is_empty() {
+        return None;
+    }
+    let disabled = text.split(' ').find_map(|word| word.parse().ok()).map(Reason::HasDisabled);
+    let mut candidates = STORED.iter().map(|it| it.0).chain(disabled);
+    let is_damaged = text.starts_with("message body is damaged on this node");
+    candidates.find(|it| it.to_string() == *text).or(is_damaged.then_some(Reason::BodyDamaged))
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_message::Class;
+
+    use super::*;
+    use crate::testing::outcome;
+
+    #[test]
+    fn stored_reasons_are_read_back_and_others_are_left_out() {
+        let disabled = Reason::HasDisabled("2001:db8::1".parse().unwrap());
+        for reason in STORED.iter().map(|it| it.0).chain([disabled]) {
+            assert_eq!(decode(&encode(Some(reason))), Some(reason));
+        }
+        assert_eq!(decode(&encode(Some(Reason::Temporary))), None);
+        assert_eq!(decode(&encode(None)), None);
+    }
+
+    #[test]
+    fn the_sentences_of_format_5_are_decoded_and_a_server_cannot_imitate_them() {
+        let disabled = Reason::HasDisabled("::1".parse().unwrap());
+        for (text, expected) in [
+            ("no such domain", Reason::NoSuchDomain),
+            (
+                "message body is damaged on this node; waiting for another replica",
+                Reason::BodyDamaged,
+            ),
+            ("this message has already taken ::1 out of use", disabled),
+            (
+                "an unknown reply to MAIL does not concern the recipient",
+                Reason::UnknownSenderRefusal,
+            ),
+            ("refused in plaintext after TLS with the server failed", Reason::FellBackToPlaintext),
+            ("the server offers CHUNKING but refuses BDAT", Reason::BdatRefused),
+            ("held during a wave of refusals", Reason::WaveHeld),
+            ("not tried during a wave of refusals", Reason::WaveUntried),
+            ("retried once in case of a wave of refusals", Reason::WaveRecheck),
+            ("the check for a wave of refusals is unavailable", Reason::WaveUnjudged),
+        ] {
+            let own = Outcome { reason: text.to_owned(), ..outcome(Class::Deferred) };
+            assert_eq!(of_older_row(&own), Some(expected));
+            let imitated = Outcome { reply: text.to_owned(), reason: String::new(), ..own };
+            assert_eq!(of_older_row(&imitated), None);
+        }
+    }
+}
