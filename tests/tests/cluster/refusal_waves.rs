@@ -33,8 +33,11 @@ struct Provider {
 impl Observer for Provider {
     fn sender(&self, argument: &str) -> Option<String> {
         argument.starts_with("<odd@").then(|| {
-            self.sender_refusals.fetch_add(1, Ordering::SeqCst);
-            "550 lorem ipsum dolor".to_owned()
+            // Four other deferrals come first, and one between the refusals.
+            match self.sender_refusals.fetch_add(1, Ordering::SeqCst) {
+                0..4 | 5 => "451 4.3.0 local error".to_owned(),
+                _ => "550 lorem ipsum dolor".to_owned(),
+            }
         })
     }
 
@@ -319,7 +322,7 @@ async fn an_unknown_refusal_of_the_sender_is_deferred_three_times() -> Result<()
     client.ehlo().await?;
     client.message("odd@shop.test", &["ann@big.test"], "Subject: x\n\nhello").await?;
     node.row("b", "ann@big.test").await?;
-    assert_eq!(site.provider.sender_refusals.load(Ordering::SeqCst), 4);
+    assert_eq!(site.provider.sender_refusals.load(Ordering::SeqCst), 5 + 4);
     node.submit("gone@big.test", "").await?;
     wait_for_list(&node, "acme", &["gone@big.test"]).await
 }

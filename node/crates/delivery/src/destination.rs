@@ -60,7 +60,7 @@ use crate::messages::{
     Batch, BatchEnd, FromScheduler, FromSession, Idle, SessionEnd, SessionEvent,
 };
 use crate::outcome::attempt::DeliveryPath;
-use crate::outcome::classify::QueueFailure;
+use crate::outcome::queue_failure::{FailureKind, QueueFailure};
 use crate::queue_context::QueueContext;
 use crate::schedule::due_queues::QueueSchedule;
 
@@ -421,8 +421,10 @@ impl Destination {
             SessionEnd::Unused { .. } if was_idle => {}
             // The address may have arrived since, and its wake-up may have preceded this event.
             SessionEnd::Throttled { .. }
-            | SessionEnd::Failed { failure: QueueFailure::NoSource(_), .. }
-                if self.sessions.have_addresses_changed(&queue) => {}
+            | SessionEnd::Failed {
+                failure: QueueFailure { kind: FailureKind::NoSource, .. },
+                ..
+            } if self.sessions.have_addresses_changed(&queue) => {}
             SessionEnd::Throttled { until } => self.connector.hold(Some(until)),
             // The session has counted each host that it could not connect to.
             SessionEnd::Failed { failure, path, .. } => self.failed(&failure, path, ctx),
@@ -433,10 +435,10 @@ impl Destination {
             SessionEnd::HostUnavailable { host, failure, path }
             | SessionEnd::Unused { failure, path, skip: host @ Some(_) } => {
                 counters.count_failed_connection(&queue.name, &path.source_ip);
-                let outcome = failure.while_waiting();
-                hosts::record(&queue, &self.lanes, &outcome, &path);
+                let verdict = failure.while_waiting();
+                hosts::record(&queue, &self.lanes, &verdict, &path);
                 if let Some(host) = host {
-                    self.hosts.skip(&queue, host, Some(outcome));
+                    self.hosts.skip(&queue, host, Some(verdict));
                 }
             }
         }

@@ -19,7 +19,7 @@ use convoy_state::model::{Arrivals, Wake};
 
 use crate::limits::VolumeCharge;
 use crate::outcome::attempt::DeliveryPath;
-use crate::outcome::classify::QueueFailure;
+use crate::outcome::queue_failure::QueueFailure;
 use crate::schedule::due_queues::QueueSchedule;
 use crate::store::claims::Claim;
 

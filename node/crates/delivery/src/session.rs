@@ -50,7 +50,7 @@ mod transfer;
 mod watched;
 
 use convoy_config::settings::DeliveryType;
-use convoy_message::{Class, Outcome, Status};
+use convoy_message::Status;
 use tokio::sync::mpsc;
 
 use self::agent::{http, local};
@@ -59,7 +59,7 @@ use self::opening::{OpenError, Requirements};
 pub(crate) use self::record::pending::MAX_IN_DOUBT;
 pub(crate) use self::send::preview::preview;
 use crate::messages::{Batch, SessionEnd};
-use crate::outcome::classify::{self, QueueFailure};
+use crate::outcome::queue_failure::QueueFailure;
 
 /// Runs a session to its end.
 pub(crate) async fn run(session: SessionContext, mut assignments: mpsc::Receiver<Batch>) {
@@ -75,7 +75,8 @@ pub(crate) async fn run(session: SessionContext, mut assignments: mpsc::Receiver
         DeliveryType::Http(to) => Box::pin(http::run(&session, to, &mut assignments)).await,
         DeliveryType::Unavailable(name) => {
             let reason = format!("delivery type {name} lacks a setting for this domain");
-            failed(classify::local_outcome(Class::Deferred, Status(4, 3, 3), reason))
+            let failure = QueueFailure::deferred(Status(4, 3, 3), reason);
+            SessionEnd::Failed { failure, path: Box::default(), by_domain: false }
         }
     };
     let by_domain = matches!(end, SessionEnd::Failed { by_domain: true, .. });
@@ -116,9 +117,4 @@ async fn run_smtp(session: &SessionContext, assignments: &mut mpsc::Receiver<Bat
     };
     // Stages 4 and 5, send and record, for one message after another.
     message_loop::serve(session, link, unreachable, None, assignments).await
-}
-
-fn failed(outcome: Outcome) -> SessionEnd {
-    let failure = QueueFailure::Retry(outcome);
-    SessionEnd::Failed { failure, path: Box::default(), by_domain: false }
 }

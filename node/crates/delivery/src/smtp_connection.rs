@@ -24,7 +24,7 @@ use self::terms::Terms;
 use crate::bounded_map::BoundedMap;
 use crate::limits::LimitSpec;
 use crate::outcome::attempt::DeliveryPath;
-use crate::outcome::classify::QueueFailure;
+use crate::outcome::queue_failure::QueueFailure;
 use crate::route::nodes::NodePath;
 use crate::schedule::next_connection::Preference;
 

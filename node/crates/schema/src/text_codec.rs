@@ -12,10 +12,6 @@ pub const DELETED: &str = "deleted by administrator";
 pub const BOUNCE_QUEUE: &str = "bounce-queue;";
 /// Begins the reason for deferring mail that cannot be signed.
 pub const UNSIGNED: &str = "not sent without a DKIM signature";
-/// The reason for deferring a recipient whose refusal belongs to a wave.
-pub const WAVE_HELD: &str = "held during a wave of refusals";
-/// The reason for postponing a first attempt while the provider refuses all mail.
-pub const WAVE_UNTRIED: &str = "not tried during a wave of refusals";
 /// Separates the failure from the host in the event for a failed connection.
 pub const WHILE_CONNECTING: &str = " while connecting to ";
 /// Begins the error for an unusable source address.

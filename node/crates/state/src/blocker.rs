@@ -15,9 +15,8 @@
 //! Back-off mode is not a wait. It gives the queue lower limits and a longer retry interval.
 
 use convoy_base::clock::Timestamp;
-use convoy_message::{Envelope, Recipient, ScheduleState};
+use convoy_message::{Envelope, Reason, Recipient, ScheduleState};
 use convoy_schema::objects::Pause;
-use convoy_schema::text_codec::{WAVE_HELD, WAVE_UNTRIED};
 use convoy_schema::waves::Wave;
 
 use crate::meta::own_pauses::OwnMail;
@@ -223,15 +222,15 @@ impl Mail<'_> {
 
     /// The active wave for which the recipient was deferred.
     fn wave(&self) -> Option<&Wave> {
-        let last = self.open.last.as_ref();
-        let last = last.filter(|it| it.reason == WAVE_HELD || it.reason == WAVE_UNTRIED)?;
+        let (last, reason) = (self.open.last.as_ref()?, self.open.reason?);
         let (provider, domain) =
             (&self.recipient.queue.domain, self.recipient.address.domain_key());
         let tenant = self.envelope.tenant.as_deref().unwrap_or_default();
         let mut own = self.waves.iter().filter(|wave| wave.covers(provider, &domain, tenant));
-        match last.reason == WAVE_UNTRIED {
-            true => own.max_by_key(|wave| wave.refuses_all),
-            false => own.find(|wave| !wave.is_manual() || wave.has_text(&last.reply)),
+        match reason {
+            Reason::WaveUntried => own.max_by_key(|wave| wave.refuses_all),
+            Reason::WaveHeld => own.find(|wave| !wave.is_manual() || wave.has_text(&last.reply)),
+            _ => None,
         }
     }
 }

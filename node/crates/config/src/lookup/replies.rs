@@ -12,18 +12,18 @@ use crate::model::reply_table::{Cause, Echoes, Explanation, Reading, Scope, read
 use crate::model::smtp_patterns::QueueAction;
 use crate::settings::Config;
 
-impl Config {
-    /// The harm that the rejection `status;type;reply` shows. The reply table decides whether it is
-    /// a block, and the built-in bounce categories decide what the table leaves open.
+impl Reading {
+    /// The harm that the rejection `status;type;reply` with this reading shows. The reply table
+    /// decides whether it is a block, and the built-in bounce categories decide what that leaves open.
+    #[doc(hidden)]
     #[must_use]
-    pub fn harm_of(&self, text: &str, stage: Stage, echoes: &Echoes) -> Option<Harm> {
+    pub fn harm(self, text: &str, stage: Stage, echoes: &Echoes) -> Option<Harm> {
         let categories = BounceCategories::builtin();
-        let reading = self.read_reply(reply_in(text), echoes);
-        let category = categories.category(text, reading, stage, echoes);
+        let category = categories.category(text, self, stage, echoes);
         if HARD_CATEGORIES.contains(&category) {
             return Some(Harm::HardBounce);
         }
-        let is_block = match (reading.cause, reading.scope) {
+        let is_block = match (self.cause, self.scope) {
             // Jobs share addresses and connections, so the job that gets such a reply need not have
             // caused it.
             (_, Some(Scope::SourceAddress | Scope::Connection))
@@ -42,6 +42,21 @@ impl Config {
             _ => BLOCK_CATEGORIES.contains(&category),
         };
         (is_block && text.starts_with('5')).then_some(Harm::Block)
+    }
+}
+
+impl Config {
+    /// The harm that the rejection `status;type;reply` shows.
+    #[must_use]
+    pub fn harm_of(&self, text: &str, stage: Stage, echoes: &Echoes) -> Option<Harm> {
+        self.read_reply(reply_in(text), echoes).harm(text, stage, echoes)
+    }
+
+    /// Like [`Self::bounce_category_for`], for a reply that has been read.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn category(&self, text: &str, reading: Reading, stage: Stage, echoes: &Echoes) -> &str {
+        self.rules.categories.category(text, reading, stage, echoes)
     }
 
     /// The cause and scope of a reply, which is the code, a space and the text. Any text but a

@@ -10,10 +10,9 @@ use std::net::IpAddr;
 
 use convoy_base::id::MessageId;
 use convoy_base::serial::Mutex;
+use convoy_message::Reason;
 use convoy_state::meta::throttle::Throttles;
 use convoy_state::model::OpenRecipient;
-
-use crate::outcome::reason_codec::{HAS_DISABLED, Reason};
 
 /// Maximum number of messages remembered. The oldest one is forgotten first.
 const MESSAGES_MAX: usize = 10_000;
@@ -48,7 +47,7 @@ impl Culprits {
 
 fn recorded(Culprit { id, waiting }: Culprit<'_>, replicated: &Throttles) -> Option<IpAddr> {
     let of_deferral = |waiting: &OpenRecipient| {
-        let Reason::HasDisabled(address) = Reason::of(waiting.last.as_ref()?)? else { return None };
+        let Reason::HasDisabled(address) = waiting.reason? else { return None };
         Some(address)
     };
     waiting.iter().find_map(of_deferral).or_else(|| {
@@ -63,20 +62,13 @@ pub(super) fn reason_suffix(id: MessageId) -> String {
     format!(", for message {id}")
 }
 
-/// The reason for deferring a message that has already disabled `address`.
-pub(crate) fn deferral_reason(address: IpAddr) -> String {
-    format!("{HAS_DISABLED}{address} out of use")
-}
-
 #[cfg(test)]
 mod tests {
     use convoy_base::clock::Timestamp;
-    use convoy_message::{Class, Status};
     use convoy_state::meta::throttle::{ThrottleExpiry, ThrottleTarget};
 
     use super::*;
     use crate::backoff::mode_change;
-    use crate::outcome::classify::local_outcome;
 
     #[test]
     fn each_record_alone_protects_the_second_address() {
@@ -101,8 +93,8 @@ mod tests {
             due: Timestamp(0),
             attempts: 1,
             first_attempt_at: None,
-            last: Some(local_outcome(Class::Deferred, Status(4, 7, 1), deferral_reason(first))),
-            reason: None,
+            last: None,
+            reason: Some(Reason::HasDisabled(first)),
             limited_deferrals: 0,
             postponed_for: None,
             held: false,

@@ -1,5 +1,5 @@
-//! Reply matcher: checks every SMTP reply against the queue's `smtp-pattern-list`, and holds the
-//! connection's meter for adaptive shaping.
+//! Reply matcher: takes the actions of the queue's `smtp-pattern-list` for a connection, and holds
+//! the connection's meter for adaptive shaping.
 //!
 //! Actions that change the queue's mode or disable a source address are applied immediately. An
 //! action that affects the session is stored until the session checks for it.
@@ -11,17 +11,17 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use convoy_base::clock::{Instant, Timestamp};
 use convoy_base::id::QueueName;
-use convoy_config::model::reply_table::{Cause, Echoes, Reading, Scope, Throttle};
-use convoy_config::model::smtp_patterns::{
-    ActionDuration, Actions, Match, ModeAction, QueueAction, ReplyPatterns,
-};
+use convoy_config::model::reply_table::{Reading, Scope, Throttle};
+use convoy_config::model::smtp_patterns::{ActionDuration, QueueAction, ReplyPatterns};
 use convoy_config::{Config, DomainSettings};
-use convoy_message::reply_urls;
+use convoy_message::{Class, Outcome, reply_urls};
 use convoy_smtp::client::{Phase, RemoteReply};
 
 use super::culprits::Culprit;
 use super::{BackoffState, ModeTrigger};
-use crate::outcome::classify::MatchedAction;
+use crate::outcome::classify;
+use crate::outcome::judge::{Pattern, Verdict};
+use crate::outcome::queue_failure::{FailureKind, QueueFailure};
 use crate::route::plan;
 use crate::shaping::meter::Meter;
 
@@ -30,56 +30,6 @@ const QUOTED_MAX: usize = 200;
 /// If two source addresses of a queue are disabled within this time, the queue is deferred before
 /// it tries a further address.
 const DISABLE_WINDOW: Duration = Duration::from_secs(3600);
-
-/// What follows from a reply, or from its absence.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Reaction {
-    pub(crate) reading: Reading,
-    /// What the reply means for adaptive shaping.
-    pub(crate) throttle: Option<Throttle>,
-    /// The actions of the matching pattern that apply.
-    pub(crate) actions: Actions,
-    /// The address that the message has disabled earlier, if the reply would disable a second one.
-    pub(crate) disabled_before: Option<IpAddr>,
-    /// Whether a throttle without a scope has refused this message on an earlier connection too.
-    pub(crate) is_repeated: bool,
-    /// Whether even a 5xx reply only defers the recipient.
-    pub(crate) defers: bool,
-    /// Whether the recipient gets no outcome, and goes out on the next connection.
-    pub(crate) stays_due: bool,
-}
-
-impl Reaction {
-    /// The reaction to a reply that matches a pattern with these actions.
-    pub(crate) fn new(reading: Reading, actions: Actions) -> Self {
-        // Operators name further throttling replies through `mode=backoff`.
-        let is_named = reading.cause == Cause::Unknown
-            && reading.is_temporary
-            && !reading.is_narrow()
-            && matches!(actions.mode, Some(ModeAction::Backoff(_)));
-        let throttle = reading.throttling().or(is_named.then_some(Throttle::Rate(None)));
-        let defers = actions.course == Some(QueueAction::DeferQueue);
-        Self { reading, throttle, actions, defers, ..Self::default() }
-    }
-
-    /// Whether the reply says nothing about the host or the source address, and another connection
-    /// would get the same one. A limit on a transaction's recipients is met by a smaller one.
-    pub(crate) const fn is_confined(&self) -> bool {
-        let limits_recipients =
-            matches!(self.reading.cause, Cause::TooManyRecipients | Cause::DomainsPerTransaction);
-        self.disabled_before.is_some()
-            || self.is_repeated
-            || (self.reading.is_narrow() && !limits_recipients)
-    }
-
-    /// Whether the reply slows the source address, unless evidence narrows its scope.
-    const fn throttles_address(&self) -> bool {
-        matches!(
-            self.throttle,
-            Some(Throttle::Rate(None | Some(Scope::SourceAddress)) | Throttle::Connections)
-        )
-    }
-}
 
 /// Matches the replies of one connection.
 pub(crate) struct ReplyMatcher {
@@ -98,8 +48,8 @@ pub(crate) struct ReplyMatcher {
     pub(crate) source: Option<IpAddr>,
     /// The server, as `name (address)`.
     pub(crate) mta: String,
-    /// The first action that matched; later ones are ignored.
-    pub(crate) action: Option<MatchedAction>,
+    /// The failure of the host or queue that the first matching pattern has asked for.
+    pub(crate) action: Option<QueueFailure>,
 }
 
 impl ReplyMatcher {
@@ -107,79 +57,77 @@ impl ReplyMatcher {
         if let (Phase::Mail, Some(meter)) = (phase, &mut self.meter) {
             meter.on_open();
         }
-        if self.patterns.is_some() {
-            self.apply(answer, &answer.to_string(), Reading::default(), None);
+        let Some(patterns) = &self.patterns else { return };
+        if let Some(found) = patterns.find_for(&answer.to_string(), Reading::default()) {
+            let outcome = classify::from_reply(Class::Delivered, answer);
+            let mut verdict = Verdict::from(Outcome { mta: self.mta.clone(), ..outcome });
+            verdict.pattern = Some(Pattern::of(found));
+            let _has_no_culprit = self.apply(&verdict, answer, None);
         }
     }
 
-    /// Applies the first pattern that matches `answer`, whose text is `reply`.
+    /// Takes the actions of the pattern that `answer` has matched according to its `verdict`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the address that the message has disabled earlier, if it would disable a second one.
     pub(crate) fn apply(
         &mut self,
+        verdict: &Verdict,
         answer: &RemoteReply,
-        reply: &str,
-        reading: Reading,
         culprit: Option<Culprit<'_>>,
-    ) -> Reaction {
-        let unmatched = || Reaction::new(reading, Actions::default());
-        let Some(patterns) = &self.patterns else { return unmatched() };
-        let Some(found) = patterns.find_for(reply, reading) else { return unmatched() };
-        let mut reaction = Reaction::new(reading, found.rule.actions);
-        let (list, mta) = (patterns.name(), &self.mta);
-        let quoted = reply_urls::shorten(reply, QUOTED_MAX);
-        let reason = format!("\"{quoted}\" from {mta} matches {found} of smtp-pattern-list {list}");
-        if let Some(action) = reaction.actions.mode.filter(|_| !self.is_shaped(&reaction, found)) {
+    ) -> Result<(), IpAddr> {
+        let (Some(pattern), Some(patterns)) = (&verdict.pattern, &self.patterns) else {
+            return Ok(());
+        };
+        let (Pattern { actions, text, .. }, list, mta) = (&**pattern, patterns.name(), &self.mta);
+        let quoted = reply_urls::shorten(&verdict.outcome.reply, QUOTED_MAX);
+        let reason = format!("\"{quoted}\" from {mta} matches {text} of smtp-pattern-list {list}");
+        if let Some(action) = actions.mode.filter(|_| !self.is_shaped(verdict, pattern)) {
             let trigger = ModeTrigger::Reply(action);
             let refused =
-                self.source.filter(|_| reaction.throttle.is_none() && !reading.is_narrow());
+                self.source.filter(|_| verdict.throttle.is_none() && !verdict.reading.is_narrow());
             self.backoff.on_trigger(&self.queue, &self.settings, trigger, &reason, refused);
         }
-        let mut spares_others = false;
-        if let (Some(lasting), Some(source)) = (reaction.actions.disable_source, self.source) {
-            spares_others = self.disable(&mut reaction, (source, lasting), &reason, culprit);
-        }
-        let (course, why) = match spares_others {
-            true => (Some(QueueAction::DeferQueue), ", to spare other source addresses"),
-            false => (reaction.actions.course, ""),
+        let disable = |target: (IpAddr, ActionDuration)| {
+            self.backoff.disable(&self.queue, &self.settings, target, &reason, culprit)
         };
-        if let (Some(course), None) = (course, &self.action) {
-            let by = format!("smtp-pattern-list {list}{why}");
-            self.action = Some(MatchedAction { course, answer: answer.clone(), by });
-        }
-        reaction
+        let disabled = self.source.zip(actions.disable_source).map(disable).transpose();
+        let (kind, class, what, why) = match (actions.course, disabled) {
+            (Some(QueueAction::BounceQueue), _) => {
+                (FailureKind::BounceQueue, Class::Bounced, "queue bounced", "")
+            }
+            (_, Ok(Some(()))) if self.must_protect_sources() => (
+                FailureKind::Defer,
+                Class::Deferred,
+                "queue deferred",
+                ", to spare other source addresses",
+            ),
+            (Some(QueueAction::DeferQueue), _) => {
+                (FailureKind::Defer, Class::Deferred, "queue deferred", "")
+            }
+            (Some(QueueAction::SkipMx), Ok(_)) => {
+                (FailureKind::Retry, Class::Deferred, "skip of MX requested", "")
+            }
+            (Some(QueueAction::SkipMx) | None, _) => return disabled.map(drop),
+        };
+        let mut verdict = verdict.clone();
+        verdict.by_pattern(class, answer, what, &format!("{list}{why}"));
+        self.action.get_or_insert(QueueFailure::new(kind, verdict));
+        disabled.map(drop)
     }
 
     /// Whether adaptive shaping replaces the change of mode that a pattern asks for.
-    fn is_shaped(&self, reaction: &Reaction, found: Match<'_>) -> bool {
+    fn is_shaped(&self, verdict: &Verdict, pattern: &Pattern) -> bool {
+        let slows_address = matches!(
+            verdict.throttle,
+            Some(Throttle::Rate(None | Some(Scope::SourceAddress)) | Throttle::Connections)
+        );
         // Adaptive shaping replaces the limits of back-off mode, but not its rerouting.
-        let is_wide = reaction.throttles_address() && self.settings.backoff.reroute_to.is_none();
-        let is_narrow = reaction.reading.is_narrow()
-            || reaction.throttle == Some(Throttle::MessagesPerConnection);
-        self.meter.is_some() && (is_wide || (is_narrow && found.yields_to_narrow_shaping))
-    }
-
-    /// Disables the source address, unless the message has disabled another one. Returns true if
-    /// the queue must wait to protect its remaining addresses.
-    fn disable(
-        &self,
-        reaction: &mut Reaction,
-        target: (IpAddr, ActionDuration),
-        reason: &str,
-        culprit: Option<Culprit<'_>>,
-    ) -> bool {
-        let course = reaction.actions.course;
-        match self.backoff.disable(&self.queue, &self.settings, target, reason, culprit) {
-            Ok(()) => course != Some(QueueAction::BounceQueue) && self.must_protect_sources(),
-            Err(earlier) => {
-                (reaction.disabled_before, reaction.throttle) = (Some(earlier), None);
-                reaction.actions.disable_source = None;
-                if course == Some(QueueAction::SkipMx) {
-                    // `skip-mx` still keeps the recipients from bouncing.
-                    (reaction.actions.course, reaction.actions.bounce_rcpt) = (None, false);
-                    reaction.defers = true;
-                }
-                false
-            }
-        }
+        let is_wide = slows_address && self.settings.backoff.reroute_to.is_none();
+        let is_narrow = verdict.reading.is_narrow()
+            || verdict.throttle == Some(Throttle::MessagesPerConnection);
+        self.meter.is_some() && (is_wide || (is_narrow && pattern.yields_to_narrow_shaping))
     }
 
     /// Whether several source addresses were disabled recently while others remain. The server may
@@ -196,19 +144,4 @@ impl ReplyMatcher {
             lost.iter().flatten().filter(|since| now.since(**since) < DISABLE_WINDOW).count();
         lately > 1 && lost.contains(&None)
     }
-
-    pub(crate) const fn action(&self) -> Option<&MatchedAction> {
-        self.action.as_ref()
-    }
-}
-
-/// The throttling that a reply outside a transaction asks for, as its session has found it.
-pub(crate) fn throttle_of(
-    config: &Config,
-    settings: &DomainSettings,
-    reply: &str,
-) -> Option<Throttle> {
-    let reading = config.read_reply(reply, &Echoes::default());
-    let found = config.patterns_of(settings).and_then(|all| all.find_for(reply, reading));
-    Reaction::new(reading, found.map(|found| found.rule.actions).unwrap_or_default()).throttle
 }

@@ -19,7 +19,7 @@ use convoy_base::id::{GroupId, Locator, QueueName};
 use convoy_config::{Config, DomainSettings};
 use convoy_message::{Class, Envelope, Outcome};
 use convoy_state::meta::queue_pattern::PauseMatcher;
-use convoy_state::model::{Due, Excerpt, OpenRecipient, RecipientResult, Wait};
+use convoy_state::model::{Due, Excerpt, OpenRecipient, Wait};
 use futures_util::{StreamExt as _, stream};
 
 use super::other_family;
@@ -200,9 +200,9 @@ impl NoSourceScan {
             None => self.outcome.clone(),
         };
         // The recipient stays due; only the queue is deferred.
-        let result = RecipientResult::new(waiting.recipient, outcome, waiting.due);
-        let result = RecipientResult { moved_to, ..result };
-        Some(Pending { result, row_for: Some(waiting), dsn: None })
+        let mut pending = Pending::new(waiting, outcome.into(), waiting.due);
+        pending.result.moved_to = moved_to;
+        Some(pending)
     }
 
     /// The failover queue for a recipient that was submitted to a pool or waits for a cold virtual

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
-use convoy_message::{Class, Outcome, Status};
+use convoy_message::{Class, Status};
 use convoy_state::lane::Lane;
 use convoy_state::model::{AttemptReport, DueCursor, Excerpt, OpenRecipient, RecipientResult};
 use futures_util::{StreamExt as _, stream};
@@ -14,7 +14,7 @@ use futures_util::{StreamExt as _, stream};
 use super::scan::Bouncer;
 use crate::content::rewrite;
 use crate::messages::Batch;
-use crate::outcome::attempt::DeliveryPath;
+use crate::outcome::attempt::{self, DeliveryPath};
 use crate::outcome::classify;
 use crate::queue_context::QueueContext;
 use crate::store::commit::commit_reports;
@@ -90,25 +90,18 @@ async fn commit_one(
 /// Bounces the open recipients of a message, each with the result of its last attempt.
 async fn expire(bouncer: Bouncer<'_>, term: u64, mut stored: Excerpt, subject: &str) -> bool {
     rewrite::rewrite_sender(bouncer.config, &bouncer.queue.vmta, &mut stored.envelope);
-    let with_outcome = |one: &OpenRecipient| (one.recipient, expired(one, subject));
-    let outcomes: Vec<_> = stored.waiting.iter().map(with_outcome).collect();
-    for same in outcomes.chunk_by(|a, b| a.1 == b.1) {
+    let untried = format!("message expired while the receiver throttled {subject}");
+    let expired = |one: &OpenRecipient| {
+        (one.recipient, attempt::expired(bouncer.config, &stored, one, one.last.clone(), &untried))
+    };
+    let verdicts: Vec<_> = stored.waiting.iter().map(expired).collect();
+    for same in verdicts.chunk_by(|a, b| a.1.outcome == b.1.outcome) {
         let recipients: Vec<u16> = same.iter().map(|(number, _)| *number).collect();
         if !bouncer.bounce(term, &stored, &recipients, &same[0].1, &DeliveryPath::default()).await {
             return false;
         }
     }
     true
-}
-
-fn expired(waiting: &OpenRecipient, subject: &str) -> Outcome {
-    match waiting.last.as_ref().filter(|_| waiting.attempts > 0) {
-        Some(last) => classify::expired(Some(last)),
-        None => {
-            let reason = format!("message expired while the receiver throttled {subject}");
-            classify::local_outcome(Class::Bounced, Status(4, 4, 7), reason)
-        }
-    }
 }
 
 #[cfg(test)]

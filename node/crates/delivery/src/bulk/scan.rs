@@ -13,7 +13,7 @@ use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, QueueName};
 use convoy_config::{Config, DomainSettings};
-use convoy_message::{Class, Outcome, Outcomes, Status};
+use convoy_message::{Class, Outcomes, Status};
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::model::{
     AttemptReport, BodyFault, Due, Excerpt, OpenRecipient, RecipientResult, Wait,
@@ -24,10 +24,11 @@ use futures_util::{StreamExt as _, stream};
 use super::former_target::{home_elsewhere, is_about_domain};
 use crate::content::rewrite;
 use crate::outcome::attempt::{Attempt, DeliveryPath};
-use crate::outcome::classify::{self, QueueFailure};
-use crate::outcome::damaged_body;
-use crate::outcome::results::{self, AttemptResults, RecipientOutcome};
+use crate::outcome::judge::{Effect, Verdict};
+use crate::outcome::queue_failure::{FailureKind, QueueFailure};
+use crate::outcome::results::{self, AttemptResults};
 use crate::outcome::retry::{UNCONFIRMED_GRACE, expires_at, reaches_age};
+use crate::outcome::{classify, damaged_body};
 use crate::queue_context::QueueContext;
 use crate::store::QueueStore;
 use crate::store::commit::{commit_reports, commit_results};
@@ -66,7 +67,7 @@ pub(crate) struct Sweep {
 /// What to do with each message.
 pub(crate) enum SweepAction {
     /// Bounce the message if it is at least `after` old.
-    Bounce { outcome: Outcome, after: Duration, path: Box<DeliveryPath> },
+    Bounce { verdict: Box<Verdict>, after: Duration, path: Box<DeliveryPath> },
     /// Move the message to one of these virtual MTAs, round-robin.
     Move { to: Vec<String> },
     /// Move the message to this rollup's queue, keeping its virtual MTA.
@@ -118,20 +119,20 @@ impl Sweep {
         path: Box<DeliveryPath>,
         second_opinion: Option<SecondOpinion>,
     ) -> Self {
-        let end = queue.settings.bounce_after;
-        let (outcome, after) = match failure {
-            QueueFailure::Retry(outcome)
-            | QueueFailure::NoSource(outcome)
-            | QueueFailure::Defer(outcome)
-            | QueueFailure::RetryDns(outcome) => (classify::expired(Some(outcome)), end),
-            QueueFailure::BounceQueue(outcome) => (outcome.clone(), Duration::ZERO),
-            QueueFailure::Bounce { outcome, after } => (outcome.clone(), end.min(*after)),
+        let (end, verdict) = (queue.settings.bounce_after, failure.verdict.clone());
+        let (verdict, after) = match failure.kind {
+            FailureKind::Retry
+            | FailureKind::NoSource
+            | FailureKind::Defer
+            | FailureKind::RetryDns => (Box::new(verdict.expired()), end),
+            FailureKind::BounceQueue => (verdict, Duration::ZERO),
+            FailureKind::Bounce(after) => (verdict, end.min(after)),
         };
-        let all = matches!(failure, QueueFailure::BounceQueue(_));
+        let all = failure.kind == FailureKind::BounceQueue;
         Self {
             all,
             second_opinion,
-            ..Self::new(queue, SweepAction::Bounce { outcome, after, path })
+            ..Self::new(queue, SweepAction::Bounce { verdict, after, path })
         }
     }
 
@@ -275,19 +276,19 @@ impl Sweep {
         let open = || stored.waiting.iter();
         let away = |one: &OpenRecipient| home_elsewhere(&self.config, &self.queue, &stored, one);
         let reports = match &self.action {
-            SweepAction::Bounce { outcome, .. }
-                if is_about_domain(outcome) && open().any(|one| away(one).is_some()) =>
+            SweepAction::Bounce { verdict, .. }
+                if is_about_domain(&verdict.outcome) && open().any(|one| away(one).is_some()) =>
             {
                 let moving = open().filter(|waiting| away(waiting).is_some());
                 let next =
                     |one: &OpenRecipient| (away(one).unwrap_or_else(|| self.queue.clone()), now);
                 vec![move_report(&self.queue, first.locator, moving, next)]
             }
-            SweepAction::Bounce { outcome, path, .. } => {
+            SweepAction::Bounce { verdict, path, .. } => {
                 rewrite::rewrite_sender(&self.config, &self.queue.vmta, &mut stored.envelope);
                 let Self { store, config, settings, queue, .. } = self;
                 let bouncer = Bouncer { store, config, settings, queue };
-                let is_done = bouncer.bounce(term, &stored, &claim.recipients, outcome, path).await;
+                let is_done = bouncer.bounce(term, &stored, &claim.recipients, verdict, path).await;
                 return if is_done { MessageResult::Done } else { MessageResult::Skipped };
             }
             SweepAction::Move { to } => {
@@ -324,7 +325,7 @@ impl Bouncer<'_> {
         term: u64,
         stored: &Excerpt,
         recipients: &[u16],
-        outcome: &Outcome,
+        verdict: &Verdict,
         path: &DeliveryPath,
     ) -> bool {
         let (body, is_lost) = match self.store.source.body(stored.locator).await {
@@ -341,7 +342,7 @@ impl Bouncer<'_> {
         let (body, keeps_history) = (&body, self.store.source.keeps_history());
         // A reply that bounces a whole queue is not about this message.
         let feeds_breakers =
-            outcome.reply.is_empty() && self.store.feeds_breakers(config, &stored.envelope);
+            verdict.of_reply().is_none() && self.store.feeds_breakers(config, &stored.envelope);
         let attempt = Attempt {
             config,
             settings,
@@ -355,7 +356,7 @@ impl Bouncer<'_> {
             feeds_breakers,
             counts_deferrals: false,
         };
-        let results = bounces(&attempt, recipients, outcome, is_lost);
+        let results = bounces(&attempt, recipients, verdict, is_lost);
         let outcomes: Outcomes = results.remaining().map(RecipientResult::outcomes).sum();
         let by_domain = results.of_other_domains(self.queue);
         if !commit_results(self.store, term, results, Wait::No).await {
@@ -428,15 +429,14 @@ pub(crate) fn spread_index(at: Locator, recipient: u16) -> usize {
 fn bounces<'a>(
     attempt: &Attempt<'a>,
     recipients: &[u16],
-    outcome: &Outcome,
+    verdict: &Verdict,
     is_lost: bool,
 ) -> AttemptResults<'a> {
     let open = attempt.stored.waiting.iter().filter(|w| recipients.contains(&w.recipient));
     if is_lost {
         return damaged_body::results(attempt, open, BodyFault::Lost);
     }
-    let tried = open
-        .map(|waiting| RecipientOutcome { waiting, outcome: outcome.clone(), counts: false })
-        .collect();
-    results::reports(attempt, tried, 0.0)
+    let mut verdict = verdict.clone();
+    verdict.effect = Effect::NoAttempt;
+    results::reports(attempt, open.map(|waiting| (waiting, verdict.clone())), 0.0)
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::{GroupId, Locator, QueueName};
+use convoy_message::Reason;
 use convoy_schema::waves::{Wave, WaveState};
 use convoy_state::model::{AttemptReport, Due, Excerpt, OpenRecipient, RecipientResult};
 use futures_util::{StreamExt as _, stream};
@@ -17,7 +18,6 @@ use tokio::time::{sleep, timeout};
 
 use super::no_source_ip::{PAGE_ROWS, next_page};
 use crate::context::SharedContext;
-use crate::outcome::reason_codec::Reason;
 use crate::store::commit::commit_reports;
 use crate::waves::tally::SAMPLE_PERIOD;
 use crate::waves::{DUE_SPREAD, hash, progress};
@@ -92,14 +92,10 @@ pub(crate) fn covers(wave: &Wave, stored: &Excerpt, one: &OpenRecipient, now: Ti
         && wave.covers(&recipient.queue.domain, &recipient.address.domain_key(), tenant)
 }
 
-fn reason(one: &OpenRecipient) -> Option<Reason> {
-    one.last.as_ref().and_then(Reason::of)
-}
-
 /// Whether a recipient waits for this wave.
 fn holds(wave: &Wave, stored: &Excerpt, one: &OpenRecipient, now: Timestamp) -> bool {
     covers(wave, stored, one, now)
-        && match reason(one) {
+        && match one.reason {
             Some(Reason::WaveHeld) => one.last.as_ref().is_some_and(|it| wave.has_text(&it.reply)),
             reason => reason == Some(Reason::WaveUntried) && wave.refuses_all,
         }
@@ -174,7 +170,7 @@ async fn find(shared: &SharedContext, wave: &Wave, waits_as: Reason) -> Option<C
         while let Some(page) = scan.next(shared).await {
             let mut found = Vec::new();
             for stored in &page {
-                let all = stored.waiting.iter().filter(|one| reason(one) == Some(waits_as));
+                let all = stored.waiting.iter().filter(|one| one.reason == Some(waits_as));
                 found.extend(
                     all.filter(|one| holds(wave, stored, one, now)).map(|one| (stored, one)),
                 );
@@ -251,7 +247,7 @@ async fn release_all(shared: &SharedContext, provider: &str, until: Timestamp) -
             let (rows, now, mut commits) = (shared.waves.rows(), Timestamp::now(), Vec::new());
             for stored in &page {
                 let is_free = |one: &&OpenRecipient| {
-                    matches!(reason(one), Some(Reason::WaveHeld | Reason::WaveUntried))
+                    matches!(one.reason, Some(Reason::WaveHeld | Reason::WaveUntried))
                         && one.due > now
                         && !rows.iter().any(|wave| holds(wave, stored, one, now))
                 };

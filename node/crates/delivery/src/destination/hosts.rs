@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_config::model::reply_table::{Scope, Throttle};
-use convoy_message::Outcome;
 
 use super::delays;
 use super::lanes::Lanes;
-use crate::backoff::reply_matcher::throttle_of;
 use crate::outcome::attempt::DeliveryPath;
-use crate::outcome::classify::{self, QueueFailure};
+use crate::outcome::judge::Verdict;
+use crate::outcome::queue_failure::{FailureKind, QueueFailure};
 use crate::outcome::{record, retry};
 use crate::queue_context::QueueContext;
 use crate::route::departures::name_of;
@@ -98,7 +97,7 @@ impl Hosts {
         &mut self,
         queue: &QueueContext,
         host: SocketAddr,
-        refusal: Option<Outcome>,
+        refusal: Option<Verdict>,
     ) {
         self.skipped.skip(host, monotonic() + retry::queue_wait(&queue.settings, 1, 0.0), refusal);
     }
@@ -134,7 +133,7 @@ impl Hosts {
     ) -> Instant {
         let max_wait = self.on_throttled(queue, failure, path).unwrap_or(Duration::MAX);
         let wait = retry::queue_wait(&queue.settings, 1, rand::random()).min(CONNECT_HOLD_MAX);
-        let text = text_of(failure.outcome());
+        let text = failure.verdict.text();
         queue.shared.observer.status.failed(&queue.name, Timestamp::now(), text, None);
         record(queue, lanes, &failure.while_waiting(), path);
         monotonic() + wait.min(max_wait)
@@ -151,8 +150,8 @@ impl Hosts {
         let (outcome, now, jitter) = (failure.outcome(), Timestamp::now(), rand::random());
         let max_wait = self.on_throttled(queue, failure, path).unwrap_or(Duration::MAX);
         self.failures = self.failures.saturating_add(1);
-        let wait = match failure {
-            QueueFailure::RetryDns(_) => retry::dns_wait(&queue.settings, jitter),
+        let wait = match failure.kind {
+            FailureKind::RetryDns => retry::dns_wait(&queue.settings, jitter),
             _ => retry::queue_wait(&queue.settings, self.failures, jitter),
         };
         let wait = wait.min(if path.retries_soon { CUT_OFF_RETRY } else { max_wait });
@@ -160,15 +159,14 @@ impl Hosts {
         let until = queue.mode_until.map_or(now + wait, |end| end.min(now + wait));
         self.state = Reachability::Deferred { until, by_pattern: failure.is_from_pattern() };
         if queue.settings.retry_upon_new_mail {
-            let is_unreached =
-                matches!(failure, QueueFailure::Retry(_) | QueueFailure::RetryDns(_));
+            let is_unreached = matches!(failure.kind, FailureKind::Retry | FailureKind::RetryDns);
             let retry = EarlyRetry { failed_at: monotonic(), is_scheduled: false };
             queue.memory(|it| it.early_retry = is_unreached.then_some(retry));
         }
-        let (text, retry_at) = (text_of(outcome), (!failure.bounces_all()).then_some(until));
+        let (text, retry_at) = (failure.verdict.text(), (!failure.bounces_all()).then_some(until));
         queue.shared.observer.status.failed(&queue.name, now, text, retry_at);
         // A temporary reply comes from a smart host that works, and usually asks for less mail.
-        if !outcome.reply.starts_with('4') && !matches!(failure, QueueFailure::NoSource(_)) {
+        if !outcome.reply.starts_with('4') && failure.kind != FailureKind::NoSource {
             report_smart_host(queue, Some((text, wait + CONNECT_HOLD_MAX)));
         }
         tracing::info!("{}: {text}", queue.name);
@@ -193,13 +191,13 @@ impl Hosts {
         failure: &QueueFailure,
         path: &DeliveryPath,
     ) -> Option<Duration> {
-        let QueueContext { shared, config, settings, .. } = queue;
+        let QueueContext { shared, settings, .. } = queue;
         let interval = shared.shaping.interval(settings)?;
-        let QueueFailure::Retry(outcome) = failure else { return None };
-        let is_about_address = match throttle_of(config, settings, &outcome.reply) {
+        let verdict = (failure.kind == FailureKind::Retry).then_some(&failure.verdict)?;
+        let is_about_address = match verdict.throttle {
             Some(Throttle::Rate(scope)) => scope.is_none_or(|it| it == Scope::SourceAddress),
             Some(Throttle::Connections) => true,
-            None if classify::is_dropped_greeting(outcome) => true,
+            None if verdict.is_dropped_greeting() => true,
             Some(Throttle::MessagesPerConnection) | None => return None,
         };
         let source = path.source_ip.parse().ok().filter(|_| is_about_address);
@@ -209,10 +207,6 @@ impl Hosts {
             (interval / THROTTLED_RETRY_DIVISOR).saturating_mul(2u32.saturating_pow(self.failures)),
         )
     }
-}
-
-fn text_of(outcome: &Outcome) -> &str {
-    if outcome.reply.is_empty() { &outcome.reason } else { &outcome.reply }
 }
 
 /// Tells the node how the smart host is doing, if the queue uses the one for all domains.
@@ -227,9 +221,9 @@ fn report_smart_host(queue: &QueueContext, failure: Option<(&str, Duration)>) {
 }
 
 /// Writes the `tq` accounting record for a failure of the whole queue.
-pub(super) fn record(queue: &QueueContext, lanes: &Lanes, outcome: &Outcome, path: &DeliveryPath) {
+pub(super) fn record(queue: &QueueContext, lanes: &Lanes, verdict: &Verdict, path: &DeliveryPath) {
     let QueueContext { shared, config, settings, name, .. } = queue;
-    let row = record::of_queue(config, settings, name, path, outcome, Timestamp::now());
+    let row = record::of_queue(config, settings, name, path, verdict, Timestamp::now());
     let (work, led) = (Arc::clone(&shared.store.source), shared.store.source.led());
     let group = lanes.groups().into_iter().find(|group| led.iter().any(|(it, _)| it == group));
     let (Some(row), Some(group)) = (row, group) else { return };

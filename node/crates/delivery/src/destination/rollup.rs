@@ -11,7 +11,7 @@ use convoy_dns::party;
 
 use super::lanes::Lanes;
 use crate::outcome::attempt::DeliveryPath;
-use crate::outcome::classify::{self, QueueFailure};
+use crate::outcome::queue_failure::QueueFailure;
 use crate::queue_context::QueueContext;
 use crate::route::ResolverDown;
 
@@ -76,7 +76,7 @@ impl Rollup {
             Ok(Ok(None)) => (MX_CACHE_TTL, Found::Nothing),
             Ok(Err(_)) if is_connected => (LOOKUP_RETRY, Found::Nothing),
             Ok(Err(text)) => {
-                let failure = classify::route(&RouteError::Temporary(text), &queue.settings);
+                let failure = QueueFailure::of_route(&RouteError::Temporary(text), &queue.settings);
                 // The cache has asked a second node, if there is one.
                 let is_unconfirmed = !queue.shared.routing.has_peers();
                 let path = DeliveryPath { dlv_type: "smtp", is_unconfirmed, ..Default::default() };

@@ -17,7 +17,7 @@ use crate::bulk::other_family::has_others;
 use crate::bulk::scan::{SecondOpinion, Sweep, SweepAction, SweepResult};
 use crate::bulk::unreachable_delay_dsn::DelayNotifier;
 use crate::outcome::attempt::DeliveryPath;
-use crate::outcome::classify::QueueFailure;
+use crate::outcome::queue_failure::{FailureKind, QueueFailure};
 use crate::queue_context::QueueContext;
 use crate::schedule::stalls::Reach;
 
@@ -73,12 +73,12 @@ impl Sweeper {
         wait: Duration,
     ) -> impl Future<Output = SweepResult> + use<> {
         self.begin(lanes);
-        let has_no_source = matches!(failure, QueueFailure::NoSource(_)) && !path.lacks_family;
+        let has_no_source = failure.kind == FailureKind::NoSource && !path.lacks_family;
         // Mail does not expire while its source address can move to a node that reaches its hosts.
         let floats = |source: &SourceHost| queue.shared.routing.egress.fails_over(source.address);
         let awaits_move =
             has_no_source && !path.is_unconfirmed && queue.sources().iter().any(floats);
-        let decides = matches!(failure, QueueFailure::Bounce { .. } | QueueFailure::BounceQueue(_));
+        let decides = failure.bounces() || failure.bounces_all();
         let is_due = (decides || self.is_due()) && !awaits_move;
         let moves = path.lacks_family && has_others(&queue.config, &queue.name.vmta);
         if moves {
@@ -90,7 +90,7 @@ impl Sweeper {
             .then(|| NoSourceScan::new(&queue.shared, &queue.name, failure.outcome().clone()));
         let notifier = (!failure.bounces_all()).then(|| DelayNotifier {
             queue: Arc::clone(queue),
-            outcome: failure.while_waiting(),
+            outcome: failure.while_waiting().outcome,
             wait,
         });
         let groups = lanes.groups();
@@ -129,7 +129,7 @@ impl Sweeper {
         };
         self.begin(lanes);
         let second_opinion = second_opinion(queue, &stall.outcome, &stall.path);
-        let failure = QueueFailure::Retry(stall.outcome);
+        let failure = QueueFailure::new(FailureKind::Retry, stall.outcome);
         let sweep = Sweep::after_failure(queue, &failure, stall.path, second_opinion);
         Some(sweep.within(domains, since).run(lanes.groups()))
     }

@@ -1,6 +1,5 @@
 //! One attempt at one message, and the connection over which it was made.
 
-use std::collections::BTreeMap;
 use std::slice;
 
 use bytes::Bytes;
@@ -9,13 +8,12 @@ use convoy_config::model::reply_table::Echoes;
 use convoy_config::{Config, DomainSettings};
 use convoy_message::address::Address;
 use convoy_message::outcome::Stage;
-use convoy_message::{Class, Outcome, TlsInfo};
+use convoy_message::{Class, Outcome, Reason, Status, TlsInfo};
 use convoy_state::meta::directory::Directory;
 use convoy_state::model::{Excerpt, OpenRecipient};
 use convoy_tls::policy::PolicyInput;
 
-use super::reason_codec::Reason;
-use crate::observe::causes;
+use super::judge::Verdict;
 
 /// The connection details of a delivery attempt.
 #[derive(Clone, Debug, Default)]
@@ -44,8 +42,6 @@ pub(crate) struct DeliveryPath {
     pub(crate) passes_dsn: bool,
     /// Whether this is final delivery, as opposed to relaying to another MTA.
     pub(crate) is_final: bool,
-    /// Whether our side broke the connection after the final dot.
-    pub(crate) is_interrupted: bool,
     /// Whether the failure may be that of one node, and no second node has had it.
     pub(crate) is_unconfirmed: bool,
     /// Whether the retry comes early, because the source address may work again by then.
@@ -54,10 +50,6 @@ pub(crate) struct DeliveryPath {
     pub(crate) is_extra: bool,
     /// Whether all known addresses of the hosts are of the family that the virtual MTA lacks.
     pub(crate) lacks_family: bool,
-    /// When the recipients that a wave of refusals holds are due.
-    pub(crate) held_until: Option<Timestamp>,
-    /// The cause and scope of each failure at a remote host, by the number of the recipient.
-    pub(crate) failures: BTreeMap<u16, causes::Reason>,
 }
 
 /// One attempt at one message.
@@ -82,11 +74,31 @@ pub(crate) struct Attempt<'a> {
     pub(crate) counts_deferrals: bool,
 }
 
+/// A negative reply as bounce categories are matched against it.
+pub(super) struct Diagnostic {
+    /// `status;smtp;reply`.
+    pub(super) text: String,
+    /// The stage by which to judge whether the reply is about this recipient.
+    pub(super) stage: Stage,
+    /// The text of the message that the reply may repeat.
+    pub(super) echoes: Echoes,
+}
+
 impl Attempt<'_> {
-    /// The text of the message that the reply in a recipient's outcome may repeat.
-    pub(crate) fn echoes(&self, waiting: &OpenRecipient, outcome: &Outcome) -> Echoes {
+    /// The diagnostic of a recipient, if its verdict has a negative reply.
+    pub(super) fn diagnostic(
+        &self,
+        waiting: &OpenRecipient,
+        verdict: &Verdict,
+    ) -> Option<Diagnostic> {
+        verdict.of_reply()?;
         let echoes = echoes(self.stored, slice::from_ref(waiting));
-        if outcome.stage() == Stage::Content { echoes.with_header(self.body) } else { echoes }
+        let has_seen_header = verdict.stage() == Stage::Content;
+        Some(Diagnostic {
+            text: format!("{};smtp;{}", verdict.outcome.status, verdict.outcome.reply),
+            stage: stage(self.stored, waiting, verdict),
+            echoes: if has_seen_header { echoes.with_header(self.body) } else { echoes },
+        })
     }
 }
 
@@ -97,19 +109,35 @@ pub(crate) fn echoes(stored: &Excerpt, waiting: &[OpenRecipient]) -> Echoes {
     Echoes::default().with_addresses(addresses.map(Address::unquoted))
 }
 
-/// The stage by which to judge whether a reply is about this recipient.
-pub(super) fn stage(stored: &Excerpt, waiting: &OpenRecipient, outcome: &Outcome) -> Stage {
-    if outcome.class != Class::Bounced || outcome.reply.is_empty() {
-        return outcome.stage();
+/// The bounce of a recipient that expires without an attempt. It has the `last` outcome, or the text
+/// `untried` if the recipient has never had an attempt.
+pub(crate) fn expired(
+    config: &Config,
+    stored: &Excerpt,
+    waiting: &OpenRecipient,
+    last: Option<Outcome>,
+    untried: &str,
+) -> Verdict {
+    let Some(last) = last.filter(|_| waiting.attempts > 0) else {
+        return Verdict::local(Class::Bounced, Status(4, 4, 7), untried);
+    };
+    let echoes = echoes(stored, slice::from_ref(waiting));
+    Verdict::recalled(config, last, &echoes).because(waiting.reason).expired()
+}
+
+fn stage(stored: &Excerpt, waiting: &OpenRecipient, verdict: &Verdict) -> Stage {
+    let (stage, outcome) = (verdict.stage(), &verdict.outcome);
+    if outcome.class != Class::Bounced {
+        return stage;
     }
     // The reply that bounces a whole queue was given for another message.
-    if Reason::of(outcome) == Some(Reason::QueueBounced) {
+    if verdict.reason == Some(Reason::QueueBounced) {
         return Stage::Session;
     }
     let envelope = &stored.envelope;
     let recipient = stored.recipient(waiting.recipient);
     let mut same_queue = envelope.recipients.iter().filter(|other| other.queue == recipient.queue);
-    let is_shared = outcome.stage() == Stage::Content && same_queue.nth(1).is_some();
+    let is_shared = stage == Stage::Content && same_queue.nth(1).is_some();
     let sender = envelope.sender.address().map(Address::unquoted).unwrap_or_default();
-    outcome.stage().for_recipient(&outcome.reply, &sender, &recipient.address.unquoted(), is_shared)
+    stage.for_recipient(&outcome.reply, &sender, &recipient.address.unquoted(), is_shared)
 }

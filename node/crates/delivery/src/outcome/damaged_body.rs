@@ -5,18 +5,15 @@
 
 use std::time::Duration;
 
-use convoy_message::{Class, Status};
-use convoy_state::model::{BodyFault, OpenRecipient, RecipientResult};
+use convoy_message::{Class, Reason, Status};
+use convoy_state::model::{BodyFault, OpenRecipient};
 
 use super::attempt::Attempt;
-use super::classify;
-use super::reason_codec::{BODY_LOST, BODY_UNAVAILABLE};
-use super::results::{self, AttemptResults, Pending, RecipientOutcome};
+use super::judge::Verdict;
+use super::results::{self, AttemptResults};
 
-/// Delay before the first retry. A repair usually takes less than this.
-const FIRST_WAIT: Duration = Duration::from_secs(5);
-/// Delay before each later attempt to read the body.
-const LATER_WAIT: Duration = Duration::from_secs(30);
+/// The delays before the first retry, by when a repair has usually finished, and before later ones.
+const WAITS: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(30)];
 
 /// Builds the results for `recipients`. The body in `attempt` is empty, so a DSN returns no
 /// content.
@@ -25,29 +22,20 @@ pub(crate) fn results<'a>(
     recipients: impl Iterator<Item = &'a OpenRecipient>,
     fault: BodyFault,
 ) -> AttemptResults<'a> {
+    let reason = Reason::BodyDamaged;
     match fault {
-        BodyFault::Unavailable => AttemptResults::new(
-            attempt,
-            recipients.map(|waiting| defer(attempt, waiting)).collect(),
-        ),
+        BodyFault::Unavailable => {
+            let text = format!("{reason} on this node; waiting for another replica");
+            let verdict = Verdict::local(Class::Deferred, Status(4, 3, 0), text).because(reason);
+            results::after_own_fault(attempt, recipients, &verdict, WAITS)
+        }
         BodyFault::Lost => {
-            let outcome = classify::local_outcome(Class::Bounced, Status(5, 3, 0), BODY_LOST);
-            let tried =
-                |waiting| RecipientOutcome { waiting, outcome: outcome.clone(), counts: false };
-            let tried: Vec<_> = recipients.map(tried).collect();
-            let (id, count) = (attempt.stored.envelope.id, tried.len());
-            tracing::error!("message {id}: bouncing {count} recipient(s): {BODY_LOST}");
-            results::reports(attempt, tried, 0.0)
+            let text = format!("{reason} in the spool");
+            let verdict = Verdict::local(Class::Bounced, Status(5, 3, 0), &text).because(reason);
+            let lost: Vec<_> = recipients.map(|waiting| (waiting, verdict.clone())).collect();
+            let (id, count) = (attempt.stored.envelope.id, lost.len());
+            tracing::error!("message {id}: bouncing {count} recipient(s): {text}");
+            results::reports(attempt, lost, 0.0)
         }
     }
-}
-
-/// A deferral that bypasses the retry schedule: it does not count as an attempt and never expires
-/// the recipient.
-fn defer<'a>(attempt: &Attempt<'_>, waiting: &'a OpenRecipient) -> Pending<'a> {
-    let outcome = classify::local_outcome(Class::Deferred, Status(4, 3, 0), BODY_UNAVAILABLE);
-    let is_first = !waiting.is_last(&outcome);
-    let due = attempt.now + if is_first { FIRST_WAIT } else { LATER_WAIT };
-    let result = RecipientResult::new(waiting.recipient, outcome, due);
-    Pending { result, row_for: is_first.then_some(waiting), dsn: None }
 }

@@ -11,13 +11,12 @@ use convoy_config::{Config, DomainSettings};
 use convoy_message::address::{Address, ReversePath};
 use convoy_message::dsn::{self, Dsn, DsnRecipient, DsnTemplates, Kind};
 use convoy_message::{
-    BodyType, Class, Envelope, Notify, Origin, Outcome, Recipient, RequireTls, Ret,
+    BodyType, Class, Envelope, Notify, Origin, Outcome, Reason, Recipient, RequireTls, Ret,
 };
 use convoy_schema::objects::Tenant;
 use convoy_state::model::{Excerpt, RecipientResult, Submission};
 
 use super::attempt::Attempt;
-use super::reason_codec::Reason;
 use super::{dsn_route, retry};
 
 /// The single `bcc-upon-delivery` copy for all recipients that the attempt delivered to. There is
@@ -78,7 +77,7 @@ fn settings_of(config: &Config, sender: &Address) -> Arc<DomainSettings> {
 pub(crate) fn dsn_kind(attempt: &Attempt<'_>, result: &RecipientResult) -> Option<Kind> {
     let notify = attempt.stored.recipient(result.recipient).notify;
     let kind = match result.outcome.class {
-        Class::Bounced if is_silently_suppressed(attempt, &result.outcome) => return None,
+        Class::Bounced if is_silently_suppressed(attempt, result) => return None,
         Class::Bounced if notify.failure() => Kind::Failure,
         Class::Delivered if notify.success() && !attempt.path.passes_dsn => Kind::Success,
         Class::Deferred if notify.delay() && is_delay_dsn_due(attempt, result.next_due) => {
@@ -89,9 +88,9 @@ pub(crate) fn dsn_kind(attempt: &Attempt<'_>, result: &RecipientResult) -> Optio
     may_send_dsn(attempt).then_some(kind)
 }
 
-/// Whether an outcome is the bounce of a suppressed recipient, and no DSN is wanted for those.
-fn is_silently_suppressed(attempt: &Attempt<'_>, outcome: &Outcome) -> bool {
-    if Reason::of(outcome) != Some(Reason::Suppressed) {
+/// Whether a result is the bounce of a suppressed recipient, and no DSN is wanted for those.
+fn is_silently_suppressed(attempt: &Attempt<'_>, result: &RecipientResult) -> bool {
+    if result.reason != Some(Reason::Suppressed) {
         return false;
     }
     let tenant = attempt.stored.envelope.tenant.as_deref();
@@ -117,8 +116,7 @@ pub(crate) fn build_dsn(
     let Attempt { config, settings, stored, body, path, now, .. } = *attempt;
     let sender = stored.envelope.sender.address()?;
     let id = MessageId::new(now, rand::random());
-    let outcomes: Vec<_> =
-        results.iter().map(|one| outcome_for_sender(settings, &one.outcome)).collect();
+    let outcomes: Vec<_> = results.iter().map(|one| outcome_for_sender(settings, one)).collect();
     let reported = results.iter().zip(&outcomes).map(|(result, outcome)| DsnRecipient {
         recipient: stored.position(result.recipient),
         outcome,
@@ -163,9 +161,13 @@ pub(crate) fn build_dsn(
 }
 
 /// The outcome as shown to the sender, after applying `replace-smtp-421-service-response`.
-fn outcome_for_sender<'a>(settings: &DomainSettings, outcome: &'a Outcome) -> Cow<'a, Outcome> {
+fn outcome_for_sender<'a>(
+    settings: &DomainSettings,
+    result: &'a RecipientResult,
+) -> Cow<'a, Outcome> {
+    let outcome = &result.outcome;
     // A bounce processor that matches text would bar the address for the reply of a wave.
-    if Reason::is_wave(outcome) {
+    if result.reason.is_some_and(Reason::is_wave) {
         return Cow::Owned(Outcome { reply: String::new(), ..outcome.clone() });
     }
     if !settings.replace_smtp_421_service_response || !outcome.reply.starts_with("421") {

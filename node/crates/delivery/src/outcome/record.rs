@@ -6,14 +6,15 @@ use convoy_base::id::QueueName;
 use convoy_config::settings::DeliveryType;
 use convoy_config::{Config, DomainSettings};
 use convoy_message::headers::Headers;
-use convoy_message::{Class, Outcome, Record, RecordType, Status};
+use convoy_message::{Class, Outcome, Reason, Record, RecordType, Status};
 use convoy_schema::text_codec::BOUNCE_QUEUE;
 use convoy_state::codec;
 use convoy_state::model::OpenRecipient;
 
-use super::attempt::{Attempt, DeliveryPath, stage};
-use super::reason_codec::Reason;
-use super::{hard_bounce, signal};
+use super::attempt::{Attempt, DeliveryPath, Diagnostic};
+use super::evidence;
+use super::judge::{Effect, Verdict};
+use crate::observe::causes;
 
 /// Whether records of this type are written for the queue.
 pub(crate) fn is_wanted(config: &Config, settings: &DomainSettings, kind: RecordType) -> bool {
@@ -41,18 +42,21 @@ pub(crate) fn of_recipient(
     attempt: &Attempt<'_>,
     headers: Option<&Headers<'_>>,
     waiting: &OpenRecipient,
-    outcome: &Outcome,
+    verdict: &Verdict,
 ) -> Option<Bytes> {
+    let Verdict { outcome, reason, .. } = verdict;
     let Attempt { config, settings, stored, body, path, now, .. } = *attempt;
     let discarded = path.dlv_type == "discard" && outcome.class == Class::Delivered;
     let kind =
         if discarded && discards_as_bounce(settings) { RecordType::Bounce } else { kind(outcome) };
-    let is_wave = Reason::is_wave(outcome);
-    let is_evidence = !is_wave && !stored.recipient(waiting.recipient).is_archive;
-    let learned = hard_bounce::learned(attempt, waiting, outcome).filter(|_| is_evidence);
-    let signal = signal::of(attempt, waiting, outcome).filter(|_| is_evidence);
     let is_unlogged = !is_wanted(config, settings, kind);
-    if is_unlogged && learned.is_none() && signal.is_none() && !attempt.keeps_history {
+    let is_needed = !is_unlogged || attempt.keeps_history;
+    if !is_needed && !attempt.learns && !attempt.feeds_breakers {
+        return None;
+    }
+    let diagnostic = attempt.diagnostic(waiting, verdict);
+    let (signal, learned) = evidence::of(attempt, waiting, verdict, diagnostic.as_ref());
+    if !is_needed && learned.is_none() && signal.is_none() {
         return None;
     }
     let mut record = Record::of(kind, now, &stored.envelope, stored.position(waiting.recipient));
@@ -61,21 +65,21 @@ pub(crate) fn of_recipient(
     if path.is_final && outcome.class == Class::Delivered {
         record.dsn_action = "delivered".to_owned();
     }
-    set_routing_status(&mut record, path, outcome);
-    let reason = Reason::of(outcome);
-    if reason == Some(Reason::QueueBounced) {
+    set_routing_status(&mut record, path, verdict);
+    record.reason = *reason;
+    if *reason == Some(Reason::QueueBounced) {
         // Marked as PowerMTA does, so that it is not mistaken for a reply about this recipient.
         record.dsn_diag = format!("x-pmta;{BOUNCE_QUEUE}reply:{}", outcome.reply);
     }
-    if reason == Some(Reason::BodyDamaged) {
+    if *reason == Some(Reason::BodyDamaged) {
         // Bypass the bounce category patterns, which could blame the address for a spool failure.
         "other".clone_into(&mut record.bounce_cat);
         record.dsn_status = format!("{} (message body damaged)", outcome.status);
-    } else if is_wave {
+    } else if reason.is_some_and(Reason::is_wave) {
         let category = if kind == RecordType::Bounce { "message-expired" } else { "other" };
         category.clone_into(&mut record.bounce_cat);
     } else if outcome.class != Class::Delivered {
-        record.bounce_cat = category(attempt, waiting, outcome);
+        record.bounce_cat = category(config, verdict, diagnostic.as_ref()).to_owned();
     } else if kind == RecordType::Delivery {
         config.delivery_category().clone_into(&mut record.bounce_cat);
     }
@@ -83,7 +87,9 @@ pub(crate) fn of_recipient(
         record.first_attempt_at = waiting.first_attempt_at.or(Some(now));
     }
     fill_path(&mut record, path);
-    if let Some(&(cause, scope)) = path.failures.get(&waiting.recipient) {
+    let is_remote = path.dlv_type == "smtp" && !outcome.mta.is_empty();
+    if is_remote && verdict.effect == Effect::Attempt && outcome.class != Class::Delivered {
+        let (cause, scope) = causes::reason(outcome, verdict.of_reply());
         (record.reply_cause, record.reply_scope) = (cause.to_owned(), scope.to_owned());
     }
     if let Some(situation) = path.situation {
@@ -105,13 +111,13 @@ fn discards_as_bounce(settings: &DomainSettings) -> bool {
 
 /// Uses PowerMTA's status texts for routing failures, because programs that read the records match
 /// on them.
-fn set_routing_status(record: &mut Record, path: &DeliveryPath, outcome: &Outcome) {
-    let Outcome { status, reply, .. } = outcome;
+fn set_routing_status(record: &mut Record, path: &DeliveryPath, verdict: &Verdict) {
+    let Outcome { status, reply, .. } = &verdict.outcome;
     if !reply.is_empty() {
         return;
     }
     let words = match (status.1, status.2) {
-        _ if Reason::of(outcome) == Some(Reason::NoSuchDomain) => {
+        _ if verdict.reason == Some(Reason::NoSuchDomain) => {
             "bad destination system: no such domain"
         }
         (4, 4) => "unable to route: no mail hosts for domain",
@@ -132,22 +138,16 @@ fn set_routing_status(record: &mut Record, path: &DeliveryPath, outcome: &Outcom
 /// If there is no reply, the patterns are first matched against the status alone, as in PowerMTA,
 /// because pattern lists written for PowerMTA expect words like `refused` to come from servers. The
 /// locally generated reason is included only if no pattern matches the bare status.
-fn category(attempt: &Attempt<'_>, waiting: &OpenRecipient, outcome: &Outcome) -> String {
-    let Attempt { config, stored, .. } = *attempt;
-    let Outcome { status, reply, reason, .. } = outcome;
-    let category = if reply.is_empty() {
-        let by_status = config.bounce_category(&format!("{status};"));
-        let is_known = by_status != config.bounce_category("");
-        if is_known {
-            by_status
-        } else {
-            config.bounce_category(&format!("{status};x-pmta;{reason}"))
-        }
-    } else {
-        let (stage, echoes) = (stage(stored, waiting, outcome), attempt.echoes(waiting, outcome));
-        config.bounce_category_for(&format!("{status};smtp;{reply}"), stage, &echoes)
-    };
-    category.to_owned()
+fn category<'a>(config: &'a Config, verdict: &Verdict, diagnostic: Option<&Diagnostic>) -> &'a str {
+    if let Some(Diagnostic { text, stage, echoes }) = diagnostic {
+        return config.category(text, verdict.reading, *stage, echoes);
+    }
+    let Outcome { status, reason, .. } = &verdict.outcome;
+    let by_status = config.bounce_category(&format!("{status};"));
+    if by_status != config.bounce_category("") {
+        return by_status;
+    }
+    config.bounce_category(&format!("{status};x-pmta;{reason}"))
 }
 
 fn fill_path(record: &mut Record, path: &DeliveryPath) {
@@ -173,7 +173,7 @@ pub(crate) fn of_queue(
     settings: &DomainSettings,
     queue: &QueueName,
     path: &DeliveryPath,
-    outcome: &Outcome,
+    verdict: &Verdict,
     now: Timestamp,
 ) -> Option<Record> {
     let kind = RecordType::TransientQueue;
@@ -181,8 +181,8 @@ pub(crate) fn of_queue(
         return None;
     }
     let mut record = Record::new(kind, now);
-    record.set_outcome(outcome);
-    set_routing_status(&mut record, path, outcome);
+    record.set_outcome(&verdict.outcome);
+    set_routing_status(&mut record, path, verdict);
     record.dsn_action.clear();
     fill_path(&mut record, path);
     record.vmta.clone_from(&queue.vmta);

@@ -6,7 +6,9 @@
 //! in the same report.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
+use convoy_base::clock::Timestamp;
 use convoy_base::id::{Locator, QueueName};
 use convoy_config::Config;
 use convoy_message::dsn::Kind;
@@ -17,9 +19,9 @@ use convoy_state::codec::entry_size::{SPLIT_BYTES, result_bytes};
 use convoy_state::model::{AttemptReport, Excerpt, OpenRecipient, RecipientResult, Wait};
 
 use super::attempt::Attempt;
-use super::reason_codec::Reason;
+use super::judge::{Effect, Verdict};
 use super::retry::{self, Next, greylisting};
-use super::{classify, dsns, record};
+use super::{dsns, record};
 use crate::observe::rates::SharedDomain;
 use crate::observe::watch;
 
@@ -27,62 +29,67 @@ use crate::observe::watch;
 /// headers.
 const LARGE_BYTES: usize = 256 << 10;
 
-/// The result of an attempt for one recipient.
-#[derive(Clone, Debug)]
-pub(crate) struct RecipientOutcome<'a> {
-    pub(crate) waiting: &'a OpenRecipient,
-    pub(crate) outcome: Outcome,
-    /// Whether this counts as an attempt, which requires that a transaction was tried for the
-    /// recipient.
-    pub(crate) counts: bool,
-}
-
 /// The reports of an attempt: one per kind of DSN, split further where they would be too large.
 /// `jitter` is between 0 and 1.
 pub(crate) fn reports<'a>(
     attempt: &Attempt<'a>,
-    tried: Vec<RecipientOutcome<'a>>,
+    verdicts: impl IntoIterator<Item = (&'a OpenRecipient, Verdict)>,
     jitter: f64,
 ) -> AttemptResults<'a> {
-    let pending = |tried: RecipientOutcome<'a>| {
-        let row_for = Some(tried.waiting);
-        let result = result(attempt, tried, jitter);
-        Pending { dsn: dsns::dsn_kind(attempt, &result), result, row_for }
+    let pending = |(waiting, verdict): (_, Verdict)| {
+        let pending = match next_attempt(attempt, waiting, &verdict, jitter) {
+            Next::Retry(at) => Pending::new(waiting, verdict, at),
+            Next::Expired => Pending::new(waiting, verdict.expired(), attempt.now),
+        };
+        Pending { dsn: dsns::dsn_kind(attempt, &pending.result), ..pending }
     };
-    AttemptResults::new(attempt, tried.into_iter().map(pending).collect())
+    AttemptResults::new(attempt, verdicts.into_iter().map(pending).collect())
 }
 
-/// The result for one recipient, still without its accounting record. A deferral becomes a bounce
-/// if the message has expired. After an interruption on our side, the recipient is due at once.
-fn result(attempt: &Attempt<'_>, tried: RecipientOutcome<'_>, jitter: f64) -> RecipientResult {
-    let RecipientOutcome { waiting, mut outcome, counts } = tried;
-    let mut next_due = attempt.now;
-    let is_interrupted = attempt.path.is_interrupted && !counts;
-    if outcome.class == Class::Deferred && !is_interrupted {
-        let attempts = waiting.attempts.saturating_add(u32::from(counts));
-        let envelope = &attempt.stored.envelope;
-        let mut end = retry::expires_at(attempt.settings, envelope);
-        if attempt.path.is_unconfirmed && end <= attempt.now && envelope.schedule.is_none() {
-            end = end + retry::UNCONFIRMED_GRACE;
+/// When a deferred recipient is due, or that it has expired. For others, the time means nothing.
+fn next_attempt(
+    attempt: &Attempt<'_>,
+    waiting: &OpenRecipient,
+    verdict: &Verdict,
+    jitter: f64,
+) -> Next {
+    let Attempt { settings, stored: Excerpt { envelope, .. }, path, now, .. } = *attempt;
+    if verdict.outcome.class != Class::Deferred || verdict.effect == Effect::Interrupted {
+        return Next::Retry(now);
+    }
+    let attempts = waiting.attempts.saturating_add(u32::from(verdict.effect == Effect::Attempt));
+    let mut end = retry::expires_at(settings, envelope);
+    if path.is_unconfirmed && end <= now && envelope.schedule.is_none() {
+        end = end + retry::UNCONFIRMED_GRACE;
+    }
+    let limits = (end, envelope.schedule.as_deref());
+    match (retry::recipient(settings, now, limits, attempts, jitter), verdict.due) {
+        (Next::Expired, _) => Next::Expired,
+        (Next::Retry(_), Some(due)) => Next::Retry(due.min(end)),
+        (Next::Retry(at), None) if path.retries_soon => {
+            Next::Retry(at.min(now + retry::ADDRESS_MOVE))
         }
-        let limits = (end, envelope.schedule.as_deref());
-        match retry::recipient(attempt.settings, attempt.now, limits, attempts, jitter) {
-            Next::Retry(at) if Reason::of(&outcome) == Some(Reason::WaveHeld) => {
-                next_due = attempt.path.held_until.unwrap_or(at).min(end);
-            }
-            Next::Retry(at) if attempt.path.retries_soon => {
-                next_due = at.min(attempt.now + retry::ADDRESS_MOVE);
-            }
-            Next::Retry(at) => {
-                next_due = greylisting::retry_time(attempt, waiting, &outcome, at).min(end);
-            }
-            Next::Expired => outcome = classify::expired(Some(&outcome)),
+        (Next::Retry(at), None) => {
+            Next::Retry(greylisting::retry_time(attempt, waiting, verdict, at).min(end))
         }
     }
-    RecipientResult {
-        counts_as_attempt: counts,
-        ..RecipientResult::new(waiting.recipient, outcome, next_due)
-    }
+}
+
+/// Defers recipients for a fault of this node. That bypasses the retry schedule, so it never expires
+/// them. Only the first such deferral of a recipient gets an accounting row and the first of `waits`.
+pub(crate) fn after_own_fault<'a>(
+    attempt: &Attempt<'a>,
+    recipients: impl IntoIterator<Item = &'a OpenRecipient>,
+    verdict: &Verdict,
+    waits: [Duration; 2],
+) -> AttemptResults<'a> {
+    let defer = |waiting: &'a OpenRecipient| {
+        let is_repeated = waiting.is_last(&verdict.outcome);
+        let due = attempt.now + waits[usize::from(is_repeated)];
+        let pending = Pending::new(waiting, verdict.clone(), due);
+        Pending { row_for: pending.row_for.filter(|_| !is_repeated), ..pending }
+    };
+    AttemptResults::new(attempt, recipients.into_iter().map(defer).collect())
 }
 
 /// Builds delay DSNs for those of `recipients` that requested them. No attempt is counted, and
@@ -110,10 +117,22 @@ pub(crate) fn delay_dsns<'a>(
 /// A recipient's result that has not been put in a report yet.
 pub(crate) struct Pending<'a> {
     pub(crate) result: RecipientResult,
-    /// The recipient, if the result needs an accounting record that has not been built yet.
-    pub(crate) row_for: Option<&'a OpenRecipient>,
+    /// The recipient and its verdict, if the result still needs its accounting record.
+    pub(crate) row_for: Option<(&'a OpenRecipient, Verdict)>,
     /// The kind of DSN that the result triggers.
     pub(crate) dsn: Option<Kind>,
+}
+
+impl<'a> Pending<'a> {
+    /// The result of a verdict, which triggers no DSN.
+    pub(crate) fn new(waiting: &'a OpenRecipient, verdict: Verdict, next_due: Timestamp) -> Self {
+        let result = RecipientResult {
+            reason: verdict.reason,
+            counts_as_attempt: verdict.effect == Effect::Attempt,
+            ..RecipientResult::new(waiting.recipient, verdict.outcome.clone(), next_due)
+        };
+        Self { result, row_for: Some((waiting, verdict)), dsn: None }
+    }
 }
 
 /// An iterator over the reports of one attempt at one message.
@@ -194,9 +213,10 @@ impl<'a> AttemptResults<'a> {
     fn take_run(&mut self, dsn: Option<Kind>) -> Vec<RecipientResult> {
         let (mut run, mut bytes) = (Vec::new(), 0);
         while let Some(next) = self.pending.front_mut().filter(|next| next.dsn == dsn) {
-            if let Some(waiting) = next.row_for.take() {
-                let (headers, outcome) = (self.headers.as_ref(), &next.result.outcome);
-                next.result.record = record::of_recipient(&self.attempt, headers, waiting, outcome);
+            if let Some((waiting, verdict)) = next.row_for.take() {
+                let headers = self.headers.as_ref();
+                next.result.record =
+                    record::of_recipient(&self.attempt, headers, waiting, &verdict);
             }
             bytes += result_bytes(&next.result);
             if bytes > SPLIT_BYTES && !run.is_empty() {

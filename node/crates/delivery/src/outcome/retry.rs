@@ -24,6 +24,8 @@ const JITTER_SHARE: f64 = 0.05;
 const JITTER_MAX: Duration = Duration::from_secs(60);
 /// How long after `bounce-after` mail expires if only one node has seen it fail.
 pub(crate) const UNCONFIRMED_GRACE: Duration = Duration::from_secs(60 * 60);
+/// How often a 5xx reply is deferred for a reason that `is_limited`.
+pub(crate) const LIMITED_DEFERRALS: u32 = 3;
 /// The time in which a floating address from which nothing leaves has moved to another node.
 pub(crate) const ADDRESS_MOVE: Duration = Duration::from_secs(25);
 

@@ -6,6 +6,8 @@ use std::sync::{Arc, Weak};
 use convoy_base::clock::Instant;
 use convoy_message::Outcome;
 
+use crate::outcome::judge::Verdict;
+
 /// Maximum number of hosts remembered. A routing plan always has fewer.
 const HOSTS_MAX: usize = 64;
 
@@ -14,7 +16,7 @@ pub(crate) struct Skipped {
     host: SocketAddr,
     until: Instant,
     /// The host's reply, if it was reachable but refused mail.
-    pub(crate) refusal: Option<Outcome>,
+    pub(crate) refusal: Option<Verdict>,
 }
 
 #[derive(Debug, Default)]
@@ -26,7 +28,7 @@ pub(crate) struct SkippedHosts {
 
 impl SkippedHosts {
     /// Skips `host` until the given time.
-    pub(crate) fn skip(&mut self, host: SocketAddr, until: Instant, refusal: Option<Outcome>) {
+    pub(crate) fn skip(&mut self, host: SocketAddr, until: Instant, refusal: Option<Verdict>) {
         self.skipped.retain(|known| known.host != host);
         if self.skipped.len() < HOSTS_MAX {
             self.skipped.push(Skipped { host, until, refusal });
@@ -35,7 +37,9 @@ impl SkippedHosts {
 
     /// Whether one of the skipped hosts refused mail with this outcome.
     pub(crate) fn has_refusal(&self, outcome: &Outcome) -> bool {
-        self.skipped.iter().any(|known| known.refusal.as_ref() == Some(outcome))
+        self.skipped
+            .iter()
+            .any(|known| known.refusal.as_ref().is_some_and(|it| it.outcome == *outcome))
     }
 
     /// The hosts that are still being skipped, each with its refusal if it gave one.

@@ -8,7 +8,7 @@ use convoy_base::id::{MessageId, NodeId};
 use convoy_base::serial::Mutex;
 
 use crate::bounded_map::BoundedMap;
-use crate::outcome::classify::node_fault::NodeFault;
+use crate::outcome::judge::NodeFault;
 use crate::route::nodes::NodePath;
 
 /// How long a node is avoided after its first failure. Each further one doubles the time.

@@ -12,15 +12,14 @@ use std::time::Duration;
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::QueueName;
-use convoy_message::Outcome;
 
 use super::context::SessionContext;
 use super::opening::{OpenError, Requirements};
 use super::sending_node::{Progress, SendingNode};
 use super::{route, stages};
 use crate::observe::trace::{LineKind, Transcript};
-use crate::outcome::classify::QueueFailure;
-use crate::outcome::classify::node_fault::NodeFault;
+use crate::outcome::judge::NodeFault;
+use crate::outcome::queue_failure::{FailureKind, QueueFailure};
 use crate::route::nodes::NodePath;
 use crate::smtp_connection::SmtpConnection;
 
@@ -84,7 +83,7 @@ impl Opening<'_> {
             Err(early) => (attempt.await, Some(early)),
         };
         let Err(mut error) = opened else { return opened };
-        let Some(may_send) = self.judge(&first, &mut error) else { return Err(error) };
+        let Some(may_send) = self.note_failure(&first, &mut error) else { return Err(error) };
         first.set_progress(Progress::Failed);
         let second = match early {
             Some(early) => early,
@@ -163,9 +162,9 @@ impl Opening<'_> {
         let (host, error) = match opened {
             Ok((_, hosts)) if !hosts.is_empty() => (Some(hosts[0]), "no session"),
             Err(OpenError::Failed { failure, .. }) if path.host.is_some() => {
-                (path.host, text_of(failure.outcome()))
+                (path.host, failure.verdict.text())
             }
-            Err(OpenError::NoRoute { failure, .. }) => (None, text_of(failure.outcome())),
+            Err(OpenError::NoRoute { failure, .. }) => (None, failure.verdict.text()),
             Ok(_) | Err(_) => return,
         };
         self.session.observe(self.purpose.domain, NodePath { host, ..path }, Some(error));
@@ -181,11 +180,11 @@ impl Opening<'_> {
 
     /// Marks and reports the first node's failure. If a second node is to be tried, returns whether
     /// its connection may carry mail.
-    fn judge(self, first: &SendingNode<'_>, error: &mut OpenError) -> Option<bool> {
+    fn note_failure(self, first: &SendingNode<'_>, error: &mut OpenError) -> Option<bool> {
         let (session, is_routed) = (self.session, matches!(error, OpenError::Failed { .. }));
         let is_enabled = session.config.retries_from_other_node;
         let (failure, path) = error.parts().filter(|(failure, _)| !failure.is_from_pattern())?;
-        if matches!(failure, QueueFailure::NoSource(_)) {
+        if failure.kind == FailureKind::NoSource {
             let is_default = session.sources().is_empty();
             let is_cut_off = session.memory(|it| it.is_cut_off());
             path.is_unconfirmed = is_default || is_cut_off;
@@ -201,12 +200,12 @@ impl Opening<'_> {
         {
             return None;
         }
-        let bounces = matches!(failure, QueueFailure::Bounce { .. });
+        let bounces = failure.bounces();
         path.is_extra = !bounces && first.next().is_some() && self.is_extra(first);
         if path.is_extra {
             return None;
         }
-        session.observe(self.purpose.domain, first.path(), Some(text_of(failure.outcome())));
+        session.observe(self.purpose.domain, first.path(), Some(failure.verdict.text()));
         session.retry_when_addresses_change(first.path());
         let may_send = fault.allows_other_node(is_enabled);
         (may_send || bounces).then_some(may_send)
@@ -253,10 +252,9 @@ impl Opening<'_> {
             (one, another) => one == another,
         };
         if is_independent {
-            let bounces = |it: &QueueFailure| matches!(it, QueueFailure::Bounce { .. });
-            path.is_unconfirmed = bounces(failure) && !bounces(seen);
-            if bounces(failure) && failure.outcome().status != seen.outcome().status {
-                *failure = QueueFailure::Retry(failure.while_waiting());
+            path.is_unconfirmed = failure.bounces() && !seen.bounces();
+            if failure.bounces() && failure.outcome().status != seen.outcome().status {
+                failure.keep_waiting();
             }
             session.memory(|it| it.avoided.clear());
         } else if may_send && own.source.is_some() && *first.fault.lock() != NodeFault::Block {
@@ -284,19 +282,16 @@ impl Opening<'_> {
         let has_failed = |vmta| shared.schedule.memory(&of(vmta), |it| it.was_just_cut_off());
         if members.into_iter().any(has_failed) {
             // The other failure need not have been permanent.
-            *failure = QueueFailure::Retry(failure.while_waiting());
+            failure.keep_waiting();
             return true;
         }
-        let reason = text_of(failure.outcome()).to_owned();
-        *failure = QueueFailure::NoSource(Outcome { reason, ..failure.while_waiting() });
+        failure.keep_waiting();
+        failure.kind = FailureKind::NoSource;
+        failure.verdict.outcome.reason = failure.verdict.text().to_owned();
         self.session.memory(|it| {
             it.cut_off_at = Some(monotonic());
             it.lack_source(failure.outcome(), false);
         });
         false
     }
-}
-
-fn text_of(outcome: &Outcome) -> &str {
-    if outcome.reply.is_empty() { &outcome.reason } else { &outcome.reply }
 }

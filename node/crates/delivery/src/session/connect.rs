@@ -16,16 +16,14 @@ use futures_util::future::OptionFuture;
 use tokio::sync::watch;
 
 use super::context::SessionContext;
-use super::opening::{
-    AttemptError, HostAttempt, HostError, NextHop, Requirements, deferred, smtp_path,
-};
+use super::opening::{AttemptError, HostAttempt, HostError, NextHop, Requirements, smtp_path};
 use super::secure::login;
 use super::send::other_node::has_other_address;
 use super::sending_node::Progress;
 use super::sharing;
 use crate::context::SharedContext;
 use crate::observe::trace::{LineKind, Transcript};
-use crate::outcome::classify::QueueFailure;
+use crate::outcome::queue_failure::{FailureKind, QueueFailure};
 use crate::route::connection::{self, ConnectError};
 use crate::route::egress::{Io, OpenTunnelError, Tunnel, TunnelRoute};
 use crate::route::local_stream::LocalStream;
@@ -80,7 +78,7 @@ pub(super) async fn open(host: &mut HostAttempt<'_>) -> Result<Driver, HostError
             Ok(driver) => return Ok(driver),
             Err(DialError::Server(reason)) => {
                 let reason = format!("{reason} ({})", host.candidate.address);
-                return Err(host.ended(deferred(Status(4, 4, 1), reason), false));
+                return Err(host.ended(QueueFailure::deferred(Status(4, 4, 1), reason), false));
             }
             Err(DialError::CutOff(reason)) => {
                 host.session.memory(|it| it.cut_off_at = Some(monotonic()));
@@ -312,7 +310,7 @@ pub(super) async fn prepare_retry(
     match error {
         AttemptError::Failed(failure) => {
             // If a reply pattern disabled this source address, the host may accept another one.
-            let should_retry = matches!(failure, QueueFailure::Retry(_))
+            let should_retry = failure.kind == FailureKind::Retry
                 && is_refused_address(host)
                 && host.sources.next(String::new(), true).await.is_ok();
             if !should_retry {
@@ -326,7 +324,7 @@ pub(super) async fn prepare_retry(
         }
         AttemptError::RetryInPlaintext(_) if host.in_clear.is_some() => {
             let reason = "TLS failed, and so did going on without";
-            return Err(host.ended(deferred(Status(4, 7, 5), reason), false));
+            return Err(host.ended(QueueFailure::deferred(Status(4, 7, 5), reason), false));
         }
         AttemptError::RetryInPlaintext(why) => host.in_clear = Some(why),
         AttemptError::RetryWithHelo => host.skips_ehlo = true,

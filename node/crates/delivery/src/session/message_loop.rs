@@ -19,7 +19,7 @@ use super::{replies, route, source_ip, transfer};
 use crate::messages::{Batch, BatchEnd, SessionEnd, SessionEvent};
 use crate::observe::trace::LineKind;
 use crate::outcome::attempt::DeliveryPath;
-use crate::outcome::classify::{self, QueueFailure};
+use crate::outcome::queue_failure::QueueFailure;
 use crate::smtp_connection::SmtpConnection;
 use crate::smtp_connection::offers::Request;
 
@@ -200,7 +200,8 @@ fn idle_event(event: Event) -> SessionAction {
 /// the result is `Unused`, which the destination treats as a failure of the host unless it had
 /// nothing to send.
 fn closed(session: &SessionContext, link: &mut SmtpConnection, failure: &Failure) -> SessionEnd {
-    replies::read_outside_transaction(session, (&mut link.driver, link.local), Some(failure));
+    let connection = (&mut link.driver, link.local);
+    let verdict = replies::judge_outside_transaction(session, connection, &link.mta, Some(failure));
     match pattern_step(link) {
         Some(NextStep::HostUnavailable(failure)) => {
             return host_unavailable(session, link, failure);
@@ -208,18 +209,18 @@ fn closed(session: &SessionContext, link: &mut SmtpConnection, failure: &Failure
         Some(NextStep::QueueFailed(failure)) => return ended(link, failure),
         Some(NextStep::Ready | NextStep::Quit | NextStep::Closed) | None => {}
     }
-    if link.transfers > 0 || link.driver.is_interrupted() {
+    let Some(verdict) = verdict.filter(|_| link.transfers == 0 && !link.driver.is_interrupted())
+    else {
         return SessionEnd::Finished;
-    }
-    let failure = classify::session(failure, &link.mta, &session.settings);
+    };
     let now = monotonic();
     let avoided = session.memory(|it| it.avoided.at(now));
     let is_unconfirmed =
         avoided.zip(link.scope.node_path).is_none_or(|(other, own)| other.node == own.node);
-    let fault = replies::node_fault(session, failure.outcome());
+    let is_enabled = session.config.retries_from_other_node;
     if let Some(path) = link.scope.node_path
         && avoided.is_none()
-        && fault.is_some_and(|it| it.allows_other_node(session.config.retries_from_other_node))
+        && verdict.node_fault.is_some_and(|it| it.allows_other_node(is_enabled))
         && has_other_address(session, path)
     {
         session.memory(|it| it.avoided.set(path, now));
@@ -227,7 +228,7 @@ fn closed(session: &SessionContext, link: &mut SmtpConnection, failure: &Failure
     }
     let skip = link.scope.has_other_hosts.then_some(link.host);
     let path = Box::new(DeliveryPath { is_unconfirmed, ..(*link.path).clone() });
-    SessionEnd::Unused { failure, path, skip }
+    SessionEnd::Unused { failure: verdict.into(), path, skip }
 }
 
 /// Reports a batch to the destination. If the session cannot continue, closes the connection and

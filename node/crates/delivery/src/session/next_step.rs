@@ -1,11 +1,10 @@
 //! Decides whether a session keeps its connection after a batch.
 
-use convoy_config::model::smtp_patterns;
 use convoy_smtp::client::Failure;
 
 use super::context::SessionContext;
 use crate::messages::BatchEnd;
-use crate::outcome::classify::{self, QueueFailure};
+use crate::outcome::queue_failure::QueueFailure;
 use crate::smtp_connection::SmtpConnection;
 
 /// What the session does after a batch.
@@ -50,17 +49,10 @@ pub(super) fn next_step(
 
 /// The next step that a matched reply pattern requires, if any.
 pub(crate) fn pattern_step(link: &SmtpConnection) -> Option<NextStep> {
-    if let Some(failure) = &link.scope.queue_failure {
-        return Some(NextStep::QueueFailed(failure.clone()));
-    }
-    let order = link.driver.matched_action()?;
-    let failure = classify::from_pattern(order, &link.mta);
-    Some(match order.course {
-        smtp_patterns::QueueAction::SkipMx => NextStep::HostUnavailable(failure),
-        smtp_patterns::QueueAction::DeferQueue | smtp_patterns::QueueAction::BounceQueue => {
-            NextStep::QueueFailed(failure)
-        }
-    })
+    let failure = link.scope.queue_failure.as_ref().or(link.driver.matched_action())?.clone();
+    let step =
+        if failure.is_from_pattern() { NextStep::QueueFailed } else { NextStep::HostUnavailable };
+    Some(step(failure))
 }
 
 /// Whether the connection's source address has been disabled for the queue.

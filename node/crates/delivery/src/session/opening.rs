@@ -8,7 +8,7 @@ use convoy_base::clock::{Instant, monotonic};
 use convoy_dns::happy_eyeballs::ATTEMPT_DELAY;
 use convoy_dns::mx_route::Candidate;
 use convoy_http::oauth::AccessToken;
-use convoy_message::{Class, Outcome, RequireTls, Status};
+use convoy_message::RequireTls;
 use convoy_schema::text_codec::WHILE_CONNECTING;
 use convoy_tls::connector::OfferedSession;
 use convoy_tls::policy::{self, ConnectionSecurity, ServerAuthentication, TlsRptResult};
@@ -20,7 +20,7 @@ use super::sending_node::SendingNode;
 use super::source_ip::{NoSource, SourceSelector};
 use crate::observe::trace::{LineKind, Transcript};
 use crate::outcome::attempt::DeliveryPath;
-use crate::outcome::classify::{self, QueueFailure};
+use crate::outcome::queue_failure::{FailureKind, QueueFailure};
 use crate::route::origin::Origin;
 use crate::schedule::next_connection::Preference;
 use crate::smtp_connection::driver::Driver;
@@ -292,12 +292,12 @@ impl<'a> HostAttempt<'a> {
     }
 
     /// Adds the host's name to the outcome of a failure.
-    pub(super) fn with_host_name(&self, failure: QueueFailure) -> QueueFailure {
-        match failure {
-            // This failure is not specific to any host.
-            QueueFailure::NoSource(_) => failure,
-            _ => failure.map(|outcome| Outcome { mta: self.mta(), ..outcome }),
+    pub(super) fn with_host_name(&self, mut failure: QueueFailure) -> QueueFailure {
+        // The lack of a source address is not specific to any host.
+        if failure.kind != FailureKind::NoSource {
+            failure.verdict.outcome.mta = self.mta();
         }
+        failure
     }
 
     /// Records the host's failure, releases its connection slots and returns its address.
@@ -325,8 +325,7 @@ impl<'a> HostAttempt<'a> {
     }
 
     pub(super) fn record_failure(&self, failure: &QueueFailure) {
-        let Outcome { reply, reason, mta, .. } = failure.outcome();
-        let what = if reply.is_empty() { reason } else { reply };
+        let (what, mta) = (failure.verdict.text(), &failure.outcome().mta);
         let text = format!("{what}{WHILE_CONNECTING}{mta}");
         self.count_failure();
         self.transcript.write(LineKind::Connection, &text);
@@ -351,11 +350,6 @@ impl LoginState {
             token.accepted();
         }
     }
-}
-
-/// A locally generated temporary failure.
-pub(crate) fn deferred(status: Status, reason: impl Into<String>) -> QueueFailure {
-    QueueFailure::Retry(classify::local_outcome(Class::Deferred, status, reason))
 }
 
 pub(crate) fn smtp_path() -> DeliveryPath {

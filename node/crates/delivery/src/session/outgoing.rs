@@ -12,7 +12,6 @@ use convoy_state::model::{Excerpt, OpenRecipient};
 use convoy_tls::policy::PolicyInput;
 use tokio::sync::mpsc;
 
-use crate::backoff::reply_matcher::Reaction;
 use crate::content::adapt;
 use crate::content::body_cache::SMALL_BODY_BYTES;
 use crate::content::dkim::Signatures;
@@ -47,8 +46,6 @@ pub(crate) struct LoadedBatch {
     /// The TLS policy inputs of the message's domain, if the connection may have been opened for
     /// another domain.
     pub(crate) situation: Option<PolicyInput>,
-    /// The reaction for each of `waiting`, after a transaction with a negative reply or a failure.
-    pub(crate) reactions: Vec<Reaction>,
     /// Whether the connection goes on to its next message while the result is being committed.
     pub(crate) is_in_background: bool,
     /// Whether the connection does not need the result to be committed at once.
@@ -85,7 +82,6 @@ impl LoadedBatch {
             is_partial: false,
             is_split: false,
             situation: None,
-            reactions: Vec::new(),
             is_in_background: false,
             can_wait: false,
             original_sender,
@@ -100,11 +96,6 @@ impl LoadedBatch {
     /// The address of the recipient at position `i` of the transaction.
     pub(super) fn address(&self, i: usize) -> &Address {
         &self.stored.recipient(self.waiting[i].recipient).address
-    }
-
-    /// The reaction for the recipient at position `i` of the transaction.
-    pub(super) fn reaction(&self, i: usize) -> Reaction {
-        self.reactions.get(i).copied().unwrap_or_default()
     }
 
     /// The envelope sender before rewriting, by which adaptive shaping knows the message.

@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::pin::pin;
 
-use convoy_config::model::reply_table::{Echoes, Scope};
+use convoy_config::model::reply_table::Scope;
 use convoy_config::model::rollups::Rollup;
-use convoy_message::{Outcome, RequireTls};
+use convoy_message::RequireTls;
 
 use super::any_node;
 use super::context::{SessionContext, charge_source};
@@ -17,17 +17,15 @@ use super::opening::{OpenError, Requirements};
 use super::outgoing::{LoadedBatch, PreparedMessage};
 use super::record::pending::PendingCommits;
 use super::record::{
-    EndedTransaction, report, report_after_failure, report_unreachable, resolve_doubt,
+    EndedTransaction, recorded, report, report_after_failure, report_unreachable, resolve_doubt,
 };
-use super::send::failover::{
-    Alternative, Failover, leave_to_next_connection, may_try_again, preference,
-};
+use super::send::failover::{Alternative, Failover, leave_to_next_connection, preference};
 use super::send::{domains, fit, other_node};
-use crate::backoff::reply_matcher::throttle_of;
 use crate::bulk::scan::move_report;
 use crate::messages::{Batch, BatchEnd, SessionEvent};
 use crate::observe::trace::LineKind;
-use crate::outcome::classify::{self, QueueFailure};
+use crate::outcome::judge::Verdict;
+use crate::outcome::queue_failure::QueueFailure;
 use crate::queue_limits::SourceLimits;
 use crate::route::nodes::NodePath;
 use crate::schedule::next_connection::Preference;
@@ -143,23 +141,19 @@ pub(super) fn is_domain_specific(
     let rollup = session.config.rollups.named(&session.queue.domain);
     let are_same =
         rollup.is_some_and(Rollup::has_same_hosts) || !session.settings.smtp_hosts.is_empty();
-    !are_same && (hosts.is_empty() || !concerns_provider(session, failure.outcome()))
+    !are_same && (hosts.is_empty() || !concerns_provider(session, &failure.verdict))
 }
 
 /// Whether the way in which a host has failed suggests that the provider's other hosts do the same.
-fn concerns_provider(session: &SessionContext, outcome: &Outcome) -> bool {
+fn concerns_provider(session: &SessionContext, verdict: &Verdict) -> bool {
     let SessionContext { config, settings, queue, .. } = session;
     let are_alike = !config.has_separate_hosts(&queue.domain);
-    if outcome.reply.is_empty() {
+    let Some(reading) = verdict.of_reply() else {
         let is_shaped = session.shared.shaping.interval(settings).is_some();
-        return are_alike && is_shaped && classify::is_dropped_greeting(outcome);
-    }
-    let reading = config.read_reply(&outcome.reply, &Echoes::default());
+        return are_alike && is_shaped && verdict.is_dropped_greeting();
+    };
     !reading.is_narrow()
-        && !config.is_block_by_customer(&queue.domain, &outcome.reply, reading)
-        && (are_alike
-            || reading.scope == Some(Scope::SourceAddress)
-            || throttle_of(config, settings, &outcome.reply).is_some())
+        && (are_alike || reading.scope == Some(Scope::SourceAddress) || verdict.throttle.is_some())
 }
 
 /// Asks the destination to skip failed hosts that serve only some of the rollup's domains.
@@ -220,7 +214,7 @@ pub(super) async fn fail_over(
     session: &SessionContext,
     link: &mut SmtpConnection,
     failover: &mut Failover,
-    mut ended: EndedTransaction,
+    ended: EndedTransaction,
     alternative: Alternative,
     commits: &mut PendingCommits<'_>,
 ) -> ControlFlow<TransferResult, Batch> {
@@ -232,11 +226,10 @@ pub(super) async fn fail_over(
             pin!(from_other_node(session, link, ended.prepared, (path, waits), &failover.tried));
         return commits.drive_during(repeating).await;
     }
-    let outcomes = std::mem::take(&mut ended.outcomes);
+    let (apart, some_left) = (ended.closing_recipient(), ended.leaves_some());
+    let EndedTransaction { prepared, verdicts, doubt, .. } = ended;
     let (open, decided): (Vec<_>, Vec<_>) =
-        outcomes.into_iter().partition(|outcome| may_try_again(&ended, outcome));
-    let (apart, some_left) = (ended.closing_recipient(), ended.some_left);
-    let EndedTransaction { prepared, doubt, .. } = ended;
+        recorded(verdicts).into_iter().partition(|(_, verdict)| verdict.tries_next_host());
     let PreparedMessage { mut batch, in_flight, loaded, .. } = prepared;
     if !decided.is_empty() {
         let reporting = pin!(report(session, &batch, &loaded, &link.path, decided));

@@ -6,7 +6,6 @@ pub(super) mod pending;
 pub(super) mod stalls;
 mod waves;
 
-use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::{Arc, Once};
@@ -14,9 +13,8 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_config::DomainSettings;
-use convoy_config::model::reply_table::{Echoes, Reading};
 use convoy_message::sender_domains::SenderDomains;
-use convoy_message::{Class, Outcome, Outcomes};
+use convoy_message::{Class, Outcomes};
 use convoy_smtp::client::{Failure, Phase, RcptResult};
 use convoy_state::format::Feature;
 use convoy_state::model::{BodyFault, RecipientResult, Wait};
@@ -29,34 +27,43 @@ use crate::backoff::ModeTrigger;
 use crate::bulk::other_family;
 use crate::messages::{Batch, BatchEnd};
 use crate::observe::alignment::Alignment;
-use crate::observe::causes;
 use crate::outcome::attempt::{Attempt, DeliveryPath};
-use crate::outcome::classify::QueueFailure;
 use crate::outcome::in_flight::InFlightGuard;
-use crate::outcome::results::{self, AttemptResults, RecipientOutcome, is_large};
-use crate::outcome::{damaged_body, retry, unavailable_key};
+use crate::outcome::judge::{Effect, Verdict};
+use crate::outcome::queue_failure::QueueFailure;
+use crate::outcome::results::{self, AttemptResults, is_large};
+use crate::outcome::{damaged_body, retry};
 use crate::smtp_connection::SmtpConnection;
 use crate::store::commit::commit_results;
 
 /// How long a pipelined message may wait for the previous message's result to be committed.
 const PIPELINE_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A recipient's position in the transaction, its outcome, and whether that counts as an attempt.
-pub(super) type IndexedOutcome = (usize, Outcome, bool);
+/// The delays for a message whose DKIM key this node cannot open: before the first retry, by when a
+/// reload of all nodes has usually finished, and before later ones.
+const KEY_WAITS: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(60)];
+
+/// Verdicts to be committed, each with its recipient's position in the transaction.
+pub(super) type Verdicts = Vec<(usize, Verdict)>;
 
 /// A transaction that has ended, with the results that are still to be committed.
 pub(super) struct EndedTransaction {
     pub(super) prepared: PreparedMessage,
-    pub(super) verdicts: Vec<RcptResult>,
-    pub(super) outcomes: Vec<IndexedOutcome>,
-    /// Whether some recipients of the batch got no outcome and are still due.
-    pub(super) some_left: bool,
+    /// The result of each recipient; empty if the connection failed before the transaction began.
+    pub(super) results: Vec<RcptResult>,
+    /// The verdict on each result.
+    pub(super) verdicts: Vec<Verdict>,
     pub(super) failure: Option<Failure>,
     /// Set if the final dot was sent.
     pub(super) doubt: Option<InDoubtTransaction>,
 }
 
 impl EndedTransaction {
+    /// Whether some recipients of the batch get no outcome and are still due.
+    pub(super) fn leaves_some(&self) -> bool {
+        self.prepared.loaded.is_partial || !self.verdicts.iter().all(Verdict::is_recorded)
+    }
+
     /// Whether the server answered a RCPT command with 421 or by closing the connection.
     pub(super) const fn was_closed_at_rcpt(&self) -> bool {
         matches!(
@@ -70,10 +77,14 @@ impl EndedTransaction {
 
     /// If the server closed the connection at RCPT, the first recipient without a result.
     pub(super) fn closing_recipient(&self) -> Option<usize> {
-        let first =
-            self.verdicts.iter().position(|verdict| matches!(verdict, RcptResult::Broken(_)));
+        let first = self.results.iter().position(|result| matches!(result, RcptResult::Broken(_)));
         first.filter(|_| self.was_closed_at_rcpt())
     }
+}
+
+/// The verdicts of a transaction that are to be committed.
+pub(super) fn recorded(verdicts: Vec<Verdict>) -> Verdicts {
+    verdicts.into_iter().enumerate().filter(|(_, verdict)| verdict.is_recorded()).collect()
 }
 
 /// Commits the results of a transaction and decides how the session continues.
@@ -83,29 +94,30 @@ pub(super) async fn commit<'a>(
     ended: EndedTransaction,
     commits: &mut PendingCommits<'a>,
 ) -> ControlFlow<TransferResult, Batch> {
-    let apart = ended.closing_recipient();
-    let EndedTransaction { prepared, outcomes, some_left, failure, doubt, .. } = ended;
+    let (apart, some_left) = (ended.closing_recipient(), ended.leaves_some());
+    let EndedTransaction { prepared, verdicts, failure, doubt, .. } = ended;
+    let verdicts = recorded(verdicts);
     let PreparedMessage { batch, in_flight, mut loaded, .. } = prepared;
     // Only small results are committed in the background. A large result holds a permit that other
     // tasks wait for, and a background commit is not polled continuously, so it could hold that
     // permit for too long.
-    let is_small = || !is_large(&session.config, &loaded.body, outcomes.len());
-    if failure.is_none() && !some_left && is_clean_success(session, link, &outcomes) && is_small() {
+    let is_small = || !is_large(&session.config, &loaded.body, verdicts.len());
+    if failure.is_none() && !some_left && is_clean_success(session, link, &verdicts) && is_small() {
         let path = Arc::clone(&link.path);
         (loaded.is_in_background, loaded.can_wait) = (true, commits.are_done());
-        let delivered = DeliveredBatch { batch, in_flight, loaded, path, outcomes, doubt };
+        let delivered = DeliveredBatch { batch, in_flight, loaded, path, verdicts, doubt };
         commits.begin(Box::pin(delivered.record(session))).await;
         let result = BatchEnd::Reported { later: None };
         return ControlFlow::Break(TransferResult { result, after: NextStep::Ready });
     }
     // The rate limits were charged for all recipients of the batch, so their copies follow at once.
     // Data volume was charged for only one copy.
-    let has_next_copy = loaded.is_split && !outcomes.is_empty() && batch.volumes.is_empty();
+    let has_next_copy = loaded.is_split && !verdicts.is_empty() && batch.volumes.is_empty();
     let (result, left_early) = if failure.is_some() {
-        let reporting = report_after_failure(session, &batch, &loaded, &link.path, outcomes, apart);
+        let reporting = report_after_failure(session, &batch, &loaded, &link.path, verdicts, apart);
         (Box::pin(reporting).await, false)
     } else {
-        report_or_close(session, link, &batch, &loaded, outcomes).await
+        report_or_close(session, link, &batch, &loaded, verdicts).await
     };
     if result != BatchEnd::Lost {
         resolve_doubt(doubt);
@@ -127,15 +139,15 @@ struct DeliveredBatch {
     in_flight: InFlightGuard,
     loaded: LoadedBatch,
     path: Arc<DeliveryPath>,
-    outcomes: Vec<(usize, Outcome, bool)>,
+    verdicts: Verdicts,
     doubt: Option<InDoubtTransaction>,
 }
 
 impl DeliveredBatch {
     /// Commits the result. If the future is dropped early, the result is lost.
     async fn record(self, session: &SessionContext) -> BatchEnd {
-        let Self { batch, in_flight, loaded, path, outcomes, doubt } = self;
-        let end = report(session, &batch, &loaded, &path, outcomes).await;
+        let Self { batch, in_flight, loaded, path, verdicts, doubt } = self;
+        let end = report(session, &batch, &loaded, &path, verdicts).await;
         if end != BatchEnd::Lost
             && let Some(doubt) = doubt
         {
@@ -154,12 +166,12 @@ pub(super) async fn report_after_failure(
     batch: &Batch,
     loaded: &LoadedBatch,
     path: &DeliveryPath,
-    outcomes: Vec<IndexedOutcome>,
+    verdicts: Verdicts,
     apart: Option<usize>,
 ) -> BatchEnd {
-    let apart = apart.filter(|apart| outcomes.iter().any(|(i, ..)| i > apart));
+    let apart = apart.filter(|apart| verdicts.iter().any(|(i, _)| i > apart));
     let (alone, others): (Vec<_>, Vec<_>) =
-        outcomes.into_iter().partition(|(i, ..)| Some(*i) == apart);
+        verdicts.into_iter().partition(|(i, _)| Some(*i) == apart);
     let result = report(session, batch, loaded, path, others).await;
     if alone.is_empty() || result == BatchEnd::Lost {
         return result;
@@ -168,13 +180,9 @@ pub(super) async fn report_after_failure(
 }
 
 /// Whether the message was delivered to all recipients and the session can simply continue.
-fn is_clean_success(
-    session: &SessionContext,
-    link: &SmtpConnection,
-    outcomes: &[IndexedOutcome],
-) -> bool {
+fn is_clean_success(session: &SessionContext, link: &SmtpConnection, verdicts: &Verdicts) -> bool {
     let recorded = BatchEnd::Reported { later: None };
-    outcomes.iter().all(|(_, outcome, _)| outcome.class == Class::Delivered)
+    verdicts.iter().all(|(_, verdict)| verdict.outcome.class == Class::Delivered)
         && pattern_step(link).is_none()
         && matches!(next_step(session, link, None, recorded), NextStep::Ready)
 }
@@ -187,10 +195,10 @@ async fn report_or_close(
     link: &mut SmtpConnection,
     batch: &Batch,
     loaded: &LoadedBatch,
-    outcomes: Vec<IndexedOutcome>,
+    verdicts: Verdicts,
 ) -> (BatchEnd, bool) {
     let SmtpConnection { driver, path, .. } = link;
-    let mut reporting = pin!(report(session, batch, loaded, path, outcomes));
+    let mut reporting = pin!(report(session, batch, loaded, path, verdicts));
     tokio::select! {
         biased;
         result = &mut reporting => (result, false),
@@ -215,17 +223,29 @@ pub(super) fn resolve_doubt(doubt: Option<InDoubtTransaction>) {
     }
 }
 
+/// Commits the same verdict for all recipients of a batch.
+pub(crate) async fn report_all(
+    session: &SessionContext,
+    batch: &Batch,
+    loaded: &LoadedBatch,
+    path: &DeliveryPath,
+    verdict: Verdict,
+) -> BatchEnd {
+    let all = std::iter::repeat_n(verdict, loaded.waiting.len()).enumerate().collect();
+    report(session, batch, loaded, path, all).await
+}
+
 /// Builds and commits the results of a batch.
 pub(crate) async fn report(
     session: &SessionContext,
     batch: &Batch,
     loaded: &LoadedBatch,
     path: &DeliveryPath,
-    mut outcomes: Vec<(usize, Outcome, bool)>,
+    mut verdicts: Verdicts,
 ) -> BatchEnd {
     let settings = session.settings_now();
     let with_alignment = loaded.alignment.map(|found| {
-        let alignment = count_alignment(session, found, outcomes.len());
+        let alignment = count_alignment(session, found, verdicts.len());
         Box::new(DeliveryPath { alignment, ..path.clone() })
     });
     let path = with_alignment.as_deref().unwrap_or(path);
@@ -239,66 +259,26 @@ pub(crate) async fn report(
     let confirmed =
         is_confirmed.then(|| Box::new(DeliveryPath { is_unconfirmed: false, ..path.clone() }));
     let path = confirmed.as_deref().unwrap_or(path);
-    let mut failed = None;
     if path.dlv_type == "smtp" {
-        let held_until = waves::apply(session, loaded, &mut outcomes).await;
-        count_results(session, loaded, &outcomes);
-        let failures = failures(session, loaded, &outcomes);
-        if held_until.is_some() || !failures.is_empty() {
-            failed = Some(Box::new(DeliveryPath { held_until, failures, ..path.clone() }));
-        }
+        waves::apply(session, loaded, &mut verdicts).await;
+        count_results(session, loaded, &verdicts);
     }
-    let path = failed.as_deref().unwrap_or(path);
-    let delivered = outcomes.iter().filter(|(_, outcome, _)| outcome.class == Class::Delivered);
-    let domains = delivered.map(|(i, ..)| loaded.address(*i).domain_key());
+    let of = |class| verdicts.iter().filter(move |(_, verdict)| verdict.outcome.class == class);
+    let domains = of(Class::Delivered).map(|(i, _)| loaded.address(*i).domain_key());
     session.memory(|it| it.stalls.delivered(domains));
-    let is_deferred = |(_, outcome, _): &IndexedOutcome| outcome.class == Class::Deferred;
-    if !loaded.head.is_empty() && outcomes.iter().any(is_deferred) {
+    if !loaded.head.is_empty() && of(Class::Deferred).next().is_some() {
         session.shared.content.signer.keep_deferred(loaded.stored.locator);
     }
-    let tried = outcomes
-        .into_iter()
-        .map(|(i, outcome, counts)| RecipientOutcome {
-            waiting: &loaded.waiting[i],
-            outcome,
-            counts,
-        })
-        .collect();
+    let tried = verdicts.into_iter().map(|(i, verdict)| (&loaded.waiting[i], verdict));
     let results =
         results::reports(&attempt(session, &settings, loaded, path), tried, rand::random());
     record(session, &settings, batch, loaded, results).await
 }
 
-/// The reading of a negative reply.
-fn reading(
-    session: &SessionContext,
-    loaded: &LoadedBatch,
-    (i, outcome, _): &IndexedOutcome,
-) -> Option<Reading> {
-    let is_refused = outcome.class != Class::Delivered && !outcome.reply.is_empty();
-    is_refused.then(|| match loaded.reactions.get(*i) {
-        Some(reaction) => reaction.reading,
-        // The server refused the connection, and has seen nothing of the message.
-        None => session.config.read_reply(&outcome.reply, &Echoes::default()),
-    })
-}
-
-/// See [`DeliveryPath::failures`].
-fn failures(
-    session: &SessionContext,
-    loaded: &LoadedBatch,
-    outcomes: &[IndexedOutcome],
-) -> BTreeMap<u16, causes::Reason> {
-    let failed =
-        outcomes.iter().filter(|(_, it, _)| it.class != Class::Delivered && !it.mta.is_empty());
-    let reason = |it: &IndexedOutcome| causes::reason(&it.1, reading(session, loaded, it));
-    failed.map(|it| (loaded.waiting[it.0].recipient, reason(it))).collect()
-}
-
 /// Counts the attempts by sender and by the cause of their replies.
-fn count_results(session: &SessionContext, loaded: &LoadedBatch, outcomes: &[IndexedOutcome]) {
-    let counted = outcomes.iter().filter(|(_, _, counts)| *counts);
-    let results = counted.map(|it| (&it.1, reading(session, loaded, it)));
+fn count_results(session: &SessionContext, loaded: &LoadedBatch, verdicts: &Verdicts) {
+    let counted = verdicts.iter().filter(|(_, verdict)| verdict.effect == Effect::Attempt);
+    let results = counted.map(|(_, verdict)| (&verdict.outcome, verdict.of_reply()));
     let counters = &session.shared.observer.status.counters;
     let senders = SenderDomains::of(loaded.stored_sender(), &loaded.body);
     counters.count_results(&session.queue, &loaded.stored.envelope, &senders, results);
@@ -321,9 +301,7 @@ pub(crate) async fn report_unreachable(
         return if is_committed { BatchEnd::NotTried } else { BatchEnd::Lost };
     }
     let waited = Timestamp::now().since(stored.envelope.received_at);
-    let outcome = failure.for_message(waited);
-    let all = (0..loaded.waiting.len()).map(|i| (i, outcome.clone(), true)).collect();
-    report(session, batch, loaded, path, all).await
+    report_all(session, batch, loaded, path, failure.for_message(waited).attempted()).await
 }
 
 /// Defers or bounces a batch whose message has no readable body.
@@ -344,11 +322,11 @@ pub(crate) async fn report_unavailable_key(
     session: &SessionContext,
     batch: &Batch,
     loaded: &LoadedBatch,
-    outcome: &Outcome,
+    verdict: &Verdict,
 ) -> BatchEnd {
     let (settings, path) = (session.settings_now(), DeliveryPath::default());
     let attempt = attempt(session, &settings, loaded, &path);
-    let results = unavailable_key::results(&attempt, &loaded.waiting, outcome);
+    let results = results::after_own_fault(&attempt, &loaded.waiting, verdict, KEY_WAITS);
     record(session, &settings, batch, loaded, results).await
 }
 

@@ -1,92 +1,113 @@
-//! Reads a negative reply with the reply table, and passes that one reading to the reply patterns,
-//! to warm-up and to adaptive shaping. `send::reactions` does the rest for a transaction.
+//! Has results judged, and passes each verdict on a negative reply to the queue's patterns and to
+//! warm-up. `send::verdicts` supplies the facts of a transaction.
 
 use std::net::IpAddr;
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::MessageId;
-use convoy_config::model::reply_table::{Echoes, Scope, Throttle};
-use convoy_config::model::smtp_patterns::{Actions, ModeAction};
-use convoy_message::Outcome;
-use convoy_smtp::client::{Failure, Phase, RemoteReply};
+use convoy_config::model::reply_table::{Echoes, Throttle};
+use convoy_config::model::smtp_patterns::ModeAction;
+use convoy_smtp::client::{Failure, RcptResult};
 
 use super::context::SessionContext;
 use crate::backoff::culprits::Culprit;
-use crate::backoff::reply_matcher::{Reaction, throttle_of};
-use crate::outcome::classify::node_fault::NodeFault;
+use crate::outcome::classify;
+use crate::outcome::judge::{Facts, Verdict, judge};
 use crate::schedule::setbacks::{Finding, Setback};
 use crate::smtp_connection::driver::Driver;
 use crate::warm_up::Sighting;
 
-/// Reads a negative reply that the connection from `source` has got, and applies the patterns.
-pub(super) fn read(
-    session: &SessionContext,
-    (driver, source): (&mut Driver, Option<IpAddr>),
-    answer: &RemoteReply,
-    echoes: &Echoes,
-    culprit: Option<Culprit<'_>>,
-) -> Reaction {
-    let reply = answer.to_string();
-    let mut reading = session.config.read_reply(&reply, echoes);
-    let is_by_customer =
-        session.config.is_block_by_customer(&session.queue.domain, &reply, reading);
-    if is_by_customer {
-        reading.scope = Some(Scope::RecipientDomain);
+/// The facts for a result of the connection to `mta`.
+pub(super) fn facts<'a>(
+    session: &'a SessionContext,
+    mta: &'a str,
+    echoes: &'a Echoes,
+) -> Facts<'a> {
+    Facts {
+        config: &session.config,
+        settings: &session.settings,
+        provider: &session.queue.domain,
+        mta,
+        echoes,
+        is_retry: session.failures > 0,
+        disabled_before: None,
+        transaction: None,
     }
-    let mut reaction = match &mut driver.matcher {
-        Some(matcher) => matcher.apply(answer, &reply, reading, culprit),
-        None => Reaction::new(reading, Actions::default()),
-    };
-    reaction.defers |= (reading.is_temporary || is_by_customer)
-        && session.config.defers_temporary_refusals(&session.settings);
-    if reaction.disabled_before.is_none() {
-        let sighting = Sighting {
-            source,
-            is_shaped: driver.meter().is_some(),
-            disables_source: reaction.actions.disable_source.is_some(),
-            backs_off: matches!(reaction.actions.mode, Some(ModeAction::Backoff(_))),
-        };
-        session.shared.warm_up.on_reply(&session.queue, &reply, reading, sighting);
-    }
-    reaction
 }
 
-/// Reads the replies of a connection that has no transaction. `failure` is how it has ended, if it
-/// has. Returns the reaction to the last negative reply.
-pub(super) fn read_outside_transaction(
+/// Judges a failure of a connection, and takes no action.
+pub(super) fn of_failure(session: &SessionContext, mta: &str, failure: &Failure) -> Verdict {
+    judge(&RcptResult::Broken(failure.clone()), &facts(session, mta, &Echoes::default()))
+}
+
+/// Judges a result of the connection from `source`, and takes the actions that its reply calls for.
+pub(super) fn judge_and_act(
     session: &SessionContext,
     (driver, source): (&mut Driver, Option<IpAddr>),
+    result: &RcptResult,
+    facts: &Facts<'_>,
+    culprit: Option<Culprit<'_>>,
+) -> Verdict {
+    let verdict = judge(result, facts);
+    let Some(answer) = classify::refusal(result) else { return verdict };
+    if let Some(Err(earlier)) =
+        driver.matcher.as_mut().map(|it| it.apply(&verdict, answer, culprit))
+    {
+        // This fact is settled only by the attempt to disable the address, because other sessions
+        // may have the same message.
+        return judge(result, &Facts { disabled_before: Some(earlier), ..*facts });
+    }
+    let sighting = Sighting {
+        source,
+        is_shaped: driver.meter().is_some(),
+        disables_source: verdict.actions().disable_source.is_some(),
+        backs_off: matches!(verdict.actions().mode, Some(ModeAction::Backoff(_))),
+    };
+    session.shared.warm_up.on_reply(&session.queue, verdict.text(), verdict.reading, sighting);
+    verdict
+}
+
+/// Judges the negative replies of a connection that has no transaction. Returns the verdict on
+/// `failure`, with which the connection has ended if it is given.
+pub(super) fn judge_outside_transaction(
+    session: &SessionContext,
+    (driver, source): (&mut Driver, Option<IpAddr>),
+    mta: &str,
     failure: Option<&Failure>,
-) -> Option<Reaction> {
-    let echoes = Echoes::default();
-    if driver.matcher.is_none() {
-        // The SMTP client keeps no replies for such a connection.
-        return Some(read(session, (driver, source), failure?.answer()?, &echoes, None));
-    }
-    let mut last = None;
-    while let Some(answer) = driver.take_refusal() {
-        let reaction = read(session, (driver, source), &answer, &echoes, None);
-        if let (Some(throttle), Some(meter)) = (reaction.throttle, driver.meter()) {
-            meter.on_refusal(throttle, &answer.to_string());
+) -> Option<Verdict> {
+    let (echoes, ending) = (Echoes::default(), failure.cloned().map(RcptResult::Broken));
+    let act = |driver: &mut Driver, result: &RcptResult| {
+        let facts = facts(session, mta, &echoes);
+        let verdict = judge_and_act(session, (driver, source), result, &facts, None);
+        if let (Some(throttle), Some(meter)) = (verdict.throttle, driver.meter()) {
+            meter.on_refusal(throttle, verdict.text());
         }
-        last = Some(reaction);
+        verdict
+    };
+    while let Some((phase, answer)) = driver.take_refusal() {
+        if driver.has_unread_refusal()
+            || ending.as_ref().and_then(classify::refusal) != Some(&answer)
+        {
+            act(driver, &RcptResult::Refused { phase, answer });
+        }
     }
-    last
+    match driver.withholds_replies() {
+        true => failure.map(|failure| of_failure(session, mta, failure)),
+        false => ending.map(|result| act(driver, &result)),
+    }
 }
 
 /// Counts a connection that the server has closed before its greeting.
-pub(super) fn count_dropped_greeting(session: &SessionContext, driver: &Driver, failure: &Failure) {
-    if !matches!(failure, Failure::Closed { phase: Phase::Greeting, .. }) {
-        return;
-    }
-    let finding = judge(session, driver, None, 0, true);
-    if let Some(meter) = driver.meter().filter(|_| finding == Finding::Throttling) {
-        meter.on_refusal(Throttle::Rate(None), &failure.to_string());
+pub(super) fn count_dropped_greeting(session: &SessionContext, driver: &Driver, verdict: &Verdict) {
+    let is_throttling = verdict.is_dropped_greeting()
+        && note_setback(session, driver, None, 0, true) == Finding::Throttling;
+    if let Some(meter) = driver.meter().filter(|_| is_throttling) {
+        meter.on_refusal(Throttle::Rate(None), verdict.text());
     }
 }
 
 /// Records an unexplained failure of a shaped connection, and tells what it means.
-pub(super) fn judge(
+pub(super) fn note_setback(
     session: &SessionContext,
     driver: &Driver,
     message: Option<MessageId>,
@@ -103,13 +124,4 @@ pub(super) fn judge(
         session.shared.warm_up.on_silent_disconnect(&session.queue, source);
     }
     finding
-}
-
-/// Reads the failure of a connection that has had no transaction.
-pub(super) fn node_fault(session: &SessionContext, outcome: &Outcome) -> Option<NodeFault> {
-    if throttle_of(&session.config, &session.settings, &outcome.reply).is_some() {
-        return Some(NodeFault::Throttling);
-    }
-    let reading = session.config.read_reply(&outcome.reply, &Echoes::default());
-    NodeFault::of(outcome, reading, Phase::Greeting, session.failures > 0)
 }

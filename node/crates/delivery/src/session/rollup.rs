@@ -19,7 +19,7 @@ use super::send::prepare::load;
 use super::send::{domains, no_attempt};
 use super::{any_node, reconnect, record};
 use crate::messages::{Batch, BatchEnd, SessionEnd, SessionEvent};
-use crate::outcome::classify::QueueFailure;
+use crate::outcome::queue_failure::FailureKind;
 use crate::smtp_connection::SmtpConnection;
 
 /// The result of handling a session's first message.
@@ -104,7 +104,7 @@ async fn first(session: &SessionContext, batch: &Batch, is_counted: &mut bool) -
         Err(OpenError::NoRoute { failure, path, .. }) => (failure, path, None),
         Err(OpenError::Failed { failure, path, hosts, .. }) => (failure, path, Some(hosts)),
     };
-    let has_no_source = matches!(failure, QueueFailure::NoSource(_)) && !path.lacks_family;
+    let has_no_source = failure.kind == FailureKind::NoSource && !path.lacks_family;
     if !failure.is_from_pattern() && !has_no_source && !path.is_extra {
         // Defer this message even if the failure affects the whole queue, so that the next attempt
         // starts with another domain.
@@ -119,10 +119,9 @@ async fn first(session: &SessionContext, batch: &Batch, is_counted: &mut bool) -
         // or from its sender's TLS requirement. A bounce is not extended to the whole queue either:
         // it cannot be undone, and other domains may have different hosts, so they get their own
         // attempts.
-        let bounces = matches!(failure, QueueFailure::Bounce { .. });
         let is_alone = is_by_domain
             || purpose.require != RequireTls::Unasked
-            || (bounces && session.settings.smtp_hosts.is_empty());
+            || (failure.bounces() && session.settings.smtp_hosts.is_empty());
         let Some(hosts) = hosts.filter(|_| !is_alone && result != BatchEnd::Lost) else {
             return FirstMessage::Done(result);
         };

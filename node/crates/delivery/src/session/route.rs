@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
-use convoy_config::model::reply_table::Echoes;
 use convoy_config::settings::{BounceUponNoMx, SourceHost};
 use convoy_dns::DnsError;
 use convoy_dns::mx_route::Candidate;
@@ -19,17 +18,19 @@ use convoy_message::{Class, Outcome, RequireTls, Status};
 use self::late_hosts::LateHosts;
 use super::context::SessionContext;
 use super::opening::{
-    HostAttempt, HostError, HostFailed, NextHop, OpenError, Requirements, deferred, smtp_path,
+    HostAttempt, HostError, HostFailed, NextHop, OpenError, Requirements, smtp_path,
 };
 use super::secure::tls_skip::{check_policy, dnssec_failed};
 use super::send::other_node::has_other_address;
 use super::sending_node::{Progress, SendingNode};
 use super::source_ip::{self, NoSource, SourceSelector};
-use super::{replies, watched};
+use super::watched;
 use crate::messages::SessionEvent;
 use crate::observe::trace::{LineKind, Transcript};
 use crate::outcome::attempt::DeliveryPath;
-use crate::outcome::classify::{self, QueueFailure};
+use crate::outcome::classify;
+use crate::outcome::judge::Verdict;
+use crate::outcome::queue_failure::{FailureKind, QueueFailure};
 use crate::outcome::retry::greylisting;
 use crate::queue_limits::RemoteHostLimits;
 use crate::route::connection::default_source;
@@ -215,7 +216,7 @@ impl<'a> Route<'a> {
             HostError::NoSource(why) => self.no_source(&host.candidate, why),
             HostError::Failed(failed) => {
                 let address = host.give_up(&failed);
-                let fault = replies::node_fault(self.session, failed.failure.outcome());
+                let fault = failed.failure.verdict.node_fault;
                 let is_left_to_other_node = self.sender.host_failed(fault)
                     && has_other_address(self.session, self.sender.path());
                 self.is_stopped = self.tried.failed(address, failed) || is_left_to_other_node;
@@ -268,7 +269,8 @@ pub(super) async fn fail(
         limit_without_mx(session, purpose, failure).await;
     }
     // A server that cannot meet REQUIRETLS is an answer about the message.
-    if let Some((failure @ QueueFailure::Bounce { .. }, path)) = why.parts()
+    if let Some((failure, path)) = why.parts()
+        && failure.bounces()
         && path.is_unconfirmed
     {
         let Outcome { status, reply, .. } = failure.outcome();
@@ -278,7 +280,7 @@ pub(super) async fn fail(
         if is_about_message || session.shared.routing.confirms_alone(domain, host).await {
             path.is_unconfirmed = false;
         } else {
-            *failure = QueueFailure::Retry(failure.while_waiting());
+            failure.keep_waiting();
         }
     }
     transcript.write(LineKind::Connection, &format!("done {}", session.queue));
@@ -306,8 +308,7 @@ pub(crate) fn keep_source_if_greylisted(
     failure: &QueueFailure,
     source: Option<IpAddr>,
 ) {
-    let cause = session.config.read_reply(&failure.outcome().reply, &Echoes::default()).cause;
-    if greylisting::keeps_source(failure.outcome(), cause, session.failures.saturating_add(1)) {
+    if greylisting::keeps_source(&failure.verdict, session.failures.saturating_add(1)) {
         let preference = Preference { source, ..Preference::default() };
         session.memory(|it| it.preference = Some(preference));
     }
@@ -321,14 +322,15 @@ async fn limit_without_mx(
     failure: &mut QueueFailure,
 ) {
     let BounceUponNoMx::After(after) = session.settings.bounce_upon_no_mx else { return };
-    let QueueFailure::Retry(outcome) = failure else { return };
     let domain = purpose.domain.unwrap_or(&session.queue.domain).to_owned();
     let resolver = session.policy_lookup(purpose.require).resolver();
-    if !plan::is_configured(&session.config, &session.settings, &domain)
+    if failure.kind == FailureKind::Retry
+        && !plan::is_configured(&session.config, &session.settings, &domain)
         && matches!(resolver.mx(domain).await, Err(DnsError::NoRecords))
     {
+        let outcome = &mut failure.verdict.outcome;
         (outcome.class, outcome.status.0) = (Class::Bounced, 5);
-        *failure = QueueFailure::Bounce { outcome: outcome.clone(), after };
+        failure.kind = FailureKind::Bounce(after);
     }
 }
 
@@ -419,7 +421,7 @@ struct TriedHosts {
     /// Whether some hosts were skipped and may work later.
     some_skipped: bool,
     /// The earlier refusal of one of the skipped hosts.
-    refusal: Option<Outcome>,
+    refusal: Option<Verdict>,
     hosts: Vec<SocketAddr>,
     last: Option<OpenError>,
     by_domain: bool,
@@ -431,17 +433,16 @@ struct TriedHosts {
 impl TriedHosts {
     /// Records a failed host. Returns true if no further host should be tried.
     fn failed(&mut self, host: SocketAddr, failed: HostFailed) -> bool {
-        let HostFailed { failure, path, by_domain } = failed;
+        let HostFailed { mut failure, path, by_domain } = failed;
         self.hosts.push(host);
         self.by_domain |= by_domain;
         let is_ordered = failure.is_from_pattern();
-        let bounces = matches!(failure, QueueFailure::Bounce { .. });
         // A permanent refusal by one host is not final: another may accept the mail, now or later
         // (RFC 5321 5.1, RFC 8689 4.2.1).
-        if !bounces || self.all_refuse() {
-            let waits = bounces && self.some_skipped;
-            let failure =
-                if waits { QueueFailure::Retry(failure.while_waiting()) } else { failure };
+        if !failure.bounces() || self.all_refuse() {
+            if failure.bounces() && self.some_skipped {
+                failure.keep_waiting();
+            }
             self.last = Some(last_host_error(failure, path));
         }
         is_ordered
@@ -450,18 +451,16 @@ impl TriedHosts {
     /// Turns a permanent refusal into a deferral, because another host has not been tried.
     fn wait_for_others(&mut self) {
         if let Some(OpenError::Failed { failure, .. }) = &mut self.last
-            && matches!(failure, QueueFailure::Bounce { .. })
+            && failure.bounces()
         {
-            *failure = QueueFailure::Retry(failure.while_waiting());
+            failure.keep_waiting();
         }
     }
 
     /// Whether every host tried so far has refused permanently.
     fn all_refuse(&self) -> bool {
         match &self.last {
-            Some(OpenError::Failed { failure, .. }) => {
-                matches!(failure, QueueFailure::Bounce { .. })
-            }
+            Some(OpenError::Failed { failure, .. }) => failure.bounces(),
             Some(OpenError::Throttled { .. } | OpenError::NoRoute { .. }) => false,
             None => true,
         }
@@ -519,8 +518,10 @@ impl TriedHosts {
             Some(other @ (OpenError::Throttled { .. } | OpenError::NoRoute { .. })) => other,
             None => {
                 let failure = match self.refusal {
-                    Some(refusal) => QueueFailure::Retry(refusal),
-                    None => deferred(Status(4, 4, 1), "all hosts are unavailable for now"),
+                    Some(refusal) => refusal.into(),
+                    None => {
+                        QueueFailure::deferred(Status(4, 4, 1), "all hosts are unavailable for now")
+                    }
                 };
                 last_host_error(failure, Box::new(smtp_path()))
             }
@@ -559,7 +560,7 @@ fn no_source_error(
     session.event(&reason);
     let outcome = classify::local_outcome(Class::Deferred, Status(4, 4, 0), reason);
     session.memory(|it| it.lack_source(&outcome, false));
-    Some(last_host_error(QueueFailure::NoSource(outcome), Box::new(smtp_path())))
+    Some(last_host_error(QueueFailure::new(FailureKind::NoSource, outcome), Box::new(smtp_path())))
 }
 
 /// Makes the queue's next connection use a floating address as soon as it has arrived.
@@ -588,7 +589,7 @@ async fn resolve<'a>(
     sender: &'a SendingNode<'a>,
 ) -> Result<(&'a [SourceHost], Vec<Candidate>, LateHosts<'a>), OpenError> {
     let Some(sources) = plan::sources(&session.config, &session.queue.vmta) else {
-        let failure = deferred(Status(4, 3, 5), "no such virtual MTA");
+        let failure = QueueFailure::deferred(Status(4, 3, 5), "no such virtual MTA");
         return Err(last_host_error(failure, Box::new(smtp_path())));
     };
     let asker = session.policy_lookup(purpose.require);
@@ -622,12 +623,12 @@ async fn resolve<'a>(
                     Some(dnssec_failed(session, domain, asker.situation(), &error.to_string()));
             }
             let failure = match lacks_family && !is_unanswered {
-                true => QueueFailure::NoSource(classify::local_outcome(
-                    Class::Deferred,
-                    Status(4, 4, 0),
-                    error.to_string(),
-                )),
-                false => classify::route(&error, &session.settings),
+                true => {
+                    let verdict =
+                        Verdict::local(Class::Deferred, Status(4, 4, 0), error.to_string());
+                    QueueFailure::new(FailureKind::NoSource, verdict)
+                }
+                false => QueueFailure::of_route(&error, &session.settings),
             };
             Err(OpenError::NoRoute { failure, path, by_domain })
         }

@@ -15,10 +15,12 @@ use convoy_tls::policy::{
 };
 
 use self::tls_skip::{to_queue_failure, with_detail};
-use super::opening::{AttemptError, HostAttempt, HostError, deferred};
+use super::opening::{AttemptError, HostAttempt, HostError};
 use super::replies;
 use crate::observe::trace::LineKind;
-use crate::outcome::classify::{self, QueueFailure};
+use crate::outcome::classify;
+use crate::outcome::judge::Verdict;
+use crate::outcome::queue_failure::QueueFailure;
 use crate::smtp_connection::SmtpConnection;
 use crate::smtp_connection::driver::{Driver, Stream};
 
@@ -56,17 +58,17 @@ impl HostAttempt<'_> {
             self.path.verdict = why.words();
             self.transcript.write(LineKind::Tls, &format!("tls:{why}"));
         }
-        let mut names: Vec<String> = Vec::new();
+        let (mut names, mta) = (Vec::<String>::new(), self.mta());
         loop {
             let event = driver.event().await;
             let failure = if let Event::Failed(failure) = &event { Some(failure) } else { None };
             if failure.is_none() {
                 self.confirm_tls_success();
             }
-            let reaction =
-                replies::read_outside_transaction(self.session, (driver, self.local), failure);
-            if let Some(order) = driver.matched_action() {
-                let failure = classify::from_pattern(order, &self.mta());
+            let connection = (&mut *driver, self.local);
+            let verdict =
+                replies::judge_outside_transaction(self.session, connection, &mta, failure);
+            if let Some(failure) = driver.matched_action().cloned() {
                 if driver.client.may_quit() {
                     driver.quit().await;
                 }
@@ -101,40 +103,37 @@ impl HostAttempt<'_> {
                     return Err(AttemptError::Interrupted(failure.to_string()));
                 }
                 Event::Failed(failure) => {
-                    let defers = reaction.is_some_and(|reaction| reaction.defers);
-                    return Err(self.end_failed(driver, &failure, defers).await);
+                    let verdict = verdict.expect("a failure has a verdict");
+                    return Err(self.end_failed(driver, &failure, verdict).await);
                 }
                 // The SMTP client emits these events only after it has been given a message or
                 // asked to quit.
                 Event::Finishing | Event::Done(_) | Event::Next | Event::Closed => {
-                    return Err(self.failed(&Failure::TimedOut(Phase::Idle)));
+                    let failure = Failure::TimedOut(Phase::Idle);
+                    return Err(
+                        self.failed(&failure, replies::of_failure(self.session, &mta, &failure))
+                    );
                 }
             }
         }
     }
 
-    /// Ends a session that has failed before it was ready. `defers` is set if the server's reply
-    /// must not bounce mail.
+    /// Ends a session that has failed before it was ready.
     async fn end_failed(
         &mut self,
         driver: &mut Driver,
         failure: &Failure,
-        defers: bool,
+        verdict: Verdict,
     ) -> AttemptError {
         if driver.client.may_quit() {
             driver.quit().await;
         }
         if self.sources.origin().proxy().is_none() {
-            replies::count_dropped_greeting(self.session, driver, failure);
+            replies::count_dropped_greeting(self.session, driver, &verdict);
         }
         let of_login = self.login_failed(driver.client.auth_report(), failure).await;
         let retry = of_login.or_else(|| self.helo_fallback(failure));
-        match retry.unwrap_or_else(|| self.failed(failure)) {
-            AttemptError::Failed(bounce @ QueueFailure::Bounce { .. }) if defers => {
-                AttemptError::Failed(QueueFailure::Retry(bounce.while_waiting()))
-            }
-            error => error,
-        }
+        retry.unwrap_or_else(|| self.failed(failure, verdict))
     }
 
     /// Asks for a new connection with HELO if EHLO failed and neither TLS nor AUTH is required.
@@ -165,8 +164,7 @@ impl HostAttempt<'_> {
             }
             ReuseError::NotOffered => (Status(5, 7, 30), "the server does not offer REQUIRETLS"),
         };
-        let outcome = classify::local_outcome(Class::Bounced, status, reason);
-        Err(QueueFailure::Bounce { outcome, after: std::time::Duration::ZERO })
+        Err(Verdict::local(Class::Bounced, status, reason).into())
     }
 
     /// Applies the TLS policy's decision for `event`. `why` describes the event in detail.
@@ -343,7 +341,7 @@ impl HostAttempt<'_> {
     fn closed_by_proxy(&self) -> Option<AttemptError> {
         let server = &self.sources.origin().proxy()?.server;
         let reason = format!("proxy {server} closed the connection before a greeting");
-        Some(AttemptError::Failed(deferred(Status(4, 4, 1), reason)))
+        Some(AttemptError::Failed(QueueFailure::deferred(Status(4, 4, 1), reason)))
     }
 
     /// Handles a TLS failure. If session resumption was attempted, that may be the cause, so a full
@@ -383,8 +381,8 @@ impl HostAttempt<'_> {
         Ok(())
     }
 
-    /// Classifies a failure of the SMTP session.
-    fn failed(&mut self, failure: &Failure) -> AttemptError {
+    /// The error for a failure of the SMTP session, which may be one of TLS or of a proxy.
+    fn failed(&mut self, failure: &Failure, verdict: Verdict) -> AttemptError {
         if self.tls_policy.is_broken_by(failure, self.path.tls.is_some()) {
             // The handshake seemed to succeed but did not, so discard its results.
             self.success = None;
@@ -396,18 +394,12 @@ impl HostAttempt<'_> {
             }
         }
         self.confirm_tls_success();
-        if matches!(failure, Failure::Closed { phase: Phase::Greeting, .. })
+        if verdict.is_dropped_greeting()
             && self.path.tls.is_none()
             && let Some(error) = self.closed_by_proxy()
         {
             return error;
         }
-        if let Failure::Greeting(greeting) = failure
-            && greeting.is_permanent()
-            && self.session.config.is_queue_target(&self.session.queue.domain)
-        {
-            return AttemptError::Failed(classify::refused_by_smart_host(greeting, &self.mta()));
-        }
-        AttemptError::Failed(classify::session(failure, &self.mta(), &self.session.settings))
+        AttemptError::Failed(verdict.into())
     }
 }

@@ -1,5 +1,5 @@
 //! Stage 4, send: runs one SMTP transaction, pipelines the next message after its final dot, and
-//! turns the replies into outcomes. `prepare` loads and signs a message beforehand.
+//! has the results judged. `prepare` loads and signs a message beforehand.
 
 mod alignment;
 pub(super) mod domains;
@@ -22,32 +22,33 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use convoy_base::clock::{Instant, monotonic};
-use convoy_config::model::smtp_patterns;
+use convoy_message::Reason;
 use convoy_smtp::client::{Event, Failure, Phase, RcptResult};
 
 use self::failover::{Alternative, Failover};
 use self::prepare::{load_ahead, prepare_ahead, transaction};
-use self::reactions::Transacted;
+use self::verdicts::Transacted;
 use super::context::SessionContext;
 use super::next_step::{NextStep, TransferResult, next_step, pattern_step};
 use super::outgoing::{LoadedBatch, MessageSource, NextMessage, PreparedMessage};
 use super::record::pending::{InDoubtTransaction, PendingCommits};
 use super::record::{EndedTransaction, resolve_doubt, stalls};
-use crate::backoff::reply_matcher::Reaction;
+use super::replies;
 use crate::limits::PreemptStage;
 use crate::messages::{Batch, BatchEnd};
 use crate::observe::trace::LineKind;
 use crate::outcome::attempt::DeliveryPath;
-use crate::outcome::classify::route_fault::RouteFault;
-use crate::outcome::classify::{self, QueueFailure};
+use crate::outcome::classify;
 use crate::outcome::in_flight::InFlightGuard;
+use crate::outcome::judge::{Effect, Verdict};
+use crate::outcome::queue_failure::{FailureKind, QueueFailure};
 use crate::smtp_connection::SmtpConnection;
 
 /// How a transaction ended.
 pub(super) enum TransactionEnd {
     /// The SMTP client has a result for each recipient, plus the failure if the connection is no
     /// longer usable, and the in-doubt state if the final dot was sent.
-    Verdicts(Vec<RcptResult>, Option<Failure>, Option<InDoubtTransaction>),
+    Results(Vec<RcptResult>, Option<Failure>, Option<InDoubtTransaction>),
     /// This node lost the right to send during the transaction, or a recipient was withdrawn.
     BrokenOff(BatchEnd),
 }
@@ -71,8 +72,7 @@ pub(super) fn begin(
 
 /// Whether a server refused BDAT in the last attempt for one of the recipients.
 fn has_met_bdat_refusal(loaded: &LoadedBatch) -> bool {
-    let mut outcomes = loaded.waiting.iter().filter_map(|waiting| waiting.last.as_ref());
-    outcomes.any(|last| last.reason == RouteFault::BdatRefused.reason())
+    loaded.waiting.iter().any(|waiting| waiting.reason == Some(Reason::BdatRefused))
 }
 
 /// Runs the SMTP transaction. It is in doubt from just before the final dot, which is sent once
@@ -96,7 +96,7 @@ pub(super) async fn run_transaction(
     {
         return TransactionEnd::BrokenOff(end);
     }
-    let (mut verdicts, mut doubt, mut is_abandoned) = (Vec::new(), None, false);
+    let (mut results, mut doubt, mut is_abandoned) = (Vec::new(), None, false);
     let failure = loop {
         let event = tokio::select! {
             biased;
@@ -135,7 +135,7 @@ pub(super) async fn run_transaction(
                 session.await_reply();
                 pipeline_next(link, batches, stage);
             }
-            Event::Done(done) => verdicts = done,
+            Event::Done(done) => results = done,
             Event::Ready | Event::Next => break None,
             Event::Failed(failure) => break Some(failure),
             // The SMTP client does not emit these events during a transaction.
@@ -144,7 +144,7 @@ pub(super) async fn run_transaction(
             }
         }
     };
-    TransactionEnd::Verdicts(verdicts, failure, doubt)
+    TransactionEnd::Results(results, failure, doubt)
 }
 
 /// Makes the last checks before the final dot. If one fails, the transaction is no longer in doubt.
@@ -257,7 +257,7 @@ pub(super) fn note_stall(
     end: &TransactionEnd,
     began: Instant,
 ) {
-    let TransactionEnd::Verdicts(_, Some(failure), _) = end else { return };
+    let TransactionEnd::Results(_, Some(failure), _) = end else { return };
     let is_assumed = session.settings.assume_delivery_upon_data_termination_timeout;
     let has_stalled = match failure {
         Failure::TimedOut(Phase::End) if is_assumed => false,
@@ -273,7 +273,7 @@ pub(super) fn note_stall(
     }
 }
 
-/// Turns the server's replies into outcomes, and chooses the alternative if the transaction needs
+/// Has the results judged, and chooses the alternative if the transaction needs
 /// and has one.
 ///
 /// # Errors
@@ -282,30 +282,27 @@ pub(super) fn note_stall(
 pub(super) fn evaluate(
     session: &SessionContext,
     link: &mut SmtpConnection,
-    mut prepared: PreparedMessage,
+    prepared: PreparedMessage,
     end: TransactionEnd,
     failover: &Failover,
 ) -> Result<(EndedTransaction, Option<Alternative>), TransferResult> {
-    let (verdicts, failure, doubt) = match end {
-        TransactionEnd::Verdicts(verdicts, failure, doubt) => (verdicts, failure, doubt),
+    let (results, failure, doubt) = match end {
+        TransactionEnd::Results(results, failure, doubt) => (results, failure, doubt),
         TransactionEnd::BrokenOff(result) => {
             return Err(TransferResult { result, after: NextStep::Closed });
         }
     };
-    if trial::has_failed(session, link, &verdicts, doubt.is_some()) {
+    if trial::has_failed(session, link, &results, doubt.is_some()) {
         return Err(TransferResult { result: BatchEnd::NotTried, after: NextStep::Quit });
     }
     let (loaded, has_sent_dot) = (&prepared.loaded, doubt.is_some());
-    let transacted =
-        Transacted { loaded, verdicts: &verdicts, failure: failure.as_ref(), has_sent_dot };
-    prepared.loaded.reactions = reactions::react(session, link, transacted);
+    let transacted = Transacted { loaded, results: &results, has_sent_dot };
+    let verdicts = reactions::react(session, link, transacted, failure.as_ref());
     match &failure {
         Some(failure) => log_failure(session, link, failure),
         None => link.transfers += 1,
     }
-    let outcomes = verdicts::outcomes(session, link, &prepared.loaded, &verdicts);
-    let some_left = outcomes.len() < verdicts.len() || prepared.loaded.is_partial;
-    let mut ended = EndedTransaction { prepared, verdicts, outcomes, some_left, failure, doubt };
+    let mut ended = EndedTransaction { prepared, results, verdicts, failure, doubt };
     let mut alternative = failover.choose(session, link, &ended);
     if matches!(alternative, Some(Alternative::FewerRecipients(_))) {
         return Ok((ended, alternative));
@@ -341,21 +338,21 @@ fn connection_failure(
     ended: &EndedTransaction,
 ) -> Option<TransferResult> {
     let action = link.driver.matched_action();
-    if action.is_some_and(|action| action.course == smtp_patterns::QueueAction::BounceQueue) {
+    if action.is_some_and(|action| action.kind == FailureKind::BounceQueue) {
         return None;
     }
     if let Some(failure) = &ended.failure {
         // A 421 that is about the message, or about a limit, says nothing about the host.
-        let is_explained = |it: &Reaction| it.is_confined() || it.stays_due;
-        if ended.prepared.loaded.reactions.iter().any(is_explained) {
+        let is_explained = |it: &Verdict| it.is_confined || it.effect == Effect::NextConnection;
+        if ended.verdicts.iter().any(is_explained) {
             return None;
         }
         return not_tried(session, link, ended, failure);
     }
-    let (_, outcome, _) = ended.outcomes.first()?;
-    verdicts::refuses_plaintext(session, link, &ended.verdicts).then(|| TransferResult {
+    let verdict = ended.verdicts.iter().find(|verdict| verdict.is_recorded())?;
+    verdicts::refuses_plaintext(session, link, &ended.results).then(|| TransferResult {
         result: BatchEnd::NotTried,
-        after: NextStep::HostUnavailable(QueueFailure::Retry(outcome.clone())),
+        after: NextStep::HostUnavailable(QueueFailure::new(FailureKind::Retry, verdict.clone())),
     })
 }
 
@@ -367,10 +364,15 @@ fn not_tried(
     ended: &EndedTransaction,
     failure: &Failure,
 ) -> Option<TransferResult> {
-    let verdicts = &ended.verdicts;
-    if !verdicts.iter().all(|verdict| matches!(verdict, RcptResult::Broken(_))) {
+    if !ended.results.iter().all(|result| matches!(result, RcptResult::Broken(_))) {
         return None;
     }
+    let of_host = || {
+        let first = ended.verdicts.first().cloned();
+        QueueFailure::from(
+            first.unwrap_or_else(|| replies::of_failure(session, &link.mta, failure)),
+        )
+    };
     let result = BatchEnd::NotTried;
     // A connection that carried other messages has simply ended. Some servers reply 421 after a
     // number of messages or recipients but remain available.
@@ -379,8 +381,7 @@ fn not_tried(
     }
     let closed = matches!(failure, Failure::ServiceClosed { .. });
     if closed && session.settings.smtp_421_means_mx_unavailable {
-        let failure = classify::session(failure, &link.mta, &session.settings);
-        return Some(TransferResult { result, after: NextStep::HostUnavailable(failure) });
+        return Some(TransferResult { result, after: NextStep::HostUnavailable(of_host()) });
     }
     // The connection was interrupted on our side before the final dot was sent.
     let decided = matches!(failure, Failure::Closed { phase: Phase::End, .. });
@@ -390,12 +391,10 @@ fn not_tried(
     // If there are no recipient results, the session ended before its first message started. There
     // is nothing to commit, so report a failure of the host or queue, which gets the message
     // retried.
-    let is_unused = verdicts.is_empty();
-    is_unused.then(|| {
-        let failure = classify::session(failure, &link.mta, &session.settings);
+    ended.results.is_empty().then(|| {
         let is_one_of_several = link.scope.has_other_hosts || link.scope.is_failover;
         let step =
             if is_one_of_several { NextStep::HostUnavailable } else { NextStep::QueueFailed };
-        TransferResult { result, after: step(failure) }
+        TransferResult { result, after: step(of_host()) }
     })
 }

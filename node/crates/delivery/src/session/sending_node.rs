@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::context::SessionContext;
-use crate::outcome::classify::node_fault::NodeFault;
+use crate::outcome::judge::NodeFault;
 use crate::route::ResolverDown;
 use crate::route::nodes::{Lookups, NodePath};
 use crate::route::origin::Origin;

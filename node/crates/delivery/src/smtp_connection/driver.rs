@@ -20,7 +20,7 @@ use tokio_rustls::client::TlsStream;
 use super::write_buffer::{SLICES_MAX, TLS_BUFFER_BYTES, WriteBuffer};
 use crate::backoff::reply_matcher::ReplyMatcher;
 use crate::observe::trace::Transcript;
-use crate::outcome::classify::MatchedAction;
+use crate::outcome::queue_failure::QueueFailure;
 use crate::route::connection::describe_io_error;
 use crate::route::egress::{self, Io};
 use crate::shaping::meter::Meter;
@@ -335,9 +335,9 @@ impl Driver {
     }
 
     /// Takes the next negative reply, unless replies are withheld.
-    pub(crate) fn take_refusal(&mut self) -> Option<RemoteReply> {
+    pub(crate) fn take_refusal(&mut self) -> Option<(Phase, RemoteReply)> {
         self.match_replies();
-        self.unread.pop_front_if(|_| !self.is_withholding).map(|(_, answer)| answer)
+        self.unread.pop_front_if(|_| !self.is_withholding)
     }
 
     /// Takes the negative replies of the transaction that has ended, and leaves those of a
@@ -388,9 +388,9 @@ impl Driver {
         }
     }
 
-    /// The action that a matched reply pattern requires of the session, if any.
-    pub(crate) fn matched_action(&self) -> Option<&MatchedAction> {
-        self.matcher.as_ref().and_then(ReplyMatcher::action)
+    /// The failure of the host or queue that a reply pattern has asked for, if any.
+    pub(crate) fn matched_action(&self) -> Option<&QueueFailure> {
+        self.matcher.as_ref()?.action.as_ref()
     }
 
     fn poll_progress(&mut self, cx: &mut Context<'_>) -> Poll<Progress> {

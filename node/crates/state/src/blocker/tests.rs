@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use convoy_base::id::MessageId;
 use convoy_message::schedule::Span;
-use convoy_message::{Class, Origin, Outcome, Schedule};
+use convoy_message::{Class, Origin, Schedule};
 use convoy_schema::pauses::PauseType;
 use convoy_schema::waves::WaveScope;
 
@@ -58,8 +58,8 @@ impl Case {
             "archive" => self.envelope.recipients[0].is_archive = true,
             "postponed" => self.open.postponed_for = Some("sender domain s.example".to_owned()),
             "refused" => {
-                let reason = WAVE_HELD.to_owned();
-                self.open.last = Some(Outcome { reason, ..outcome(Class::Deferred) });
+                self.open.last = Some(outcome(Class::Deferred));
+                self.open.reason = Some(Reason::WaveHeld);
             }
             "wave" => {
                 let scope = WaveScope { provider: "x.example".to_owned(), ..WaveScope::default() };

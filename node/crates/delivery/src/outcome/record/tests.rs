@@ -5,8 +5,7 @@ use convoy_message::signal::{Harm, Signal};
 use convoy_smtp::client::{Failure, Phase, RcptResult, RemoteReply};
 
 use super::*;
-use crate::outcome::classify;
-use crate::outcome::reason_codec::{NO_SUCH_DOMAIN, QUEUE_BOUNCED};
+use crate::outcome::judge::tests::{of_connection, of_recipient as judged};
 use crate::testing::{GROUP, Message};
 
 fn reply(code: u16, text: &str) -> RemoteReply {
@@ -14,9 +13,8 @@ fn reply(code: u16, text: &str) -> RemoteReply {
 }
 
 /// The bounce record of each recipient of a message.
-fn rows(to: &[&str], outcome: impl Fn(&DomainSettings) -> Outcome) -> Vec<Record> {
-    let text = "<domain *>\n bounce-upon-5xx-greeting yes\n</domain>\n\
-        <acct-file a.csv>\n records b\n</acct-file>";
+fn rows(to: &[&str], verdict: &Verdict) -> Vec<Record> {
+    let text = "<acct-file a.csv>\n records b\n</acct-file>";
     let config = &Config::from_text(text).unwrap();
     let settings = &config.queue("x.example", DEFAULT_VMTA);
     let now = Timestamp(1_000_000_000_000);
@@ -36,13 +34,12 @@ fn rows(to: &[&str], outcome: impl Fn(&DomainSettings) -> Outcome) -> Vec<Record
         feeds_breakers: true,
         counts_deferrals: false,
     };
-    let row = |waiting| of_recipient(&attempt, None, waiting, &outcome(settings)).unwrap();
+    let row = |waiting| of_recipient(&attempt, None, waiting, verdict).unwrap();
     stored.waiting.iter().map(|waiting| codec::read_record(&row(waiting)).unwrap()).collect()
 }
 
-fn refused(phase: Phase, code: u16, text: &str) -> impl Fn(&DomainSettings) -> Outcome {
-    let verdict = RcptResult::Refused { phase, answer: reply(code, text) };
-    move |settings| classify::recipient(&verdict, "mx", settings)
+fn refused(phase: Phase, code: u16, text: &str) -> Verdict {
+    judged("", &RcptResult::Refused { phase, answer: reply(code, text) })
 }
 
 #[test]
@@ -56,7 +53,7 @@ fn the_category_depends_on_the_stage_but_the_diagnostic_does_not() {
         (Phase::End, 550, "No such user", "bad-mailbox"),
         (Phase::End, 550, "Mailbox unavailable", "other"),
     ] {
-        let row = rows(&["a@x.example"], refused(phase, code, text)).remove(0);
+        let row = rows(&["a@x.example"], &refused(phase, code, text)).remove(0);
         assert_eq!(row.bounce_cat, expected, "{phase:?} {text}");
         assert_eq!(row.dsn_diag, format!("smtp;{code} {text}"));
     }
@@ -65,7 +62,7 @@ fn the_category_depends_on_the_stage_but_the_diagnostic_does_not() {
 #[test]
 fn a_reply_to_shared_content_blames_only_the_recipient_that_it_names() {
     let outcome = refused(Phase::End, 550, "Unknown user b@x.example");
-    let rows = rows(&["a@x.example", "b@x.example"], outcome);
+    let rows = rows(&["a@x.example", "b@x.example"], &outcome);
     assert_eq!([&rows[0].bounce_cat, &rows[1].bounce_cat], ["other", "bad-mailbox"]);
 }
 
@@ -75,9 +72,9 @@ fn a_greeting_a_bounced_queue_and_expiry_blame_no_address() {
     let at_rcpt = |code| refused(Phase::Rcpt, code, "No such user");
     let to = ["a@x.example"];
     for found in [
-        rows(&to, |settings| classify::session(&greeting, "mx", settings).outcome().clone()),
-        rows(&to, |settings| Outcome { reason: QUEUE_BOUNCED.into(), ..at_rcpt(550)(settings) }),
-        rows(&to, |settings| classify::expired(Some(&at_rcpt(450)(settings)))),
+        rows(&to, &of_connection("", &greeting)),
+        rows(&to, &at_rcpt(550).because(Reason::QueueBounced)),
+        rows(&to, &at_rcpt(450).expired()),
     ] {
         assert_eq!(found[0].bounce_cat, "other", "{}", found[0].dsn_diag);
     }
@@ -85,24 +82,25 @@ fn a_greeting_a_bounced_queue_and_expiry_blame_no_address() {
 
 #[test]
 fn circuit_breakers_count_only_what_the_receiving_side_says_about_the_recipient() {
-    let settings = Config::from_text("").unwrap().queue("x.example", DEFAULT_VMTA);
-    let remote = |phase, code, text| refused(phase, code, text)(&settings);
-    let local = |status, why| classify::local_outcome(Class::Bounced, status, why);
+    let local = |status, why| Verdict::local(Class::Bounced, status, why);
     let (unknown, spam) =
-        (remote(Phase::Rcpt, 550, "No such user"), remote(Phase::End, 554, "Spam"));
-    let suppressed = "550 5.7.1 recipient is in suppression list".to_owned();
-    for (outcome, expected) in [
-        (unknown.clone(), Some(Some(Harm::HardBounce))),
-        (local(Status(5, 1, 2), NO_SUCH_DOMAIN), Some(Some(Harm::HardBounce))),
+        (refused(Phase::Rcpt, 550, "No such user"), refused(Phase::End, 554, "Spam"));
+    let mut suppressed = local(Status(5, 7, 1), "manual");
+    suppressed.outcome.reply = "550 5.7.1 recipient is in suppression list".to_owned();
+    let mut of_route = unknown.clone();
+    of_route.defer(Reason::RelayDenied);
+    for (verdict, expected) in [
+        (unknown, Some(Some(Harm::HardBounce))),
+        (local(Status(5, 1, 2), "").because(Reason::NoSuchDomain), Some(Some(Harm::HardBounce))),
         (spam.clone(), Some(Some(Harm::Block))),
-        (remote(Phase::Rcpt, 552, "Mailbox full"), Some(None)),
-        (Outcome { reason: QUEUE_BOUNCED.to_owned(), ..spam }, None),
-        (classify::expired(Some(&remote(Phase::Rcpt, 450, "No such user"))), None),
-        (classify::expired(Some(&classify::deferred_because(unknown, "our relay"))), None),
-        (Outcome { reply: suppressed, ..local(Status(5, 7, 1), "manual") }, None),
+        (refused(Phase::Rcpt, 552, "Mailbox full"), Some(None)),
+        (spam.because(Reason::QueueBounced), None),
+        (refused(Phase::Rcpt, 450, "No such user").expired(), None),
+        (of_route.expired(), None),
+        (suppressed, None),
         (local(Status(5, 3, 0), "the body is lost"), None),
     ] {
-        let row = rows(&["ann@x.example"], |_| outcome.clone()).remove(0);
-        assert_eq!(row.signal, expected.map(Signal::Result), "{outcome:?}");
+        let row = rows(&["ann@x.example"], &verdict).remove(0);
+        assert_eq!(row.signal, expected.map(Signal::Result), "{verdict:?}");
     }
 }

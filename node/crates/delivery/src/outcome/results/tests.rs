@@ -10,6 +10,7 @@ use convoy_state::model::{AttemptReport, Excerpt};
 
 use super::*;
 use crate::outcome::attempt::DeliveryPath;
+use crate::outcome::classify;
 use crate::testing::{GROUP, Message};
 
 const HOUR_S: u64 = 3600;
@@ -56,12 +57,9 @@ impl Case {
         let body = Bytes::from_static(b"Subject: x\r\n\r\nbody\r\n");
         let attempt = self.attempt(&body);
         let tried = outcomes.iter().zip(&self.stored.waiting);
-        let tried = tried.map(|(outcome, waiting)| RecipientOutcome {
-            waiting,
-            outcome: outcome.clone(),
-            counts: true,
-        });
-        reports(&attempt, tried.collect(), 0.0).collect()
+        let tried =
+            tried.map(|(outcome, waiting)| (waiting, Verdict::from(outcome.clone()).attempted()));
+        reports(&attempt, tried, 0.0).collect()
     }
 
     /// The accounting record of an outcome for the first recipient.
@@ -320,9 +318,9 @@ fn large_results_are_split_by_size_and_each_part_has_the_dsn_of_its_recipients()
     let body = Bytes::from(format!("To: {}\r\n\r\nbody\r\n", "x".repeat(100_000)));
     let tried = case.stored.waiting.iter().map(|waiting| {
         let class = if waiting.recipient % 2 == 0 { Class::Delivered } else { Class::Bounced };
-        RecipientOutcome { waiting, outcome: outcome(class), counts: true }
+        (waiting, Verdict::from(outcome(class)).attempted())
     });
-    let results = reports(&case.attempt(&body), tried.collect(), 0.0);
+    let results = reports(&case.attempt(&body), tried, 0.0);
     assert!(results.is_large() && results.remaining().all(|result| result.record.is_none()));
     let parts: Vec<AttemptReport> = results.collect();
     assert_eq!(parts.iter().map(|part| part.results.len()).collect::<Vec<_>>(), [10; 10]);

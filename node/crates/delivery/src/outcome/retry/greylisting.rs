@@ -10,40 +10,26 @@ use std::slice;
 
 use convoy_base::clock::Timestamp;
 use convoy_config::Config;
-use convoy_config::model::reply_table::Cause;
 use convoy_config::settings::SourceHost;
-use convoy_message::{Class, Outcome};
+use convoy_message::Class;
 use convoy_state::model::{Excerpt, OpenRecipient};
 
 use crate::outcome::attempt::{Attempt, echoes};
+use crate::outcome::judge::{Greylisting, Verdict};
 use crate::route::plan;
 
 /// How many consecutive attempts use one address if the reply does not mention greylisting. The
 /// server may be throttling that address, so the next one is then tried.
 const ATTEMPTS_PER_ADDRESS: u32 = 4;
 
-/// The cause of a recipient's deferral. Its retry reads the reply again and has only the envelope,
-/// so the header is not masked here either.
-fn cause_of(
-    config: &Config,
-    stored: &Excerpt,
-    waiting: &OpenRecipient,
-    outcome: &Outcome,
-) -> Cause {
-    config.read_reply(&outcome.reply, &echoes(stored, slice::from_ref(waiting))).cause
-}
-
-/// Whether a deferral may be greylisting. Many servers do not say so, but reply 450 or 451.
-fn may_be_greylisting(outcome: &Outcome, cause: Cause) -> bool {
-    let is_usual_code = outcome.reply.starts_with("450") || outcome.reply.starts_with("451");
-    outcome.class == Class::Deferred
-        && ((is_usual_code && cause != Cause::MailboxFull) || cause == Cause::Greylisting)
+fn may_be_greylisting(verdict: &Verdict) -> bool {
+    verdict.outcome.class == Class::Deferred && verdict.greylisting() != Greylisting::No
 }
 
 /// Whether the attempt after attempt number `attempts` should use the same source address.
-pub(crate) fn keeps_source(outcome: &Outcome, cause: Cause, attempts: u32) -> bool {
-    may_be_greylisting(outcome, cause)
-        && (!attempts.is_multiple_of(ATTEMPTS_PER_ADDRESS) || cause == Cause::Greylisting)
+pub(crate) fn keeps_source(verdict: &Verdict, attempts: u32) -> bool {
+    let is_stated = verdict.greylisting() == Greylisting::Stated;
+    may_be_greylisting(verdict) && (is_stated || !attempts.is_multiple_of(ATTEMPTS_PER_ADDRESS))
 }
 
 /// The number of milliseconds after which the encoded positions repeat.
@@ -56,29 +42,28 @@ fn period_ms(sources: &[SourceHost]) -> u64 {
 pub(crate) fn retry_time(
     attempt: &Attempt<'_>,
     waiting: &OpenRecipient,
-    outcome: &Outcome,
+    verdict: &Verdict,
     at: Timestamp,
 ) -> Timestamp {
     let queue = &attempt.stored.recipient(waiting.recipient).queue;
     let sources = plan::sources(attempt.config, &queue.vmta).unwrap_or_default();
     let used = attempt.path.source_ip.parse().ok();
     let Some(used) = used.filter(|_| sources.len() > 1) else { return at };
-    let cause = cause_of(attempt.config, attempt.stored, waiting, outcome);
-    encode(sources, used, (outcome, cause), waiting.attempts.saturating_add(1), at).unwrap_or(at)
+    encode(sources, used, verdict, waiting.attempts.saturating_add(1), at).unwrap_or(at)
 }
 
 fn encode(
     sources: &[SourceHost],
     used: IpAddr,
-    (outcome, cause): (&Outcome, Cause),
+    verdict: &Verdict,
     attempts: u32,
     at: Timestamp,
 ) -> Option<Timestamp> {
-    if !may_be_greylisting(outcome, cause) {
+    if !may_be_greylisting(verdict) {
         return None;
     }
     let used = sources.iter().position(|source| source.address == used)?;
-    let position = (used + usize::from(!keeps_source(outcome, cause, attempts))) % sources.len();
+    let position = (used + usize::from(!keeps_source(verdict, attempts))) % sources.len();
     let period = period_ms(sources);
     Some(Timestamp(at.0 + (period + position as u64 - at.0 % period) % period))
 }
@@ -91,7 +76,8 @@ pub(crate) fn source_of(
     waiting: &OpenRecipient,
 ) -> Option<IpAddr> {
     let last = waiting.last.as_ref().filter(|_| sources.len() > 1)?;
-    if !may_be_greylisting(last, cause_of(config, stored, waiting, last)) {
+    let echoes = echoes(stored, slice::from_ref(waiting));
+    if !may_be_greylisting(&Verdict::recalled(config, last.clone(), &echoes)) {
         return None;
     }
     let position = usize::try_from(waiting.due.0 % period_ms(sources)).ok()?;
@@ -101,7 +87,7 @@ pub(crate) fn source_of(
 #[cfg(test)]
 mod tests {
     use convoy_base::id::Locator;
-    use convoy_message::Status;
+    use convoy_message::{Outcome, Status};
 
     use super::*;
     use crate::outcome::classify::local_outcome;
@@ -127,10 +113,10 @@ mod tests {
         ] {
             let deferred = local_outcome(Class::Deferred, Status(4, 0, 0), "");
             let outcome = Outcome { reply: reply.to_owned(), ..deferred };
-            let cause = cause_of(&config, &stored, &stored.waiting[0], &outcome);
+            let verdict =
+                Verdict::recalled(&config, outcome.clone(), &echoes(&stored, &stored.waiting));
             for at in [5000, 5002, 5003, 5999].map(Timestamp) {
-                let due =
-                    encode(&sources, address(2), (&outcome, cause), attempts, at).unwrap_or(at);
+                let due = encode(&sources, address(2), &verdict, attempts, at).unwrap_or(at);
                 assert!((at.0..at.0 + 1000).contains(&due.0));
                 let waiting = OpenRecipient {
                     recipient: 0,

@@ -21,7 +21,9 @@ use crate::limits::PreemptStage;
 use crate::messages::{Batch, BatchEnd, SessionEnd, SessionEvent};
 use crate::observe::trace::{LineKind, Transcript};
 use crate::outcome::attempt::DeliveryPath;
-use crate::outcome::classify::{self, QueueFailure};
+use crate::outcome::classify;
+use crate::outcome::judge::Verdict;
+use crate::outcome::queue_failure::QueueFailure;
 use crate::session::context::SessionContext;
 use crate::session::outgoing::{LoadedBatch, MessageSource};
 use crate::session::record;
@@ -139,10 +141,9 @@ async fn bounce_requiretls(
     loaded: &LoadedBatch,
 ) -> BatchEnd {
     let why = "TLS is required, and the web server is reached in clear";
-    let outcome = classify::local_outcome(Class::Bounced, Status(5, 7, 10), why);
-    let outcomes = (0..loaded.waiting.len()).map(|n| (n, outcome.clone(), true)).collect();
+    let verdict = Verdict::local(Class::Bounced, Status(5, 7, 10), why).attempted();
     let path = DeliveryPath { dlv_type: TYPE, ..DeliveryPath::default() };
-    record::report(session, batch, loaded, &path, outcomes).await
+    record::report_all(session, batch, loaded, &path, verdict).await
 }
 
 /// POSTs a message and commits the result. Also returns a session end if the server is not
@@ -186,15 +187,14 @@ async fn send(
         Err(why) => ("", classify::local_outcome(Class::Deferred, Status(4, 4, 2), why)),
     };
     transcript.write(LineKind::Command, &format!("{mark}{}", outcome.reason));
-    let outcome = Outcome { mta, ..outcome };
-    let outcomes = vec![(0, outcome.clone(), true)];
-    let result = record::report(session, batch, loaded, &path, outcomes).await;
+    let verdict = Verdict::from(Outcome { mta, ..outcome }).attempted();
+    let result = record::report(session, batch, loaded, &path, vec![(0, verdict.clone())]).await;
     if result == BatchEnd::Lost {
         return (result, None);
     }
     doubt.resolve();
-    let end = (outcome.status == BUSY).then(|| SessionEnd::Failed {
-        failure: QueueFailure::Retry(outcome),
+    let end = (verdict.outcome.status == BUSY).then(|| SessionEnd::Failed {
+        failure: verdict.into(),
         path: Box::new(path),
         by_domain: false,
     });
@@ -204,7 +204,7 @@ async fn send(
 /// Ends the session with a failure that affects every message, which defers the queue.
 fn failed(transcript: &Transcript, status: Status, why: String) -> SessionEnd {
     transcript.write(LineKind::Connection, &why);
-    let failure = QueueFailure::Retry(classify::local_outcome(Class::Deferred, status, why));
+    let failure = QueueFailure::deferred(status, why);
     let path = Box::new(DeliveryPath { dlv_type: TYPE, ..DeliveryPath::default() });
     SessionEnd::Failed { failure, path, by_domain: false }
 }

@@ -10,6 +10,7 @@ use crate::messages::{Batch, BatchEnd, SessionEnd, SessionEvent};
 use crate::outcome::attempt::DeliveryPath;
 use crate::outcome::classify;
 use crate::outcome::in_flight::InFlightGuard;
+use crate::outcome::judge::Verdict;
 use crate::session::context::SessionContext;
 use crate::session::outgoing::LoadedBatch;
 use crate::session::record;
@@ -98,7 +99,7 @@ async fn deliver(session: &SessionContext, batch: &Batch) -> Result<BatchEnd, Ba
     {
         record::stalls::note(session, &loaded, &path, began, &outcome.reason);
     }
-    let outcomes = outcomes.into_iter().enumerate().map(|(i, outcome)| (i, outcome, true));
+    let outcomes = outcomes.into_iter().map(|it| Verdict::from(it).attempted()).enumerate();
     let end = record::report(session, batch, &loaded, &path, outcomes.collect()).await;
     if end != BatchEnd::Lost
         && let Some(doubt) = doubt

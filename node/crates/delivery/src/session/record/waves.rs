@@ -1,4 +1,4 @@
-//! Applies waves of refusals to the outcomes of a transaction, before they are committed.
+//! Applies waves of refusals to the verdicts of a transaction, before they are committed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,45 +6,40 @@ use std::time::Duration;
 use convoy_base::clock::Timestamp;
 use convoy_config::model::reply_table::Cause;
 use convoy_message::address::Address;
-use convoy_message::outcome::Stage;
-use convoy_message::{Class, Origin, Outcome, Status};
-use convoy_schema::text_codec::WAVE_HELD;
+use convoy_message::{Class, Origin, Reason, Status};
 use convoy_schema::waves::{Refusal, ReplyKind, Wave};
+use convoy_smtp::client::Phase;
 use convoy_state::model::OpenRecipient;
 
-use crate::outcome::reason_codec::{Reason, WAVE_EXPIRED, WAVE_RECHECK, WAVE_UNJUDGED};
+use crate::outcome::judge::Verdict;
+use crate::outcome::retry::LIMITED_DEFERRALS;
 use crate::session::context::SessionContext;
 use crate::session::outgoing::LoadedBatch;
 use crate::waves::ruling::{Answer, Before, Ruling, Transaction};
 use crate::waves::{due_time, hash};
 
-/// How often an unknown permanent reply to MAIL is deferred, or a refusal that cannot be judged.
-const RETRIES: u32 = 3;
-/// The status of a held recipient: a fault of the receiving mail system (RFC 3463 3.4).
-const HELD: Status = Status(4, 3, 0);
-const EXPIRED: Status = Status(4, 4, 7);
 const QUOTED_BYTES: usize = 300;
 
-/// Turns the bounces that belong to a wave into deferrals, and returns when those are due.
+/// Turns the bounces that belong to a wave into deferrals.
 pub(super) async fn apply(
     session: &SessionContext,
     loaded: &LoadedBatch,
-    outcomes: &mut [(usize, Outcome, bool)],
-) -> Option<Timestamp> {
+    verdicts: &mut [(usize, Verdict)],
+) {
     let (waves, envelope) = (&session.shared.waves, &loaded.stored.envelope);
     if envelope.origin == Origin::Internal || !waves.are_on(&session.shared.config.load()) {
-        return None;
+        return;
     }
     let mut sent = Transaction {
         provider: &session.queue.domain,
         tenant: envelope.tenant.as_deref().unwrap_or_default(),
         message: hash(envelope.id),
-        answers: outcomes.iter().map(|(i, outcome, _)| answer(loaded, *i, outcome)).collect(),
+        answers: verdicts.iter().map(|(i, verdict)| answer(loaded, *i, verdict)).collect(),
     };
     let (mut rows, mut is_judged) = (waves.rows(), true);
     if sent.answers.iter().any(|answer| answer.refusal.is_some()) {
-        let addresses = outcomes.iter().map(|(i, ..)| loaded.address(*i)).collect();
-        (rows, is_judged) = Box::pin(judge(session, &mut sent, addresses)).await;
+        let addresses = verdicts.iter().map(|(i, _)| loaded.address(*i)).collect();
+        (rows, is_judged) = Box::pin(look_up(session, &mut sent, addresses)).await;
     } else {
         waves.tally.lock().count(&sent, &rows, Timestamp::now());
     }
@@ -55,34 +50,40 @@ pub(super) async fn apply(
     }
     let rule = |it: &Answer<'_>| it.refusal.as_ref().map(|_| sent.rule(it, &rows, now));
     let rulings: Vec<_> = sent.answers.iter().map(rule).collect();
-    let mut until = None;
-    for ((i, outcome, _), ruling) in outcomes.iter_mut().zip(rulings) {
-        let (class, status, reason) = match ruling {
-            Some(Ruling::Hold(wave)) => {
-                until = until.into_iter().chain([due_time(wave)]).min();
-                (Class::Deferred, HELD, WAVE_HELD)
+    let held = rulings
+        .iter()
+        .filter_map(|it| if let Some(Ruling::Hold(wave)) = it { Some(wave) } else { None });
+    let until = held.map(|wave| due_time(wave)).min();
+    for ((i, verdict), ruling) in verdicts.iter_mut().zip(rulings) {
+        let waiting = &loaded.waiting[*i];
+        let may_defer = waiting.limited_deferrals < LIMITED_DEFERRALS;
+        let is_unexplained = verdict.phase == Phase::Mail
+            && verdict.reading.cause == Cause::Unknown
+            && before(waiting) != Before::Held;
+        match ruling {
+            Some(Ruling::Hold(_)) => {
+                verdict.defer(Reason::WaveHeld);
+                verdict.due = until;
             }
-            Some(Ruling::Recheck | Ruling::Bounce)
-                if !is_judged && loaded.waiting[*i].attempts < RETRIES =>
-            {
-                (Class::Deferred, HELD, WAVE_UNJUDGED)
+            Some(Ruling::Recheck | Ruling::Bounce) if !is_judged && may_defer => {
+                verdict.defer(Reason::WaveUnjudged);
             }
-            Some(Ruling::Recheck) => (Class::Deferred, HELD, WAVE_RECHECK),
-            Some(Ruling::Expire) => (Class::Bounced, EXPIRED, WAVE_EXPIRED),
-            Some(Ruling::Bounce) if is_unexplained_sender_refusal(loaded, *i, outcome) => {
-                let reason = "an unknown reply to MAIL does not concern the recipient";
-                (Class::Deferred, Status(4, 0, 0), reason)
+            Some(Ruling::Recheck) => verdict.defer(Reason::WaveRecheck),
+            Some(Ruling::Expire) => {
+                verdict.outcome.status = Status(4, 4, 7);
+                verdict.explain(Reason::WaveExpired);
             }
-            Some(Ruling::Bounce) | None => continue,
-        };
-        (outcome.class, outcome.status, outcome.reason) = (class, status, reason.to_owned());
+            Some(Ruling::Bounce) if is_unexplained && may_defer => {
+                verdict.defer(Reason::UnknownSenderRefusal);
+            }
+            Some(Ruling::Bounce) | None => {}
+        }
     }
-    until
 }
 
 /// Looks up the refused recipients, and has the leader count them. Returns the waves, and false if
 /// the history or the leader has not answered.
-async fn judge(
+async fn look_up(
     session: &SessionContext,
     sent: &mut Transaction<'_>,
     addresses: Vec<&Address>,
@@ -115,18 +116,18 @@ async fn judge(
     }
 }
 
-fn answer<'a>(loaded: &LoadedBatch, i: usize, outcome: &'a Outcome) -> Answer<'a> {
+fn answer<'a>(loaded: &LoadedBatch, i: usize, verdict: &'a Verdict) -> Answer<'a> {
     Answer {
         domain: loaded.address(i).domain_key(),
         before: before(&loaded.waiting[i]),
-        reply: &outcome.reply,
-        is_delivered: outcome.class == Class::Delivered,
-        refusal: refusal(loaded, i, outcome),
+        reply: &verdict.outcome.reply,
+        is_delivered: verdict.outcome.class == Class::Delivered,
+        refusal: refusal(loaded, i, verdict),
     }
 }
 
 fn before(waiting: &OpenRecipient) -> Before {
-    match waiting.last.as_ref().and_then(Reason::of) {
+    match waiting.reason {
         Some(Reason::WaveHeld) => Before::Held,
         Some(Reason::WaveRecheck) => Before::Rechecked,
         Some(Reason::WaveUntried) => Before::Postponed,
@@ -135,12 +136,13 @@ fn before(waiting: &OpenRecipient) -> Before {
     }
 }
 
-/// The refusal in an outcome, unless the operator's pattern has decided it or the message is too
+/// The refusal of a transaction, unless the operator's pattern has decided it or the message is too
 /// large, which no wait can change.
-fn refusal(loaded: &LoadedBatch, i: usize, outcome: &Outcome) -> Option<Refusal> {
-    let cause = loaded.reactions.get(i)?.reading.cause;
+fn refusal(loaded: &LoadedBatch, i: usize, verdict: &Verdict) -> Option<Refusal> {
+    let (outcome, cause) = (&verdict.outcome, verdict.reading.cause);
     let code = outcome.reply.get(..3)?.parse().ok().filter(|code| *code >= 500)?;
-    let is_plain = outcome.reason.is_empty() || outcome.stage() != Stage::Recipient;
+    let is_plain =
+        verdict.is_permanent && verdict.phase != Phase::Greeting && verdict.reason.is_none();
     let is_too_large = matches!(outcome.status, Status(_, 3, 4) | Status(_, 2, 3));
     (outcome.class == Class::Bounced && is_plain && !is_too_large).then(|| {
         let (address, status) = (loaded.address(i), outcome.status.to_string());
@@ -153,14 +155,6 @@ fn refusal(loaded: &LoadedBatch, i: usize, outcome: &Outcome) -> Option<Refusal>
             is_unknown: cause == Cause::Unknown,
         }
     })
-}
-
-fn is_unexplained_sender_refusal(loaded: &LoadedBatch, i: usize, outcome: &Outcome) -> bool {
-    let waiting = &loaded.waiting[i];
-    outcome.stage() == Stage::Session
-        && loaded.reaction(i).reading.cause == Cause::Unknown
-        && waiting.attempts < RETRIES
-        && before(waiting) != Before::Held
 }
 
 /// The beginning of a reply, without addresses and without the recipient's local part.

@@ -10,8 +10,8 @@ use convoy_smtp::client::{AuthReport, BearerToken, Client, Failure};
 use convoy_tls::policy::AppliedPolicy;
 
 use crate::observe::trace::LineKind;
-use crate::outcome::classify::QueueFailure;
-use crate::session::opening::{AttemptError, HostAttempt, LoginState, deferred};
+use crate::outcome::queue_failure::QueueFailure;
+use crate::session::opening::{AttemptError, HostAttempt, LoginState};
 
 /// "Other or undefined security status" (RFC 3463 3.8).
 const CANNOT_AUTHENTICATE: Status = Status(4, 7, 0);
@@ -19,7 +19,7 @@ const CANNOT_AUTHENTICATE: Status = Status(4, 7, 0);
 const TOKEN_REJECTED: Status = Status(4, 7, 8);
 
 fn failed(status: Status, reason: impl Into<String>) -> AttemptError {
-    AttemptError::Failed(deferred(status, reason))
+    AttemptError::Failed(QueueFailure::deferred(status, reason))
 }
 
 /// Gets a token if the queue uses OAuth. This precedes the connection, so that the server does not
@@ -38,11 +38,14 @@ impl HostAttempt<'_> {
         let is_plaintext = self.tls_policy.situation.rule().applied == AppliedPolicy::None;
         let tls = is_plaintext.then_some("TLS, but use-starttls is no");
         if let Some(missing) = oauth.missing_directive().or(tls) {
-            return Err(deferred(CANNOT_AUTHENTICATE, format!("OAuth needs {missing}")));
+            return Err(QueueFailure::deferred(
+                CANNOT_AUTHENTICATE,
+                format!("OAuth needs {missing}"),
+            ));
         }
         let tokens = &self.session.shared.routing.tokens;
         let token = Box::pin(tokens.get(oauth, &self.session.config.server, rejected)).await;
-        token.map(Some).map_err(|reason| deferred(CANNOT_AUTHENTICATE, reason))
+        token.map(Some).map_err(|reason| QueueFailure::deferred(CANNOT_AUTHENTICATE, reason))
     }
 
     /// Tells the client of a new connection how to authenticate.

@@ -1,14 +1,14 @@
 //! Skips hosts that the TLS policy rules out before any connection is made.
 
-use std::time::Duration;
-
 use convoy_dns::mx_route::Candidate;
 use convoy_message::{Class, Outcome};
 use convoy_tls::policy::{Dane, PolicyInput, SkipHost, Step, Sts, TlsRptResult};
 use convoy_tls::tlsrpt_event::{self, PolicyUsed, ResultType, TlsEvent};
 
 use crate::observe::trace::{LineKind, Transcript};
-use crate::outcome::classify::{self, QueueFailure};
+use crate::outcome::classify;
+use crate::outcome::judge::Verdict;
+use crate::outcome::queue_failure::QueueFailure;
 use crate::session::context::SessionContext;
 use crate::session::opening::{HostFailed, smtp_path};
 use crate::tls::policy_lookup::HostTlsPolicy;
@@ -95,12 +95,7 @@ const fn kind(tls_policy: &HostTlsPolicy, rpt_result: TlsRptResult) -> &'static 
 /// The queue failure for a host that the TLS policy rules out.
 pub(crate) fn to_queue_failure(leave: SkipHost, reason: String, mta: String) -> QueueFailure {
     let class = if leave.bounces { Class::Bounced } else { Class::Deferred };
-    let outcome = Outcome { mta, ..classify::local_outcome(class, leave.status, reason) };
-    if leave.bounces {
-        QueueFailure::Bounce { outcome, after: Duration::ZERO }
-    } else {
-        QueueFailure::Retry(outcome)
-    }
+    Verdict::from(Outcome { mta, ..classify::local_outcome(class, leave.status, reason) }).into()
 }
 
 /// Joins a reason and an optional detail.

@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use crate::bulk::scan::move_report;
 use crate::messages::{Batch, BatchEnd};
 use crate::outcome::attempt::DeliveryPath;
-use crate::outcome::classify;
+use crate::outcome::queue_failure::QueueFailure;
 use crate::session::context::SessionContext;
 use crate::session::opening::smtp_path;
 use crate::session::outgoing::LoadedBatch;
@@ -91,7 +91,7 @@ pub(crate) async fn defer_on_dns_failure(
     };
     let MxLookupFailure { reason, .. } = answer.err()?;
     keep_only(session, loaded, domain);
-    let failure = classify::route(&RouteError::Temporary(reason), &session.settings);
+    let failure = QueueFailure::of_route(&RouteError::Temporary(reason), &session.settings);
     // The cache has asked a second node, if there is one.
     let path = DeliveryPath { is_unconfirmed: !routing.has_peers(), ..smtp_path() };
     let result = record::report_unreachable(session, batch, loaded, &path, &failure).await;

@@ -7,17 +7,14 @@
 
 use std::net::SocketAddr;
 
-use convoy_config::model::reply_table::Cause;
-use convoy_message::Class;
-use convoy_smtp::client::{Failure, Phase, RcptResult};
-
 use crate::messages::BatchEnd;
 use crate::observe::trace::LineKind;
+use crate::outcome::judge::Verdict;
 use crate::route::nodes::NodePath;
 use crate::schedule::next_connection::Preference;
 use crate::session::context::SessionContext;
 use crate::session::next_step::{NextStep, TransferResult, is_disabled, pattern_step};
-use crate::session::record::{EndedTransaction, IndexedOutcome};
+use crate::session::record::EndedTransaction;
 use crate::smtp_connection::SmtpConnection;
 
 /// Maximum number of hosts that refuse a message in one attempt. A provider that throttles a sender
@@ -58,9 +55,7 @@ impl Failover {
         link: &SmtpConnection,
         ended: &EndedTransaction,
     ) -> Option<Alternative> {
-        if link.driver.is_interrupted()
-            || !ended.outcomes.iter().any(|outcome| may_try_again(ended, outcome))
-        {
+        if link.driver.is_interrupted() || !ended.verdicts.iter().any(Verdict::tries_next_host) {
             return None;
         }
         let is_restrained =
@@ -116,25 +111,6 @@ impl Failover {
         // Reading the batch again finds the retry times of the earlier results.
         TransferResult { result: last.result.with_recipients_left(self.has_reported), after }
     }
-}
-
-/// Whether another connection may succeed for a recipient without duplicating the message.
-pub(crate) fn may_try_again(ended: &EndedTransaction, (i, outcome, _): &IndexedOutcome) -> bool {
-    let reaction = ended.prepared.loaded.reaction(*i);
-    outcome.class == Class::Deferred
-        && match &ended.verdicts[*i] {
-            RcptResult::Broken(Failure::ServiceClosed { .. }) => !reaction.is_confined(),
-            RcptResult::Lacks(_) => true,
-            RcptResult::Broken(_) => ended.doubt.is_none(),
-            // Such a reply has been deferred because it reports a fault of the route.
-            RcptResult::Refused { answer, .. } if answer.is_permanent() && !reaction.defers => true,
-            RcptResult::Refused { phase, .. } => {
-                // Another host may succeed in resolving the sender's domain.
-                let is_lookup = reaction.reading.cause == Cause::InvalidSender;
-                *phase == Phase::Mail && (is_lookup || !reaction.is_confined())
-            }
-            RcptResult::Accepted(_) => false,
-        }
 }
 
 /// The source address stays the same, because the failure may be greylisting.

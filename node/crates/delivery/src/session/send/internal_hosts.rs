@@ -10,7 +10,7 @@ use convoy_state::model::OpenRecipient;
 use super::domains;
 use crate::messages::{Batch, BatchEnd};
 use crate::outcome::attempt::DeliveryPath;
-use crate::outcome::classify;
+use crate::outcome::judge::Verdict;
 use crate::route::plan;
 use crate::session::context::SessionContext;
 use crate::session::outgoing::LoadedBatch;
@@ -47,8 +47,7 @@ pub(crate) async fn defer(
     batch: &Batch,
     loaded: &LoadedBatch,
 ) -> BatchEnd {
-    let outcome = classify::local_outcome(Class::Deferred, Status(4, 7, 1), REASON);
-    let all = (0..loaded.waiting.len()).map(|i| (i, outcome.clone(), true)).collect();
-    let end = record::report(session, batch, loaded, &DeliveryPath::default(), all).await;
+    let verdict = Verdict::local(Class::Deferred, Status(4, 7, 1), REASON).attempted();
+    let end = record::report_all(session, batch, loaded, &DeliveryPath::default(), verdict).await;
     end.with_recipients_left(loaded.is_partial)
 }

@@ -2,15 +2,16 @@
 //! messages that are outside their schedule, and messages that lack a required signature.
 
 use convoy_base::clock::Timestamp;
+use convoy_config::Config;
 use convoy_config::model::pseudo_queues::PseudoQueue;
-use convoy_message::{Class, Envelope, Outcome, Recipient, ScheduleState, Status};
-use convoy_schema::text_codec::{SUPPRESSED, UNSIGNED};
+use convoy_message::{Class, Envelope, Outcome, Reason, Recipient, ScheduleState, Status};
 use convoy_state::model::{AttemptReport, OpenRecipient, RecipientResult};
 
 use crate::content::dkim::SigningFailure;
 use crate::messages::{Batch, BatchEnd};
-use crate::outcome::attempt::DeliveryPath;
+use crate::outcome::attempt::{self, DeliveryPath};
 use crate::outcome::classify;
+use crate::outcome::judge::Verdict;
 use crate::session::context::SessionContext;
 use crate::session::outgoing::LoadedBatch;
 use crate::session::record::{self, report_unavailable_key};
@@ -25,17 +26,17 @@ pub(crate) async fn process_pseudo_queue(
     for waiting in &loaded.waiting {
         restore_queue(session, loaded.stored.recipient_mut(waiting.recipient));
     }
-    let outcomes = match PseudoQueue::of(&session.queue.domain) {
-        Some(PseudoQueue::Suppressed(list)) => {
-            let why = format!("{SUPPRESSED}{list}\"");
-            refusals(&loaded, Status(5, 7, 1), &why)
+    let refuse = |i| match PseudoQueue::of(&session.queue.domain)? {
+        PseudoQueue::Suppressed(list) => Some(suppressed(&session.config, &loaded, i, list)),
+        PseudoQueue::Malformed => {
+            Some(refusal(&session.config, &loaded, i, Status(5, 1, 3), "bad recipient address"))
         }
-        Some(PseudoQueue::Malformed) => refusals(&loaded, Status(5, 1, 3), "bad recipient address"),
-        Some(PseudoQueue::Scheduled) | None => {
-            return apply_schedule(session, batch, &loaded).await;
-        }
+        PseudoQueue::Scheduled => None,
     };
-    bounce(session, batch, &loaded, outcomes).await
+    match (0..loaded.waiting.len()).map(refuse).collect() {
+        Some(verdicts) => bounce(session, batch, &loaded, verdicts).await,
+        None => apply_schedule(session, batch, &loaded).await,
+    }
 }
 
 /// Sets a recipient's queue to the regular one for its domain. Accounting records show that queue,
@@ -51,23 +52,26 @@ pub(super) fn restore_queue(
     }
 }
 
-/// Builds bounce outcomes that look like a server's 550 reply.
-fn refusals(loaded: &LoadedBatch, status: Status, why: &str) -> Vec<Outcome> {
-    let refusal = |waiting: &OpenRecipient| {
-        let recipient = loaded.stored.recipient(waiting.recipient);
-        let reply = format!("550 {status} {why}: <{}>", recipient.address);
-        Outcome { reply, ..classify::local_outcome(Class::Bounced, status, "") }
-    };
-    loaded.waiting.iter().map(refusal).collect()
+/// The bounce of recipient `i`, which is in the suppression list of this name.
+pub(super) fn suppressed(config: &Config, loaded: &LoadedBatch, i: usize, list: &str) -> Verdict {
+    let why = format!("{} \"{list}\"", Reason::Suppressed);
+    refusal(config, loaded, i, Status(5, 7, 1), &why).because(Reason::Suppressed)
+}
+
+/// A bounce of recipient `i` that looks like a server's 550 reply.
+fn refusal(config: &Config, loaded: &LoadedBatch, i: usize, status: Status, why: &str) -> Verdict {
+    let reply = format!("550 {status} {why}: <{}>", loaded.address(i));
+    let outcome = Outcome { reply, ..classify::local_outcome(Class::Bounced, status, "") };
+    Verdict::recalled(config, outcome, &loaded.echoes(i..i + 1))
 }
 
 async fn bounce(
     session: &SessionContext,
     batch: &Batch,
     loaded: &LoadedBatch,
-    outcomes: Vec<Outcome>,
+    verdicts: Vec<Verdict>,
 ) -> BatchEnd {
-    let all = outcomes.into_iter().enumerate().map(|(i, outcome)| (i, outcome, false)).collect();
+    let all = verdicts.into_iter().enumerate().collect();
     record::report(session, batch, loaded, &DeliveryPath::default(), all).await
 }
 
@@ -87,20 +91,16 @@ pub(crate) async fn defer_unsendable(
     loaded: &LoadedBatch,
     reason: Unsendable,
 ) -> BatchEnd {
-    let is_local = matches!(&reason, Unsendable::Unsigned(failure) if failure.is_local());
-    let (status, reason) = match reason {
-        Unsendable::Unsigned(reason) => {
-            session.shared.content.signer.count_held(&reason);
-            (Status(4, 7, 5), format!("{UNSIGNED}: {reason}"))
-        }
-        Unsendable::NotAdapted => (Status(4, 3, 0), "the message could not be prepared".into()),
+    let Unsendable::Unsigned(failure) = reason else {
+        return defer(session, batch, loaded, "the message could not be prepared".into()).await;
     };
-    let outcome = classify::local_outcome(Class::Deferred, status, reason);
-    if is_local {
-        return report_unavailable_key(session, batch, loaded, &outcome).await;
+    session.shared.content.signer.count_held(&failure);
+    let text = format!("{}: {failure}", Reason::Unsigned);
+    let verdict = Verdict::local(Class::Deferred, Status(4, 7, 5), text).because(Reason::Unsigned);
+    if failure.is_local() {
+        return report_unavailable_key(session, batch, loaded, &verdict).await;
     }
-    let all = (0..loaded.waiting.len()).map(|i| (i, outcome.clone(), false)).collect();
-    record::report(session, batch, loaded, &DeliveryPath::default(), all).await
+    record::report_all(session, batch, loaded, &DeliveryPath::default(), verdict).await
 }
 
 /// Defers a batch because of a local fault. The deferral does not count as an attempt.
@@ -110,9 +110,8 @@ pub(super) async fn defer(
     loaded: &LoadedBatch,
     reason: String,
 ) -> BatchEnd {
-    let outcome = classify::local_outcome(Class::Deferred, Status(4, 3, 0), reason);
-    let all = (0..loaded.waiting.len()).map(|i| (i, outcome.clone(), false)).collect();
-    record::report(session, batch, loaded, &DeliveryPath::default(), all).await
+    let verdict = Verdict::local(Class::Deferred, Status(4, 3, 0), reason);
+    record::report_all(session, batch, loaded, &DeliveryPath::default(), verdict).await
 }
 
 /// Whether the message's schedule allows it to be sent now.
@@ -140,8 +139,17 @@ async fn apply_schedule(session: &SessionContext, batch: &Batch, loaded: &Loaded
     let schedule = loaded.stored.envelope.schedule.as_ref();
     let due = match schedule.map(|schedule| schedule.turn(now)) {
         Some(ScheduleState::Over) => {
-            let outcomes = loaded.waiting.iter().map(schedule_expired).collect();
-            return bounce(session, batch, loaded, outcomes).await;
+            let expired = |it: &OpenRecipient| {
+                attempt::expired(
+                    &session.config,
+                    &loaded.stored,
+                    it,
+                    it.last_as_shown(),
+                    "its schedule is over",
+                )
+            };
+            return bounce(session, batch, loaded, loaded.waiting.iter().map(expired).collect())
+                .await;
         }
         Some(ScheduleState::From(at)) => at,
         Some(ScheduleState::Now) | None => now,
@@ -154,13 +162,6 @@ async fn apply_schedule(session: &SessionContext, batch: &Batch, loaded: &Loaded
         return BatchEnd::Lost;
     }
     BatchEnd::Reported { later: stays.then_some(due) }
-}
-
-fn schedule_expired(waiting: &OpenRecipient) -> Outcome {
-    match waiting.attempts {
-        0 => classify::local_outcome(Class::Bounced, Status(4, 4, 7), "its schedule is over"),
-        _ => classify::expired(waiting.last_as_shown().as_ref()),
-    }
 }
 
 fn rescheduled(

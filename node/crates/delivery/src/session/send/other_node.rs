@@ -9,17 +9,16 @@ use std::time::Duration;
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::QueueName;
-use convoy_config::model::smtp_patterns::QueueAction;
 use convoy_config::settings::SourceHost;
-use convoy_message::{Class, Outcome};
-use convoy_smtp::client::{Phase, RcptResult};
+use convoy_message::{Class, Outcome, Reason};
+use convoy_smtp::client::RcptResult;
 
 use super::domains;
 use super::failover::Alternative;
 use crate::bulk::scan::spread_index;
 use crate::limits::PreemptStage;
-use crate::outcome::classify::node_fault::NodeFault;
-use crate::outcome::classify::{self, QueueFailure};
+use crate::outcome::judge::{NodeFault, Verdict};
+use crate::outcome::queue_failure::{FailureKind, QueueFailure};
 use crate::route::nodes::NodePath;
 use crate::schedule::failed_nodes::{FailedTransaction, TransactionKey};
 use crate::session::context::SessionContext;
@@ -67,7 +66,7 @@ pub(crate) fn other_member(
     is_one_queue.then(|| QueueName { domain: domain(0), vmta: vmta.clone() })
 }
 
-/// Judges a transaction that has ended, and returns its alternative. `planned` is the alternative
+/// Returns the alternative of a transaction that has ended. `planned` is the alternative
 /// on the same node.
 pub(super) fn choose(
     session: &SessionContext,
@@ -81,14 +80,14 @@ pub(super) fn choose(
     let earlier = found.as_ref().and_then(|_| table.messages.lock().remove(&key(loaded)));
     let elsewhere = earlier.filter(|it| it.path.node != path.node);
     mark(link, found.is_some() && elsewhere.is_none(), false);
-    let Some((fault, outcome)) = found.filter(|it| it.0 != NodeFault::Throttling) else {
+    let Some((fault, verdict)) = found.filter(|it| it.0 != NodeFault::Throttling) else {
         report_success(session, link, ended, path);
         return planned;
     };
-    report_failure(session, ended, path, &outcome);
-    let own = FailedTransaction { path, fault, is_permanent: outcome.class == Class::Bounced };
+    report_failure(session, ended, path, &verdict.outcome);
+    let own = FailedTransaction { path, fault, is_permanent: verdict.is_permanent };
     if let Some(first) = elsewhere {
-        return after_second_failure(session, link, ended, (first, own, outcome), planned);
+        return after_second_failure(session, link, ended, (first, own, verdict), planned);
     }
     if !fault.allows_other_node(session.config.retries_from_other_node) {
         return planned;
@@ -121,26 +120,25 @@ pub(super) fn choose(
     }
     if has_address || has_member || awaits_move {
         mark(link, true, awaits_move);
-        defer_bounces(session, link, ended);
+        defer_bounces(ended);
     }
     planned
 }
 
-/// Handles a message that has failed on two nodes. `outcome` is that of the `second`.
+/// Handles a message that has failed on two nodes. `verdict` is that of the `second`.
 fn after_second_failure(
     session: &SessionContext,
     link: &mut SmtpConnection,
     ended: &mut EndedTransaction,
-    (first, second, outcome): (FailedTransaction, FailedTransaction, Outcome),
+    (first, second, mut verdict): (FailedTransaction, FailedTransaction, Verdict),
     planned: Option<Alternative>,
 ) -> Option<Alternative> {
     let (loaded, table) = (&ended.prepared.loaded, &session.shared.schedule.failed_nodes);
     let is_blocked = [first.fault, second.fault] == [NodeFault::Block; 2];
     // A message that provokes the reply from every address stops its queue only once.
     if is_blocked && loaded.waiting[0].attempts == 0 {
-        let outcome =
-            classify::deferred_because(outcome, "a second source address was refused too");
-        link.scope.queue_failure = Some(QueueFailure::Defer(outcome));
+        verdict.defer(Reason::SecondAddressRefused);
+        link.scope.queue_failure = Some(QueueFailure::new(FailureKind::Defer, verdict));
     }
     let planned = planned.filter(|_| !is_blocked);
     if planned.is_some() {
@@ -151,7 +149,7 @@ fn after_second_failure(
     session.memory(|it| it.avoided.clear());
     if second.is_permanent && !first.is_permanent {
         table.messages.lock().insert(key(loaded), second);
-        defer_bounces(session, link, ended);
+        defer_bounces(ended);
     }
     None
 }
@@ -168,54 +166,33 @@ fn fault_of(
     session: &SessionContext,
     link: &SmtpConnection,
     ended: &EndedTransaction,
-) -> Option<(NodeFault, Outcome)> {
-    if ended.outcomes.iter().any(|(_, outcome, _)| outcome.class == Class::Delivered)
+) -> Option<(NodeFault, Verdict)> {
+    if ended.verdicts.iter().any(|verdict| verdict.outcome.class == Class::Delivered)
         || link.driver.is_interrupted()
-        || link.driver.matched_action().is_some_and(|it| it.course != QueueAction::SkipMx)
+        || link.driver.matched_action().is_some_and(QueueFailure::is_from_pattern)
         || session.permit.stage() >= PreemptStage::Abandon
     {
         return None;
     }
     if ended.verdicts.is_empty() {
-        let failure = classify::session(ended.failure.as_ref()?, &link.mta, &session.settings);
-        return Some((replies::node_fault(session, failure.outcome())?, failure.while_waiting()));
+        let verdict = replies::of_failure(session, &link.mta, ended.failure.as_ref()?);
+        return Some((verdict.node_fault?, verdict));
     }
-    let faults = (0..ended.verdicts.len()).filter_map(|i| recipient_fault(session, link, ended, i));
-    faults.max_by_key(|(fault, _)| *fault)
-}
-
-fn recipient_fault(
-    session: &SessionContext,
-    link: &SmtpConnection,
-    EndedTransaction { prepared, verdicts, .. }: &EndedTransaction,
-    i: usize,
-) -> Option<(NodeFault, Outcome)> {
-    let (reaction, refusal) = (prepared.loaded.reaction(i), classify::refusal(&verdicts[i]));
-    if reaction.stays_due || reaction.actions.bounce_rcpt {
-        return None;
-    }
-    let outcome = classify::recipient(&verdicts[i], &link.mta, &session.settings);
-    let phase = refusal.map_or(Phase::Mail, |(phase, _)| phase);
-    let is_retry = prepared.loaded.waiting[i].attempts > 0;
-    let fault = NodeFault::of(&outcome, reaction.reading, phase, is_retry)?;
-    // A reply pattern can name further throttling replies.
-    let is_named = refusal.is_some() && reaction.throttle.is_some();
-    Some((if is_named { NodeFault::Throttling } else { fault }, outcome))
+    let verdict = ended.verdicts.iter().max_by_key(|verdict| verdict.node_fault)?;
+    Some((verdict.node_fault?, verdict.clone()))
 }
 
 /// Keeps the recipients that only this node's attempt would bounce.
-fn defer_bounces(session: &SessionContext, link: &SmtpConnection, ended: &mut EndedTransaction) {
-    let mut outcomes = std::mem::take(&mut ended.outcomes);
-    for (i, outcome, _) in &mut outcomes {
+fn defer_bounces(ended: &mut EndedTransaction) {
+    for (result, verdict) in ended.results.iter().zip(&mut ended.verdicts) {
         // `bounce-upon-transfer-failure` is meant to prevent a second transfer.
-        if outcome.class == Class::Bounced
-            && !matches!(ended.verdicts[*i], RcptResult::Broken(_))
-            && recipient_fault(session, link, ended, *i).is_some()
+        if verdict.outcome.class == Class::Bounced
+            && verdict.node_fault.is_some()
+            && !matches!(result, RcptResult::Broken(_))
         {
-            *outcome = classify::deferred_because(outcome.clone(), "another node may succeed");
+            verdict.defer(Reason::OneNodeRefused);
         }
     }
-    ended.outcomes = outcomes;
 }
 
 fn report_success(
@@ -226,7 +203,7 @@ fn report_success(
 ) {
     let now = monotonic();
     if link.scope.reported_at.is_none_or(|at| at + REPORT_INTERVAL <= now)
-        && ended.verdicts.iter().any(|verdict| matches!(verdict, RcptResult::Accepted(_)))
+        && ended.results.iter().any(|result| matches!(result, RcptResult::Accepted(_)))
     {
         link.scope.reported_at = Some(now);
         session.memory(|it| it.second_address_until = None);

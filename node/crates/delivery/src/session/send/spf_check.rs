@@ -11,7 +11,7 @@ use convoy_message::{Class, Outcome, Status};
 
 use crate::messages::{Batch, BatchEnd};
 use crate::outcome::attempt::DeliveryPath;
-use crate::outcome::classify;
+use crate::outcome::{classify, judge};
 use crate::route::plan;
 use crate::session::context::SessionContext;
 use crate::session::outgoing::LoadedBatch;
@@ -38,9 +38,8 @@ pub(crate) async fn reject_unless_pass(
     let checking = evaluate(SpfInput::new(source, &helo, sender), VOIDS_MAX, &mut dns);
     let late = |_| AuthCheckResult::new(Verdict::TempError, "the DNS took too long");
     let judgement = tokio::time::timeout(CHECK_TIMEOUT, checking).await.unwrap_or_else(late);
-    let outcome = outcome(&judgement, &domain, source)?;
-    let all = (0..loaded.waiting.len()).map(|i| (i, outcome.clone(), true)).collect();
-    Some(record::report(session, batch, loaded, path, all).await)
+    let verdict = judge::Verdict::from(outcome(&judgement, &domain, source)?).attempted();
+    Some(record::report_all(session, batch, loaded, path, verdict).await)
 }
 
 /// Adapts the resolver for SPF evaluation.

@@ -6,20 +6,16 @@
 use std::sync::atomic::Ordering;
 
 use convoy_config::model::pseudo_queues::{PseudoQueue, sends_nothing};
-use convoy_message::{Class, Origin, Outcome, Status};
-use convoy_schema::text_codec::SUPPRESSED;
+use convoy_message::Origin;
 use convoy_state::api::{ListsUnreadable, SuppressionQuery, Suppressions};
 use convoy_state::model::OpenRecipient;
 
 use super::no_attempt;
 use crate::messages::{Batch, BatchEnd};
 use crate::outcome::attempt::DeliveryPath;
-use crate::outcome::classify;
 use crate::session::context::SessionContext;
 use crate::session::outgoing::LoadedBatch;
-use crate::session::record;
-
-const STATUS: Status = Status(5, 7, 1);
+use crate::session::record::{self, Verdicts};
 
 /// The lists to check, or `None` if they are empty or do not apply to the message.
 fn lists<'a>(session: &'a SessionContext, loaded: &LoadedBatch) -> Option<&'a dyn Suppressions> {
@@ -41,11 +37,11 @@ pub(super) fn applies(session: &SessionContext, loaded: &LoadedBatch) -> bool {
     lists(session, loaded).is_some()
 }
 
-/// The position in the batch and the outcome of each suppressed recipient.
+/// The position in the batch and the verdict of each suppressed recipient.
 pub(super) async fn find(
     session: &SessionContext,
     loaded: &LoadedBatch,
-) -> Result<Vec<(usize, Outcome, bool)>, ListsUnreadable> {
+) -> Result<Verdicts, ListsUnreadable> {
     let Some(lists) = lists(session, loaded) else { return Ok(Vec::new()) };
     let envelope = &loaded.stored.envelope;
     let tenant = envelope.owner().unwrap_or_default();
@@ -55,19 +51,17 @@ pub(super) async fn find(
         transactional: envelope.transactional,
         addresses: loaded.waiting.iter().map(|waiting| address(waiting).to_string()).collect(),
     };
-    let entries = lists.find(query).await?.into_iter().zip(&loaded.waiting).enumerate();
-    let outcomes = entries.filter_map(|(i, (entry, waiting))| {
+    let entries = lists.find(query).await?.into_iter().enumerate();
+    let outcomes = entries.filter_map(|(i, entry)| {
         let entry = entry?;
         // The DSN must not show a tenant the free text of the global list.
         let shows_reason = entry.tenant == tenant && !entry.reason.is_empty();
         let reason =
             if shows_reason { format!("{}: {}", entry.source, entry.reason) } else { entry.source };
-        let reason = reason.replace(char::is_control, " ");
         let list = if entry.tenant.is_empty() { "global" } else { "tenant" };
-        let to = address(waiting);
-        let reply = format!("550 {STATUS} {SUPPRESSED}{list}\": <{to}>");
-        let outcome = Outcome { reply, ..classify::local_outcome(Class::Bounced, STATUS, reason) };
-        Some((i, outcome, false))
+        let mut verdict = no_attempt::suppressed(&session.config, loaded, i, list);
+        verdict.outcome.reason = reason.replace(char::is_control, " ");
+        Some((i, verdict))
     });
     Ok(outcomes.collect())
 }

@@ -1,151 +1,126 @@
-//! Turns the SMTP client's results into outcomes, taking the connection and reply patterns into
-//! account.
+//! Collects the facts of a transaction that has ended, has each recipient's result judged, and
+//! applies the verdicts to the connection.
 
-use std::borrow::Cow;
-use std::sync::Arc;
+use std::collections::HashSet;
 
-use convoy_config::DomainSettings;
-use convoy_config::model::reply_table::Cause;
-use convoy_message::{Class, Outcome, Status};
-use convoy_smtp::client::{Failure, MissingCapability, Phase, RcptResult};
+use convoy_config::model::reply_table::Echoes;
+use convoy_message::Reason;
+use convoy_smtp::client::{Phase, RcptResult};
 
-use crate::backoff::culprits;
-use crate::backoff::reply_matcher::Reaction;
-use crate::outcome::classify::route_fault::{self, Encryption, Route, RouteFault};
-use crate::outcome::classify::{self, PatternEffect};
+use crate::backoff::culprits::Culprit;
+use crate::outcome::classify::{phase, refusal};
+use crate::outcome::judge::route_fault::{Encryption, Route};
+use crate::outcome::judge::{Facts, Transaction, Verdict};
+use crate::outcome::retry::LIMITED_DEFERRALS;
 use crate::session::context::SessionContext;
 use crate::session::outgoing::LoadedBatch;
-use crate::session::record::IndexedOutcome;
+use crate::session::replies;
 use crate::smtp_connection::SmtpConnection;
 
-/// The number of attempts in which an unexplained denial of plaintext leads to another try of TLS.
-const TLS_RETRIES: u32 = 3;
+/// A transaction as the SMTP client has ended it.
+#[derive(Clone, Copy)]
+pub(super) struct Transacted<'a> {
+    pub(super) loaded: &'a LoadedBatch,
+    pub(super) results: &'a [RcptResult],
+    pub(super) has_sent_dot: bool,
+}
 
-/// The outcomes of the recipients that got a result. Recipients rejected as "too many recipients"
-/// are left for another transaction, as are those that our side interrupted before the final dot,
-/// and those whose reaction says so.
-pub(super) fn outcomes(
+/// The verdict for each recipient.
+pub(super) fn of_recipients(
     session: &SessionContext,
     link: &mut SmtpConnection,
-    loaded: &LoadedBatch,
-    verdicts: &[RcptResult],
-) -> Vec<IndexedOutcome> {
-    retire_refused_token(link, verdicts);
-    let is_excess = |i: usize| is_too_many(&verdicts[i], loaded.reaction(i));
-    let any_decided = (0..verdicts.len()).any(|i| !is_excess(i));
-    let mut settings = Cow::Borrowed(session.settings.as_ref());
-    let bounces = bounces_on_failure(&settings, link);
-    let is_broken = |verdict: &RcptResult| matches!(verdict, RcptResult::Broken(_));
-    if bounces != settings.bounce_upon_transfer_failure && verdicts.iter().any(is_broken) {
-        settings.to_mut().bounce_upon_transfer_failure = bounces;
-    }
-    let patterns = session.config.patterns_of(&session.settings);
-    let mut outcomes = Vec::with_capacity(verdicts.len());
-    for (i, verdict) in verdicts.iter().enumerate() {
-        if any_decided && is_excess(i) {
-            continue;
-        }
-        if let RcptResult::Broken(Failure::Closed { phase, .. }) = verdict
-            && link.driver.is_interrupted()
-        {
-            if *phase == Phase::End {
-                Arc::make_mut(&mut link.path).is_interrupted = true;
-                // Status 4.4.2 would make the next attempt avoid the host.
-                let outcome = classify::recipient(verdict, &link.mta, &settings);
-                outcomes.push((i, Outcome { status: Status(4, 4, 0), ..outcome }, false));
-            }
-            continue;
-        }
-        let reaction = loaded.reaction(i);
-        let ruling = patterns.map(|list| {
-            classify::pattern_effect(verdict, reaction.actions, list.name(), &link.mta)
-        });
-        let outcome = match ruling {
-            Some(PatternEffect::TryNextHost) => continue,
-            Some(PatternEffect::Bounces(outcome)) => outcome,
-            Some(PatternEffect::Unchanged) | None if reaction.stays_due => continue,
-            Some(PatternEffect::Unchanged) | None => {
-                let outcome = classify::recipient(verdict, &link.mta, &settings);
-                match our_fault(session, link, loaded, i, verdict) {
-                    Some(reason) => classify::deferred_because(outcome, reason),
-                    None => with_reaction(outcome, reaction),
+    Transacted { loaded, results, has_sent_dot }: Transacted<'_>,
+) -> Vec<Verdict> {
+    // A reply to MAIL or DATA applies to many recipients. Those with the same facts share a verdict.
+    let mut shared: Vec<((Transaction, bool), Verdict)> = Vec::new();
+    let verdict = |(i, result): (usize, &RcptResult)| {
+        let of = transaction(session, link, (loaded, i), has_sent_dot);
+        let key = (of, loaded.waiting[i].attempts > 0);
+        let mut judge = |echoes| judge_one(session, link, loaded, result, &echoes, Some(key));
+        match result {
+            _ if refusal(result).is_none() => judge(Echoes::default()),
+            RcptResult::Refused { phase: Phase::Rcpt, .. } => judge(loaded.echoes(i..i + 1)),
+            _ => {
+                let at = shared.iter().position(|(known, _)| *known == key).unwrap_or(shared.len());
+                if at == shared.len() {
+                    shared.push((key, judge(echoes_at(loaded, phase(result)))));
                 }
+                shared[at].1.clone()
             }
-        };
-        link.errors += u32::from(matches!(verdict, RcptResult::Refused { .. }));
-        outcomes.push((i, outcome, true));
-    }
-    outcomes
-}
-
-/// Turns a bounce into a deferral if the reaction says so. The deferral of a message that has
-/// disabled another address names that address.
-fn with_reaction(outcome: Outcome, reaction: Reaction) -> Outcome {
-    let reason = reaction.disabled_before.map(culprits::deferral_reason);
-    match (outcome.class, reason) {
-        (Class::Bounced, reason) if reaction.defers => {
-            let usual = match reaction.reading.is_temporary {
-                true => "the refusal is temporary",
-                false => "a later attempt may succeed",
-            };
-            classify::deferred_because(outcome, reason.as_deref().unwrap_or(usual))
         }
-        (Class::Deferred, Some(reason)) => Outcome { reason, ..outcome },
-        _ => outcome,
+    };
+    results.iter().enumerate().map(verdict).collect()
+}
+
+/// Has the replies judged that decide no recipient, such as that to DATA after all recipients were
+/// refused, since patterns apply to them too. Those after the final dot's belong to the next message.
+pub(super) fn judge_other_replies(
+    session: &SessionContext,
+    link: &mut SmtpConnection,
+    Transacted { loaded, results, .. }: Transacted<'_>,
+) {
+    let known: HashSet<_> =
+        results.iter().filter_map(refusal).map(|reply| (reply.code, &reply.lines)).collect();
+    for (phase, answer) in link.driver.take_refusals_of_transaction() {
+        if !known.contains(&(answer.code, &answer.lines)) {
+            let (result, echoes) =
+                (RcptResult::Refused { phase, answer }, echoes_at(loaded, phase));
+            judge_one(session, link, loaded, &result, &echoes, None);
+        }
     }
 }
 
-/// Makes the next connection use a new OAuth token if the server refuses the current one after
-/// AUTH, as it does when the token has expired or been revoked.
-fn retire_refused_token(link: &mut SmtpConnection, verdicts: &[RcptResult]) {
-    let Some(token) = &link.scope.token else { return };
-    let Some(RcptResult::Refused { phase: Phase::Mail, answer }) = verdicts.first() else { return };
-    let names_token = |line: &String| line.to_ascii_lowercase().contains("token");
-    if matches!(answer.code, 530 | 535) || answer.lines.iter().any(names_token) {
-        token.retire();
-        link.scope.is_single_use = true;
-    }
-}
-
-/// The cause of a permanent failure for recipient `i`, if it lies on our side or on our route. If
-/// the server refused plaintext, also makes the next connection try TLS again.
-fn our_fault(
+/// `recipient` has the transaction and whether it is a retry.
+fn judge_one(
     session: &SessionContext,
     link: &mut SmtpConnection,
     loaded: &LoadedBatch,
-    i: usize,
-    verdict: &RcptResult,
-) -> Option<&'static str> {
-    match verdict {
-        RcptResult::Refused { phase, answer } if answer.is_permanent() => {
-            let offered = link.driver.client.extensions();
-            let route = Route {
-                encryption: encryption(session, link),
-                is_smart_host: is_smart_host(session, loaded, i),
-                // With credentials, a session is ready only after AUTH has succeeded.
-                is_authenticated: session.has_credentials(),
-                may_offer_auth: !offered.auth.is_empty()
-                    || (offered.starttls && link.path.tls.is_none()),
-                may_retry_tls: loaded.waiting[i].attempts < TLS_RETRIES,
-                uses_bdat: link.driver.client.uses_bdat(),
-                knows_cause: loaded.reaction(i).reading.cause != Cause::Unknown,
-            };
-            let fault = route_fault::find(route, *phase, answer)?;
-            if fault == RouteFault::FellBackToPlaintext {
-                session.shared.tls.broken_hosts.refuses_plaintext(link.host);
-                link.scope.is_single_use = true;
-            }
-            // The server may have taken the lines of the message for commands.
-            link.scope.is_single_use |= fault == RouteFault::BdatRefused;
-            Some(fault.reason())
-        }
-        RcptResult::Lacks(MissingCapability::SmtpUtf8) if link.driver.client.skips_ehlo() => {
-            Some("the message needs SMTPUTF8, and EHLO failed with this server")
-        }
-        RcptResult::Refused { .. }
-        | RcptResult::Accepted(_)
-        | RcptResult::Lacks(_)
-        | RcptResult::Broken(_) => None,
+    result: &RcptResult,
+    echoes: &Echoes,
+    recipient: Option<(Transaction, bool)>,
+) -> Verdict {
+    let facts = Facts {
+        transaction: recipient.map(|it| it.0),
+        is_retry: recipient.is_some_and(|it| it.1),
+        ..replies::facts(session, &link.mta, echoes)
+    };
+    let culprit = Culprit { id: loaded.stored.envelope.id, waiting: &loaded.waiting };
+    replies::judge_and_act(session, (&mut link.driver, link.local), result, &facts, Some(culprit))
+}
+
+/// What the server has seen of the transaction in `phase`.
+fn echoes_at(loaded: &LoadedBatch, phase: Phase) -> Echoes {
+    let echoes = loaded.echoes(0..loaded.waiting.len());
+    match phase {
+        Phase::Body | Phase::End => echoes.with_header(loaded.header()),
+        _ => echoes,
+    }
+}
+
+fn transaction(
+    session: &SessionContext,
+    link: &SmtpConnection,
+    (loaded, i): (&LoadedBatch, usize),
+    has_sent_dot: bool,
+) -> Transaction {
+    let (client, offered) = (&link.driver.client, link.driver.client.extensions());
+    let is_queued_elsewhere =
+        || !session.is_rollup && loaded.address(i).domain_key() != session.queue.domain;
+    let route = Route {
+        encryption: encryption(session, link),
+        is_smart_host: !session.settings.smtp_hosts.is_empty() || is_queued_elsewhere(),
+        // With credentials, a session is ready only after AUTH has succeeded.
+        is_authenticated: session.has_credentials(),
+        may_offer_auth: !offered.auth.is_empty() || (offered.starttls && link.path.tls.is_none()),
+        may_retry_tls: loaded.waiting[i].limited_deferrals < LIMITED_DEFERRALS,
+        uses_bdat: client.uses_bdat(),
+    };
+    Transaction {
+        route,
+        has_sent_dot,
+        is_interrupted: link.driver.is_interrupted(),
+        is_behind_pix: client.is_behind_pix(),
+        skips_ehlo: client.skips_ehlo(),
     }
 }
 
@@ -162,12 +137,35 @@ fn encryption(session: &SessionContext, link: &SmtpConnection) -> Encryption {
     }
 }
 
-/// Whether the server was chosen by `smtp-hosts` or `queue-to`, and not by the domain of recipient
-/// `i`.
-fn is_smart_host(session: &SessionContext, loaded: &LoadedBatch, i: usize) -> bool {
-    let recipient = loaded.stored.recipient(loaded.waiting[i].recipient);
-    !session.settings.smtp_hosts.is_empty()
-        || (!session.is_rollup && recipient.address.domain_key() != session.queue.domain)
+/// Counts the connection's errors, and ends its use if the next one must be opened differently.
+pub(super) fn apply_to_connection(
+    session: &SessionContext,
+    link: &mut SmtpConnection,
+    results: &[RcptResult],
+    verdicts: &[Verdict],
+) {
+    retire_refused_token(link, results);
+    for (result, verdict) in results.iter().zip(verdicts).filter(|it| it.1.is_recorded()) {
+        link.errors += u32::from(matches!(result, RcptResult::Refused { .. }));
+        if verdict.reason == Some(Reason::FellBackToPlaintext) {
+            session.shared.tls.broken_hosts.refuses_plaintext(link.host);
+            link.scope.is_single_use = true;
+        }
+        // The server may have taken the lines of the message for commands.
+        link.scope.is_single_use |= verdict.reason == Some(Reason::BdatRefused);
+    }
+}
+
+/// Makes the next connection use a new OAuth token if the server refuses the current one after
+/// AUTH, as it does when the token has expired or been revoked.
+fn retire_refused_token(link: &mut SmtpConnection, results: &[RcptResult]) {
+    let Some(token) = &link.scope.token else { return };
+    let Some(RcptResult::Refused { phase: Phase::Mail, answer }) = results.first() else { return };
+    let names_token = |line: &String| line.to_ascii_lowercase().contains("token");
+    if matches!(answer.code, 530 | 535) || answer.lines.iter().any(names_token) {
+        token.retire();
+        link.scope.is_single_use = true;
+    }
 }
 
 /// Whether the server answered 530 for all recipients after a fallback to plaintext. That is a
@@ -175,37 +173,8 @@ fn is_smart_host(session: &SessionContext, loaded: &LoadedBatch, i: usize) -> bo
 pub(super) fn refuses_plaintext(
     session: &SessionContext,
     link: &SmtpConnection,
-    verdicts: &[RcptResult],
+    results: &[RcptResult],
 ) -> bool {
-    let wants_tls = |verdict: &RcptResult| match verdict {
-        RcptResult::Refused { answer, .. } => answer.code == 530,
-        RcptResult::Accepted(_) | RcptResult::Lacks(_) | RcptResult::Broken(_) => false,
-    };
-    verdicts.iter().all(wants_tls) && encryption(session, link) == Encryption::FellBack
-}
-
-/// Whether a message bounces when its transfer fails.
-fn bounces_on_failure(settings: &DomainSettings, link: &SmtpConnection) -> bool {
-    let behind_pix =
-        settings.bounce_upon_pix_transfer_failure && link.driver.client.is_behind_pix();
-    // An interruption on our side does not count as a transfer failure.
-    !link.driver.is_interrupted() && (settings.bounce_upon_transfer_failure || behind_pix)
-}
-
-/// Whether a reply means "too many recipients": enhanced status x.5.3, even in a permanent reply
-/// (RFC 3463 3.6). Without an enhanced status it is 452, or 552 from servers that follow RFC 821
-/// (RFC 5321 4.5.3.1.10). The reply table knows further replies, also for too many domains.
-fn is_too_many(verdict: &RcptResult, reaction: Reaction) -> bool {
-    match verdict {
-        RcptResult::Refused { phase: Phase::Rcpt, answer } => {
-            let by_code = matches!(answer.code, 452 | 552);
-            let cause = reaction.reading.cause;
-            answer.enhanced.map_or(by_code, |e| (e.1, e.2) == (5, 3))
-                || matches!(cause, Cause::TooManyRecipients | Cause::DomainsPerTransaction)
-        }
-        RcptResult::Refused { .. }
-        | RcptResult::Accepted(_)
-        | RcptResult::Lacks(_)
-        | RcptResult::Broken(_) => false,
-    }
+    results.iter().all(|result| refusal(result).is_some_and(|answer| answer.code == 530))
+        && encryption(session, link) == Encryption::FellBack
 }

@@ -3,5 +3,6 @@
 mod count;
 mod duplicates;
 mod model;
+mod reasons;
 mod table;
 mod tenants;

@@ -15,18 +15,18 @@ use crate::partition::keys;
 use crate::{codec, testing};
 
 /// An in-memory partition, with the format and Raft term of its next entries.
-struct TermPartition {
-    partition: Partition,
-    format: u32,
+pub(super) struct TermPartition {
+    pub(super) partition: Partition,
+    pub(super) format: u32,
     term: u64,
 }
 
 impl TermPartition {
-    fn new(format: u32) -> Self {
+    pub(super) fn new(format: u32) -> Self {
         Self { partition: Partition::new(), format, term: 1 }
     }
 
-    fn apply(&mut self, mut draft: Draft) -> CommandResult {
+    pub(super) fn apply(&mut self, mut draft: Draft) -> CommandResult {
         let Partition { machine, state, last, .. } = &mut self.partition;
         *last += 1;
         let proposal = command::entry(self.format, Timestamp(1000), std::iter::once(&mut draft));
@@ -38,7 +38,7 @@ impl TermPartition {
         answers[0]
     }
 
-    fn submit(&mut self, recipients: usize) -> Locator {
+    pub(super) fn submit(&mut self, recipients: usize) -> Locator {
         let to = vec!["a@x.example"; recipients];
         let mut submission = testing::submission(self.partition.last.into(), &to, "text");
         submission.records.clear();

@@ -1,13 +1,55 @@
-use convoy_config::Config;
-use convoy_config::model::reply_table::Reading;
-use convoy_smtp::client::{RcptResult, ReplyParseError};
+use convoy_dns::mx_route::RouteError;
+use convoy_smtp::client::ReplyParseError;
 use convoy_smtp::reply::Enhanced;
 
+use super::route_fault::Encryption;
 use super::*;
+use crate::outcome::queue_failure::{FailureKind, QueueFailure};
 
-fn settings(text: &str) -> DomainSettings {
-    let config = Config::from_text(&format!("<domain *>\n{text}\n</domain>\n")).unwrap();
-    config.queue("x.example", "{default}").as_ref().clone()
+const TO_MX: Transaction = Transaction {
+    route: Route {
+        encryption: Encryption::Active,
+        is_smart_host: false,
+        is_authenticated: false,
+        may_offer_auth: false,
+        may_retry_tls: true,
+        uses_bdat: false,
+    },
+    has_sent_dot: false,
+    is_interrupted: false,
+    is_behind_pix: false,
+    skips_ehlo: false,
+};
+const PATTERNS: &str = "<smtp-pattern-list rules>\n reply /^452/ bounce-rcpt\n reply /^45/ skip-mx\n\
+    reply /^55/ bounce-queue\n reply /^43/ defer-queue,bounce-rcpt\n\
+    reply /^421/ mode=backoff\n</smtp-pattern-list>\n";
+
+fn config(lines: &str) -> Config {
+    Config::from_text(&format!("{PATTERNS}<domain *>\n{lines}\n</domain>\n")).unwrap()
+}
+
+fn judged(lines: &str, result: &RcptResult, transaction: Option<Transaction>) -> Verdict {
+    let config = &config(lines);
+    let facts = Facts {
+        config,
+        settings: &config.queue("x.example", "{default}"),
+        provider: "x.example",
+        mta: "mx (192.0.2.1)",
+        echoes: &Echoes::default(),
+        is_retry: false,
+        disabled_before: None,
+        transaction,
+    };
+    judge(result, &facts)
+}
+
+/// The verdict for a first attempt in a queue with these lines.
+pub(crate) fn of_recipient(lines: &str, result: &RcptResult) -> Verdict {
+    judged(lines, result, Some(TO_MX))
+}
+
+pub(crate) fn of_connection(lines: &str, failure: &Failure) -> Verdict {
+    judged(lines, &RcptResult::Broken(failure.clone()), None)
 }
 
 fn answer(code: u16, enhanced: Option<(u8, u16, u16)>) -> RemoteReply {
@@ -26,7 +68,7 @@ fn closed(phase: Phase) -> Failure {
 #[test]
 fn transaction_results_map_to_outcomes() {
     fn check(text: &str, verdict: &RcptResult, class: Class, status: (u8, u16, u16)) {
-        let outcome = recipient(verdict, "mx (192.0.2.1)", &settings(text));
+        let outcome = of_recipient(text, verdict).outcome;
         let expected = (class, Status(status.0, status.1, status.2));
         assert_eq!((outcome.class, outcome.status), expected, "{verdict:?}");
         assert_eq!(outcome.mta, "mx (192.0.2.1)");
@@ -62,10 +104,10 @@ fn transaction_results_map_to_outcomes() {
 #[test]
 fn session_failures_map_to_queue_failures() {
     fn check(text: &str, failure: &Failure, bounces: bool, status: (u8, u16, u16)) {
-        let result = session(failure, "mx (192.0.2.1)", &settings(text));
+        let result = QueueFailure::from(of_connection(text, failure));
         let expected = Status(status.0, status.1, status.2);
         assert_eq!(result.outcome().status, expected, "{failure:?}");
-        assert_eq!(matches!(result, QueueFailure::Bounce { .. }), bounces, "{failure:?}");
+        assert_eq!(result.bounces(), bounces, "{failure:?}");
     }
     let greeting = |code, enhanced| Failure::Greeting(answer(code, enhanced));
     check("", &greeting(554, None), true, (5, 0, 0));
@@ -96,10 +138,10 @@ fn an_early_failure_on_a_reused_connection_is_not_blamed_on_the_message() {
         (Phase::End, false, false),
     ] {
         for failure in [gone(phase), closed(phase), Failure::TimedOut(phase)] {
-            assert_eq!(ends_connection(&failure), is_gone, "{failure:?}");
+            assert_eq!(classify::ends_connection(&failure), is_gone, "{failure:?}");
         }
         for failure in [unexpected(phase), garbled(phase)] {
-            assert_eq!(ends_connection(&failure), is_confused, "{failure:?}");
+            assert_eq!(classify::ends_connection(&failure), is_confused, "{failure:?}");
         }
     }
 }
@@ -107,19 +149,13 @@ fn an_early_failure_on_a_reused_connection_is_not_blamed_on_the_message() {
 #[test]
 fn routing_errors_map_to_queue_failures() {
     let check = |text: &str, error: &RouteError, expected: (u8, u16, u16), bounces: Option<u64>| {
-        let result = route(error, &settings(text));
+        let result = QueueFailure::of_route(error, &config(text).queue("x.example", "{default}"));
         let status = Status(expected.0, expected.1, expected.2);
         assert_eq!(result.outcome().status, status, "{error:?}");
-        let after = match &result {
-            QueueFailure::Bounce { after, .. } => Some(after.as_secs()),
-            QueueFailure::Retry(_)
-            | QueueFailure::NoSource(_)
-            | QueueFailure::RetryDns(_)
-            | QueueFailure::Defer(_)
-            | QueueFailure::BounceQueue(_) => None,
-        };
+        let after =
+            if let FailureKind::Bounce(age) = result.kind { Some(age.as_secs()) } else { None };
         assert_eq!(after, bounces, "{error:?}");
-        let waiting = result.while_waiting();
+        let waiting = result.while_waiting().outcome;
         let temporary = Status(4, expected.1, expected.2);
         assert_eq!((waiting.class, waiting.status), (Class::Deferred, temporary), "{error:?}");
     };
@@ -131,33 +167,23 @@ fn routing_errors_map_to_queue_failures() {
     check("bounce-upon-no-mx 1h", &RouteError::NoMx, (5, 4, 4), Some(3600));
     let temporary = RouteError::Temporary("SERVFAIL".to_owned());
     check("", &temporary, (4, 4, 3), None);
-    assert!(matches!(route(&temporary, &settings("")), QueueFailure::RetryDns(_)));
+    let settings = config("").queue("x.example", "{default}");
+    assert_eq!(QueueFailure::of_route(&temporary, &settings).kind, FailureKind::RetryDns);
 }
 
 #[test]
 fn an_expired_message_keeps_its_last_reason() {
-    let last = recipient(&refused(Phase::Rcpt, 452, Some((4, 2, 2))), "mx", &settings(""));
-    let outcome = expired(Some(&last));
+    let outcome = of_recipient("", &refused(Phase::Rcpt, 452, Some((4, 2, 2)))).expired().outcome;
     assert_eq!((outcome.class, outcome.status), (Class::Bounced, Status(4, 2, 2)));
     assert_eq!(outcome.diagnostic(), "smtp;452 text");
-    let never_tried = expired(None);
+    let never_tried = Verdict::local(Class::Deferred, Status(4, 4, 5), "").expired().outcome;
     assert_eq!(never_tried.status, Status(4, 4, 7));
     assert_eq!(never_tried.diagnostic(), "x-pmta;message expired");
 }
 
 #[test]
 fn reply_patterns_override_the_result_of_a_recipient() {
-    const TEXT: &str = "<smtp-pattern-list rules>\n reply /^452/ bounce-rcpt\n reply /^45/ skip-mx\n\
-        reply /^55/ bounce-queue\n reply /^43/ defer-queue,bounce-rcpt\n\
-        reply /^421/ mode=backoff\n</smtp-pattern-list>\n";
-    let config = Config::from_text(TEXT).unwrap();
-    let patterns = &config.reply_patterns["rules"];
-    let effect = |verdict: &RcptResult| {
-        let reply = refusal(verdict).map(|(_, answer)| answer.to_string()).unwrap_or_default();
-        let found = patterns.find_for(&reply, Reading::default());
-        let actions = found.map(|found| found.rule.actions).unwrap_or_default();
-        pattern_effect(verdict, actions, patterns.name(), "mx")
-    };
+    let judged = |result: &RcptResult| of_recipient("smtp-pattern-list rules", result);
     let closed = Failure::ServiceClosed { phase: Phase::Rcpt, answer: answer(451, None) };
     for (verdict, expected) in [
         (refused(Phase::Rcpt, 452, None), Some("bounced by smtp-pattern-list rules")),
@@ -170,18 +196,13 @@ fn reply_patterns_override_the_result_of_a_recipient() {
         (refused(Phase::Rcpt, 500, None), None),
         (RcptResult::Accepted(answer(452, None)), None),
     ] {
-        let found = match effect(&verdict) {
-            PatternEffect::Unchanged => None,
-            PatternEffect::TryNextHost => panic!("{verdict:?}"),
-            PatternEffect::Bounces(outcome) => {
-                assert_eq!((outcome.class, outcome.status.0), (Class::Bounced, 5));
-                Some(outcome.reason)
-            }
-        };
-        assert_eq!(found.as_deref(), expected, "{verdict:?}");
+        let Verdict { outcome, reason, effect, .. } = judged(&verdict);
+        assert_eq!(effect, Effect::Attempt, "{verdict:?}");
+        assert_eq!(reason.map(|_| outcome.reason.as_str()), expected, "{verdict:?}");
+        assert!(reason.is_none() || (outcome.class, outcome.status.0) == (Class::Bounced, 5));
     }
     for open in [refused(Phase::End, 451, None), RcptResult::Broken(closed)] {
-        assert_eq!(effect(&open), PatternEffect::TryNextHost);
+        assert_eq!(judged(&open).effect, Effect::NextHost);
     }
 }
 
@@ -195,26 +216,21 @@ fn only_a_close_before_the_greeting_is_a_dropped_greeting() {
         (Failure::TimedOut(Phase::Greeting), false),
         (Failure::Greeting(answer(450, Some((4, 4, 2)))), false),
     ] {
-        let failed = session(&failure, "mx", &settings(""));
-        assert_eq!(is_dropped_greeting(failed.outcome()), expected, "{failure}");
+        assert_eq!(of_connection("", &failure).is_dropped_greeting(), expected, "{failure}");
     }
 }
 
 #[test]
-fn pattern_actions_map_to_host_or_queue_failures() {
-    let by = "smtp-pattern-list rules";
-    let order = |course| MatchedAction { course, answer: answer(450, None), by: by.to_owned() };
-    for (course, waits, bounces_all, text) in [
-        (QueueAction::SkipMx, true, false, "skip of MX requested"),
-        (QueueAction::DeferQueue, true, false, "queue deferred"),
-        (QueueAction::BounceQueue, false, true, "queue bounced"),
+fn the_status_of_a_vague_deferral_decides_whether_another_node_is_asked() {
+    for (phase, code, status, greylisting, fault, tries_next_host) in [
+        (Phase::Rcpt, 451, (4, 3, 0), Greylisting::Possible, NodeFault::Refusal, false),
+        (Phase::Mail, 451, (4, 3, 0), Greylisting::Possible, NodeFault::Refusal, true),
+        (Phase::Rcpt, 451, (4, 7, 1), Greylisting::Likely, NodeFault::Throttling, false),
+        (Phase::Rcpt, 454, (4, 7, 1), Greylisting::No, NodeFault::Refusal, false),
     ] {
-        let failure = from_pattern(&order(course), "mx");
-        assert_eq!(failure.is_from_pattern(), course != QueueAction::SkipMx);
-        assert_eq!(failure.bounces_all(), bounces_all);
-        let outcome = failure.outcome();
-        assert_eq!(outcome.class == Class::Deferred, waits, "{outcome:?}");
-        let expected = format!("smtp;450 text ({text} by {by})");
-        assert_eq!((outcome.diagnostic(), outcome.mta.as_str()), (expected, "mx"));
+        let verdict = of_recipient("", &refused(phase, code, Some(status)));
+        let found = (verdict.greylisting(), verdict.node_fault, verdict.tries_next_host());
+        assert_eq!(found, (greylisting, Some(fault), tries_next_host), "{verdict:?}");
+        assert_eq!((verdict.outcome.class, verdict.throttle), (Class::Deferred, None));
     }
 }

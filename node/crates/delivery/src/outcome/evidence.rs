@@ -1,50 +1,79 @@
-//! Decides what circuit breakers count of an outcome.
+//! What a verdict says about the mail: what circuit breakers count of it, and whether its recipient
+//! is added to a suppression list (`suppress-hard-bounces`).
 //!
 //! Only a remote server's first and final answers for a recipient count, and the absence of its
-//! domain. Expiry, deletion, suppression and faults on our side say nothing about the mail.
+//! domain. Expiry, deletion, suppression, waves and faults on our side say nothing about the mail.
 
-use convoy_config::model::reply_table::{Cause, Reading, Scope};
+use convoy_config::model::learning::is_domain_bounce;
+use convoy_config::model::reply_table::{Cause, Scope};
+use convoy_message::learning::Learned;
 use convoy_message::signal::{Harm, Signal};
-use convoy_message::{Class, Outcome};
+use convoy_message::{Class, Origin, Outcome, Reason, Status};
 use convoy_state::model::OpenRecipient;
 
-use super::attempt::{Attempt, stage};
-use super::hard_bounce::is_bad_domain;
-use super::reason_codec::Reason;
+use super::attempt::{Attempt, Diagnostic};
+use super::judge::{Greylisting, Verdict};
 
+/// The status of a domain with a null MX (RFC 7505).
+const NULL_MX: Status = Status(5, 1, 10);
+
+/// The signal for circuit breakers, and the entry for a suppression list.
 pub(super) fn of(
     attempt: &Attempt<'_>,
     waiting: &OpenRecipient,
-    outcome: &Outcome,
-) -> Option<Signal> {
-    if !attempt.feeds_breakers {
-        return None;
+    verdict: &Verdict,
+    diagnostic: Option<&Diagnostic>,
+) -> (Option<Signal>, Option<Box<Learned>>) {
+    let (envelope, recipient) =
+        (&attempt.stored.envelope, attempt.stored.recipient(waiting.recipient));
+    let is_excluded = verdict.reason.is_some_and(|it| it.is_wave() || it == Reason::QueueBounced);
+    if is_excluded || recipient.is_archive || !(attempt.feeds_breakers || attempt.learns) {
+        return (None, None);
     }
-    let Outcome { class, status, reply, mta, .. } = outcome;
+    let Outcome { class, status, reply, mta, .. } = &verdict.outcome;
     // Local rejections have a reply too, but no host.
     let is_remote = attempt.path.dlv_type == "smtp" && !mta.is_empty();
     let is_first = attempt.counts_deferrals && is_first_attempt(waiting);
     let result = if is_first { Signal::FirstResult } else { Signal::Result };
-    match class {
-        Class::Deferred => (is_first && is_remote && !reply.is_empty()).then(|| {
-            // A deferral does not record its stage, so the server may have seen the header.
-            let echoes = attempt.echoes(waiting, outcome).with_header(attempt.body);
-            let reading = attempt.config.read_reply(reply, &echoes);
-            Signal::FirstDeferral { is_harm: is_about_the_mail(reading, outcome) }
-        }),
-        Class::Delivered => is_remote.then(|| result(None)),
-        Class::Bounced if reply.is_empty() => is_bad_domain(attempt, waiting, outcome)
-            .then_some(Signal::Result(Some(Harm::HardBounce))),
-        Class::Bounced => {
-            let is_rejection = reply.starts_with('5') && status.0 == 5;
-            let is_own = Reason::of(outcome) != Some(Reason::QueueBounced);
-            (is_remote && is_rejection && is_own).then(|| {
-                let stage = stage(attempt.stored, waiting, outcome);
-                let text = format!("{status};smtp;{reply}");
-                result(attempt.config.harm_of(&text, stage, &attempt.echoes(waiting, outcome)))
-            })
+    let signal = match (class, diagnostic) {
+        (Class::Bounced, None) if is_bad_domain(attempt, waiting, verdict) => {
+            Signal::Result(Some(Harm::HardBounce))
         }
-    }
+        (Class::Delivered, _) if is_remote => result(None),
+        (Class::Deferred, Some(_)) if is_remote && is_first => {
+            Signal::FirstDeferral { is_harm: is_about_the_mail(verdict) }
+        }
+        (Class::Bounced, Some(Diagnostic { text, stage, echoes }))
+            if is_remote && reply.starts_with('5') && status.0 == 5 =>
+        {
+            // Jobs share the address that a customer of the provider blocks.
+            let harm = verdict.reading.harm(text, *stage, echoes);
+            result(harm.filter(|_| !verdict.is_by_customer))
+        }
+        _ => return (None, None),
+    };
+    // A DSN goes to an address that the sender chose freely and that belongs to no tenant's list.
+    let learns = attempt.learns && envelope.origin != Origin::Internal;
+    let is_dead = matches!(
+        signal,
+        Signal::Result(Some(Harm::HardBounce)) | Signal::FirstResult(Some(Harm::HardBounce))
+    );
+    let learned = (learns && is_dead).then(|| {
+        let is_of_domain =
+            diagnostic.is_none_or(|it| is_domain_bounce(&it.text, it.stage, &it.echoes));
+        let entry = if is_of_domain { Learned::domain_bounce } else { Learned::bounce };
+        let tenant = envelope.tenant.as_deref().unwrap_or_default();
+        entry(tenant, &recipient.address.to_string(), verdict.text())
+    });
+    (attempt.feeds_breakers.then_some(signal), learned)
+}
+
+/// Whether a bounce without a reply is due to a DNS answer for the recipient's own domain.
+fn is_bad_domain(attempt: &Attempt<'_>, waiting: &OpenRecipient, verdict: &Verdict) -> bool {
+    let recipient = attempt.stored.recipient(waiting.recipient);
+    (verdict.outcome.status == NULL_MX || verdict.reason == Some(Reason::NoSuchDomain))
+        && attempt.settings.smtp_hosts.is_empty()
+        && recipient.queue.domain == recipient.address.domain_key()
 }
 
 /// Some replies defer a recipient without counting as an attempt.
@@ -54,8 +83,9 @@ fn is_first_attempt(waiting: &OpenRecipient) -> bool {
 
 /// Whether a deferral is about the sender, its message or its list. Other deferrals meet every job
 /// that uses the same address, connection or server.
-fn is_about_the_mail(reading: Reading, outcome: &Outcome) -> bool {
+fn is_about_the_mail(verdict: &Verdict) -> bool {
     use Scope::{Connection, Message, RecipientDomain, SenderDomain, SourceAddress};
+    let reading = verdict.reading;
     // A permanent reply that only defers is a fault on our side.
     if !reading.is_temporary
         || matches!(reading.scope, Some(Connection | RecipientDomain | SourceAddress))
@@ -71,13 +101,9 @@ fn is_about_the_mail(reading: Reading, outcome: &Outcome) -> bool {
         Cause::Rate | Cause::Reputation | Cause::Listed | Cause::Blocked => {
             matches!(reading.scope, Some(SenderDomain | Message))
         }
-        // The other codes, and these subjects of a status (RFC 3463), are about the server, the
-        // network or the protocol. A reason means that a pattern or a local rule has decided.
-        Cause::Unknown => {
-            ["450", "451"].iter().any(|code| outcome.reply.starts_with(code))
-                && !matches!(outcome.status.1, 3..=5)
-                && outcome.reason.is_empty()
-        }
+        // Other replies are about the server, the network or the protocol. A reason means that a
+        // pattern or a local rule has decided.
+        Cause::Unknown => verdict.greylisting() == Greylisting::Likely && verdict.reason.is_none(),
         Cause::Greylisting
         | Cause::MailboxFull
         | Cause::ReverseDns
@@ -95,7 +121,7 @@ mod tests {
     use convoy_base::clock::Timestamp;
     use convoy_base::id::{DEFAULT_VMTA, Locator};
     use convoy_config::Config;
-    use convoy_message::Status;
+    use convoy_config::model::reply_table::Echoes;
 
     use super::*;
     use crate::outcome::attempt::DeliveryPath;
@@ -131,7 +157,9 @@ mod tests {
             counts_deferrals,
         };
         let waiting = OpenRecipient { attempts, last: last.cloned(), ..stored.waiting[0].clone() };
-        of(&attempt, &waiting, outcome)
+        let echoes = Echoes::default().with_addresses(["spam@x.example".to_owned()]);
+        let verdict = Verdict::recalled(config, outcome.clone(), &echoes);
+        of(&attempt, &waiting, &verdict, attempt.diagnostic(&waiting, &verdict).as_ref()).0
     }
 
     #[test]

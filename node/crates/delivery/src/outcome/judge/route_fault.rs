@@ -1,6 +1,8 @@
 //! Recognises 5xx replies that are about our connection or route, and not about the recipient or
 //! the message. Such a reply defers the mail.
 
+use convoy_config::model::reply_table::Cause;
+use convoy_message::Reason;
 use convoy_smtp::client::{Phase, RemoteReply};
 use convoy_smtp::reply::Enhanced;
 
@@ -16,7 +18,7 @@ pub(crate) enum Encryption {
 }
 
 /// The properties of a connection that may explain a refusal.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Route {
     pub(crate) encryption: Encryption,
     /// Whether the configuration chose the server, as opposed to the recipient's MX records.
@@ -24,89 +26,61 @@ pub(crate) struct Route {
     pub(crate) is_authenticated: bool,
     /// Whether the server advertises AUTH, or might do so after a STARTTLS that was not used.
     pub(crate) may_offer_auth: bool,
-    /// Whether the recipient has had so few attempts that TLS is worth another one.
+    /// Whether the recipient was refused in plaintext so rarely that TLS is worth another attempt.
     pub(crate) may_retry_tls: bool,
     pub(crate) uses_bdat: bool,
-    /// Whether the reply table knows the cause of the refusal.
-    pub(crate) knows_cause: bool,
-}
-
-/// The cause of a refusal that is not the recipient's fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RouteFault {
-    FellBackToPlaintext,
-    TlsNotOffered,
-    TlsSwitchedOff,
-    NoCredentials,
-    RelayDenied,
-    AccountRefused,
-    LoginRetired,
-    BdatRefused,
-}
-
-impl RouteFault {
-    /// The cause, for accounting records and DSNs.
-    pub(crate) const fn reason(self) -> &'static str {
-        match self {
-            Self::FellBackToPlaintext => "refused in plaintext after TLS with the server failed",
-            Self::TlsNotOffered => "the server requires TLS but does not offer STARTTLS",
-            Self::TlsSwitchedOff => "the smart host requires TLS, and use-starttls is off",
-            Self::NoCredentials => {
-                "the smart host requires authentication, and no credentials are configured"
-            }
-            Self::RelayDenied => "the smart host does not relay for this account despite AUTH",
-            Self::AccountRefused => "the smart host has disabled or limited the sending account",
-            Self::LoginRetired => "the smart host refuses this kind of authentication",
-            Self::BdatRefused => "the server offers CHUNKING but refuses BDAT",
-        }
-    }
 }
 
 /// The fault of the route that a reply reports, if any.
-pub(crate) fn find(route: Route, phase: Phase, answer: &RemoteReply) -> Option<RouteFault> {
+pub(super) fn find(
+    route: Route,
+    phase: Phase,
+    answer: &RemoteReply,
+    cause: Cause,
+) -> Option<Reason> {
     let refusal = Refusal::read(phase, answer)?;
     if route.is_smart_host && refusal.retires_login() {
-        return Some(RouteFault::LoginRetired);
+        return Some(Reason::LoginRetired);
     }
     if route.uses_bdat && refusal.refuses_bdat() {
-        return Some(RouteFault::BdatRefused);
+        return Some(Reason::BdatRefused);
     }
     // The status blames the size or the format of the message, whatever the limit is called.
     if matches!(answer.enhanced, Some(Enhanced(_, 3, 4) | Enhanced(_, 6, 1..))) {
         return None;
     }
     // Only an attempt with DATA can tell whether a refusal without a cause is about the message.
-    let may_be_bdat = route.uses_bdat && phase == Phase::End && !route.knows_cause;
-    of_access(route, &refusal).or_else(|| may_be_bdat.then_some(RouteFault::BdatRefused))
+    let may_be_bdat = route.uses_bdat && phase == Phase::End && cause == Cause::Unknown;
+    of_access(route, &refusal).or_else(|| may_be_bdat.then_some(Reason::BdatRefused))
 }
 
 /// The fault of encryption or authentication that a refusal reports, if any.
-fn of_access(route: Route, refusal: &Refusal) -> Option<RouteFault> {
+fn of_access(route: Route, refusal: &Refusal) -> Option<Reason> {
     match route.encryption {
         Encryption::FellBack
             if refusal.wants_tls()
                 || refusal.may_want_tls()
                 || (route.may_retry_tls && refusal.is_unexplained_denial()) =>
         {
-            return Some(RouteFault::FellBackToPlaintext);
+            return Some(Reason::FellBackToPlaintext);
         }
-        Encryption::NotOffered if refusal.wants_tls() => return Some(RouteFault::TlsNotOffered),
+        Encryption::NotOffered if refusal.wants_tls() => return Some(Reason::TlsNotOffered),
         Encryption::SwitchedOff if route.is_smart_host && refusal.wants_tls() => {
-            return Some(RouteFault::TlsSwitchedOff);
+            return Some(Reason::TlsSwitchedOff);
         }
         _ => {}
     }
     let is_denied = refusal.has_auth_code() || refusal.denies_relaying();
     match (route.is_smart_host, route.is_authenticated) {
         (false, _) => None,
-        (true, true) if is_denied => Some(RouteFault::RelayDenied),
-        (true, true) => refusal.blames_account().then_some(RouteFault::AccountRefused),
+        (true, true) if is_denied => Some(Reason::RelayDenied),
+        (true, true) => refusal.blames_account().then_some(Reason::AccountRefused),
         (true, false) => {
             // A gateway without AUTH denies relaying for the domains that it does not serve.
             let is_implied = route.may_offer_auth
                 && (is_denied || refusal.has_generic_code() || refusal.denies_access());
             let wants_auth = refusal.has_auth_code() || refusal.mentions_auth() || is_implied;
-            wants_auth.then_some(RouteFault::NoCredentials)
+            wants_auth.then_some(Reason::NoCredentials)
         }
     }
 }
@@ -285,12 +259,15 @@ mod tests {
         may_offer_auth: true,
         may_retry_tls: false,
         uses_bdat: false,
-        knows_cause: true,
     };
     const SMART_HOST: Route = Route { is_smart_host: true, ..MX };
     const FELL_BACK: Route = Route { encryption: Encryption::FellBack, ..MX };
 
-    fn fault(route: Route, phase: Phase, reply: &str) -> Option<RouteFault> {
+    fn fault(route: Route, phase: Phase, reply: &str) -> Option<Reason> {
+        fault_by(Cause::Policy, route, phase, reply)
+    }
+
+    fn fault_by(cause: Cause, route: Route, phase: Phase, reply: &str) -> Option<Reason> {
         let (code, text) = reply.split_once(' ').unwrap();
         let status = text.split(' ').next().unwrap().split('.');
         let enhanced = match status.filter_map(|part| part.parse().ok()).collect::<Vec<u16>>()[..] {
@@ -298,7 +275,7 @@ mod tests {
             _ => None,
         };
         let lines = vec![text.to_owned()];
-        find(route, phase, &RemoteReply { code: code.parse().unwrap(), enhanced, lines })
+        find(route, phase, &RemoteReply { code: code.parse().unwrap(), enhanced, lines }, cause)
     }
 
     #[test]
@@ -319,26 +296,25 @@ mod tests {
             "553 5.7.1 <a@x.example>: Sender address rejected: not logged in",
         ] {
             for phase in [Phase::Mail, Phase::Rcpt] {
-                assert_eq!(
-                    fault(SMART_HOST, phase, reply),
-                    Some(RouteFault::NoCredentials),
-                    "{reply}"
-                );
+                assert_eq!(fault(SMART_HOST, phase, reply), Some(Reason::NoCredentials), "{reply}");
                 assert_eq!(fault(MX, phase, reply), None, "{reply}");
             }
         }
         let logged_in = Route { is_authenticated: true, ..SMART_HOST };
-        assert_eq!(fault(logged_in, Phase::End, "530 expired"), Some(RouteFault::RelayDenied));
+        assert_eq!(fault(logged_in, Phase::End, "530 expired"), Some(Reason::RelayDenied));
         assert_eq!(fault(logged_in, Phase::Mail, "553 5.7.1 not the authenticated user"), None);
     }
 
     #[test]
     fn retired_basic_authentication_is_a_fault_of_a_smart_host_in_every_phase() {
         let logged_in = Route { is_authenticated: true, ..SMART_HOST };
-        let chunking = Route { uses_bdat: true, knows_cause: false, ..logged_in };
+        let chunking = Route { uses_bdat: true, ..logged_in };
         for phase in [Phase::Mail, Phase::Rcpt, Phase::Data, Phase::End] {
             for route in [SMART_HOST, logged_in, chunking] {
-                assert_eq!(fault(route, phase, "550 5.7.30 no"), Some(RouteFault::LoginRetired));
+                assert_eq!(
+                    fault_by(Cause::Unknown, route, phase, "550 5.7.30 no"),
+                    Some(Reason::LoginRetired)
+                );
             }
             assert_eq!(fault(MX, phase, "550 5.7.30 no"), None);
             assert_eq!(fault(logged_in, phase, "550 5.7.30 REQUIRETLS support required"), None);
@@ -357,7 +333,7 @@ mod tests {
             (Phase::End, "550 5.1.1 no such user", false),
             (Phase::Rcpt, "501 bad address", false),
         ] {
-            let expected = is_fault.then_some(RouteFault::BdatRefused);
+            let expected = is_fault.then_some(Reason::BdatRefused);
             assert_eq!(fault(chunking, phase, reply), expected, "{reply}");
             assert_eq!(fault(MX, phase, reply), None, "{reply}");
         }
@@ -367,7 +343,7 @@ mod tests {
     fn a_smart_host_without_auth_must_ask_for_it_explicitly() {
         let gateway = Route { may_offer_auth: false, ..SMART_HOST };
         for reply in ["530 go away", "550 authentication is required"] {
-            assert_eq!(fault(gateway, Phase::Rcpt, reply), Some(RouteFault::NoCredentials));
+            assert_eq!(fault(gateway, Phase::Rcpt, reply), Some(Reason::NoCredentials));
         }
         for reply in ["554 5.7.1 Relay access denied", "550 5.7.0 no"] {
             assert_eq!(fault(gateway, Phase::Rcpt, reply), None, "{reply}");
@@ -385,7 +361,7 @@ mod tests {
             (Phase::Rcpt, "550 5.2.1 account disabled", false),
             (Phase::End, "552 5.3.4 larger than your sending limit", false),
         ] {
-            let expected = is_fault.then_some(RouteFault::AccountRefused);
+            let expected = is_fault.then_some(Reason::AccountRefused);
             assert_eq!(fault(logged_in, phase, reply), expected, "{reply}");
         }
     }
@@ -402,7 +378,7 @@ mod tests {
             (Phase::Rcpt, "550 5.4.1 Recipient address rejected: Access denied", false),
             (Phase::End, "550 5.7.1 looks like spam", false),
         ] {
-            let expected = is_retried.then_some(RouteFault::FellBackToPlaintext);
+            let expected = is_retried.then_some(Reason::FellBackToPlaintext);
             assert_eq!(fault(early, phase, reply), expected, "{reply}");
             assert_eq!(fault(FELL_BACK, phase, reply), None, "{reply}");
         }
@@ -420,9 +396,9 @@ mod tests {
             "553 use a secure connection",
         ] {
             for phase in [Phase::Mail, Phase::Rcpt, Phase::Data, Phase::End] {
-                let expected = Some(RouteFault::FellBackToPlaintext);
+                let expected = Some(Reason::FellBackToPlaintext);
                 assert_eq!(fault(FELL_BACK, phase, reply), expected, "{reply}");
-                assert_eq!(fault(not_offered, phase, reply), Some(RouteFault::TlsNotOffered));
+                assert_eq!(fault(not_offered, phase, reply), Some(Reason::TlsNotOffered));
                 assert_eq!(fault(MX, phase, reply), None, "{reply}");
             }
         }

@@ -1,0 +1,559 @@
+//! Judges the result of an attempt. [`judge`] turns a server's reply, or a failure without one, into
+//! a [`Verdict`]. It is pure, and no other part of delivery reads the reply table. Accounting,
+//! retries, failover, shaping, back-off, warm-up, breakers and suppression all take the verdict.
+//!
+//! A result is judged in four steps:
+//!
+//! 1. The code gives the outcome: 2xx delivers, 4xx defers and 5xx bounces. A failure without a
+//!    reply defers.
+//! 2. The reply table gives the cause and the scope, and with them any throttling. The first
+//!    matching line of the queue's `smtp-pattern-list` gives the actions.
+//! 3. Both decide where the mail may be tried at once: at the next host
+//!    ([`Verdict::tries_next_host`]), or from another node ([`NodeFault`]). If neither applies or
+//!    succeeds, a deferred recipient waits for `retry-after`, and bounces after `bounce-after`.
+//!    [`Greylisting`] says whether that retry keeps its source address.
+//! 4. The outcome is overruled if a pattern says so, if a 5xx reply is about our route, or if its
+//!    cause passes by itself. In doubt Convoy defers, because a bounce cannot be undone.
+//!
+//! For example, `451 4.3.0 Local error` defers, and its cause is unknown. Nothing is slowed, held or
+//! suppressed, and no breaker counts it as harm. As a reply to MAIL it leads to the next host. Its
+//! status blames the server or the path, so with `retry-from-other-node` a cluster first repeats the
+//! transaction from another node, unless the final dot was sent. What remains deferred waits for
+//! `retry-after`, and keeps the address of its last attempt in case that was greylisting after all.
+//!
+//! Some conclusions need more than one result, and amend the verdict before it is committed:
+//!
+//! - The transaction's other replies, and a series of unexplained 421s, deferrals of MAIL or
+//!   disconnects, can show a limit or throttling (`session::send::reactions`).
+//! - A 5xx reply that only one node has got is deferred (`session::send::other_node`), and so is one
+//!   that belongs to a wave of refusals (`session::record::waves`). Both call [`Verdict::defer`].
+//!
+//! `tests/decisions/table.txt` lists what follows for every example reply.
+
+pub(crate) mod route_fault;
+
+use std::net::IpAddr;
+
+use convoy_base::clock::Timestamp;
+use convoy_config::model::reply_table::{Cause, Echoes, Reading, Scope, Throttle};
+use convoy_config::model::smtp_patterns::{Actions, Match, ModeAction, QueueAction};
+use convoy_config::{Config, DomainSettings};
+use convoy_message::outcome::Stage;
+use convoy_message::{Class, Outcome, Reason, Status};
+use convoy_smtp::client::{Failure, MissingCapability, Phase, RcptResult, RemoteReply};
+
+use self::route_fault::Route;
+use super::classify;
+
+/// Everything besides the result on which a verdict depends.
+#[derive(Clone, Copy)]
+pub(crate) struct Facts<'a> {
+    pub(crate) config: &'a Config,
+    pub(crate) settings: &'a DomainSettings,
+    /// The domain or rollup of the queue.
+    pub(crate) provider: &'a str,
+    /// The server, as `name (address)`.
+    pub(crate) mta: &'a str,
+    /// The text of the message that the reply may repeat.
+    pub(crate) echoes: &'a Echoes,
+    /// Whether the recipient, or the queue's connection, has failed before.
+    pub(crate) is_retry: bool,
+    /// The source address that the message has disabled, if the reply would disable a second one.
+    pub(crate) disabled_before: Option<IpAddr>,
+    /// `None` if the result is that of the connection, and concerns no message.
+    pub(crate) transaction: Option<Transaction>,
+}
+
+/// The circumstances of a recipient's transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Transaction {
+    pub(crate) route: Route,
+    /// Whether the server may have the message.
+    pub(crate) has_sent_dot: bool,
+    /// Whether our side broke the connection.
+    pub(crate) is_interrupted: bool,
+    pub(crate) is_behind_pix: bool,
+    pub(crate) skips_ehlo: bool,
+}
+
+/// What follows from the result of an attempt, or from a decision that Convoy makes without one.
+#[derive(Clone, Debug)]
+pub(crate) struct Verdict {
+    pub(crate) outcome: Outcome,
+    pub(crate) reason: Option<Reason>,
+    pub(crate) effect: Effect,
+    /// The command that got the reply or failed; `Idle` if there was none.
+    pub(crate) phase: Phase,
+    /// The cause and scope of a negative reply.
+    pub(crate) reading: Reading,
+    /// Whether a block is taken for the policy of one customer of a shared provider. The scope is
+    /// then the recipient's domain.
+    pub(crate) is_by_customer: bool,
+    pub(crate) pattern: Option<Box<Pattern>>,
+    /// What the result means for adaptive shaping.
+    pub(crate) throttle: Option<Throttle>,
+    /// Whether the reply says nothing about the host or the source address, so that another
+    /// connection would get the same one.
+    pub(crate) is_confined: bool,
+    /// Whether the reply means "too many recipients".
+    pub(crate) is_excess: bool,
+    /// Whether step 1 bounces, whatever has overruled it.
+    pub(crate) is_permanent: bool,
+    pub(crate) node_fault: Option<NodeFault>,
+    may_fail_over: bool,
+    /// The time of the retry, if it does not follow `retry-after`.
+    pub(crate) due: Option<Timestamp>,
+}
+
+/// What becomes of a verdict's outcome.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Effect {
+    /// It is recorded as an attempt, so the recipient's next interval of `retry-after` applies.
+    Attempt,
+    /// It is recorded, but Convoy has decided it without an attempt for this recipient.
+    NoAttempt,
+    /// Our side broke the connection after the final dot. The recipient is due again at once.
+    Interrupted,
+    /// It is not recorded, and the recipient stays due for another transaction.
+    NextTransaction,
+    /// The same, for another connection: this one has met a limit, or another recipient's 421.
+    NextConnection,
+    /// The same, for another host or source address (`skip-mx`).
+    NextHost,
+}
+
+/// The line of an `smtp-pattern-list` that a reply has matched.
+#[derive(Clone, Debug)]
+pub(crate) struct Pattern {
+    pub(crate) actions: Actions,
+    /// The condition, as operators have written it.
+    pub(crate) text: String,
+    /// See [`Match::yields_to_narrow_shaping`].
+    pub(crate) yields_to_narrow_shaping: bool,
+}
+
+/// A failure that another node might not have, in the order of precedence within a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum NodeFault {
+    /// No server has refused anything.
+    NoReply,
+    /// A server, or something in its place, has refused without a reason that concerns the mail.
+    Refusal,
+    /// The server refuses the source address.
+    Block,
+    /// The server asks for less mail or for a later attempt. Another address would evade that.
+    Throttling,
+}
+
+/// How likely a reply is greylisting. Many servers greylist with a 450 or 451 that does not say so.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Greylisting {
+    No,
+    /// The status blames the server, the network or the protocol (4.3.x to 4.5.x). The retry keeps
+    /// its address for a few attempts.
+    Possible,
+    /// Any other 450 or 451. In addition, the first attempt is not repeated from another node.
+    Likely,
+    /// The reply table knows it. No attempt changes the address.
+    Stated,
+}
+
+/// Judges the result of a recipient, or the failure of a connection.
+pub(crate) fn judge(result: &RcptResult, facts: &Facts<'_>) -> Verdict {
+    let outcome = Outcome { mta: facts.mta.to_owned(), ..by_code(result, facts) };
+    let mut verdict = Verdict::from(outcome).attempted();
+    if verdict.outcome.class == Class::Delivered {
+        return verdict;
+    }
+    verdict.phase = classify::phase(result);
+    verdict.is_permanent = verdict.outcome.class == Class::Bounced;
+    let answer = classify::refusal(result);
+    if let Some(answer) = answer {
+        read(&mut verdict, answer, facts);
+    }
+    verdict.node_fault = node_fault(&verdict, facts);
+    let defers = verdict.is_permanent && answer.is_some() && only_defers(&verdict, facts);
+    match facts.transaction {
+        Some(transaction) => {
+            verdict.may_fail_over = may_fail_over(result, &verdict, defers, transaction);
+            overrule(&mut verdict, result, defers, (facts, transaction));
+        }
+        None if defers => verdict.keep_waiting(),
+        None => {}
+    }
+    verdict
+}
+
+/// Step 1: the outcome that the code and the queue's settings give.
+fn by_code(result: &RcptResult, facts: &Facts<'_>) -> Outcome {
+    let Facts { config, settings, provider, transaction, .. } = *facts;
+    match result {
+        RcptResult::Accepted(answer) => classify::from_reply(Class::Delivered, answer),
+        RcptResult::Refused { phase, answer } => classify::refused(*phase, answer, settings),
+        RcptResult::Lacks(lack) => classify::unsupported(*lack),
+        // A server that the operator chose says nothing about any recipient in its greeting.
+        RcptResult::Broken(Failure::Greeting(answer))
+            if answer.is_permanent()
+                && (!settings.smtp_hosts.is_empty() || config.is_queue_target(provider)) =>
+        {
+            let reason = "the smart host refuses the connection".to_owned();
+            Outcome { reason, ..classify::service_closed(answer) }
+        }
+        RcptResult::Broken(failure) => {
+            let bounces_transfer = transaction.is_some_and(|it| {
+                let is_by_pix = settings.bounce_upon_pix_transfer_failure && it.is_behind_pix;
+                !it.is_interrupted && (settings.bounce_upon_transfer_failure || is_by_pix)
+            });
+            classify::broken(failure, settings, bounces_transfer)
+        }
+    }
+}
+
+/// Step 2: looks a negative reply up in the reply table and in the queue's patterns.
+fn read(verdict: &mut Verdict, answer: &RemoteReply, facts: &Facts<'_>) {
+    let (config, reply) = (facts.config, &verdict.outcome.reply);
+    let mut reading = config.read_reply(reply, facts.echoes);
+    verdict.is_by_customer = config.is_block_by_customer(facts.provider, reply, reading);
+    if verdict.is_by_customer {
+        reading.scope = Some(Scope::RecipientDomain);
+    }
+    let found = config.patterns_of(facts.settings).and_then(|list| list.find_for(reply, reading));
+    (verdict.reading, verdict.pattern) = (reading, found.map(Pattern::of));
+
+    // Operators name further throttling replies through `mode=backoff`.
+    let is_named = reading.cause == Cause::Unknown
+        && reading.is_temporary
+        && !reading.is_narrow()
+        && matches!(verdict.actions().mode, Some(ModeAction::Backoff(_)));
+    let throttle = reading.throttling().or(is_named.then_some(Throttle::Rate(None)));
+    verdict.throttle = throttle.filter(|_| facts.disabled_before.is_none());
+
+    // A limit on recipients is met by a smaller transaction. Without a status, it is 452, or 552
+    // from servers that follow RFC 821 (RFC 5321 4.5.3.1.10). It is x.5.3 even in a 5xx reply.
+    let names_limit =
+        matches!(reading.cause, Cause::TooManyRecipients | Cause::DomainsPerTransaction);
+    let has_code = matches!(answer.code, 452 | 552);
+    let has_status = answer.enhanced.map_or(has_code, |it| (it.1, it.2) == (5, 3));
+    verdict.is_excess =
+        verdict.phase == Phase::Rcpt && !answer.closes_service() && (names_limit || has_status);
+    verdict.is_confined = facts.disabled_before.is_some() || (reading.is_narrow() && !names_limit);
+}
+
+/// Step 3: any failure may depend on the node, unless the server has answered about the recipient,
+/// the sender or the message.
+fn node_fault(verdict: &Verdict, facts: &Facts<'_>) -> Option<NodeFault> {
+    let Verdict { outcome: Outcome { reply, status, .. }, reading, .. } = verdict;
+    if reply.is_empty() {
+        return Some(NodeFault::NoReply);
+    }
+    let has_seen_mail = facts.transaction.is_some();
+    if has_seen_mail && (reading.is_narrow() || actions(verdict, facts).bounce_rcpt) {
+        return None;
+    }
+    let is_general = matches!(
+        reading.cause,
+        Cause::Unknown | Cause::Policy | Cause::Tls | Cause::Blocked | Cause::ReverseDns
+    );
+    // RFC 3463: addresses, mailboxes, content, the size, and the number of recipients.
+    let names_mail = matches!(status, Status(_, 1 | 2 | 6, _) | Status(_, 3, 4) | Status(_, 5, 3))
+        || reply.contains('@');
+    let rejects_content = verdict.phase == Phase::End && verdict.is_permanent;
+    let greylisting = verdict.greylisting();
+    let fault = if reading.throttling().is_some() || greylisting == Greylisting::Stated {
+        NodeFault::Throttling
+    } else if reading.scope == Some(Scope::SourceAddress) || verdict.is_by_customer {
+        NodeFault::Block
+    } else if has_seen_mail && (!is_general || names_mail || rejects_content) {
+        return None;
+    } else if greylisting == Greylisting::Likely && !facts.is_retry {
+        NodeFault::Throttling
+    } else {
+        NodeFault::Refusal
+    };
+    Some(if verdict.throttle.is_some() { NodeFault::Throttling } else { fault })
+}
+
+/// Step 3: whether another host may succeed without duplicating the message (RFC 5321 5.1).
+fn may_fail_over(result: &RcptResult, verdict: &Verdict, defers: bool, of: Transaction) -> bool {
+    match result {
+        RcptResult::Broken(Failure::ServiceClosed { .. }) => !verdict.is_confined,
+        RcptResult::Broken(_) => !of.has_sent_dot,
+        RcptResult::Lacks(_) => true,
+        // If such a reply is deferred at all, then for a fault of the route.
+        RcptResult::Refused { .. } if verdict.is_permanent && !defers => true,
+        RcptResult::Refused { phase, .. } => {
+            // Another host may succeed in resolving the sender's domain.
+            let is_lookup = verdict.reading.cause == Cause::InvalidSender;
+            *phase == Phase::Mail && (is_lookup || !verdict.is_confined)
+        }
+        RcptResult::Accepted(_) => false,
+    }
+}
+
+/// The pattern's actions that apply. A message that has disabled one source address does not leave
+/// a second one too.
+fn actions(verdict: &Verdict, facts: &Facts<'_>) -> Actions {
+    let actions = verdict.actions();
+    let stays = facts.disabled_before.is_some() && actions.course == Some(QueueAction::SkipMx);
+    if stays { Actions { course: None, bounce_rcpt: false, ..actions } } else { actions }
+}
+
+/// Whether a 5xx reply is no reason to bounce, in a queue that does something about its cause.
+fn only_defers(verdict: &Verdict, facts: &Facts<'_>) -> bool {
+    let passes = verdict.reading.is_temporary || verdict.is_by_customer;
+    match verdict.actions().course {
+        Some(QueueAction::DeferQueue) => true,
+        Some(QueueAction::SkipMx) if facts.disabled_before.is_some() => true,
+        Some(QueueAction::SkipMx | QueueAction::BounceQueue) | None => {
+            passes && facts.config.defers_temporary_refusals(facts.settings)
+        }
+    }
+}
+
+/// Step 4, for a recipient.
+fn overrule(
+    verdict: &mut Verdict,
+    result: &RcptResult,
+    defers: bool,
+    (facts, transaction): (&Facts<'_>, Transaction),
+) {
+    let Actions { course, bounce_rcpt, .. } = actions(verdict, facts);
+    let fault = match result {
+        RcptResult::Broken(Failure::Closed { phase, .. }) if transaction.is_interrupted => {
+            // Status 4.4.2 would make the next attempt avoid the host.
+            verdict.outcome.status = Status(4, 4, 0);
+            let is_sent = *phase == Phase::End;
+            verdict.effect = if is_sent { Effect::Interrupted } else { Effect::NextTransaction };
+            return;
+        }
+        _ if course == Some(QueueAction::SkipMx) => return verdict.effect = Effect::NextHost,
+        RcptResult::Refused { answer, .. }
+        | RcptResult::Broken(Failure::ServiceClosed { answer, .. })
+            if course == Some(QueueAction::BounceQueue) =>
+        {
+            return verdict.by_pattern(Class::Bounced, answer, "queue bounced", facts.list());
+        }
+        RcptResult::Refused { phase: Phase::Rcpt, answer }
+            if bounce_rcpt && answer.is_transient() =>
+        {
+            return verdict.by_pattern(Class::Bounced, answer, "bounced", facts.list());
+        }
+        RcptResult::Refused { phase, answer } => {
+            route_fault::find(transaction.route, *phase, answer, verdict.reading.cause)
+        }
+        RcptResult::Lacks(MissingCapability::SmtpUtf8) => {
+            transaction.skips_ehlo.then_some(Reason::NeedsEhlo)
+        }
+        RcptResult::Accepted(_) | RcptResult::Lacks(_) | RcptResult::Broken(_) => None,
+    };
+    let disabled = facts.disabled_before.map(Reason::HasDisabled);
+    let usual = if verdict.reading.is_temporary { Reason::Temporary } else { Reason::MayPass };
+    match (fault, disabled) {
+        (Some(fault), _) => verdict.defer(fault),
+        _ if defers => verdict.defer(disabled.unwrap_or(usual)),
+        (None, Some(disabled)) if !verdict.is_permanent => verdict.explain(disabled),
+        (None, _) => {}
+    }
+}
+
+impl Facts<'_> {
+    /// The name of the queue's `smtp-pattern-list`.
+    fn list(&self) -> &str {
+        self.config.patterns_of(self.settings).map_or("", |list| list.name())
+    }
+}
+
+impl Pattern {
+    pub(crate) fn of(found: Match<'_>) -> Box<Self> {
+        let Match { rule, yields_to_narrow_shaping, .. } = found;
+        Box::new(Self { actions: rule.actions, text: found.to_string(), yields_to_narrow_shaping })
+    }
+}
+
+impl NodeFault {
+    /// Whether the mail may change its address. `is_enabled` is `retry-from-other-node`.
+    pub(crate) const fn allows_other_node(self, is_enabled: bool) -> bool {
+        match self {
+            Self::NoReply => true,
+            Self::Refusal | Self::Block => is_enabled,
+            Self::Throttling => false,
+        }
+    }
+}
+
+/// The verdict for an outcome that Convoy has decided without an attempt.
+impl From<Outcome> for Verdict {
+    fn from(outcome: Outcome) -> Self {
+        let fault = if outcome.reply.is_empty() { NodeFault::NoReply } else { NodeFault::Refusal };
+        Self {
+            outcome,
+            reason: None,
+            effect: Effect::NoAttempt,
+            phase: Phase::Idle,
+            reading: Reading::default(),
+            is_by_customer: false,
+            pattern: None,
+            throttle: None,
+            is_confined: false,
+            is_excess: false,
+            is_permanent: false,
+            node_fault: Some(fault),
+            may_fail_over: false,
+            due: None,
+        }
+    }
+}
+
+impl Verdict {
+    /// A verdict without an attempt or a reply.
+    pub(crate) fn local(class: Class, status: Status, text: impl Into<String>) -> Self {
+        classify::local_outcome(class, status, text).into()
+    }
+
+    /// The verdict for an outcome that no session has just got, such as a stored one. The queue
+    /// does not store readings, so the reply is looked up.
+    pub(crate) fn recalled(config: &Config, outcome: Outcome, echoes: &Echoes) -> Self {
+        Self { reading: config.read_reply(&outcome.reply, echoes), ..outcome.into() }
+    }
+
+    pub(crate) fn attempted(self) -> Self {
+        Self { effect: Effect::Attempt, ..self }
+    }
+
+    pub(crate) fn because(self, reason: impl Into<Option<Reason>>) -> Self {
+        Self { reason: reason.into(), ..self }
+    }
+
+    /// The reply, or else Convoy's own sentence.
+    pub(crate) fn text(&self) -> &str {
+        if self.outcome.reply.is_empty() { &self.outcome.reason } else { &self.outcome.reply }
+    }
+
+    /// The reading, if there is a negative reply.
+    pub(crate) fn of_reply(&self) -> Option<Reading> {
+        let Outcome { class, reply, .. } = &self.outcome;
+        (*class != Class::Delivered && !reply.is_empty()).then_some(self.reading)
+    }
+
+    pub(crate) fn actions(&self) -> Actions {
+        self.pattern.as_ref().map(|pattern| pattern.actions).unwrap_or_default()
+    }
+
+    /// What the server knew of the message when it replied.
+    pub(crate) const fn stage(&self) -> Stage {
+        classify::stage(self.phase)
+    }
+
+    pub(crate) const fn is_recorded(&self) -> bool {
+        matches!(self.effect, Effect::Attempt | Effect::NoAttempt | Effect::Interrupted)
+    }
+
+    /// Whether the deferral waits for the answer of the next host, if there is one.
+    pub(crate) fn tries_next_host(&self) -> bool {
+        self.may_fail_over && self.is_recorded() && self.outcome.class == Class::Deferred
+    }
+
+    pub(crate) fn greylisting(&self) -> Greylisting {
+        let Outcome { reply, status, .. } = &self.outcome;
+        let has_usual_code = reply.starts_with("450") || reply.starts_with("451");
+        match self.reading.cause {
+            Cause::Greylisting => Greylisting::Stated,
+            Cause::MailboxFull if !matches!(self.phase, Phase::Greeting | Phase::Hello) => {
+                Greylisting::No
+            }
+            _ if !has_usual_code => Greylisting::No,
+            _ if matches!(status.1, 3..=5) => Greylisting::Possible,
+            _ => Greylisting::Likely,
+        }
+    }
+
+    /// Whether the reply is a 421, or a 4xx reply to MAIL, that does not say whose mail it means.
+    pub(crate) fn is_unexplained_deferral(&self) -> bool {
+        let reply = &self.outcome.reply;
+        (reply.starts_with("421") || (self.phase == Phase::Mail && reply.starts_with('4')))
+            && matches!(self.reading.cause, Cause::Unknown | Cause::Rate)
+            && self.reading.scope.is_none()
+            && !self.is_confined
+    }
+
+    /// Whether the server has closed the connection without a greeting.
+    pub(crate) fn is_dropped_greeting(&self) -> bool {
+        let Outcome { reply, status, .. } = &self.outcome;
+        self.phase == Phase::Greeting && reply.is_empty() && *status == Status(4, 4, 2)
+    }
+
+    /// Turns a bounce into a deferral. Nothing else does that for a recipient.
+    pub(crate) fn defer(&mut self, reason: Reason) {
+        self.outcome.status = match self.outcome.status {
+            // A fault of the receiving mail system (RFC 3463 3.4).
+            _ if reason.is_wave() => Status(4, 3, 0),
+            _ if reason == Reason::UnknownSenderRefusal => Status(4, 0, 0),
+            // A status about the mailbox, such as the one assumed for a bare 553, would mislead.
+            Status(_, 0, 0) | Status(_, 1, 1) => Status(4, 7, 0),
+            Status(_, subject, detail) => Status(4, subject, detail),
+        };
+        self.outcome.class = Class::Deferred;
+        self.explain(reason);
+    }
+
+    pub(crate) fn explain(&mut self, reason: Reason) {
+        (self.reason, self.outcome.reason) = (Some(reason), reason.to_string());
+    }
+
+    /// Makes the failure of a connection or a route temporary.
+    pub(crate) const fn keep_waiting(&mut self) {
+        (self.outcome.class, self.outcome.status.0) = (Class::Deferred, 4);
+    }
+
+    /// Gives the `answer` the class that a pattern of `list` asks for. `what` names the action.
+    pub(crate) fn by_pattern(
+        &mut self,
+        class: Class,
+        answer: &RemoteReply,
+        what: &str,
+        list: &str,
+    ) {
+        let bounces_queue = self.actions().course == Some(QueueAction::BounceQueue);
+        self.reason = Some(if bounces_queue { Reason::QueueBounced } else { Reason::Pattern });
+        self.outcome = Outcome {
+            reason: format!("{what} {} {list}", Reason::Pattern),
+            mta: std::mem::take(&mut self.outcome.mta),
+            ..classify::from_reply(class, answer)
+        };
+    }
+
+    /// Leaves the recipient to the next connection, unless a pattern has bounced it.
+    pub(crate) const fn leave_due(&mut self) {
+        if !matches!(self.reason, Some(Reason::Pattern | Reason::QueueBounced)) {
+            (self.effect, self.node_fault) = (Effect::NextConnection, None);
+        }
+    }
+
+    /// Takes note that the same message has got this reply on an earlier connection too.
+    pub(crate) const fn confine(&mut self) {
+        (self.is_confined, self.may_fail_over) = (true, false);
+    }
+
+    /// Takes note that a series of such results is throttling.
+    pub(crate) fn count_as_throttling(&mut self) {
+        self.throttle = Some(Throttle::Rate(None));
+        if self.of_reply().is_some() {
+            self.node_fault = self.node_fault.map(|_| NodeFault::Throttling);
+        }
+    }
+
+    /// The bounce of a message that has reached `bounce-after`. It keeps the last result and its
+    /// 4.x.x status, which says that later mail to the recipient may succeed (RFC 3463 2);
+    /// list-cleaning software relies on that.
+    pub(crate) fn expired(mut self) -> Self {
+        if self.text().is_empty() {
+            self.outcome =
+                classify::local_outcome(Class::Bounced, Status(4, 4, 7), "message expired");
+        }
+        (self.outcome.class, self.outcome.status.0) = (Class::Bounced, 4);
+        self
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;
