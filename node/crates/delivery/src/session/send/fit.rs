@@ -67,13 +67,14 @@ pub(crate) fn unmet_preference(
     let was_dropped = *status == Status(4, 4, 2) && reply.is_empty() && *mta == link.mta;
     let avoided = (was_dropped && link.scope.has_other_hosts).then_some(link.host);
     let sources = plan::sources(&session.config, &session.queue.vmta).unwrap_or_default();
+    let failed_on = other_node::failed_on(session, loaded)
+        .filter(|failed| other_node::has_other_address(session, *failed));
+    // A message that is due at another node does not return to the address that has failed.
     let source = greylisting::source_of(&session.config, sources, &loaded.stored, waiting)
+        .filter(|source| failed_on.is_none_or(|failed| failed.source != Some(*source)))
         .filter(|source| link.source != Some(*source) && source_ip::is_usable(session, *source));
-    let is_here = |failed: &NodePath| {
-        link.scope.node_path.is_some_and(|it| it.node == failed.node)
-            && other_node::has_other_address(session, *failed)
-    };
-    let failed_on = other_node::failed_on(session, loaded).filter(is_here);
+    let is_here = |failed: &NodePath| link.scope.node_path.is_some_and(|it| it.node == failed.node);
+    let failed_on = failed_on.filter(is_here);
     let preference = Preference { source, avoided, max_recipients: None, failed_on };
     (preference != Preference::default()).then_some(preference)
 }

@@ -189,6 +189,26 @@ async fn mail_keeps_to_its_source_addresses_and_expires_only_after_two_nodes_hav
 }
 
 #[actix_rt::test]
+async fn a_retry_that_is_due_at_another_node_does_not_keep_its_address_for_greylisting() {
+    const TEXT: &str = "<virtual-mta v>\nsmtp-source-host 127.0.0.2 a.example\n\
+        smtp-source-host 127.0.0.3 b.example\n</virtual-mta>\n\
+        <domain *>\nretry-after 1s\nretry-recipients-after 1s\nmax-msg-per-connection 1\n</domain>\n";
+    let here = Behaviour { final_answer: "451 4.3.0 error", ..Behaviour::default() };
+    let site = Site::start(&format!("{ENABLED}{TEXT}"), here, Behaviour::default()).await;
+    site.harness.cluster.put(2, &[1]);
+    site.harness.cluster.put(3, &[3]);
+    // The addresses take turns, so one of the two messages begins on this node.
+    for _ in 0..2 {
+        site.harness.queue.submit(message());
+        site.harness.queue.until_empty().await;
+    }
+    let deferrals = |state: &testing::State| {
+        kinds(state).iter().filter(|it| **it == RecordType::Transient).count()
+    };
+    assert_eq!(site.harness.queue.inspect(deferrals), 1);
+}
+
+#[actix_rt::test]
 async fn a_block_at_any_stage_defers_mail_whose_only_address_floats() {
     const SOURCE: &str = "<virtual-mta v>\nsmtp-source-host 127.0.0.2 a.example\n</virtual-mta>\n";
     for command in ["MAIL", "RCPT", "DATA", "."] {
