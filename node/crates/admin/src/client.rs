@@ -7,8 +7,8 @@ use convoy_base::id::{Peer, Role};
 use tonic::{Extensions, Request, Response, Status};
 
 use crate::calls::{Call, Cost, Services};
-pub use crate::rpc::caller::Accepted;
-use crate::rpc::caller::FromTenant;
+pub use crate::rpc::caller::{Accepted, key_author};
+use crate::rpc::caller::{FromKey, FromTenant};
 use crate::rpc::gate;
 use crate::rpc::redaction::SeesRecipients;
 
@@ -19,6 +19,7 @@ pub struct Client {
     name: String,
     role: Role,
     sees_recipients: bool,
+    key: Option<FromKey>,
     tenant: Option<String>,
     accepted: Option<Accepted>,
 }
@@ -27,7 +28,14 @@ impl Client {
     /// Creates the client of the caller `name`, who has `role`.
     #[must_use]
     pub const fn new(services: Arc<Services>, name: String, role: Role) -> Self {
-        Self { services, name, role, sees_recipients: false, tenant: None, accepted: None }
+        let (key, tenant, accepted) = (None, None, None);
+        Self { services, name, role, sees_recipients: false, key, tenant, accepted }
+    }
+
+    /// Names the caller's API key, if it has one.
+    #[must_use]
+    pub fn with_key(self, key: Option<String>) -> Self {
+        Self { key: key.map(FromKey), ..self }
     }
 
     /// Names the caller's tenant, if it has one. Its state, quotas and options then apply.
@@ -82,6 +90,9 @@ impl Client {
         }
         let mut request = Request::new(message);
         request.extensions_mut().insert(Peer::Operator { name: self.name.clone(), role });
+        if let Some(key) = &self.key {
+            request.extensions_mut().insert(key.clone());
+        }
         if let Some(tenant) = &self.tenant {
             request.extensions_mut().insert(FromTenant(tenant.clone()));
         }

@@ -20,9 +20,7 @@ mod supervisor;
 use std::sync::Arc;
 
 use convoy_base::clock::{Timestamp, monotonic};
-use convoy_base::id::Peer;
 use convoy_schema::objects::{ApiKey, DeleteReply, KeyScope, ListRequest};
-use convoy_schema::text_codec::API_KEY;
 use convoy_schema::webhooks::{
     CreateWebhookRequest, RetryWebhookReply, StoredWebhook, TestWebhookReply, UpdateWebhookRequest,
     Webhook, WebhookPage, WebhookReply, WebhookRequest, WebhookStatus,
@@ -80,11 +78,8 @@ impl Service {
 
     /// Whether the caller is an API key with the scope `webhooks`, which customers get.
     fn is_self_service<T>(&self, request: &Request<T>) -> bool {
-        let Some(Peer::Operator { name, .. }) = request.extensions().get::<Peer>() else {
-            return false;
-        };
-        let key = name.strip_prefix(API_KEY);
-        let key = key.and_then(|name| directory(&self.ports).get::<ApiKey>(name));
+        let key = request.extensions().get::<caller::FromKey>();
+        let key = key.and_then(|key| directory(&self.ports).get::<ApiKey>(&key.0));
         key.is_some_and(|key| KeyScope::Webhooks.is_held_by(&key.value))
     }
 

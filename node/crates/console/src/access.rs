@@ -7,10 +7,10 @@
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::hmac;
 use convoy_admin::access::role_of_key;
+use convoy_admin::client::key_author;
 use convoy_admin::web::{ConsoleConnection, ProxyUser};
 use convoy_base::clock::Timestamp;
 use convoy_base::id::Role;
-use convoy_schema::text_codec::API_KEY;
 use convoy_state::meta::directory::Directory;
 use data_encoding::HEXLOWER;
 use hyper::HeaderMap;
@@ -36,6 +36,8 @@ pub(crate) struct Visitor {
     pub(crate) role: Role,
     /// The id of the session, if the visitor has logged in with a key.
     pub(crate) session: Option<String>,
+    /// The name of that key.
+    pub(crate) key: Option<String>,
     /// Whether a proxy has authenticated the visitor.
     pub(crate) is_of_proxy: bool,
     pub(crate) csrf_token: CsrfToken,
@@ -68,7 +70,7 @@ impl Access {
     /// The visitor that a proxy has authenticated.
     pub(crate) fn by_proxy(&self, user: &ProxyUser) -> Visitor {
         let (name, csrf_token) = (user.author.clone(), self.token_for(&user.author));
-        Visitor { name, role: user.role, session: None, is_of_proxy: true, csrf_token }
+        Visitor { name, role: user.role, session: None, key: None, is_of_proxy: true, csrf_token }
     }
 
     fn by_session(&self, id: &str, idle: Idle) -> Option<Visitor> {
@@ -79,9 +81,10 @@ impl Access {
             return None;
         };
         Some(Visitor {
-            name: format!("{API_KEY}{}", key.value.name),
+            name: key_author(&key.value.name),
             role: role_of_key(&key.value)?,
             session: Some(id.to_owned()),
+            key: Some(key.value.name.clone()),
             is_of_proxy: false,
             csrf_token: self.token_for(&format!("session {id}")),
         })
@@ -96,6 +99,7 @@ impl Access {
             name,
             role,
             session: None,
+            key: None,
             is_of_proxy: false,
             csrf_token: self.token_for(&holder),
         })

@@ -42,6 +42,7 @@ impl Context {
         let services = Arc::clone(&self.shared.services);
         let is_by_address = self.visitor.session.is_none() && !self.visitor.is_of_proxy;
         let client = Client::new(services, self.visitor.name.clone(), self.visitor.role)
+            .with_key(self.visitor.key.clone())
             .seeing_recipients(is_by_address);
         let reply = timeout(limit, Box::pin(client.call(call, message))).await;
         let reply = reply.unwrap_or_else(|_| Err(timed_out(limit)));

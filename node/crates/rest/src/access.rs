@@ -15,7 +15,6 @@ use convoy_admin::web::{Client, ProxyUser, Refused};
 use convoy_base::clock::Timestamp;
 use convoy_base::id::Role;
 use convoy_schema::objects::{ApiKey, KeyScope, Tenant};
-use convoy_schema::text_codec::API_KEY;
 use convoy_state::meta::directory::{Directory, LapsedKey};
 
 use crate::error::{ErrorCode, Result};
@@ -136,7 +135,7 @@ impl Key {
     }
 
     fn author(&self) -> String {
-        format!("{API_KEY}{}", self.key.name)
+        client::key_author(&self.key.name)
     }
 
     /// Checks that the key may make a call.
@@ -150,7 +149,8 @@ impl Key {
             let text = format!("this needs an API key with the scope {}", needed.scopes());
             ErrorCode::PermissionDenied.because(text)
         })?;
-        Ok(Grant { name: self.author(), role, has_scope, tenant, created_ms: self.created_ms })
+        let (name, key) = (self.author(), Some(key.name.clone()));
+        Ok(Grant { name, key, role, has_scope, tenant, created_ms: self.created_ms })
     }
 }
 
@@ -197,6 +197,7 @@ impl Identity {
             }
             Self::User(ProxyUser { author, role }) => Ok(Grant {
                 name: author.clone(),
+                key: None,
                 role: *role,
                 has_scope: false,
                 tenant: None,
@@ -210,6 +211,7 @@ impl Identity {
 #[derive(Clone, Debug)]
 pub(crate) struct Grant {
     pub(crate) name: String,
+    key: Option<String>,
     role: Role,
     /// Whether the key has the route's [`TenantScope`].
     has_scope: bool,
@@ -231,9 +233,9 @@ pub(crate) struct Caller {
 
 impl Caller {
     pub(crate) fn new(grant: Grant, services: Arc<Services>) -> Self {
-        let Grant { name, role, has_scope, tenant, created_ms } = grant;
+        let Grant { name, key, role, has_scope, tenant, created_ms } = grant;
         let client = client::Client::new(services, name.clone(), role).seeing_recipients(has_scope);
-        Self { client: client.of_tenant(tenant.as_deref()), name, tenant, created_ms }
+        Self { client: client.with_key(key).of_tenant(tenant.as_deref()), name, tenant, created_ms }
     }
 
     /// See [`client::Client::noting`].

@@ -16,8 +16,6 @@ pub const UNSIGNED: &str = "not sent without a DKIM signature";
 pub const WHILE_CONNECTING: &str = " while connecting to ";
 /// Begins the error for an unusable source address.
 pub const NO_SOURCE: &str = "cannot send from";
-/// Precedes the key's name in the name of a caller with an API key.
-pub const API_KEY: &str = "API key ";
 /// Follows what is paused in `ListRow::next`.
 pub const RESUMED: &str = "is resumed";
 /// Ends the statement in `ListRow::next` for a deferred recipient.

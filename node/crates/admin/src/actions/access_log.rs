@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use convoy_base::clock::monotonic;
 use convoy_schema::objects::{Action as Row, ApiKey, LogKind};
-use convoy_schema::text_codec::API_KEY;
 use convoy_state::api::{ListsUnreadable, Meta};
 use convoy_state::format::Feature;
 use convoy_state::meta::suppression::{hashed, normalise};
@@ -42,7 +41,7 @@ pub fn record_refusal(ports: &Arc<Ports>, author: &str, request: &str) {
 
 /// Records that `key` may not make `request`. Must be called within the runtime.
 pub fn record_key_refusal(ports: &Arc<Ports>, key: &ApiKey, request: &str) {
-    record(ports, &key.tenant, &format!("{API_KEY}{}", key.name), request, "refused");
+    record(ports, &key.tenant, &caller::key_author(&key.name), request, "refused");
 }
 
 /// Records a request of `author`, which is a key of `tenant` unless that is empty.

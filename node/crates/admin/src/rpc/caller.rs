@@ -15,6 +15,16 @@ const USERS: &str = "/etc/passwd";
 #[derive(Clone, Debug, Default)]
 pub struct Accepted(pub Arc<AtomicBool>);
 
+/// The extension of a request that an API key has made. It holds the key's name.
+#[derive(Clone)]
+pub(crate) struct FromKey(pub(crate) String);
+
+/// The name of a caller with the API key `name`, for the logs.
+#[must_use]
+pub fn key_author(name: &str) -> String {
+    format!("API key {name}")
+}
+
 /// The caller's name, from its certificate or from the local user at the other end of the Unix
 /// socket.
 pub(crate) async fn name<T>(request: &Request<T>) -> String {
