@@ -3,6 +3,7 @@
 //! accounting group.
 
 use std::collections::BTreeMap;
+use std::error::Error as _;
 use std::time::Duration;
 
 use convoy_base::id::{GroupId, NodeId};
@@ -12,7 +13,7 @@ use convoy_state::format::Feature;
 use convoy_state::model::{OutboxPosition, RaftGroupStatus};
 use convoy_state::partition::audit::{AuditTotals, PartitionAudit, TenantAudit};
 use data_encoding::HEXLOWER;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::reports::{self, NodeReports};
 use crate::ports::Ports;
@@ -28,7 +29,6 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
 const INDEX_LEADS: [u64; 4] = [16, 128, 1024, 16_384];
 /// The time for an election to finish before a partition is audited again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-const NO_LEADER: &str = "it has no leader: the result may be out of date";
 
 /// Audits all partitions. If the request names a partition and log index in `point`, audits only
 /// this node's replica of that partition.
@@ -50,13 +50,14 @@ pub(crate) async fn audit(
     let mut marks = read_marks(marks(ports));
     let mut tenants = BTreeMap::new();
     for (group, replicas) in partitions(&views) {
-        let mut results = compare(ports, &request, group, &replicas, &mut marks).await;
-        if may_have_changed_leader(&results, reply.missing.is_empty()) {
+        let (mut leader, mut results) = ask(ports, &request, group, &replicas, &mut marks).await;
+        if may_have_changed_leader(leader, &results, reply.missing.is_empty()) {
             tokio::time::sleep(RETRY_PAUSE).await;
             let views = reports::collect_reports(ports, scope).await.views;
             let replicas = partitions(&views).remove(&group).unwrap_or(replicas);
-            results = compare(ports, &request, group, &replicas, &mut marks).await;
+            (leader, results) = ask(ports, &request, group, &replicas, &mut marks).await;
         }
+        let mut results = merge_results(group, leader, results);
         add_tenants(&mut tenants, std::mem::take(&mut results.tenants));
         reply.partitions.push(results);
     }
@@ -67,13 +68,19 @@ pub(crate) async fn audit(
     Ok(reply)
 }
 
-/// Whether a change of leader can explain a partition's findings. While nodes are missing, the lack
+/// Whether a change of leader can explain a partition's results. While nodes are missing, the lack
 /// of a leader may last, and repeating the audit of every partition would only delay the reply.
-fn may_have_changed_leader(partition: &proto::AuditedPartition, all_responded: bool) -> bool {
-    let not_reached = AuditError::NotReached.to_string();
-    let is_explained =
-        |text: &String| text.ends_with(&not_reached) || (all_responded && text == NO_LEADER);
-    partition.findings.iter().any(is_explained)
+fn may_have_changed_leader(
+    leader: Option<NodeId>,
+    results: &ReplicaResults,
+    all_responded: bool,
+) -> bool {
+    // A failure of the connection has the same code, and a source.
+    let is_not_reached = |it: &Status| it.code() == Code::Unavailable && it.source().is_none();
+    results.iter().any(|(_, one)| match one {
+        Ok(_) => leader.is_none() && all_responded,
+        Err(status) => is_not_reached(status),
+    })
 }
 
 /// Adds the tenants' figures of one partition to their sums.
@@ -108,14 +115,14 @@ fn partitions(views: &reports::Views) -> BTreeMap<GroupId, BTreeMap<NodeId, Raft
     partitions
 }
 
-/// Audits one partition on all its replicas and compares the results.
-async fn compare(
+/// Audits one partition on all its replicas. Also returns its leader.
+async fn ask(
     ports: &Ports,
     request: &proto::AuditRequest,
     group: GroupId,
     replicas: &BTreeMap<NodeId, RaftGroupStatus>,
     marks: &mut BTreeMap<GroupId, OutboxPosition>,
-) -> proto::AuditedPartition {
+) -> (Option<NodeId>, ReplicaResults) {
     let leads = replicas.iter().filter(|(node, one)| one.leader == Some(**node));
     let leader = leads.max_by_key(|(_, one)| one.term);
     let leader = leader.map(|(node, _)| *node);
@@ -127,8 +134,7 @@ async fn compare(
         // Without a leader the log does not advance, so each replica is read at its current index.
         let index = (!alone && leader.is_some()).then_some(last + ahead);
         results = ask_replicas(ports, request, group, index, replicas).await;
-        let missed = results.iter().any(|(_, one)| matches!(one, Err(text) if text == TOO_LATE));
-        if !missed {
+        if !results.iter().any(|(_, one)| matches!(one, Err(it) if it.code() == Code::Aborted)) {
             break;
         }
         last = results
@@ -142,7 +148,7 @@ async fn compare(
             *known = at.max(*known);
         }
     }
-    merge_results(group, leader, results)
+    (leader, results)
 }
 
 /// The highest log index of a partition that this node knows of. `replicas` was collected before
@@ -157,9 +163,7 @@ fn last_index(
     replicas.values().map(|one| one.last).chain(own).max().unwrap_or(0)
 }
 
-const TOO_LATE: &str = "the replica has already applied later entries";
-
-type ReplicaResults = Vec<(NodeId, Result<proto::AuditReply, String>)>;
+type ReplicaResults = Vec<(NodeId, Result<proto::AuditReply, Status>)>;
 
 async fn ask_replicas(
     ports: &Ports,
@@ -175,7 +179,7 @@ async fn ask_replicas(
         ports,
         deadline,
         |node| replicas.contains_key(&node),
-        |mut peer| async move { Ok(peer.audit(passed).await?.into_inner()) },
+        |mut peer| async move { Ok(peer.audit(passed).await.map(|it| it.into_inner())) },
     );
     let own = async {
         if !replicas.contains_key(&ports.cluster.me()) {
@@ -183,14 +187,10 @@ async fn ask_replicas(
         }
         Some(audit_local(ports, request, group, index).await)
     };
-    let (own, (others, missing)) = tokio::join!(own, others);
-    let mut results: ReplicaResults =
-        others.into_iter().map(|(node, reply)| (node, Ok(reply))).collect();
-    results.extend(missing.into_iter().map(|gone| (NodeId(gone.node), Err(gone.reason))));
-    if let Some(own) = own {
-        let own = own.map(|one| with_marks(ports, one));
-        results.push((ports.cluster.me(), own.map_err(|status| status.message().to_owned())));
-    }
+    let (own, (mut results, missing)) = tokio::join!(own, others);
+    results
+        .extend(missing.into_iter().map(|it| (NodeId(it.node), Err(Status::unknown(it.reason)))));
+    results.extend(own.map(|own| (ports.cluster.me(), own.map(|one| with_marks(ports, one)))));
     results.sort_by_key(|(node, _)| *node);
     results
 }
@@ -208,7 +208,9 @@ fn merge_results(
         match one.map(|reply| reply.partitions.into_iter().next()) {
             Ok(Some(one)) => audited.push((node, one)),
             Ok(None) => failed.push(format!("{node} returned no result")),
-            Err(reason) => failed.push(format!("{node} could not be audited: {reason}")),
+            Err(it) => {
+                failed.push(format!("{node} could not be audited: {}", fan_out::reason(&it)))
+            }
         }
     }
     let best = audited.iter().position(|(node, _)| Some(*node) == leader);
@@ -231,7 +233,7 @@ fn merge_results(
     let (node, mut sum) = audited.swap_remove(best);
     sum.led = leader == Some(node);
     if leader.is_none() {
-        sum.findings.push(NO_LEADER.to_owned());
+        sum.findings.push("it has no leader: the result may be out of date".to_owned());
     }
     sum.findings.append(&mut failed);
     for (other, one) in audited {
@@ -277,7 +279,9 @@ async fn audit_local(
             )],
             ..proto::AuditedPartition::default()
         }),
-        Err(AuditError::TooLate) => Err(Status::aborted(TOO_LATE)),
+        Err(AuditError::TooLate) => {
+            Err(Status::aborted("the replica has already applied later entries"))
+        }
         Err(error @ AuditError::NotReached) => Err(Status::unavailable(error.to_string())),
         Err(AuditError::Failed(text)) => Err(Status::internal(text)),
     }

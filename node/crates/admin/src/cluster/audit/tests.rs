@@ -4,7 +4,7 @@ use super::*;
 
 const GROUP: GroupId = GroupId(2);
 
-fn one(node: u64, applied: u64, checksum: &str) -> (NodeId, Result<proto::AuditReply, String>) {
+fn one(node: u64, applied: u64, checksum: &str) -> (NodeId, Result<proto::AuditReply, Status>) {
     let partition = proto::AuditedPartition {
         name: "p0".into(),
         node,
@@ -30,7 +30,7 @@ fn replicas_at_the_same_entry_must_have_the_same_state() {
 
 #[test]
 fn a_replica_that_cannot_be_audited_and_a_missing_leader_are_findings() {
-    let results = vec![one(1, 9, "aa"), (NodeId(2), Err("disk on fire".into()))];
+    let results = vec![one(1, 9, "aa"), (NodeId(2), Err(Status::internal("disk on fire")))];
     let sum = merge_results(GROUP, None, results);
     assert_eq!(
         sum.findings,
@@ -42,6 +42,24 @@ fn a_replica_that_cannot_be_audited_and_a_missing_leader_are_findings() {
     );
     let sum = merge_results(GROUP, None, Vec::new());
     assert!(sum.unfinished && !sum.findings.is_empty());
+}
+
+#[test]
+fn a_partition_is_audited_again_only_if_an_election_explains_the_result() {
+    let mut cut = Status::unavailable("connection refused");
+    cut.set_source(std::sync::Arc::new(std::fmt::Error));
+    for (leader, failure, all_responded, expected) in [
+        (Some(NodeId(1)), None, true, false),
+        (None, None, true, true),
+        (None, None, false, false),
+        (Some(NodeId(1)), Some(Status::unavailable("any words")), false, true),
+        (Some(NodeId(1)), Some(cut), false, false),
+        (Some(NodeId(1)), Some(Status::internal("disk on fire")), true, false),
+    ] {
+        let mut results = vec![one(1, 9, "aa")];
+        results.extend(failure.map(|status| (NodeId(2), Err(status))));
+        assert_eq!(may_have_changed_leader(leader, &results, all_responded), expected);
+    }
 }
 
 #[test]
