@@ -345,7 +345,13 @@ impl ProbeSession<'_> {
                 }
                 Event::TlsRefused(_) => self.decide(policy::Event::Refused, "").await?,
                 Event::StartTls => self.handshake().await?,
-                Event::Failed(failure) if self.assessment.is_broken_by(&failure, self.in_tls) => {
+                Event::Failed(failure)
+                    if self.assessment.is_broken_by(
+                        &failure,
+                        self.in_tls,
+                        self.driver.has_tls_error,
+                    ) =>
+                {
                     self.decide(policy::Event::HandshakeFailed, &failure.to_string()).await?
                 }
                 Event::Failed(failure) => {

@@ -166,7 +166,7 @@ pub fn describe_io_error(error: &io::Error) -> String {
 }
 
 /// The rustls error inside an I/O error, if there is one.
-fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
+pub(crate) fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
     error.get_ref()?.downcast_ref()
 }
 

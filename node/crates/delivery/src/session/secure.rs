@@ -110,9 +110,11 @@ impl HostAttempt<'_> {
                 // asked to quit.
                 Event::Finishing | Event::Done(_) | Event::Next | Event::Closed => {
                     let failure = Failure::TimedOut(Phase::Idle);
-                    return Err(
-                        self.failed(&failure, replies::of_failure(self.session, &mta, &failure))
-                    );
+                    return Err(self.failed(
+                        driver,
+                        &failure,
+                        replies::of_failure(self.session, &mta, &failure),
+                    ));
                 }
             }
         }
@@ -133,7 +135,7 @@ impl HostAttempt<'_> {
         }
         let of_login = self.login_failed(driver.client.auth_report(), failure).await;
         let retry = of_login.or_else(|| self.helo_fallback(failure));
-        retry.unwrap_or_else(|| self.failed(failure, verdict))
+        retry.unwrap_or_else(|| self.failed(driver, failure, verdict))
     }
 
     /// Asks for a new connection with HELO if EHLO failed and neither TLS nor AUTH is required.
@@ -382,8 +384,8 @@ impl HostAttempt<'_> {
     }
 
     /// The error for a failure of the SMTP session, which may be one of TLS or of a proxy.
-    fn failed(&mut self, failure: &Failure, verdict: Verdict) -> AttemptError {
-        if self.tls_policy.is_broken_by(failure, self.path.tls.is_some()) {
+    fn failed(&mut self, driver: &Driver, failure: &Failure, verdict: Verdict) -> AttemptError {
+        if self.tls_policy.is_broken_by(failure, self.path.tls.is_some(), driver.has_tls_error) {
             // The handshake seemed to succeed but did not, so discard its results.
             self.success = None;
             (self.path.tls, self.path.verdict, self.path.group) = (None, "", "");

@@ -21,7 +21,7 @@ use super::write_buffer::{SLICES_MAX, TLS_BUFFER_BYTES, WriteBuffer};
 use crate::backoff::reply_matcher::ReplyMatcher;
 use crate::observe::trace::Transcript;
 use crate::outcome::queue_failure::QueueFailure;
-use crate::route::connection::describe_io_error;
+use crate::route::connection::{describe_io_error, tls_error};
 use crate::route::egress::{self, Io};
 use crate::shaping::meter::Meter;
 
@@ -218,6 +218,8 @@ pub(crate) struct Driver {
     /// The error of a failed write. Reading continues, since the server's reply may explain the
     /// failure.
     cannot_write: Option<String>,
+    /// Whether a TLS alert or another error of TLS has ended the connection.
+    pub(crate) has_tls_error: bool,
     /// For an interruptible stream, whether our side has failed.
     cut: Option<Arc<AtomicBool>>,
     /// Matches the server's replies against the queue's patterns.
@@ -241,6 +243,7 @@ impl Driver {
             unsent: WriteBuffer::default(),
             unflushed: false,
             cannot_write: None,
+            has_tls_error: false,
             cut: wire.cut(),
             stream: Stream::Plain(wire),
             matcher: None,
@@ -418,6 +421,7 @@ impl Driver {
                 return Poll::Ready(Progress::Closed(String::new()));
             }
             Poll::Ready(Err(error)) => {
+                self.has_tls_error = tls_error(&error).is_some();
                 return Poll::Ready(Progress::Closed(describe_io_error(&error)));
             }
             Poll::Pending => {}

@@ -45,10 +45,15 @@ impl HostTlsPolicy {
     /// Whether a failure of the SMTP session is a failure of TLS. In TLS 1.3, a server rejects a
     /// client certificate after the client has finished the handshake, so with implicit TLS its
     /// alert arrives in place of the greeting.
-    pub(crate) fn is_broken_by(&self, failure: &Failure, in_tls: bool) -> bool {
+    pub(crate) fn is_broken_by(
+        &self,
+        failure: &Failure,
+        in_tls: bool,
+        has_tls_error: bool,
+    ) -> bool {
         match failure {
             _ if !self.is_implicit => classify::breaks_tls(failure, in_tls),
-            Failure::Closed { phase: Phase::Greeting, cause } => cause.contains("TLS"),
+            Failure::Closed { phase: Phase::Greeting, .. } => has_tls_error,
             _ => false,
         }
     }
