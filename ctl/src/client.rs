@@ -221,7 +221,7 @@ where
     // The connector yields the existing connection once. The endpoint's URL is never used.
     let mut stream = Some(TokioIo::new(stream));
     let connector = tower::service_fn(move |_| {
-        let stream = stream.take().ok_or_else(|| io::Error::other("the connection broke"));
+        let stream = stream.take().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected));
         std::future::ready(stream)
     });
     let channel = Endpoint::from_static("http://mtad")

@@ -1,5 +1,6 @@
 //! The error type of `mtactl`, and its mapping to exit codes.
 
+use std::error::Error as _;
 use std::fmt::Display;
 use std::io;
 use std::path::Path;
@@ -63,7 +64,11 @@ impl Error {
 /// uninformative.
 fn is_connection_lost(status: &Status) -> bool {
     let silent = status.code() == Code::Unavailable && status.message().is_empty();
-    silent || matches!(status.message(), "transport error" | "the connection broke")
+    let causes = std::iter::successors(status.source(), |&cause| cause.source());
+    let mut kinds = causes.filter_map(|cause| Some(cause.downcast_ref::<io::Error>()?.kind()));
+    silent
+        || status.message() == "transport error"
+        || kinds.any(|it| it == io::ErrorKind::NotConnected)
 }
 
 /// Whether the node does not know the call. Its cluster listener takes an unknown call for one of

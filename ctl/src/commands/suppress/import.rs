@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::entry::{counted, list_name, stored};
 use super::progress::{Progress, TERMINAL_INTERVAL};
 use super::reader::rows::Wanted;
-use super::reader::{DOMAIN_HINT, ListReader, Notes, Stops};
+use super::reader::{ListReader, Notes, Stops};
 use super::sorter::{RUN_BYTES, Sorter};
 use super::transfer::{Batch, Skipped, Upload};
 use crate::commands::CommandStatus;
@@ -192,7 +192,7 @@ async fn transfer(
 /// Also returns the lines with an address that was not read, such as in a comment or other column.
 pub(crate) fn all_addresses(input: impl Read, max: usize) -> io::Result<(Vec<String>, Skipped)> {
     let mut reader = ListReader::new(input, Suppression::default(), Wanted::All)?;
-    reader.unread = Some(Skipped::default());
+    (reader.unread, reader.domain_hint) = (Some(Skipped::default()), "");
     let mut addresses = Vec::new();
     while let Some((_, entry)) = reader.next()? {
         if addresses.len() == max {
@@ -203,7 +203,7 @@ pub(crate) fn all_addresses(input: impl Read, max: usize) -> io::Result<(Vec<Str
     let unread = reader.unread.take().unwrap_or_default();
     let notes = reader.into_notes();
     let fault = match notes.skipped.first.iter().chain(&notes.domains.first).next() {
-        Some((line, why)) => format!("line {line}: {}", plain(why.trim_end_matches(DOMAIN_HINT))),
+        Some((line, why)) => format!("line {line}: {}", plain(why)),
         None if addresses.is_empty() => "the list is empty".to_owned(),
         None if notes.lacks_pages => "the list ends before its last page".to_owned(),
         None => return Ok((addresses, unread)),

@@ -31,7 +31,6 @@ use super::transfer::Skipped;
 const MAX_TEXT_CHARS: usize = 1000;
 /// What word processors and keyboards put in place of an apostrophe.
 const APOSTROPHES: [char; 5] = ['\u{2019}', '\u{2018}', '\u{2bc}', '\u{b4}', '\u{2032}'];
-pub(super) const DOMAIN_HINT: &str = ": if the whole domain is meant, add --domains";
 const YES: [&str; 3] = ["yes", "true", "1"];
 
 enum Input<'a> {
@@ -70,6 +69,8 @@ pub(super) struct ListReader<'a> {
     causes: CauseColumns,
     /// Whether what could also be a broken address is read as a whole domain.
     pub(super) takes_domains: bool,
+    /// Follows the error for what could be a whole domain.
+    pub(super) domain_hint: &'static str,
     /// If set, collects the lines with an address that is not returned.
     pub(super) unread: Option<Skipped>,
     /// The values for which a line has no cell.
@@ -122,6 +123,7 @@ impl<'a> ListReader<'a> {
             rows,
             causes,
             takes_domains: false,
+            domain_hint: ": if the whole domain is meant, add --domains",
             unread: None,
             template,
             found,
@@ -211,7 +213,7 @@ impl<'a> ListReader<'a> {
         let domain = || cells.get(column).and_then(|cell| cells::domain(cell));
         let whole = || domain().filter(|_| self.takes_domains).map(|name| format!("*@{name}"));
         let invalid = || {
-            let hint = domain().map_or("", |_| DOMAIN_HINT);
+            let hint = domain().map_or("", |_| self.domain_hint);
             format!("no mail address in {}{hint}", quoted(record))
         };
         let Some(header) = &self.layout.header else {
@@ -253,7 +255,7 @@ impl<'a> ListReader<'a> {
         if self.takes_domains || is_export {
             return Ok(Suppression { reason, ..entry });
         }
-        Err(format!("{} may be one recipient's address{DOMAIN_HINT}", quoted(&entry.address)))
+        Err(format!("{} may be one recipient's address", quoted(&entry.address)) + self.domain_hint)
     }
 
     /// Builds the entry for a line under a header.

@@ -33,8 +33,6 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The recipients that one log entry releases.
 const RELEASE_BATCH: usize = 500;
-/// Ends the hold reason of a message of which only some recipients stay on hold.
-const PARTLY: &str = " (some recipients)";
 
 /// A message that is ready for this cluster. A message is stored with all recipients on hold or
 /// none, so those that are not to be held are released afterwards.
@@ -102,17 +100,21 @@ fn adapt(
             None => release.push(number),
         }
     }
-    envelope.is_imported = true;
+    let was_imported = std::mem::replace(&mut envelope.is_imported, true);
     let earlier = envelope.hold_reason.take();
     if release.len() == mail.held.len() {
         release.clear();
     } else {
-        let reason = match lacking.first() {
-            Some(what) if !mail.held.contains(&true) => format!("imported without its {what}"),
-            _ => earlier.unwrap_or_else(|| "held when it was imported".to_owned()),
-        };
-        let scope = if release.is_empty() { "" } else { PARTLY };
-        envelope.hold_reason = Some(format!("{}{scope}", reason.trim_end_matches(PARTLY)));
+        let scope = if release.is_empty() { "" } else { " (some recipients)" };
+        envelope.hold_reason = Some(match (lacking.first(), earlier) {
+            (Some(what), _) if !mail.held.contains(&true) => {
+                format!("imported without its {what}{scope}")
+            }
+            (_, Some(earlier)) if was_imported => earlier,
+            (_, earlier) => {
+                earlier.unwrap_or_else(|| "held when it was imported".to_owned()) + scope
+            }
+        });
     }
     let given = convoy_schema::accounting::Annotation::decode(mail.annotation).ok()?;
     let mut submission = Submission::new(envelope, mail.body);

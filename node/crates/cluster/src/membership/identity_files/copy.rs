@@ -21,7 +21,6 @@ use super::{
 /// The file name of the second copy.
 pub(super) const COPY: &str = "identity.copy";
 
-const MISSING: &str = "the file is missing";
 const MISMATCH: &str = "checksum mismatch";
 
 /// A damaged file.
@@ -94,9 +93,10 @@ pub(crate) fn inspect(
     let files =
         Originals { identity: read(IDENTITY)?, own: read(NODE_PEM)?, authority: read(CA_PEM)? };
     let copy = read(COPY)?;
-    let has_no_copy = is_missing(&copy);
-    if has_no_copy && is_missing(&files.identity) {
-        let is_empty = is_missing(&files.own) && is_missing(&files.authority);
+    let is_missing = |name: &str| matches!(directory.join(name).try_exists(), Ok(false));
+    let has_no_copy = is_missing(COPY);
+    if has_no_copy && is_missing(IDENTITY) {
+        let is_empty = is_missing(NODE_PEM) && is_missing(CA_PEM);
         // The node belongs to no cluster if there are no files, or if its join was interrupted. An
         // older release writes `identity.json` last, so the other files may exist; the pending key
         // shows that the join did not finish.
@@ -240,15 +240,11 @@ fn content(directory: &Path, name: &'static str) -> Result<Content, IdentityFile
                 .map_err(|_| file_damage(name, "the file is not valid UTF-8")))
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            Ok(Err(file_damage(name, MISSING)))
+            Ok(Err(file_damage(name, "the file is missing")))
         }
         Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => {
             Ok(Err(file_damage(name, error.to_string())))
         }
         Err(source) => Err(IdentityFilesError::Io { path, source }),
     }
-}
-
-fn is_missing(content: &Content) -> bool {
-    content.as_ref().is_err_and(|fault| fault.problem == MISSING)
 }
