@@ -10,10 +10,10 @@ use convoy_schema::admin::list_item::Item;
 use convoy_schema::admin::{
     DeleteProgress, DeleteRequest, Filter as Conditions, ListAction, ListDone, ListRequest, ListRow,
 };
+use convoy_schema::backlog::Cause;
 use convoy_schema::feature::Feature;
 use convoy_schema::format::{deletion, is_of_other_domain, other_domains};
 use convoy_schema::powermta::tables;
-use convoy_schema::text_codec::Wait;
 use convoy_schema::tree;
 use serde_json::json;
 
@@ -296,7 +296,7 @@ fn before_last<T>([a, b, c, d, e, f, g, h, i, last]: [T; 10], added: T) -> [T; 1
 fn next(row: &ListRow, now_ms: u64) -> String {
     match row.due_ms {
         _ if row.held => "when released".to_owned(),
-        _ if Wait::of(&row.next).0 == Some(Wait::Resume) => "when resumed".to_owned(),
+        _ if Cause::try_from(row.cause).is_ok_and(Cause::is_stopped) => "when resumed".to_owned(),
         due_ms if (1..=now_ms).contains(&due_ms) => "with its queue".to_owned(),
         due_ms => time(due_ms),
     }
@@ -440,7 +440,7 @@ message  rcpt         orig           queue                kbytes  tries  st  nex
             [5000, 4999].map(|now_ms| next(&due, now_ms) == "with its queue"),
             [true, false]
         );
-        let paused = ListRow { next: "until its job is resumed: mtactl".into(), ..due };
+        let paused = ListRow { cause: Cause::JobPaused.into(), ..due };
         assert_eq!(next(&paused, 0), "when resumed");
         let done = |more| ListDone { recipients: 1, more, ..ListDone::default() };
         assert_eq!(footer(&done(false)), "1 recipient(s) shown.\n");

@@ -32,6 +32,7 @@ wrappers! {
         sections(StatusReply) -> [String; 4];
     }
     tree {
+        recipient(ListRow) -> serde_json::Value;
         run_state(StatusReply) -> &'static str;
         status(StatusReply) -> serde_json::Value;
     }

@@ -116,6 +116,13 @@ impl Limit {
 }
 
 impl Cause {
+    /// Whether the mail waits until someone releases or resumes it.
+    #[must_use]
+    pub const fn is_stopped(self) -> bool {
+        use Cause::{Held, JobPaused, QueuePaused, TenantPaused, UserPaused};
+        matches!(self, Held | QueuePaused | JobPaused | TenantPaused | UserPaused)
+    }
+
     /// The name in JSON and metrics, such as `queue_paused`.
     #[must_use]
     pub fn name(self) -> String {

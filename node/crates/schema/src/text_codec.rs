@@ -16,10 +16,6 @@ pub const UNSIGNED: &str = "not sent without a DKIM signature";
 pub const WHILE_CONNECTING: &str = " while connecting to ";
 /// Begins the error for an unusable source address.
 pub const NO_SOURCE: &str = "cannot send from";
-/// Follows what is paused in `ListRow::next`.
-pub const RESUMED: &str = "is resumed";
-/// Ends the statement in `ListRow::next` for a deferred recipient.
-pub const NEXT_ATTEMPT: &str = "next attempt";
 
 /// Whether `reply` is the one with which Convoy bounces a suppressed recipient.
 pub fn is_suppression_reply(reply: &str) -> bool {
@@ -81,23 +77,6 @@ impl<'a> FailureEvent<'a> {
 
     pub fn of_connection(text: &'a str) -> Option<Self> {
         Some(Self { recipient: None, what: text.rsplit_once(WHILE_CONNECTING)?.0 })
-    }
-}
-
-/// What a listed recipient waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wait {
-    Resume,
-    Retry,
-}
-
-impl Wait {
-    /// Decodes `ListRow::next`. Also returns its statement, without the command.
-    pub fn of(next: &str) -> (Option<Self>, &str) {
-        match next.split(": mtactl ").next().unwrap_or_default() {
-            text if text.ends_with(NEXT_ATTEMPT) => (Some(Self::Retry), text),
-            text => (text.contains(RESUMED).then_some(Self::Resume), text),
-        }
     }
 }
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 use convoy_schema::admin::{Filter, QueuesRequest, Sort};
 use convoy_schema::backlog::{Cause, QueueState, Waiting};
 use convoy_schema::format::shell_word;
-use convoy_schema::text_codec::Wait;
 use tokio::time::sleep;
 
 use super::{answer, mail, states};
@@ -98,8 +97,9 @@ async fn of_recipients(connection: &Connection, filter: Filter) -> Result<Vec<St
     let (mut client, mut sent) = (admin_client(connection.clone()), Some(filter.clone()));
     recipients::adapt(&mut client, &mut sent).await?;
     let (rows, end) = mail::sample(&mut client, sent.unwrap_or_default(), SEARCH_TIME).await?;
-    let (stopped, others): (Vec<_>, Vec<_>) =
-        rows.into_iter().partition(|row| row.held || Wait::of(&row.next).0 == Some(Wait::Resume));
+    let (stopped, others): (Vec<_>, Vec<_>) = rows
+        .into_iter()
+        .partition(|row| row.held || Cause::try_from(row.cause).is_ok_and(Cause::is_stopped));
     let (groups, most) = (answer::groups(&stopped, Some(&filter)), QUEUES_MAX as usize);
     let mut lines: Vec<_> = groups.iter().take(most).map(answer::Group::text).collect();
     let queues = mail::largest_queues(&others, usize::MAX);
@@ -107,7 +107,7 @@ async fn of_recipients(connection: &Connection, filter: Filter) -> Result<Vec<St
         let (_, _, states) = read(connection, queue).await?;
         let Some(state) = states.get(*queue) else { continue };
         let own = others.iter().filter(|row| row.queue == *queue).count() as u64;
-        let groups = || state.waiting.iter().filter(|group| !is_stopped(group.cause()));
+        let groups = || state.waiting.iter().filter(|group| !group.cause().is_stopped());
         if groups().map(|group| group.recipients).sum::<u64>() > own {
             lines.push(format!("{queue}: {own} recipient(s), counted below with other mail"));
         }
@@ -135,11 +135,6 @@ async fn read(connection: &Connection, pattern: &str) -> Result<states::Listed, 
     }
     sleep(REACTION_TIME).await;
     states::list(connection, request).await
-}
-
-const fn is_stopped(cause: Cause) -> bool {
-    use Cause::{Held, JobPaused, QueuePaused, TenantPaused, UserPaused};
-    matches!(cause, Held | QueuePaused | JobPaused | TenantPaused | UserPaused)
 }
 
 fn describe(state: &QueueState, group: &Waiting) -> Vec<String> {

@@ -15,7 +15,6 @@ use convoy_schema::backlog::{Cause, QueueState, Waiting};
 use convoy_schema::format::is_by_breaker;
 use convoy_schema::shaping::{Scope as ControllerScope, ScopedController};
 use convoy_schema::suggestion::mtactl;
-use convoy_schema::text_codec::{NEXT_ATTEMPT, RESUMED};
 use convoy_schema::waves::Wave;
 use convoy_state::activity::Activity;
 use convoy_state::api::Located;
@@ -377,7 +376,7 @@ fn why_not_now(
     }
     let mail = Mail { envelope: &stored.envelope, recipient, open: waiting, pauses, waves, now };
     if !around.is_leader {
-        return waiting_for(&mail);
+        return waiting_for(&mail).with_command();
     }
     let group = |cause| around.state?.waiting.iter().find(|it| it.cause() == cause);
     let (no_source, limit) = (group(Cause::NoSource), group(Cause::Limit));
@@ -394,16 +393,21 @@ fn why_not_now(
             queue.retry_at.map(|until| for_hosts(&mail, until, group(Cause::Unreachable), around))
         }
         Some(WaitFor::Rate) => match around.controller {
-            Some(controller) => Some(for_controller(&controller.describe_subject(), recipient)),
+            Some(controller) => {
+                let (text, command) = for_controller(&controller.describe_subject(), recipient);
+                Some(format!("{text}: {command}"))
+            }
             None => limit.map(Waiting::with_command),
         },
         Some(_) => None,
         None => {
             let event = activity.and_then(|it| it.events.last());
-            event.map(|event| format!("{} (last: {})", in_words(None, &mail), event.text))
+            event.map(|event| {
+                format!("{} (last: {})", in_words(None, &mail).with_command(), event.text)
+            })
         }
     };
-    of_queue.unwrap_or_else(|| in_words(found, &mail))
+    of_queue.unwrap_or_else(|| in_words(found, &mail).with_command())
 }
 
 /// Describes the wait for the queue's retry time. `due` is the group of the queue's due mail.
@@ -427,52 +431,54 @@ fn for_hosts(
 }
 
 /// Describes the wait for the controller of `subject`, such as `sender domain a.example`.
-fn for_controller(subject: &str, recipient: &Recipient) -> String {
+fn for_controller(subject: &str, recipient: &Recipient) -> (String, String) {
     let provider = &recipient.queue.domain;
-    format!("for adaptive shaping of {subject}: mtactl show shaping {provider}")
+    (format!("for adaptive shaping of {subject}"), format!("mtactl show shaping {provider}"))
 }
 
 /// Describes what the recipient itself is waiting for, and the command that ends the wait.
-pub(crate) fn waiting_for(mail: &Mail<'_>) -> String {
+pub(crate) fn waiting_for(mail: &Mail<'_>) -> Waiting {
     in_words(blocker(Some(mail), &QueueFacts::default()), mail)
 }
 
-fn in_words(blocker: Option<Blocker>, mail: &Mail<'_>) -> String {
+fn in_words(blocker: Option<Blocker>, mail: &Mail<'_>) -> Waiting {
     let Mail { envelope, recipient, open, .. } = *mail;
     let group = cause::of(blocker, Some(mail));
-    let (queue, command) = (&recipient.queue, &group.command);
-    match group.cause() {
+    let queue = &recipient.queue;
+    let paused =
+        |what, after| (format!("until its {what} is resumed{after}"), group.command.clone());
+    let (text, command) = match group.cause() {
         Cause::Held => {
             let command =
                 mtactl("list --queue % --rcpt %name --release", &[queue, &recipient.address]);
             let reason = first_hold(envelope, open).map(|it| format!(" ({it})"));
-            let reason = reason.unwrap_or_default();
-            format!("until it is released{reason}: {command}")
+            (format!("until it is released{}", reason.unwrap_or_default()), command)
         }
-        Cause::QueuePaused => format!("until its queue {RESUMED}: {command}"),
+        Cause::QueuePaused => paused("queue", ""),
         Cause::JobPaused => {
             let is_tripped = mail.tripped_job().is_some_and(|it| is_by_breaker(&it));
-            let after = if is_tripped { " after a circuit breaker's pause" } else { "" };
-            format!("until its job {RESUMED}{after}: {command}")
+            paused("job", if is_tripped { " after a circuit breaker's pause" } else { "" })
         }
-        Cause::TenantPaused => format!("until its tenant {RESUMED}: {command}"),
-        Cause::UserPaused => format!("until its user {RESUMED}: {command}"),
+        Cause::TenantPaused => paused("tenant", ""),
+        Cause::UserPaused => paused("user", ""),
         Cause::Scheduled => {
             let start = Timestamp(group.until_ms);
-            format!("until {start}, as its schedule says; no command sends it earlier")
+            let text = format!("until {start}, as its schedule says; no command sends it earlier");
+            (text, String::new())
         }
         Cause::Throttled => for_controller(&group.subject, recipient),
-        Cause::Wave => format!("for the end of refusal wave {}: mtactl wave list", group.subject),
+        Cause::Wave => {
+            (format!("for the end of refusal wave {}", group.subject), "mtactl wave list".into())
+        }
         // Whether an early retry would do harm depends on the replies to the whole queue.
-        Cause::Retry => format!("for its {NEXT_ATTEMPT}: {}", mtactl("why %", &[queue])),
+        Cause::Retry => ("for its next attempt".into(), mtactl("why %", &[queue])),
         Cause::Unspecified
         | Cause::Sending
         | Cause::Limit
         | Cause::NoSource
-        | Cause::Unreachable => {
-            format!("for its queue to send it: {}", mtactl("why %", &[queue]))
-        }
-    }
+        | Cause::Unreachable => ("for its queue to send it".into(), mtactl("why %", &[queue])),
+    };
+    Waiting { text, command, ..group }
 }
 
 #[cfg(test)]
@@ -567,7 +573,8 @@ mod tests {
             assert_eq!(last_event(&stored, &waiting), expected);
             let (envelope, open, now) = (&stored.envelope, &waiting, Timestamp(1000));
             let why =
-                waiting_for(&Mail { envelope, recipient, open, pauses: &pauses, waves: &[], now });
+                waiting_for(&Mail { envelope, recipient, open, pauses: &pauses, waves: &[], now })
+                    .text;
             assert_eq!(why.contains(reason), expected == reason, "{why}");
         }
     }

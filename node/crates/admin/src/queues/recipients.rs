@@ -274,6 +274,7 @@ fn row(
 ) -> proto::ListRow {
     let envelope = &stored.envelope;
     let mail = Mail { envelope, recipient, open: waiting, pauses: held, waves, now };
+    let wait = message::waiting_for(&mail);
     proto::ListRow {
         message: envelope.id.to_string(),
         orig: envelope.sender.to_string(),
@@ -290,7 +291,9 @@ fn row(
         priority: Some(waiting.priority.into()),
         last_error: message::last_event(stored, waiting),
         unknown: waiting.unknown.map(message::unknown),
-        next: message::waiting_for(&mail),
+        next: wait.with_command(),
+        cause: wait.cause,
+        statement: wait.text,
     }
 }
 

@@ -10,7 +10,6 @@ use std::sync::LazyLock;
 
 use convoy_base::id::{Peer, Role};
 use convoy_schema::admin::{self, domain_item, queue_item};
-use convoy_schema::text_codec::Wait;
 use convoy_schema::{
     backlog, controllers, delays, lookups, objects, shaping, warmup, waves, webhooks,
 };
@@ -78,7 +77,7 @@ impl Redact for String {
             WORD.replace_all(&LOCAL_PART.replace_all(text, "***$1"), mask).into_owned()
         };
         // A masked command could lose a quote or select other mail, so it is left out.
-        let (whole, statement) = (masked(self), Wait::of(self).1);
+        let (whole, statement) = (masked(self), self.split(": mtactl ").next().unwrap_or_default());
         *self = if whole.ends_with(&self[statement.len()..]) { whole } else { masked(statement) };
     }
 }

@@ -8,10 +8,9 @@ use convoy_schema::admin::{
     DisabledSource, DisabledSourcesRequest, ListRow, QueueMode, QueueRow, QueuesRequest, Sort,
 };
 use convoy_schema::advice::is_web_url;
-use convoy_schema::backlog::{QueueState, Waiting};
+use convoy_schema::backlog::{Cause, QueueState, Waiting};
 use convoy_schema::controllers::{ControllerFilter, ListControllersRequest, ListedController};
 use convoy_schema::objects::Diversion;
-use convoy_schema::text_codec::Wait;
 use convoy_schema::{format, obstacles};
 use tonic::Status;
 
@@ -186,9 +185,10 @@ async fn find(
 
 /// What a recipient waits for, without the command, which the diagnosis shows once.
 fn waits(row: &ListRow) -> String {
-    match Wait::of(&row.next) {
-        (Some(Wait::Retry), text) => format!("{text} at {}", row.due_ms.time()),
-        (_, text) => text.to_owned(),
+    match Cause::try_from(row.cause) {
+        Ok(Cause::Retry) => format!("{} at {}", row.statement, row.due_ms.time()),
+        _ if row.statement.is_empty() => row.next.clone(),
+        _ => row.statement.clone(),
     }
 }
 
