@@ -143,7 +143,8 @@ fn shorten(mut problems: Vec<HealthFinding>, statement: &str, fix: &str) -> Vec<
         let evidence = format!("{} more {statement}", problems.len() - NAMED_MAX);
         let first = problems.swap_remove(NAMED_MAX);
         problems.truncate(NAMED_MAX);
-        problems.push(HealthFinding { subject: String::new(), evidence, ..first }.with_step(fix));
+        let (subject, statement) = Default::default();
+        problems.push(HealthFinding { subject, statement, evidence, ..first }.with_step(fix));
     }
     problems
 }

@@ -13,7 +13,7 @@
 //! 3. `external`, then `queues`, `webhooks` and `notifications`, then `cluster`, `config`,
 //!    `objects`, `accounting` and `tls`.
 //! 4. `actions`, which records commands, and the texts that it shares with the subjects.
-//! 5. `rpc` and `http`, which carry calls, and `ports`.
+//! 5. `rpc` and `http`, which carry calls, `text_codec` and `ports`.
 //!
 //! [`Inspect`]: convoy_state::api::Inspect
 
@@ -41,6 +41,7 @@ mod queues;
 pub mod rpc;
 mod senders;
 mod service;
+mod text_codec;
 pub mod tls;
 pub mod web;
 mod webhook_url;

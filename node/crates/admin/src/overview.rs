@@ -33,12 +33,12 @@ use futures_util::future::BoxFuture;
 use self::recent::Recent;
 use self::relevance::Relevance;
 use crate::cluster::{addresses, machines};
-use crate::notifications;
 use crate::objects::signing_keys::sealing;
 use crate::ports::Ports;
 use crate::queues::state::{self, Circumstances};
 use crate::queues::{pause, shaping, waves};
 use crate::rpc::fan_out::{self, Scope};
+use crate::{notifications, text_codec};
 
 /// How long a node waits for its queued recipients to be counted after startup or a snapshot.
 const COUNT_TIMEOUT: Duration = Duration::from_millis(300);
@@ -76,8 +76,7 @@ pub(crate) async fn overview(ports: &Arc<Ports>, scope: Scope) -> proto::Overvie
     }
     let others = fan_out::call_all(ports, scope, fan_out::DEADLINE, |mut peer| async move {
         let mut report = peer.overview(proto::OverviewRequest {}).await?.into_inner();
-        let findings = report.findings.iter_mut().chain(&mut report.external_findings);
-        findings.for_each(proto::HealthFinding::complete);
+        text_codec::complete_overview(&mut report);
         Ok(report)
     });
     let recent = Box::pin(Recent::read(ports));

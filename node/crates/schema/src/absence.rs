@@ -4,12 +4,10 @@
 use std::fmt;
 
 use crate::admin::{ClusterMember, ClusterStatusReply, MemberStanding};
-use crate::finding::NEXT_STEP;
 use crate::format::{age, time};
 use crate::machine::Silence;
+use crate::text_codec::{self, NEXT_STEP};
 
-/// How an older node, which sends no `starting`, begins the reason of a member that is starting.
-pub const STILL_STARTING: &str = "it is still starting";
 /// A member that has been down for this long has not merely been rebooted.
 const LONG_S: u64 = 15 * 60;
 
@@ -37,7 +35,7 @@ impl Absence {
             return None;
         }
         let node = member.node;
-        if member.starting.unwrap_or_else(|| member.unreachable.starts_with(STILL_STARTING)) {
+        if text_codec::is_starting(member) {
             return Some(Self {
                 is_starting: true,
                 statement: format!("n{node} is running, and is starting or rebuilding its store"),
@@ -129,7 +127,8 @@ mod tests {
 
     #[test]
     fn a_replacement_is_advised_only_where_nothing_else_helps() {
-        let starting = ClusterMember { unreachable: format!("{STILL_STARTING}, or"), ..down() };
+        let starting =
+            ClusterMember { unreachable: "it is still starting, or".to_owned(), ..down() };
         let removing = ClusterMember { standing: MemberStanding::MemberRemoving.into(), ..down() };
         let start = "start mtad on mx3, or allow connections to mx3:2526";
         let replace = "if mtad on mx3 cannot be started, run `mtactl cluster replace n3`";

@@ -3,9 +3,7 @@
 
 use crate::admin::{ClusterStatusReply, HealthFinding, HealthLevel};
 use crate::format::time;
-
-/// What separates a finding's evidence from its next step, where both are one text.
-pub(crate) const NEXT_STEP: &str = "; next: ";
+use crate::text_codec::NEXT_STEP;
 
 macro_rules! kinds {
     ($($area:ident { $($level:ident: $($kind:ident),+;)+ })+) => {
@@ -68,16 +66,31 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 impl Kind {
     /// A finding of this kind, without a next step.
     #[must_use]
-    pub fn of(self, subject: impl ToString, evidence: impl Into<String>) -> HealthFinding {
+    pub fn of(self, subject: impl ToString, statement: impl Into<String>) -> HealthFinding {
         let (name, level, area) = KINDS[self as usize];
-        let (name, subject, evidence) = (name.to_owned(), subject.to_string(), evidence.into());
-        let (level, text) = (level.into(), evidence.clone());
+        let (name, subject, statement) = (name.to_owned(), subject.to_string(), statement.into());
+        let (level, text, evidence) = (level.into(), statement.clone(), statement.clone());
         let is_advisory = matches!(area, Area::Sending | Area::Operations);
-        HealthFinding { level, text, name, subject, evidence, is_advisory, ..Default::default() }
+        let finding = HealthFinding { level, name, subject, is_advisory, ..Default::default() };
+        HealthFinding { text, statement, evidence, ..finding }
     }
 }
 
 impl HealthFinding {
+    /// Adds to the evidence what a headline leaves out. Must precede [`Self::with_step`].
+    #[must_use]
+    pub fn with_details(self, details: &str) -> Self {
+        let separator = if details.is_empty() { "" } else { "; " };
+        let evidence = format!("{}{separator}{details}", self.evidence);
+        Self { text: evidence.clone(), evidence, ..self }
+    }
+
+    /// What a headline says about the finding.
+    #[must_use]
+    pub fn summary(&self) -> &str {
+        if self.statement.is_empty() { &self.evidence } else { &self.statement }
+    }
+
     /// Sets what the operator should do.
     #[must_use]
     pub fn with_step(self, step: &str) -> Self {
@@ -129,14 +142,6 @@ impl HealthFinding {
     #[must_use]
     pub fn area(&self) -> Option<Area> {
         KINDS.iter().find(|(name, ..)| *name == self.name).map(|(.., area)| *area)
-    }
-
-    /// Fills in the evidence and the next step if an older node has sent only the text.
-    pub fn complete(&mut self) {
-        if self.name.is_empty() {
-            let (evidence, step) = self.text.split_once(NEXT_STEP).unwrap_or((&self.text, ""));
-            (self.evidence, self.next_step) = (evidence.to_owned(), step.to_owned());
-        }
     }
 }
 
@@ -191,15 +196,10 @@ mod tests {
     }
 
     #[test]
-    fn only_the_text_of_an_older_node_is_parsed() {
-        let older = |text: &str| HealthFinding { text: text.into(), ..HealthFinding::default() };
-        for (mut finding, expected) in [
-            (older("a; b"), ("a; b", "")),
-            (older("a; b; next: c"), ("a; b", "c")),
-            (Kind::WebhookFailing.of("w", "a; next: b").with_step("c"), ("a; next: b", "c")),
-        ] {
-            finding.complete();
-            assert_eq!((finding.evidence.as_str(), finding.next_step.as_str()), expected);
-        }
+    fn a_summary_has_the_whole_statement_and_no_details() {
+        let finding = Kind::DiskFull.of("n1", "a (b; c)").with_details("").with_details("d");
+        assert_eq!((finding.summary(), finding.text.as_str()), ("a (b; c)", "a (b; c); d"));
+        let older = HealthFinding { statement: String::new(), ..finding };
+        assert_eq!(older.summary(), "a (b; c); d");
     }
 }

@@ -1,7 +1,7 @@
 //! Decodes the facts that stored rows and released types carry only as text. The phrases are a
 //! format that older nodes and replicas use too, so they must not change. A new fact gets a field.
 
-use crate::admin::{EventKind, QueueEvent};
+use crate::admin::{ClusterMember, EventKind, QueueEvent};
 use crate::objects::Action;
 
 /// Precedes the list's name in the reply for a suppressed recipient.
@@ -16,6 +16,15 @@ pub const UNSIGNED: &str = "not sent without a DKIM signature";
 pub const WHILE_CONNECTING: &str = " while connecting to ";
 /// Begins the error for an unusable source address.
 pub const NO_SOURCE: &str = "cannot send from";
+/// Separates a finding's evidence from its next step, where both are one text.
+pub const NEXT_STEP: &str = "; next: ";
+/// Begins the reason of a member that is starting.
+pub const STILL_STARTING: &str = "it is still starting";
+
+/// Whether a member that does not answer is starting. An older node says so only in the reason.
+pub fn is_starting(member: &ClusterMember) -> bool {
+    member.starting.unwrap_or_else(|| member.unreachable.starts_with(STILL_STARTING))
+}
 
 /// Whether `reply` is the one with which Convoy bounces a suppressed recipient.
 pub fn is_suppression_reply(reply: &str) -> bool {

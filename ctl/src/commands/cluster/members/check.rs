@@ -50,8 +50,7 @@ fn name_cause(reply: &mut OverviewReply, counts_advisory: bool) {
         return;
     }
     if let Some(at @ 1..) = all.iter().position(is_cause) {
-        let [cause, first] =
-            [at, 0].map(|n| all[n].evidence.split("; ").next().unwrap_or_default());
+        let [cause, first] = [at, 0].map(|n| all[n].summary());
         reply.headline = format!("Needs attention: {cause}. Also, {first}.");
     }
 }
@@ -120,7 +119,7 @@ mod tests {
             (Kind::SourceListed, Kind::NodeDown, 2, false, (2, "A.")),
         ] {
             let (headline, all_findings) =
-                ("A.".into(), vec![first.of("", "a"), second.of("", "b; details")]);
+                ("A.".into(), vec![first.of("", "a"), second.of("", "b").with_details("details")]);
             let mut reply = OverviewReply { level, headline, all_findings, ..Default::default() };
             name_cause(&mut reply, counts_advisory);
             assert_eq!((reply.level, reply.headline.as_str()), expected);

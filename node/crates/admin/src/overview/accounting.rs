@@ -34,11 +34,9 @@ pub(super) fn findings(ports: &Ports) -> Vec<HealthFinding> {
     for pipe in pipes.iter().filter(|it| is_failing(it, now) && is_configured(&config, &it.command))
     {
         let AcctPipe { command, last_error, waiting_rows, lost_rows, .. } = pipe;
-        let evidence = format!(
-            "the accounting pipe {command} fails on {me}: {last_error}; {waiting_rows} row(s) \
-             waiting, {lost_rows} lost"
-        );
-        findings.push(Kind::PipeFailing.of(command, evidence));
+        let statement = format!("the accounting pipe {command} fails on {me}: {last_error}");
+        let details = format!("{waiting_rows} row(s) waiting, {lost_rows} lost");
+        findings.push(Kind::PipeFailing.of(command, statement).with_details(&details));
     }
     let mut losses = lost_rows(&pipes, &mut ports.monitor.increases.lock(), monotonic());
     // The finding about a failing pipe already counts its lost rows.

@@ -182,8 +182,7 @@ pub(super) fn headline(
         (1.., _) if has_unowned => format!("{which}, and a floating address has no owner."),
         (1.., _) => format!("{which}."),
         (0, Some(first)) => {
-            // The details are left to the finding.
-            let statement = first.evidence.split("; ").next().unwrap_or_default();
+            let statement = first.summary();
             match findings.iter().all(|one| one.is_advisory) {
                 true => format!("The cluster is running, but {statement}."),
                 false => format!("Needs attention: {statement}."),

@@ -25,13 +25,14 @@ pub(super) fn findings(ports: &Ports) -> Vec<HealthFinding> {
         findings.push(Kind::CertificateRefused.of(me, evidence).with_step(step));
     }
     let of_acme = ports.certificates.acme().map(|it| judge_acme(&it, now)).unwrap_or_default();
-    if let Some(first) = of_acme.first() {
-        let details: Vec<_> = of_acme.iter().map(|one| one.detail.as_str()).collect();
-        findings.push(Kind::AcmeFailing.of("", details.join("; ")).with_step(&first.fix));
+    if let [first, others @ ..] = &of_acme[..] {
+        let details: Vec<_> = others.iter().map(|one| one.detail.as_str()).collect();
+        let finding = Kind::AcmeFailing.of("", &first.detail).with_details(&details.join("; "));
+        findings.push(finding.with_step(&first.fix));
     }
-    let of_sealing = sealing::warnings_here(ports);
-    if !of_sealing.is_empty() {
-        findings.push(Kind::SealingKeyNeeded.of(me, of_sealing.join("; ")).with_step(SEALING_STEP));
+    if let [first, others @ ..] = &sealing::warnings_here(ports)[..] {
+        let finding = Kind::SealingKeyNeeded.of(me, first).with_details(&others.join("; "));
+        findings.push(finding.with_step(SEALING_STEP));
     }
     findings
 }
@@ -52,10 +53,10 @@ fn certificate(node: NodeId, certificate: &Certificate, now: Timestamp) -> Optio
         (Kind::CertificateFaulty, 0)
     };
     let name = if file.is_empty() { uses.join(", ") } else { file.clone() };
-    let evidence =
-        format!("a certificate of {node} ({name}) has a problem: {}", warnings.join("; "));
-    let finding = kind.of(format!("{node} {name}"), evidence).since(since_ms);
-    (!warnings.is_empty()).then(|| finding.with_step("see `mtactl cert show`, and renew it"))
+    let (first, others) = warnings.split_first()?;
+    let statement = format!("a certificate of {node} ({name}) has a problem: {first}");
+    let finding = kind.of(format!("{node} {name}"), statement).with_details(&others.join("; "));
+    Some(finding.since(since_ms).with_step("see `mtactl cert show`, and renew it"))
 }
 
 /// Compares the keys with which the nodes seal.

@@ -71,7 +71,8 @@ pub(super) fn shorten(all: Vec<HealthFinding>) -> Vec<HealthFinding> {
             return (*seen <= NAMED_MAX).then_some(one);
         }
         let evidence = format!("{} more, such as: {}", *total - NAMED_MAX, one.evidence);
-        Some(with_step(HealthFinding { subject: String::new(), evidence, ..one }))
+        let (subject, statement) = Default::default();
+        Some(with_step(HealthFinding { subject, statement, evidence, ..one }))
     };
     all.into_iter().filter_map(keep).collect()
 }

@@ -45,9 +45,9 @@ pub(super) fn judge(
         let Some(state) = states.iter().find(|state| state.queue == provider.queue) else {
             continue;
         };
-        let mut conditions = trouble::named_in(&provider.trouble);
+        let mut conditions = trouble::conditions(provider);
         conditions.extend(state.trouble());
-        provider.trouble = trouble::describe(provider, &conditions);
+        trouble::set(provider, &conditions);
         if provider.last_error.is_empty() {
             provider.last_error.clone_from(&state.last_error);
         }
@@ -71,14 +71,15 @@ fn sum(rows: &[&ProviderOverview], recent: &Recent) -> ProviderOverview {
         delivered: total(|row| row.delivered),
         deferred: total(|row| row.deferred),
         bounced: total(|row| row.bounced),
-        trouble: String::new(),
         last_error: first(|row| &row.last_error),
         queue: first(|row| &row.queue),
         sources: sum_sources(rows.iter().flat_map(|row| &row.sources)),
+        ..ProviderOverview::default()
     };
-    let conditions = rows.iter().flat_map(|row| trouble::named_in(&row.trouble)).collect();
+    let conditions = rows.iter().flat_map(|row| trouble::conditions(row)).collect();
     recent.apply(&mut provider, &conditions);
-    ProviderOverview { trouble: trouble::describe(&provider, &conditions), ..provider }
+    trouble::set(&mut provider, &conditions);
+    provider
 }
 
 /// Sums the outcomes by address, in the numerical order of the addresses.

@@ -51,8 +51,7 @@ pub(super) fn weigh_listings<'a>(
         *attempts.entry(&it.address).or_default() += it.delivered + it.deferred + it.bounced;
     }
     for one in all.iter_mut().filter(|one| one.is(Kind::SourceListed)) {
-        let address = one.subject.split(' ').next().unwrap_or_default();
-        one.recipients = attempts.get(address).copied().unwrap_or(0);
+        one.recipients = attempts.get(one.source.as_str()).copied().unwrap_or(0);
     }
 }
 
@@ -67,27 +66,23 @@ fn why(provider: &ProviderOverview) -> String {
 /// A pause is the operator's decision, and a wave has a finding of its own.
 fn provider(provider: &ProviderOverview) -> Option<HealthFinding> {
     let ProviderOverview { name, trouble: text, queued_recipients, .. } = provider;
-    let mut conditions = trouble::named_in(text);
+    let mut conditions = trouble::conditions(provider);
     conditions.remove(&Trouble::Paused);
-    let is_wave = conditions.remove(&Trouble::Wave) && conditions.is_empty();
-    if text.is_empty() || text == Trouble::Paused.text() || is_wave {
+    let is_wave = conditions.remove(&Trouble::Wave);
+    if conditions.is_empty() && (is_wave || !trouble::has_bad_outcomes(provider)) {
         return None;
     }
-    let evidence =
-        format!("mail to {name} is in trouble: {text}; {queued_recipients} recipient(s) queued");
-    Some(
-        Kind::ProviderInTrouble
-            .of(name, evidence)
-            .harming(harmed(provider))
-            .with_step(&why(provider)),
-    )
+    let finding = Kind::ProviderInTrouble.of(name, format!("mail to {name} is in trouble: {text}"));
+    let finding = finding.with_details(&format!("{queued_recipients} recipient(s) queued"));
+    Some(finding.harming(harmed(provider)).with_step(&why(provider)))
 }
 
 fn wave(wave: &Wave, providers: &[ProviderOverview]) -> HealthFinding {
     let scope = wave.scope.clone().unwrap_or_default();
     let provider = providers.iter().find(|one| one.name == scope.provider);
-    let evidence = format!("refusal wave {} holds mail to {scope}; {}", wave.id, wave.evidence);
-    let finding = Kind::RefusalWave.of(scope, evidence).since(wave.started_at);
+    let statement = format!("refusal wave {} holds mail to {scope}", wave.id);
+    let finding =
+        Kind::RefusalWave.of(scope, statement).with_details(&wave.evidence).since(wave.started_at);
     finding
         .harming(provider.map_or(0, |one| one.queued_recipients))
         .with_step("run `mtactl wave list`")
@@ -128,7 +123,7 @@ fn unusable_sources(
     controllers: &Controllers,
     is_in_use: InUse<'_>,
 ) -> BTreeMap<String, &'static str> {
-    let (mut states, conditions) = (BTreeMap::new(), trouble::named_in(&provider.trouble));
+    let (mut states, conditions) = (BTreeMap::new(), trouble::conditions(provider));
     for source in &provider.sources {
         if source.is_disabled {
             states.insert(source.address.clone(), "disabled for");
@@ -165,7 +160,7 @@ mod tests {
                 SourceOutcomes { deferred, ..SourceOutcomes::default() },
             ];
             let mut one = ProviderOverview { queued_recipients, sources, ..Default::default() };
-            one.trouble = trouble::describe(&one, &[condition].into());
+            trouble::set(&mut one, &[condition].into());
             assert_eq!(one.trouble.contains("failing"), expected.contains("Source"));
             let healthy = ProviderOverview { delivered: 9000, ..Default::default() };
             let found = findings(&[one, healthy], &[], &Controllers::default(), &|_, _| true);
@@ -197,7 +192,8 @@ mod tests {
             ..Default::default()
         };
         let one = ProviderOverview { sources: vec![source], ..Default::default() };
-        let mut all = ["::1 bl.test", "::11 bl.test"].map(|it| Kind::SourceListed.of(it, ""));
+        let mut all = ["::1", "::11"]
+            .map(|it| HealthFinding { source: it.into(), ..Kind::SourceListed.of("", "") });
         weigh_listings(&mut all, [&one, &one].into_iter());
         assert_eq!(all.map(|it| it.recipients), [12, 0]);
     }

@@ -51,7 +51,7 @@ impl<'a> Relevance<'a> {
         provider: &ProviderOverview,
         is_stranded: impl Fn(&QueueName) -> bool,
     ) -> ProviderOverview {
-        let (mut one, mut conditions) = (provider.clone(), trouble::named_in(&provider.trouble));
+        let (mut one, mut conditions) = (provider.clone(), trouble::conditions(provider));
         let is_in_use = |text: &str| text.parse().is_ok_and(|ip| self.is_in_use(provider, ip));
         one.sources.retain(|it| it.delivered > 0 || it.is_disabled || is_in_use(&it.address));
         if self.has_recovered(provider) {
@@ -63,7 +63,7 @@ impl<'a> Relevance<'a> {
                 [Trouble::Unreachable, Trouble::NoSource, Trouble::Stalled, Trouble::Expiring];
             conditions.retain(|it| !effects.contains(it));
         }
-        one.trouble = trouble::describe(&one, &conditions);
+        trouble::set(&mut one, &conditions);
         one
     }
 
@@ -111,8 +111,8 @@ mod tests {
                 SourceOutcomes { delivered: 1, ..Default::default() },
                 SourceOutcomes { address: address.into(), deferred: 3, ..Default::default() },
             ];
-            let (queue, trouble) = (format!("a.test/{vmta}"), "hosts unavailable".to_owned());
-            let one = ProviderOverview { trouble, queue, sources, ..Default::default() };
+            let (queue, conditions) = (format!("a.test/{vmta}"), vec![Trouble::Unreachable.into()]);
+            let one = ProviderOverview { conditions, queue, sources, ..Default::default() };
             assert_eq!(left(&one, &[], 0), expected);
         }
     }

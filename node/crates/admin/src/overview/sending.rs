@@ -29,8 +29,8 @@ pub(super) fn listings(listings: &Listings) -> Vec<HealthFinding> {
         for (address, _) in states.iter().filter(|(_, state)| state.is_listed) {
             let evidence = format!("source address {address} is listed by {list}");
             let step = "find the cause with `mtactl show senders`, then ask the list for removal";
-            findings
-                .push(Kind::SourceListed.of(format!("{address} {list}"), evidence).with_step(step));
+            let finding = Kind::SourceListed.of(format!("{address} {list}"), evidence);
+            findings.push(HealthFinding { source: address.to_string(), ..finding.with_step(step) });
         }
         if states.values().any(|state| state.has_failed) {
             let evidence = format!("the blocklist {list} gives no usable answer");
@@ -100,9 +100,10 @@ pub(super) fn paused_by_breakers(ports: &Ports) -> Vec<HealthFinding> {
         let (tenant, job) = pause.tenant.as_deref().map_or((name, ""), |tenant| (tenant, name));
         let (subject, note) =
             (breaker_subject(tenant, job), pause.note.clone().unwrap_or_default());
-        let evidence = format!("a circuit breaker has paused {subject}; {}", note.reason);
+        let statement = format!("a circuit breaker has paused {subject}");
         let step = format!("check its mail, then run `{}`", resume_command(pause));
-        let finding = Kind::BreakerTripped.of(subject, evidence).since(note.since).with_step(&step);
+        let finding = Kind::BreakerTripped.of(subject, statement).with_details(&note.reason);
+        let finding = finding.since(note.since).with_step(&step);
         findings.push(finding.harming(queued.get(&(tenant, job)).copied().unwrap_or(0)));
     }
     findings
@@ -113,12 +114,10 @@ pub(super) fn reported_by_breakers(ports: &Ports) -> Vec<HealthFinding> {
     let cluster = ports.meta.cluster().borrow().clone();
     let findings = cluster.breakers.warnings(ports.meta.now().0).map(|trip| {
         let subject = breaker_subject(&trip.tenant, &trip.job);
-        let evidence = format!(
-            "{subject} has tripped a circuit breaker; rule {}: {}",
-            trip.rule, trip.evidence
-        );
-        let finding = Kind::BreakerTripped.of(subject, evidence).since(trip.at);
-        finding.with_step("run `mtactl show actions --automatic`")
+        let finding =
+            Kind::BreakerTripped.of(&subject, format!("{subject} has tripped a circuit breaker"));
+        let finding = finding.with_details(&format!("rule {}: {}", trip.rule, trip.evidence));
+        finding.since(trip.at).with_step("run `mtactl show actions --automatic`")
     });
     findings.collect()
 }

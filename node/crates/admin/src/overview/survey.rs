@@ -165,19 +165,19 @@ impl<'a> Examiner<'a> {
         let conditions: Vec<_> = examined.iter().map(|queue| self.conditions(queue)).collect();
         let worst = examined[conditions.iter().position(|all| !all.is_empty()).unwrap_or(0)];
         let Outcomes { delivered, deferred, bounced } = self.outcomes(queues);
-        let provider = ProviderOverview {
+        let mut provider = ProviderOverview {
             name: worst.name.domain.clone(),
             queued_recipients: queues.iter().map(|queue| queue.recipients).sum(),
             delivered,
             deferred,
             bounced,
-            trouble: String::new(),
             last_error: self.last_error(queues, worst),
             queue: worst.name.to_string(),
             sources: self.sources(&examined),
+            ..ProviderOverview::default()
         };
-        let conditions = conditions.into_iter().flatten().collect();
-        ProviderOverview { trouble: trouble::describe(&provider, &conditions), ..provider }
+        trouble::set(&mut provider, &conditions.into_iter().flatten().collect());
+        provider
     }
 
     /// The trouble that needs no census, and can therefore be found for many queues.

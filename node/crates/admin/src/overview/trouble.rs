@@ -15,22 +15,31 @@ const BOUNCED_PERCENT: u64 = 10;
 /// number is low, because a queue waits after each refused connection.
 const MIN_SOURCE_FAILURES: u64 = 3;
 
-/// The trouble of queues that a result of [`describe`] names.
-pub(super) fn named_in(text: &str) -> BTreeSet<Trouble> {
-    let all = (1..).map_while(|number: i32| Trouble::try_from(number).ok());
-    all.filter(|one| text.split(SEPARATOR).any(|part| part == one.text())).collect()
+/// The trouble of the provider's queues.
+pub(super) fn conditions(provider: &ProviderOverview) -> BTreeSet<Trouble> {
+    provider.conditions.iter().filter_map(|it| Trouble::try_from(*it).ok()).collect()
 }
 
-const SEPARATOR: &str = ", ";
+/// Gives the provider the trouble of its queues, and a text with all reasons why it is in trouble.
+pub(super) fn set(provider: &mut ProviderOverview, conditions: &BTreeSet<Trouble>) {
+    provider.conditions = conditions.iter().map(|it| i32::from(*it)).collect();
+    provider.trouble = describe(provider, conditions);
+}
 
-/// All reasons why the provider is in trouble; empty if it is not.
-pub(super) fn describe(provider: &ProviderOverview, conditions: &BTreeSet<Trouble>) -> String {
+fn describe(provider: &ProviderOverview, conditions: &BTreeSet<Trouble>) -> String {
     let named = conditions.iter().map(|one| one.text().to_owned());
     let shares = high_shares(provider.delivered, provider.deferred, provider.bounced);
     let shares = shares.map(|(percent, outcome)| format!("{percent}% {outcome}"));
     let refused = sources(provider, |source| is_refused(provider, conditions, source), "failing");
     let disabled = sources(provider, |source| source.is_disabled, "disabled");
-    named.chain(shares).chain(refused).chain(disabled).collect::<Vec<_>>().join(SEPARATOR)
+    named.chain(shares).chain(refused).chain(disabled).collect::<Vec<_>>().join(", ")
+}
+
+/// Whether the provider is in trouble for another reason than the conditions of its queues.
+pub(super) fn has_bad_outcomes(provider: &ProviderOverview) -> bool {
+    let conditions = conditions(provider);
+    high_shares(provider.delivered, provider.deferred, provider.bounced).next().is_some()
+        || provider.sources.iter().any(|it| it.is_disabled || is_refused(provider, &conditions, it))
 }
 
 /// Whether an address fails while others deliver. During a wave of refusals, that depends only on
@@ -117,9 +126,9 @@ mod tests {
     #[test]
     fn conditions_come_first_and_can_be_read_back() {
         let all = BTreeSet::from([Trouble::Paused, Trouble::Backoff, Trouble::Unreachable]);
-        let text = describe(&ProviderOverview { deferred: 20, ..Default::default() }, &all);
-        assert_eq!(text, "hosts unavailable, in back-off, paused, 100% deferred");
-        assert_eq!(named_in(&text), all);
-        assert_eq!(named_in("100% deferred"), BTreeSet::new());
+        let mut provider = ProviderOverview { deferred: 20, ..Default::default() };
+        set(&mut provider, &all);
+        assert_eq!(provider.trouble, "hosts unavailable, in back-off, paused, 100% deferred");
+        assert_eq!(conditions(&provider), all);
     }
 }

@@ -85,6 +85,7 @@ impl Redact for String {
 /// A next step names no recipient, and stays whole.
 impl Redact for admin::HealthFinding {
     fn redact(&mut self) {
+        self.statement.redact();
         self.evidence.redact();
         match self.next_step.clone().as_str() {
             "" => self.text.redact(),

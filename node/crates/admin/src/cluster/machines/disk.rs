@@ -109,7 +109,7 @@ pub(super) fn explanation(report: &MachineReport) -> (String, String) {
     let Some(first) = largest.first() else { return (String::new(), FREE_SPACE.to_owned()) };
     let part = |one: &DiskContent| format!("{} ({})", one.label, size(one.bytes));
     let parts: Vec<_> = largest.iter().map(part).collect();
-    (format!("; the space is taken by {}", parts.join(", ")), first.remedy.clone())
+    (format!("the space is taken by {}", parts.join(", ")), first.remedy.clone())
 }
 
 /// An amount of disk space, in MB below 1 GB.
@@ -172,7 +172,7 @@ mod tests {
             (1, 2, "other files (85.0 GB), accounting files (2.0 GB), mail (1.0 GB)", "du -x"),
         ] {
             let (clause, next_step) = explanation(&report(mail, accounting));
-            assert_eq!(clause, format!("; the space is taken by {taken}"));
+            assert_eq!(clause, format!("the space is taken by {taken}"));
             assert!(next_step.contains(step), "{next_step}");
         }
         assert_eq!(contents(&report(1, 2)).iter().map(|one| one.bytes).sum::<u64>(), 88 * GB);

@@ -49,8 +49,7 @@ impl Survey {
         findings.extend(self.duplicates(node));
         for finding in findings.iter_mut().filter(|finding| finding.area() == Some(Area::Space)) {
             let (contents, next_step) = disk::explanation(report);
-            finding.evidence.push_str(&contents);
-            *finding = std::mem::take(finding).with_step(&next_step);
+            *finding = std::mem::take(finding).with_details(&contents).with_step(&next_step);
         }
         findings.sort_by_key(|finding| Reverse(finding.level));
         findings

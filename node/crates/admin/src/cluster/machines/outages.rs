@@ -44,8 +44,8 @@ pub(super) fn findings(
 ) -> Vec<HealthFinding> {
     let of_outage = |outage: &Outage| {
         let (kind, next_step) = grade(outage.dependency())?;
-        let text = format!("{node} {}{}", outage.detail, consequence(node, outage, judgement));
-        Some(kind.of(node, text).with_step(next_step))
+        let finding = kind.of(node, format!("{node} {}", outage.detail));
+        Some(finding.with_details(consequence(node, outage, judgement)).with_step(next_step))
     };
     // A link belongs to the one of its nodes that has the lower id.
     let cuts = judgement.cut_from(node).filter(|other| node < *other).map(|other| {
@@ -70,12 +70,12 @@ fn consequence(node: NodeId, outage: &Outage, judgement: &Judgement) -> &'static
     match outage.dependency() {
         _ if judgement.running().len() < 2 => "",
         Uplink | Resolver | SealingKey | Queue if outage.is_own && gives_up => {
-            "; other nodes take over its leaderships"
+            "other nodes take over its leaderships"
         }
         // Nodes are not compared for these.
         SealingKey | SmartHost => "",
-        _ if outage.is_own => "; other nodes can",
-        Uplink | Route => "; no other node is known to do better",
-        _ => "; no other node can either",
+        _ if outage.is_own => "other nodes can",
+        Uplink | Route => "no other node is known to do better",
+        _ => "no other node can either",
     }
 }

@@ -1,10 +1,16 @@
 //! Tests of merging and limiting the providers.
 
+use convoy_schema::admin::OverviewReply;
+
 use super::*;
 
+/// A row whose conditions are those that `trouble` names.
 fn row(name: &str, delivered: u64, deferred: u64, trouble: &str) -> ProviderOverview {
     let (name, trouble) = (name.to_owned(), trouble.to_owned());
-    ProviderOverview { name, delivered, deferred, trouble, ..ProviderOverview::default() }
+    let row = ProviderOverview { name, delivered, deferred, trouble, ..Default::default() };
+    let mut report = OverviewReply { providers: vec![row], ..OverviewReply::default() };
+    crate::text_codec::complete_overview(&mut report);
+    report.providers.remove(0)
 }
 
 #[test]
