@@ -72,20 +72,18 @@ impl<'a> FailureEvent<'a> {
     pub fn of(event: &'a QueueEvent) -> Option<Self> {
         match event.kind() {
             EventKind::RecipientEvent => Self::of_recipient(&event.text),
-            EventKind::QueueEvent => Self::of_connection(&event.text),
+            EventKind::QueueEvent => {
+                Some(Self { recipient: None, what: event.text.rsplit_once(WHILE_CONNECTING)?.0 })
+            }
             EventKind::ModeEvent | EventKind::Unspecified => None,
         }
     }
 
     /// Decodes `ADDRESS: WHAT`. A quoted local part may contain the separator.
-    pub fn of_recipient(text: &'a str) -> Option<Self> {
+    fn of_recipient(text: &'a str) -> Option<Self> {
         let quoted = text.find("\"@").filter(|_| text.starts_with('"')).unwrap_or(0);
         let end = quoted + text[quoted..].find(": ")?;
         Some(Self { recipient: Some(&text[..end]), what: &text[end + 2..] })
-    }
-
-    pub fn of_connection(text: &'a str) -> Option<Self> {
-        Some(Self { recipient: None, what: text.rsplit_once(WHILE_CONNECTING)?.0 })
     }
 }
 

@@ -18,7 +18,6 @@ use convoy_message::attempt_stats::{LabelledAttempts, RECENT_WINDOW};
 use convoy_message::sender_domains::SenderDomains;
 use convoy_message::{Attempts, Class, Envelope, Outcome, Outcomes, reply_urls};
 use convoy_schema::deferrals::{CauseCount, Row};
-use convoy_schema::text_codec::FailureEvent;
 use convoy_state::activity::{Activity, Event, EventKind};
 use convoy_state::erasure::Person;
 use convoy_state::model::{AttemptReport, Excerpt};
@@ -268,9 +267,32 @@ struct QueueStatus {
 struct KeptEvent {
     kind: EventKind,
     at: Timestamp,
+    /// Without the recipient's address.
     text: String,
-    /// The tenant of the message that it is about, if any, and when that was received.
-    message: Option<(String, Timestamp)>,
+    /// Whether a recipient or a connection has failed.
+    is_failure: bool,
+    recipient: Option<FailedRecipient>,
+}
+
+/// The recipient that an event is about.
+#[derive(Debug)]
+pub(crate) struct FailedRecipient {
+    pub(crate) address: String,
+    /// The tenant of its message; may be empty.
+    pub(crate) tenant: String,
+    pub(crate) received_ms: u64,
+}
+
+impl KeptEvent {
+    fn new(kind: EventKind, at: Timestamp, text: &str) -> Self {
+        let text = reply_urls::shorten(text, TEXT_MAX);
+        Self { kind, at, text, is_failure: false, recipient: None }
+    }
+
+    fn shown(&self) -> Event {
+        let address = self.recipient.as_ref().map(|it| format!("{}: ", it.address));
+        Event { kind: self.kind, at: self.at, text: address.unwrap_or_default() + &self.text }
+    }
 }
 
 impl QueueStatus {
@@ -279,28 +301,19 @@ impl QueueStatus {
     }
 
     fn activity(&self) -> Activity {
-        let event = |it: &KeptEvent| Event { kind: it.kind, at: it.at, text: it.text.clone() };
-        let events = self.events.iter().map(event).collect();
+        let events = self.events.iter().map(KeptEvent::shown).collect();
         Activity { last_error: self.last_error.clone(), events, ..self.without_texts() }
     }
 
     /// See [`StatusTable::erase`].
     fn erase(&mut self, person: &Person, dry_run: bool) -> u64 {
-        let in_dsn = |event: &KeptEvent| {
-            let (tenant, at) = event.message.as_ref()?;
-            person.in_dsn(tenant, event.text.split_once(": ")?.0, at.as_millis())
-        };
-        let bounced: Vec<String> = self.events.iter().filter_map(in_dsn).collect();
+        let in_dsn = |it: &FailedRecipient| person.in_dsn(&it.tenant, &it.address, it.received_ms);
         // A tenant masks only those of its recipients who have an error in this queue.
         let narrowed = person.subject().by_tenant.then(|| {
-            let covered = self.events.iter().filter(|it| {
-                it.message
-                    .as_ref()
-                    .is_some_and(|(tenant, at)| person.covers(tenant, at.as_millis()))
-            });
-            let own = covered
-                .flat_map(|it| it.text.match_indices(": ").map(move |(end, _)| &it.text[..end]));
-            person.among(own.chain(bounced.iter().map(String::as_str)))
+            let failed = self.events.iter().filter_map(|it| it.recipient.as_ref());
+            let bounced: Vec<String> = failed.clone().filter_map(in_dsn).collect();
+            let own = failed.filter(|it| person.covers(&it.tenant, it.received_ms));
+            person.among(own.map(|it| &it.address).chain(&bounced).map(String::as_str))
         });
         let person = narrowed.as_ref().unwrap_or(person);
         let mask = |text: &mut String| {
@@ -308,17 +321,18 @@ impl QueueStatus {
         };
         let mut shared = self.last_error.as_mut().map_or(0, |(_, text)| u64::from(mask(text)));
         let mut covered = 0;
-        self.events.retain_mut(|KeptEvent { text, message, .. }| {
-            let Some((tenant, received)) = message else {
+        self.events.retain_mut(|KeptEvent { text, recipient, .. }| {
+            let Some(FailedRecipient { address, tenant, received_ms }) = recipient else {
                 shared += u64::from(mask(text));
                 return true;
             };
-            let (rcpt, at_ms) = (text.split_once(": ").unwrap_or_default().0, received.as_millis());
-            if !person.covers(tenant, at_ms) && person.in_dsn(tenant, rcpt, at_ms).is_none() {
+            if !person.covers(tenant, *received_ms)
+                && person.in_dsn(tenant, address, *received_ms).is_none()
+            {
                 return true;
             }
-            let is_own = text.match_indices(": ").any(|(end, _)| person.is(&text[..end]));
-            covered += u64::from(is_own || mask(text));
+            let is_own = person.is(address);
+            covered += u64::from(is_own || mask(address) | mask(text));
             dry_run || !is_own
         });
         if person.is_everywhere() { covered + shared } else { covered }
@@ -386,41 +400,36 @@ impl StatusTable {
         text: &str,
         retry_at: Option<Timestamp>,
     ) {
-        let text = reply_urls::shorten(text, TEXT_MAX);
-        let recorded = self.recorded(queue);
+        let (event, recorded) = (KeptEvent::new(EventKind::Queue, at, text), self.recorded(queue));
         self.change(queue, |activity| {
             activity.retry_at = retry_at.or(activity.retry_at);
-            activity.last_error = Some((at, text.clone()));
+            activity.last_error = Some((at, event.text.clone()));
             let is_duplicate = |last: &KeptEvent| {
-                last.text.contains(&text) && at.since(last.at) < DUPLICATE_WINDOW
+                last.text.contains(&event.text) && at.since(last.at) < DUPLICATE_WINDOW
             };
             if !activity.events.last().is_some_and(is_duplicate) {
-                push(
-                    activity,
-                    KeptEvent { kind: EventKind::Queue, at, text, message: None },
-                    recorded,
-                );
+                push(activity, event, recorded);
             }
         });
     }
 
     pub(crate) fn event(&self, queue: &QueueName, kind: EventKind, at: Timestamp, text: &str) {
-        let text = reply_urls::shorten(text, TEXT_MAX);
-        self.add(queue, KeptEvent { kind, at, text, message: None });
+        self.add(queue, KeptEvent::new(kind, at, text));
     }
 
-    /// Records a recipient's failure, whose `text` is `ADDRESS: WHAT`. Its message belongs to
-    /// `tenant`, which may be empty, and was `received` at that time.
-    pub(crate) fn recipient_failed(
+    /// Records the failure of a recipient or, without one, of a connection.
+    pub(crate) fn attempt_failed(
         &self,
         queue: &QueueName,
-        (tenant, received): (&str, Timestamp),
+        recipient: Option<FailedRecipient>,
         at: Timestamp,
         text: &str,
     ) {
-        let text = reply_urls::shorten(text, TEXT_MAX);
-        let message = Some((tenant.to_owned(), received));
-        self.add(queue, KeptEvent { kind: EventKind::Recipient, at, text, message });
+        let kind = if recipient.is_some() { EventKind::Recipient } else { EventKind::Queue };
+        self.add(
+            queue,
+            KeptEvent { is_failure: true, recipient, ..KeptEvent::new(kind, at, text) },
+        );
     }
 
     fn add(&self, queue: &QueueName, event: KeptEvent) {
@@ -471,11 +480,7 @@ impl StatusTable {
 /// address is left out.
 fn latest_failure(activity: &QueueStatus, now: Timestamp) -> Option<(Timestamp, &str)> {
     let recent = activity.events.iter().rev().take_while(|e| now.since(e.at) < RECENT_WINDOW);
-    let mut failures = recent.filter_map(|KeptEvent { kind, at, text, .. }| match kind {
-        EventKind::Recipient => Some((*at, FailureEvent::of_recipient(text)?.what)),
-        EventKind::Queue => FailureEvent::of_connection(text).map(|_| (*at, text.as_str())),
-        EventKind::Mode => None,
-    });
+    let mut failures = recent.filter(|it| it.is_failure).map(|it| (it.at, it.text.as_str()));
     let of_queue = activity.last_error.as_ref().map(|(at, text)| (*at, text.as_str()));
     failures.next().into_iter().chain(of_queue).max_by_key(|(at, _)| *at)
 }
@@ -517,6 +522,10 @@ mod tests {
 
     fn queue(name: &str) -> QueueName {
         name.parse().unwrap()
+    }
+
+    fn recipient(address: &str, tenant: &str) -> Option<FailedRecipient> {
+        Some(FailedRecipient { address: address.into(), tenant: tenant.into(), received_ms: 5 })
     }
 
     fn table(config: &str) -> StatusTable {
@@ -578,7 +587,7 @@ mod tests {
         table.event(&a, EventKind::Queue, Timestamp(1), "3 recipients rerouted");
         assert_eq!(latest(Timestamp(9)), None);
         table.failed(&a, Timestamp(2), "421 busy", None);
-        table.event(&a, EventKind::Recipient, Timestamp(3), "ann@a: 452 full: try later");
+        table.attempt_failed(&a, recipient("ann@a", ""), Timestamp(3), "452 full: try later");
         assert_eq!(latest(Timestamp(9)).as_deref(), Some("452 full: try later"));
         assert_eq!(latest(Timestamp(9) + RECENT_WINDOW).as_deref(), Some("421 busy"));
     }
@@ -602,12 +611,12 @@ mod tests {
     fn a_tenant_erases_its_own_events_and_those_of_the_whole_queue() {
         let (table, a, at) = (table(""), queue("a"), Timestamp(5));
         table.failed(&a, at, "421 ann@x.example", None);
-        for (tenant, text) in [
-            ("acme", "Ann@x.example: 451 who is ann?"),
-            ("acme", "joann@x.example: 451 see ann@x.example"),
-            ("other", "ann@x.example: 451 later"),
+        for (tenant, address, text) in [
+            ("acme", "Ann@x.example", "451 who is ann?"),
+            ("acme", "joann@x.example", "451 see ann@x.example"),
+            ("other", "ann@x.example", "451 later"),
         ] {
-            table.recipient_failed(&a, (tenant, at), at, text);
+            table.attempt_failed(&a, recipient(address, tenant), at, text);
         }
         let erase = |tenant: &str, not_before_ms: u64, dry_run: bool| {
             let (address, tenant) = ("ann@x.example".to_owned(), tenant.to_owned());

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use convoy_base::clock::Timestamp;
 use convoy_base::clock::{Instant, monotonic};
 use convoy_dns::happy_eyeballs::ATTEMPT_DELAY;
 use convoy_dns::mx_route::Candidate;
@@ -329,7 +330,8 @@ impl<'a> HostAttempt<'a> {
         let text = format!("{what}{WHILE_CONNECTING}{mta}");
         self.count_failure();
         self.transcript.write(LineKind::Connection, &text);
-        self.session.event(&text);
+        let status = &self.session.shared.observer.status;
+        status.attempt_failed(&self.session.queue, None, Timestamp::now(), &text);
     }
 }
 

@@ -3,7 +3,7 @@
 use convoy_base::clock::Timestamp;
 use convoy_message::{Class, Envelope, Outcome};
 
-use crate::observe::status::RECIPIENT_EVENTS_MAX;
+use crate::observe::status::{FailedRecipient, RECIPIENT_EVENTS_MAX};
 use crate::outcome::results::AttemptResults;
 use crate::session::context::SessionContext;
 use crate::session::outgoing::LoadedBatch;
@@ -28,11 +28,14 @@ pub(crate) fn record_failures(
             }
             Outcome { reply, .. } => reply.clone(),
         };
-        let text = format!("{}: {what}", recipient.address);
         let envelope = &loaded.stored.envelope;
-        let message = (envelope.owner().unwrap_or_default(), envelope.received_at);
+        let failed = FailedRecipient {
+            address: recipient.address.to_string(),
+            tenant: envelope.owner().unwrap_or_default().to_owned(),
+            received_ms: envelope.received_at.as_millis(),
+        };
         let status = &session.shared.observer.status;
-        status.recipient_failed(&session.queue, message, Timestamp::now(), &text);
+        status.attempt_failed(&session.queue, Some(failed), Timestamp::now(), &what);
     }
 }
 
