@@ -3,9 +3,10 @@
 use std::borrow::Cow;
 use std::collections::HashMap;
 
+use convoy_schema::events::OwnFailure;
 use convoy_schema::format::percent;
 use convoy_schema::normalize_reply::normalize_reply;
-use convoy_schema::text_codec::OwnFailure;
+use convoy_schema::text_codec::own_failure;
 use serde_json::{Value, json};
 
 use super::contents::{Absent, COUNTED};
@@ -24,8 +25,6 @@ const OTHERS: &str = "(others)";
 /// Joins the column values in a group's key when rows are grouped by several columns. This control
 /// character does not occur in the values.
 const SEPARATOR: &str = "\u{1f}";
-/// The `dsnDiag` of a recipient that an operator has deleted.
-const DELETED: &str = "x-pmta;deleted by administrator";
 const UNLIKE_REPORT: &str = "Unlike `mtactl report`, this counts the records of DSNs, of other \
                              generated mail and of repeated complaints, but no erased recipients.";
 
@@ -59,9 +58,11 @@ impl StatsCounters {
                     self.timed += 1;
                 }
             }
-            "b" if row.get(Column::Answer).starts_with(DELETED) => self.deleted += 1,
-            "b" if is_suppressed(row) => self.suppressed += 1,
-            "b" => self.bounced += 1,
+            "b" => match own_failure(&row.get(Column::Answer), &row.get(Column::DestinationIp)) {
+                OwnFailure::Deleted => self.deleted += 1,
+                OwnFailure::Suppressed | OwnFailure::SuppressedAfterBounce => self.suppressed += 1,
+                OwnFailure::QueueBounced | OwnFailure::Unspecified => self.bounced += 1,
+            },
             "t" => self.deferred += 1,
             "rb" => self.async_bounces += 1,
             "f" => self.complaints += 1,
@@ -86,12 +87,6 @@ impl StatsCounters {
         let finished = self.delivered + self.bounced + self.suppressed + self.deleted;
         finished + self.deferred + self.async_bounces + self.complaints
     }
-}
-
-/// A remote server that gives the same reply has bounced the recipient.
-fn is_suppressed(row: &Row<'_>) -> bool {
-    row.get(Column::DestinationIp).is_empty()
-        && OwnFailure::of_diagnostic(&row.get(Column::Answer)) == Some(OwnFailure::Suppressed)
 }
 
 /// Seconds between two timestamps of an accounting file.

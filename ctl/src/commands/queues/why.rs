@@ -21,7 +21,7 @@ use convoy_schema::format::{breaker_notes, is_by_breaker, resume_command, shell_
 use convoy_schema::objects::{Diversion, Pause};
 use convoy_schema::obstacles::{disabled_sources, exhausted_limits};
 use convoy_schema::suggestion::mtactl;
-use convoy_schema::text_codec::{FailureEvent, OwnFailure};
+use convoy_schema::text_codec::{FailureEvent, is_unsigned};
 use convoy_schema::tree;
 use serde_json::{Value, json};
 use tonic::Code;
@@ -284,7 +284,7 @@ fn explain_queue(row: &QueueRow, asked: &str, found: &QueueDetails) -> String {
     }
     if row.connections == 0 && !row.paused && !row.on_hold {
         let last = row.events.last().map_or(&row.last_error, |event| &event.text);
-        if OwnFailure::of_event(last) == Some(OwnFailure::Unsigned) {
+        if is_unsigned(last) {
             line("can its mail be signed? mtactl status; mtactl dkim list".to_owned());
         } else if let Some(queue) = resolvable(&queue, asked)
             && row.known_cause().is_none()

@@ -11,6 +11,8 @@ use std::net::IpAddr;
 pub enum Reason {
     /// The recipient is in a suppression list.
     Suppressed,
+    /// It is there because it or its domain has bounced.
+    SuppressedAfterBounce,
     /// An operator has deleted the recipient.
     Deleted,
     /// The message lacks a required DKIM signature.
@@ -87,7 +89,7 @@ impl Reason {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Suppressed => "recipient is in suppression list",
+            Self::Suppressed | Self::SuppressedAfterBounce => "recipient is in suppression list",
             Self::Deleted => "deleted by administrator",
             Self::Unsigned => "not sent without a DKIM signature",
             Self::BodyDamaged => "message body is damaged",

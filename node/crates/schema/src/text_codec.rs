@@ -2,16 +2,17 @@
 //! format that older nodes and replicas use too, so they must not change. A new fact gets a field.
 
 use crate::admin::{ClusterMember, EventKind, QueueEvent};
+use crate::events::{EventType, MessageEvent, OwnFailure};
 use crate::objects::Action;
 
 /// Precedes the list's name in the reply for a suppressed recipient.
-pub const SUPPRESSED: &str = "recipient is in suppression list \"";
+const SUPPRESSED: &str = "recipient is in suppression list \"";
 /// The reason for a recipient that an administrator has deleted.
 pub const DELETED: &str = "deleted by administrator";
 /// Precedes a reply that was given for another message, and has bounced its whole queue.
 pub const BOUNCE_QUEUE: &str = "bounce-queue;";
 /// Begins the reason for deferring mail that cannot be signed.
-pub const UNSIGNED: &str = "not sent without a DKIM signature";
+const UNSIGNED: &str = "not sent without a DKIM signature";
 /// Separates the failure from the host in the event for a failed connection.
 pub const WHILE_CONNECTING: &str = " while connecting to ";
 /// Begins the error for an unusable source address.
@@ -31,33 +32,38 @@ pub fn is_suppression_reply(reply: &str) -> bool {
     reply.strip_prefix("550 5.7.1 ").is_some_and(|text| text.starts_with(SUPPRESSED))
 }
 
-/// Why Convoy itself has failed or deferred a recipient.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OwnFailure {
-    Suppressed,
-    Deleted,
-    QueueBounced,
-    Unsigned,
+/// Decodes `dsnDiag` of a bounce. `destination` is its `dlvDestinationIp`, which tells a server's
+/// reply from Convoy's own. Replicas store the result, so every release must agree on it.
+pub fn own_failure(diagnostic: &str, destination: &str) -> OwnFailure {
+    match diagnostic.strip_prefix("x-pmta;") {
+        Some(DELETED) => OwnFailure::Deleted,
+        _ if destination.is_empty() && diagnostic.contains(SUPPRESSED) => OwnFailure::Suppressed,
+        _ => OwnFailure::Unspecified,
+    }
 }
 
-impl OwnFailure {
-    /// Decodes a record's `dsnDiag`. Replicas store the result, so every release must agree on it.
-    pub fn of_diagnostic(text: &str) -> Option<Self> {
-        match text.strip_prefix("x-pmta;") {
-            Some(DELETED) => Some(Self::Deleted),
-            _ => text.contains(SUPPRESSED).then_some(Self::Suppressed),
+/// Fills in `own_failure` of an event that was stored or sent without it.
+pub fn complete_event(event: &mut MessageEvent) {
+    let reply = event.reply.as_str();
+    let found = match event.r#type() {
+        _ if event.own_failure() != OwnFailure::Unspecified => return,
+        kind if kind == EventType::PolicyRejection || is_suppression_reply(reply) => {
+            // The source of the entry follows the address.
+            match reply.split_once("> (").and_then(|(_, rest)| rest.split([':', ')']).next()) {
+                Some("bounce" | "domain-bounce") => OwnFailure::SuppressedAfterBounce,
+                _ => OwnFailure::Suppressed,
+            }
         }
-    }
+        EventType::Bounce if reply == DELETED => OwnFailure::Deleted,
+        EventType::Bounce if reply.starts_with(BOUNCE_QUEUE) => OwnFailure::QueueBounced,
+        _ => return,
+    };
+    event.set_own_failure(found);
+}
 
-    /// Decodes the text of a message's or a queue's event.
-    pub fn of_event(text: &str) -> Option<Self> {
-        match text {
-            _ if is_suppression_reply(text) => Some(Self::Suppressed),
-            _ if text.ends_with(DELETED) => Some(Self::Deleted),
-            _ if text.starts_with(BOUNCE_QUEUE) => Some(Self::QueueBounced),
-            _ => text.contains(UNSIGNED).then_some(Self::Unsigned),
-        }
-    }
+/// Whether a queue's event or error is about mail that cannot be signed.
+pub fn is_unsigned(text: &str) -> bool {
+    text.contains(UNSIGNED)
 }
 
 /// A queue event about a failure of a recipient or of a connection.
@@ -103,9 +109,10 @@ mod tests {
         let parts = ["", "x-pmta;", "smtp;550 5.7.1 ", " ", deleted, listed];
         for n in 0..6 * 6 * 6 {
             let text = [n % 6, n / 6 % 6, n / 36].map(|at| parts[at]).concat();
-            let found = OwnFailure::of_diagnostic(&text);
-            assert_eq!(found == Some(OwnFailure::Deleted), text == format!("x-pmta;{deleted}"));
-            assert_eq!(found == Some(OwnFailure::Suppressed), text.contains(listed));
+            let found = own_failure(&text, "");
+            assert_eq!(found == OwnFailure::Deleted, text == format!("x-pmta;{deleted}"));
+            assert_eq!(found == OwnFailure::Suppressed, text.contains(listed));
+            assert_ne!(own_failure(&text, "192.0.2.1"), OwnFailure::Suppressed);
         }
     }
 

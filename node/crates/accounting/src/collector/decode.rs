@@ -50,7 +50,7 @@ pub(super) fn decode(
 ) -> (Records, Option<NewEvents>, Vec<Batch>) {
     let jobs = rows.par_chunks(ROWS_PER_JOB).map(|rows| {
         let mut events = history.begin(format);
-        let (records, mut accepted) = decode_job(rows, &mut events);
+        let (records, mut accepted) = decode_job(rows, format, &mut events);
         accepted.retain(|mail| !outcomes.has_restored(mail));
         let rows = records.iter().map(|(_, _, record)| record);
         let batch = counted_at.map(|at| facts::of_rows(&accepted, rows, at));
@@ -67,6 +67,7 @@ pub(super) fn decode(
 /// Returns the records, and the envelopes of the accepted messages.
 fn decode_job(
     rows: &[Placed<&Bytes>],
+    format: u32,
     events: &mut Option<NewEvents>,
 ) -> (Vec<Placed<Record>>, Vec<Envelope>) {
     let (mut records, mut accepted) = (Vec::with_capacity(rows.len()), Vec::new());
@@ -79,7 +80,8 @@ fn decode_job(
             }
             (Ok(CollectedRow::Delay(report)), Some(events)) => events.add_delay(report),
             (Ok(CollectedRow::Delay(_)), None) => {}
-            (Ok(CollectedRow::Record(record)), events) => {
+            (Ok(CollectedRow::Record(mut record)), events) => {
+                codec::complete_reason(&mut record, format);
                 events.iter_mut().for_each(|it| it.add_record(&record));
                 records.push((partition, at, record));
             }

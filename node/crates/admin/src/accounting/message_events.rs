@@ -6,6 +6,7 @@ use convoy_base::clock::monotonic;
 use convoy_base::id::{GroupId, NodeId};
 use convoy_schema::events::message_events_client::MessageEventsClient;
 use convoy_schema::events::{MessageEventPage, ReadEventsRequest};
+use convoy_schema::text_codec::complete_event;
 use convoy_state::format::Feature;
 use convoy_state::history::{EventQuery, EventsError};
 use tonic::{Code, Request, Status};
@@ -77,7 +78,9 @@ async fn read(
     };
     let collector = collector.ok_or_else(|| Status::unavailable("no node is the collector"))?;
     if collector != ports.meta.me() {
-        return read_there(ports, collector, request).await;
+        let mut page = read_there(ports, collector, request).await?;
+        page.events.iter_mut().for_each(complete_event);
+        return Ok(page);
     }
     let query = EventQuery::new(request.clone()).map_err(refused)?;
     let has_all = has_all_events(ports);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator};
 use convoy_message::headers::Headers;
-use convoy_message::{Class, Envelope, Origin, Outcome, Recipient, Record, RecordType};
+use convoy_message::{Class, Envelope, Origin, Outcome, Reason, Recipient, Record, RecordType};
 use convoy_schema::admin as proto;
 use convoy_schema::admin::DeleteProgress;
 use convoy_schema::text_codec::DELETED;
@@ -363,6 +363,7 @@ fn deletion(ports: &Ports, envelope: &Envelope, waiting: &OpenRecipient, now: Ti
     }
     let outcome = outcome();
     record.set_outcome(&outcome);
+    record.reason = Some(Reason::Deleted);
     record.first_attempt_at = waiting.first_attempt_at;
     // Bounce category patterns are matched against the bare status code, followed by the
     // diagnostic.

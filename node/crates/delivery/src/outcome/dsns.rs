@@ -90,7 +90,7 @@ pub(crate) fn dsn_kind(attempt: &Attempt<'_>, result: &RecipientResult) -> Optio
 
 /// Whether a result is the bounce of a suppressed recipient, and no DSN is wanted for those.
 fn is_silently_suppressed(attempt: &Attempt<'_>, result: &RecipientResult) -> bool {
-    if result.reason != Some(Reason::Suppressed) {
+    if !matches!(result.reason, Some(Reason::Suppressed | Reason::SuppressedAfterBounce)) {
         return false;
     }
     let tenant = attempt.stored.envelope.tenant.as_deref();

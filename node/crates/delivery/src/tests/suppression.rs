@@ -4,8 +4,11 @@ use std::sync::Arc;
 
 use convoy_mailauth::dkim::{Algorithm, Key};
 use convoy_message::headers::Headers;
-use convoy_message::{Class, Envelope, Origin, RecordType};
+use convoy_message::{Class, Envelope, Origin, Reason, RecordType};
+use convoy_schema::objects::{Suppression, SuppressionChange};
 use convoy_secret::recipient_token::{self, Purpose};
+use convoy_state::api::Meta as _;
+use convoy_state::meta::model::Change;
 use convoy_state::testing::lists::SECRET;
 use tempfile::TempDir;
 
@@ -83,6 +86,24 @@ async fn a_suppressed_recipient_gets_one_row_and_the_others_get_the_message() {
     let said: Vec<_> = rows.iter().map(|row| (row.kind, &*row.dsn_diag, &*row.queue)).collect();
     assert_eq!(said, [(RecordType::Bounce, why, "x.example/{default}"); 2]);
     assert_eq!((site.delivery.suppressed_recipients(), learned(&site).len()), (2, 0));
+}
+
+#[actix_rt::test]
+async fn the_record_of_a_suppressed_recipient_says_whether_it_had_bounced() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let site = Harness::start(&domain("*", &sink, ""));
+    let entry = |(address, source): (&&str, &str)| Suppression {
+        address: (*address).to_owned(),
+        source: source.to_owned(),
+        ..Suppression::default()
+    };
+    let add = THREE.iter().zip(["bounce", "domain-bounce", "complaint"]).map(entry).collect();
+    let change = Change::suppress(SuppressionChange { add, ..SuppressionChange::default() });
+    site.queue.lists.change(change).await.unwrap();
+    send(&site, to(THREE), |_| {}).await;
+    let reasons = Vec::from_iter(site.queue.inspect(State::rows).iter().map(|row| row.reason));
+    let bounced = Some(Reason::SuppressedAfterBounce);
+    assert_eq!(reasons, [bounced, bounced, Some(Reason::Suppressed)]);
 }
 
 #[actix_rt::test]

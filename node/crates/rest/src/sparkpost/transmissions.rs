@@ -5,10 +5,9 @@ use axum::http::StatusCode;
 use convoy_admin::calls::{Admin, Jobs, Lookups, MessageEvents};
 use convoy_base::id::{MessageId, Role};
 use convoy_schema::admin::{DeleteRequest, Filter, HistoryEventKind as Kind, Timeline};
-use convoy_schema::events::{EventType, MessageEvent, ReadEventsRequest};
+use convoy_schema::events::{EventType, MessageEvent, OwnFailure, ReadEventsRequest};
 use convoy_schema::jobs::{ControlAction, ControlReply, ControlRequest, TenantMail};
 use convoy_schema::lookups::{FoundMessage, MessageLookup};
-use convoy_schema::text_codec::OwnFailure;
 use convoy_state::erasure::PLACEHOLDER;
 use convoy_state::meta::own_pauses::transmission_ids;
 use serde_json::{Value, json};
@@ -68,7 +67,7 @@ async fn final_state(
         ..ReadEventsRequest::default()
     };
     let is_deletion = |event: &MessageEvent| {
-        OwnFailure::of_event(&event.reply) == Some(OwnFailure::Deleted)
+        event.own_failure() == OwnFailure::Deleted
             && event.message_id.parse().is_ok_and(|it| transmission_ids(id).contains(&it))
     };
     let caller = caller.in_role(Role::Operator);

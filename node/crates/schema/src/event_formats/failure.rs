@@ -1,8 +1,7 @@
 //! What a failure says about the recipient's address. Applications bar a contact on a hard bounce,
 //! so every format takes that judgement from here.
 
-use crate::events::{EventType, MessageEvent};
-use crate::text_codec::OwnFailure;
+use crate::events::{EventType, MessageEvent, OwnFailure};
 
 /// How the diagnostic in one of Convoy's own DSNs begins, if no server has replied.
 const OWN_DSN: &str = "x-convoy;";
@@ -29,12 +28,13 @@ impl Failure {
         if !matches!(kind, EventType::Bounce | EventType::OutOfBand | EventType::PolicyRejection) {
             return None;
         }
-        let own = OwnFailure::of_event(reply);
-        if kind == EventType::PolicyRejection || own == Some(OwnFailure::Suppressed) {
-            return Some(Self::Suppressed { is_dead: is_learned_from_bounce(reply) });
-        }
-        if matches!(own, Some(OwnFailure::Deleted | OwnFailure::QueueBounced)) {
-            return Some(Self::Own);
+        match event.own_failure() {
+            OwnFailure::SuppressedAfterBounce => return Some(Self::Suppressed { is_dead: true }),
+            OwnFailure::Deleted | OwnFailure::QueueBounced => return Some(Self::Own),
+            OwnFailure::Unspecified if kind != EventType::PolicyRejection => {}
+            OwnFailure::Suppressed | OwnFailure::Unspecified => {
+                return Some(Self::Suppressed { is_dead: false });
+            }
         }
         let is_local = match kind {
             EventType::OutOfBand => {
@@ -70,10 +70,4 @@ pub(super) fn reply_code(reply: &str) -> Option<&str> {
 
 pub(super) fn is_too_large(event: &MessageEvent) -> bool {
     matches!(event.status.as_str(), "5.2.3" | "5.3.4")
-}
-
-/// The source of a suppression entry follows the address.
-fn is_learned_from_bounce(reply: &str) -> bool {
-    let source = reply.split_once("> (").and_then(|(_, rest)| rest.split([':', ')']).next());
-    matches!(source, Some("bounce" | "domain-bounce"))
 }

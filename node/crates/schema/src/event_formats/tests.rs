@@ -5,7 +5,7 @@ use super::*;
 /// An event from `TYPE|STATUS|CATEGORY|REPLY`.
 fn event(line: &str) -> MessageEvent {
     let parts: Vec<&str> = line.split('|').collect();
-    MessageEvent {
+    let mut event = MessageEvent {
         r#type: EventType::parse(parts[0]).unwrap().into(),
         status: parts[1].into(),
         bounce_category: parts[2].into(),
@@ -13,7 +13,9 @@ fn event(line: &str) -> MessageEvent {
         recipient: "ann@x.example".into(),
         job: "welcome".into(),
         ..MessageEvent::default()
-    }
+    };
+    crate::text_codec::complete_event(&mut event);
+    event
 }
 
 /// SparkPost's type and class, and listmonk's type.
@@ -32,6 +34,7 @@ fn only_a_dead_address_looks_like_one() {
     const OWN: &str = "generation_failure - -";
     for (line, expected) in [
         ("bounce|5.1.1|bad-mailbox|550 5.1.1 unknown", "bounce 10 hard"),
+        ("bounce|5.1.1|bad-mailbox|550 mailbox deleted by administrator", "bounce 10 hard"),
         ("bounce|5.1.2|bad-domain|no such domain", "bounce 21 hard"),
         ("bounce|5.2.2|quota-issues|552 5.2.2 full", "bounce 22 soft"),
         ("bounce|5.7.1|spam-related|550 5.7.1 spam", "bounce 51 soft"),

@@ -3,11 +3,16 @@
 //! Below cluster level 6, a recipient's row has only the sentence. [`of_older_row`] decodes that,
 //! so the sentences of the reasons in [`STORED`] must not change.
 
-use convoy_message::{Outcome, Reason};
+use convoy_message::{Outcome, Reason, Record, RecordType};
+use convoy_schema::events::OwnFailure;
 use convoy_schema::storage::{self as proto, reason::Kind};
+use convoy_schema::text_codec;
 
-const STORED: [(Reason, Kind); 14] = [
+use crate::format::Feature;
+
+const STORED: [(Reason, Kind); 15] = [
     (Reason::Suppressed, Kind::Suppressed),
+    (Reason::SuppressedAfterBounce, Kind::SuppressedAfterBounce),
     (Reason::Deleted, Kind::Deleted),
     (Reason::Unsigned, Kind::Unsigned),
     (Reason::BodyDamaged, Kind::BodyDamaged),
@@ -49,6 +54,20 @@ pub(crate) fn of_older_row(Outcome { reason: text, .. }: &Outcome) -> Option<Rea
     candidates.find(|it| it.to_string() == *text).or(is_damaged.then_some(Reason::BodyDamaged))
 }
 
+/// Fills in the reason of a bounce that has none, for an entry of the accounting log in `format`.
+/// Below level 6, older replicas go by the diagnostic alone, so this one must too.
+pub fn complete_reason(record: &mut Record, format: u32) {
+    let is_known = record.reason.is_some() && Feature::Reasons.is_enabled_at(format);
+    if record.kind == RecordType::Bounce && !is_known {
+        record.reason = match text_codec::own_failure(&record.dsn_diag, &record.dlv_destination_ip)
+        {
+            OwnFailure::Deleted => Some(Reason::Deleted),
+            OwnFailure::Suppressed => Some(Reason::Suppressed),
+            _ => None,
+        };
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use convoy_message::Class;
@@ -64,6 +83,20 @@ mod tests {
         }
         assert_eq!(decode(&encode(Some(Reason::Temporary))), None);
         assert_eq!(decode(&encode(None)), None);
+    }
+
+    #[test]
+    fn the_diagnostic_decides_below_level_6_and_for_a_record_without_a_reason() {
+        let (stored, decoded) = (Some(Reason::QueueBounced), Some(Reason::Deleted));
+        for (reason, format, expected) in
+            [(stored, 5, decoded), (stored, 6, stored), (None, 6, decoded)]
+        {
+            let dsn_diag = "x-pmta;deleted by administrator".to_owned();
+            let mut record =
+                Record { reason, dsn_diag, ..crate::testing::record(RecordType::Bounce) };
+            complete_reason(&mut record, format);
+            assert_eq!(record.reason, expected, "{reason:?} at {format}");
+        }
     }
 
     #[test]

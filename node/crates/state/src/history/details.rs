@@ -1,11 +1,10 @@
 //! What format 3 stores with each event of the history, so that it can be read as a message event.
 
-use convoy_message::Record;
 use convoy_message::signal::is_objection;
+use convoy_message::{Reason, Record};
 use convoy_schema::accounting::{Annotation, EventDetails, RecipientEvent, Submitter};
 use convoy_schema::admin::HistoryEventKind as Kind;
-use convoy_schema::events::EventType;
-use convoy_schema::text_codec::OwnFailure;
+use convoy_schema::events::{EventType, OwnFailure};
 
 use crate::codec;
 
@@ -60,9 +59,8 @@ pub(crate) fn event_type(kind: Kind, record: &Record) -> EventType {
     // Only mail that the cluster has generated has no submitting client.
     let is_submitted = !record.src_mta.is_empty()
         && !record.queue.split_once('/').is_some_and(|(domain, _)| is_processor_queue(domain));
-    let own = || OwnFailure::of_diagnostic(&record.dsn_diag);
     let is_suppressed =
-        || record.dlv_destination_ip.is_empty() && own() == Some(OwnFailure::Suppressed);
+        matches!(record.reason, Some(Reason::Suppressed | Reason::SuppressedAfterBounce));
     let objects = || record.report.as_ref().is_some_and(|it| is_objection(&it.feedback_type));
     match kind {
         Kind::Unspecified => EventType::ListUnsubscribe,
@@ -73,8 +71,18 @@ pub(crate) fn event_type(kind: Kind, record: &Record) -> EventType {
         Kind::Accepted => EventType::Injection,
         Kind::Delivered => EventType::Delivery,
         Kind::Deferred => EventType::Delay,
-        Kind::Bounced if is_suppressed() => EventType::PolicyRejection,
+        Kind::Bounced if is_suppressed => EventType::PolicyRejection,
         Kind::Bounced | Kind::Deleted => EventType::Bounce,
+    }
+}
+
+pub(super) const fn own_failure(reason: Option<Reason>) -> OwnFailure {
+    match reason {
+        Some(Reason::Suppressed) => OwnFailure::Suppressed,
+        Some(Reason::SuppressedAfterBounce) => OwnFailure::SuppressedAfterBounce,
+        Some(Reason::Deleted) => OwnFailure::Deleted,
+        Some(Reason::QueueBounced) => OwnFailure::QueueBounced,
+        _ => OwnFailure::Unspecified,
     }
 }
 

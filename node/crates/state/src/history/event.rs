@@ -4,11 +4,10 @@ use std::borrow::Cow;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
-use convoy_message::{Record, RecordType, verp};
+use convoy_message::{Reason, Record, RecordType, verp};
 use convoy_schema::accounting::{Annotation, HistorySettings, RecipientEvent};
 use convoy_schema::admin::{HistoryEvent, HistoryEventKind as Kind};
 use convoy_schema::delays::DelayReport;
-use convoy_schema::text_codec::OwnFailure;
 
 use super::delays::report::{self as delay_report, Subject};
 use super::details;
@@ -34,6 +33,8 @@ pub struct NewEvents {
     has_senders: bool,
     /// Whether it has the table of outcomes in place of the statistics, and reports with an id.
     pub(super) has_outcomes: bool,
+    /// Whether it has Convoy's own reason for a bounce.
+    has_reasons: bool,
     pub(super) events: Vec<RecipientEvent>,
     pub(super) delays: Vec<DelayReport>,
     /// The partition, log index and number of each accepted message.
@@ -51,6 +52,7 @@ impl NewEvents {
             has_copies: Feature::ArchiveCopies.is_enabled_at(format),
             has_senders: Feature::SubmittedSenders.is_enabled_at(format),
             has_outcomes: Feature::OutcomeTable.is_enabled_at(format),
+            has_reasons: Feature::Reasons.is_enabled_at(format),
             events: Vec::new(),
             delays: Vec::new(),
             accepted: Vec::new(),
@@ -166,7 +168,11 @@ impl NewEvents {
             return;
         }
         let message_id = if is_report_kind(kind) { reported_message_id(record) } else { "" };
-        self.events.push(self.event(kind, record, message_id));
+        let mut event = self.event(kind, record, message_id);
+        if let Some(details) = event.details.as_mut().filter(|_| self.has_reasons) {
+            details.set_own_failure(details::own_failure(record.reason));
+        }
+        self.events.push(event);
     }
 
     fn event(&self, kind: Kind, record: &Record, message_id: &str) -> RecipientEvent {
@@ -221,11 +227,7 @@ pub(crate) fn kind_of(record: &Record) -> Option<Kind> {
         RecordType::Receipt | RecordType::TransientQueue => return None,
         RecordType::Delivery => Kind::Delivered,
         RecordType::Transient => Kind::Deferred,
-        RecordType::Bounce
-            if OwnFailure::of_diagnostic(&record.dsn_diag) == Some(OwnFailure::Deleted) =>
-        {
-            Kind::Deleted
-        }
+        RecordType::Bounce if record.reason == Some(Reason::Deleted) => Kind::Deleted,
         RecordType::Bounce => Kind::Bounced,
         RecordType::RemoteBounce => Kind::RemoteBounce,
         RecordType::RemoteStatus => Kind::RemoteStatus,
@@ -235,8 +237,7 @@ pub(crate) fn kind_of(record: &Record) -> Option<Kind> {
 
 /// Whether the record is that of a report or an unsubscribe.
 pub(crate) fn is_late(record: &Record) -> bool {
-    // The kind of a bounce takes a search in its reply.
-    record.kind != RecordType::Bounce && kind_of(record).is_some_and(details::is_late_kind)
+    kind_of(record).is_some_and(details::is_late_kind)
 }
 
 /// The Message-ID that a report returns; may be empty.

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use convoy_schema::accounting::{HistoryBounds, RecipientEvent};
 use convoy_schema::event_formats::merge_metadata;
 use convoy_schema::events::{EventType, MessageEvent, MessageEventPage, ReadEventsRequest};
+use convoy_schema::text_codec;
 use prost::Message as _;
 use rayon::prelude::*;
 use siphasher::sip::SipHasher13;
@@ -369,9 +370,11 @@ fn complete(
         bounce_category: details.bounce_category,
         feedback_type,
         unverified: details.unverified,
+        own_failure: details.own_failure,
         possible_duplicate: happened.possible_duplicate,
         ..brief
     };
+    text_codec::complete_event(&mut described);
     if let Some(acceptance) = acceptance {
         annotate(&mut described, acceptance);
     }

@@ -81,7 +81,9 @@ impl Replica {
 
     fn attempt(&mut self, kind: RecordType, envelope: &Envelope, reply: &str) {
         let record = Record::of(kind, Timestamp(self.now), envelope, 0);
-        self.apply(|events| events.add_record(&Record { dsn_diag: reply.into(), ..record }));
+        let mut record = Record { dsn_diag: reply.into(), ..record };
+        crate::codec::complete_reason(&mut record, self.format);
+        self.apply(|events| events.add_record(&record));
     }
 
     fn report(&mut self, kind: RecordType, rcpt: &str, message_id: &str) {

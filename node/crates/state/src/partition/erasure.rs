@@ -7,7 +7,7 @@ use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator};
 use convoy_message::address::Address;
-use convoy_message::{Envelope, Origin, Record, RecordType};
+use convoy_message::{Envelope, Origin, Reason, Record, RecordType};
 use convoy_schema::storage as proto;
 use convoy_schema::text_codec::DELETED;
 use prost::Message;
@@ -77,6 +77,7 @@ pub fn deletion(
         job_id: masked(whole.job_id),
         src_mta: masked(whole.src_mta),
         dsn_diag: format!("x-pmta;{DELETED}"),
+        reason: Some(Reason::Deleted),
         is_unlogged: true,
         queued_at: whole.queued_at,
         queue: whole.queue,

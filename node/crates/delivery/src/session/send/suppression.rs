@@ -6,7 +6,8 @@
 use std::sync::atomic::Ordering;
 
 use convoy_config::model::pseudo_queues::{PseudoQueue, sends_nothing};
-use convoy_message::Origin;
+use convoy_message::learning::DOMAIN_BOUNCE;
+use convoy_message::{Origin, Reason};
 use convoy_state::api::{ListsUnreadable, SuppressionQuery, Suppressions};
 use convoy_state::model::OpenRecipient;
 
@@ -54,6 +55,7 @@ pub(super) async fn find(
     let entries = lists.find(query).await?.into_iter().enumerate();
     let outcomes = entries.filter_map(|(i, entry)| {
         let entry = entry?;
+        let has_bounced = matches!(entry.source.as_str(), "bounce" | DOMAIN_BOUNCE);
         // The DSN must not show a tenant the free text of the global list.
         let shows_reason = entry.tenant == tenant && !entry.reason.is_empty();
         let reason =
@@ -61,7 +63,10 @@ pub(super) async fn find(
         let list = if entry.tenant.is_empty() { "global" } else { "tenant" };
         let mut verdict = no_attempt::suppressed(&session.config, loaded, i, list);
         verdict.outcome.reason = reason.replace(char::is_control, " ");
-        Some((i, verdict))
+        Some((
+            i,
+            if has_bounced { verdict.because(Reason::SuppressedAfterBounce) } else { verdict },
+        ))
     });
     Ok(outcomes.collect())
 }

@@ -257,6 +257,26 @@ fn only_what_became_of_submitted_mail_is_an_event() {
 }
 
 #[test]
+fn the_reason_of_a_bounce_is_stored_at_level_6_whatever_its_words_are() {
+    use convoy_schema::events::OwnFailure::{QueueBounced, Unspecified};
+    for (format, dsn_diag, expected) in [
+        (6, "x-pmta;any words", QueueBounced),
+        (5, "x-pmta;any words", Unspecified),
+        (5, "x-pmta;bounce-queue;reply:550 no", QueueBounced),
+    ] {
+        let mut replica = Replica::new(settings());
+        replica.format = format;
+        let envelope = replica.submit("acme", "a");
+        let mut record = Record::of(RecordType::Bounce, Timestamp(replica.now), &envelope, 0);
+        record.reason = Some(convoy_message::Reason::QueueBounced);
+        dsn_diag.clone_into(&mut record.dsn_diag);
+        replica.apply(|events| events.add_record(&record));
+        let events = replica.read_all(ReadEventsRequest::default());
+        assert_eq!(events[1].own_failure(), expected, "{dsn_diag} at {format}");
+    }
+}
+
+#[test]
 fn the_metadata_of_a_request_is_stored_once_per_chunk_and_a_page_is_bounded() {
     let mut replica = Replica::new(settings());
     let metadata = format!(r#"{{"a":"{}"}}"#, "x".repeat(10_000));
