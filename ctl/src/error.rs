@@ -8,6 +8,8 @@ use std::process::ExitCode;
 
 use tonic::{Code, Status};
 
+use crate::text_codec::is_unknown_call;
+
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
@@ -69,14 +71,6 @@ fn is_connection_lost(status: &Status) -> bool {
     silent
         || status.message() == "transport error"
         || kinds.any(|it| it == io::ErrorKind::NotConnected)
-}
-
-/// Whether the node does not know the call. Its cluster listener takes an unknown call for one of
-/// those between nodes, and denies it with one of these texts; the second is that of release 0.1.0.
-pub(crate) fn is_unknown_call(status: &Status) -> bool {
-    let texts = ["only cluster nodes may make this call", "this is for nodes only"];
-    status.code() == Code::Unimplemented
-        || status.code() == Code::PermissionDenied && texts.contains(&status.message())
 }
 
 /// Whether the node may lack the service or the call. Its cluster listener denies an unknown one.

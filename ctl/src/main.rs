@@ -26,6 +26,7 @@ mod moment;
 mod new_file;
 mod output;
 mod table;
+mod text_codec;
 mod unmatched;
 
 use std::process::ExitCode;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use convoy_schema::format::shell_word;
 use convoy_schema::suggestion::mtactl;
 use tokio::time::timeout;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use self::nearest::Mismatch;
 use crate::cli::names::{Kind, Name};
@@ -22,6 +22,7 @@ use crate::dispatch;
 use crate::error::Error;
 use crate::format::plain;
 use crate::output::Output;
+use crate::text_codec::is_refused_for;
 
 /// The longest time by which the search for candidates delays the end of a command.
 const SEARCH_TIME: Duration = Duration::from_secs(3);
@@ -76,15 +77,6 @@ async fn examine<'a>(target: &Target, local: bool, names: &'a [Name]) -> Vec<(&'
     found
 }
 
-/// Whether `status` says that there is nothing called `name`, and has no suggestion yet.
-fn is_refused_for(status: &Status, name: &str) -> bool {
-    let has = |wanted: &str| {
-        let mut words = status.message().split(' ');
-        words.any(|word| word.trim_matches(['"', '`', ':', ';', ',']) == wanted)
-    };
-    (status.code() == Code::NotFound || has("no")) && has(name) && !has("mean")
-}
-
 /// The note about a name. If the command `says_so` itself, only a suggestion is worth one.
 fn note(name: &Name, mismatch: &Mismatch, says_so: bool) -> Option<String> {
     let statement = match mismatch.is_certain {
@@ -116,6 +108,8 @@ fn hint(near: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use tonic::Code;
+
     use super::*;
 
     #[test]

@@ -7,9 +7,10 @@ use serde_json::json;
 use super::Resolve;
 use crate::client::Connection;
 use crate::commands::{CommandStatus, split_queue};
-use crate::error::{Error, is_unknown_call};
+use crate::error::Error;
 use crate::format::plain;
 use crate::output::{CommandOutput, Output};
+use crate::text_codec::is_unknown_call;
 
 pub(crate) async fn explain(
     connection: Connection,

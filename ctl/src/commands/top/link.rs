@@ -13,7 +13,8 @@ use tonic::{Code, Response, Status};
 use super::causes::{Causes, QUEUES_MAX, SENDERS_MAX};
 use crate::client::{Connection, Target, admin_client, open};
 use crate::commands::queues::why::states;
-use crate::error::{Error, is_unknown_call};
+use crate::error::Error;
+use crate::text_codec::is_unknown_call;
 
 /// A node answers within about 3 seconds even while other nodes are down.
 const TIMEOUT: Duration = Duration::from_secs(5);

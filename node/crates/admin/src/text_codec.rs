@@ -1,9 +1,23 @@
 //! Decodes the facts that reach this crate only as Convoy's own text: from older nodes, from stored
 //! rows, and in released types, which cannot get a field (ADR 13). A new fact gets a field.
 
+use std::net::SocketAddr;
+
+use convoy_config::validate::{NO_API_KEY, NO_LOG_FILE, unused_filter};
+use convoy_config::{Bundle, Diagnostic};
+use convoy_mailauth::auth_results::AuthCheckResult;
+use convoy_mailauth::spf::SEVERAL_POLICIES;
 use convoy_schema::admin as proto;
 use convoy_schema::backlog::Trouble;
-use convoy_schema::text_codec::NEXT_STEP;
+use convoy_schema::text_codec::{NEXT_STEP, NO_SOURCE};
+use convoy_schema::webhooks::WebhookStatus;
+
+/// The stored error of a webhook while the history is off.
+pub(crate) const NO_HISTORY: &str = "there are no events, because `history no` is set";
+
+pub(crate) fn lacks_history(status: &WebhookStatus) -> bool {
+    status.error == NO_HISTORY
+}
 
 /// Fills in the fields that the report of an older node lacks.
 pub(crate) fn complete_overview(report: &mut proto::OverviewReply) {
@@ -17,6 +31,45 @@ pub(crate) fn complete_overview(report: &mut proto::OverviewReply) {
         let named = all.filter(|it| one.trouble.split(", ").any(|part| part == it.text()));
         one.conditions = named.map(i32::from).collect();
     }
+}
+
+/// A stored reply without the note that names a pattern list, which is not the server's text.
+pub(crate) fn without_note(text: &str) -> &str {
+    let before = text.rsplit_once(" smtp-pattern-list ").and_then(|(it, _)| it.rsplit_once(" ("));
+    before.map_or(text, |(reply, _)| reply)
+}
+
+/// The warnings about a configuration that do not always apply.
+pub(crate) enum Warning<'a> {
+    NoApiKey,
+    NoLogFile,
+    UnusedFilter(&'a str),
+}
+
+impl Warning<'_> {
+    pub(crate) fn is(&self, diagnostic: &Diagnostic) -> bool {
+        match self {
+            Self::NoApiKey => diagnostic.message == NO_API_KEY,
+            Self::NoLogFile => diagnostic.message == NO_LOG_FILE,
+            Self::UnusedFilter(name) => diagnostic.message == unused_filter(name),
+        }
+    }
+}
+
+/// Whether a node has refused a line of the shared configuration as node-local.
+pub(crate) fn is_node_local(diagnostic: &proto::Diagnostic) -> bool {
+    diagnostic.text.contains(Bundle::IS_NODE_LOCAL)
+}
+
+/// The name that has several SPF records, if that is why the check has failed.
+pub(crate) fn name_with_several_policies(result: &AuthCheckResult) -> Option<&str> {
+    result.reason.strip_suffix(SEVERAL_POLICIES)?.strip_suffix(": ")
+}
+
+/// The problem in a probe of `host`, and whether its source address is the cause.
+pub(crate) fn probe_problem(step: &proto::ResolveStep, host: SocketAddr) -> (String, bool) {
+    let text = step.text.strip_prefix(&format!("{host}: ")).unwrap_or(&step.text);
+    (text.to_owned(), text.starts_with(NO_SOURCE))
 }
 
 #[cfg(test)]

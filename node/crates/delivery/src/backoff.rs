@@ -24,6 +24,7 @@ use convoy_base::serial::Mutex;
 use convoy_config::model::smtp_patterns::ActionDuration;
 use convoy_config::{Config, DomainSettings};
 use convoy_message::reply_urls::MAX_URL_BYTES;
+use convoy_schema::text_codec::culprit_suffix;
 use convoy_state::meta::model::Cluster;
 use convoy_state::meta::throttle::{ThrottleExpiry, ThrottleSetting, ThrottleTarget, Throttles};
 use tokio::sync::{Notify, watch};
@@ -186,7 +187,7 @@ impl BackoffState {
         if let Some(earlier) = allowed.filter(|allowed| *allowed != source) {
             return Err(earlier);
         }
-        let suffix = culprit.map(|it| culprits::reason_suffix(it.id)).unwrap_or_default();
+        let suffix = culprit.map(|it| culprit_suffix(it.id)).unwrap_or_default();
         let reason = reason.chars().take(REASON_MAX - suffix.len()).chain(suffix.chars());
         let now = Timestamp::now();
         let end = lasting

@@ -1,6 +1,8 @@
 //! Decodes the facts that stored rows and released types carry only as text. The phrases are a
 //! format that older nodes and replicas use too, so they must not change. A new fact gets a field.
 
+use std::fmt::Display;
+
 use crate::admin::{ClusterMember, EventKind, QueueEvent};
 use crate::events::{EventType, MessageEvent, OwnFailure};
 use crate::objects::Action;
@@ -91,6 +93,21 @@ impl<'a> FailureEvent<'a> {
         let end = quoted + text[quoted..].find(": ")?;
         Some(Self { recipient: Some(&text[..end]), what: &text[end + 2..] })
     }
+}
+
+/// The reply and the rule in the reason of a back-off or a disabled address, if a reply caused it.
+pub fn quoted_reply(reason: &str) -> Option<(&str, &str)> {
+    reason.strip_prefix('"')?.split_once("\" from ")
+}
+
+/// Ends the reason of a source address that this message has disabled.
+pub fn culprit_suffix(message: impl Display) -> String {
+    format!(", for message {message}")
+}
+
+/// Whether `reason` ends in the [`culprit_suffix`] of this message.
+pub fn names_culprit(reason: &str, message: impl Display) -> bool {
+    reason.ends_with(&culprit_suffix(message))
 }
 
 /// The tenant that a logged command names, or `""`. Every release must agree on it, because it

@@ -10,8 +10,9 @@ use tonic::Status;
 
 use crate::client::{Connection, admin_client};
 use crate::commands::queues::fetch_queues;
-use crate::error::{Error, is_unknown_call};
+use crate::error::Error;
 use crate::format::age;
+use crate::text_codec::is_unknown_call;
 
 /// The most queues whose states a node returns, and the largest reply for them.
 const STATES_MAX: u32 = 1000;

@@ -5,7 +5,6 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_config::validate::{NO_API_KEY, unused_filter};
 use convoy_config::{Config, Diagnostic, Severity};
 use convoy_dns::Resolve;
 use convoy_dns::mx_cache::rollup_of;
@@ -14,6 +13,7 @@ use convoy_state::meta::directory::Directory;
 use futures_util::future::join_all;
 
 use crate::dkim_key_state::preceding_keys;
+use crate::text_codec::Warning;
 
 /// The maximum number of objects of one kind that are read.
 const OBJECTS_MAX: usize = 10_000;
@@ -30,12 +30,12 @@ pub fn with_objects(
     config: Option<&Config>,
     directory: &Directory,
 ) -> Vec<Diagnostic> {
-    let applies = |one: &&Diagnostic| one.message != NO_API_KEY || !has_api_key(directory);
+    let applies = |one: &&Diagnostic| !Warning::NoApiKey.is(one) || !has_api_key(directory);
     let mut found: Vec<Diagnostic> = diagnostics.iter().filter(applies).cloned().collect();
     if !found.is_empty() {
         for tenant in directory.page::<Tenant>(None, "", usize::MAX) {
-            for message in tenant.value.content_filters.iter().map(|name| unused_filter(name)) {
-                found.retain(|one| one.message != message);
+            for name in &tenant.value.content_filters {
+                found.retain(|one| !Warning::UnusedFilter(name).is(one));
             }
         }
     }
@@ -102,6 +102,7 @@ pub async fn rolled_up(config: &Config, dns: &dyn Resolve) -> Vec<Diagnostic> {
 mod tests {
     use std::net::IpAddr;
 
+    use convoy_config::validate::NO_API_KEY;
     use convoy_dns::{DnsError, Mx};
     use futures_util::FutureExt as _;
     use futures_util::future::{BoxFuture, ready};

@@ -26,6 +26,7 @@ use super::bundles::{bundle, missing};
 use super::{effects, versions};
 use crate::ports::{Candidate, Ports};
 use crate::rpc::reply::off_thread;
+use crate::text_codec::is_node_local;
 
 /// Timeout for a member's check of a configuration.
 const VERIFY_DEADLINE: Duration = Duration::from_secs(10);
@@ -103,7 +104,7 @@ pub(crate) async fn push(
 /// lines, and also conflicts with the file that the node runs with.
 fn complete_file_error(reply: &proto::ConfigPushReply) -> Option<proto::Diagnostic> {
     let all = reply.members.first()?.diagnostics.iter();
-    let local: Vec<_> = all.filter(|one| one.text.contains(Bundle::IS_NODE_LOCAL)).collect();
+    let local: Vec<_> = all.filter(|one| is_node_local(one)).collect();
     let [first, _, ..] = local[..] else { return None };
     let text = format!(
         "the file has {} node-local settings, as a node's complete file does: push only its \

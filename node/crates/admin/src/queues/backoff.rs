@@ -10,6 +10,7 @@ use convoy_base::id::{DEFAULT_VMTA, QueueName};
 use convoy_config::Config;
 use convoy_config::settings::SourceHost;
 use convoy_schema::admin as proto;
+use convoy_schema::text_codec;
 use convoy_state::meta::model::{Change, ChangeOutcome, ThrottleProposal};
 use convoy_state::meta::queue_pattern::QueuePattern;
 use convoy_state::meta::throttle::{
@@ -131,8 +132,7 @@ impl Backoff {
 
 /// The SMTP reply that the reason for a setting begins by quoting, if a reply caused it.
 fn quoted_reply(since: Timestamp, reason: &str) -> Option<TimedReply> {
-    let (reply, _) = reason.strip_prefix('"')?.split_once("\" from ")?;
-    Some((since, reply.to_owned()))
+    text_codec::quoted_reply(reason).map(|(reply, _)| (since, reply.to_owned()))
 }
 
 impl std::fmt::Display for Backoff {

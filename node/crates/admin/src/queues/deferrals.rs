@@ -27,6 +27,7 @@ use super::selection::Selection;
 use crate::ports::Ports;
 use crate::rpc::fan_out::{self, Scope};
 use crate::rpc::reply::{Reply, off_thread, refused};
+use crate::text_codec::without_note;
 
 /// How long the table of outcomes may take before the nodes' own counts are used.
 const TABLE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -170,12 +171,6 @@ fn read(config: &Config, reply: &SmtpReply) -> Reading {
     let reading = config.read_reply(without_note(&text), &echoes);
     let scope = reading.scope.map_or("", reply_table::Scope::name);
     Reading { cause: reading.cause.name().to_owned(), scope: scope.to_owned() }
-}
-
-/// Removes the note in a diagnostic that names a pattern list, whose name is not the server's text.
-fn without_note(text: &str) -> &str {
-    let before = text.rsplit_once(" smtp-pattern-list ").and_then(|(it, _)| it.rsplit_once(" ("));
-    before.map_or(text, |(reply, _)| reply)
 }
 
 #[cfg(test)]

@@ -21,6 +21,7 @@ use super::backlog::{BACKOFF, Backlog, MAX_BATCH, Progress};
 use super::context::{Context, ReadResult};
 use super::pace::{Next, Pace};
 use super::skipped::Schedule;
+use crate::text_codec::{NO_HISTORY, lacks_history};
 
 /// The most pages that are counted between two requests.
 const PAGES_PER_ROUND: usize = 50;
@@ -30,7 +31,6 @@ const DROP_LOG_QUIET: Duration = Duration::from_secs(600);
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 /// How long a new collector may take to apply the events that its predecessor has posted.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
-const NO_HISTORY: &str = "there are no events, because `history no` is set";
 
 /// The poster of one version of a webhook.
 pub(super) struct Poster<C> {
@@ -100,7 +100,7 @@ impl<C: Context> Poster<C> {
             self.backlog.fail(NO_HISTORY.to_owned(), None, Timestamp::now());
             return false;
         }
-        if self.progress.borrow().status.error == NO_HISTORY {
+        if lacks_history(&self.progress.borrow().status) {
             self.backlog.recover();
         }
         let limits = self.context.limits();

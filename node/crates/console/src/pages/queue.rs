@@ -11,7 +11,7 @@ use convoy_schema::advice::is_web_url;
 use convoy_schema::backlog::{Cause, QueueState, Waiting};
 use convoy_schema::controllers::{ControllerFilter, ListControllersRequest, ListedController};
 use convoy_schema::objects::Diversion;
-use convoy_schema::{format, obstacles};
+use convoy_schema::{format, obstacles, text_codec};
 use tonic::Status;
 
 use super::queues;
@@ -72,7 +72,7 @@ impl Diagnosis {
         if !self.errors.iter().any(|error| replies::quote_same_reply(&error.text, evidence)) {
             return evidence.to_owned();
         }
-        let rule = evidence.rsplit_once("\" from ");
+        let rule = text_codec::quoted_reply(evidence);
         rule.map(|(_, rule)| format!("The reply below from {rule}")).unwrap_or_default()
     }
 

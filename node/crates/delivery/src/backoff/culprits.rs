@@ -11,6 +11,7 @@ use std::net::IpAddr;
 use convoy_base::id::MessageId;
 use convoy_base::serial::Mutex;
 use convoy_message::Reason;
+use convoy_schema::text_codec::names_culprit;
 use convoy_state::meta::throttle::Throttles;
 use convoy_state::model::OpenRecipient;
 
@@ -51,15 +52,9 @@ fn recorded(Culprit { id, waiting }: Culprit<'_>, replicated: &Throttles) -> Opt
         Some(address)
     };
     waiting.iter().find_map(of_deferral).or_else(|| {
-        let suffix = reason_suffix(id);
-        let named = replicated.all().find(|(_, setting)| setting.reason.ends_with(&suffix));
+        let named = replicated.all().find(|(_, setting)| names_culprit(&setting.reason, id));
         named?.0.source
     })
-}
-
-/// The end of the reason of an address that this message has disabled.
-pub(super) fn reason_suffix(id: MessageId) -> String {
-    format!(", for message {id}")
 }
 
 #[cfg(test)]
@@ -81,7 +76,7 @@ mod tests {
         assert_eq!(memory.address_of(bystander, second, &nothing), second);
 
         let mut replicated = Throttles::default();
-        let reason = format!("blocked{}", reason_suffix(culprit.id));
+        let reason = format!("blocked{}", convoy_schema::text_codec::culprit_suffix(culprit.id));
         let setting = mode_change(true, ThrottleExpiry::Never, Timestamp(0), &reason);
         let target = ThrottleTarget::of(&"a.example/v".parse().unwrap(), Some(first));
         replicated.apply(target, setting, None).unwrap();

@@ -2,13 +2,13 @@
 //! once.
 
 use convoy_config::Diagnostic;
-use convoy_config::validate::NO_LOG_FILE;
 use convoy_schema::admin::DoctorFinding;
 
 use super::call::Call;
 use super::findings::Check;
 use crate::config::ineffective;
 use crate::objects::commit;
+use crate::text_codec::Warning;
 
 /// The maximum number of warnings that are listed.
 const LISTED_MAX: usize = 20;
@@ -22,7 +22,7 @@ pub(super) async fn check(call: &Call<'_>) -> Vec<DoctorFinding> {
 }
 
 fn judge(mut warnings: Vec<Diagnostic>) -> Vec<DoctorFinding> {
-    warnings.retain(|one| one.message != NO_LOG_FILE);
+    warnings.retain(|one| !Warning::NoLogFile.is(one));
     let mut found: Vec<_> = warnings.iter().take(LISTED_MAX).map(finding).collect();
     if warnings.len() > LISTED_MAX {
         let detail = format!("there are {} more warnings", warnings.len() - LISTED_MAX);

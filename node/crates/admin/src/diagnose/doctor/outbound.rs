@@ -10,7 +10,6 @@ use convoy_config::settings::{DeliveryType, SourceHost};
 use convoy_dns::mx_cache::routed_by;
 use convoy_schema::admin::{DoctorFinding, DoctorStatus, ResolveStep, StepKind};
 use convoy_schema::suggestion::mtactl;
-use convoy_schema::text_codec::NO_SOURCE;
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use tokio::time::{Instant, timeout_at};
@@ -19,6 +18,7 @@ use super::call::Call;
 use super::findings::Check;
 use crate::diagnose::preflight::sources::is_public;
 use crate::ports::{HostProbe, NextHop, SourcePlace};
+use crate::text_codec::probe_problem;
 
 /// Maximum number of sources that a node checks.
 const SOURCES_MAX: usize = 64;
@@ -57,7 +57,8 @@ struct Replies {
     greeting: Option<String>,
     /// The client's address, if the reply to EHLO names it.
     echo: Option<IpAddr>,
-    problem: Option<String>,
+    /// With whether the source address is its cause.
+    problem: Option<(String, bool)>,
 }
 
 /// Probes from all sources of this node.
@@ -255,8 +256,7 @@ impl Replies {
             StepKind::Received if self.greeting.is_none() => self.greeting = Some(step.text),
             StepKind::Received => self.echo = self.echo.or_else(|| echoed_address(&step.text)),
             StepKind::Problem => {
-                let text = step.text.strip_prefix(&format!("{}: ", hop.address));
-                self.problem.get_or_insert_with(|| text.unwrap_or(&step.text).to_owned());
+                self.problem.get_or_insert_with(|| probe_problem(&step, hop.address));
             }
             StepKind::Unspecified | StepKind::Fact | StepKind::Sent => {}
         }
@@ -305,7 +305,7 @@ fn judge(
     let details =
         format!("`{}` shows the whole session", mtactl("resolve '%' --connect", &[&queue]));
     let refusal = format!("look up the reply in the receiver's postmaster pages; {details}");
-    let why = match (greeting, problem) {
+    let (why, is_of_source) = match (greeting, problem) {
         (Some(greeting), _) if !greeting.starts_with('2') => {
             let status =
                 if greeting.starts_with('4') { DoctorStatus::Warning } else { DoctorStatus::Error };
@@ -313,7 +313,7 @@ fn judge(
             return Check::Port25.finding(status, detail, refusal);
         }
         (Some(_), None) => return Check::Port25.ok(format!("{host} greets connections{from}")),
-        (Some(_), Some(problem)) => {
+        (Some(_), Some((problem, _))) => {
             let detail = format!("{host} greets connections{from}, but then: {problem}");
             return Check::Port25.warning(detail, details);
         }
@@ -322,10 +322,10 @@ fn judge(
             let detail = format!("the time ran out before {host} replied{from}");
             return Check::Port25.not_checked(detail, "check fewer sources at once, with --vmta");
         }
-        (None, None) => format!("no reply within {} s", time.as_secs()),
+        (None, None) => (format!("no reply within {} s", time.as_secs()), false),
     };
     let port = hop.address.port();
-    let fix = if why.starts_with(NO_SOURCE) {
+    let fix = if is_of_source {
         ADD_ADDRESS.to_owned()
     } else if origin.is_relayed {
         format!("check smtp-hosts, and allow outbound port {port} in the firewall; {details}")
@@ -393,8 +393,9 @@ mod tests {
             (None, None, 6, Error, "unblock"),
             (None, None, 1, NotChecked, "--vmta"),
         ] {
-            let (greeting, problem) = (greeting.map(str::to_owned), problem.map(str::to_owned));
-            let replies = Replies { greeting, problem, echo: None };
+            let step = |text| ResolveStep { text: format!("{}: {text}", hop.address), kind: 0 };
+            let problem = problem.map(|text: &str| probe_problem(&step(text), hop.address));
+            let replies = Replies { greeting: greeting.map(str::to_owned), problem, echo: None };
             let found = judge(&origin(), (&queue, &hop), &replies, Duration::from_secs(seconds));
             assert!(found.status() == status && found.fix.contains(fix), "{found:?}");
         }

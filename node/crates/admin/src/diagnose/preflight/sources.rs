@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use convoy_dns::Resolve;
 use convoy_mailauth::auth_results::{AuthCheckResult, Verdict};
-use convoy_mailauth::spf::{SEVERAL_POLICIES, SpfInput};
+use convoy_mailauth::spf::SpfInput;
 use convoy_message::address::{Address, ReversePath, domain_key};
 use convoy_schema::admin::PreflightStatus;
 use convoy_state::preview::Preview;
@@ -19,6 +19,7 @@ use super::outbound::Outbound;
 use crate::diagnose::check_sources::{self, CONCURRENT_LOOKUPS, Fault};
 use crate::diagnose::spf;
 use crate::rpc::reply::refused;
+use crate::text_codec;
 
 const GIVE_ADDRESS: &str = "give the address that receivers see with --public-address";
 
@@ -158,7 +159,7 @@ pub(crate) fn spf_finding(
             ..Check::Spf.fail(format!("{domain} has no SPF record"), "")
         },
         Verdict::PermError => {
-            let fix = match reason.strip_suffix(&format!(": {SEVERAL_POLICIES}")) {
+            let fix = match text_codec::name_with_several_policies(result) {
                 Some(name) => {
                     format!("merge the TXT records {name} that begin with v=spf1 into one")
                 }
