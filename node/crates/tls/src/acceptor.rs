@@ -256,8 +256,8 @@ impl ClientCas {
             Ok(()) => ClientCertResult::of(Verdict::Trusted, None, Some("verified"), in_date),
             Err(error) => {
                 let fault = fault(&error, end_entity);
-                let words = words(&error, &fault);
-                let in_force = in_date && ![REVOKED, REVOCATION_UNKNOWN].contains(&words);
+                let (words, may_be_revoked) = words(&error, &fault);
+                let in_force = in_date && !may_be_revoked;
                 ClientCertResult::of(Verdict::Untrusted, Some(fault), Some(words), in_force)
             }
         }
@@ -330,13 +330,14 @@ fn fault(error: &Error, end_entity: &CertificateDer<'_>) -> CertError {
 }
 
 const UNUSABLE: &str = "not verified, unusable";
-const REVOKED: &str = "not verified, revoked";
-const REVOCATION_UNKNOWN: &str = "not verified, revocation unknown";
 
-/// The fixed wording of a verification failure, for software that parses `Received` fields.
-const fn words(error: &Error, fault: &CertError) -> &'static str {
+/// The fixed wording of a verification failure, for software that parses `Received` fields, and
+/// whether the certificate may have been revoked.
+const fn words(error: &Error, fault: &CertError) -> (&'static str, bool) {
     match (error, fault) {
-        (Error::InvalidCertificate(CertificateError::Revoked), _) => REVOKED,
+        (Error::InvalidCertificate(CertificateError::Revoked), _) => {
+            ("not verified, revoked", true)
+        }
         (
             Error::InvalidCertificate(
                 CertificateError::UnknownRevocationStatus
@@ -344,12 +345,12 @@ const fn words(error: &Error, fault: &CertError) -> &'static str {
                 | CertificateError::ExpiredRevocationListContext { .. },
             ),
             _,
-        ) => REVOCATION_UNKNOWN,
-        (_, CertError::SelfSigned) => "not verified, self-signed",
-        (_, CertError::UnknownIssuer { .. }) => "not verified, unknown issuer",
-        (_, CertError::Expired) => "not verified, expired",
-        (_, CertError::NotYetValid) => "not verified, not valid yet",
-        _ => UNUSABLE,
+        ) => ("not verified, revocation unknown", true),
+        (_, CertError::SelfSigned) => ("not verified, self-signed", false),
+        (_, CertError::UnknownIssuer { .. }) => ("not verified, unknown issuer", false),
+        (_, CertError::Expired) => ("not verified, expired", false),
+        (_, CertError::NotYetValid) => ("not verified, not valid yet", false),
+        _ => (UNUSABLE, false),
     }
 }
 
