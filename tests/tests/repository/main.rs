@@ -7,6 +7,7 @@ mod documents;
 mod haproxy;
 mod kubernetes;
 mod layers;
+mod own_words;
 mod packages;
 mod playground;
 mod prometheus;

@@ -50,7 +50,7 @@ fn root() -> PathBuf {
     convoy_tests::package_directory().join("..")
 }
 
-fn sources() -> Vec<(String, String)> {
+pub(crate) fn sources() -> Vec<(String, String)> {
     let mut found = Vec::new();
     for part in ["proto", "node", "ctl", "tests"] {
         collect(&root().join(part), "rs", &mut found);
@@ -78,7 +78,7 @@ fn code(text: &str) -> impl Iterator<Item = &str> {
     product.lines().map(|line| line.split("//").next().unwrap_or(line))
 }
 
-fn is_test_code(file: &str) -> bool {
+pub(crate) fn is_test_code(file: &str) -> bool {
     file.split(['/', '.']).any(|part| part == "testing" || part.ends_with("tests"))
         && !file.starts_with("tests/src/")
         || file.ends_with("/tests.rs")
