@@ -26,15 +26,17 @@ pub(crate) const EXAMPLES: &str = "Examples:
 Mail must match all filters. Repeat a filter to select several values. Minutes are kept for 6 hours,
 hours for 15 days, and days as long as report-retention says.
 
-A simple report on providers, source addresses, tenants or jobs has five outcomes, the queued
+A simple report on providers, source addresses, tenants or jobs has six outcomes, the queued
 recipients and the top causes. Add --time-zone UTC to get all outcomes instead.
 
 Columns:
-  deferred  failed attempts; one recipient can have several
-  remote    bounces that came back by mail
-  success   deliveries as a percentage of deliveries plus bounces, without queued recipients
-  queued    recipients that are in the queue now
-  previous  the count to its left in the previous period";
+  deferred   failed attempts at a receiver; one recipient can have several, and a failed
+             connection counts once
+  postponed  retries that Convoy put off without asking a receiver, as after a DNS failure
+  remote     bounces that came back by mail
+  success    deliveries as a percentage of deliveries plus bounces, without queued recipients
+  queued     recipients that are in the queue now
+  previous   the count to its left in the previous period";
 
 const DEFAULT_MAX_ITEMS: u32 = 100;
 

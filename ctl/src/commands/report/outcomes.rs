@@ -10,7 +10,7 @@ use crate::format::{age, or_dash};
 use crate::table::Columns;
 
 /// The heading and the JSON key of each count, in the order of [`OUTCOMES`].
-const COUNTS: [(&str, &str); 9] = [
+const COUNTS: [(&str, &str); OUTCOMES.len()] = [
     ("accepted", "accepted"),
     ("delivered", "delivered"),
     ("deferred", "deferred"),
@@ -20,6 +20,7 @@ const COUNTS: [(&str, &str); 9] = [
     ("remote", "remoteBounces"),
     ("complaints", "complaints"),
     ("unsubscribes", "unsubscribes"),
+    ("postponed", "postponed"),
 ];
 /// The first counts have a column even if they are 0.
 const USUAL_COUNTS: usize = 4;

@@ -31,6 +31,8 @@ fn table(answer: &Answer) -> String {
         ["delivered", "deferred", "bounced", "remote", "complaints", "success", "queued"];
     let mut columns = vec![(answer.by, Align::Left)];
     columns.extend(headings.map(|heading| (heading, Align::Right)));
+    let has_postponed = answer.total.figures.postponed > 0;
+    columns.extend(has_postponed.then_some(("postponed", Align::Right)));
     let mut table = Table::new(&columns);
     let name = |line: &Line| match (line.name.as_deref(), line.tenant.as_str()) {
         (None, _) => OTHERS.to_owned(),
@@ -46,6 +48,7 @@ fn table(answer: &Answer) -> String {
             finished => percent(line.figures.delivered, finished) + "%",
         });
         cells.push(line.queued.map_or_else(|| "-".to_owned(), |count| count.to_string()));
+        cells.extend(has_postponed.then(|| line.figures.postponed.to_string()));
         table.cells(&cells);
     }
     table.text()
@@ -89,5 +92,6 @@ fn line_data(line: &Line) -> Value {
         "remoteBounces": remote_bounces,
         "complaints": complaints,
         "queued": line.queued,
+        "postponed": line.figures.postponed,
     })
 }

@@ -14,6 +14,7 @@ mod collector;
 mod export;
 pub mod files;
 mod format;
+mod inconclusive;
 mod lag;
 mod model;
 mod released;
@@ -35,6 +36,7 @@ use convoy_state::api::{Meta, Outbox, Peers, Propose, RaftGroups};
 use convoy_state::damage::DamageLog;
 use convoy_state::health::MachineHealth;
 use convoy_state::model::OutboxPosition;
+use convoy_state::outcomes::inconclusive::Inconclusive;
 use convoy_state::watchdog::Affects;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -63,6 +65,7 @@ pub use self::service::{AccountingCollectorServer, CollectorService};
 pub use self::streamer::{Connect, Lag, NoCollector};
 use self::streamer::{Progress, Streamer};
 use self::wire::accounting_collector_client::AccountingCollectorClient;
+use self::wire::inconclusive_attempts_server::InconclusiveAttemptsServer;
 
 /// Maximum size of a gRPC message between nodes: room for a batch plus one row of maximum length.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
@@ -254,6 +257,24 @@ impl Accounting {
     /// Keeps the lag in the node's report up to date, until the future is dropped.
     pub fn measure_lag(&self) -> impl Future<Output = ()> + use<> {
         lag::run(Arc::clone(&self.shared), Arc::clone(&self.outbox), Arc::clone(&self.progress))
+    }
+
+    /// Sends the sums of this node (`me`) to the collector, until the future is dropped.
+    #[doc(hidden)]
+    pub fn send_inconclusive(
+        &self,
+        me: NodeId,
+        attempts: Arc<Inconclusive>,
+    ) -> impl Future<Output = ()> + use<> {
+        inconclusive::run(me, attempts, self.service.clone(), Arc::clone(&self.connect))
+    }
+
+    /// The gRPC service to which the other nodes send theirs.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn inconclusive_service(&self) -> InconclusiveAttemptsServer<CollectorService> {
+        InconclusiveAttemptsServer::new(self.service.clone())
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// Runs the circuit breakers, until the future is dropped.

@@ -52,6 +52,7 @@ mod tests {
     const OTHER_SERVICES: &[&str] = &[
         "convoy.accounting.v1.AccountingCollector",
         "convoy.accounting.v1.AccountingFiles",
+        "convoy.accounting.v1.InconclusiveAttempts",
         "convoy.egress.v1.Egress",
         "convoy.floating.v1.Floating",
         "convoy.indoubt.v1.InDoubt",

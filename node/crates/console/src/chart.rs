@@ -39,8 +39,8 @@ impl Chart {
 }
 
 /// A group's counts in every period of a reply, in the order of [`labels::OUTCOMES`].
-pub(crate) fn steps(reply: &OutcomesReply, group: Option<&OutcomeGroup>) -> Vec<[u64; 9]> {
-    let mut steps = vec![[0; 9]; reply.bounds_ms.len().saturating_sub(1)];
+pub(crate) fn steps(reply: &OutcomesReply, group: Option<&OutcomeGroup>) -> Vec<[u64; 10]> {
+    let mut steps = vec![[0; 10]; reply.bounds_ms.len().saturating_sub(1)];
     for sum in group.into_iter().flat_map(|group| &group.periods) {
         if let Some(step) = steps.get_mut(sum.period as usize) {
             *step = labels::numbers(&sum.counts.unwrap_or_default());

@@ -51,6 +51,8 @@ pub enum Feature {
     HistoryShares,
     /// The idempotency keys of submissions.
     IdempotencyKeys,
+    /// Attempts without an accounting row in the table of outcomes, and the outcome `postponed`.
+    InconclusiveAttempts,
     /// Private keys in the shared configuration, which older versions would show to monitors.
     InlineDomainKeys,
     /// The form of a job id in its lane, by which similar job ids share their turns.
@@ -198,7 +200,10 @@ impl Feature {
             | Self::SkippedEvents
             | Self::SuppressionDomains
             | Self::TenantActions => 5,
-            Self::OperatorCopies | Self::OutcomeLimits | Self::Reasons => 6,
+            Self::InconclusiveAttempts
+            | Self::OperatorCopies
+            | Self::OutcomeLimits
+            | Self::Reasons => 6,
         }
     }
 

@@ -29,7 +29,7 @@ pub const LABELS: [Label; 16] = [
 pub const ACCEPTED: &str = "accepted";
 /// A recipient was delivered.
 pub const DELIVERED: &str = "delivered";
-/// An attempt failed temporarily.
+/// An attempt failed, and the mail stayed in the queue.
 pub const DEFERRED: &str = "deferred";
 /// A recipient was rejected or expired.
 pub const BOUNCED: &str = "bounced";
@@ -43,8 +43,10 @@ pub const REMOTE_BOUNCE: &str = "remote-bounce";
 pub const COMPLAINT: &str = "complaint";
 /// A recipient unsubscribed.
 pub const UNSUBSCRIBE: &str = "unsubscribe";
+/// A recipient's retry was put off for a reason that no receiver gave for this recipient.
+pub const POSTPONED: &str = "postponed";
 /// The values of [`Label::Outcome`], in the order of the fields of [`Counts`].
-pub const OUTCOMES: [&str; 9] = [
+pub const OUTCOMES: [&str; 10] = [
     ACCEPTED,
     DELIVERED,
     DEFERRED,
@@ -54,12 +56,15 @@ pub const OUTCOMES: [&str; 9] = [
     REMOTE_BOUNCE,
     COMPLAINT,
     UNSUBSCRIBE,
+    POSTPONED,
 ];
 
 /// A value of [`Label::Transactional`] and [`Label::Attempted`].
 pub const YES: &str = "yes";
 /// The opposite of [`YES`].
 pub const NO: &str = "no";
+/// The value of [`Label::Attempted`] for a failed attempt that gave no recipient a result.
+pub const INCONCLUSIVE: &str = "inconclusive";
 /// The cause of a failure without a reply, such as a timeout or a closed connection.
 pub const NO_REPLY: &str = "no-reply";
 
@@ -101,7 +106,7 @@ pub fn filter(label: Label, values: &[&str]) -> LabelFilter {
 
 /// The counts in the order of [`OUTCOMES`].
 #[must_use]
-pub const fn numbers(counts: &Counts) -> [u64; 9] {
+pub const fn numbers(counts: &Counts) -> [u64; OUTCOMES.len()] {
     [
         counts.accepted,
         counts.delivered,
@@ -112,12 +117,13 @@ pub const fn numbers(counts: &Counts) -> [u64; 9] {
         counts.remote_bounces,
         counts.complaints,
         counts.unsubscribes,
+        counts.postponed,
     ]
 }
 
 /// The inverse of [`numbers`].
 #[must_use]
-pub const fn counts(numbers: [u64; 9]) -> Counts {
+pub const fn counts(numbers: [u64; OUTCOMES.len()]) -> Counts {
     Counts {
         accepted: numbers[0],
         delivered: numbers[1],
@@ -128,13 +134,14 @@ pub const fn counts(numbers: [u64; 9]) -> Counts {
         remote_bounces: numbers[6],
         complaints: numbers[7],
         unsubscribes: numbers[8],
+        postponed: numbers[9],
     }
 }
 
 /// Adds up periods. The result is period 0, and always has counts.
 #[must_use]
 pub fn sum(periods: &[PeriodSum]) -> PeriodSum {
-    let (mut totals, mut delays) = ([0_u64; 9], BTreeMap::new());
+    let (mut totals, mut delays) = ([0_u64; OUTCOMES.len()], BTreeMap::new());
     for period in periods {
         for (total, more) in totals.iter_mut().zip(numbers(&period.counts.unwrap_or_default())) {
             *total = total.saturating_add(more);
@@ -177,11 +184,11 @@ mod tests {
     fn a_sum_has_the_counts_and_percentiles_of_all_periods() {
         let period = |above_ms: u64, count: u64| PeriodSum {
             period: 3,
-            counts: Some(counts([1, 2, 3, 4, 5, 6, 7, 8, 9])),
+            counts: Some(counts([1, 2, 3, 4, 5, 6, 7, 8, 9, 10])),
             delays: vec![DelayBucket { above_ms, upto_ms: above_ms + 10, count }],
         };
         let all = sum(&[period(90, 1), period(0, 20), period(10, 49), period(0, 30)]);
-        assert_eq!(numbers(&all.counts.unwrap()), [4, 8, 12, 16, 20, 24, 28, 32, 36]);
+        assert_eq!(numbers(&all.counts.unwrap()), [4, 8, 12, 16, 20, 24, 28, 32, 36, 40]);
         let found = [0, 50, 51, 99, 100].map(|percent| percentile(&all.delays, percent).unwrap());
         assert_eq!(found, [5, 5, 15, 15, 95]);
         assert_eq!(percentile(&[], 50), None);

@@ -12,7 +12,7 @@ use crate::lookups::{
 const DAY_MS: u64 = 86_400_000;
 pub(crate) const IN_FUTURE: &str = "the range begins in the future";
 const CSV_COLUMNS: &str =
-    "name,tenant,since,until,delivered,deferred,bounced,remote_bounces,complaints,queued";
+    "name,tenant,since,until,delivered,deferred,bounced,remote_bounces,complaints,queued,postponed";
 
 /// What the rows of a report stand for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -160,6 +160,7 @@ impl Answer {
             cells.extend([line.since_ms, line.until_ms].map(|ms| utc(ms, "%Y-%m-%dT%H:%M:%SZ")));
             cells.extend(line.counts().map(|count| count.to_string()));
             cells.push(line.queued.map(|count| count.to_string()).unwrap_or_default());
+            cells.push(line.figures.postponed.to_string());
             rows.push(cells.join(","));
         }
         rows.join("\n") + "\n"

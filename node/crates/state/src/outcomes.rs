@@ -13,6 +13,7 @@ mod carry;
 pub mod complaints;
 pub mod facts;
 pub mod fold;
+pub mod inconclusive;
 pub mod layout;
 mod plan;
 pub mod read;

@@ -21,6 +21,7 @@ use convoy_base::clock::Timestamp;
 use convoy_schema::accounting::{EventDetails, RecipientEvent};
 use convoy_schema::admin::HistoryEventKind;
 use convoy_schema::events::EventType;
+use convoy_schema::labels;
 use convoy_schema::lookups::{
     Counts, Grouping, StatisticsReply, StatisticsRequest, StatisticsRow, StoredCounts,
 };
@@ -67,28 +68,13 @@ fn get(view: &dyn View, key: &[u8]) -> Result<Option<StoredCounts>, MachineError
     get_or_log(view, Table::State, key)
 }
 
-const fn numbers(counts: &mut Counts) -> [&mut u64; 9] {
-    [
-        &mut counts.accepted,
-        &mut counts.delivered,
-        &mut counts.deferred,
-        &mut counts.bounced,
-        &mut counts.suppressed,
-        &mut counts.deleted,
-        &mut counts.remote_bounces,
-        &mut counts.complaints,
-        &mut counts.unsubscribes,
-    ]
+pub(crate) fn add(sum: &mut Counts, more: Counts) {
+    let [before, more] = [&*sum, &more].map(labels::numbers);
+    *sum = labels::counts(std::array::from_fn(|at| before[at] + more[at]));
 }
 
-pub(crate) fn add(sum: &mut Counts, mut more: Counts) {
-    for (sum, more) in numbers(sum).into_iter().zip(numbers(&mut more)) {
-        *sum += *more;
-    }
-}
-
-fn events_in(mut counts: Counts) -> u64 {
-    numbers(&mut counts).into_iter().map(|number| *number).sum()
+fn events_in(counts: Counts) -> u64 {
+    labels::numbers(&counts).into_iter().sum()
 }
 
 /// The earliest time that a row is known to include.

@@ -131,6 +131,7 @@ fn services(deps: &ClusterRpcDeps) -> Routes {
         ))
         .add_service(deps.accounting.service())
         .add_service(deps.accounting.file_service())
+        .add_service(deps.accounting.inconclusive_service())
         .add_service(deps.limits.service())
         .add_service(deps.delivery.shaping_reports())
         .add_service(deps.delivery.refusals_service())

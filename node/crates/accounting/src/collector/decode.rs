@@ -53,7 +53,7 @@ pub(super) fn decode(
         let (records, mut accepted) = decode_job(rows, format, &mut events);
         accepted.retain(|mail| !outcomes.has_restored(mail));
         let rows = records.iter().map(|(_, _, record)| record);
-        let batch = counted_at.map(|at| facts::of_rows(&accepted, rows, at));
+        let batch = counted_at.map(|at| facts::of_rows(&accepted, rows, at, format));
         (records, (events, batch))
     });
     let (records, (parts, batches)): (Vec<_>, (Vec<_>, Vec<_>)) = jobs.unzip();

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
 use convoy_message::Record;
+use convoy_schema::outcomes::InconclusiveSums;
 use convoy_state::erasure;
 use convoy_state::format::Feature;
 use convoy_state::history::{self, LAYOUT_KEY};
@@ -14,7 +15,7 @@ use convoy_state::machine::{
     Changes, CommandResult, CommittedEntry, Files, LiveBodies, MachineError, StateMachine, Table,
     View, no_bodies,
 };
-use convoy_state::outcomes::{self, facts};
+use convoy_state::outcomes::{self, facts, inconclusive};
 use prost::Message as _;
 
 use super::decode::{Placed, Records, decode};
@@ -187,7 +188,8 @@ impl<D: Disk> CollectorCore<D> {
         for batch in &entry.batches {
             self.accept_batch(batch, &mut accepted, changes);
         }
-        let records = self.store_events(&accepted, committed.format, (now, log_id), changes)?;
+        let (sums, at) = (&entry.inconclusive, (now, log_id));
+        let records = self.store_events(&accepted, sums, committed.format, at, changes)?;
         if ran_without_table && self.layout.history.is_none() {
             self.outcomes.mark_uncounted(now, changes);
         }
@@ -217,10 +219,12 @@ impl<D: Disk> CollectorCore<D> {
         Ok(Vec::new())
     }
 
-    /// Decodes the new rows of an entry, and adds them to the history and the table of outcomes.
+    /// Decodes the new rows of an entry, and adds them to the history and, with the entry's `sums`,
+    /// to the table of outcomes.
     fn store_events(
         &mut self,
         rows: &[Placed<&Bytes>],
+        sums: &[InconclusiveSums],
         format: u32,
         at: (Timestamp, u64),
         changes: &mut dyn Changes,
@@ -235,6 +239,9 @@ impl<D: Disk> CollectorCore<D> {
         if has_table {
             let all = records.iter().map(|(_, _, record)| record);
             batches.push(facts::of_late(all, &late, at, changes)?);
+            for sums in sums {
+                batches.push(inconclusive::cells(sums, at, changes)?);
+            }
             self.outcomes.append(
                 batches,
                 self.layout.outcome_days,

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
+use convoy_schema::outcomes::InconclusiveSums;
 use convoy_state::api::Propose;
 use convoy_state::model::OutboxPosition;
 use prost::Message as _;
@@ -50,6 +51,8 @@ pub(crate) enum CollectorRequest {
     Rotate(wire::Rotate, oneshot::Sender<Result<wire::Rotated, Status>>),
     /// A web server has accepted a webhook batch.
     Posted(wire::Posted, oneshot::Sender<Result<(), Status>>),
+    /// The response is dropped unless the sums are counted.
+    Count(InconclusiveSums, oneshot::Sender<()>),
 }
 
 pub(crate) struct Collector {
@@ -67,6 +70,7 @@ struct EntryRequests {
     batches: Vec<(wire::Batch, oneshot::Sender<Result<wire::CollectResponse, Status>>)>,
     rotate: Option<(wire::Rotate, oneshot::Sender<Result<wire::Rotated, Status>>)>,
     posted: Vec<(wire::Posted, oneshot::Sender<Result<(), Status>>)>,
+    sums: Vec<(InconclusiveSums, oneshot::Sender<()>)>,
     rows: usize,
     bytes: usize,
 }
@@ -84,6 +88,10 @@ impl EntryRequests {
                 self.bytes += posted.encoded_len();
                 self.posted.push((posted, reply));
             }
+            CollectorRequest::Count(sums, reply) => {
+                self.bytes += sums.encoded_len();
+                self.sums.push((sums, reply));
+            }
         }
     }
 
@@ -99,7 +107,7 @@ impl EntryRequests {
     }
 
     const fn is_empty(&self) -> bool {
-        self.rotate.is_none() && self.batches.is_empty() && self.posted.is_empty()
+        self.rotate.is_none() && self.bytes == 0
     }
 
     fn reject(self) {
@@ -203,8 +211,8 @@ impl Collector {
             rotate: gathered.rotate.as_ref().map(|(rotate, _)| rotate.clone()),
             founding: state.log_id.unwrap_or_else(rand::random),
             posted: gathered.posted.iter().map(|(posted, _)| posted.clone()).collect(),
-            erase: None,
-            outcomes: None,
+            inconclusive: gathered.sums.iter().map(|(sums, _)| sums.clone()).collect(),
+            ..wire::Entry::default()
         };
         let rotated = gathered.rotate.as_ref().map(|(rotate, _)| rotated(rotate, &state));
         if self.commit(&entry).await {
@@ -250,6 +258,7 @@ impl Collector {
         for (_, reply) in gathered.posted {
             let _ = reply.send(Ok(()));
         }
+        gathered.sums.into_iter().for_each(|(_, reply)| _ = reply.send(()));
     }
 }
 

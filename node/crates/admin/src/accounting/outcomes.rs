@@ -74,7 +74,7 @@ pub(crate) async fn collected_attempts<const N: usize>(
     by: [Label; N],
     filter: Option<LabelFilter>,
 ) -> Option<(Vec<Attempts<N>>, bool)> {
-    let mut filters = vec![labels::filter(Label::Attempted, &[labels::YES])];
+    let mut filters = vec![labels::filter(Label::Attempted, &[labels::YES, labels::INCONCLUSIVE])];
     filters.extend(filter);
     // The range ends in the future, because the replica reads its clock later than this node.
     let (now, window) = (Timestamp::now().0, window.as_secs() * 1000);

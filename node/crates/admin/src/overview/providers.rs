@@ -73,6 +73,7 @@ fn sum(rows: &[&ProviderOverview], recent: &Recent) -> ProviderOverview {
         bounced: total(|row| row.bounced),
         last_error: first(|row| &row.last_error),
         queue: first(|row| &row.queue),
+        inconclusive: total(|row| row.inconclusive),
         sources: sum_sources(rows.iter().flat_map(|row| &row.sources)),
         ..ProviderOverview::default()
     };

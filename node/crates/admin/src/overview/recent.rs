@@ -21,19 +21,27 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) struct Recent {
     /// Each provider's results by reply. The reply is empty for deliveries and for rare replies.
     replies: HashMap<String, Vec<(String, Counts)>>,
+    /// Each provider's failed attempts that gave no recipient a result.
+    inconclusive: HashMap<String, u64>,
     /// The latest results may be missing, so the nodes' own counts are better.
     is_behind: bool,
 }
 
 impl Recent {
     pub(super) async fn read(ports: &Ports) -> Self {
-        let read = collected_attempts(ports, RECENT_WINDOW, [Label::Provider, Label::Reply], None);
+        let by = [Label::Provider, Label::Reply, Label::Attempted];
+        let read = collected_attempts(ports, RECENT_WINDOW, by, None);
         let found = tokio::time::timeout(TIMEOUT, read).await.ok().flatten();
         let (groups, is_behind) = found.unwrap_or_default();
-        let mut recent = Self { replies: HashMap::new(), is_behind };
-        for Attempts { values: [provider, reply], counts } in groups {
+        let mut recent = Self { is_behind, ..Self::default() };
+        for Attempts { values: [provider, reply, attempted], counts } in groups {
             let Some(provider) = provider else { continue };
-            recent.replies.entry(provider).or_default().push((reply.unwrap_or_default(), counts));
+            let replies = recent.replies.entry(provider.clone()).or_default();
+            if attempted.as_deref() == Some(labels::INCONCLUSIVE) {
+                *recent.inconclusive.entry(provider).or_default() += counts.deferred;
+            } else {
+                replies.push((reply.unwrap_or_default(), counts));
+            }
         }
         recent
     }
@@ -41,19 +49,20 @@ impl Recent {
     /// Replaces the counts of a provider that the table names, unless the table is behind. If too
     /// much of its mail fails, its error becomes the commonest reply of those failures.
     pub(super) fn apply(&self, provider: &mut ProviderOverview, conditions: &BTreeSet<Trouble>) {
-        let Some(replies) = self.replies.get(&provider.name.to_ascii_lowercase()) else { return };
+        let name = provider.name.to_ascii_lowercase();
+        let Some(replies) = self.replies.get(&name) else { return };
         let total = |of: fn(&Counts) -> u64| replies.iter().map(|(_, it)| of(it)).sum::<u64>();
         if !self.is_behind {
             provider.delivered = total(|it| it.delivered);
-            provider.deferred = total(|it| it.deferred);
+            provider.inconclusive = self.inconclusive.get(&name).copied().unwrap_or(0);
+            provider.deferred = total(|it| it.deferred) + provider.inconclusive;
             provider.bounced = total(|it| it.bounced);
         }
         // A failed connection is no recipient's outcome, so only the nodes know its error.
         if conditions.contains(&Trouble::Unreachable) {
             return;
         }
-        let high = trouble::high_shares(provider.delivered, provider.deferred, provider.bounced);
-        let failures = high.flat_map(|(_, outcome)| {
+        let failures = trouble::high_shares_of(provider).flat_map(|(_, outcome)| {
             replies.iter().map(move |(reply, it)| {
                 (if outcome == labels::DEFERRED { it.deferred } else { it.bounced }, reply)
             })
@@ -89,7 +98,7 @@ mod tests {
                 (reply.to_owned(), Counts { delivered, deferred, bounced, ..Counts::default() })
             });
             let replies = HashMap::from([("a.test".to_owned(), replies.to_vec())]);
-            let recent = Recent { replies, is_behind: false };
+            let recent = Recent { replies, is_behind: false, ..Recent::default() };
             let (name, last_error) = (name.to_owned(), "latest".to_owned());
             let mut one = ProviderOverview { name, last_error, bounced: 7, ..Default::default() };
             recent.apply(&mut one, &condition.into_iter().collect());
@@ -102,7 +111,7 @@ mod tests {
         let replies = [("550 spam", 24), ("552 full", 1)]
             .map(|(reply, bounced)| (reply.to_owned(), Counts { bounced, ..Counts::default() }));
         let replies = HashMap::from([("a.test".to_owned(), replies.to_vec())]);
-        let recent = Recent { replies, is_behind: true };
+        let recent = Recent { replies, is_behind: true, ..Recent::default() };
         let (name, last_error) = ("a.test".to_owned(), "552 full".to_owned());
         let mut one = ProviderOverview { name, last_error, bounced: 90, ..Default::default() };
         recent.apply(&mut one, &BTreeSet::new());

@@ -28,8 +28,7 @@ pub(super) fn set(provider: &mut ProviderOverview, conditions: &BTreeSet<Trouble
 
 fn describe(provider: &ProviderOverview, conditions: &BTreeSet<Trouble>) -> String {
     let named = conditions.iter().map(|one| one.text().to_owned());
-    let shares = high_shares(provider.delivered, provider.deferred, provider.bounced);
-    let shares = shares.map(|(percent, outcome)| format!("{percent}% {outcome}"));
+    let shares = high_shares_of(provider).map(|(percent, outcome)| format!("{percent}% {outcome}"));
     let refused = sources(provider, |source| is_refused(provider, conditions, source), "failing");
     let disabled = sources(provider, |source| source.is_disabled, "disabled");
     named.chain(shares).chain(refused).chain(disabled).collect::<Vec<_>>().join(", ")
@@ -54,6 +53,14 @@ pub(super) fn is_refused(
         && !source.is_disabled
         && !conditions.contains(&Trouble::Wave)
         && provider.sources.iter().any(|other| other.delivered > 0)
+}
+
+/// The [`high_shares`] of a provider's results. Inconclusive attempts are left out, because healthy
+/// mail has them too: at a dead MX host beside a working one, or at a limit on recipients.
+pub(super) fn high_shares_of(
+    it: &ProviderOverview,
+) -> impl Iterator<Item = (u64, &'static str)> + use<> {
+    high_shares(it.delivered, it.deferred.saturating_sub(it.inconclusive), it.bounced)
 }
 
 /// The shares of deferrals and bounces that are too high, in percent and with their names.

@@ -81,10 +81,10 @@ async fn steps_of_history(
     context: &Context,
     span: TrafficSpan,
     bounds_ms: &[u64],
-) -> Result<Vec<[u64; 9]>, Status> {
+) -> Result<Vec<[u64; OUTCOMES.len()]>, Status> {
     let reply = context.read(Admin::traffic, TrafficRequest { span: span.into() }).await?;
     let sum = |bounds: &[u64]| {
-        let mut sums = [0_u64; 9];
+        let mut sums = [0; OUTCOMES.len()];
         for it in reply.steps.iter().filter(|it| (bounds[0]..bounds[1]).contains(&it.start_ms)) {
             let counts = [it.accepted, it.delivered, it.deferred, it.bounced];
             sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);

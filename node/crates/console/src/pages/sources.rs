@@ -256,7 +256,7 @@ mod tests {
         let block = DisabledSource { source: "d".into(), ..DisabledSource::default() };
         let disabled = DisabledSourcesReply { sources: vec![block], diversions: Vec::new() };
         let totals =
-            ["b", ""].map(|it| table::line(vec![Some(it.into())], labels::counts([1; 9]), &[]));
+            ["b", ""].map(|it| table::line(vec![Some(it.into())], labels::counts([1; 10]), &[]));
         let warm_ups = vec![WarmUpRow { vmta: "a".into(), ..WarmUpRow::default() }; MAX_EACH + 3];
         let found = gather(&configured, &disabled, &totals);
         let shown =

@@ -87,7 +87,7 @@ struct ReportQuery {
     #[param(value_type = Option<String>, min_length = 1)]
     transactional: Option<Text>,
     /// Any of `accepted`, `delivered`, `deferred`, `bounced`, `suppressed`, `deleted`,
-    /// `remote-bounce`, `complaint` and `unsubscribe`.
+    /// `remote-bounce`, `complaint`, `unsubscribe` and `postponed`.
     #[param(value_type = Option<String>, min_length = 1)]
     outcome: Option<Text>,
     /// Only failures with these reply causes.
@@ -178,8 +178,10 @@ struct OutcomeItem {
     since: Time,
     until: Time,
     delivered: u64,
-    /// The number of deferred attempts.
+    /// Failed attempts at a receiver. A failed connection counts once.
     deferred: u64,
+    /// Retries that were put off without asking a receiver.
+    postponed: u64,
     bounced: u64,
     remote_bounces: u64,
     complaints: u64,
@@ -363,6 +365,7 @@ fn item(answer: &Answer, line: &Line) -> OutcomeItem {
         until: Time(line.until_ms),
         delivered: line.counts.delivered,
         deferred: line.counts.deferred,
+        postponed: line.counts.postponed,
         bounced: line.counts.bounced,
         remote_bounces: line.counts.remote_bounces,
         complaints: line.counts.complaints,
@@ -390,6 +393,7 @@ impl From<report::Line> for OutcomeItem {
             until: Time(line.until_ms),
             delivered,
             deferred,
+            postponed: line.figures.postponed,
             bounced,
             remote_bounces,
             complaints,

@@ -70,8 +70,10 @@ struct StatisticsChoice {
 pub(super) struct ResultCounts {
     accepted: u64,
     delivered: u64,
-    /// The number of deferred attempts.
+    /// Failed attempts at a receiver. A failed connection counts once.
     deferred: u64,
+    /// Retries that were put off without asking a receiver.
+    postponed: u64,
     /// Without suppressed and deleted recipients.
     bounced: u64,
     suppressed: u64,
@@ -159,6 +161,7 @@ impl From<proto::Counts> for ResultCounts {
             accepted: counts.accepted,
             delivered: counts.delivered,
             deferred: counts.deferred,
+            postponed: counts.postponed,
             bounced: counts.bounced,
             suppressed: counts.suppressed,
             deleted: counts.deleted,

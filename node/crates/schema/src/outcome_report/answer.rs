@@ -9,7 +9,7 @@ use crate::lookups::{Counts, OutcomeGroup, OutcomesReply, PeriodSum};
 use crate::outcomes::Label;
 use crate::report::{OTHERS, cell};
 
-/// The names of the fields of [`Counts`], in order.
+/// The names of the fields of [`Counts`], in order, without `postponed`.
 pub const COUNT_NAMES: [&str; 9] = [
     "accepted",
     "delivered",
@@ -206,6 +206,10 @@ impl Plan {
             heading.extend(COUNT_NAMES.map(|name| format!("previous_{name}")));
         }
         heading.extend(self.request.with_queued.then(|| "queued".to_owned()));
+        // These come last, so that the columns of release 0.5.0 keep their positions.
+        heading.push("postponed".to_owned());
+        heading.extend(self.previous.iter().map(|_| "previous_postponed".to_owned()));
+        let named = |counts: &Counts| numbers(counts).into_iter().take(COUNT_NAMES.len());
         let text = |number: u64| number.to_string();
         let time = |at_ms| self.time(at_ms, "%Y-%m-%dT%H:%M:%S%:z").replace("+00:00", "Z");
         let mut rows = vec![heading.join(",")];
@@ -213,12 +217,13 @@ impl Plan {
             let mut row = vec![cell(&line.name)];
             row.extend(line.cells.iter().skip(first_label).map(String::as_str).map(cell));
             row.extend([line.since_ms, line.until_ms].map(time));
-            row.extend(numbers(&line.counts).map(text));
+            row.extend(named(&line.counts).map(text));
             if self.request.with_delays {
                 row.extend(line.times_ms.map(|times| times.map(text)).unwrap_or_default());
             }
-            row.extend(line.previous.iter().flat_map(numbers).map(text));
+            row.extend(line.previous.iter().flat_map(named).map(text));
             row.extend(self.request.with_queued.then(|| line.queued.map(text).unwrap_or_default()));
+            row.extend([line.counts].iter().chain(&line.previous).map(|it| text(it.postponed)));
             rows.push(row.join(","));
         }
         rows.join("\n") + "\n"

@@ -3,7 +3,7 @@
 use std::iter::successors;
 
 use super::calendar::{Calendar, MINUTE_MS, Period, Unit};
-use crate::labels::{self, LABELS, NO, OUTCOMES, YES};
+use crate::labels::{self, INCONCLUSIVE, LABELS, NO, OUTCOMES, YES};
 use crate::lookups::{Dimension, LabelFilter, OutcomesRequest, ReportStep};
 use crate::outcomes::Label;
 use crate::report::{self, Rows};
@@ -197,7 +197,8 @@ impl Question {
 fn check_values(filter: &LabelFilter) -> Result<(), String> {
     let words: &[&str] = match filter.label() {
         Label::Outcome => &OUTCOMES,
-        Label::Transactional | Label::Attempted => &[YES, NO],
+        Label::Transactional => &[YES, NO],
+        Label::Attempted => &[YES, NO, INCONCLUSIVE],
         _ => return Ok(()),
     };
     let name = labels::name(filter.label());

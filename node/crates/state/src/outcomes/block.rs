@@ -3,11 +3,11 @@
 use std::cmp::Ordering;
 use std::collections::HashMap;
 
-use convoy_schema::labels::{LABELS, OUTCOMES};
+use convoy_schema::labels::LABELS;
 use convoy_schema::outcomes::{Block, Label, Projection};
 use prost::Message as _;
 
-use super::layout::{Key, has_delays, labels, steps};
+use super::layout::{Key, has_delays, labels, outcomes, steps};
 
 /// Stands for the values that are not counted separately. Real values have no control characters.
 pub const OTHERS: &str = "\u{1}";
@@ -101,7 +101,7 @@ fn is_storable(name: &str) -> bool {
 pub fn is_valid(key: &Key<'_>, block: &Block, format: u32) -> bool {
     let (max_cells, max_bytes) = key.limits(format);
     let fits = |cell: &Cell<'_>| {
-        OUTCOMES.contains(&cell.values[Label::Outcome as usize])
+        outcomes(format).contains(&cell.values[Label::Outcome as usize])
             && cell.values[Label::Tenant as usize] == key.tenant
             && cell.delays.iter().all(|delay| delay[0] <= LAST_BUCKET)
     };

@@ -2,6 +2,9 @@
 //!
 //! A recipient is counted at its acceptance and at its end, or at neither. Reports and unsubscribes
 //! are late records: they are counted after the history has looked for their messages.
+//!
+//! A failure's record has a cause only if a remote host was tried for that recipient. From format
+//! 6, any other failure of SMTP mail is not counted as a receiver's reply.
 
 #[cfg(test)]
 mod tests;
@@ -12,13 +15,13 @@ use std::net::IpAddr;
 
 use convoy_base::clock::Timestamp;
 use convoy_message::address::{Address, stable_domain_key};
-use convoy_message::{Envelope, Origin, Recipient, Record};
+use convoy_message::{Envelope, Origin, Recipient, Record, RecordType};
 use convoy_schema::accounting::RecipientEvent;
 use convoy_schema::admin::HistoryEventKind;
 use convoy_schema::events::EventType;
 use convoy_schema::labels::{
-    ACCEPTED, BOUNCED, COMPLAINT, DEFERRED, DELETED, DELIVERED, NO, REMOTE_BOUNCE, SUPPRESSED,
-    UNSUBSCRIBE, YES,
+    ACCEPTED, BOUNCED, COMPLAINT, DEFERRED, DELETED, DELIVERED, INCONCLUSIVE, NO, POSTPONED,
+    REMOTE_BOUNCE, SUPPRESSED, UNSUBSCRIBE, YES,
 };
 use convoy_schema::normalize_reply::normalize_reply;
 use convoy_schema::outcomes::{KeyedBlock, Label, Projection, Step};
@@ -27,6 +30,7 @@ use super::block::{self, OTHERS, Sums};
 use super::layout::{self, Key};
 use super::writer::Batch;
 use super::{complaints, rollups};
+use crate::format::Feature;
 use crate::history::{event_type, is_late, is_processor_queue, kind_of};
 use crate::machine::{Changes, MachineError};
 use crate::senders;
@@ -41,6 +45,7 @@ pub fn of_rows<'a>(
     accepted: &'a [Envelope],
     records: impl ExactSizeIterator<Item = &'a Record>,
     at: (Timestamp, u64),
+    format: u32,
 ) -> Batch {
     let mut facts = Vec::with_capacity(accepted.len() + records.len());
     for envelope in accepted.iter().filter(|it| it.origin != Origin::Internal) {
@@ -49,7 +54,11 @@ pub fn of_rows<'a>(
     }
     let mut pairs = BTreeSet::new();
     for record in records.filter(|it| !is_late(it)) {
-        let Some(fact) = Fact::of_result(record) else { continue };
+        let Some(outcome) = outcome_of(record) else { continue };
+        let mut fact = Fact::of_result(outcome, record);
+        if Feature::InconclusiveAttempts.is_enabled_at(format) {
+            fact.mark_if_untried(outcome, record);
+        }
         let (domain, provider) = (domain_of(&record.rcpt), &fact.values[Label::Provider as usize]);
         if provider.ends_with(rollups::ENDING) && !domain.is_empty() {
             pairs.insert([canonical(domain), provider.clone()]);
@@ -87,16 +96,17 @@ pub fn of_late<'a>(
     Ok(batch(&facts, at))
 }
 
-/// One counted event.
-struct Fact<'a> {
+/// Counted events that are alike.
+pub(super) struct Fact<'a> {
     /// By the number of the label.
-    values: [Cow<'a, str>; 16],
-    at: Timestamp,
-    accepted_at: Timestamp,
+    pub(super) values: [Cow<'a, str>; 16],
+    pub(super) count: u64,
+    pub(super) at: Timestamp,
+    pub(super) accepted_at: Timestamp,
     /// When the tenant was created; 0 if that is not known.
-    generation: u64,
+    pub(super) generation: u64,
     /// For a delivery: the bucket of the time since the acceptance.
-    bucket: Option<u64>,
+    pub(super) bucket: Option<u64>,
 }
 
 impl<'a> Fact<'a> {
@@ -104,7 +114,7 @@ impl<'a> Fact<'a> {
         let mut values = [const { Cow::Borrowed("") }; 16];
         values[Label::Outcome as usize] = Cow::Borrowed(outcome);
         values[Label::Attempted as usize] = Cow::Borrowed(NO);
-        Self { values, at, accepted_at: at, generation, bucket: None }
+        Self { values, count: 1, at, accepted_at: at, generation, bucket: None }
     }
 
     fn of_acceptance(envelope: &'a Envelope, recipient: &'a Recipient) -> Self {
@@ -123,8 +133,7 @@ impl<'a> Fact<'a> {
     }
 
     /// A queued recipient's deferral or end.
-    fn of_result(record: &'a Record) -> Option<Self> {
-        let outcome = outcome_of(record)?;
+    fn of_result(outcome: &'static str, record: &'a Record) -> Self {
         let mut fact = Self::of_record(outcome, record);
         let queue = record.queue.split_once('/').map_or("", |(domain, _)| domain);
         // A malformed address has no domain, and any part of it may name a person.
@@ -142,6 +151,31 @@ impl<'a> Fact<'a> {
             fact.set_flag(Label::Attempted, !record.reply_cause.is_empty());
             fact.set(Label::Cause, &record.reply_cause);
             fact.set(Label::Scope, &record.reply_scope);
+        }
+        fact
+    }
+
+    /// Keeps a failure for which no host was tried from counting as a receiver's reply. Its record
+    /// may quote the reply to a connection, to other mail or to an earlier attempt.
+    fn mark_if_untried(&mut self, outcome: &str, record: &'a Record) {
+        if !record.reply_cause.is_empty() || !matches!(record.dlv_type.as_str(), "" | "smtp") {
+            return;
+        }
+        if outcome == DEFERRED {
+            self.set(Label::Outcome, POSTPONED);
+        } else if outcome == BOUNCED && !record.dsn_mta.is_empty() {
+            self.set(Label::Reply, status_of(record).1);
+        }
+    }
+
+    /// A failed attempt whose record is not stored: a recipient's, or a `tq` for a connection.
+    pub(super) fn of_inconclusive(record: &'a Record) -> Option<Self> {
+        let mut fact = Self::of_result(DEFERRED, record);
+        fact.set(Label::Attempted, INCONCLUSIVE);
+        if record.kind == RecordType::TransientQueue {
+            fact.set(Label::Transactional, "");
+        } else {
+            outcome_of(record)?;
         }
         Some(fact)
     }
@@ -181,9 +215,9 @@ impl<'a> Fact<'a> {
         fact.set(Label::Tenant, &record.tenant);
         fact.set_senders(&record.from_domain, domain_of(&record.orig));
         if matches!(outcome, DEFERRED | BOUNCED | REMOTE_BOUNCE) {
-            let (status, description) = record.dsn_status.split_once(' ').unwrap_or_default();
+            let (status, description) = status_of(record);
             let reply = match record.dsn_diag.as_str() {
-                "" => description.trim_matches(['(', ')']),
+                "" => description,
                 text => {
                     ["smtp;", "x-pmta;"].iter().find_map(|it| text.strip_prefix(it)).unwrap_or(text)
                 }
@@ -245,6 +279,12 @@ fn outcome_of(record: &Record) -> Option<&'static str> {
     })
 }
 
+/// A record's enhanced status code, and its description.
+fn status_of(record: &Record) -> (&str, &str) {
+    let (status, description) = record.dsn_status.split_once(' ').unwrap_or_default();
+    (status, description.trim_matches(['(', ')']))
+}
+
 /// Whether `@` or `%40` is followed by something like a domain name, unlike in `news@2026.01`.
 fn has_address(text: &str) -> bool {
     let Some(at) = text.find(['@', '%']) else { return false };
@@ -269,7 +309,7 @@ fn canonical(domain: &str) -> Cow<'_, str> {
 }
 
 /// Sums facts into one block for each minute and tenant.
-fn batch(facts: &[Fact<'_>], (now, origin): (Timestamp, u64)) -> Batch {
+pub(super) fn batch(facts: &[Fact<'_>], (now, origin): (Timestamp, u64)) -> Batch {
     let (projection, step) = (Projection::TenantDetail, Step::Minute);
     let mut blocks: BTreeMap<(u64, u64, &str), (Sums<'_>, u64)> = BTreeMap::new();
     for fact in facts {
@@ -277,7 +317,7 @@ fn batch(facts: &[Fact<'_>], (now, origin): (Timestamp, u64)) -> Batch {
         let minute = fact.at.0.min(now.0) / layout::length_ms(step);
         let block = blocks.entry((minute, fact.generation, values[Label::Tenant as usize]));
         let (sums, accepted_ms) = block.or_insert_with(|| (Sums::default(), u64::MAX));
-        sums.add(values, 1, fact.bucket.map(|bucket| [bucket, 1]).as_slice());
+        sums.add(values, fact.count, fact.bucket.map(|bucket| [bucket, fact.count]).as_slice());
         *accepted_ms = fact.accepted_at.0.min(*accepted_ms);
     }
     let mut batch = Batch::default();

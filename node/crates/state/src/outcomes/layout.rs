@@ -93,23 +93,30 @@ pub const fn steps(projection: Projection) -> &'static [Step] {
     }
 }
 
+/// The outcomes that a block of `format` can have.
+pub(super) const fn outcomes(format: u32) -> &'static [&'static str] {
+    let [of_format_5 @ .., _postponed] = &OUTCOMES;
+    if Feature::InconclusiveAttempts.is_enabled_at(format) { &OUTCOMES } else { of_format_5 }
+}
+
 /// The most cells and bytes in a block that an entry of `format` writes.
 fn limits(projection: Projection, step: Step, has_tenant: bool, format: u32) -> (usize, usize) {
-    let (cells, cell_bytes) =
-        if is_totals(projection) || !Feature::OutcomeLimits.is_enabled_at(format) {
-            (cells_of_format_5(projection, step, has_tenant), CELL_BYTES)
-        } else if has_tenant && is_per_tenant(projection) {
-            (TENANT_CELLS, TENANT_CELL_BYTES)
-        } else {
-            (TENANT_CELLS * NO_TENANT_FACTOR, CELL_BYTES)
-        };
+    let (cells, cell_bytes) = if is_totals(projection) {
+        (outcomes(format).len(), CELL_BYTES)
+    } else if !Feature::OutcomeLimits.is_enabled_at(format) {
+        (cells_of_format_5(projection, step, has_tenant), CELL_BYTES)
+    } else if has_tenant && is_per_tenant(projection) {
+        (TENANT_CELLS, TENANT_CELL_BYTES)
+    } else {
+        (TENANT_CELLS * NO_TENANT_FACTOR, CELL_BYTES)
+    };
     (cells, cells * cell_bytes)
 }
 
 fn cells_of_format_5(projection: Projection, step: Step, has_tenant: bool) -> usize {
     // By step: minute, quarter, hour and day.
     let limits: [usize; 4] = match projection {
-        Projection::Totals | Projection::TenantTotals => return OUTCOMES.len(),
+        Projection::Totals | Projection::TenantTotals => return outcomes(5).len(),
         Projection::Summary => [512, 0, 1024, 1024],
         Projection::Sources => [2048, 0, 16_384, 16_384],
         Projection::Providers => [2048, 0, 16_384, 32_768],

@@ -170,13 +170,13 @@ impl Query<'_> {
 /// The events of one group in one period.
 #[derive(Default)]
 struct Sum {
-    numbers: [u64; 9],
+    numbers: [u64; OUTCOMES.len()],
     /// Buckets in ascending order, each with its count.
     delays: Vec<[u64; 2]>,
 }
 
 impl Sum {
-    fn add(&mut self, numbers: [u64; 9], delays: &[[u64; 2]]) {
+    fn add(&mut self, numbers: [u64; OUTCOMES.len()], delays: &[[u64; 2]]) {
         for (sum, more) in self.numbers.iter_mut().zip(numbers) {
             *sum = sum.saturating_add(more);
         }

@@ -96,7 +96,7 @@ proptest! {
 
     #[test]
     fn every_projection_and_step_counts_each_event_once(
-        entries in vec((0..3_usize, 0..9_usize, 1..50_u64, 0..MINUTE), 1..20),
+        entries in vec((0..3_usize, 0..OUTCOMES.len(), 1..50_u64, 0..MINUTE), 1..20),
     ) {
         let (mut memory, mut now, mut all, mut own) = (Memory::default(), START - MINUTE, 0, 0);
         for (tenant, outcome, count, pause) in entries {

@@ -19,7 +19,8 @@ const STAGES: [&[Label]; 6] = [
     &[Label::Source],
 ];
 /// These labels have only a few values in a block, and always keep them.
-const EXACT: [Label; 4] = [Label::Outcome, Label::Tenant, Label::Transactional, Label::Attempted];
+pub(super) const EXACT: [Label; 4] =
+    [Label::Outcome, Label::Tenant, Label::Transactional, Label::Attempted];
 /// Failures are rarer than deliveries, and their details are asked for more often.
 const FAILURE_WEIGHT: u64 = 10;
 

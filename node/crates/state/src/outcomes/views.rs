@@ -7,7 +7,9 @@ mod tests;
 use std::collections::BTreeMap;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::labels::{self, BOUNCED, COMPLAINT, DEFERRED, DELIVERED, REMOTE_BOUNCE};
+use convoy_schema::labels::{
+    self, BOUNCED, COMPLAINT, DEFERRED, DELIVERED, POSTPONED, REMOTE_BOUNCE,
+};
 use convoy_schema::lookups::{
     Counts, Dimension, Figures, Grouping, LabelFilter, Outcome, OutcomeGroup, OutcomesReply,
     OutcomesRequest, PeriodSum, ReportReply, ReportRequest, StatisticsReply, StatisticsRequest,
@@ -42,8 +44,8 @@ pub fn report(
     let journal = layout::journal(view, &state)?;
     let (projection, subject) = (carry::projection_of(request.by()), columns(request.by()));
     let selection = selection(request, subject);
-    let outcomes =
-        labels::filter(Label::Outcome, &[DELIVERED, DEFERRED, BOUNCED, REMOTE_BOUNCE, COMPLAINT]);
+    let outcomes = [DELIVERED, DEFERRED, POSTPONED, BOUNCED, REMOTE_BOUNCE, COMPLAINT];
+    let outcomes = labels::filter(Label::Outcome, &outcomes);
     let sum = |projection: Projection, by: &[Label], bounds: Vec<u32>| {
         let query = OutcomesRequest {
             filters: selection.iter().chain([&outcomes]).cloned().collect(),
@@ -123,7 +125,7 @@ fn value(group: &OutcomeGroup, position: usize) -> Option<&str> {
 }
 
 fn figures(sum: &PeriodSum) -> Figures {
-    let Counts { delivered, deferred, bounced, remote_bounces, complaints, .. } =
+    let Counts { delivered, deferred, bounced, remote_bounces, complaints, postponed, .. } =
         sum.counts.unwrap_or_default();
     let mut delays: Vec<u64> = Vec::new();
     for bucket in &sum.delays {
@@ -131,7 +133,7 @@ fn figures(sum: &PeriodSum) -> Figures {
         delays.resize(delays.len().max(number + 1), 0);
         delays[number] += bucket.count;
     }
-    Figures { delivered, deferred, bounced, remote_bounces, complaints, delays }
+    Figures { delivered, deferred, bounced, remote_bounces, complaints, delays, postponed }
 }
 
 /// All of a report but its rows, from the sums by category and status.

@@ -55,6 +55,7 @@ pub(crate) fn add_figures(sum: &mut Figures, more: &Figures) {
     sum.bounced += more.bounced;
     sum.remote_bounces += more.remote_bounces;
     sum.complaints += more.complaints;
+    sum.postponed += more.postponed;
     sum.delays.resize(sum.delays.len().max(more.delays.len()), 0);
     sum.delays.iter_mut().zip(&more.delays).for_each(|(sum, more)| *sum += more);
 }

@@ -18,6 +18,7 @@ fn shares_are_judged_from_the_sums_and_conditions_from_any_node() {
     for (one, other, expected) in [
         (row("a", 0, 10, ""), row("a", 0, 10, ""), "100% deferred"),
         (row("a", 0, 20, "100% deferred"), row("a", 980, 0, ""), ""),
+        (row("a", 9, 0, ""), ProviderOverview { inconclusive: 90, ..row("a", 11, 91, "") }, ""),
         (row("a", 5, 0, ""), row("a", 0, 0, "hosts unavailable"), "hosts unavailable"),
         (row("a", 0, 0, "paused"), row("a", 0, 0, "in back-off, paused"), "in back-off, paused"),
     ] {

@@ -1,7 +1,9 @@
 //! Turns the lines of a report into a table whose figures link to their messages. Performs no I/O.
 
 use convoy_schema::format;
-use convoy_schema::labels::{self, ACCEPTED, DEFERRED, DELETED, DELIVERED, OUTCOMES, SUPPRESSED};
+use convoy_schema::labels::{
+    self, ACCEPTED, DEFERRED, DELETED, DELIVERED, OUTCOMES, POSTPONED, SUPPRESSED,
+};
 use convoy_schema::lookups::{Counts, Outcome, OutcomeGroup};
 use convoy_schema::outcome_report::Line;
 use convoy_schema::outcomes::Label;
@@ -11,7 +13,7 @@ use super::selection::Selection;
 use crate::figures::Figure as _;
 
 /// The heading of each of [`OUTCOMES`].
-pub(in crate::pages) const HEADINGS: [&str; 9] = [
+pub(in crate::pages) const HEADINGS: [&str; OUTCOMES.len()] = [
     "Accepted",
     "Delivered",
     "Deferred",
@@ -21,6 +23,7 @@ pub(in crate::pages) const HEADINGS: [&str; 9] = [
     "Remote bounces",
     "Complaints",
     "Unsubscribes",
+    "Postponed",
 ];
 const TIME_HEADINGS: [&str; 3] = ["Median time", "95% within", "99% within"];
 pub(super) const OTHERS: &str = "All others";
@@ -110,7 +113,7 @@ impl Layout<'_> {
             let (outcome, value) = (OUTCOMES[at], labels::numbers(&line.counts)[at]);
             let has_share = has_shares
                 && value.min(finished) > 0
-                && ![ACCEPTED, DEFERRED, SUPPRESSED, DELETED].contains(&outcome);
+                && ![ACCEPTED, DEFERRED, POSTPONED, SUPPRESSED, DELETED].contains(&outcome);
             let share = has_share.then(|| format!("{}%", format::percent(value, finished)));
             let before =
                 line.previous.map(|it| format!("was {}", labels::numbers(&it)[at].grouped()));

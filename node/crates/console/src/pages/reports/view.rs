@@ -226,7 +226,7 @@ async fn load_causes(
     Ok(layout.table(&lines, |_| None))
 }
 
-/// Says where mail still waits: a provider that refuses every connection has no outcome.
+/// Says where mail still waits: it has no final outcome yet.
 async fn queued_note(context: &Context, selection: &Selection, now_ms: u64) -> Option<String> {
     let name = match selection.values(Label::Provider)[..] {
         [only] => only.to_owned(),

@@ -59,7 +59,7 @@ fn a_recipient_is_counted_alike_at_both_ends_or_at_neither() {
         let kinds = [RecordType::Receipt, RecordType::Bounce];
         let records = kinds.map(|kind| Record::of(kind, AT.0, &mail, 0));
         let expected = provider.map(|it| vec![format!("1 shop {it} v1 job1 shop.example"); 2]);
-        let batch = of_rows(&[mail], records.iter(), AT);
+        let batch = of_rows(&[mail], records.iter(), AT, FORMAT);
         assert_eq!(shown(&batch, &labels), expected.unwrap_or_default(), "{queue}");
     }
 }
@@ -72,7 +72,7 @@ fn no_label_has_a_recipient_or_an_unfit_value() {
             dsn_diag: "smtp;550 <annabel@x.example>: annabel is unknown".into(),
             ..Record::of(RecordType::Bounce, AT.0, &mail, 0)
         };
-        let batch = of_rows(&[mail], [record].iter(), AT);
+        let batch = of_rows(&[mail], [record].iter(), AT, FORMAT);
         assert_eq!(shown(&batch, &[Label::Job]), vec![format!("1 {OTHERS}"); 2]);
         let names = &batch.blocks[0].block.as_ref().unwrap().names;
         assert!(names.contains("is unknown") && !names.contains("nnabel"), "{names:?}");
@@ -154,7 +154,7 @@ fn an_erased_recipient_counts_as_deleted_without_its_address() {
     let record = queue::deletion(&person, &mail, 0, AT.0).unwrap();
     assert!(record.is_unlogged && !format!("{record:?}").contains("annabel"), "{record:?}");
     let labels = [Label::Outcome, Label::Tenant, Label::Provider, Label::Sender];
-    let batch = of_rows(&[], [record].iter(), AT);
+    let batch = of_rows(&[], [record].iter(), AT, FORMAT);
     assert_eq!(shown(&batch, &labels), ["1 deleted shop x.example sender.example"]);
 }
 
@@ -168,7 +168,10 @@ fn a_job_names_no_other_recipient() {
     ] {
         let mail = Envelope { job: Some(job.into()), ..submitted(&["ann@x.example"]) };
         let expected = format!("1 {}", if is_kept { job } else { OTHERS });
-        assert_eq!(shown(&of_rows(&[mail], std::iter::empty(), AT), &[Label::Job]), [expected]);
+        assert_eq!(
+            shown(&of_rows(&[mail], std::iter::empty(), AT, FORMAT), &[Label::Job]),
+            [expected]
+        );
     }
 }
 
@@ -192,7 +195,7 @@ fn a_domain_is_reported_under_its_rollup_while_its_mail_goes_there() {
             Record { queue: queue.into(), ..Record::of(RecordType::Delivery, now, &mail, 0) },
             Record { logged_at: now, ..complaint(None, "", "ann@x.example") },
         ];
-        let early = of_rows(std::slice::from_ref(&mail), records.iter(), (now, 7));
+        let early = of_rows(std::slice::from_ref(&mail), records.iter(), (now, 7), FORMAT);
         let late = of_late(records.iter(), &[], (now, 7), &mut state).unwrap();
         writer.append(vec![early, late], 0, (now, 7, FORMAT), &mut state).unwrap();
         let events = |name: &str, filters| -> u64 {
@@ -236,4 +239,31 @@ fn a_report_without_a_token_has_the_author_and_the_generation_of_its_message() {
     assert_eq!(shown(&batch, &[Label::Sender]), expected);
     let generations = batch.blocks.iter().map(|it| Key::parse(&it.key).unwrap().generation);
     assert_eq!(generations.collect::<Vec<_>>(), [0, 1, 2]);
+}
+
+#[test]
+fn a_failure_without_an_attempt_is_no_reply_from_format_6() {
+    use RecordType::{Bounce, Transient};
+    let mail = submitted(&["ann@x.example"]);
+    for (kind, dlv_type, cause, format, expected) in [
+        (Transient, "smtp", "rate", 6, "1 deferred yes 421 busy"),
+        (Transient, "smtp", "", 6, "1 postponed no 421 busy"),
+        (Transient, "", "", 6, "1 postponed no 421 busy"),
+        (Transient, "http-delivery", "", 6, "1 deferred no 421 busy"),
+        (Transient, "smtp", "", 5, "1 deferred no 421 busy"),
+        (Bounce, "smtp", "rate", 6, "1 bounced yes 421 busy"),
+        (Bounce, "smtp", "", 6, "1 bounced no delivery time expired"),
+        (Bounce, "smtp", "", 5, "1 bounced no 421 busy"),
+    ] {
+        let record = Record {
+            dsn_status: "4.4.7 (delivery time expired)".into(),
+            dsn_diag: "smtp;421 busy".into(),
+            dsn_mta: "mx.x.example".into(),
+            dlv_type: dlv_type.into(),
+            reply_cause: cause.into(),
+            ..Record::of(kind, AT.0, &mail, 0)
+        };
+        let batch = of_rows(&[], [record].iter(), AT, format);
+        assert_eq!(shown(&batch, &[Label::Outcome, Label::Attempted, Label::Reply]), [expected]);
+    }
 }

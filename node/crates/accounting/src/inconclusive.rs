@@ -1,0 +1,64 @@
+//! Takes a node's sums of inconclusive attempts to the table of outcomes. They go straight to the
+//! collector, since a node that is about to stop leads no partition and so has no outbox.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_base::id::{GroupId, NodeId};
+use convoy_schema::outcomes::InconclusiveSums;
+use convoy_state::format::Feature;
+use convoy_state::outcomes::inconclusive::Inconclusive;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+use tonic::{Request, Response, Status};
+
+use crate::collector::task::{CollectorRequest, not_collector};
+use crate::service::CollectorService;
+use crate::streamer::Connect;
+use crate::wire;
+use crate::wire::inconclusive_attempts_client::InconclusiveAttemptsClient;
+use crate::wire::inconclusive_attempts_server::InconclusiveAttempts;
+
+/// The time between two sets of sums. A crash loses the attempts since the last one.
+const INTERVAL: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+#[tonic::async_trait]
+impl InconclusiveAttempts for CollectorService {
+    async fn count(
+        &self,
+        request: Request<InconclusiveSums>,
+    ) -> Result<Response<wire::Counted>, Status> {
+        // The sender may have learned of a new level before this node.
+        if !Feature::InconclusiveAttempts.is_enabled_at(self.propose.format()) {
+            return Err(not_collector());
+        }
+        let (reply, counted) = oneshot::channel();
+        let ask = CollectorRequest::Count(request.into_inner(), reply);
+        self.requests.send(ask).await.map_err(|_| not_collector())?;
+        counted.await.map(|()| Response::new(wire::Counted {})).map_err(|_| not_collector())
+    }
+}
+
+/// Sends the sums of node `me` until the future is dropped. Below level 6, it discards them.
+pub(crate) async fn run(
+    me: NodeId,
+    attempts: Arc<Inconclusive>,
+    own: CollectorService,
+    connect: Arc<dyn Connect>,
+) {
+    loop {
+        sleep(INTERVAL).await;
+        let Some(sums) = attempts.next(me, rand::random()) else { continue };
+        let send = async {
+            if own.propose.leads(GroupId::ACCOUNTING).is_some() {
+                return own.count(Request::new(sums)).await.ok();
+            }
+            InconclusiveAttemptsClient::new(connect.collector().await.ok()?).count(sums).await.ok()
+        };
+        let is_enabled = Feature::InconclusiveAttempts.is_enabled_at(own.propose.format());
+        if !is_enabled || matches!(timeout(TIMEOUT, send).await, Ok(Some(_))) {
+            attempts.confirm();
+        }
+    }
+}
