@@ -264,7 +264,8 @@ impl Node {
             if !is_stuck {
                 components.tls.flush().await;
             }
-            let drained = components.accounting.drain();
+            let sums = components.delivery.inconclusive().confirmed();
+            let drained = futures_util::future::join(components.accounting.drain(), sums);
             let grace = if is_stuck { MAX_PAUSE } else { ACCOUNTING_GRACE };
             if tokio::time::timeout(grace, drained).await.is_err() {
                 warn!(

@@ -413,7 +413,6 @@ impl Destination {
                 || matches!(self.refusals.first, Some(WaitFor::Handover | WaitFor::Rate)));
         pool::read_again(&mut self.lanes, left);
         let queue = Arc::clone(&self.queue);
-        let counters = queue.shared.store.counters();
         match end {
             SessionEnd::Finished => {}
             SessionEnd::PassedOn => self.sessions.linger(),
@@ -426,15 +425,10 @@ impl Destination {
                 ..
             } if self.sessions.have_addresses_changed(&queue) => {}
             SessionEnd::Throttled { until } => self.connector.hold(Some(until)),
-            // The session has counted each host that it could not connect to.
-            SessionEnd::Failed { failure, path, .. } => self.failed(&failure, path, ctx),
-            SessionEnd::Unused { failure, path, skip: None } => {
-                counters.count_failed_connection(&queue.name, &path.source_ip);
-                self.failed(&failure, path, ctx);
-            }
+            SessionEnd::Failed { failure, path, .. }
+            | SessionEnd::Unused { failure, path, skip: None } => self.failed(&failure, path, ctx),
             SessionEnd::HostUnavailable { host, failure, path }
             | SessionEnd::Unused { failure, path, skip: host @ Some(_) } => {
-                counters.count_failed_connection(&queue.name, &path.source_ip);
                 let verdict = failure.while_waiting();
                 hosts::record(&queue, &self.lanes, &verdict, &path);
                 if let Some(host) = host {

@@ -144,6 +144,13 @@ impl Delivery {
         &self.shared.observer.status.counters
     }
 
+    /// The sums of attempts that have yet to reach the table of outcomes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn inconclusive(&self) -> &Arc<convoy_state::outcomes::inconclusive::Inconclusive> {
+        &self.counters().inconclusive
+    }
+
     /// The number of open connections of each queue that has any.
     #[must_use]
     pub fn connections_by_queue(&self) -> Vec<(QueueName, u64)> {

@@ -23,12 +23,13 @@
 //! 5. `record`: commits the result, while the next message is being sent.
 //!
 //! Below them is the state that they share: `next_step`, `outgoing`, `replies`, `watched`,
-//! `opening`, `sharing`, `source_ip`, `sending_node` and `context`.
+//! `opening`, `inconclusive`, `sharing`, `source_ip`, `sending_node` and `context`.
 
 mod agent;
 mod any_node;
 mod connect;
 mod context;
+mod inconclusive;
 mod message_loop;
 mod next_step;
 mod opening;

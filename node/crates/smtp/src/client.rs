@@ -560,6 +560,12 @@ impl Client {
         self.options.keeps_dialogue = keeps;
     }
 
+    /// Starts or stops recording replies for [`Self::take_reply`].
+    #[doc(hidden)]
+    pub const fn keep_replies(&mut self, keeps: bool) {
+        self.options.keeps_replies = keeps;
+    }
+
     fn record_line(&mut self, line: impl FnOnce() -> ClientTranscriptLine) {
         if self.options.keeps_dialogue && self.transcript.len() < MAX_TRANSCRIPT_LINES {
             self.transcript.push_back(line());

@@ -130,6 +130,8 @@ impl Components {
         let ingress = Arc::new(ingress.context("cannot accept mail")?);
         connect_ingress(&ingress, &queue, &delivery, Arc::clone(&tunnels), &monitor);
 
+        let attempts = Arc::clone(delivery.inconclusive());
+        until_drained.push(runtime.spawn(accounting.send_inconclusive(queue.me(), attempts)));
         let until_shutdown = vec![runtime.spawn(lookup_task)];
         let components = Self {
             runtime,

@@ -120,7 +120,7 @@ impl Bouncer<'_> {
             _ => self.store.source.body(stored.locator).await.unwrap_or_default(),
         };
         let results = AttemptResults::new(&Attempt { body: &body, ..attempt }, pending);
-        match commit_results(self.store, term, results, Wait::No).await {
+        match commit_results(self.store, term, None, results, Wait::No).await {
             true => Ok(notified),
             false if self.store.is_stopping() => Err(ReportError::Stopping),
             false => Err(ReportError::LostLeadership),

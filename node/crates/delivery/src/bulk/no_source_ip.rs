@@ -183,8 +183,14 @@ impl NoSourceScan {
         };
         let open = stored.waiting.iter().filter(|w| claim.recipients.contains(&w.recipient));
         let pending = open.filter_map(|waiting| self.result(&stored, waiting)).collect();
-        commit_results(&self.shared.store, term, AttemptResults::new(&attempt, pending), Wait::No)
-            .await
+        commit_results(
+            &self.shared.store,
+            term,
+            None,
+            AttemptResults::new(&attempt, pending),
+            Wait::No,
+        )
+        .await
     }
 
     /// The result for one recipient, or `None` if it already has this outcome and cannot be moved.

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, QueueName};
 use convoy_config::{Config, DomainSettings};
-use convoy_message::{Class, Outcomes, Status};
+use convoy_message::{Class, Status};
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::model::{
     AttemptReport, BodyFault, Due, Excerpt, OpenRecipient, RecipientResult, Wait,
@@ -357,15 +357,7 @@ impl Bouncer<'_> {
             counts_deferrals: false,
         };
         let results = bounces(&attempt, recipients, verdict, is_lost);
-        let outcomes: Outcomes = results.remaining().map(RecipientResult::outcomes).sum();
-        let by_domain = results.of_other_domains(self.queue);
-        if !commit_results(self.store, term, results, Wait::No).await {
-            return false;
-        }
-        self.store.counters().count_domains(by_domain);
-        self.store.counters().count(self.queue, outcomes);
-        self.store.counters().count_source(self.queue, &path.source_ip, outcomes);
-        true
+        commit_results(self.store, term, Some(self.queue), results, Wait::No).await
     }
 }
 

@@ -113,7 +113,7 @@ impl DelayNotifier {
         } else {
             results::delay_dsns(&attempt, &claim.recipients, &self.outcome)
         };
-        commit_results(store, term, results, Wait::No).await
+        commit_results(store, term, None, results, Wait::No).await
     }
 }
 

@@ -23,7 +23,7 @@ pub(crate) type Reason = (&'static str, &'static str);
 
 /// The results of attempts, counted in recipients. Only failures allocate.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Counts {
+pub(crate) struct Counts {
     pub(super) all: Outcomes,
     failures: Vec<(Reason, Outcomes)>,
 }
@@ -31,7 +31,7 @@ pub(super) struct Counts {
 impl Counts {
     /// Counts the results that came from a remote host. A local failure, such as a suppressed
     /// recipient, says nothing about the provider.
-    pub(super) fn of<'a>(results: impl Iterator<Item = (&'a Outcome, Option<Reading>)>) -> Self {
+    pub(crate) fn of<'a>(results: impl Iterator<Item = (&'a Outcome, Option<Reading>)>) -> Self {
         let mut counts = Self::default();
         for (outcome, reading) in results.filter(|(outcome, _)| !outcome.mta.is_empty()) {
             let one = match outcome.class {

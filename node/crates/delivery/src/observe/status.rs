@@ -14,13 +14,15 @@ use convoy_base::serial::Mutex;
 use convoy_config::Config;
 use convoy_config::model::reply_table::Reading;
 use convoy_config::settings::RecordedEvents;
+use convoy_message::address::domain_key;
 use convoy_message::attempt_stats::{LabelledAttempts, RECENT_WINDOW};
 use convoy_message::sender_domains::SenderDomains;
-use convoy_message::{Attempts, Class, Envelope, Outcome, Outcomes, reply_urls};
+use convoy_message::{Attempts, Class, Outcome, Outcomes, Record, reply_urls};
 use convoy_schema::deferrals::{CauseCount, Row};
 use convoy_state::activity::{Activity, Event, EventKind};
 use convoy_state::erasure::Person;
-use convoy_state::model::{AttemptReport, Excerpt};
+use convoy_state::model::{AttemptReport, Excerpt, RecipientResult};
+use convoy_state::outcomes::inconclusive::Inconclusive;
 
 use super::by_source::SourceOutcomes;
 use super::causes::{CauseCounters, Counts};
@@ -65,6 +67,7 @@ pub struct Counters {
     by_source: Mutex<SourceOutcomes>,
     by_owner: Mutex<RecentResults>,
     by_cause: Mutex<CauseCounters>,
+    pub(crate) inconclusive: Arc<Inconclusive>,
 }
 
 impl Counters {
@@ -138,74 +141,66 @@ impl Counters {
         self.by_cause.lock().exported()
     }
 
-    /// Counts the results of an SMTP attempt, each with the reading of its negative reply.
-    pub(crate) fn count_results<'a>(
+    /// Counts attempts at a provider by source address, sender, job, tenant and cause.
+    pub(crate) fn count_attempts(
         &self,
-        queue: &QueueName,
-        envelope: &Envelope,
-        senders: &SenderDomains,
-        results: impl Iterator<Item = (&'a Outcome, Option<Reading>)>,
+        (provider, source): (&str, &str),
+        (senders, job, tenant): (&SenderDomains, &str, &str),
+        counts: &Counts,
     ) {
-        let counts = Counts::of(results);
         if counts.all == Outcomes::default() {
             return;
         }
-        let owner = Owner {
-            senders,
-            job: envelope.job.as_deref().unwrap_or_default(),
-            tenant: envelope.owner().unwrap_or_default(),
-        };
-        self.by_owner.lock().add(monotonic(), &queue.domain, owner, &counts);
+        if let Some(source) = source.parse().ok().filter(|it: &IpAddr| !it.is_unspecified()) {
+            self.by_source.lock().add(monotonic(), provider, source, counts.all);
+        }
+        self.by_owner.lock().add(monotonic(), provider, Owner { senders, job, tenant }, counts);
         if counts.failed() > 0 {
-            self.by_cause.lock().add(Timestamp::now(), &queue.domain, &counts);
+            self.by_cause.lock().add(Timestamp::now(), provider, counts);
         }
     }
 
-    /// Adds outcomes to the recent counts of the queue's provider on the address `source`. Does
-    /// nothing if that is no specific address, as for local delivery.
-    pub(crate) fn count_source(&self, queue: &QueueName, source: &str, outcomes: Outcomes) {
-        let source = source.parse().ok().filter(|source: &IpAddr| !source.is_unspecified());
-        if let Some(source) = source.filter(|_| outcomes != Outcomes::default()) {
-            self.by_source.lock().add(monotonic(), &queue.domain, source, outcomes);
-        }
+    /// Counts a failed attempt whose `record` is not stored, here and for the table of outcomes.
+    pub(crate) fn count_inconclusive(&self, record: &Record, what: &Outcome, why: Option<Reading>) {
+        let Record { queue, dlv_source_ip, from_domain, orig, job_id, tenant, .. } = record;
+        let provider = queue.split_once('/').unwrap_or_default().0;
+        let envelope = domain_key(orig.rsplit_once('@').unwrap_or_default().1);
+        let senders =
+            SenderDomains { author: from_domain.clone(), envelope, tenant: String::new() };
+        let counts = Counts::of([(what, why)].into_iter());
+        self.count_attempts((provider, dlv_source_ip), (&senders, job_id, tenant), &counts);
+        self.inconclusive.add(record);
     }
 
-    /// Counts a connection from `source` that failed or was refused.
-    pub(crate) fn count_failed_connection(&self, queue: &QueueName, source: &str) {
-        self.count_source(queue, source, Outcomes { deferred: 1, ..Outcomes::default() });
-    }
-
-    /// Adds recipient outcomes to the recent counts of domains in shared queues.
-    pub(crate) fn count_domains(&self, outcomes: Vec<(SharedDomain, Outcomes)>) {
-        for (domain, outcomes) in outcomes {
-            self.shared_flow.lock().add(monotonic(), &domain, outcomes);
+    /// Counts a committed report by result. A deferral counts only if it follows from an attempt.
+    pub(crate) fn count_report(&self, report: &AttemptReport, about: Reported<'_>) {
+        let counts = |result: &&RecipientResult| {
+            result.outcome.class != Class::Deferred || (about.is_tried && result.counts_as_attempt)
+        };
+        let results = report.results.iter().filter(counts);
+        let Some(first) = results.clone().next() else { return };
+        let all: Outcomes = results.clone().map(RecipientResult::outcomes).sum();
+        let (now, Reported { message, .. }) = (Timestamp::now(), about);
+        if let Some(queue) = about.queue {
+            self.flow.lock().add(monotonic(), queue, all);
+            for result in results.clone() {
+                let address = &message.recipient(result.recipient).address;
+                if !address.domain().eq_ignore_ascii_case(&queue.domain) {
+                    let domain = (queue.clone(), address.domain_key());
+                    self.shared_flow.lock().add(monotonic(), &domain, result.outcomes());
+                }
+            }
         }
-    }
-
-    /// Adds recipient outcomes to a queue's recent counts.
-    pub(crate) fn count(&self, queue: &QueueName, outcomes: Outcomes) {
-        if outcomes != Outcomes::default() {
-            self.flow.lock().add(monotonic(), queue, outcomes);
-        }
-    }
-
-    /// Counts a committed report: its failures in the totals and, if it belongs to an attempt at
-    /// `message`, all its outcomes in the labelled series. An attempt covers only one queue.
-    pub(crate) fn count_report(&self, report: &AttemptReport, message: Option<&Excerpt>) {
-        let Outcomes { delivered, deferred, bounced } = report.outcomes();
-        let recipients = delivered + deferred + bounced;
-        if recipients == 0 {
-            return;
-        }
-        let now = Timestamp::now();
-        let counters = &mut *self.attempts.lock();
-        count_failures(&mut counters.total, report);
-        if let Some((message, first)) = message.zip(report.results.first()) {
-            let queue = &message.recipient(first.recipient).queue;
-            let tenant = message.envelope.owner().unwrap_or_default();
-            let series = counters.labelled.select(now, queue, tenant, recipients);
-            count_failures(series, report);
-            series.deliver(delivered, now.since(message.envelope.received_at));
+        // An attempt covers only one queue.
+        let queue = &message.recipient(first.recipient).queue;
+        let tenant = message.envelope.owner().unwrap_or_default();
+        let AttemptCounters { total, labelled } = &mut *self.attempts.lock();
+        let series =
+            labelled.select(now, queue, tenant, all.delivered + all.deferred + all.bounced);
+        series.deliver(all.delivered, now.since(message.envelope.received_at));
+        for result in results {
+            total.fail(&result.outcome);
+            series.fail(&result.outcome);
         }
     }
 
@@ -226,14 +221,14 @@ impl Counters {
     }
 }
 
-/// Counts the recipients in `report` that were deferred by an attempt, bounced or expired.
-fn count_failures(attempts: &mut Attempts, report: &AttemptReport) {
-    for result in &report.results {
-        // A recipient that was only moved or rescheduled does not count as a failure.
-        if result.counts_as_attempt || result.outcome.class == Class::Bounced {
-            attempts.fail(&result.outcome);
-        }
-    }
+/// What the results of a report are about.
+#[derive(Clone, Copy)]
+pub(crate) struct Reported<'a> {
+    pub(crate) message: &'a Excerpt,
+    /// The queue in whose rates they count, unless an operator has caused them.
+    pub(crate) queue: Option<&'a QueueName>,
+    /// Whether they come from an attempt.
+    pub(crate) is_tried: bool,
 }
 
 /// The status of every queue that delivery has worked on, plus the node's counters.

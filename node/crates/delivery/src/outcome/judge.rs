@@ -110,6 +110,8 @@ pub(crate) struct Verdict {
 pub(crate) enum Effect {
     /// It is recorded as an attempt, so the recipient's next interval of `retry-after` applies.
     Attempt,
+    /// The same interval applies, but no transaction was tried, as when the route has failed.
+    Untried,
     /// It is recorded, but Convoy has decided it without an attempt for this recipient.
     NoAttempt,
     /// Our side broke the connection after the final dot. The recipient is due again at once.
@@ -420,6 +422,10 @@ impl Verdict {
         Self { effect: Effect::Attempt, ..self }
     }
 
+    pub(crate) fn untried(self) -> Self {
+        Self { effect: Effect::Untried, ..self }
+    }
+
     pub(crate) fn because(self, reason: impl Into<Option<Reason>>) -> Self {
         Self { reason: reason.into(), ..self }
     }
@@ -445,7 +451,12 @@ impl Verdict {
     }
 
     pub(crate) const fn is_recorded(&self) -> bool {
-        matches!(self.effect, Effect::Attempt | Effect::NoAttempt | Effect::Interrupted)
+        !matches!(self.effect, Effect::NextTransaction | Effect::NextConnection | Effect::NextHost)
+    }
+
+    /// Whether the recipient's next interval of `retry-after` applies.
+    pub(crate) const fn advances_retries(&self) -> bool {
+        matches!(self.effect, Effect::Attempt | Effect::Untried)
     }
 
     /// Whether the deferral waits for the answer of the next host, if there is one.

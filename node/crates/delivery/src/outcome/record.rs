@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
+use convoy_config::model::reply_table::Echoes;
 use convoy_config::settings::DeliveryType;
 use convoy_config::{Config, DomainSettings};
 use convoy_message::headers::Headers;
@@ -89,8 +90,7 @@ pub(crate) fn of_recipient(
     fill_path(&mut record, path);
     let is_remote = path.dlv_type == "smtp" && !outcome.mta.is_empty();
     if is_remote && verdict.effect == Effect::Attempt && outcome.class != Class::Delivered {
-        let (cause, scope) = causes::reason(outcome, verdict.of_reply());
-        (record.reply_cause, record.reply_scope) = (cause.to_owned(), scope.to_owned());
+        set_cause(&mut record, verdict);
     }
     if let Some(situation) = path.situation {
         let applied = situation.applied_to(stored.envelope.require_tls);
@@ -103,6 +103,23 @@ pub(crate) fn of_recipient(
         record.headers = headers.values(config.accounting_headers(kind));
     }
     Some(codec::encode_record(record))
+}
+
+/// Fills in what reports count of a failed attempt, for a record that is not stored.
+pub(crate) fn set_failure(record: &mut Record, config: &Config, verdict: &Verdict) {
+    let diagnostic = verdict.of_reply().map(|_| Diagnostic {
+        text: format!("{};smtp;{}", verdict.outcome.status, verdict.outcome.reply),
+        stage: verdict.stage(),
+        echoes: Echoes::default().with_addresses([&record.orig, &record.rcpt]),
+    });
+    record.set_outcome(&verdict.outcome);
+    category(config, verdict, diagnostic.as_ref()).clone_into(&mut record.bounce_cat);
+    set_cause(record, verdict);
+}
+
+fn set_cause(record: &mut Record, verdict: &Verdict) {
+    let (cause, scope) = causes::reason(&verdict.outcome, verdict.of_reply());
+    (record.reply_cause, record.reply_scope) = (cause.to_owned(), scope.to_owned());
 }
 
 fn discards_as_bounce(settings: &DomainSettings) -> bool {

@@ -9,11 +9,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_base::id::{Locator, QueueName};
+use convoy_base::id::Locator;
 use convoy_config::Config;
 use convoy_message::dsn::Kind;
 use convoy_message::headers::Headers;
-use convoy_message::{Class, Outcome, Outcomes, RecordType};
+use convoy_message::{Class, Outcome, RecordType};
 use convoy_schema::admin::{TestOutcome, TestResult};
 use convoy_state::codec::entry_size::{SPLIT_BYTES, result_bytes};
 use convoy_state::model::{AttemptReport, Excerpt, OpenRecipient, RecipientResult, Wait};
@@ -22,7 +22,6 @@ use super::attempt::Attempt;
 use super::judge::{Effect, Verdict};
 use super::retry::{self, Next, greylisting};
 use super::{dsns, record};
-use crate::observe::rates::SharedDomain;
 use crate::observe::watch;
 
 /// An attempt counts as large if its accounting records contain more than this many bytes of logged
@@ -57,7 +56,7 @@ fn next_attempt(
     if verdict.outcome.class != Class::Deferred || verdict.effect == Effect::Interrupted {
         return Next::Retry(now);
     }
-    let attempts = waiting.attempts.saturating_add(u32::from(verdict.effect == Effect::Attempt));
+    let attempts = waiting.attempts.saturating_add(u32::from(verdict.advances_retries()));
     let mut end = retry::expires_at(settings, envelope);
     if path.is_unconfirmed && end <= now && envelope.schedule.is_none() {
         end = end + retry::UNCONFIRMED_GRACE;
@@ -128,7 +127,7 @@ impl<'a> Pending<'a> {
     pub(crate) fn new(waiting: &'a OpenRecipient, verdict: Verdict, next_due: Timestamp) -> Self {
         let result = RecipientResult {
             reason: verdict.reason,
-            counts_as_attempt: verdict.effect == Effect::Attempt,
+            counts_as_attempt: verdict.advances_retries(),
             ..RecipientResult::new(waiting.recipient, verdict.outcome.clone(), next_due)
         };
         Self { result, row_for: Some((waiting, verdict)), dsn: None }
@@ -165,25 +164,15 @@ impl<'a> AttemptResults<'a> {
         self.attempt.stored
     }
 
-    /// The source address of the attempt, as in its accounting records.
-    pub(crate) fn source_ip(&self) -> &'a str {
-        &self.attempt.path.source_ip
+    /// Whether the results are those of an attempt, and not decided by Convoy. Call this before any
+    /// is put in a report.
+    pub(crate) fn are_tried(&self) -> bool {
+        self.pending.iter().flat_map(|one| &one.row_for).any(|it| it.1.effect == Effect::Attempt)
     }
 
     /// The results that have not been put in a report yet, without their accounting records.
     pub(crate) fn remaining(&self) -> impl Iterator<Item = &RecipientResult> {
         self.pending.iter().map(|one| &one.result)
-    }
-
-    /// The remaining outcomes of those recipients whose domain is not the name of `queue`.
-    pub(crate) fn of_other_domains(&self, queue: &QueueName) -> Vec<(SharedDomain, Outcomes)> {
-        let of_other = |result: &RecipientResult| {
-            let address = &self.attempt.stored.recipient(result.recipient).address;
-            let is_own = address.domain().eq_ignore_ascii_case(&queue.domain);
-            (!is_own && result.outcomes() != Outcomes::default())
-                .then(|| ((queue.clone(), address.domain_key()), result.outcomes()))
-        };
-        self.remaining().filter_map(of_other).collect()
     }
 
     /// The first remaining result, as it is reported to a watch.

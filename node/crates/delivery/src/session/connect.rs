@@ -78,10 +78,13 @@ pub(super) async fn open(host: &mut HostAttempt<'_>) -> Result<Driver, HostError
             Ok(driver) => return Ok(driver),
             Err(DialError::Server(reason)) => {
                 let reason = format!("{reason} ({})", host.candidate.address);
-                return Err(host.ended(QueueFailure::deferred(Status(4, 4, 1), reason), false));
+                let failure = QueueFailure::deferred(Status(4, 4, 1), reason);
+                host.count_failure((*failure.verdict).clone());
+                return Err(host.ended(failure, false));
             }
             Err(DialError::CutOff(reason)) => {
                 host.session.memory(|it| it.cut_off_at = Some(monotonic()));
+                host.count_failure(*QueueFailure::deferred(Status(4, 4, 1), &reason).verdict);
                 host.transcript.write(LineKind::Connection, &reason);
                 host.sources.node_failed(reason).await.map_err(HostError::NoSource)?;
                 host.sources.ready().await;
@@ -132,7 +135,8 @@ async fn connect_from(host: &mut HostAttempt<'_>) -> Result<Driver, DialError> {
     profile.keeps_dialogue = transcript.wants_commands();
     host.local = local.map(|local| local.ip()).or(chosen);
     let matcher = host.session.reply_matcher(host.local, &host.mta());
-    profile.keeps_replies = matcher.is_some();
+    // Every refusal while the connection is opened is counted, even if the client goes on.
+    profile.keeps_replies = true;
     let mut client = Client::new(profile, monotonic());
     if host.skips_ehlo {
         client.skip_ehlo();

@@ -201,7 +201,9 @@ fn idle_event(event: Event) -> SessionAction {
 /// nothing to send.
 fn closed(session: &SessionContext, link: &mut SmtpConnection, failure: &Failure) -> SessionEnd {
     let connection = (&mut link.driver, link.local);
-    let verdict = replies::judge_outside_transaction(session, connection, &link.mta, Some(failure));
+    let verdict =
+        replies::judge_outside_transaction(session, connection, &link.mta, Some(failure), |_| ());
+    verdict.iter().for_each(|verdict| replies::count_ending(session, link, verdict));
     match pattern_step(link) {
         Some(NextStep::HostUnavailable(failure)) => {
             return host_unavailable(session, link, failure);

@@ -17,10 +17,12 @@ use convoy_tls::tlsrpt_event::TlsEvent;
 use tokio::sync::watch;
 
 use super::context::SessionContext;
+use super::inconclusive;
 use super::sending_node::SendingNode;
 use super::source_ip::{NoSource, SourceSelector};
 use crate::observe::trace::{LineKind, Transcript};
 use crate::outcome::attempt::DeliveryPath;
+use crate::outcome::judge::Verdict;
 use crate::outcome::queue_failure::{FailureKind, QueueFailure};
 use crate::route::origin::Origin;
 use crate::schedule::next_connection::Preference;
@@ -196,6 +198,8 @@ pub(crate) struct HostAttempt<'a> {
     pub(super) login: LoginState,
     /// When the current connection attempt began, as long as the host has sent nothing.
     pub(super) silent_since: Option<Instant>,
+    /// Whether the connection's latest event was a negative reply, which has been counted.
+    pub(super) was_refused: bool,
 }
 
 impl<'a> HostAttempt<'a> {
@@ -228,6 +232,7 @@ impl<'a> HostAttempt<'a> {
             has_other_hosts,
             login: LoginState::default(),
             silent_since: None,
+            was_refused: false,
         }
     }
 
@@ -313,22 +318,19 @@ impl<'a> HostAttempt<'a> {
         self.candidate.address
     }
 
-    /// Counts the failure for the source address. Without a connection, an address that the system
-    /// chooses is not known yet, so it is looked up.
-    fn count_failure(&self) {
+    /// Counts a negative reply, or a failure without one. Without a connection, a source address
+    /// that the system chooses is not known yet, so it is looked up.
+    pub(super) fn count_failure(&self, mut verdict: Verdict) {
         let source = self.local.or(self.sources.address());
-        if let Some(source) =
-            source.or_else(|| self.sources.origin().address_towards(self.candidate.address))
-        {
-            let counters = &self.session.shared.observer.status.counters;
-            counters.count_failed_connection(&self.session.queue, &source.to_string());
-        }
+        let source =
+            source.or_else(|| self.sources.origin().address_towards(self.candidate.address));
+        verdict.outcome.mta = self.mta();
+        inconclusive::count_connection(self.session, source, verdict);
     }
 
     pub(super) fn record_failure(&self, failure: &QueueFailure) {
         let (what, mta) = (failure.verdict.text(), &failure.outcome().mta);
         let text = format!("{what}{WHILE_CONNECTING}{mta}");
-        self.count_failure();
         self.transcript.write(LineKind::Connection, &text);
         let status = &self.session.shared.observer.status;
         status.attempt_failed(&self.session.queue, None, Timestamp::now(), &text);

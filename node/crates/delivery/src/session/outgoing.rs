@@ -12,6 +12,7 @@ use convoy_state::model::{Excerpt, OpenRecipient};
 use convoy_tls::policy::PolicyInput;
 use tokio::sync::mpsc;
 
+use super::inconclusive::Unrecorded;
 use crate::content::adapt;
 use crate::content::body_cache::SMALL_BODY_BYTES;
 use crate::content::dkim::Signatures;
@@ -50,6 +51,8 @@ pub(crate) struct LoadedBatch {
     pub(crate) is_in_background: bool,
     /// Whether the connection does not need the result to be committed at once.
     pub(crate) can_wait: bool,
+    /// The failures of the transaction, once it has ended.
+    pub(crate) unrecorded: Option<Box<Unrecorded>>,
     /// The envelope sender as it is stored, if it may have been rewritten.
     original_sender: Option<Box<ReversePath>>,
 }
@@ -84,6 +87,7 @@ impl LoadedBatch {
             situation: None,
             is_in_background: false,
             can_wait: false,
+            unrecorded: None,
             original_sender,
         }
     }

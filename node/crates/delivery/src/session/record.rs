@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_config::DomainSettings;
+use convoy_message::Class;
 use convoy_message::sender_domains::SenderDomains;
-use convoy_message::{Class, Outcomes};
 use convoy_smtp::client::{Failure, Phase, RcptResult};
 use convoy_state::format::Feature;
-use convoy_state::model::{BodyFault, RecipientResult, Wait};
+use convoy_state::model::{BodyFault, Wait};
 
 use self::pending::{InDoubtTransaction, PendingCommits};
 use super::context::SessionContext;
@@ -27,6 +27,7 @@ use crate::backoff::ModeTrigger;
 use crate::bulk::other_family;
 use crate::messages::{Batch, BatchEnd};
 use crate::observe::alignment::Alignment;
+use crate::observe::causes::Counts;
 use crate::outcome::attempt::{Attempt, DeliveryPath};
 use crate::outcome::in_flight::InFlightGuard;
 use crate::outcome::judge::{Effect, Verdict};
@@ -261,8 +262,12 @@ pub(crate) async fn report(
     let path = confirmed.as_deref().unwrap_or(path);
     if path.dlv_type == "smtp" {
         waves::apply(session, loaded, &mut verdicts).await;
-        count_results(session, loaded, &verdicts);
     }
+    let attempts =
+        verdicts.iter().filter(|it| path.dlv_type == "smtp" && it.1.effect == Effect::Attempt);
+    let counts = Counts::of(attempts.map(|(_, verdict)| (&verdict.outcome, verdict.of_reply())));
+    let failed =
+        loaded.unrecorded.as_ref().map(|it| (it, Vec::from_iter(verdicts.iter().map(|it| it.0))));
     let of = |class| verdicts.iter().filter(move |(_, verdict)| verdict.outcome.class == class);
     let domains = of(Class::Delivered).map(|(i, _)| loaded.address(*i).domain_key());
     session.memory(|it| it.stalls.delivered(domains));
@@ -272,16 +277,25 @@ pub(crate) async fn report(
     let tried = verdicts.into_iter().map(|(i, verdict)| (&loaded.waiting[i], verdict));
     let results =
         results::reports(&attempt(session, &settings, loaded, path), tried, rand::random());
-    record(session, &settings, batch, loaded, results).await
+    let end = record(session, &settings, batch, loaded, results).await;
+    if end != BatchEnd::Lost {
+        failed.inspect(|(unrecorded, positions)| unrecorded.remove(positions));
+        count_attempts(session, loaded, path, &counts);
+    }
+    end
 }
 
-/// Counts the attempts by sender and by the cause of their replies.
-fn count_results(session: &SessionContext, loaded: &LoadedBatch, verdicts: &Verdicts) {
-    let counted = verdicts.iter().filter(|(_, verdict)| verdict.effect == Effect::Attempt);
-    let results = counted.map(|(_, verdict)| (&verdict.outcome, verdict.of_reply()));
-    let counters = &session.shared.observer.status.counters;
-    let senders = SenderDomains::of(loaded.stored_sender(), &loaded.body);
-    counters.count_results(&session.queue, &loaded.stored.envelope, &senders, results);
+fn count_attempts(
+    session: &SessionContext,
+    loaded: &LoadedBatch,
+    path: &DeliveryPath,
+    counts: &Counts,
+) {
+    let (senders, envelope) =
+        (SenderDomains::of(loaded.stored_sender(), &loaded.body), &loaded.stored.envelope);
+    let [job, tenant] = [envelope.job.as_deref(), envelope.owner()].map(Option::unwrap_or_default);
+    let route = (session.queue.domain.as_str(), path.source_ip.as_str());
+    session.shared.store.counters().count_attempts(route, (&senders, job, tenant), counts);
 }
 
 /// Defers, bounces or moves a message for which no connection could be opened.
@@ -301,7 +315,7 @@ pub(crate) async fn report_unreachable(
         return if is_committed { BatchEnd::NotTried } else { BatchEnd::Lost };
     }
     let waited = Timestamp::now().since(stored.envelope.received_at);
-    report_all(session, batch, loaded, path, failure.for_message(waited).attempted()).await
+    report_all(session, batch, loaded, path, failure.for_message(waited).untried()).await
 }
 
 /// Defers or bounces a batch whose message has no readable body.
@@ -366,9 +380,6 @@ async fn record(
     let of = |class| results.remaining().filter(move |result| result.outcome.class == class);
     let later = of(Class::Deferred).map(|result| result.next_due).min();
     let delivered = of(Class::Delivered).count();
-    let in_all: Outcomes = results.remaining().map(RecipientResult::outcomes).sum();
-    let by_domain = results.of_other_domains(&session.queue);
-    let source = results.source_ip();
     let after = Timestamp::now().since(loaded.stored.envelope.received_at);
     log::record_failures(session, &results, loaded);
     let line = settings.log_messages.then(|| log::log_line(session, &results, loaded));
@@ -384,16 +395,14 @@ async fn record(
         (_, true) => Wait::Brief,
         (_, false) => Wait::No,
     };
-    if !commit_results(&session.shared.store, batch.term, results, wait).await {
+    if !commit_results(&session.shared.store, batch.term, Some(&session.queue), results, wait).await
+    {
         return BatchEnd::Lost;
     }
     drop(counted);
-    session.shared.observer.status.counters.count_domains(by_domain);
     if let Some(line) = line {
         tracing::info!("{line}");
     }
-    session.shared.observer.status.counters.count(&session.queue, in_all);
-    session.shared.observer.status.counters.count_source(&session.queue, source, in_all);
     session.shared.observer.status.counters.count_delivery(delivered, loaded.body.len(), after);
     if delivered > 0 && settings.backoff.to_normal_after_delivery {
         let reason = "a message was delivered";

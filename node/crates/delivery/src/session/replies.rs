@@ -10,10 +10,12 @@ use convoy_config::model::smtp_patterns::ModeAction;
 use convoy_smtp::client::{Failure, RcptResult};
 
 use super::context::SessionContext;
+use super::inconclusive;
 use crate::backoff::culprits::Culprit;
 use crate::outcome::classify;
 use crate::outcome::judge::{Facts, Verdict, judge};
 use crate::schedule::setbacks::{Finding, Setback};
+use crate::smtp_connection::SmtpConnection;
 use crate::smtp_connection::driver::Driver;
 use crate::warm_up::Sighting;
 
@@ -68,19 +70,23 @@ pub(super) fn judge_and_act(
 }
 
 /// Judges the negative replies of a connection that has no transaction. Returns the verdict on
-/// `failure`, with which the connection has ended if it is given.
+/// `failure`, with which the connection has ended if it is given. `on_reply` sees each reply's.
 pub(super) fn judge_outside_transaction(
     session: &SessionContext,
     (driver, source): (&mut Driver, Option<IpAddr>),
     mta: &str,
     failure: Option<&Failure>,
+    mut on_reply: impl FnMut(&Verdict),
 ) -> Option<Verdict> {
     let (echoes, ending) = (Echoes::default(), failure.cloned().map(RcptResult::Broken));
-    let act = |driver: &mut Driver, result: &RcptResult| {
+    let mut act = |driver: &mut Driver, result: &RcptResult| {
         let facts = facts(session, mta, &echoes);
         let verdict = judge_and_act(session, (driver, source), result, &facts, None);
         if let (Some(throttle), Some(meter)) = (verdict.throttle, driver.meter()) {
             meter.on_refusal(throttle, verdict.text());
+        }
+        if verdict.of_reply().is_some() {
+            on_reply(&verdict);
         }
         verdict
     };
@@ -94,6 +100,14 @@ pub(super) fn judge_outside_transaction(
     match driver.withholds_replies() {
         true => failure.map(|failure| of_failure(session, mta, failure)),
         false => ending.map(|result| act(driver, &result)),
+    }
+}
+
+/// Counts an open connection that has ended outside a transaction. That is no failed attempt if it
+/// has carried mail, unless a pattern gives the reply a meaning.
+pub(super) fn count_ending(session: &SessionContext, link: &SmtpConnection, verdict: &Verdict) {
+    if (link.transfers == 0 || verdict.pattern.is_some()) && !link.driver.is_interrupted() {
+        inconclusive::count_connection(session, link.local, verdict.clone());
     }
 }
 

@@ -65,9 +65,14 @@ impl HostAttempt<'_> {
             if failure.is_none() {
                 self.confirm_tls_success();
             }
-            let connection = (&mut *driver, self.local);
+            let (connection, mut was_refused) = ((&mut *driver, self.local), false);
+            let count = |verdict: &Verdict| {
+                was_refused = true;
+                self.count_failure(verdict.clone());
+            };
             let verdict =
-                replies::judge_outside_transaction(self.session, connection, &mta, failure);
+                replies::judge_outside_transaction(self.session, connection, &mta, failure, count);
+            self.was_refused = was_refused;
             if let Some(failure) = driver.matched_action().cloned() {
                 if driver.client.may_quit() {
                     driver.quit().await;

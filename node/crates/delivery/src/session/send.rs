@@ -29,6 +29,7 @@ use self::failover::{Alternative, Failover};
 use self::prepare::{load_ahead, prepare_ahead, transaction};
 use self::verdicts::Transacted;
 use super::context::SessionContext;
+use super::inconclusive::Unrecorded;
 use super::next_step::{NextStep, TransferResult, next_step, pattern_step};
 use super::outgoing::{LoadedBatch, MessageSource, NextMessage, PreparedMessage};
 use super::record::pending::{InDoubtTransaction, PendingCommits};
@@ -40,7 +41,7 @@ use crate::observe::trace::LineKind;
 use crate::outcome::attempt::DeliveryPath;
 use crate::outcome::classify;
 use crate::outcome::in_flight::InFlightGuard;
-use crate::outcome::judge::{Effect, Verdict};
+use crate::outcome::judge::{Effect, Verdict, judge};
 use crate::outcome::queue_failure::{FailureKind, QueueFailure};
 use crate::smtp_connection::SmtpConnection;
 
@@ -282,22 +283,30 @@ pub(super) fn note_stall(
 pub(super) fn evaluate(
     session: &SessionContext,
     link: &mut SmtpConnection,
-    prepared: PreparedMessage,
+    mut prepared: PreparedMessage,
     end: TransactionEnd,
     failover: &Failover,
 ) -> Result<(EndedTransaction, Option<Alternative>), TransferResult> {
     let (results, failure, doubt) = match end {
         TransactionEnd::Results(results, failure, doubt) => (results, failure, doubt),
         TransactionEnd::BrokenOff(result) => {
+            let results = link.driver.break_off();
+            count_discarded(session, link, &prepared.loaded, &results, false);
             return Err(TransferResult { result, after: NextStep::Closed });
         }
     };
     if trial::has_failed(session, link, &results, doubt.is_some()) {
+        count_discarded(session, link, &prepared.loaded, &results, true);
         return Err(TransferResult { result: BatchEnd::NotTried, after: NextStep::Quit });
     }
     let (loaded, has_sent_dot) = (&prepared.loaded, doubt.is_some());
     let transacted = Transacted { loaded, results: &results, has_sent_dot };
     let verdicts = reactions::react(session, link, transacted, failure.as_ref());
+    let message = (&loaded.stored, loaded.waiting.as_slice());
+    prepared.loaded.unrecorded = Unrecorded::of(session, link, message, &verdicts);
+    if let Some(failure) = failure.as_ref().filter(|_| results.is_empty()) {
+        replies::count_ending(session, link, &replies::of_failure(session, &link.mta, failure));
+    }
     match &failure {
         Some(failure) => log_failure(session, link, failure),
         None => link.transfers += 1,
@@ -320,6 +329,24 @@ pub(super) fn evaluate(
         return Err(TransferResult { after, ..early });
     }
     Ok((ended, alternative))
+}
+
+/// Counts the failures among results from which nothing else follows. Unless the transaction
+/// `has_ended` by itself, only the negative replies are the server's doing.
+fn count_discarded(
+    session: &SessionContext,
+    link: &SmtpConnection,
+    loaded: &LoadedBatch,
+    results: &[RcptResult],
+    has_ended: bool,
+) {
+    let verdict = |(i, result): (usize, &RcptResult)| {
+        let verdict = judge(result, &replies::facts(session, &link.mta, &loaded.echoes(i..i + 1)));
+        let is_attempt = has_ended || verdict.of_reply().is_some();
+        if is_attempt { verdict } else { verdict.outcome.into() }
+    };
+    let verdicts = Vec::from_iter(results.iter().enumerate().map(verdict));
+    drop(Unrecorded::of(session, link, (&loaded.stored, &loaded.waiting), &verdicts));
 }
 
 fn log_failure(session: &SessionContext, link: &SmtpConnection, failure: &Failure) {

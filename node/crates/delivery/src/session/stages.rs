@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use convoy_base::clock::monotonic;
+use convoy_message::{Class, Status};
 
 use super::context::SessionContext;
 use super::next_step::TransferResult;
@@ -19,6 +20,7 @@ use super::sending_node::SendingNode;
 use super::{connect, race, route, secure, send};
 use crate::messages::Batch;
 use crate::observe::trace::Transcript;
+use crate::outcome::judge::Verdict;
 use crate::smtp_connection::SmtpConnection;
 use crate::smtp_connection::driver::Driver;
 
@@ -91,6 +93,17 @@ async fn negotiate(
         error = leaving => Err(error),
     };
     host.note_answer(driver);
+    driver.client.keep_replies(driver.matcher.is_some());
+    match (&negotiated, std::mem::take(&mut host.was_refused)) {
+        (Ok(_) | Err(AttemptError::Interrupted(_)), _) | (_, true) => {}
+        (Err(AttemptError::Failed(failure) | AttemptError::DomainPolicy(failure)), false) => {
+            host.count_failure((*failure.verdict).clone());
+        }
+        (Err(_), false) => {
+            let text = "the connection failed during EHLO, TLS or AUTH";
+            host.count_failure(Verdict::local(Class::Deferred, Status(4, 4, 2), text));
+        }
+    }
     negotiated
 }
 

@@ -11,7 +11,7 @@ use std::task::{Context, Poll, ready};
 
 use convoy_base::clock::lazy_timer::LazyTimer;
 use convoy_base::clock::monotonic;
-use convoy_smtp::client::{Client, Event, Phase, RemoteReply};
+use convoy_smtp::client::{Client, Event, Phase, RcptResult, RemoteReply};
 use convoy_tls::connector::WatchedStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -225,7 +225,7 @@ pub(crate) struct Driver {
     /// Matches the server's replies against the queue's patterns.
     pub(crate) matcher: Option<ReplyMatcher>,
     /// The replies from the first negative one on. The session reads those, because it knows the
-    /// message that they may echo. Only a connection with a matcher keeps replies.
+    /// message that they may echo. Once it is open, only a connection with a matcher keeps any.
     unread: VecDeque<(Phase, RemoteReply)>,
     /// Whether all replies are kept from the matcher.
     is_withholding: bool,
@@ -308,6 +308,13 @@ impl Driver {
         }
         self.client.quit(monotonic());
         while !matches!(self.event().await, Event::Closed | Event::Failed(_)) {}
+    }
+
+    /// Gives up the transaction and the connection, and returns the recipients' results so far.
+    pub(crate) fn break_off(&mut self) -> Vec<RcptResult> {
+        self.client.connection_closed("");
+        let done = |event| if let Event::Done(results) = event { Some(results) } else { None };
+        std::iter::from_fn(|| self.client.poll()).find_map(done).unwrap_or_default()
     }
 
     /// Writes new commands and replies to the transcript.

@@ -4,13 +4,14 @@
 use std::time::Duration;
 
 use convoy_base::clock::monotonic;
-use convoy_base::id::Locator;
+use convoy_base::id::{Locator, QueueName};
 use convoy_schema::admin::watch_event::Event;
 use convoy_state::api::ReportError;
 use convoy_state::codec::entry_size::split_report;
-use convoy_state::model::{AttemptReport, Excerpt, Wait};
+use convoy_state::model::{AttemptReport, Wait};
 
 use super::{QueueStore, hold, retry_until_committed};
+use crate::observe::status::Reported;
 use crate::outcome::results::AttemptResults;
 
 /// How long the commit of a result waits for an earlier, interrupted attempt to be marked in the
@@ -32,10 +33,12 @@ pub(crate) async fn commit_reports(
 }
 
 /// Like `commit_reports`, for the results of an attempt. If they are large, the caller must keep
-/// polling this future, because it holds a permit that other tasks wait for.
+/// polling this future, because it holds a permit that other tasks wait for. The results count in
+/// the rates of `queue`.
 pub(crate) async fn commit_results(
     store: &QueueStore,
     term: u64,
+    queue: Option<&QueueName>,
     results: AttemptResults<'_>,
     wait: Wait,
 ) -> bool {
@@ -43,9 +46,9 @@ pub(crate) async fn commit_results(
     let _permit = if results.is_large() { store.large_reports.permit(group).await } else { None };
     let watch = store.watches.of_message(results.message().envelope.id);
     let watched = watch.and_then(|watch| Some(Box::new((watch, results.for_watch()?))));
-    let message = results.message();
+    let about = Reported { message: results.message(), queue, is_tried: results.are_tried() };
     let reports = results.map(|report| AttemptReport { wait, ..report });
-    let is_committed = record_all(store, term, Some(message), reports).await;
+    let is_committed = record_all(store, term, Some(about), reports).await;
     if let Some(watched) = watched.filter(|_| is_committed) {
         let (watch, result) = *watched;
         watch.send(0, Event::Result(result));
@@ -56,7 +59,7 @@ pub(crate) async fn commit_results(
 async fn record_all(
     store: &QueueStore,
     term: u64,
-    message: Option<&Excerpt>,
+    about: Option<Reported<'_>>,
     reports: impl Iterator<Item = AttemptReport>,
 ) -> bool {
     let mut is_complete = true;
@@ -68,7 +71,7 @@ async fn record_all(
         })
         .await
         {
-            Ok(()) => store.counters().count_report(&report, message),
+            Ok(()) => about.into_iter().for_each(|it| store.counters().count_report(&report, it)),
             Err(ReportError::TooLarge) => {
                 is_complete = false;
                 if !Box::pin(hold::after_refusal(store, term, &report)).await {

@@ -47,7 +47,7 @@ pub(crate) async fn defer(
     batch: &Batch,
     loaded: &LoadedBatch,
 ) -> BatchEnd {
-    let verdict = Verdict::local(Class::Deferred, Status(4, 7, 1), REASON).attempted();
+    let verdict = Verdict::local(Class::Deferred, Status(4, 7, 1), REASON).untried();
     let end = record::report_all(session, batch, loaded, &DeliveryPath::default(), verdict).await;
     end.with_recipients_left(loaded.is_partial)
 }

@@ -38,7 +38,7 @@ pub(crate) async fn reject_unless_pass(
     let checking = evaluate(SpfInput::new(source, &helo, sender), VOIDS_MAX, &mut dns);
     let late = |_| AuthCheckResult::new(Verdict::TempError, "the DNS took too long");
     let judgement = tokio::time::timeout(CHECK_TIMEOUT, checking).await.unwrap_or_else(late);
-    let verdict = judge::Verdict::from(outcome(&judgement, &domain, source)?).attempted();
+    let verdict = judge::Verdict::from(outcome(&judgement, &domain, source)?).untried();
     Some(record::report_all(session, batch, loaded, path, verdict).await)
 }
 
