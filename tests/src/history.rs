@@ -118,6 +118,8 @@ pub struct Transaction {
     pub source: IpAddr,
     /// The accepted recipients.
     pub recipients: Vec<Recipient>,
+    /// Their number, including those that are not of the load.
+    pub envelope_size: u64,
     /// When `MAIL` was received.
     pub began: At,
     /// When the final dot was received.
@@ -145,6 +147,45 @@ pub struct RcptAttempt {
     pub source: IpAddr,
     /// When `RCPT` was received.
     pub at: At,
+}
+
+/// A negative reply that a receiver sent.
+#[derive(Clone, Copy, Debug)]
+pub struct Refusal {
+    /// The receiver's number, starting at 0.
+    pub receiver: u8,
+    /// Address of the client.
+    pub source: IpAddr,
+    /// How many recipients it decides; 1 outside a transaction.
+    pub recipients: u64,
+    /// When it was sent.
+    pub at: At,
+    /// When the client showed that it had read the reply, by a final dot or by `QUIT`.
+    pub read_by: Option<At>,
+    /// When its transaction, or else its connection, ended.
+    pub ended: Option<At>,
+}
+
+/// A time in which a fault can keep a receiver's reply from being counted exactly once.
+#[derive(Clone, Copy, Debug)]
+pub struct Interruption {
+    /// What the fault does.
+    pub kind: InterruptionKind,
+    /// When it began.
+    pub from: At,
+    /// When it ended.
+    pub until: At,
+}
+
+/// How a fault interferes with the counting of replies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InterruptionKind {
+    /// A node ends without sending what it has counted.
+    Crash,
+    /// A leader may not learn whether its results are committed, and may drop its connections.
+    Quorum,
+    /// A reply may not reach the node in time.
+    Path,
 }
 
 /// A fault that the harness injected.
@@ -225,6 +266,10 @@ pub struct History {
     pub transactions: Vec<Transaction>,
     /// The `RCPT` commands that the receivers saw.
     pub tried: Vec<RcptAttempt>,
+    /// The negative replies that the receivers sent.
+    pub refusals: Vec<Refusal>,
+    /// The times in which faults interfered with counting.
+    pub interruptions: Vec<Interruption>,
     /// The recipients whose data or final dot has met a middlebox's fault, and when it first did.
     pub hit_in_data: HashMap<Recipient, At>,
     /// The injected faults.

@@ -12,11 +12,13 @@
 //! 7. No node replies `250` without a quorum.
 //! 8. A delivered body equals the submitted one, and campaign mail has a valid DKIM signature.
 //!
-//! [`check_results`] adds those that hold once a cluster has recovered from its faults.
+//! [`check_results`] adds those that hold once a cluster has recovered from its faults, and
+//! [`replies::check`] compares its report with what the receivers have said.
 
 mod accounting;
 mod limits;
 mod mail;
+pub mod replies;
 mod results;
 
 use std::fmt;
@@ -60,6 +62,8 @@ pub enum Invariant {
     Suppressed,
     /// A node's event stream differs from the accounting files.
     EventsOnce,
+    /// The report lacks a reply that a receiver gave, or has one that none gave.
+    RepliesCounted,
     /// A healthy majority did not accept, deliver or account for mail in time.
     MailFlows,
     /// Mail stayed in the queue although a connected majority had a node that could deliver it.

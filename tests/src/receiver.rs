@@ -15,7 +15,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use crate::history::{At, Connection, RcptAttempt, Recipient, Transaction};
+use crate::history::{At, Connection, RcptAttempt, Recipient, Refusal, Transaction};
 use crate::middlebox::fault::{Misbehaviour, Stage};
 use crate::middlebox::rules::{DATA_STAGES, can_follow_dot};
 use crate::sink::{Behaviour, Observer, Received, Sink, Tls};
@@ -32,6 +32,10 @@ pub struct ReceiverPolicy {
     pub defer_messages: f64,
     /// Connections beyond this number get a `421` reply.
     pub max_connections: u32,
+    /// A connection's transactions beyond this number get a `421` reply.
+    pub max_transactions: usize,
+    /// A transaction's recipients beyond this number get a `452` reply.
+    pub max_recipients: usize,
 }
 
 impl Default for ReceiverPolicy {
@@ -41,6 +45,8 @@ impl Default for ReceiverPolicy {
             defer_recipients: 0.0,
             defer_messages: 0.0,
             max_connections: u32::MAX,
+            max_transactions: usize::MAX,
+            max_recipients: usize::MAX,
         }
     }
 }
@@ -63,6 +69,7 @@ struct Seen {
     connections: Vec<Connection>,
     transactions: Vec<Transaction>,
     tried: Vec<RcptAttempt>,
+    refusals: Vec<Refusal>,
     /// For each connection, the time of its last `MAIL` command and its most recent messages.
     progress: Vec<Progress>,
     recipients_taken: usize,
@@ -70,6 +77,19 @@ struct Seen {
 }
 
 impl Seen {
+    fn refuse(&mut self, receiver: u8, source: IpAddr, recipients: usize, at: At) -> usize {
+        let (recipients, read_by, ended) = (recipients as u64, None, None);
+        self.refusals.push(Refusal { receiver, source, recipients, at, read_by, ended });
+        self.refusals.len() - 1
+    }
+
+    /// Sets a time of those refusals on a connection that do not have it yet.
+    fn mark(&mut self, connection: usize, time: fn(&mut Refusal) -> &mut Option<At>, now: At) {
+        for at in &self.progress[connection].refusals {
+            time(&mut self.refusals[*at]).get_or_insert(now);
+        }
+    }
+
     /// Notes the message on this connection, if the middlebox can fail it after its final dot.
     fn note_hit(&mut self, connection: usize, middlebox: &Middlebox, now: At) {
         let (progress, source) = (&self.progress[connection], self.connections[connection].source);
@@ -89,6 +109,10 @@ struct Progress {
     envelope: Vec<Recipient>,
     /// Whether `DATA` has followed them, and the reply to the final dot is still to come.
     is_in_data: bool,
+    /// The number of `MAIL` commands.
+    transactions: usize,
+    /// The positions of the connection's negative replies.
+    refusals: Vec<usize>,
     last: Option<usize>,
     last_but_one: Option<usize>,
 }
@@ -115,6 +139,12 @@ impl ReceiverLog {
     #[must_use]
     pub fn copy(&self) -> (Vec<Connection>, Vec<Transaction>, Vec<RcptAttempt>) {
         self.seen(|seen| (seen.connections.clone(), seen.transactions.clone(), seen.tried.clone()))
+    }
+
+    /// The negative replies so far.
+    #[must_use]
+    pub fn refusals(&self) -> Vec<Refusal> {
+        self.seen(|seen| seen.refusals.clone())
     }
 
     /// See [`History::hit_in_data`](crate::history::History::hit_in_data).
@@ -251,6 +281,7 @@ impl Observer for Recorder {
         let most = self.policy().max_connections;
         let mut open = self.open.lock().expect("the lock is not poisoned");
         if *open >= most {
+            self.ledger.seen(|seen| seen.refuse(self.number, peer.ip(), 1, self.ledger.now()));
             return Err("421 4.3.2 too many connections".to_owned());
         }
         *open += 1;
@@ -283,7 +314,9 @@ impl Observer for Recorder {
                 seen.progress[at].began = now;
                 seen.progress[at].envelope.clear();
                 seen.progress[at].is_in_data = false;
+                seen.progress[at].transactions += 1;
                 connection.plaintext_mails += u32::from(!encrypted);
+                seen.mark(at, |it| &mut it.ended, now);
             } else if let Some(to) = line.strip_prefix("RCPT TO:") {
                 let named = test_message::recognise(&to.to_ascii_lowercase());
                 seen.progress[at].envelope.extend(named.map(|(_, to)| to));
@@ -297,7 +330,27 @@ impl Observer for Recorder {
                 }
             } else if line == "QUIT" {
                 connection.ended.get_or_insert(now);
+                seen.mark(at, |it| &mut it.read_by, now);
             }
+        });
+    }
+
+    fn limit(&self, connection: u32, stage: Stage, accepted: usize) -> Option<String> {
+        let policy = self.policy();
+        if stage == Stage::Rcpt {
+            let is_full = accepted >= policy.max_recipients;
+            return is_full.then(|| "452 4.5.3 too many recipients".to_owned());
+        }
+        let begun = self.ledger.seen(|seen| seen.progress[connection as usize].transactions);
+        let is_full = begun > policy.max_transactions;
+        is_full.then(|| "421 4.7.0 too many messages on this connection".to_owned())
+    }
+
+    fn refused(&self, connection: u32, recipients: usize) {
+        let (at, now) = (connection as usize, self.ledger.now());
+        self.ledger.seen(|seen| {
+            let position = seen.refuse(self.number, seen.connections[at].source, recipients, now);
+            seen.progress[at].refusals.push(position);
         });
     }
 
@@ -323,6 +376,7 @@ impl Observer for Recorder {
         let at = connection as usize;
         self.ledger.seen(|seen| {
             assert!(seen.transactions.len() < MAX_RECORDS, "too many messages for one run");
+            seen.mark(at, |it| &mut it.read_by, dot);
             seen.recipients_taken += if taken { recipients.len() } else { 0 };
             let last = seen.progress[at].last.replace(seen.transactions.len());
             if let Some(before) = std::mem::replace(&mut seen.progress[at].last_but_one, last) {
@@ -333,6 +387,7 @@ impl Observer for Recorder {
                 node: seen.connections[at].node,
                 source: seen.connections[at].source,
                 recipients,
+                envelope_size: message.recipients.len() as u64,
                 began: seen.progress[at].began,
                 dot,
                 replied: None,
@@ -358,6 +413,7 @@ impl Observer for Recorder {
         let now = self.ledger.now();
         self.ledger.seen(|seen| {
             seen.progress[connection as usize].is_in_data = false;
+            seen.mark(connection as usize, |it| &mut it.ended, now);
             if let Some(last) = seen.progress[connection as usize].last {
                 seen.transactions[last].replied.get_or_insert(now);
             }
@@ -374,6 +430,7 @@ impl Observer for Recorder {
         *open = open.saturating_sub(1);
         self.ledger.seen(|seen| {
             seen.connections[connection as usize].ended.get_or_insert(now);
+            seen.mark(connection as usize, |it| &mut it.ended, now);
             seen.progress[connection as usize].is_in_data = false;
         });
     }

@@ -16,7 +16,7 @@ use tokio::sync::{Notify, watch};
 use tokio_rustls::TlsAcceptor;
 
 use crate::middlebox::answer::{SERVER_HELLO, refuses, respond};
-use crate::middlebox::fault::{Misbehaviour, Stage};
+use crate::middlebox::fault::{Misbehaviour, Refusal, Stage};
 
 /// How the server behaves.
 #[derive(Clone)]
@@ -50,6 +50,16 @@ pub trait Observer: Send + Sync {
 
     /// Called for each command.
     fn command(&self, _connection: u32, _line: &str, _encrypted: bool) {}
+
+    /// Called first for each `MAIL` and `RCPT`, with the number of recipients that the transaction
+    /// has. Returns the reply if the command exceeds a limit of the connection or transaction.
+    fn limit(&self, _connection: u32, _stage: Stage, _accepted: usize) -> Option<String> {
+        None
+    }
+
+    /// Called before a negative reply is sent, with the number of recipients that it decides.
+    /// Outside a transaction that number is 1.
+    fn refused(&self, _connection: u32, _recipients: usize) {}
 
     /// Called for each `MAIL`. Returns the reply if it should not be `250`.
     fn sender(&self, _argument: &str) -> Option<String> {
@@ -265,14 +275,14 @@ async fn serve(
         };
     let (behaviour, watched) = (&behaviour, watched.as_ref());
     let mut session = Session { behaviour, watched, log, peer, encrypted: false, cert: false };
-    session.answer(&mut stream, Some(Stage::Greeting), b"220 sink.example ESMTP\r\n").await?;
+    session.answer(&mut stream, Some(Stage::Greeting), b"220 sink.example ESMTP\r\n", 1).await?;
     if let End::Closed = session.run(&mut stream).await? {
         return Ok(());
     }
     if let Some(fault) = session.fault(Some(Stage::Handshake)) {
         let is_late = matches!(fault, Misbehaviour::Delay(_));
         let begun = if is_late { &[] } else { SERVER_HELLO };
-        session.answer(&mut stream, Some(Stage::Handshake), begun).await?;
+        session.answer(&mut stream, Some(Stage::Handshake), begun, 0).await?;
     }
     match &behaviour.tls {
         Tls::Offered(config) => {
@@ -343,11 +353,27 @@ impl Session<'_> {
     }
 
     /// Sends a reply through the middlebox. A connection that hangs is reset when the fault ends.
-    async fn answer<S>(&self, stream: &mut S, stage: Option<Stage>, reply: &[u8]) -> io::Result<()>
+    /// If the client gets a negative reply, that decides this many `recipients`.
+    async fn answer<S>(
+        &self,
+        stream: &mut S,
+        stage: Option<Stage>,
+        reply: &[u8],
+        recipients: usize,
+    ) -> io::Result<()>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let fault @ Some(_) = self.fault(stage) else { return stream.write_all(reply).await };
+        let fault = self.fault(stage);
+        let sent = fault.map_or_else(|| reply.to_vec(), |it| it.on_stream(reply).0);
+        if let (Some(watched), [b'4' | b'5', .., b'\n'], 1..) =
+            (self.watched, &sent[..], recipients)
+        {
+            watched.observer.refused(watched.connection, recipients);
+        }
+        if fault.is_none() {
+            return stream.write_all(reply).await;
+        }
         let has_ended = async {
             while self.fault(stage).is_some() {
                 tokio::time::sleep(Duration::from_secs(1)).await;
@@ -378,11 +404,14 @@ impl Session<'_> {
                 observer.command(*connection, &upper, self.encrypted);
             }
             let stage = self.stage(&upper);
+            let recipients = self.decided_by(stage, &transaction, stream.buffer());
             let reply = if refuses(self.fault(stage)) {
                 if stage != Some(Stage::Rcpt) {
                     transaction = Transaction::default();
                 }
                 String::new()
+            } else if let Some(reply) = self.limit(stage, &mut transaction) {
+                reply
             } else if let Some(name) = upper.strip_prefix("EHLO ") {
                 helo = name.to_ascii_lowercase();
                 self.ehlo()
@@ -393,7 +422,7 @@ impl Session<'_> {
                     Tls::NotOffered => "502 5.5.1 no\r\n".to_owned(),
                     Tls::Refused(reply) => format!("{reply}\r\n"),
                     Tls::Offered(_) | Tls::BrokenHandshake => {
-                        self.answer(stream, stage, b"220 2.0.0 go ahead\r\n").await?;
+                        self.answer(stream, stage, b"220 2.0.0 go ahead\r\n", 1).await?;
                         return Ok(End::StartTls);
                     }
                 }
@@ -414,8 +443,34 @@ impl Session<'_> {
             } else {
                 "502 5.5.1 unknown\r\n".to_owned()
             };
-            self.answer(stream, stage, reply.as_bytes()).await?;
+            self.answer(stream, stage, reply.as_bytes(), recipients).await?;
         }
+    }
+
+    /// How many recipients a refusal of a command decides. `unread` has the pipelined commands.
+    fn decided_by(&self, stage: Option<Stage>, transaction: &Transaction, unread: &[u8]) -> usize {
+        let lines = unread.split(|byte| *byte == b'\n');
+        let following = lines.take_while(|line| line.starts_with(b"RCPT")).count();
+        let closes = self.fault(stage) == Some(Misbehaviour::Reply(Refusal::Unavailable));
+        match stage {
+            None => 0,
+            Some(Stage::Mail) => following.max(1),
+            // The reply to MAIL has decided this recipient.
+            Some(Stage::Rcpt) if transaction.mail.is_empty() => 0,
+            Some(Stage::Rcpt) if closes => transaction.recipients.len() + 1 + following,
+            Some(Stage::Data) => transaction.recipients.len(),
+            Some(_) => 1,
+        }
+    }
+
+    fn limit(&self, stage: Option<Stage>, transaction: &mut Transaction) -> Option<String> {
+        let Watched { observer, connection } = self.watched?;
+        let stage = stage.filter(|it| matches!(it, Stage::Mail | Stage::Rcpt))?;
+        let reply = observer.limit(*connection, stage, transaction.recipients.len())?;
+        if stage == Stage::Mail {
+            *transaction = Transaction::default();
+        }
+        Some(reply + "\r\n")
     }
 
     fn ehlo(&self) -> String {
@@ -472,8 +527,9 @@ impl Session<'_> {
             stream.write_all(b"554 5.5.1 no valid recipients\r\n").await?;
             return Ok(true);
         }
-        self.answer(stream, Some(Stage::Data), b"354 go ahead\r\n").await?;
-        self.answer(stream, Some(Stage::Body), b"").await?;
+        let accepted = transaction.recipients.len();
+        self.answer(stream, Some(Stage::Data), b"354 go ahead\r\n", accepted).await?;
+        self.answer(stream, Some(Stage::Body), b"", accepted).await?;
         let mut data = Vec::new();
         loop {
             let start = data.len();
@@ -489,7 +545,7 @@ impl Session<'_> {
         }
         let transaction = std::mem::take(transaction);
         if refuses(self.fault(Some(Stage::Dot))) {
-            self.answer(stream, Some(Stage::Dot), b"").await?;
+            self.answer(stream, Some(Stage::Dot), b"", accepted).await?;
             return Ok(true);
         }
         let received = Received {
@@ -507,7 +563,7 @@ impl Session<'_> {
             observer.wait(delay).await;
             // The receiver has the message, so a refusal that has begun meanwhile comes too late.
             let dot = Some(Stage::Dot).filter(|dot| !refuses(self.fault(Some(*dot))));
-            self.answer(stream, dot, format!("{reply}\r\n").as_bytes()).await?;
+            self.answer(stream, dot, format!("{reply}\r\n").as_bytes(), accepted).await?;
             observer.replied(*connection);
             return Ok(true);
         }

@@ -13,7 +13,8 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::certificates::TestCa;
 use crate::cluster::{Cluster, ClusterSpec, node_named};
 use crate::history::{
-    At, Fault, History, Limit, Minority, Recipient, Replica, Row, Sent, Transaction,
+    At, Fault, History, Interruption, InterruptionKind, Limit, Minority, Recipient, Replica, Row,
+    Sent, Transaction,
 };
 use crate::load::{Load, Source};
 use crate::receiver::{Receiver, ReceiverLog, ReceiverPolicy};
@@ -122,6 +123,7 @@ pub struct TestRun {
     /// The limits that must hold during the run.
     pub limits: Vec<Limit>,
     faults: Vec<Fault>,
+    interruptions: Vec<Interruption>,
     /// Until when each node may send through the others, under their addresses.
     tunnelling: Vec<(u8, At)>,
     minorities: Vec<Minority>,
@@ -184,6 +186,7 @@ impl TestRun {
             start,
             limits,
             faults,
+            interruptions: Vec::new(),
             tunnelling: Vec::new(),
             minorities,
             encrypted_only,
@@ -209,11 +212,12 @@ impl TestRun {
         Source::start(load, self.start)
     }
 
-    /// Records a fault that began at `from` and whose effects on the receivers end now.
+    /// Records a crash that began at `from` and whose effects on the receivers end now.
     pub fn record_fault(&mut self, what: &str, node: Option<u8>, from: At) {
         let (what, until) = (what.to_owned(), self.now() + SLACK);
         let node = self.identifiable(node, from);
         self.faults.push(Fault { what, node, from, until, frozen: false });
+        self.interruptions.push(Interruption { kind: InterruptionKind::Crash, from, until });
     }
 
     /// Records the start of an ongoing fault; `end_faults` ends it.
@@ -221,6 +225,12 @@ impl TestRun {
         let (what, from) = (what.to_owned(), self.now());
         let node = self.identifiable(node, from);
         self.faults.push(Fault { what, node, from, until: At::MAX, frozen });
+        self.interrupt(InterruptionKind::Quorum);
+    }
+
+    /// Records the start of an interruption; `end_faults` ends it.
+    pub fn interrupt(&mut self, kind: InterruptionKind) {
+        self.interruptions.push(Interruption { kind, from: self.now(), until: At::MAX });
     }
 
     /// The node, unless its mail may be leaving through other nodes at that time.
@@ -240,6 +250,7 @@ impl TestRun {
         for fault in self.faults.iter_mut().filter(|fault| fault.until == At::MAX) {
             fault.until = now;
         }
+        self.interruptions.iter_mut().for_each(|it| it.until = it.until.min(now));
     }
 
     /// Faults so far.
@@ -364,6 +375,8 @@ impl TestRun {
             connections,
             transactions,
             tried,
+            refusals: self.receiver_log.refusals(),
+            interruptions: self.interruptions.clone(),
             hit_in_data: self.receiver_log.hit_in_data(),
             faults: self.faults.clone(),
             minorities: self.minorities.clone(),

@@ -239,6 +239,9 @@ async fn attempt_on(
     violations.extend(liveness::check_delivery(&periods, &history, &load, trial.now()));
     let mut judgement = check_invariants(&history, Tolerance::default());
     judgement.violations.extend(check_results(&history));
+    if is_simulated() {
+        judgement.violations.extend(mail::check_report(trial).await?);
+    }
     judgement.violations.extend(violations);
     judgement.violations.extend(changes?.check(&trial.cluster).await?);
     Ok(judgement)

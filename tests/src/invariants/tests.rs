@@ -33,6 +33,7 @@ fn delivery(id: u32, dot: u64) -> Transaction {
         node: Some(0),
         source: IpAddr::V4(Ipv4Addr::LOCALHOST),
         recipients: vec![to(id)],
+        envelope_size: 1,
         began: s(dot),
         dot: s(dot),
         replied: Some(s(dot + 1)),

@@ -46,6 +46,17 @@ pub const FOUND: &[Scenario] = &[
     )
     .floating(Floating::Both),
     found(
+        "deferred-on-one-node",
+        "one node's recipients are deferred and sent from another; the report must count both",
+        &[
+            Wait(1_000),
+            Gather(Leader),
+            Begin(Middlebox(Stage::Rcpt, Misbehaviour::Reply(Refusal::LocalError)), Next(0)),
+            Check,
+            End,
+        ],
+    ),
+    found(
         "healed-during-comparison",
         "a refused path heals while a witness tries it; no queue may wait for its retry interval",
         &[

@@ -7,6 +7,7 @@ mod administration;
 mod anymail;
 mod arbitrary_input;
 mod archive;
+mod attempts;
 mod backoff;
 mod bounces_and_complaints;
 mod configuration;

@@ -2,6 +2,8 @@
 
 use super::*;
 use crate::chaos::fault::bridged_from;
+use crate::history::InterruptionKind;
+use crate::middlebox::fault::Misbehaviour;
 use crate::middlebox::rules::SHORT_TIMEOUT;
 use crate::node::EarlyExit;
 
@@ -24,6 +26,7 @@ impl Engine<'_> {
         self.end_period();
         self.faults.push((kind, node));
         self.excuse_duplicates(kind, node);
+        self.excuse_uncounted(kind);
         self.inject(kind, node).await?;
         if kind.loses_packets_to_receivers() {
             // The receivers never learn that the connections on a lost path have ended, and their
@@ -70,6 +73,21 @@ impl Engine<'_> {
         if matches!(kind, HungDisk(..) | SlowDisk | FilledDisk | NearlyFullDisk | SlowNode | Paused)
         {
             self.trial.begin_fault(&name, Some(node), kind == Paused);
+        }
+    }
+
+    /// Records the faults that can lose a reply, beyond those that can lose a result.
+    fn excuse_uncounted(&mut self, kind: FaultKind) {
+        match kind {
+            FaultKind::Middlebox(_, Misbehaviour::Reply(_)) => {}
+            FaultKind::Middlebox(..) => self.trial.interrupt(InterruptionKind::Path),
+            // The node may exit at any time.
+            FaultKind::FilledDisk => self.trial.interrupt(InterruptionKind::Crash),
+            // The node stops without a collector.
+            FaultKind::Shutdown if self.faults.len() > 1 && !self.has_healthy_majority() => {
+                self.trial.interrupt(InterruptionKind::Crash);
+            }
+            _ => {}
         }
     }
 

@@ -12,6 +12,7 @@ use rcgen::PublicKeyData as _;
 use super::*;
 use crate::dns::{self, Entry};
 use crate::history::{History, Limit, Row, Rule};
+use crate::invariants::replies::{self, Reported};
 use crate::objects::Objects;
 use crate::test_run::Target;
 use crate::{signature, test_message};
@@ -66,6 +67,9 @@ pub(super) fn targets(Limits { connections, per_minute }: Limits) -> Vec<Target>
 /// Makes a failed attempt wait for longer than mail may, so that no retry hides a faulty node.
 pub(super) fn retry_slowly(targets: &mut [Target], scenario: &Scenario) {
     let expiry = if scenario.may_lose_majority { "10m" } else { "3m" };
+    // These refusals make no mail wait, and so have no accounting record.
+    let policy = &mut targets[TLS_RECEIVER].policy;
+    (policy.max_transactions, policy.max_recipients) = (3, 2);
     for target in targets {
         // A random deferral would rightly make its mail wait that long.
         (target.policy.defer_recipients, target.policy.defer_messages) = (0.0, 0.0);
@@ -185,6 +189,35 @@ pub(super) async fn history(trial: &TestRun, load: &Load, sent: Vec<Sent>) -> Re
         let is_settled = history.events.iter().all(|(_, events)| *events == history.rows);
         if is_settled || Instant::now() > end {
             return Ok(history);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Compares the report with the replies of the receivers, once the last ones can have been counted.
+pub(super) async fn check_report(trial: &TestRun) -> Result<Vec<Violation>> {
+    let end = Instant::now() + CONVERGENCE_TIME;
+    let by = "provider,source,attempted,cause";
+    loop {
+        let command = ["report", "--since", "390d", "--by", by, "--csv"];
+        let read = async || trial.cluster.mtactl_any(&command).await.ok();
+        let text = eventually("the report", read).await?;
+        let mut reported = Reported::new();
+        for row in csv::Reader::from_reader(text.as_bytes()).deserialize() {
+            let row: HashMap<String, String> = row?;
+            let receiver = trial.receivers.iter().position(|it| it.domain == row["provider"]);
+            let is_reply = row["attempted"] != "no" && row["cause"] != "no-reply";
+            if let Some(receiver) = receiver.filter(|_| is_reply) {
+                let count = |outcome: &str| row[outcome].parse::<u64>();
+                let source = row["source"].parse().with_context(|| format!("{row:?}"))?;
+                let sums = reported.entry((u8::try_from(receiver)?, source)).or_default();
+                sums.accepted += count("delivered")?;
+                sums.refused += count("deferred")? + count("bounced")?;
+            }
+        }
+        let found = replies::check(&trial.traffic(Vec::new()), &reported, Tolerance::default());
+        if found.is_empty() || Instant::now() > end {
+            return Ok(found);
         }
         sleep(POLL_INTERVAL).await;
     }

@@ -145,6 +145,9 @@ pub(super) async fn attempt_on(
     outcome.pauses = observed.pauses(&steps);
     let mut result = check_invariants(&history, Tolerance::default());
     result.violations.extend(check_results(&history));
+    if crate::simulation::control::is_simulated() {
+        result.violations.extend(mail::check_report(trial).await?);
+    }
     result.violations.extend(observed.check(source));
     result.violations.extend(outcome.pauses.iter().filter_map(Pauses::check));
     result.violations.extend(changes?.check(&trial.cluster).await?);
