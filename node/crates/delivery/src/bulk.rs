@@ -6,6 +6,7 @@ pub(crate) mod manual_bounce;
 pub(crate) mod manual_reroute;
 pub(crate) mod no_source_ip;
 pub(crate) mod other_family;
+pub(crate) mod pages;
 pub(crate) mod postpone;
 pub(crate) mod probe_search;
 pub(crate) mod scan;

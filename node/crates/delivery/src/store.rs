@@ -10,9 +10,11 @@ pub(crate) mod unknown_attempts;
 use std::sync::Arc;
 use std::time::Duration;
 
-use convoy_base::id::GroupId;
-use convoy_config::Config;
+use bytes::Bytes;
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{GroupId, Locator};
 use convoy_config::model::circuit_breakers;
+use convoy_config::{Config, DomainSettings};
 use convoy_message::learning::LearningOptions;
 use convoy_message::{Envelope, Origin};
 use convoy_state::api::{DeliverySource, ReportError, TrackInDoubt};
@@ -20,14 +22,16 @@ use convoy_state::format::Feature;
 use convoy_state::meta::directory::Directory;
 use convoy_state::meta::model::Cluster;
 use convoy_state::model::PauseRules;
+use convoy_state::model::{Due, Excerpt};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
-use self::claims::Claims;
+use self::claims::{Claim, Claims};
 use self::large_reports::LargeReports;
 use self::unknown_attempts::UnknownAttempts;
 use crate::observe::status::{Counters, StatusTable};
 use crate::observe::watch::Watches;
+use crate::outcome::attempt::{Attempt, DeliveryPath};
 use crate::outcome::in_flight::{InFlight, InFlightGuard};
 use crate::runtime::Runtime;
 
@@ -83,6 +87,44 @@ impl QueueStore {
     pub(crate) fn begin(&self, group: GroupId, term: u64) -> Option<InFlightGuard> {
         let transaction = self.in_flight.begin(group);
         self.source.may_begin(group, term).then_some(transaction)
+    }
+
+    /// Claims and loads recipients of a message. `None` if others have claimed all, or it is gone.
+    pub(crate) async fn claim(
+        &self,
+        at: Locator,
+        recipients: Vec<u16>,
+    ) -> Option<(Claim, Excerpt)> {
+        let claim = self.claims.take(at, recipients)?;
+        let stored = self.source.load_excerpt(at, &claim.recipients).await?;
+        Some((claim, stored))
+    }
+
+    /// Like [`Self::claim`], for the rows of one message.
+    pub(crate) async fn claim_rows(&self, rows: &[Due]) -> Option<(Claim, Excerpt)> {
+        self.claim(rows[0].locator, rows.iter().map(|row| row.recipient).collect()).await
+    }
+
+    /// The context for results that neither breakers nor suppression lists learn from.
+    pub(crate) fn attempt<'a>(
+        &'a self,
+        (config, settings): (&'a Config, &'a DomainSettings),
+        (stored, body): (&'a Excerpt, &'a Bytes),
+        path: &'a DeliveryPath,
+    ) -> Attempt<'a> {
+        Attempt {
+            config,
+            settings,
+            directory: &self.directory,
+            stored,
+            body,
+            path,
+            now: Timestamp::now(),
+            learns: false,
+            keeps_history: self.source.keeps_history(),
+            feeds_breakers: false,
+            counts_deferrals: false,
+        }
     }
 
     /// The options for learning that apply to a message, given the configured ones.

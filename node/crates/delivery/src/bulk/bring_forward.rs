@@ -13,7 +13,7 @@ use convoy_state::meta::shaping::Controllers;
 use convoy_state::model::{AttemptReport, Due, Excerpt, OpenRecipient};
 use futures_util::{StreamExt as _, stream};
 
-use super::no_source_ip::{PAGE_ROWS, next_page};
+use super::pages::{Pages, messages};
 use super::postpone;
 use crate::context::SharedContext;
 use crate::queue_limits::narrow::{HEADROOM, MAX_POSTPONED_PERIODS, ShapedRate, Subject};
@@ -120,24 +120,17 @@ struct Scan<'a> {
 
 impl Scan<'_> {
     async fn group(&mut self, group: GroupId, term: u64) {
-        let (store, mut from, mut limit) = (self.store, self.start, PAGE_ROWS);
-        while self.slots.values().any(|(next, _)| self.start + *next < self.end) {
-            let page = store.source.due(group, self.queue.clone(), from, self.end, limit).await;
-            let last = page.last().filter(|_| page.len() >= limit).map(|row| row.at);
-            let next = last.map(|last| next_page(from, last, limit));
-            // The rows at which the next page begins are left for that page.
-            let done = page.partition_point(|row| next.is_none_or(|(from, _)| row.at < from));
-            let is_committed = self.page(term, &page[..done]).await;
-            let Some(next) = next.filter(|_| is_committed) else { return };
-            (from, limit) = next;
-        }
+        let mut pages = Pages::new(self.queue, group, self.start, self.end);
+        while self.slots.values().any(|(next, _)| self.start + *next < self.end)
+            && let Some(page) = pages.next(self.store).await
+            && self.page(term, &page).await
+        {}
     }
 
     /// Returns false if results can no longer be committed.
     async fn page(&mut self, term: u64, rows: &[Due]) -> bool {
         let store = self.store;
-        let messages = rows.chunk_by(|a, b| a.locator == b.locator);
-        let loads: Vec<_> = messages.map(|rows| load(store, rows)).collect();
+        let loads: Vec<_> = messages(rows).map(|rows| store.claim_rows(rows)).collect();
         let loaded: Vec<_> = stream::iter(loads).buffered(CONCURRENCY).collect().await;
         let mut commits = Vec::new();
         for (claim, stored) in loaded.into_iter().flatten() {
@@ -162,13 +155,6 @@ impl Scan<'_> {
         let results: Vec<_> = stored.waiting.iter().filter_map(result).collect();
         (!results.is_empty()).then(|| AttemptReport::of(stored.locator, results))
     }
-}
-
-/// Claims and loads the rows of one message.
-async fn load(store: &QueueStore, rows: &[Due]) -> Option<(Claim, Excerpt)> {
-    let claim = store.claims.take(rows[0].locator, rows.iter().map(|row| row.recipient))?;
-    let stored = store.source.load_excerpt(claim.locator, &claim.recipients).await?;
-    Some((claim, stored))
 }
 
 async fn commit(store: &QueueStore, term: u64, _claim: Claim, report: AttemptReport) -> bool {

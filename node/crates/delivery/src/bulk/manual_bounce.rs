@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use convoy_base::clock::Timestamp;
 use convoy_base::id::{Locator, QueueName};
 use convoy_config::Config;
 use convoy_message::Outcome;
@@ -91,24 +90,12 @@ impl Bouncer<'_> {
         queue: &QueueName,
         targets: Vec<Target>,
     ) -> Result<u64, ReportError> {
-        let (config, now) = (self.config, Timestamp::now());
-        let (settings, path) = (config.queue(&queue.domain, &queue.vmta), DeliveryPath::default());
+        let (settings, path) =
+            (self.config.queue(&queue.domain, &queue.vmta), DeliveryPath::default());
         let no_body = Bytes::new();
-        let attempt = Attempt {
-            config,
-            settings: &settings,
-            directory: &self.store.directory,
-            stored,
-            body: &no_body,
-            path: &path,
-            now,
-            learns: false,
-            feeds_breakers: false,
-            counts_deferrals: false,
-            keeps_history: self.store.source.keeps_history(),
-        };
+        let attempt = self.store.attempt((self.config, &settings), (stored, &no_body), &path);
         let pending = |target: Target| {
-            let result = RecipientResult::new(target.recipient, self.outcome.clone(), now);
+            let result = RecipientResult::new(target.recipient, self.outcome.clone(), attempt.now);
             let result = RecipientResult { record: target.record.map(encode_record), ..result };
             Pending { dsn: dsn_kind(&attempt, &result), result, row_for: None }
         };
@@ -148,6 +135,7 @@ mod tests {
     use crate::outcome::classify::local_outcome;
     use crate::testing::Message;
     use crate::tests::{Harness, to};
+    use convoy_base::clock::Timestamp;
 
     fn paused() -> Harness {
         let site = Harness::start("");

@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 
 use arc_swap::ArcSwap;
-use convoy_base::clock::Timestamp;
 use convoy_base::id::{Locator, QueueName};
 use convoy_config::Config;
 use convoy_config::model::pseudo_queues::sends_nothing;
 use convoy_state::model::OpenRecipient;
 use futures_util::{StreamExt as _, stream};
 
-use super::scan::{move_report, spread_index};
+use super::scan::reroute_report;
 use crate::store::QueueStore;
 use crate::store::commit::commit_reports;
 
@@ -40,30 +39,18 @@ async fn message(
 ) -> u64 {
     let led = store.source.led().into_iter().find(|(group, _)| *group == locator.group);
     let Some((_, term)) = led else { return 0 };
-    let Some(claim) = store.claims.take(locator, recipients) else { return 0 };
-    let Some(stored) = store.source.load_excerpt(locator, &claim.recipients).await else {
-        return 0;
-    };
-    let (config, now) = (config.load_full(), Timestamp::now());
+    let Some((_claim, stored)) = store.claim(locator, recipients).await else { return 0 };
+    let config = config.load_full();
     let of = |waiting: &OpenRecipient| stored.recipient(waiting.recipient);
     let open = || stored.waiting.iter();
     let queues: BTreeSet<&QueueName> = open().map(|waiting| &of(waiting).queue).collect();
     let mut reports = Vec::new();
     for from in queues {
-        let others: Vec<&String> = to.iter().filter(|vmta| **vmta != from.vmta).collect();
-        if others.is_empty() || sends_nothing(&from.domain) {
-            continue;
+        let others: Vec<String> = to.iter().filter(|vmta| **vmta != from.vmta).cloned().collect();
+        if !others.is_empty() && !sends_nothing(&from.domain) {
+            let here = open().filter(|waiting| of(waiting).queue == *from);
+            reports.push(reroute_report(&config, from, &others, &stored, here));
         }
-        let next = |waiting: &OpenRecipient| {
-            let vmta = others[spread_index(locator, waiting.recipient) % others.len()];
-            let domain = config.queue_domain(&of(waiting).address.domain_key(), vmta);
-            // Cancel any retry delay, which resulted from failures of the old virtual MTA. A
-            // message with a delivery schedule keeps its due time.
-            let due = if stored.envelope.schedule.is_none() { now } else { waiting.due };
-            (QueueName { domain, vmta: vmta.clone() }, due)
-        };
-        let here = open().filter(|waiting| of(waiting).queue == *from);
-        reports.push(move_report(from, locator, here, next));
     }
     let moved: u64 = reports.iter().map(|report| report.results.len() as u64).sum();
     if commit_reports(store, term, reports).await { moved } else { 0 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
-use convoy_base::id::{GroupId, Locator, QueueName};
+use convoy_base::id::{GroupId, QueueName};
 use convoy_config::{Config, DomainSettings};
 use convoy_message::{Class, Envelope, Outcome};
 use convoy_state::meta::queue_pattern::PauseMatcher;
@@ -23,10 +23,11 @@ use convoy_state::model::{Due, Excerpt, OpenRecipient, Wait};
 use futures_util::{StreamExt as _, stream};
 
 use super::other_family;
+use super::pages::{Pages, messages};
 use super::scan::{drop_paused_domains, spread_index};
 use crate::content::rewrite;
 use crate::context::SharedContext;
-use crate::outcome::attempt::{Attempt, DeliveryPath};
+use crate::outcome::attempt::DeliveryPath;
 use crate::outcome::classify;
 use crate::outcome::record::needs_headers;
 use crate::outcome::results::{AttemptResults, Pending};
@@ -34,9 +35,6 @@ use crate::route::plan;
 use crate::schedule::memory::NoSource;
 use crate::store::commit::commit_results;
 
-pub(crate) const PAGE_ROWS: usize = 512;
-/// Maximum page size, reached only when many recipients have the same due time.
-const PAGE_ROWS_MAX: usize = 1 << 16;
 /// The maximum time between a row's due time and the moment when a scan can see the row. The lag
 /// arises because the row must first be committed and applied.
 const VISIBILITY_LAG_MS: u64 = 30_000;
@@ -105,25 +103,14 @@ impl NoSourceScan {
         let changes = self.shared.routing.egress.changes();
         let scanned =
             progress(&self.shared, &self.queue, |it| it.scanned_until.get(&group).copied());
-        let mut from =
-            scanned.flatten().filter(|(of, _)| *of == term).map_or(Timestamp(0), |it| it.1);
-        let mut limit = PAGE_ROWS;
-        loop {
-            let due =
-                self.shared.store.source.due(group, self.queue.clone(), from, began, limit).await;
-            let full = due.len() >= limit;
-            let Some(last) = due.last().map(|row| row.at) else { break };
-            if !self.page(term, &due).await || self.shared.runtime.is_stopping() {
+        let from = scanned.flatten().filter(|(of, _)| *of == term).map_or(Timestamp(0), |it| it.1);
+        let mut pages = Pages::new(&self.queue, group, from, began);
+        while pages.from.is_some() {
+            let Some(page) = pages.next(&self.shared.store).await else { return };
+            // If an address is available again, the scan stops and lets the queue be retried.
+            if !self.page(term, &page).await || changes.has_changed().unwrap_or(true) {
                 return;
             }
-            if !full {
-                break;
-            }
-            // An address is available again, so stop the scan and let the queue be retried.
-            if changes.has_changed().unwrap_or(true) {
-                return;
-            }
-            (from, limit) = next_page(from, last, limit);
         }
         let until = Timestamp(began.0.saturating_sub(VISIBILITY_LAG_MS));
         progress(&self.shared, &self.queue, |it| it.scanned_until.insert(group, (term, until)));
@@ -131,25 +118,15 @@ impl NoSourceScan {
 
     /// Processes one page of rows. Returns false if results can no longer be committed.
     async fn page(&self, term: u64, due: &[Due]) -> bool {
-        let messages: Vec<(Locator, Vec<u16>)> = due
-            .chunk_by(|a, b| (a.locator, &a.lane) == (b.locator, &b.lane))
-            .map(|rows| (rows[0].locator, rows.iter().map(|row| row.recipient).collect()))
-            .collect();
-        let commits =
-            messages.into_iter().map(|(at, recipients)| self.message(term, at, recipients));
+        let commits: Vec<_> = messages(due).map(|rows| self.message(term, rows)).collect();
         let commits: Vec<bool> =
             stream::iter(commits).buffer_unordered(CONCURRENCY).collect().await;
         commits.into_iter().all(|recorded| recorded)
     }
 
-    async fn message(&self, term: u64, locator: Locator, recipients: Vec<u16>) -> bool {
-        // Skip a message that another task has claimed.
-        let Some(claim) = self.shared.store.claims.take(locator, recipients) else { return true };
-        let Some(mut stored) =
-            self.shared.store.source.load_excerpt(locator, &claim.recipients).await
-        else {
-            return true;
-        };
+    async fn message(&self, term: u64, rows: &[Due]) -> bool {
+        let store = &self.shared.store;
+        let Some((_claim, mut stored)) = store.claim_rows(rows).await else { return true };
         rewrite::rewrite_sender(&self.config, &self.queue.vmta, &mut stored.envelope);
         let held = PauseMatcher::new(&self.shared.store.pause_rules.borrow());
         drop_paused_domains(&mut stored, &held);
@@ -164,33 +141,13 @@ impl NoSourceScan {
         // If the body is damaged, the accounting records lack their header fields. A session
         // handles the damage later.
         let body = match needs_headers(&self.config) {
-            true => self.shared.store.source.body(locator).await.unwrap_or_default(),
+            true => store.source.body(stored.locator).await.unwrap_or_default(),
             false => Bytes::new(),
         };
         let path = DeliveryPath { dlv_type: "smtp", ..DeliveryPath::default() };
-        let attempt = Attempt {
-            config: &self.config,
-            settings: &self.settings,
-            directory: &self.shared.store.directory,
-            stored: &stored,
-            body: &body,
-            path: &path,
-            learns: false,
-            feeds_breakers: false,
-            counts_deferrals: false,
-            keeps_history: self.shared.store.source.keeps_history(),
-            now: Timestamp::now(),
-        };
-        let open = stored.waiting.iter().filter(|w| claim.recipients.contains(&w.recipient));
-        let pending = open.filter_map(|waiting| self.result(&stored, waiting)).collect();
-        commit_results(
-            &self.shared.store,
-            term,
-            None,
-            AttemptResults::new(&attempt, pending),
-            Wait::No,
-        )
-        .await
+        let attempt = store.attempt((&self.config, &self.settings), (&stored, &body), &path);
+        let pending = stored.waiting.iter().filter_map(|it| self.result(&stored, it)).collect();
+        commit_results(store, term, None, AttemptResults::new(&attempt, pending), Wait::No).await
     }
 
     /// The result for one recipient, or `None` if it already has this outcome and cannot be moved.
@@ -239,27 +196,4 @@ fn progress<T>(
     access: impl FnOnce(&mut NoSource) -> T,
 ) -> Option<T> {
     shared.schedule.memory(queue, |it| it.no_source.as_mut().map(access))
-}
-
-/// The start and size of the next page. Pages start at a due time, so if all rows of a page have
-/// the same due time, a larger page is needed to get past it.
-pub(crate) fn next_page(from: Timestamp, last: Timestamp, limit: usize) -> (Timestamp, usize) {
-    if last > from {
-        return (last, PAGE_ROWS);
-    }
-    if limit < PAGE_ROWS_MAX { (from, limit * 2) } else { (Timestamp(from.0 + 1), PAGE_ROWS) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn paging_gets_past_many_rows_with_the_same_due_time() {
-        let (one, two) = (Timestamp(1), Timestamp(2));
-        assert_eq!(next_page(one, two, 512), (two, 512));
-        assert_eq!(next_page(one, two, 4096), (two, 512));
-        assert_eq!(next_page(one, one, 512), (one, 1024));
-        assert_eq!(next_page(one, one, PAGE_ROWS_MAX), (two, 512));
-    }
 }

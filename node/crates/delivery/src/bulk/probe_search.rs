@@ -14,7 +14,7 @@ use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::model::{Due, OpenRecipient};
 use futures_util::{StreamExt as _, stream};
 
-use super::no_source_ip::{PAGE_ROWS, next_page};
+use super::pages::Pages;
 use crate::context::SharedContext;
 
 /// Maximum pages read per partition in one search. The next search continues from there. Most
@@ -61,31 +61,17 @@ impl ProbeSearch {
     }
 
     async fn group(&mut self, group: GroupId, term: u64, from: &mut Timestamp) -> Vec<Found> {
-        let (mut found, mut limit, now) = (Vec::new(), PAGE_ROWS, Timestamp::now());
-        let mut pages = if self.is_blocked { PAGES_MAX_IF_BLOCKED } else { PAGES_MAX };
-        while pages > 0 {
-            if self.wanted == 0 || self.shared.runtime.is_stopping() {
+        let (mut found, mut pages) =
+            (Vec::new(), Pages::new(&self.queue, group, *from, Timestamp::now()));
+        for _ in 0..if self.is_blocked { PAGES_MAX_IF_BLOCKED } else { PAGES_MAX } {
+            if self.wanted == 0 {
                 break;
             }
-            let source = &self.shared.store.source;
-            let page = source.due(group, self.queue.clone(), *from, now, limit).await;
-            let Some(last) = page.last().map(|row| row.at) else { break };
-            let is_full = page.len() >= limit;
-            (*from, limit) = if is_full {
-                next_page(*from, last, limit)
-            } else {
-                (Timestamp(last.0 + 1), limit)
-            };
-            // The rows at which the next page begins are left for that page.
-            let done = page.partition_point(|row| row.at < *from);
-            // A page that must be read again with a larger limit does not count.
-            pages -= usize::from(done > 0);
-            let of_page = self.page(term, &page[..done]).await;
+            let Some(page) = pages.next(&self.shared.store).await else { break };
+            *from = pages.from.or(page.last().map(|row| Timestamp(row.at.0 + 1))).unwrap_or(*from);
+            let of_page = self.page(term, &page).await;
             self.wanted -= of_page.iter().map(|one| one.recipients.len()).sum::<usize>();
             found.extend(of_page);
-            if !is_full {
-                break;
-            }
         }
         found
     }

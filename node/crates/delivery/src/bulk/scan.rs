@@ -22,6 +22,7 @@ use futures_util::future::{BoxFuture, Shared};
 use futures_util::{StreamExt as _, stream};
 
 use super::former_target::{home_elsewhere, is_about_domain};
+use super::pages::{PAGE_ROWS, messages};
 use crate::content::rewrite;
 use crate::outcome::attempt::{Attempt, DeliveryPath};
 use crate::outcome::judge::{Effect, Verdict};
@@ -33,7 +34,6 @@ use crate::queue_context::QueueContext;
 use crate::store::QueueStore;
 use crate::store::commit::{commit_reports, commit_results};
 
-const PAGE_ROWS: usize = 512;
 /// The size to which a page grows while paused rows with one due time fill it.
 const MAX_PAGE_ROWS: usize = 1 << 17;
 /// How many messages are processed concurrently.
@@ -205,15 +205,9 @@ impl Sweep {
         first.is_none_or(|received_at| reaches_age(received_at, after) > Timestamp::now())
     }
 
-    async fn page(&self, term: u64, due: Vec<Due>, young_from: u64) -> Vec<MessageResult> {
-        let old = |row: &&Due| self.is_for_all_ages() || row.locator.index < young_from;
-        let rows: Vec<_> = due.iter().filter(old).collect();
-        // An archive copy has a lane of its own, and does not share its message's schedule.
-        let messages: Vec<(Due, Vec<u16>)> = rows
-            .chunk_by(|a, b| (a.locator, &a.lane) == (b.locator, &b.lane))
-            .map(|rows| (rows[0].clone(), rows.iter().map(|row| row.recipient).collect()))
-            .collect();
-        let page_results = messages.into_iter().map(|(first, all)| self.message(term, first, all));
+    async fn page(&self, term: u64, mut due: Vec<Due>, young_from: u64) -> Vec<MessageResult> {
+        due.retain(|row| self.is_for_all_ages() || row.locator.index < young_from);
+        let page_results: Vec<_> = messages(&due).map(|rows| self.message(term, rows)).collect();
         stream::iter(page_results).buffer_unordered(CONCURRENCY).collect().await
     }
 
@@ -249,12 +243,10 @@ impl Sweep {
         !others.is_empty()
     }
 
-    async fn message(&self, term: u64, first: Due, recipients: Vec<u16>) -> MessageResult {
-        let Some(claim) = self.store.claims.take(first.locator, recipients) else {
+    async fn message(&self, term: u64, rows: &[Due]) -> MessageResult {
+        let Some((claim, mut stored)) = self.store.claim_rows(rows).await else {
             return MessageResult::Skipped;
         };
-        let stored = self.store.source.load_excerpt(first.locator, &claim.recipients).await;
-        let Some(mut stored) = stored else { return MessageResult::Skipped };
         let now = Timestamp::now();
         if let Some(result) = self.unexpired(&stored, now) {
             return result;
@@ -282,7 +274,7 @@ impl Sweep {
                 let moving = open().filter(|waiting| away(waiting).is_some());
                 let next =
                     |one: &OpenRecipient| (away(one).unwrap_or_else(|| self.queue.clone()), now);
-                vec![move_report(&self.queue, first.locator, moving, next)]
+                vec![move_report(&self.queue, stored.locator, moving, next)]
             }
             SweepAction::Bounce { verdict, path, .. } => {
                 rewrite::rewrite_sender(&self.config, &self.queue.vmta, &mut stored.envelope);
@@ -292,13 +284,13 @@ impl Sweep {
                 return if is_done { MessageResult::Done } else { MessageResult::Skipped };
             }
             SweepAction::Move { to } => {
-                vec![reroute_report(&self.config, &self.queue, to, &stored, now)]
+                vec![reroute_report(&self.config, &self.queue, to, &stored, open())]
             }
             SweepAction::Join { rollup } => {
                 let queue = || QueueName { domain: rollup.clone(), vmta: self.queue.vmta.clone() };
                 // Moving to a rollup does not bring the retry time forward.
                 let next = |waiting: &OpenRecipient| (queue(), waiting.due);
-                vec![move_report(&self.queue, first.locator, open(), next)]
+                vec![move_report(&self.queue, stored.locator, open(), next)]
             }
         };
         if commit_reports(&self.store, term, reports).await {
@@ -337,38 +329,28 @@ impl Bouncer<'_> {
             // handle it.
             None => return false,
         };
-        let (config, settings, now) = (self.config, self.settings, Timestamp::now());
+        let config = self.config;
         let learns = self.store.learning(config.learning.defaults, &stored.envelope).hard_bounces;
-        let (body, keeps_history) = (&body, self.store.source.keeps_history());
         // A reply that bounces a whole queue is not about this message.
         let feeds_breakers =
             verdict.of_reply().is_none() && self.store.feeds_breakers(config, &stored.envelope);
-        let attempt = Attempt {
-            config,
-            settings,
-            directory: &self.store.directory,
-            stored,
-            body,
-            path,
-            now,
-            learns,
-            keeps_history,
-            feeds_breakers,
-            counts_deferrals: false,
-        };
+        let attempt = self.store.attempt((config, self.settings), (stored, &body), path);
+        let attempt = Attempt { learns, feeds_breakers, ..attempt };
         let results = bounces(&attempt, recipients, verdict, is_lost);
         commit_results(self.store, term, Some(self.queue), results, Wait::No).await
     }
 }
 
-/// The report that moves the open recipients of a message to the virtual MTAs `to`, round-robin.
-pub(crate) fn reroute_report(
+/// The report that moves recipients of a message to the virtual MTAs `to`, round-robin. That cancels
+/// their retry delay, which came from the old virtual MTA, but not a delivery schedule.
+pub(crate) fn reroute_report<'a>(
     config: &Config,
     from: &QueueName,
     to: &[String],
     stored: &Excerpt,
-    now: Timestamp,
+    recipients: impl IntoIterator<Item = &'a OpenRecipient>,
 ) -> AttemptReport {
+    let now = Timestamp::now();
     let next = |waiting: &OpenRecipient| {
         let vmta = &to[spread_index(stored.locator, waiting.recipient) % to.len()];
         let address = &stored.recipient(waiting.recipient).address;
@@ -376,7 +358,7 @@ pub(crate) fn reroute_report(
         let due = if stored.envelope.schedule.is_none() { now } else { waiting.due };
         (QueueName { domain, vmta: vmta.clone() }, due)
     };
-    move_report(from, stored.locator, &stored.waiting, next)
+    move_report(from, stored.locator, recipients, next)
 }
 
 /// Leaves out the recipients of paused domains, and returns whether there were any. Like the mail

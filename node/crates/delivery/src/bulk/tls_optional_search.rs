@@ -9,7 +9,7 @@ use convoy_base::id::{Locator, QueueName};
 use convoy_message::RequireTls;
 use convoy_state::model::Due;
 
-use super::no_source_ip::{PAGE_ROWS, next_page};
+use super::pages::Pages;
 use crate::context::SharedContext;
 use crate::schedule::tls_search::TlsSearch;
 use crate::store::QueueStore;
@@ -36,26 +36,19 @@ pub(crate) async fn search(shared: &SharedContext, queue: &QueueName) -> Vec<Tls
     let store = &shared.store;
     let mut found = Vec::new();
     for (group, term) in store.source.led() {
-        let mut limit = PAGE_ROWS;
         for _ in 0..PAGES_MAX {
             let Some(from) = progress(shared, queue, |it| it.next(group, term)) else {
                 return found;
             };
             let now = Timestamp::now();
-            let rows = store.source.due(group, queue.clone(), from, now, limit).await;
-            let last = rows.last().filter(|_| rows.len() >= limit).map(|row| row.at);
-            let (next, length) = last.map_or((now, limit), |last| next_page(from, last, limit));
-            if length > limit {
-                limit = length;
-                continue;
-            }
-            limit = length;
+            let mut pages = Pages::new(queue, group, from, now);
+            let Some(rows) = pages.next(store).await else { return found };
             found.extend(tls_optional_in(store, term, &rows).await);
-            progress(shared, queue, |it| it.advance(group, next));
+            progress(shared, queue, |it| it.advance(group, pages.from.unwrap_or(now)));
             if found.len() >= FOUND_MAX {
                 return found;
             }
-            if last.is_none() || store.is_stopping() {
+            if pages.from.is_none() {
                 break;
             }
         }

@@ -13,9 +13,9 @@ use convoy_base::id::GroupId;
 use convoy_message::Outcome;
 use convoy_state::model::{BodyFault, Due, Wait};
 
-use super::no_source_ip::{PAGE_ROWS, next_page};
+use super::pages::Pages;
 use crate::content::rewrite;
-use crate::outcome::attempt::{Attempt, DeliveryPath};
+use crate::outcome::attempt::DeliveryPath;
 use crate::outcome::{damaged_body, results};
 use crate::queue_context::QueueContext;
 use crate::store::commit::commit_results;
@@ -50,41 +50,23 @@ impl DelayNotifier {
         }
     }
 
-    async fn span(&self, group: GroupId, term: u64, mut from: Timestamp, to: Timestamp) {
-        let (store, mut limit) = (&self.queue.shared.store, PAGE_ROWS);
-        loop {
-            let due = store.source.due(group, self.queue.name.clone(), from, to, limit).await;
-            let full = due.len() >= limit;
-            let Some(last) = due.last().map(|row| row.at) else { return };
-            let next = next_page(from, last, limit);
-            // A full page whose rows are all due at `from` is read again with a larger limit, so do
-            // not process it yet.
-            if !full || next.0 > from {
-                let whole = |row: &&Due| !full || row.at < next.0;
-                let rows: Vec<_> = due.iter().filter(whole).collect();
-                for rows in rows.chunk_by(|a, b| a.locator == b.locator) {
-                    if store.is_stopping() || !self.message(term, rows).await {
-                        return;
-                    }
+    async fn span(&self, group: GroupId, term: u64, from: Timestamp, to: Timestamp) {
+        let (store, mut pages) =
+            (&self.queue.shared.store, Pages::new(&self.queue.name, group, from, to));
+        while let Some(page) = pages.next(store).await {
+            for rows in page.chunk_by(|a, b| a.locator == b.locator) {
+                if store.is_stopping() || !self.message(term, rows).await {
+                    return;
                 }
             }
-            if !full {
-                return;
-            }
-            (from, limit) = next;
         }
     }
 
     /// Sends the delay DSN for one message. Returns false if results can no longer be committed.
-    async fn message(&self, term: u64, rows: &[&Due]) -> bool {
+    async fn message(&self, term: u64, rows: &[Due]) -> bool {
         let QueueContext { shared, config, settings, name, .. } = &*self.queue;
         let (store, locator) = (&*shared.store, rows[0].locator);
-        let recipients = rows.iter().map(|row| row.recipient);
-        // Skip a message that another task has claimed.
-        let Some(claim) = store.claims.take(locator, recipients) else { return true };
-        let Some(mut stored) = store.source.load_excerpt(locator, &claim.recipients).await else {
-            return true;
-        };
+        let Some((claim, mut stored)) = store.claim_rows(rows).await else { return true };
         if !stored.envelope.recipients.iter().any(|recipient| recipient.notify.delay()) {
             return true;
         }
@@ -94,22 +76,10 @@ impl DelayNotifier {
         // message's content.
         let body = body.unwrap_or_default();
         rewrite::rewrite_sender(config, &name.vmta, &mut stored.envelope);
-        let attempt = Attempt {
-            config,
-            settings,
-            directory: &store.directory,
-            stored: &stored,
-            body: &body,
-            path: &DeliveryPath::default(),
-            learns: false,
-            feeds_breakers: false,
-            counts_deferrals: false,
-            keeps_history: store.source.keeps_history(),
-            now: Timestamp::now(),
-        };
+        let path = DeliveryPath::default();
+        let attempt = store.attempt((config, settings), (&stored, &body), &path);
         let results = if is_lost {
-            let open = stored.waiting.iter().filter(|w| claim.recipients.contains(&w.recipient));
-            damaged_body::results(&attempt, open, BodyFault::Lost)
+            damaged_body::results(&attempt, stored.waiting.iter(), BodyFault::Lost)
         } else {
             results::delay_dsns(&attempt, &claim.recipients, &self.outcome)
         };

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, Timestamp, monotonic};
-use convoy_base::id::{GroupId, Locator, QueueName};
+use convoy_base::id::{GroupId, Locator};
 use convoy_message::Reason;
 use convoy_schema::waves::{Wave, WaveState};
 use convoy_state::model::{AttemptReport, Due, Excerpt, OpenRecipient, RecipientResult};
@@ -16,7 +16,7 @@ use futures_util::{StreamExt as _, stream};
 use rand::seq::SliceRandom as _;
 use tokio::time::{sleep, timeout};
 
-use super::no_source_ip::{PAGE_ROWS, next_page};
+use super::pages::{Pages, messages};
 use crate::context::SharedContext;
 use crate::store::commit::commit_reports;
 use crate::waves::tally::SAMPLE_PERIOD;
@@ -271,8 +271,7 @@ async fn release_all(shared: &SharedContext, provider: &str, until: Timestamp) -
 /// Makes recipients due, and keeps their last outcome. Returns false if the commit has failed.
 async fn make_due(shared: &SharedContext, term: u64, at: Locator, recipients: Vec<u16>) -> bool {
     let store = &shared.store;
-    let Some(claim) = store.claims.take(at, recipients) else { return true };
-    let Some(stored) = store.source.load_excerpt(at, &claim.recipients).await else { return true };
+    let Some((_claim, stored)) = store.claim(at, recipients).await else { return true };
     let now = Timestamp::now();
     let result = |one: OpenRecipient| {
         let last = one.last.filter(|_| one.due > now && one.unknown.is_none())?;
@@ -287,41 +286,26 @@ async fn make_due(shared: &SharedContext, term: u64, at: Locator, recipients: Ve
 
 /// Reads the messages of one queue and partition that are due within a range of time.
 struct Scan {
-    queue: QueueName,
-    group: GroupId,
     term: u64,
-    /// The first due time and the size of the next page.
-    page: Option<(Timestamp, usize)>,
-    until: Timestamp,
+    pages: Pages,
 }
 
 impl Scan {
     /// The scans of a provider's queues in the partitions that this node leads, in random order.
     fn all(shared: &SharedContext, provider: &str, range: (Timestamp, Timestamp)) -> Vec<Self> {
         let queues = shared.schedule.due_queues.lock().find(|queue| queue.domain == provider);
-        let (page, until, mut all) = (Some((range.0, PAGE_ROWS)), range.1, Vec::new());
+        let mut all = Vec::new();
         for (group, term) in shared.store.source.led() {
-            all.extend(queues.iter().cloned().map(|queue| Self {
-                queue,
-                group,
-                term,
-                page,
-                until,
-            }));
+            let pages = queues.iter().map(|queue| Pages::new(queue, group, range.0, range.1));
+            all.extend(pages.map(|pages| Self { term, pages }));
         }
         all.shuffle(&mut rand::rng());
         all
     }
 
     async fn next(&mut self, shared: &SharedContext) -> Option<Vec<Excerpt>> {
-        let ((from, limit), source) = (self.page?, &shared.store.source);
-        let mut rows = source.due(self.group, self.queue.clone(), from, self.until, limit).await;
-        let last = rows.last().filter(|_| rows.len() >= limit);
-        self.page = last.map(|last| next_page(from, last.at, limit));
-        // The rows at which the next page begins are left for that page.
-        rows.retain(|row| self.page.is_none_or(|(from, _)| row.at < from));
-        let messages = rows.chunk_by(|a, b| a.locator == b.locator);
-        let loads: Vec<_> = messages.map(|rows| load(shared, rows)).collect();
+        let rows = self.pages.next(&shared.store).await?;
+        let loads: Vec<_> = messages(&rows).map(|rows| load(shared, rows)).collect();
         let loaded: Vec<_> = stream::iter(loads).buffered(CONCURRENCY).collect().await;
         Some(loaded.into_iter().flatten().collect())
     }

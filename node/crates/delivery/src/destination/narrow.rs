@@ -46,7 +46,8 @@ impl Sorted {
         let is_throttled = limits.throttles(&senders);
         let targets = if is_throttled { &queue.permanent_targets } else { &queue.reroute_targets };
         if !targets.is_empty() {
-            let report = reroute_report(&queue.config, &queue.name, targets, &stored, now);
+            let report =
+                reroute_report(&queue.config, &queue.name, targets, &stored, &stored.waiting);
             let change = Change::Report(Box::new(report));
             return self.rescheduled.push(Rescheduled { batch, change });
         }

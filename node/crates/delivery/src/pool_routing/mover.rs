@@ -19,7 +19,7 @@ use convoy_state::model::{Due, OpenRecipient, Wake};
 use futures_util::{StreamExt as _, stream};
 
 use super::Router;
-use crate::bulk::no_source_ip::{PAGE_ROWS, next_page};
+use crate::bulk::pages::{PAGE_ROWS, messages, next_page};
 use crate::bulk::scan::{move_report, spread_index};
 use crate::context::SharedContext;
 use crate::store::claims::Claim;
@@ -182,8 +182,7 @@ impl Scan<'_> {
     async fn page(&self, page: &[Due]) -> Vec<MessageResult> {
         let config = self.shared.config.load_full();
         let router = Router::new(self.shared, &config, self.shared.backoff.cluster());
-        let messages = page.chunk_by(|a, b| (a.locator, &a.lane) == (b.locator, &b.lane));
-        let moving: Vec<_> = messages.map(|rows| self.message(&router, rows)).collect();
+        let moving: Vec<_> = messages(page).map(|rows| self.message(&router, rows)).collect();
         stream::iter(moving).buffer_unordered(CONCURRENCY).collect().await
     }
 

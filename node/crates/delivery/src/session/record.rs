@@ -354,20 +354,9 @@ fn attempt<'a>(
     let (store, current) = (&session.shared.store, session.shared.config.load());
     let learns = store.learning(current.learning.defaults, &stored.envelope).hard_bounces;
     let feeds_breakers = store.feeds_breakers(&current, &stored.envelope);
-    let (now, keeps_history) = (Timestamp::now(), store.source.keeps_history());
-    Attempt {
-        config: &session.config,
-        settings,
-        directory: &store.directory,
-        stored,
-        body,
-        path,
-        now,
-        learns,
-        keeps_history,
-        feeds_breakers,
-        counts_deferrals: feeds_breakers && store.counts_deferrals(&current),
-    }
+    let counts_deferrals = feeds_breakers && store.counts_deferrals(&current);
+    let attempt = store.attempt((&session.config, settings), (stored, body), path);
+    Attempt { learns, feeds_breakers, counts_deferrals, ..attempt }
 }
 
 async fn record(
