@@ -1,6 +1,6 @@
 //! The scheduler actor, one per node, which starts a destination for each queue that has work due.
 //!
-//! It owns the set of active queues. Due times are kept in `DueQueues`, which outlives
+//! It owns the sets of active and paused queues. Due times are kept in `DueQueues`, which outlives
 //! the actor. It handles [`NewWork`], [`Idle`], `SettingsChanged` and `RetryNow`, and sends
 //! [`FromScheduler`] to destinations.
 
@@ -62,6 +62,9 @@ pub(crate) struct Scheduler {
     live: HashMap<QueueName, ActiveDestination>,
     /// The number of destinations started so far.
     started: u64,
+    /// The queues that were paused when they came due. New mail can start such a queue before the
+    /// scheduler learns of the resume, so the index cannot tell which they are.
+    parked: HashSet<QueueName>,
     /// Whether some destination still has to be sent a `Refresh`.
     must_refresh: bool,
     /// When to next check for destinations that have died.
@@ -71,8 +74,8 @@ pub(crate) struct Scheduler {
 
 impl Scheduler {
     pub(crate) fn new(shared: Arc<SharedContext>) -> Self {
-        let (live, next_watch) = (HashMap::new(), monotonic());
-        Self { shared, live, started: 0, must_refresh: false, next_watch, timer: None }
+        let (live, parked, next_watch) = (HashMap::new(), HashSet::new(), monotonic());
+        Self { shared, live, started: 0, parked, must_refresh: false, next_watch, timer: None }
     }
 
     /// Makes the queues due immediately, to be read from their beginning in all partitions that
@@ -83,13 +86,6 @@ impl Scheduler {
         for queue in queues {
             due_queues.retry_now(&queue, &groups);
         }
-    }
-
-    /// Retries the queues that are checked out but have no destination: those that were paused when
-    /// they came due, and those that an earlier scheduler had started.
-    fn retry_unattended(&self) {
-        let taken = self.shared.schedule.due_queues.lock().taken();
-        self.retry_now(taken.into_iter().filter(|queue| !self.live.contains_key(queue)));
     }
 
     /// Starts or wakes the destinations of all queues that are due.
@@ -109,9 +105,9 @@ impl Scheduler {
         let mut is_full = false;
         for (queue, rest) in due {
             let Some(live) = self.live.get_mut(&queue) else {
-                // A paused queue stays checked out until the pause rules change.
-                if held.paused_by(&queue).is_none() {
-                    self.start(&queue, rest, ctx);
+                match held.paused_by(&queue) {
+                    Some(_) => self.parked.extend([queue]),
+                    None => self.start(&queue, rest, ctx),
                 }
                 continue;
             };
@@ -207,7 +203,9 @@ impl Actor for Scheduler {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(256);
-        self.retry_unattended();
+        // After a restart, recheck the queues that the previous scheduler had taken.
+        let taken = self.shared.schedule.due_queues.lock().taken();
+        self.retry_now(taken);
         self.run(ctx);
     }
 }
@@ -258,8 +256,8 @@ impl Handler<SettingsChanged> for Scheduler {
     fn handle(&mut self, _: SettingsChanged, ctx: &mut Self::Context) {
         self.refresh();
         let with_paused = self.shared.schedule.due_queues.lock().with_paused_jobs();
-        self.retry_now(with_paused);
-        self.retry_unattended();
+        let parked = std::mem::take(&mut self.parked);
+        self.retry_now(with_paused.into_iter().chain(parked));
         self.run(ctx);
     }
 }

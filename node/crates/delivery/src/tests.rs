@@ -442,6 +442,25 @@ async fn paused_queues_and_jobs_are_not_sent_until_resumed() {
 }
 
 #[actix_rt::test]
+async fn a_backlog_is_sent_although_new_mail_overtakes_the_resume_of_its_queue() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let site =
+        Harness::start(&[domain("x.example", &sink, ""), domain("y.example", &sink, "")].concat());
+    site.queue
+        .pause_rules
+        .send_replace(PauseRules::of_patterns(vec!["x.example/*".to_owned()], Vec::new()));
+    site.queue.submit(Message { age_s: 60, ..to(&["old@x.example"]) });
+    site.queue.submit(to(&["bystander@y.example"]));
+    site.queue.until(|state| (state.count(Class::Delivered) == 1).then_some(())).await;
+    // The rules change, and the scheduler is told only after the new message.
+    site.queue.pause_rules.send_if_modified(|rules| std::mem::take(rules) == PauseRules::default());
+    site.queue.submit(to(&["new@x.example"]));
+    site.queue.until(|state| (state.count(Class::Delivered) >= 2).then_some(())).await;
+    site.queue.pause_rules.send_modify(|_| {});
+    site.queue.until_empty().await;
+}
+
+#[actix_rt::test]
 async fn an_operator_can_reroute_mail_to_another_virtual_mta() {
     let sink = Sink::start(Behaviour::default()).await;
     let vmta = |name: &str| {
