@@ -99,6 +99,17 @@ mod tests {
     }
 
     #[test]
+    fn queues_that_never_recover_do_not_evict_a_busy_one() {
+        let (tables, host) = (ScheduleTables::default(), "192.0.2.1:25".parse().unwrap());
+        let node = convoy_base::id::NodeId(1);
+        let _open = tables.memory(&queue(0), |it| it.mark_open(node, host));
+        for n in 1..=2 * ROWS_MAX {
+            tables.memory(&queue(n), |it| it.notified_at = Some(Timestamp(1)));
+            assert!(tables.memory(&queue(0), |it| it.open_mark(node, host)).is_some());
+        }
+    }
+
+    #[test]
     fn healthy_queues_do_not_evict_one_that_waits_for_an_address() {
         let tables = ScheduleTables::default();
         tables.memory(&queue(0), |it| it.awaited_address = Some(String::new()));

@@ -85,20 +85,20 @@ pub(crate) enum FollowUp {
 
 impl QueueMemory {
     /// Rows are evicted in this order: healthy queues, queues that have had a failure or have a
-    /// connection, and queues that wait for an event.
+    /// connection, and queues that wait for a source address. A failure outlasts a queue's mail, so
+    /// it must not rank above a connection.
     pub(super) fn importance(&self, now: Instant) -> usize {
-        let awaits_event = self.no_source.is_some()
-            || self.awaited_address.is_some()
+        let awaits_address = self.no_source.is_some() || self.awaited_address.is_some();
+        let is_in_use = self.preference.is_some()
             || self.tls_search.is_some()
             || self.early_retry.is_some()
-            || self.notified_at.is_some();
-        let is_in_use = self.preference.is_some()
+            || self.notified_at.is_some()
             || self.cut_off_at.is_some()
             || self.avoided.at(now).is_some()
             || self.second_address_until > Some(now)
             || self.stalls.any()
             || self.open.iter().any(|(_, mark)| mark.strong_count() > 0);
-        if awaits_event { 2 } else { usize::from(is_in_use) }
+        if awaits_address { 2 } else { usize::from(is_in_use) }
     }
 
     /// Records new work, and returns the follow-ups that are not scheduled yet.
