@@ -26,6 +26,7 @@ use crate::bulk::postpone::{self, Rescheduled};
 use crate::messages::Batch;
 use crate::queue_context::QueueContext;
 use crate::queue_limits::narrow::NarrowLimits;
+use crate::store::QueueStore;
 use crate::store::commit::wait_for_marks;
 
 /// How many messages are read concurrently.
@@ -58,14 +59,17 @@ impl Screen {
         Self { has_paused, expects_paused, is_refused: false, narrow: None, rescheduling: 0 }
     }
 
-    /// Whether pages are screened. A queue that is being rerouted has no session that could meet
-    /// the mail of a paused domain.
+    /// Whether pages are screened, at least for the sizes of their messages.
     pub(super) fn applies(&self, queue: &QueueContext) -> bool {
+        queue.limits.needs_sizes || self.needs_recipients(queue)
+    }
+
+    /// A queue that is being rerouted has no session that could meet the mail of a paused domain.
+    fn needs_recipients(&self, queue: &QueueContext) -> bool {
         let rules = &queue.shared.store.pause_rules;
         self.expects_paused
             || self.is_refused
             || self.narrow.is_some()
-            || queue.limits.needs_sizes
             || queue.is_rerouted() && !rules.borrow().list(PauseType::Queue, "").is_empty()
     }
 
@@ -132,8 +136,12 @@ impl Screen {
     ) -> impl Future<Output = Vec<Loaded>> + use<> {
         let may_postpone = self.narrow.is_some() || self.is_refused;
         let needs_senders = self.narrow().is_some_and(NarrowLimits::has_senders);
+        let needs_recipients = self.needs_recipients(&queue);
         async move {
             let (store, senders) = (&*queue.shared.store, &queue.shared.content.senders);
+            if !needs_recipients {
+                return with_sizes(store, batches).await;
+            }
             let load = |batch: Batch| async move {
                 let (locator, recipients) = (batch.claim.locator, &batch.claim.recipients);
                 if may_postpone {
@@ -231,4 +239,15 @@ impl Screen {
         lanes.set_time(Timestamp::now());
         work.into_iter().for_each(|(lane, group, from)| lanes.add_lane_work(&lane, group, from));
     }
+}
+
+/// Reads only the sizes of the messages, once for all the batches of each.
+async fn with_sizes(store: &QueueStore, mut batches: Vec<Batch>) -> Vec<Loaded> {
+    for same in batches.chunk_by_mut(|a, b| a.claim.locator == b.claim.locator) {
+        let stored = store.source.load_excerpt(same[0].claim.locator, &[]).await;
+        let size_bytes =
+            stored.map_or(0, |it| it.envelope.size_bytes.try_into().unwrap_or(u32::MAX));
+        same.iter_mut().for_each(|batch| batch.size_bytes = size_bytes);
+    }
+    batches.into_iter().map(|batch| (batch, None)).collect()
 }
