@@ -39,8 +39,10 @@ pub enum Reason {
     /// The server has blocked the message's source address and a second one.
     SecondAddressRefused,
 
-    /// The server has refused mail after a fallback to plaintext.
+    /// The server wants TLS after a fallback to plaintext.
     FellBackToPlaintext,
+    /// The same, by a rule that the reply does not name and that may not be about TLS.
+    DeniedInPlaintext,
     /// The server demands TLS without offering it.
     TlsNotOffered,
     /// A smart host demands TLS, which the configuration turns off.
@@ -82,13 +84,13 @@ impl Reason {
     /// answer for a released reason never changes.
     #[must_use]
     pub const fn is_limited(self) -> bool {
-        matches!(self, Self::UnknownSenderRefusal | Self::FellBackToPlaintext | Self::WaveUnjudged)
+        matches!(self, Self::UnknownSenderRefusal | Self::DeniedInPlaintext | Self::WaveUnjudged)
     }
-}
 
-impl fmt::Display for Reason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
+    /// The sentence, or its beginning if it names an address.
+    #[must_use]
+    pub const fn sentence(self) -> &'static str {
+        match self {
             Self::Suppressed | Self::SuppressedAfterBounce => "recipient is in suppression list",
             Self::Deleted => "deleted by administrator",
             Self::Unsigned => "not sent without a DKIM signature",
@@ -99,13 +101,13 @@ impl fmt::Display for Reason {
             Self::QueueBounced => "queue bounced",
             Self::Temporary => "the refusal is temporary",
             Self::MayPass => "a later attempt may succeed",
-            Self::HasDisabled(address) => {
-                return write!(f, "this message has already taken {address} out of use");
-            }
+            Self::HasDisabled(_) => "this message has already taken",
             Self::UnknownSenderRefusal => "an unknown reply to MAIL does not concern the recipient",
             Self::OneNodeRefused => "another node may succeed",
             Self::SecondAddressRefused => "a second source address was refused too",
-            Self::FellBackToPlaintext => "refused in plaintext after TLS with the server failed",
+            Self::FellBackToPlaintext | Self::DeniedInPlaintext => {
+                "refused in plaintext after TLS with the server failed"
+            }
             Self::TlsNotOffered => "the server requires TLS but does not offer STARTTLS",
             Self::TlsSwitchedOff => "the smart host requires TLS, and use-starttls is off",
             Self::NoCredentials => {
@@ -121,6 +123,15 @@ impl fmt::Display for Reason {
             Self::WaveRecheck => "retried once in case of a wave of refusals",
             Self::WaveUnjudged => "the check for a wave of refusals is unavailable",
             Self::WaveExpired => "a wave of refusals has reached its longest duration",
-        })
+        }
+    }
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::HasDisabled(address) => write!(f, "{} {address} out of use", self.sentence()),
+            _ => f.write_str(self.sentence()),
+        }
     }
 }

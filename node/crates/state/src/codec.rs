@@ -18,7 +18,7 @@ pub(crate) mod sent_copy;
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, NodeId};
-use convoy_message::{Class, Outcome, Reason, Status};
+use convoy_message::{Class, Outcome, Status};
 use convoy_schema::storage as proto;
 use prost::Message as _;
 
@@ -190,11 +190,8 @@ pub fn read_waiting(recipient: u16, row: proto::RecipientRow) -> Result<OpenReci
     let postponed_for = last.as_mut().and_then(|last| postponed::take_note(&mut last.reason));
     let (reason, limited_deferrals) = match &row.reason {
         Some(stored) => (reason::decode(stored), row.limited_deferrals),
-        // An older row has no count, so all attempts count if the last one does.
-        None => match last.as_ref().and_then(reason::of_older_row) {
-            found if found.is_some_and(Reason::is_limited) => (found, row.attempts),
-            found => (found, 0),
-        },
+        // An older row has no count of its own, so all attempts count.
+        None => (last.as_ref().and_then(reason::of_older_row), row.attempts),
     };
     Ok(OpenRecipient {
         recipient,

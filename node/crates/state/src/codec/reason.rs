@@ -19,7 +19,7 @@ const STORED: [(Reason, Kind); 15] = [
     (Reason::NoSuchDomain, Kind::NoSuchDomain),
     (Reason::QueueBounced, Kind::QueueBounced),
     (Reason::UnknownSenderRefusal, Kind::UnknownSenderRefusal),
-    (Reason::FellBackToPlaintext, Kind::FellBackToPlaintext),
+    (Reason::DeniedInPlaintext, Kind::DeniedInPlaintext),
     (Reason::BdatRefused, Kind::BdatRefused),
     (Reason::WaveHeld, Kind::WaveHeld),
     (Reason::WaveUntried, Kind::WaveUntried),
@@ -45,13 +45,12 @@ pub(crate) fn decode(stored: &proto::Reason) -> Option<Reason> {
 
 /// The reason of a deferral that was stored without one.
 pub(crate) fn of_older_row(Outcome { reason: text, .. }: &Outcome) -> Option<Reason> {
-    if text.is_empty() {
-        return None;
-    }
     let disabled = text.split(' ').find_map(|word| word.parse().ok()).map(Reason::HasDisabled);
-    let mut candidates = STORED.iter().map(|it| it.0).chain(disabled);
     let is_damaged = text.starts_with("message body is damaged on this node");
-    candidates.find(|it| it.to_string() == *text).or(is_damaged.then_some(Reason::BodyDamaged))
+    let plain = STORED.iter().map(|it| it.0).find(|it| it.sentence() == text);
+    plain
+        .or(disabled.filter(|it| it.to_string() == *text))
+        .or(is_damaged.then_some(Reason::BodyDamaged))
 }
 
 /// Fills in the reason of a bounce that has none, for an entry of the accounting log in `format`.
@@ -113,7 +112,7 @@ mod tests {
                 "an unknown reply to MAIL does not concern the recipient",
                 Reason::UnknownSenderRefusal,
             ),
-            ("refused in plaintext after TLS with the server failed", Reason::FellBackToPlaintext),
+            ("refused in plaintext after TLS with the server failed", Reason::DeniedInPlaintext),
             ("the server offers CHUNKING but refuses BDAT", Reason::BdatRefused),
             ("held during a wave of refusals", Reason::WaveHeld),
             ("not tried during a wave of refusals", Reason::WaveUntried),

@@ -57,12 +57,11 @@ pub(super) fn find(
 /// The fault of encryption or authentication that a refusal reports, if any.
 fn of_access(route: Route, refusal: &Refusal) -> Option<Reason> {
     match route.encryption {
-        Encryption::FellBack
-            if refusal.wants_tls()
-                || refusal.may_want_tls()
-                || (route.may_retry_tls && refusal.is_unexplained_denial()) =>
-        {
+        Encryption::FellBack if refusal.wants_tls() || refusal.may_want_tls() => {
             return Some(Reason::FellBackToPlaintext);
+        }
+        Encryption::FellBack if route.may_retry_tls && refusal.is_unexplained_denial() => {
+            return Some(Reason::DeniedInPlaintext);
         }
         Encryption::NotOffered if refusal.wants_tls() => return Some(Reason::TlsNotOffered),
         Encryption::SwitchedOff if route.is_smart_host && refusal.wants_tls() => {
@@ -378,7 +377,7 @@ mod tests {
             (Phase::Rcpt, "550 5.4.1 Recipient address rejected: Access denied", false),
             (Phase::End, "550 5.7.1 looks like spam", false),
         ] {
-            let expected = is_retried.then_some(Reason::FellBackToPlaintext);
+            let expected = is_retried.then_some(Reason::DeniedInPlaintext);
             assert_eq!(fault(early, phase, reply), expected, "{reply}");
             assert_eq!(fault(FELL_BACK, phase, reply), None, "{reply}");
         }

@@ -147,7 +147,7 @@ pub(super) fn apply_to_connection(
     retire_refused_token(link, results);
     for (result, verdict) in results.iter().zip(verdicts).filter(|it| it.1.is_recorded()) {
         link.errors += u32::from(matches!(result, RcptResult::Refused { .. }));
-        if verdict.reason == Some(Reason::FellBackToPlaintext) {
+        if matches!(verdict.reason, Some(Reason::FellBackToPlaintext | Reason::DeniedInPlaintext)) {
             session.shared.tls.broken_hosts.refuses_plaintext(link.host);
             link.scope.is_single_use = true;
         }

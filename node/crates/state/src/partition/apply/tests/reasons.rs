@@ -40,7 +40,7 @@ fn other_attempts_do_not_count_as_limited_deferrals() {
 fn below_level_6_the_row_has_only_the_sentence_and_is_still_read() {
     let mut led = TermPartition::new(5);
     let at = led.submit(1);
-    for (reason, count) in [(Reason::WaveHeld, 0), (Reason::UnknownSenderRefusal, 2)] {
+    for (reason, count) in [(Reason::WaveHeld, 1), (Reason::UnknownSenderRefusal, 2)] {
         let row = defer(&mut led, at, Some(reason));
         assert_eq!((&row.reason, row.limited_deferrals), (&None, 0));
         assert_eq!(read(row), (Some(reason), count));
