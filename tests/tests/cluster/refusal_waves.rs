@@ -35,7 +35,7 @@ impl Observer for Provider {
         argument.starts_with("<odd@").then(|| {
             // Four other deferrals come first, and one between the refusals.
             match self.sender_refusals.fetch_add(1, Ordering::SeqCst) {
-                0..4 | 5 => "451 4.3.0 local error".to_owned(),
+                0..=3 | 5 => "451 4.3.0 local error".to_owned(),
                 _ => "550 lorem ipsum dolor".to_owned(),
             }
         })

@@ -16,6 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, QueueName};
+use convoy_config::model::reply_table::Echoes;
 use convoy_config::{Config, DomainSettings};
 use convoy_message::{Class, Envelope, Outcome};
 use convoy_state::meta::queue_pattern::PauseMatcher;
@@ -29,6 +30,7 @@ use crate::content::rewrite;
 use crate::context::SharedContext;
 use crate::outcome::attempt::DeliveryPath;
 use crate::outcome::classify;
+use crate::outcome::judge::Verdict;
 use crate::outcome::record::needs_headers;
 use crate::outcome::results::{AttemptResults, Pending};
 use crate::route::plan;
@@ -162,8 +164,9 @@ impl NoSourceScan {
             None if waiting.is_last(&self.outcome) => return None,
             None => self.outcome.clone(),
         };
+        let verdict = Verdict::recalled(&self.config, outcome, &Echoes::default());
         // The recipient stays due; only the queue is deferred.
-        let mut pending = Pending::new(waiting, outcome.into(), waiting.due);
+        let mut pending = Pending::new(waiting, verdict, waiting.due);
         pending.result.moved_to = moved_to;
         Some(pending)
     }

@@ -4,8 +4,9 @@
 //!
 //! A result is judged in four steps:
 //!
-//! 1. The code gives the outcome: 2xx delivers, 4xx defers and 5xx bounces. A failure without a
-//!    reply defers.
+//! 1. The code gives the outcome. In a transaction, 2xx delivers, 4xx defers and 5xx bounces. A
+//!    refused or broken connection defers, unless a setting such as `bounce-upon-5xx-greeting` says
+//!    otherwise.
 //! 2. The reply table gives the cause and the scope, and with them any throttling. The first
 //!    matching line of the queue's `smtp-pattern-list` gives the actions.
 //! 3. Both decide where the mail may be tried at once: at the next host
@@ -18,8 +19,9 @@
 //! For example, `451 4.3.0 Local error` defers, and its cause is unknown. Nothing is slowed, held or
 //! suppressed, and no breaker counts it as harm. As a reply to MAIL it leads to the next host. Its
 //! status blames the server or the path, so with `retry-from-other-node` a cluster first repeats the
-//! transaction from another node, unless the final dot was sent. What remains deferred waits for
-//! `retry-after`, and keeps the address of its last attempt in case that was greylisting after all.
+//! transaction from another node. What remains deferred waits for `retry-after`, and keeps the address
+//! of its last attempt in case that was greylisting after all. After the final dot nothing is
+//! repeated at once, and the retry is the attempt that goes to another node.
 //!
 //! Some conclusions need more than one result, and amend the verdict before it is committed:
 //!
@@ -60,7 +62,7 @@ pub(crate) struct Facts<'a> {
     pub(crate) is_retry: bool,
     /// The source address that the message has disabled, if the reply would disable a second one.
     pub(crate) disabled_before: Option<IpAddr>,
-    /// `None` if the result is that of the connection, and concerns no message.
+    /// `None` if the result decides no recipient, as that of a connection does.
     pub(crate) transaction: Option<Transaction>,
 }
 
@@ -82,7 +84,7 @@ pub(crate) struct Verdict {
     pub(crate) outcome: Outcome,
     pub(crate) reason: Option<Reason>,
     pub(crate) effect: Effect,
-    /// The command that got the reply or failed; `Idle` if there was none.
+    /// The command that was refused or has failed; `Idle` if there is none.
     pub(crate) phase: Phase,
     /// The cause and scope of a negative reply.
     pub(crate) reading: Reading,
@@ -97,7 +99,7 @@ pub(crate) struct Verdict {
     pub(crate) is_confined: bool,
     /// Whether the reply means "too many recipients".
     pub(crate) is_excess: bool,
-    /// Whether step 1 bounces, whatever has overruled it.
+    /// Whether [`judge`] has bounced it in step 1, whatever has overruled that.
     pub(crate) is_permanent: bool,
     pub(crate) node_fault: Option<NodeFault>,
     may_fail_over: bool,
@@ -230,8 +232,8 @@ fn read(verdict: &mut Verdict, answer: &RemoteReply, facts: &Facts<'_>) {
     let throttle = reading.throttling().or(is_named.then_some(Throttle::Rate(None)));
     verdict.throttle = throttle.filter(|_| facts.disabled_before.is_none());
 
-    // A limit on recipients is met by a smaller transaction. Without a status, it is 452, or 552
-    // from servers that follow RFC 821 (RFC 5321 4.5.3.1.10). It is x.5.3 even in a 5xx reply.
+    // A limit on recipients is met by a smaller transaction. The status x.5.3 means one in any
+    // class. Without a status, 452 does, and 552 from older servers (RFC 5321 4.5.3.1.10).
     let names_limit =
         matches!(reading.cause, Cause::TooManyRecipients | Cause::DomainsPerTransaction);
     let has_code = matches!(answer.code, 452 | 552);
@@ -281,7 +283,7 @@ fn may_fail_over(result: &RcptResult, verdict: &Verdict, defers: bool, of: Trans
         RcptResult::Broken(Failure::ServiceClosed { .. }) => !verdict.is_confined,
         RcptResult::Broken(_) => !of.has_sent_dot,
         RcptResult::Lacks(_) => true,
-        // If such a reply is deferred at all, then for a fault of the route.
+        // Such a reply is deferred only if it may be a fault of the route or of this node.
         RcptResult::Refused { .. } if verdict.is_permanent && !defers => true,
         RcptResult::Refused { phase, .. } => {
             // Another host may succeed in resolving the sender's domain.
@@ -292,15 +294,16 @@ fn may_fail_over(result: &RcptResult, verdict: &Verdict, defers: bool, of: Trans
     }
 }
 
-/// The pattern's actions that apply. A message that has disabled one source address does not leave
-/// a second one too.
+/// The pattern's actions that apply. A message that has disabled one source address must not be tried
+/// from all the others too, so `skip-mx` is dropped for it, together with `bounce-rcpt`.
 fn actions(verdict: &Verdict, facts: &Facts<'_>) -> Actions {
     let actions = verdict.actions();
     let stays = facts.disabled_before.is_some() && actions.course == Some(QueueAction::SkipMx);
     if stays { Actions { course: None, bounce_rcpt: false, ..actions } } else { actions }
 }
 
-/// Whether a 5xx reply is no reason to bounce, in a queue that does something about its cause.
+/// Whether a 5xx reply only defers: a pattern says so, or its cause passes by itself and the queue
+/// has adaptive shaping or `cause` lines.
 fn only_defers(verdict: &Verdict, facts: &Facts<'_>) -> bool {
     let passes = verdict.reading.is_temporary || verdict.is_by_customer;
     match verdict.actions().course {
@@ -469,6 +472,7 @@ impl Verdict {
         let has_usual_code = reply.starts_with("450") || reply.starts_with("451");
         match self.reading.cause {
             Cause::Greylisting => Greylisting::Stated,
+            // Before MAIL, a server cannot mean a mailbox.
             Cause::MailboxFull if !matches!(self.phase, Phase::Greeting | Phase::Hello) => {
                 Greylisting::No
             }
@@ -493,7 +497,7 @@ impl Verdict {
         self.phase == Phase::Greeting && reply.is_empty() && *status == Status(4, 4, 2)
     }
 
-    /// Turns a bounce into a deferral. Nothing else does that for a recipient.
+    /// Turns a recipient's bounce into a deferral, for `reason`.
     pub(crate) fn defer(&mut self, reason: Reason) {
         self.outcome.status = match self.outcome.status {
             // A fault of the receiving mail system (RFC 3463 3.4).
@@ -533,7 +537,8 @@ impl Verdict {
         };
     }
 
-    /// Leaves the recipient to the next connection, unless a pattern has bounced it.
+    /// Leaves the recipient to the next connection, unless a pattern has bounced it. The result then
+    /// says nothing about the node.
     pub(crate) const fn leave_due(&mut self) {
         if !matches!(self.reason, Some(Reason::Pattern | Reason::QueueBounced)) {
             (self.effect, self.node_fault) = (Effect::NextConnection, None);

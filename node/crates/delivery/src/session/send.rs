@@ -394,12 +394,7 @@ fn not_tried(
     if !ended.results.iter().all(|result| matches!(result, RcptResult::Broken(_))) {
         return None;
     }
-    let of_host = || {
-        let first = ended.verdicts.first().cloned();
-        QueueFailure::from(
-            first.unwrap_or_else(|| replies::of_failure(session, &link.mta, failure)),
-        )
-    };
+    let of_host = || QueueFailure::from(replies::of_failure(session, &link.mta, failure));
     let result = BatchEnd::NotTried;
     // A connection that carried other messages has simply ended. Some servers reply 421 after a
     // number of messages or recipients but remain available.

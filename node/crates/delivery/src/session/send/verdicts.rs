@@ -34,6 +34,9 @@ pub(super) fn of_recipients(
     // A reply to MAIL or DATA applies to many recipients. Those with the same facts share a verdict.
     let mut shared: Vec<((Transaction, bool), Verdict)> = Vec::new();
     let verdict = |(i, result): (usize, &RcptResult)| {
+        if let RcptResult::Accepted(_) = result {
+            return judge_one(session, link, loaded, result, &Echoes::default(), None);
+        }
         let of = transaction(session, link, (loaded, i), has_sent_dot);
         let key = (of, loaded.waiting[i].attempts > 0);
         let mut judge = |echoes| judge_one(session, link, loaded, result, &echoes, Some(key));
