@@ -90,17 +90,20 @@ pub(super) fn judge_outside_transaction(
         }
         verdict
     };
+    let mut verdict = None;
     while let Some((phase, answer)) = driver.take_refusal() {
-        if driver.has_unread_refusal()
-            || ending.as_ref().and_then(classify::refusal) != Some(&answer)
+        match ending
+            .as_ref()
+            .filter(|it| verdict.is_none() && classify::refusal(it) == Some(&answer))
         {
-            act(driver, &RcptResult::Refused { phase, answer });
+            Some(ending) => verdict = Some(act(driver, ending)),
+            None => drop(act(driver, &RcptResult::Refused { phase, answer })),
         }
     }
-    match driver.withholds_replies() {
+    verdict.or_else(|| match driver.withholds_replies() {
         true => failure.map(|failure| of_failure(session, mta, failure)),
         false => ending.map(|result| act(driver, &result)),
-    }
+    })
 }
 
 /// Counts an open connection that has ended outside a transaction. That is no failed attempt if it
