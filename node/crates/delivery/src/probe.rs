@@ -27,7 +27,8 @@ use crate::route::connection::{self, ConnectError, default_source};
 use crate::route::egress::TunnelRoute;
 use crate::route::origin::{self, Origin};
 use crate::route::{plan, proxy_dial};
-use crate::smtp_connection::driver::{Driver, RawStream, Stream};
+use crate::smtp_connection::driver::{Driver, Stream};
+use crate::smtp_connection::raw_stream::RawStream;
 use crate::tls::policy_lookup::{HostTlsPolicy, PolicyLookup};
 
 /// Maximum number of probe events buffered for the reader.

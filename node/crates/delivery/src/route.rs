@@ -1,7 +1,6 @@
 //! Routing: which hosts to try, from which source address or proxy, and the TCP connection.
 
 mod address_waits;
-pub(crate) mod compared_stream;
 pub mod connection;
 pub mod departures;
 pub mod egress;
@@ -30,8 +29,7 @@ use convoy_http::post::HttpPoster;
 use convoy_state::dependencies::{self, Dependencies, Target, Trouble};
 
 use self::address_waits::AddressWaits;
-use self::compared_stream::ComparedStream;
-use self::egress::{Egress, Io};
+use self::egress::Egress;
 use self::nodes::Nodes;
 use self::proxies::Proxies;
 
@@ -117,12 +115,6 @@ impl Routing {
         let is_confirmed = nodes.confirms_alone(domain.to_owned(), host).await;
         *self.confirmed.lock() = host.filter(|_| is_confirmed).map(|host| (host, monotonic()));
         is_confirmed
-    }
-
-    /// Makes a connection compare the nodes if it is reset. `trouble` describes the connection.
-    pub(crate) fn compare_resets(&self, stream: Box<dyn Io>, trouble: Trouble) -> Box<dyn Io> {
-        let Some(dependencies) = self.dependencies.get() else { return stream };
-        Box::new(ComparedStream::new(stream, Arc::clone(dependencies), trouble))
     }
 
     /// Runs a lookup for mail. `has_failed` says whether its result may be the resolver's fault.

@@ -3,6 +3,7 @@
 
 pub(crate) mod driver;
 pub(crate) mod offers;
+pub(crate) mod raw_stream;
 pub(crate) mod terms;
 mod write_buffer;
 

@@ -30,8 +30,9 @@ use crate::route::local_stream::LocalStream;
 use crate::route::nodes::NodePath;
 use crate::route::origin::Origin;
 use crate::route::{plan, proxy_dial};
-use crate::smtp_connection::driver::{Driver, RawStream};
+use crate::smtp_connection::driver::Driver;
 use crate::smtp_connection::offers::Interest;
+use crate::smtp_connection::raw_stream::RawStream;
 use crate::smtp_connection::{Shareable, SmtpConnection};
 
 /// Takes over another queue's idle connection to `hop`, if there is one. In either case, the
@@ -285,9 +286,8 @@ fn interruptible(
     node: Option<NodeId>,
     server: SocketAddr,
 ) -> RawStream {
-    let routing = &session.shared.routing;
     let trouble = Trouble { node, ..Trouble::with(Target::Host(server)) };
-    RawStream::interruptible(routing.compare_resets(stream, trouble))
+    RawStream::interruptible(stream, session.shared.routing.dependencies.get().cloned(), trouble)
 }
 
 /// Resolves when the floating address of a connection that is being opened starts to move. The move

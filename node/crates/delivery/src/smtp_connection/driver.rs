@@ -13,124 +13,19 @@ use convoy_base::clock::lazy_timer::LazyTimer;
 use convoy_base::clock::monotonic;
 use convoy_smtp::client::{Client, Event, Phase, RcptResult, RemoteReply};
 use convoy_tls::connector::WatchedStream;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
+use tokio::io::ReadBuf;
 use tokio_rustls::client::TlsStream;
 
+use super::raw_stream::RawStream;
 use super::write_buffer::{SLICES_MAX, TLS_BUFFER_BYTES, WriteBuffer};
 use crate::backoff::reply_matcher::ReplyMatcher;
 use crate::observe::trace::Transcript;
 use crate::outcome::queue_failure::QueueFailure;
 use crate::route::connection::{describe_io_error, tls_error};
-use crate::route::egress::{self, Io};
+use crate::route::egress::Io;
 use crate::shaping::meter::Meter;
 
 const READ_BYTES: usize = 4096;
-
-/// The byte stream underneath a connection.
-pub(crate) enum RawStream {
-    Direct(TcpStream),
-    /// A stream that can fail on our side: a tunnel through the node that has the source address,
-    /// or a connection whose local address is watched.
-    Interruptible {
-        stream: Box<dyn Io>,
-        /// Set when our side has failed, as opposed to the server.
-        cut: Arc<AtomicBool>,
-    },
-}
-
-impl RawStream {
-    pub(crate) fn interruptible(stream: Box<dyn Io>) -> Self {
-        Self::Interruptible { stream, cut: Arc::default() }
-    }
-
-    fn cut(&self) -> Option<Arc<AtomicBool>> {
-        match self {
-            Self::Direct(_) => None,
-            Self::Interruptible { cut, .. } => Some(Arc::clone(cut)),
-        }
-    }
-}
-
-/// Passes an I/O result through, setting the flag if it is a failure on our side.
-fn note_interruption<T>(result: Poll<io::Result<T>>, cut: &AtomicBool) -> Poll<io::Result<T>> {
-    if let Poll::Ready(Err(error)) = &result
-        && egress::is_interruption(error)
-    {
-        cut.store(true, Ordering::Relaxed);
-    }
-    result
-}
-
-impl AsyncRead for RawStream {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Direct(stream) => Pin::new(stream).poll_read(cx, buffer),
-            Self::Interruptible { stream, cut } => {
-                note_interruption(Pin::new(stream).poll_read(cx, buffer), cut)
-            }
-        }
-    }
-}
-
-impl AsyncWrite for RawStream {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Direct(stream) => Pin::new(stream).poll_write(cx, bytes),
-            Self::Interruptible { stream, cut } => {
-                note_interruption(Pin::new(stream).poll_write(cx, bytes), cut)
-            }
-        }
-    }
-
-    /// rustls keeps each TLS record in its own buffer. Without vectored writes, each record would
-    /// need a separate write.
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Direct(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
-            Self::Interruptible { stream, cut } => {
-                note_interruption(Pin::new(stream).poll_write_vectored(cx, slices), cut)
-            }
-        }
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        match self {
-            Self::Direct(stream) => stream.is_write_vectored(),
-            Self::Interruptible { stream, .. } => stream.is_write_vectored(),
-        }
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Direct(stream) => Pin::new(stream).poll_flush(cx),
-            Self::Interruptible { stream, cut } => {
-                note_interruption(Pin::new(stream).poll_flush(cx), cut)
-            }
-        }
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Direct(stream) => Pin::new(stream).poll_shutdown(cx),
-            Self::Interruptible { stream, cut } => {
-                note_interruption(Pin::new(stream).poll_shutdown(cx), cut)
-            }
-        }
-    }
-}
 
 /// A plaintext or TLS connection.
 pub(crate) enum Stream {
@@ -141,56 +36,11 @@ pub(crate) enum Stream {
 }
 
 impl Stream {
-    fn poll_read(
-        &mut self,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
+    fn io(&mut self) -> Option<Pin<&mut dyn Io>> {
         match self {
-            Self::Plain(stream) => Pin::new(stream).poll_read(cx, buffer),
-            Self::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
-            Self::None => Poll::Ready(Ok(())),
-        }
-    }
-
-    fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match self {
-            Self::Plain(stream) => Pin::new(stream).poll_write(cx, bytes),
-            Self::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
-            Self::None => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
-        }
-    }
-
-    fn poll_write_vectored(
-        &mut self,
-        cx: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        match self {
-            Self::Plain(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
-            Self::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
-            Self::None => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
-        }
-    }
-
-    fn poll_write_from(
-        &mut self,
-        cx: &mut Context<'_>,
-        unsent: &WriteBuffer,
-    ) -> Poll<io::Result<usize>> {
-        if let Some(bytes) = unsent.contiguous() {
-            return self.poll_write(cx, bytes);
-        }
-        let mut slices = [IoSlice::new(&[]); SLICES_MAX];
-        let count = unsent.fill(&mut slices);
-        self.poll_write_vectored(cx, &slices[..count])
-    }
-
-    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self {
-            Self::Plain(stream) => Pin::new(stream).poll_flush(cx),
-            Self::Tls(stream) => Pin::new(stream).poll_flush(cx),
-            Self::None => Poll::Ready(Ok(())),
+            Self::Plain(stream) => Some(Pin::new(stream)),
+            Self::Tls(stream) => Some(Pin::new(&mut **stream)),
+            Self::None => None,
         }
     }
 }
@@ -417,7 +267,7 @@ impl Driver {
     /// sent.
     fn poll_exchange(&mut self, cx: &mut Context<'_>) -> Poll<Progress> {
         let mut buffer = ReadBuf::new(self.input.as_mut_slice());
-        match self.stream.poll_read(cx, &mut buffer) {
+        match self.stream.io().map_or(Poll::Ready(Ok(())), |it| it.poll_read(cx, &mut buffer)) {
             Poll::Ready(Ok(())) if buffer.filled().is_empty() => {
                 let cause = self.cannot_write.take().unwrap_or_default();
                 return Poll::Ready(Progress::Closed(cause));
@@ -449,41 +299,29 @@ impl Driver {
 
     /// Writes and flushes pending output. Returns true if there was any.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
+        let mut stream = self.stream.io().ok_or(io::ErrorKind::NotConnected)?;
         while !self.unsent.is_empty() {
-            let count = ready!(self.stream.poll_write_from(cx, &self.unsent))?;
+            let count = ready!(match self.unsent.contiguous() {
+                Some(bytes) => stream.as_mut().poll_write(cx, bytes),
+                None => {
+                    let mut slices = [IoSlice::new(&[]); SLICES_MAX];
+                    let used = self.unsent.fill(&mut slices);
+                    stream.as_mut().poll_write_vectored(cx, &slices[..used])
+                }
+            })?;
             self.unsent.advance(count);
-            self.sent(count);
+            self.bytes_out += count as u64;
+            self.unflushed = true;
         }
         if !self.unflushed {
             return Poll::Ready(Ok(false));
         }
-        ready!(self.stream.poll_flush(cx))?;
+        ready!(stream.poll_flush(cx))?;
         self.unflushed = false;
         Poll::Ready(Ok(true))
-    }
-
-    const fn sent(&mut self, count: usize) {
-        self.bytes_out += count as u64;
-        self.unflushed = true;
     }
 }
 
 const fn is_negative(answer: &RemoteReply) -> bool {
     answer.is_transient() || answer.is_permanent()
-}
-
-#[cfg(test)]
-mod tests {
-    use tokio::io::AsyncWriteExt as _;
-    use tokio::net::TcpListener;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_vectored_write_sends_all_buffers_at_once() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let records = [&b"one"[..], b"two", b"three"].map(IoSlice::new);
-        assert_eq!(RawStream::Direct(stream).write_vectored(&records).await.unwrap(), 11);
-    }
 }
