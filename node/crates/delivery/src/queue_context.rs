@@ -95,7 +95,12 @@ impl QueueContext {
     pub(crate) fn uses(&self, address: IpAddr) -> bool {
         let sources = self.sources();
         (sources.is_empty() || sources.iter().any(|source| source.address == address))
-            && !self.shared.backoff.is_disabled(&self.name, address)
+            && !self.is_disabled(address)
+    }
+
+    /// Whether a source address is known, and has been disabled for the queue.
+    pub(crate) fn is_disabled(&self, source: impl Into<Option<IpAddr>>) -> bool {
+        source.into().is_some_and(|source| self.shared.backoff.is_disabled(&self.name, source))
     }
 
     /// The maximum number of recipients in one transaction.

@@ -157,7 +157,7 @@ impl SessionPool {
     /// Starts a session that reports to `destination`, unless the node is stopping.
     pub(super) fn start(
         &mut self,
-        queue: &QueueContext,
+        queue: &Arc<QueueContext>,
         lanes: &Lanes,
         hosts: &mut Hosts,
         (permit, ticket): (Permit, Option<Ticket>),
@@ -184,10 +184,7 @@ impl SessionPool {
             recent_recipients: [0; MAX_IN_DOUBT],
         });
         let session = SessionContext {
-            shared: Arc::clone(&queue.shared),
-            config: Arc::clone(&queue.config),
-            settings: Arc::clone(&queue.settings),
-            in_backoff: queue.in_backoff,
+            context: Arc::clone(queue),
             is_rollup: queue.config.is_shared(&queue.name.domain, &queue.name.vmta),
             is_for_probe,
             is_first,
@@ -196,8 +193,6 @@ impl SessionPool {
             destination,
             failures: hosts.failures(),
             skipped: hosts.skipped(),
-            connects: queue.limits.connects.clone(),
-            counted: queue.limits.charged_upfront.clone(),
             permit: Arc::new(permit),
             has_backlog: self.has_backlog.subscribe(),
             liveness,

@@ -20,6 +20,7 @@ use super::{route, stages};
 use crate::observe::trace::{LineKind, Transcript};
 use crate::outcome::judge::NodeFault;
 use crate::outcome::queue_failure::{FailureKind, QueueFailure};
+use crate::queue_context::QueueContext;
 use crate::route::nodes::NodePath;
 use crate::smtp_connection::SmtpConnection;
 
@@ -267,14 +268,14 @@ impl Opening<'_> {
     /// Has the mail that was submitted to a pool moved to the members on other nodes. Returns true
     /// instead if one of those has failed for the domain too.
     fn leave_to_pool(self, failed: NodePath, failure: &mut QueueFailure) -> bool {
-        let SessionContext { shared, config, queue, is_rollup, .. } = self.session;
+        let QueueContext { shared, config, name: queue, .. } = &**self.session;
         let pools = config.pools.values().filter(|pool| pool.members.contains(&queue.vmta));
         let others = self.session.nodes_besides(failed.node);
         let members: Vec<_> = pools.flat_map(|it| others.members(config, &it.members)).collect();
         // Such a failure may concern only one message or domain of the queue.
         if members.is_empty()
             || !self.purpose.is_counted
-            || (*is_rollup && config.has_separate_hosts(&queue.domain))
+            || (self.session.is_rollup && config.has_separate_hosts(&queue.domain))
         {
             return false;
         }

@@ -315,7 +315,7 @@ pub(super) async fn prepare_retry(
         AttemptError::Failed(failure) => {
             // If a reply pattern disabled this source address, the host may accept another one.
             let should_retry = failure.kind == FailureKind::Retry
-                && is_refused_address(host)
+                && host.session.is_disabled(host.local)
                 && host.sources.next(String::new(), true).await.is_ok();
             if !should_retry {
                 return Err(host.ended(failure, false));
@@ -338,12 +338,6 @@ pub(super) async fn prepare_retry(
         AttemptError::LoginAgain => {}
     }
     Ok(())
-}
-
-/// Whether the connection's source address has been disabled for the queue.
-fn is_refused_address(host: &HostAttempt<'_>) -> bool {
-    host.local
-        .is_some_and(|local| host.session.shared.backoff.is_disabled(&host.session.queue, local))
 }
 
 /// Records what a new connection was opened for, and what it may be used for.

@@ -1,13 +1,13 @@
 //! The parameters of one session, and its channel to the destination that started it.
 
 use std::net::IpAddr;
+use std::ops::Deref;
 use std::sync::Arc;
 
 use actix::Recipient;
 use actix::prelude::SendError;
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::{NodeId, QueueName};
-use convoy_config::settings::SourceHost;
 use convoy_config::{Config, DomainSettings};
 use convoy_message::{Envelope, RequireTls};
 use convoy_state::activity::EventKind;
@@ -16,25 +16,20 @@ use convoy_state::meta::queue_pattern::PauseMatcher;
 use tokio::sync::{mpsc, watch};
 
 use crate::backoff::reply_matcher::ReplyMatcher;
-use crate::context::SharedContext;
-use crate::limits::{Activity, LimitSpec, Owner, Permit};
+use crate::limits::{Activity, Owner, Permit};
 use crate::messages::{Batch, FromSession, SessionEnd, SessionEvent};
+use crate::queue_context::QueueContext;
 use crate::queue_limits::SourceLimits;
 use crate::route::nodes::{NodePath, Observation};
 use crate::route::plan;
 use crate::route::pool_members::OtherNodes;
 use crate::route::skipped_hosts::SkipSnapshot;
-use crate::schedule::memory::QueueMemory;
 use crate::tls::policy_lookup::PolicyLookup;
 
 /// The parameters with which a session is started.
 pub(crate) struct SessionContext {
-    pub(crate) shared: Arc<SharedContext>,
-    pub(crate) config: Arc<Config>,
-    /// The queue's settings at the start of the session.
-    pub(crate) settings: Arc<DomainSettings>,
-    /// Whether `settings` are the back-off settings.
-    pub(crate) in_backoff: bool,
+    /// The queue and its settings at the start of the session, to which the session dereferences.
+    pub(crate) context: Arc<QueueContext>,
     /// Whether the queue belongs to a rollup, in which case each message goes to the MX hosts of
     /// its own domain.
     pub(crate) is_rollup: bool,
@@ -51,10 +46,6 @@ pub(crate) struct SessionContext {
     pub(crate) failures: u32,
     /// Hosts to skip for now, each with its refusal if it gave one.
     pub(crate) skipped: SkipSnapshot,
-    /// The queue's limits on the rate of new connections.
-    pub(crate) connects: Vec<LimitSpec>,
-    /// The limits to which the destination has already charged the first connection.
-    pub(crate) counted: Vec<LimitSpec>,
     /// The permit for the session's connection.
     pub(crate) permit: Arc<Permit>,
     /// Whether the queue has due mail that is not assigned to a session.
@@ -64,6 +55,14 @@ pub(crate) struct SessionContext {
     pub(crate) liveness: Arc<()>,
     /// Dropped when the session ends, so that shutdown can wait for all sessions.
     pub(crate) alive: mpsc::Sender<()>,
+}
+
+impl Deref for SessionContext {
+    type Target = QueueContext;
+
+    fn deref(&self) -> &QueueContext {
+        &self.context
+    }
 }
 
 impl SessionContext {
@@ -86,14 +85,10 @@ impl SessionContext {
         }
     }
 
-    /// Reads or changes what the node remembers about the queue.
-    pub(super) fn memory<T>(&self, access: impl FnOnce(&mut QueueMemory) -> T) -> T {
-        self.shared.schedule.memory(&self.queue, access)
-    }
-
-    /// The queue's configured source addresses.
-    pub(super) fn sources(&self) -> &[SourceHost] {
-        plan::sources(&self.config, &self.queue.vmta).unwrap_or_default()
+    /// The name for EHLO on a connection from `source`.
+    pub(super) fn helo(&self, source: Option<IpAddr>) -> String {
+        let host = self.sources().iter().find(|host| Some(host.address) == source);
+        plan::helo(&self.config, &self.queue.vmta, host)
     }
 
     /// The node that is best able to send, besides those that have `failed`.

@@ -10,7 +10,7 @@ use convoy_smtp::client::{Event, Failure};
 use tokio::sync::mpsc;
 
 use super::context::{SessionContext, charge_source};
-use super::next_step::{NextStep, TransferResult, is_disabled, pattern_step};
+use super::next_step::{NextStep, TransferResult, pattern_step};
 use super::outgoing::{MessageSource, NextMessage};
 use super::record::pending::PendingCommits;
 use super::send::other_node::has_other_address;
@@ -279,7 +279,7 @@ fn host_unavailable(
     let path = Box::new((*link.path).clone());
     route::keep_source_if_greylisted(session, &failure, link.source);
     let may_another =
-        is_disabled(session, link) && source_ip::has_enabled_source(session, link.host);
+        session.is_disabled(link.local) && source_ip::has_enabled_source(session, link.host);
     SessionEnd::HostUnavailable { host: (!may_another).then_some(link.host), failure, path }
 }
 

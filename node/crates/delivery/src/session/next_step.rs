@@ -42,7 +42,7 @@ pub(super) fn next_step(
         || reached(session.settings.max_msg_per_connection, link.messages)
         || reached(learned, link.messages)
         || reached(session.settings.max_errors_per_connection, link.errors);
-    let is_restrained = session.must_wind_down() || is_disabled(session, link);
+    let is_restrained = session.must_wind_down() || session.is_disabled(link.local);
     let must_leave = full || is_restrained || link.is_leaving() || result == BatchEnd::Lost;
     if must_leave { NextStep::Quit } else { NextStep::Ready }
 }
@@ -53,9 +53,4 @@ pub(crate) fn pattern_step(link: &SmtpConnection) -> Option<NextStep> {
     let step =
         if failure.is_from_pattern() { NextStep::QueueFailed } else { NextStep::HostUnavailable };
     Some(step(failure))
-}
-
-/// Whether the connection's source address has been disabled for the queue.
-pub(crate) fn is_disabled(session: &SessionContext, link: &SmtpConnection) -> bool {
-    link.local.is_some_and(|local| session.shared.backoff.is_disabled(&session.queue, local))
 }

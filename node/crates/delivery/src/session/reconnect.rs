@@ -146,7 +146,7 @@ pub(super) fn is_domain_specific(
 
 /// Whether the way in which a host has failed suggests that the provider's other hosts do the same.
 fn concerns_provider(session: &SessionContext, verdict: &Verdict) -> bool {
-    let SessionContext { config, settings, queue, .. } = session;
+    let (config, settings, queue) = (&session.config, &session.settings, &session.queue);
     let are_alike = !config.has_separate_hosts(&queue.domain);
     let Some(reading) = verdict.of_reply() else {
         let is_shaped = session.shared.shaping.interval(settings).is_some();

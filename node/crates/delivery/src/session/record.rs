@@ -306,7 +306,7 @@ pub(crate) async fn report_unreachable(
     path: &DeliveryPath,
     failure: &QueueFailure,
 ) -> BatchEnd {
-    let (SessionContext { shared, queue, .. }, stored) = (session, &loaded.stored);
+    let (shared, queue, stored) = (&session.shared, &session.queue, &loaded.stored);
     if path.lacks_family
         && let Some(is_committed) =
             Box::pin(other_family::move_mail(shared, queue, batch.term, stored, &loaded.waiting))

@@ -242,7 +242,7 @@ impl<'a> Route<'a> {
         if self.is_counted {
             // No connection was attempted and the session will be retried soon, so refund the
             // charge.
-            session.shared.limits.refund(&session.counted, 1);
+            session.shared.limits.refund(&session.limits.charged_upfront, 1);
         }
         // The destination retries soon because of the limit, so tell it which hosts failed and must
         // be skipped for longer. A rollup queue does not skip them, since they may work for other

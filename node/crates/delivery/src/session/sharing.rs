@@ -171,7 +171,7 @@ fn may_share(session: &SessionContext) -> bool {
         && !session.is_rollup
         && !session.in_backoff
         && session.failures == 0
-        && session.connects.is_empty()
-        && session.counted.is_empty()
+        && session.limits.connects.is_empty()
+        && session.limits.charged_upfront.is_empty()
         && !SourceLimits::new(&session.settings, &session.queue).any()
 }

@@ -13,7 +13,6 @@ use crate::backoff::ModeTrigger;
 use crate::limits::LimitSpec;
 use crate::queue_limits::{RemoteHostLimits, SourceLimits};
 use crate::route::origin::{self, Origin};
-use crate::route::plan;
 use crate::shaping::MAX_RATE_WAIT;
 
 /// Retry delay when all source addresses are at their connection limits.
@@ -97,15 +96,16 @@ impl<'a> SourceSelector<'a> {
     ) -> Option<Self> {
         let (session, limits) = (sender.session, &sender.session.shared.limits);
         let mut remaining = candidates(session, from, to, rotation).ok()?;
-        remaining.retain(|origin| !origin.is_moving && is_enabled(session, origin, to));
+        remaining
+            .retain(|origin| !origin.is_moving && !session.is_disabled(origin.address_towards(to)));
         sender.narrow(&mut remaining, to);
         if remaining.is_empty() {
             return None;
         }
         prefer(&mut remaining, preferred);
-        limits.spend(&session.connects, 1, monotonic()).ok()?;
+        limits.spend(&session.limits.connects, 1, monotonic()).ok()?;
         let admitted = admit_now(session, &remaining, (to, &of_host), Counted::Already).await;
-        let current = admitted.inspect_err(|_| limits.refund(&session.connects, 1)).ok()?;
+        let current = admitted.inspect_err(|_| limits.refund(&session.limits.connects, 1)).ok()?;
         Some(Self { session, sources, to, of_host, remaining, failed: 0, current })
     }
 
@@ -278,26 +278,15 @@ fn should_wait(session: &SessionContext) -> bool {
 
 /// Whether the queue has a source address for connections to `to` that is not disabled.
 pub(crate) fn has_enabled_source(session: &SessionContext, to: SocketAddr) -> bool {
-    let sources = plan::sources(&session.config, &session.queue.vmta).unwrap_or_default();
     let is_of_kind = |source: &&SourceHost| source.address.is_ipv4() == to.is_ipv4();
-    let mut sources = sources.iter().filter(is_of_kind);
-    sources.any(|source| !session.shared.backoff.is_disabled(&session.queue, source.address))
+    session.sources().iter().filter(is_of_kind).any(|source| !session.is_disabled(source.address))
 }
 
 /// Whether a connection that prefers `address` could be opened from it, if its limits allow.
 pub(crate) fn is_usable(session: &SessionContext, address: IpAddr) -> bool {
-    let routing = &session.shared.routing;
-    let sources = plan::sources(&session.config, &session.queue.vmta).unwrap_or_default();
-    let origins =
-        origin::candidates(sources, address, routing.egress.as_ref(), &routing.proxies, 0);
+    let origins = candidates(session, (session.sources(), Origin::SYSTEM), (address, 0).into(), 0);
     origins.is_ok_and(|origins| origin::position(&origins, address).is_some())
-        && !session.shared.backoff.is_disabled(&session.queue, address)
-}
-
-/// Whether the queue may use the address from which `origin` would connect to `to`.
-fn is_enabled(session: &SessionContext, origin: &Origin<'_>, to: SocketAddr) -> bool {
-    let address = origin.address_towards(to);
-    address.is_none_or(|source| !session.shared.backoff.is_disabled(&session.queue, source))
+        && !session.is_disabled(address)
 }
 
 /// Removes the addresses that are disabled for the queue.
@@ -311,7 +300,7 @@ fn enabled<'a>(
         return Ok(origins);
     }
     let first = origins.front().and_then(Origin::address);
-    origins.retain(|origin| is_enabled(session, origin, to));
+    origins.retain(|origin| !session.is_disabled(origin.address_towards(to)));
     if origins.is_empty() {
         let reason = format!("All SMTP sources for queue {} are now disabled.", session.queue);
         modes.on_trigger(&session.queue, &session.settings, ModeTrigger::NoSource, &reason, first);
@@ -350,7 +339,7 @@ async fn admit_now<'a>(
 ) -> Result<Admitted<'a>, Instant> {
     let limits = session.source_limits().for_probe(session.is_for_probe);
     let unlimited = |origin: Origin<'a>| {
-        let (address, connects) = (origin.address(), session.connects.clone());
+        let (address, connects) = (origin.address(), session.limits.connects.clone());
         let counted = counted != Counted::No;
         Admitted { origin, address, slot_limits: Vec::new(), connects, counted }
     };
@@ -372,9 +361,10 @@ async fn admit_now<'a>(
         match admit(session, &limits, of_host, address) {
             Ok(places) => {
                 if !is_counted {
-                    wait(session, &session.connects).await;
+                    wait(session, &session.limits.connects).await;
                 }
-                let connects = session.connects.iter().cloned().chain(limits.connects(address));
+                let connects =
+                    session.limits.connects.iter().cloned().chain(limits.connects(address));
                 let (connects, address) = (connects.collect(), Some(address));
                 return Ok(Admitted {
                     origin,

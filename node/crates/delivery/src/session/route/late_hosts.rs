@@ -6,7 +6,6 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 
 use convoy_base::clock::monotonic;
-use convoy_config::settings::SourceHost;
 use convoy_dns::mx_route::{Candidate, Route, Wait};
 
 use crate::observe::trace::{LineKind, Transcript};
@@ -117,8 +116,8 @@ impl<'a> LateHosts<'a> {
     }
 
     async fn route(&self, wait: Wait<'_>) -> Result<Route, NoRoute> {
-        let SessionContext { config, settings, queue, .. } = self.session;
-        let sources: &[SourceHost] = plan::sources(config, &queue.vmta).unwrap_or_default();
+        let (config, settings) = (&self.session.config, &self.session.settings);
+        let sources = self.session.sources();
         let resolver = self.sender.policy_lookup(self.purpose.require).resolver();
         Box::pin(plan::plan(resolver, config, settings, self.domain(), sources, wait)).await
     }

@@ -5,7 +5,6 @@ use convoy_message::address::{Address, domain_key};
 use convoy_message::headers::Headers;
 
 use crate::observe::alignment::Alignment;
-use crate::route::plan;
 use crate::session::context::SessionContext;
 use crate::session::outgoing::LoadedBatch;
 use crate::smtp_connection::SmtpConnection;
@@ -21,12 +20,7 @@ pub(super) fn of(
     let mut signers = dkim::signing_domains(&Headers::parse(&loaded.head));
     signers.extend(dkim::signing_domains(&headers));
     // For the null sender, SPF checks the EHLO name (RFC 7208 2.4).
-    let helo = || {
-        let (config, vmta) = (&session.config, &session.queue.vmta);
-        let mut sources = plan::sources(config, vmta).unwrap_or_default().iter();
-        let source = sources.find(|source| Some(source.address) == link.source);
-        domain_key(&plan::helo(config, vmta, source))
-    };
+    let helo = || domain_key(&session.helo(link.source));
     let sender = loaded.stored.envelope.sender.address().map_or_else(helo, Address::domain_key);
     session.shared.alignment.of(&author, &sender, &signers)
 }

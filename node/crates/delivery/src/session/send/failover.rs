@@ -13,7 +13,7 @@ use crate::outcome::judge::Verdict;
 use crate::route::nodes::NodePath;
 use crate::schedule::next_connection::Preference;
 use crate::session::context::SessionContext;
-use crate::session::next_step::{NextStep, TransferResult, is_disabled, pattern_step};
+use crate::session::next_step::{NextStep, TransferResult, pattern_step};
 use crate::session::record::EndedTransaction;
 use crate::smtp_connection::SmtpConnection;
 
@@ -58,8 +58,9 @@ impl Failover {
         if link.driver.is_interrupted() || !ended.verdicts.iter().any(Verdict::tries_next_host) {
             return None;
         }
-        let is_restrained =
-            pattern_step(link).is_some() || session.must_wind_down() || is_disabled(session, link);
+        let is_restrained = pattern_step(link).is_some()
+            || session.must_wind_down()
+            || session.is_disabled(link.local);
         let accepted = link.driver.client.accepted_before_failure();
         let is_fewer = accepted > 0 && self.fewest.is_none_or(|fewest| accepted < fewest);
         if is_fewer && ended.was_closed_at_rcpt() {

@@ -8,7 +8,6 @@ use super::other_node;
 use crate::messages::BatchEnd;
 use crate::outcome::retry::greylisting;
 use crate::route::nodes::NodePath;
-use crate::route::plan;
 use crate::schedule::next_connection::Preference;
 use crate::session::context::SessionContext;
 use crate::session::next_step::{NextStep, TransferResult};
@@ -66,7 +65,7 @@ pub(crate) fn unmet_preference(
     let Outcome { status, reply, mta, .. } = waiting.last.as_ref()?;
     let was_dropped = *status == Status(4, 4, 2) && reply.is_empty() && *mta == link.mta;
     let avoided = (was_dropped && link.scope.has_other_hosts).then_some(link.host);
-    let sources = plan::sources(&session.config, &session.queue.vmta).unwrap_or_default();
+    let sources = session.sources();
     let failed_on = other_node::failed_on(session, loaded)
         .filter(|failed| other_node::has_other_address(session, *failed));
     // A message that is due at another node does not return to the address that has failed.

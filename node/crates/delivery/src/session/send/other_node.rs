@@ -46,7 +46,7 @@ pub(crate) fn has_other_address(session: &SessionContext, path: NodePath) -> boo
         source.address != used
             && source.address.is_ipv4() == used.is_ipv4()
             && session.nodes_besides(path.node).have(source)
-            && !session.shared.backoff.is_disabled(&session.queue, source.address)
+            && !session.is_disabled(source.address)
     };
     session.sources().iter().any(is_usable)
 }

@@ -24,7 +24,7 @@ use crate::limits::PreemptStage;
 use crate::messages::{Batch, BatchEnd};
 use crate::observe::trace::LineKind;
 use crate::session::context::{SessionContext, current_config};
-use crate::session::next_step::{NextStep, TransferResult, is_disabled};
+use crate::session::next_step::{NextStep, TransferResult};
 use crate::session::outgoing::{
     JobOutput, LoadedBatch, NextMessage, PreparedMessage, SigningMessage,
 };
@@ -273,7 +273,7 @@ pub(super) fn signing_job(
 pub(crate) fn must_close(session: &SessionContext, link: &SmtpConnection) -> bool {
     session.permit.stage() > PreemptStage::Stay
         || session.must_wind_down()
-        || is_disabled(session, link)
+        || session.is_disabled(link.local)
 }
 
 /// Completes the preparation of a prefetched message, on the connection that it was started for.

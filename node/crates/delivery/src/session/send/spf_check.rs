@@ -12,7 +12,6 @@ use convoy_message::{Class, Outcome, Status};
 use crate::messages::{Batch, BatchEnd};
 use crate::outcome::attempt::DeliveryPath;
 use crate::outcome::{classify, judge};
-use crate::route::plan;
 use crate::session::context::SessionContext;
 use crate::session::outgoing::LoadedBatch;
 use crate::session::record;
@@ -31,9 +30,7 @@ pub(crate) async fn reject_unless_pass(
 ) -> Option<BatchEnd> {
     let sender = &loaded.stored.envelope.sender;
     let (source, domain) = (source?, sender.address()?.domain_key());
-    let hosts = plan::sources(&session.config, &session.queue.vmta).unwrap_or_default();
-    let host = hosts.iter().find(|host| host.address == source);
-    let helo = plan::helo(&session.config, &session.queue.vmta, host);
+    let helo = session.helo(Some(source));
     let mut dns = Dns(&*session.shared.routing.resolver);
     let checking = evaluate(SpfInput::new(source, &helo, sender), VOIDS_MAX, &mut dns);
     let late = |_| AuthCheckResult::new(Verdict::TempError, "the DNS took too long");
