@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
-use convoy_config::settings::{BounceUponNoMx, SourceHost};
+use convoy_config::settings::BounceUponNoMx;
 use convoy_dns::DnsError;
 use convoy_dns::mx_route::Candidate;
 use convoy_message::{Class, Outcome, RequireTls, Status};
@@ -28,7 +28,6 @@ use super::watched;
 use crate::messages::SessionEvent;
 use crate::observe::trace::{LineKind, Transcript};
 use crate::outcome::attempt::DeliveryPath;
-use crate::outcome::classify;
 use crate::outcome::judge::Verdict;
 use crate::outcome::queue_failure::{FailureKind, QueueFailure};
 use crate::outcome::retry::greylisting;
@@ -49,7 +48,6 @@ pub(super) struct Route<'a> {
     sender: &'a SendingNode<'a>,
     transcript: &'a Arc<Transcript>,
     require: RequireTls,
-    sources: &'a [SourceHost],
     /// The round-robin counter that selects the source address, and the preferred address.
     rotation: (usize, Option<IpAddr>),
     candidates: VecDeque<Candidate>,
@@ -82,13 +80,25 @@ pub(super) fn begin(session: &SessionContext, purpose: &mut Requirements<'_>) ->
 
 /// Resolves the hosts and puts them in order.
 pub(super) async fn plan<'a>(
-    session: &'a SessionContext,
     transcript: &'a Arc<Transcript>,
     purpose: Requirements<'a>,
     sender: &'a SendingNode<'a>,
 ) -> Result<Route<'a>, OpenError> {
-    let (sources, mut candidates, late) = resolve(session, transcript, purpose, sender).await?;
-    if sources.is_empty() {
+    let session = sender.session;
+    if !session.config.vmtas.contains_key(&session.queue.vmta) {
+        let failure = QueueFailure::deferred(Status(4, 3, 5), "no such virtual MTA");
+        return Err(last_host_error(failure, Box::new(smtp_path())));
+    }
+    let planning = LateHosts::plan(sender, transcript, purpose);
+    let has_failed = |it: &Result<_, plan::NoRoute>| it.as_ref().is_err_and(|it| it.is_unanswered);
+    let planned = sender.look_up(planning, has_failed).await.map_err(|_| resolver_down())?;
+    let (mut candidates, late) =
+        planned.map_err(|why| no_route(session, transcript, purpose, why))?;
+    if let Some(domain) = purpose.domain {
+        late_hosts::attach_domain_policy(session, domain, &mut candidates).await;
+    }
+    late.log(&candidates);
+    if session.sources().is_empty() {
         keep_reachable(&mut candidates, |to| default_source(to).is_some());
     }
     let (tried, usable) = narrow(session, purpose, &mut candidates);
@@ -98,7 +108,6 @@ pub(super) async fn plan<'a>(
         sender,
         transcript,
         require: purpose.require,
-        sources,
         rotation: (session.shared.routing.next_rotation(&session.queue.vmta), preferred),
         candidates: candidates.into(),
         throttled: Vec::new(),
@@ -155,9 +164,7 @@ impl<'a> Route<'a> {
     async fn hop(&self, candidate: Candidate, tls_policy: HostTlsPolicy) -> NextHop<'a> {
         let (has_other_hosts, to) = (self.has_other_hosts(), candidate.address);
         let mut origins = match self.default_origin(to).await {
-            Some(default) => {
-                source_ip::origins(self.session, (self.sources, default), to, self.rotation)
-            }
+            Some(default) => source_ip::origins(self.session, default, to, self.rotation),
             None => Err(NoSource::Throttled(monotonic())),
         };
         origins.iter_mut().for_each(|origins| self.sender.narrow(origins, to));
@@ -166,7 +173,7 @@ impl<'a> Route<'a> {
     }
 
     async fn default_origin(&self, to: SocketAddr) -> Option<Origin<'static>> {
-        if self.sources.is_empty() {
+        if self.session.sources().is_empty() {
             self.sender.default_origin(to).await
         } else {
             Some(Origin::SYSTEM)
@@ -177,37 +184,40 @@ impl<'a> Route<'a> {
     /// address can be used.
     pub(super) async fn select_source(&mut self, hop: NextHop<'a>) -> Option<HostAttempt<'a>> {
         let NextHop { candidate, tls_policy, origins, has_other_hosts } = hop;
-        let Self { session, transcript, sources, is_counted, .. } = *self;
-        let of_host =
-            RemoteHostLimits::new(&session.config, &candidate.host, candidate.address.ip());
-        let to = (candidate.address, of_host);
-        match SourceSelector::of(session, sources, to, origins, is_counted).await {
-            Ok(choice) => {
-                self.is_counted = false;
-                Some(HostAttempt::new(
-                    self.sender,
-                    candidate,
-                    choice,
-                    transcript,
-                    tls_policy,
-                    has_other_hosts,
-                ))
-            }
-            Err(why) => {
-                self.no_source(&candidate, why);
-                None
-            }
-        }
+        let Self { session, sender, transcript, is_counted, .. } = *self;
+        let choice = SourceSelector::of(session, &candidate, origins, is_counted).await;
+        let choice = choice.map_err(|why| self.no_source(&candidate, why)).ok()?;
+        self.is_counted = false;
+        Some(HostAttempt::new(sender, candidate, choice, transcript, tls_policy, has_other_hosts))
     }
 
+    /// Records that no source address can be used for a host. If none is available at all, the
+    /// queue is deferred until one is.
     fn no_source(&mut self, candidate: &Candidate, why: NoSource) {
-        if matches!(why, NoSource::Throttled(_)) {
-            self.throttled.push(candidate.clone());
+        let (session, tried) = (self.session, &mut self.tried);
+        match why {
+            NoSource::Throttled(until) => {
+                self.throttled.push(candidate.clone());
+                let Candidate { host, address, preference, .. } = candidate;
+                if RemoteHostLimits::new(&session.config, host, address.ip()).any() {
+                    tried.at_limit(*preference, until);
+                } else if tried.hosts.is_empty() || tried.all_refuse() {
+                    // An earlier host's temporary failure would be more informative.
+                    tried.last = Some(OpenError::Throttled { until });
+                }
+            }
+            NoSource::Moving(source, reason) => {
+                tried.awaits_address = true;
+                await_address(session, self.transcript, source, &reason);
+            }
+            NoSource::Unavailable(reason) => {
+                self.transcript.write(LineKind::Connection, &reason);
+                session.event(&reason);
+                let failure = lack_of_source(reason);
+                session.memory(|it| it.lack_source(failure.outcome(), false));
+                tried.last = Some(last_host_error(failure, Box::new(smtp_path())));
+            }
         }
-        let Candidate { host, address, preference, .. } = candidate;
-        let of_host = RemoteHostLimits::new(&self.session.config, host, address.ip());
-        let limited = of_host.any().then_some(*preference);
-        self.tried.no_source_error(self.session, self.transcript, limited, why);
     }
 
     /// Records that no session could be opened with a host.
@@ -486,27 +496,10 @@ impl TriedHosts {
         self.full.is_some_and(|full| full.preference < candidate.preference)
     }
 
-    /// Records that no source address can be used. `limited` is the host's MX preference if the
-    /// host has its own limits.
-    fn no_source_error(
-        &mut self,
-        session: &SessionContext,
-        transcript: &Transcript,
-        limited: Option<u16>,
-        why: NoSource,
-    ) {
-        if let (Some(preference), NoSource::Throttled(until)) = (limited, &why) {
-            let HostAtLimit { preference: best, until: first } =
-                self.full.unwrap_or(HostAtLimit { preference, until: *until });
-            let (preference, until) = (preference.min(best), first.min(*until));
-            self.full = Some(HostAtLimit { preference, until });
-            return;
-        }
-        self.awaits_address |= matches!(why, NoSource::Moving(..));
-        let is_open = self.hosts.is_empty() || self.all_refuse();
-        if let Some(why) = no_source_error(session, transcript, why, is_open) {
-            self.last = Some(why);
-        }
+    /// Records that a host with limits of its own has no room before `until`.
+    fn at_limit(&mut self, preference: u16, until: Instant) {
+        let full = self.full.get_or_insert(HostAtLimit { preference, until });
+        (full.preference, full.until) = (full.preference.min(preference), full.until.min(until));
     }
 
     fn end(self) -> OpenError {
@@ -534,33 +527,9 @@ const fn last_host_error(failure: QueueFailure, path: Box<DeliveryPath>) -> Open
     OpenError::Failed { failure, path, by_domain: false, hosts: Vec::new() }
 }
 
-/// Converts the lack of a usable source address to an error. If no address is available at all, the
-/// queue is deferred until one is.
-///
-/// `is_open` is true if no earlier host has failed temporarily. If it is false and the addresses
-/// are only at their limits, this returns `None`, because the earlier host's failure is more
-/// informative. A moving address is no error either.
-fn no_source_error(
-    session: &SessionContext,
-    transcript: &Transcript,
-    why: NoSource,
-    is_open: bool,
-) -> Option<OpenError> {
-    let reason = match why {
-        NoSource::Throttled(until) => {
-            return is_open.then_some(OpenError::Throttled { until });
-        }
-        NoSource::Moving(source, reason) => {
-            await_address(session, transcript, source, &reason);
-            return None;
-        }
-        NoSource::Unavailable(reason) => reason,
-    };
-    transcript.write(LineKind::Connection, &reason);
-    session.event(&reason);
-    let outcome = classify::local_outcome(Class::Deferred, Status(4, 4, 0), reason);
-    session.memory(|it| it.lack_source(&outcome, false));
-    Some(last_host_error(QueueFailure::new(FailureKind::NoSource, outcome), Box::new(smtp_path())))
+fn lack_of_source(reason: String) -> QueueFailure {
+    let verdict = Verdict::local(Class::Deferred, Status(4, 4, 0), reason);
+    QueueFailure::new(FailureKind::NoSource, verdict)
 }
 
 /// Makes the queue's next connection use a floating address as soon as it has arrived.
@@ -581,58 +550,33 @@ fn resolver_down() -> OpenError {
     OpenError::Throttled { until: monotonic() + MOVE_POLL }
 }
 
-/// Returns the queue's source addresses and candidate hosts.
-async fn resolve<'a>(
-    session: &'a SessionContext,
-    transcript: &'a Transcript,
-    purpose: Requirements<'a>,
-    sender: &'a SendingNode<'a>,
-) -> Result<(&'a [SourceHost], Vec<Candidate>, LateHosts<'a>), OpenError> {
-    let Some(sources) = plan::sources(&session.config, &session.queue.vmta) else {
-        let failure = QueueFailure::deferred(Status(4, 3, 5), "no such virtual MTA");
-        return Err(last_host_error(failure, Box::new(smtp_path())));
-    };
+/// Reports that the hosts could not be resolved, and returns the error.
+fn no_route(
+    session: &SessionContext,
+    transcript: &Transcript,
+    purpose: Requirements<'_>,
+    plan::NoRoute { error, is_unanswered, lacks_family }: plan::NoRoute,
+) -> OpenError {
     let asker = session.policy_lookup(purpose.require);
     let domain = purpose.domain.unwrap_or(&session.queue.domain);
-    let planning = LateHosts::plan(sender, transcript, purpose);
-    let has_failed = |it: &Result<_, plan::NoRoute>| it.as_ref().is_err_and(|it| it.is_unanswered);
-    match sender.look_up(planning, has_failed).await.map_err(|_| resolver_down())? {
-        Ok((mut candidates, late)) => {
-            if let Some(domain) = purpose.domain {
-                late_hosts::attach_domain_policy(session, domain, &mut candidates).await;
-            }
-            for Candidate { host, address, preference, .. } in &candidates {
-                let text = format!("resolved {domain}: {preference} {host} {address}");
-                transcript.write(LineKind::Resolution, &text);
-            }
-            Ok((sources, candidates, late))
-        }
-        Err(plan::NoRoute { error, is_unanswered, lacks_family }) => {
-            let text = format!("cannot resolve {domain}: {error}");
-            transcript.write(LineKind::Resolution, &text);
-            session.event(&text);
-            // A temporary DNS error may be a DNSSEC validation failure, which would not affect
-            // messages that do not need DNSSEC.
-            let by_domain = is_unanswered && asker.needs_dnssec();
-            let mut path = Box::new(DeliveryPath { lacks_family, ..smtp_path() });
-            path.source_ip = sources
-                .first()
-                .map_or_else(|| "0.0.0.0".to_owned(), |source| source.address.to_string());
-            if by_domain {
-                path.situation =
-                    Some(dnssec_failed(session, domain, asker.situation(), &error.to_string()));
-            }
-            let failure = match lacks_family && !is_unanswered {
-                true => {
-                    let verdict =
-                        Verdict::local(Class::Deferred, Status(4, 4, 0), error.to_string());
-                    QueueFailure::new(FailureKind::NoSource, verdict)
-                }
-                false => QueueFailure::of_route(&error, &session.settings),
-            };
-            Err(OpenError::NoRoute { failure, path, by_domain })
-        }
+    let text = format!("cannot resolve {domain}: {error}");
+    transcript.write(LineKind::Resolution, &text);
+    session.event(&text);
+    // A temporary DNS error may be a DNSSEC validation failure, which would not affect messages
+    // that do not need DNSSEC.
+    let by_domain = is_unanswered && asker.needs_dnssec();
+    let mut path = Box::new(DeliveryPath { lacks_family, ..smtp_path() });
+    let source = session.sources().first();
+    path.source_ip = source.map_or_else(|| "0.0.0.0".to_owned(), |it| it.address.to_string());
+    if by_domain {
+        path.situation =
+            Some(dnssec_failed(session, domain, asker.situation(), &error.to_string()));
     }
+    let failure = match lacks_family && !is_unanswered {
+        true => lack_of_source(error.to_string()),
+        false => QueueFailure::of_route(&error, &session.settings),
+    };
+    OpenError::NoRoute { failure, path, by_domain }
 }
 
 #[cfg(test)]

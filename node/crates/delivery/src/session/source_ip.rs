@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_config::settings::SourceHost;
+use convoy_dns::mx_route::Candidate;
 
 use super::context::SessionContext;
 use super::sending_node::SendingNode;
@@ -60,7 +61,6 @@ struct Admitted<'a> {
 /// Selects the source address for connections to one host. Dropping it releases its slots.
 pub(crate) struct SourceSelector<'a> {
     session: &'a SessionContext,
-    sources: &'a [SourceHost],
     to: SocketAddr,
     of_host: RemoteHostLimits,
     /// The origins that may still be used, including the current one.
@@ -70,32 +70,34 @@ pub(crate) struct SourceSelector<'a> {
 }
 
 impl<'a> SourceSelector<'a> {
-    /// Selects the first of `origins` whose limits allow a connection to `to`. `counted` says
+    /// Selects the first of `origins` whose limits allow a connection to `host`. `counted` says
     /// whether the destination has already charged the connection.
     pub(crate) async fn of(
         session: &'a SessionContext,
-        sources: &'a [SourceHost],
-        (to, of_host): (SocketAddr, RemoteHostLimits),
+        host: &Candidate,
         origins: Result<VecDeque<Origin<'a>>, NoSource>,
         counted: bool,
     ) -> Result<Self, NoSource> {
-        let left = origins?;
+        let (left, to) = (origins?, host.address);
+        let of_host = RemoteHostLimits::new(&session.config, &host.host, to.ip());
         let counted = if counted { Counted::ByDestination } else { Counted::No };
         let now = admit_first(session, &left, (to, &of_host), counted).await;
         let now = now.map_err(NoSource::Throttled)?;
-        Ok(Self { session, sources, to, of_host, remaining: left, failed: 0, current: now })
+        Ok(Self { session, to, of_host, remaining: left, failed: 0, current: now })
     }
 
     /// Like [`Self::of`], for an attempt that races another one. It never waits, and has no effect
     /// on the queue if it finds no source address.
     pub(crate) async fn of_rival(
         sender: &SendingNode<'a>,
-        from @ (sources, _): Sources<'a>,
-        (to, of_host): (SocketAddr, RemoteHostLimits),
+        default: Origin<'a>,
+        host: &Candidate,
         (rotation, preferred): (usize, Option<IpAddr>),
     ) -> Option<Self> {
         let (session, limits) = (sender.session, &sender.session.shared.limits);
-        let mut remaining = candidates(session, from, to, rotation).ok()?;
+        let to = host.address;
+        let of_host = RemoteHostLimits::new(&session.config, &host.host, to.ip());
+        let mut remaining = candidates(session, default, to, rotation).ok()?;
         remaining
             .retain(|origin| !origin.is_moving && !session.is_disabled(origin.address_towards(to)));
         sender.narrow(&mut remaining, to);
@@ -106,7 +108,7 @@ impl<'a> SourceSelector<'a> {
         limits.spend(&session.limits.connects, 1, monotonic()).ok()?;
         let admitted = admit_now(session, &remaining, (to, &of_host), Counted::Already).await;
         let current = admitted.inspect_err(|_| limits.refund(&session.limits.connects, 1)).ok()?;
-        Some(Self { session, sources, to, of_host, remaining, failed: 0, current })
+        Some(Self { session, to, of_host, remaining, failed: 0, current })
     }
 
     pub(crate) const fn origin(&self) -> Origin<'a> {
@@ -150,8 +152,8 @@ impl<'a> SourceSelector<'a> {
             return self.next(reason, connected).await;
         }
         self.failed += 1;
-        let (session, sources, to) = (self.session, self.sources, self.to);
-        let locate = || origins(session, (sources, Origin::SYSTEM), to, (0, bad.address()));
+        let (session, to) = (self.session, self.to);
+        let locate = || origins(session, Origin::SYSTEM, to, (0, bad.address()));
         self.remaining = locate()?;
         if self.remaining.front() == Some(&bad) {
             tokio::time::sleep(RECHECK_DELAY).await;
@@ -181,9 +183,7 @@ impl<'a> SourceSelector<'a> {
         self.failed += usize::from(bad.proxy().is_none());
         if self.remaining.is_empty() || self.failed >= ORIGINS_MAX {
             // If all origins have become unavailable, report that instead of the last error.
-            let egress = routing.egress.as_ref();
-            let gone =
-                origin::candidates(self.sources, self.to.ip(), egress, &routing.proxies, 0).err();
+            let gone = candidates(self.session, Origin::SYSTEM, self.to, 0).err();
             return Err(NoSource::Unavailable(gone.unwrap_or(reason)));
         }
         self.select(connected).await
@@ -222,19 +222,17 @@ impl Drop for SourceSelector<'_> {
     }
 }
 
-/// The configured source addresses, and the origin if there are none.
-type Sources<'a> = (&'a [SourceHost], Origin<'a>);
-
+/// The origins of the configured source addresses, or `default` if there are none.
 fn candidates<'a>(
-    session: &SessionContext,
-    (sources, default): Sources<'a>,
+    session: &'a SessionContext,
+    default: Origin<'a>,
     to: SocketAddr,
     rotation: usize,
 ) -> Result<VecDeque<Origin<'a>>, String> {
+    let (sources, routing) = (session.sources(), &session.shared.routing);
     if sources.is_empty() {
         return Ok([default].into());
     }
-    let routing = &session.shared.routing;
     origin::candidates(sources, to.ip(), routing.egress.as_ref(), &routing.proxies, rotation)
 }
 
@@ -242,13 +240,13 @@ fn candidates<'a>(
 /// comes first. If the first address is moving, the connection waits for it, so that its share of
 /// the mail goes to the others only during a long move.
 pub(crate) fn origins<'a>(
-    session: &SessionContext,
-    from: Sources<'a>,
+    session: &'a SessionContext,
+    default: Origin<'a>,
     to: SocketAddr,
     (rotation, preferred): (usize, Option<IpAddr>),
 ) -> Result<VecDeque<Origin<'a>>, NoSource> {
     let routing = &session.shared.routing;
-    let all = candidates(session, from, to, rotation);
+    let all = candidates(session, default, to, rotation);
     let mut left = enabled(session, all.map_err(NoSource::Unavailable)?, to)?;
     prefer(&mut left, preferred);
     let is_cut_off =
@@ -284,7 +282,7 @@ pub(crate) fn has_enabled_source(session: &SessionContext, to: SocketAddr) -> bo
 
 /// Whether a connection that prefers `address` could be opened from it, if its limits allow.
 pub(crate) fn is_usable(session: &SessionContext, address: IpAddr) -> bool {
-    let origins = candidates(session, (session.sources(), Origin::SYSTEM), (address, 0).into(), 0);
+    let origins = candidates(session, Origin::SYSTEM, (address, 0).into(), 0);
     origins.is_ok_and(|origins| origin::position(&origins, address).is_some())
         && !session.is_disabled(address)
 }
@@ -359,20 +357,14 @@ async fn admit_now<'a>(
             return Ok(unlimited(origin));
         };
         match admit(session, &limits, of_host, address) {
-            Ok(places) => {
+            Ok(slot_limits) => {
                 if !is_counted {
                     wait(session, &session.limits.connects).await;
                 }
                 let connects =
                     session.limits.connects.iter().cloned().chain(limits.connects(address));
                 let (connects, address) = (connects.collect(), Some(address));
-                return Ok(Admitted {
-                    origin,
-                    address,
-                    slot_limits: places,
-                    connects,
-                    counted: true,
-                });
+                return Ok(Admitted { origin, address, slot_limits, connects, counted: true });
             }
             Err(when) => again = Some(again.map_or(when, |again: Instant| again.min(when))),
         }

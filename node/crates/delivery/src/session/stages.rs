@@ -33,7 +33,7 @@ pub(super) async fn open(
     sender: &SendingNode<'_>,
 ) -> Result<(SmtpConnection, Vec<SocketAddr>), OpenError> {
     // Stage 1: route.
-    let mut route = route::plan(session, transcript, purpose, sender).await?;
+    let mut route = route::plan(transcript, purpose, sender).await?;
     while let Some(hop) = route.next_hop().await {
         // Another queue's idle connection has been through stages 2 and 3 already.
         let interest = match Box::pin(connect::reuse(session, purpose, &hop, transcript)).await {

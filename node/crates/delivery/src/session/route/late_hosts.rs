@@ -84,16 +84,21 @@ impl<'a> LateHosts<'a> {
         }
         let mut added = self.take(route);
         self.is_partial &= !added.is_empty();
-        for Candidate { host, address, preference, .. } in &added {
-            let text = format!("resolved {}: {preference} {host} {address}", self.domain());
-            self.transcript.write(LineKind::Resolution, &text);
-        }
+        self.log(&added);
         let skipped = &self.session.skipped;
         let resolved = added.len();
         added.retain(|one| skipped.get(one.address, monotonic()).is_none());
         added.retain(|one| !self.purpose.tried.contains(&one.address));
         self.some_skipped |= added.len() < resolved;
         Some(added)
+    }
+
+    /// Writes candidates to the transcript.
+    pub(super) fn log(&self, candidates: &[Candidate]) {
+        for Candidate { host, address, preference, .. } in candidates {
+            let text = format!("resolved {}: {preference} {host} {address}", self.domain());
+            self.transcript.write(LineKind::Resolution, &text);
+        }
     }
 
     /// Whether the route may have hosts that were not handed out, and that may accept mail later.

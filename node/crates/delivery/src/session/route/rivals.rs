@@ -4,7 +4,6 @@
 use convoy_dns::mx_route::Candidate;
 
 use super::Route;
-use crate::queue_limits::RemoteHostLimits;
 use crate::session::opening::HostAttempt;
 use crate::session::secure::tls_skip::check_policy;
 use crate::session::source_ip::SourceSelector;
@@ -26,13 +25,11 @@ impl<'a> Route<'a> {
 
     /// Begins an attempt at one of [`Self::rivals`], if its TLS policy and the limits allow it now.
     pub(crate) async fn admit_rival(&mut self, candidate: Candidate) -> Option<HostAttempt<'a>> {
-        let Self { session, sender, transcript, sources, rotation, require, .. } = *self;
+        let Self { session, sender, transcript, rotation, require, .. } = *self;
         let tls_policy = HostTlsPolicy::look_up(sender.policy_lookup(require), &candidate).await;
         tls_policy.situation.admits().ok()?;
-        let to = candidate.address;
-        let of_host = RemoteHostLimits::new(&session.config, &candidate.host, to.ip());
-        let from = (sources, self.default_origin(to).await?);
-        let choice = SourceSelector::of_rival(sender, from, (to, of_host), rotation).await?;
+        let default = self.default_origin(candidate.address).await?;
+        let choice = SourceSelector::of_rival(sender, default, &candidate, rotation).await?;
         // The policy admits the host, so this only writes the transcript.
         check_policy(&tls_policy, session, &candidate, transcript);
         self.candidates.retain(|other| *other != candidate);
