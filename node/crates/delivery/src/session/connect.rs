@@ -17,7 +17,6 @@ use tokio::sync::watch;
 
 use super::context::SessionContext;
 use super::opening::{AttemptError, HostAttempt, HostError, NextHop, Requirements, smtp_path};
-use super::secure::login;
 use super::send::other_node::has_other_address;
 use super::sending_node::Progress;
 use super::sharing;
@@ -67,7 +66,8 @@ pub(super) async fn reuse<'a>(
 
 /// Waits for what each call of [`open`] needs: the OAuth token, and room under the rate limits.
 pub(super) async fn prepare(host: &mut HostAttempt<'_>) -> Result<(), HostError> {
-    login::get_token(host).await.map_err(|failure| host.ended(failure, false))?;
+    // The token precedes the connection, so that the server does not wait for the token endpoint.
+    host.login.token = host.token_instead_of(None).await.map_err(|it| host.ended(it, false))?;
     host.sources.ready().await;
     Ok(())
 }

@@ -40,7 +40,13 @@ pub(super) async fn serve(
         None => None,
     };
     let batches = MessageSource { assignments: Some(assignments), next: first };
-    let end = Box::pin(send_and_commit(session, link, batches)).await;
+    let mut commits = PendingCommits::default();
+    let end = Box::pin(message_loop(session, link, batches, &mut commits)).await;
+    // Wait for the commits only after the connection has closed, since another queue may be waiting
+    // for the connection's slot.
+    if !commits.all().await {
+        notify_lost(session).await;
+    }
     session.shared.observer.status.disconnected(&session.queue);
     end
 }
@@ -58,22 +64,6 @@ async fn admit(
     drop(batch);
     session.notify(SessionEvent::Ended { result: BatchEnd::NotTried, last: false }).await;
     None
-}
-
-/// Runs the message loop, then waits for the results that are still being committed.
-async fn send_and_commit(
-    session: &SessionContext,
-    link: SmtpConnection,
-    batches: MessageSource<'_>,
-) -> SessionEnd {
-    let mut commits = PendingCommits::default();
-    let end = message_loop(session, link, batches, &mut commits).await;
-    // Wait for the commits only after the connection has closed, since another queue may be waiting
-    // for the connection's slot.
-    if !commits.all().await {
-        notify_lost(session).await;
-    }
-    end
 }
 
 /// Sends one batch after another, and closes the connection.
@@ -159,7 +149,11 @@ async fn next_action(
                 notify_lost(session).await;
                 SessionAction::Leave
             }
-            event = link.event_or_leave() => event.map_or(SessionAction::Leave, idle_event),
+            // A failure is the only event that the SMTP client emits while it is idle.
+            event = link.event_or_leave() => {
+                let Some(Event::Failed(failure)) = event else { return SessionAction::Leave };
+                SessionAction::Closed(failure)
+            }
             request = IdleSession::requested(idle.as_mut()) => {
                 request.map_or(SessionAction::Leave, SessionAction::PassOn)
             }
@@ -179,21 +173,6 @@ async fn next_action(
 /// node.
 async fn notify_lost(session: &SessionContext) {
     session.notify(SessionEvent::Ended { result: BatchEnd::Lost, last: true }).await;
-}
-
-fn idle_event(event: Event) -> SessionAction {
-    match event {
-        Event::Failed(failure) => SessionAction::Closed(failure),
-        // The SMTP client emits no other events while it is idle.
-        Event::Hello
-        | Event::TlsRefused(_)
-        | Event::StartTls
-        | Event::Ready
-        | Event::Finishing
-        | Event::Done(_)
-        | Event::Next
-        | Event::Closed => SessionAction::Leave,
-    }
 }
 
 /// Classifies a connection that the server closed while it was idle. If it never carried a message,

@@ -1,7 +1,7 @@
 //! Stage 3, secure: takes a new connection through the greeting, EHLO, TLS and AUTH. It applies the
 //! TLS policy, performs the handshake of STARTTLS or implicit TLS, and evaluates the certificate.
 
-pub(super) mod login;
+mod login;
 pub(super) mod tls_skip;
 
 use convoy_base::clock::monotonic;

@@ -7,10 +7,10 @@ use std::pin::pin;
 use super::context::SessionContext;
 use super::next_step::{NextStep, TransferResult};
 use super::opening::Requirements;
-use super::outgoing::{MessageSource, NextMessage, PreparedMessage};
+use super::outgoing::{MessageSource, NextMessage, PreparedMessage, SigningMessage};
 use super::record::pending::PendingCommits;
 use super::send::failover::Failover;
-use super::send::prepare::{complete, load, must_close, resume, start_job};
+use super::send::prepare::{complete, load, must_close, start_job};
 use super::send::{self, fit, internal_hosts, no_attempt, personal, spf_check};
 use super::stages::{self, AfterTransaction};
 use super::{reconnect, watched};
@@ -75,7 +75,8 @@ async fn start(
     let prepared = match message {
         NextMessage::Prepared(prepared) => *prepared,
         NextMessage::Signing(message) => {
-            commits.drive_during(pin!(resume(session, link, message))).await?
+            let SigningMessage { batch, loaded, job } = *message;
+            commits.drive_during(pin!(complete(session, link, batch, loaded, Some(job)))).await?
         }
         NextMessage::Batch(batch) => {
             // Keep driving earlier commits, whose messages may hold the memory that this one is

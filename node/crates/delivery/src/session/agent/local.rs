@@ -56,18 +56,9 @@ async fn deliver(session: &SessionContext, batch: &Batch) -> Result<BatchEnd, Ba
     }
     // Acquire the file writer permit before the transaction begins. A leadership transfer waits for
     // transactions in flight, and should not also have to wait for the permit.
-    let _place = match &session.settings.delivery_type {
-        DeliveryType::File { .. } => {
-            let most = session.shared.config.load().server.total_max_file;
-            session.shared.content.file_writers.acquire(most).await
-        }
-        DeliveryType::Pipe { .. }
-        | DeliveryType::Discard { .. }
-        | DeliveryType::Aside
-        | DeliveryType::Smtp
-        | DeliveryType::Http(_)
-        | DeliveryType::Unavailable(_) => None,
-    };
+    let is_file = matches!(session.settings.delivery_type, DeliveryType::File { .. });
+    let most = session.shared.config.load().server.total_max_file.filter(|_| is_file);
+    let _place = session.shared.content.file_writers.acquire(most).await;
     let _in_flight = begin(session, batch, &loaded)?;
     let (count, began) = (loaded.waiting.len(), monotonic());
     // Pipe deliveries are tracked as in doubt: after a crash, it is unknown what the command has
@@ -101,10 +92,8 @@ async fn deliver(session: &SessionContext, batch: &Batch) -> Result<BatchEnd, Ba
     }
     let outcomes = outcomes.into_iter().map(|it| Verdict::from(it).attempted()).enumerate();
     let end = record::report(session, batch, &loaded, &path, outcomes.collect()).await;
-    if end != BatchEnd::Lost
-        && let Some(doubt) = doubt
-    {
-        doubt.resolve();
+    if end != BatchEnd::Lost {
+        record::resolve_doubt(doubt);
     }
     Ok(end.with_recipients_left(loaded.is_split))
 }

@@ -22,15 +22,9 @@ fn failed(status: Status, reason: impl Into<String>) -> AttemptError {
     AttemptError::Failed(QueueFailure::deferred(status, reason))
 }
 
-/// Gets a token if the queue uses OAuth. This precedes the connection, so that the server does not
-/// wait for the token endpoint.
-pub(crate) async fn get_token(host: &mut HostAttempt<'_>) -> Result<(), QueueFailure> {
-    host.login.token = host.token_instead_of(None).await?;
-    Ok(())
-}
-
 impl HostAttempt<'_> {
-    async fn token_instead_of(
+    /// Gets a token other than `rejected`, if the queue uses OAuth.
+    pub(crate) async fn token_instead_of(
         &self,
         rejected: Option<&Arc<AccessToken>>,
     ) -> Result<Option<Arc<AccessToken>>, QueueFailure> {

@@ -276,16 +276,6 @@ pub(crate) fn must_close(session: &SessionContext, link: &SmtpConnection) -> boo
         || session.is_disabled(link.local)
 }
 
-/// Completes the preparation of a prefetched message, on the connection that it was started for.
-pub(crate) async fn resume(
-    session: &SessionContext,
-    link: &mut SmtpConnection,
-    message: Box<SigningMessage>,
-) -> Result<PreparedMessage, TransferResult> {
-    let SigningMessage { batch, loaded, job } = *message;
-    complete(session, link, batch, loaded, Some(job)).await
-}
-
 /// Waits for a message's job, and registers its transaction as in flight.
 pub(crate) async fn complete(
     session: &SessionContext,
