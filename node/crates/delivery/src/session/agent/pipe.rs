@@ -20,6 +20,8 @@ use convoy_message::{Class, Outcome, Status};
 use futures_util::future::maybe_done;
 use memchr::memmem;
 use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::{Child, Command};
 use tokio::task::spawn_blocking;
@@ -91,14 +93,6 @@ fn arguments(command: &[String], macros: &Macros<'_>) -> Result<Vec<String>, Out
     command.iter().map(word).collect()
 }
 
-/// How a command's run ended.
-enum RunEnd {
-    Exited(io::Result<ExitStatus>),
-    TimedOut,
-    /// This node lost the right to send.
-    LostLeadership,
-}
-
 async fn run(
     session: &SessionContext,
     batch: &Batch,
@@ -119,7 +113,8 @@ async fn run(
             return Some(classify::local_outcome(Class::Deferred, Status(4, 3, 5), reason));
         }
     };
-    let mut group = ProcessGroup(child.id());
+    let id = child.id().unwrap_or_default();
+    let mut group = ProcessGroup(Pid::from_raw(id.cast_signed()));
     let limit = session.settings.smtp_data_termination_timeout;
     let said = Mutex::new(Vec::new());
     let (out, err) = (child.stdout.take(), child.stderr.take());
@@ -129,32 +124,34 @@ async fn run(
         draining.as_mut().await;
         pending::<Infallible>().await
     };
-    let ended = tokio::select! {
+    let deferred = |reason| classify::local_outcome(Class::Deferred, Status(4, 3, 0), reason);
+    // An error has the result for a command that must be killed.
+    let exited = tokio::select! {
         biased;
-        status = child.wait() => RunEnd::Exited(status),
-        () = leadership_lost(session, batch) => RunEnd::LostLeadership,
-        () = sleep(limit) => RunEnd::TimedOut,
+        status = child.wait() => status.map_err(|error| {
+            Some(deferred(format!("the end of the program was not seen: {error}")))
+        }),
+        () = leadership_lost(session, batch) => Err(None),
+        () = sleep(limit) => {
+            Err(Some(deferred(format!("the program did not end within {} s", limit.as_secs()))))
+        }
         never = listen => match never {},
     };
-    let result = match ended {
-        RunEnd::Exited(Ok(status)) => {
+    match exited {
+        Ok(status) => {
             group.0 = None;
             // Any later output comes from a process that the command left running.
             let _late = timeout(OUTPUT_GRACE, draining).await;
             Some(outcome(status, &said.lock()))
         }
-        RunEnd::Exited(Err(error)) => {
-            let reason = format!("the end of the program was not seen: {error}");
-            Some(classify::local_outcome(Class::Deferred, Status(4, 3, 0), reason))
+        Err(result) => {
+            drop(group);
+            if !matches!(timeout(KILL_TIMEOUT, child.kill()).await, Ok(Ok(()))) {
+                tracing::warn!("pipe command {id} was killed but has not exited");
+            }
+            result
         }
-        RunEnd::TimedOut => {
-            let reason = format!("the program did not end within {} s", limit.as_secs());
-            Some(classify::local_outcome(Class::Deferred, Status(4, 3, 0), reason))
-        }
-        RunEnd::LostLeadership => None,
-    };
-    group.end(&mut child).await;
-    result
+    }
 }
 
 /// Starts the command in its own process group. This call blocks.
@@ -248,43 +245,18 @@ const fn classify_exit_code(code: i32) -> (Class, Status) {
 
 /// The process group of a command, so that its children are killed with it. `None` once the command
 /// has exited by itself: remaining children are meant to keep running, and the id may be reused.
-struct ProcessGroup(Option<u32>);
+struct ProcessGroup(Option<Pid>);
 
-impl ProcessGroup {
-    /// Kills the process group if the command is still running, and waits for the command to exit.
-    async fn end(&mut self, child: &mut Child) {
-        let Some(id) = self.0 else { return };
-        let killed = async {
-            if let Err(error) = Command::from(kill_command(id)).status().await {
-                tracing::warn!("cannot kill the child processes of pipe command {id}: {error}");
-            }
-            child.kill().await
-        };
-        if !matches!(timeout(KILL_TIMEOUT, killed).await, Ok(Ok(()))) {
-            tracing::warn!("pipe command {id} was killed but has not exited");
-        }
-        self.0 = None;
-    }
-}
-
-/// Kills the process group if the session is dropped, which happens when the node stops.
+/// Kills the process group, also if the session is dropped, which happens when the node stops.
 impl Drop for ProcessGroup {
     fn drop(&mut self) {
         if let Some(id) = self.0
-            && let Err(error) = kill_command(id).status()
+            && let Err(error) = kill_process_group(id, Signal::KILL)
+            && error != Errno::SRCH
         {
-            tracing::warn!("cannot kill pipe command {id}: {error}");
+            tracing::warn!("cannot kill the child processes of pipe command {id}: {error}");
         }
     }
-}
-
-/// A shell command that kills a process group. The shell's `kill` is used because no safe Rust API
-/// for signalling a process group is available here.
-fn kill_command(group: u32) -> std::process::Command {
-    let mut killer = std::process::Command::new("/bin/sh");
-    killer.args(["-c", "kill -9 \"-$1\"", "sh", &group.to_string()]);
-    killer.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    killer
 }
 
 #[cfg(test)]
