@@ -64,9 +64,6 @@ pub enum ProbeEvent {
     Received(String),
 }
 
-/// The receiver of the probe's output has been dropped.
-struct ReceiverGone;
-
 struct Prober {
     shared: Arc<SharedContext>,
     settings: Arc<DomainSettings>,
@@ -154,7 +151,7 @@ pub(crate) fn begin(
     // Spawning fails only if the arbiter has stopped, which means that the node is stopping.
     shared.runtime.arbiter().spawn(async move {
         tokio::select! {
-            _gone = Box::pin(prober.run()) => {}
+            () = Box::pin(prober.run()) => {}
             () = reader.closed() => {}
         }
     });
@@ -162,19 +159,22 @@ pub(crate) fn begin(
 }
 
 impl Prober {
-    async fn emit(&self, output: ProbeEvent) -> Result<(), ReceiverGone> {
-        self.steps.send(output).await.map_err(|_| ReceiverGone)
+    async fn emit(&self, output: ProbeEvent) {
+        if self.steps.send(output).await.is_err() {
+            // The reader has gone, and so `begin` cancels the probe.
+            std::future::pending::<()>().await;
+        }
     }
 
-    async fn fact(&self, text: String) -> Result<(), ReceiverGone> {
+    async fn fact(&self, text: String) {
         self.emit(ProbeEvent::Fact(text)).await
     }
 
-    async fn problem(&self, text: String) -> Result<(), ReceiverGone> {
+    async fn problem(&self, text: String) {
         self.emit(ProbeEvent::Problem(text)).await
     }
 
-    async fn run(self) -> Result<(), ReceiverGone> {
+    async fn run(self) {
         let query = PolicyLookup {
             remote: None,
             tls: &self.shared.tls,
@@ -188,14 +188,14 @@ impl Prober {
         let candidate = &self.probe.candidate;
         let assessment = HostTlsPolicy::look_up(query, candidate).await;
         for step in assessment.dane.iter().flat_map(|found| &found.steps) {
-            self.fact(step.clone()).await?;
+            self.fact(step.clone()).await;
         }
         let asked = candidate.domain.as_ref().filter(|_| query.needs_sts());
         if let Some(line) = assessment.sts_line(&candidate.host) {
-            self.fact(line).await?;
+            self.fact(line).await;
         } else if let Some(domain) = asked {
             let text = "MTA-STS policy: none, as there is no valid record at _mta-sts.";
-            self.fact(format!("{text}{domain}")).await?;
+            self.fact(format!("{text}{domain}")).await;
         }
         let rule = assessment.situation.rule();
         let demand = match (rule.applied, rule.demand) {
@@ -206,18 +206,16 @@ impl Prober {
             }
             (_, RequiredVerification::Tlsa) => "the certificate has to match a TLSA record",
         };
-        self.fact(format!("policy {}: {demand}", rule.applied)).await?;
+        self.fact(format!("policy {}: {demand}", rule.applied)).await;
         if let Err(decision) = assessment.situation.admits() {
-            return self.decided(decision).await.map(drop);
+            self.decided(decision).await;
+        } else if self.probe.connect {
+            self.run_session(&assessment).await;
         }
-        if self.probe.connect { self.run_session(&assessment).await } else { Ok(()) }
     }
 
     /// Reports a policy decision. Returns whether the session continues.
-    async fn decided(
-        &self,
-        Decision { step, told: rpt_result }: Decision,
-    ) -> Result<bool, ReceiverGone> {
+    async fn decided(&self, Decision { step, told: rpt_result }: Decision) -> bool {
         let rpt_result = match rpt_result {
             TlsRptResult::Nothing => String::new(),
             TlsRptResult::Success => "; reported as a success".to_owned(),
@@ -233,12 +231,12 @@ impl Prober {
             ),
             Step::Leave(leave) => {
                 let text = format!("nothing is sent to this host: {}{rpt_result}", leave.text());
-                self.problem(text).await?;
-                return Ok(false);
+                self.problem(text).await;
+                return false;
             }
         };
-        self.fact(format!("decision: {text}")).await?;
-        Ok(continues)
+        self.fact(format!("decision: {text}")).await;
+        continues
     }
 
     /// The virtual MTA's name as spelled in the configuration.
@@ -289,9 +287,9 @@ impl Prober {
         Err(reason)
     }
 
-    async fn run_session(&self, assessment: &HostTlsPolicy) -> Result<(), ReceiverGone> {
+    async fn run_session(&self, assessment: &HostTlsPolicy) {
         let Candidate { host, address, .. } = &self.probe.candidate;
-        self.fact(format!("connecting to {host} ({address})")).await?;
+        self.fact(format!("connecting to {host} ({address})")).await;
         let config = self.shared.config.load_full();
         let (stream, source) = match self.connect(&config, *address).await {
             Ok(connected) => connected,
@@ -299,7 +297,7 @@ impl Prober {
         };
         if let Some(SourceHost { address, way, .. }) = &source {
             let by = way.as_ref().map(|way| format!("by proxy {}, ", way.server));
-            self.fact(format!("{}from {address}", by.unwrap_or_default())).await?;
+            self.fact(format!("{}from {address}", by.unwrap_or_default())).await;
         }
         let helo = plan::helo(&config, self.vmta(&config), source.as_ref());
         let mut profile = SmtpClientOptions::of(&self.settings, helo);
@@ -323,16 +321,16 @@ struct ProbeSession<'a> {
 }
 
 impl ProbeSession<'_> {
-    async fn run(mut self) -> Result<(), ReceiverGone> {
+    async fn run(mut self) {
         if self.assessment.is_implicit {
-            self.prober.fact("starting implicit TLS".to_owned()).await?;
-            if !Box::pin(self.handshake()).await? {
-                return Ok(());
+            self.prober.fact("starting implicit TLS".to_owned()).await;
+            if !Box::pin(self.handshake()).await {
+                return;
             }
         }
         loop {
             let event = self.driver.event().await;
-            self.forward_transcript().await?;
+            self.forward_transcript().await;
             let continues = match event {
                 Event::Hello if self.in_tls => {
                     self.driver.client.proceed(monotonic());
@@ -342,10 +340,10 @@ impl ProbeSession<'_> {
                     let offered = self.driver.client.extensions().starttls;
                     let event =
                         if offered { policy::Event::Offered } else { policy::Event::NotOffered };
-                    self.decide(event, "").await?
+                    self.decide(event, "").await
                 }
-                Event::TlsRefused(_) => self.decide(policy::Event::Refused, "").await?,
-                Event::StartTls => self.handshake().await?,
+                Event::TlsRefused(_) => self.decide(policy::Event::Refused, "").await,
+                Event::StartTls => self.handshake().await,
                 Event::Failed(failure)
                     if self.assessment.is_broken_by(
                         &failure,
@@ -353,7 +351,7 @@ impl ProbeSession<'_> {
                         self.driver.has_tls_error,
                     ) =>
                 {
-                    self.decide(policy::Event::HandshakeFailed, &failure.to_string()).await?
+                    self.decide(policy::Event::HandshakeFailed, &failure.to_string()).await
                 }
                 Event::Failed(failure) => {
                     let text = format!("{}: {failure}", self.prober.probe.candidate.address);
@@ -367,28 +365,25 @@ impl ProbeSession<'_> {
                 break;
             }
         }
-        if self.driver.client.may_quit() {
-            self.driver.quit().await;
-        }
+        self.driver.quit().await;
         self.forward_transcript().await
     }
 
     /// Forwards the new transcript lines to the reader.
-    async fn forward_transcript(&mut self) -> Result<(), ReceiverGone> {
+    async fn forward_transcript(&mut self) {
         while let Ok((_, line)) = self.reader.try_recv() {
             let output = match (line.strip_prefix(">>> "), line.strip_prefix("<<< ")) {
                 (Some(text), _) => ProbeEvent::Received(text.to_owned()),
                 (_, Some(text)) => ProbeEvent::Sent(text.to_owned()),
                 (None, None) => ProbeEvent::Fact(line),
             };
-            self.prober.emit(output).await?;
+            self.prober.emit(output).await;
         }
-        Ok(())
     }
 
-    async fn decide(&mut self, event: policy::Event, why: &str) -> Result<bool, ReceiverGone> {
+    async fn decide(&mut self, event: policy::Event, why: &str) -> bool {
         if !why.is_empty() {
-            self.prober.problem(why.to_owned()).await?;
+            self.prober.problem(why.to_owned()).await;
         }
         let decision = self.assessment.decide(event);
         if let (Step::ClearHere(PlaintextReason::Remembered), Some(why)) =
@@ -396,18 +391,18 @@ impl ProbeSession<'_> {
         {
             let text =
                 format!("TLS is not tried until `mtactl tls forget`, since it failed: {why}");
-            self.prober.fact(text).await?;
+            self.prober.fact(text).await;
         }
-        let continues = self.prober.decided(decision).await?;
+        let continues = self.prober.decided(decision).await;
         match decision.step {
             Step::StartTls => self.driver.client.start_tls(monotonic()),
             Step::ClearHere(_) => self.driver.client.proceed(monotonic()),
             Step::GoOn | Step::ClearOnNewConnection(_) | Step::Leave(_) => {}
         }
-        Ok(continues)
+        continues
     }
 
-    async fn handshake(&mut self) -> Result<bool, ReceiverGone> {
+    async fn handshake(&mut self) -> bool {
         let failed = policy::Event::HandshakeFailed;
         let (tls, settings) = (&self.prober.shared.tls, &self.prober.settings.tls);
         let host = &self.prober.probe.candidate.host;
@@ -417,7 +412,7 @@ impl ProbeSession<'_> {
             Err(error) => return self.decide(failed, &error.to_string()).await,
         };
         let Stream::Plain(stream) = std::mem::replace(&mut self.driver.stream, Stream::None) else {
-            return Ok(false);
+            return false;
         };
         let check = self.assessment.check();
         let name = self.assessment.server_name(&self.prober.probe.candidate).to_owned();
@@ -433,26 +428,25 @@ impl ProbeSession<'_> {
             Err(_) => (failed, "the TLS handshake timed out".to_owned()),
         };
         if post_quantum.is_some() && event == failed {
-            let host = &self.prober.probe.candidate.host;
-            self.prober.shared.tls.post_quantum.failed(host, monotonic());
+            tls.post_quantum.failed(host, monotonic());
             let text = "the post-quantum key share may be the cause; the next attempt omits it";
-            self.prober.fact(text.to_owned()).await?;
+            self.prober.fact(text.to_owned()).await;
         }
         self.decide(event, &why).await
     }
 
-    async fn secured(&mut self, established: Established) -> Result<bool, ReceiverGone> {
+    async fn secured(&mut self, established: Established) -> bool {
         let Established { summary, group, certificate, verdict, record, fault, .. } = &established;
-        self.prober.fact(format!("{summary}, key exchange {group}")).await?;
-        self.prober.fact(certificate.clone()).await?;
+        self.prober.fact(format!("{summary}, key exchange {group}")).await;
+        self.prober.fact(certificate.clone()).await;
         let by = record.as_ref().map(|record| format!(" by TLSA {record}")).unwrap_or_default();
         let why = fault.as_ref().map(|fault| format!(": {fault}")).unwrap_or_default();
-        self.prober.fact(format!("verdict {verdict}{by}{why}")).await?;
-        let continues = self.decide(policy::Event::Secured(established.seen), "").await?;
+        self.prober.fact(format!("verdict {verdict}{by}{why}")).await;
+        let continues = self.decide(policy::Event::Secured(established.seen), "").await;
         if continues {
             self.in_tls = true;
             self.driver.tls_started(self.assessment.is_implicit);
         }
-        Ok(continues)
+        continues
     }
 }
