@@ -142,6 +142,7 @@ impl LocalHosts {
 }
 
 /// Hosts with broken TLS, from this node's own observations and from the cluster state.
+#[derive(Default)]
 pub(crate) struct BrokenHosts {
     memory: Mutex<LocalHosts>,
     /// Unset if the list is not shared with a cluster.
@@ -149,17 +150,6 @@ pub(crate) struct BrokenHosts {
     has_pending: Notify,
     /// Held while a proposal is in flight.
     proposing: tokio::sync::Mutex<()>,
-}
-
-impl Default for BrokenHosts {
-    fn default() -> Self {
-        Self {
-            memory: Mutex::default(),
-            meta: OnceLock::new(),
-            has_pending: Notify::new(),
-            proposing: tokio::sync::Mutex::new(()),
-        }
-    }
 }
 
 impl BrokenHosts {

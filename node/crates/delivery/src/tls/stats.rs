@@ -20,20 +20,12 @@ const FAILURES_MAX: usize = 8;
 /// The TLS events of one attempt at a host.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TlsObservation {
-    encrypted: Option<Encrypted>,
+    /// The counts of the current connection's handshake, if it has succeeded.
+    encrypted: Option<Box<TlsStats>>,
     clear: &'static str,
     failures: Vec<(&'static str, String)>,
     /// Why the current connection's handshake failed, if the server's TLS is incompatible.
     pub(crate) incompatibility: Option<TlsIncompatibility>,
-}
-
-#[derive(Clone, Debug)]
-struct Encrypted {
-    protocol: String,
-    cipher: String,
-    group: &'static str,
-    verdict: String,
-    resumed: bool,
 }
 
 impl TlsObservation {
@@ -46,13 +38,15 @@ impl TlsObservation {
 
     /// Records a successful handshake.
     pub(crate) fn encrypted(&mut self, established: &Established) {
-        self.encrypted = Some(Encrypted {
-            protocol: established.info.protocol.clone(),
-            cipher: established.info.cipher.clone(),
-            group: established.group,
-            verdict: established.verdict.to_string(),
-            resumed: established.resumed,
-        });
+        let Established { info, group, verdict, resumed, .. } = established;
+        let mut stats =
+            TlsStats { encrypted: 1, resumed: (*resumed).into(), ..TlsStats::default() };
+        stats.protocols.add(&info.protocol, 1);
+        stats.ciphers.add(&info.cipher, 1);
+        // A resumed TLS 1.2 session has no key exchange.
+        stats.groups.add(if group.is_empty() { "none" } else { group }, 1);
+        stats.verdicts.add(&verdict.to_string(), 1);
+        self.encrypted = Some(Box::new(stats));
     }
 
     /// Records a TLS failure of the given kind, with details in `why`.
@@ -91,21 +85,12 @@ impl TlsObservation {
 
     /// The counts for this attempt. `is_open` says whether a session was opened.
     fn to_stats(&self, is_open: bool, now: Timestamp) -> TlsStats {
-        let mut stats = TlsStats::default();
+        let mut stats = self.encrypted.as_deref().cloned().unwrap_or_default();
         for (kind, reason) in &self.failures {
             stats.fail(kind, now, reason);
         }
         match &self.encrypted {
-            Some(encrypted) => {
-                stats.encrypted = 1;
-                stats.resumed = u64::from(encrypted.resumed);
-                stats.protocols.add(&encrypted.protocol, 1);
-                stats.ciphers.add(&encrypted.cipher, 1);
-                // A resumed TLS 1.2 session has no key exchange.
-                let group = if encrypted.group.is_empty() { "none" } else { encrypted.group };
-                stats.groups.add(group, 1);
-                stats.verdicts.add(&encrypted.verdict, 1);
-            }
+            Some(_) => {}
             None if is_open => {
                 stats.clear = 1;
                 stats.clear_reasons.add(self.clear, 1);
