@@ -2,11 +2,9 @@
 //! what a queue would do about it.
 
 use convoy_base::id::{DEFAULT_VMTA, QueueName};
-use convoy_config::model::reply_table::{
-    Cause, Echoes, Explanation, Reading, Scope, Throttle, is_negative,
-};
-use convoy_config::model::smtp_patterns::{Actions, Match, ModeAction, QueueAction};
-use convoy_config::{Config, DomainSettings};
+use convoy_config::Config;
+use convoy_config::model::reply_table::{Echoes, Explanation, Scope, Throttle, is_negative};
+use convoy_config::model::smtp_patterns::{Actions, ModeAction, QueueAction};
 use convoy_schema::deferrals::{ExplainReplyRequest, ReplyExplanation};
 use convoy_state::format::Feature;
 use tonic::Status;
@@ -55,9 +53,9 @@ fn judge(
     let is_shaped = can_shape && settings.adaptive_shaping.is_some();
     let trusts_table = config.defers_temporary_refusals(settings);
     let defers = reply.starts_with('4') || (reading.is_temporary || is_by_customer) && trusts_table;
-    let throttle = throttle(reading, line).filter(|_| is_shaped);
+    let throttle = reading.throttling_with(line).filter(|_| is_shaped);
     let mut actions = line.map(|line| line.rule.actions).unwrap_or_default();
-    if is_shaped && line.is_some_and(|line| yields(line, reading, settings)) {
+    if is_shaped && line.is_some_and(|line| reading.is_left_to_shaping(line, settings)) {
         actions.mode = None;
     }
     let actions = names(actions, defers).chain(throttle.map(shaping));
@@ -70,27 +68,6 @@ fn judge(
         masked: masked.unwrap_or_default(),
         pattern: line.map(|line| line.to_string()).unwrap_or_default(),
         actions: actions.map(str::to_owned).collect(),
-    }
-}
-
-/// Adaptive shaping also counts a deferral of unknown cause for which a line starts back-off mode.
-fn throttle(reading: Reading, line: Option<Match<'_>>) -> Option<Throttle> {
-    let mode = line.and_then(|line| line.rule.actions.mode);
-    let is_named = reading.cause == Cause::Unknown
-        && reading.is_temporary
-        && !reading.is_narrow()
-        && matches!(mode, Some(ModeAction::Backoff(_)));
-    reading.throttling().or(is_named.then_some(Throttle::Rate(None)))
-}
-
-/// Whether adaptive shaping replaces the change of mode that a line asks for.
-fn yields(line: Match<'_>, reading: Reading, settings: &DomainSettings) -> bool {
-    match throttle(reading, Some(line)) {
-        Some(Throttle::Connections | Throttle::Rate(None | Some(Scope::SourceAddress))) => {
-            settings.backoff.reroute_to.is_none()
-        }
-        Some(Throttle::MessagesPerConnection) => line.yields_to_narrow_shaping,
-        Some(Throttle::Rate(_)) | None => reading.is_narrow() && line.yields_to_narrow_shaping,
     }
 }
 

@@ -8,8 +8,10 @@ use crate::model::bounce_categories::BounceCategories;
 use crate::model::builtin_categories::{BLOCK_CATEGORIES, HARD_CATEGORIES};
 use crate::model::domain::DomainSettings;
 use crate::model::reply_table::entry::Entry;
-use crate::model::reply_table::{Cause, Echoes, Explanation, Reading, Scope, reading_of, reply_in};
-use crate::model::smtp_patterns::QueueAction;
+use crate::model::reply_table::{
+    Cause, Echoes, Explanation, Reading, Scope, Throttle, reading_of, reply_in,
+};
+use crate::model::smtp_patterns::{Match, ModeAction, QueueAction};
 use crate::settings::Config;
 
 impl Reading {
@@ -42,6 +44,33 @@ impl Reading {
             _ => BLOCK_CATEGORIES.contains(&category),
         };
         (is_block && text.starts_with('5')).then_some(Harm::Block)
+    }
+
+    /// What the reply means for adaptive shaping, if it has matched `line` of the queue's patterns.
+    /// Operators name further throttling replies through `mode=backoff`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn throttling_with(self, line: Option<Match<'_>>) -> Option<Throttle> {
+        let is_named = self.cause == Cause::Unknown
+            && self.is_temporary
+            && !self.is_narrow()
+            && matches!(line.and_then(|it| it.rule.actions.mode), Some(ModeAction::Backoff(_)));
+        self.throttling().or(is_named.then_some(Throttle::Rate(None)))
+    }
+
+    /// Whether adaptive shaping, where it is in use, replaces the change of mode that `line` asks
+    /// for. It replaces the limits of back-off mode, but not its rerouting.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_left_to_shaping(self, line: Match<'_>, settings: &DomainSettings) -> bool {
+        let throttle = self.throttling_with(Some(line));
+        let slows_address = matches!(
+            throttle,
+            Some(Throttle::Rate(None | Some(Scope::SourceAddress)) | Throttle::Connections)
+        );
+        let is_narrow = self.is_narrow() || throttle == Some(Throttle::MessagesPerConnection);
+        (slows_address && settings.backoff.reroute_to.is_none())
+            || (is_narrow && line.yields_to_narrow_shaping)
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use convoy_base::clock::{Instant, Timestamp};
 use convoy_base::id::QueueName;
-use convoy_config::model::reply_table::{Reading, Scope, Throttle};
+use convoy_config::model::reply_table::Reading;
 use convoy_config::model::smtp_patterns::{ActionDuration, QueueAction, ReplyPatterns};
 use convoy_config::{Config, DomainSettings};
 use convoy_message::{Class, Outcome, reply_urls};
@@ -61,7 +61,7 @@ impl ReplyMatcher {
         if let Some(found) = patterns.find_for(&answer.to_string(), Reading::default()) {
             let outcome = classify::from_reply(Class::Delivered, answer);
             let mut verdict = Verdict::from(Outcome { mta: self.mta.clone(), ..outcome });
-            verdict.pattern = Some(Pattern::of(found));
+            verdict.pattern = Some(Pattern::of(found, Reading::default(), &self.settings));
             let _has_no_culprit = self.apply(&verdict, answer, None);
         }
     }
@@ -83,7 +83,9 @@ impl ReplyMatcher {
         let (Pattern { actions, text, .. }, list, mta) = (&**pattern, patterns.name(), &self.mta);
         let quoted = reply_urls::shorten(&verdict.outcome.reply, QUOTED_MAX);
         let reason = format!("\"{quoted}\" from {mta} matches {text} of smtp-pattern-list {list}");
-        if let Some(action) = actions.mode.filter(|_| !self.is_shaped(verdict, pattern)) {
+        if let Some(action) =
+            actions.mode.filter(|_| self.meter.is_none() || !pattern.is_left_to_shaping)
+        {
             let trigger = ModeTrigger::Reply(action);
             let refused =
                 self.source.filter(|_| verdict.throttle.is_none() && !verdict.reading.is_narrow());
@@ -115,19 +117,6 @@ impl ReplyMatcher {
         verdict.by_pattern(class, answer, what, &format!("{list}{why}"));
         self.action.get_or_insert(QueueFailure::new(kind, verdict));
         disabled.map(drop)
-    }
-
-    /// Whether adaptive shaping replaces the change of mode that a pattern asks for.
-    fn is_shaped(&self, verdict: &Verdict, pattern: &Pattern) -> bool {
-        let slows_address = matches!(
-            verdict.throttle,
-            Some(Throttle::Rate(None | Some(Scope::SourceAddress)) | Throttle::Connections)
-        );
-        // Adaptive shaping replaces the limits of back-off mode, but not its rerouting.
-        let is_wide = slows_address && self.settings.backoff.reroute_to.is_none();
-        let is_narrow = verdict.reading.is_narrow()
-            || verdict.throttle == Some(Throttle::MessagesPerConnection);
-        self.meter.is_some() && (is_wide || (is_narrow && pattern.yields_to_narrow_shaping))
     }
 
     /// Whether several source addresses were disabled recently while others remain. The server may

@@ -38,7 +38,7 @@ use std::net::IpAddr;
 
 use convoy_base::clock::Timestamp;
 use convoy_config::model::reply_table::{Cause, Echoes, Reading, Scope, Throttle};
-use convoy_config::model::smtp_patterns::{Actions, Match, ModeAction, QueueAction};
+use convoy_config::model::smtp_patterns::{Actions, Match, QueueAction};
 use convoy_config::{Config, DomainSettings};
 use convoy_message::outcome::Stage;
 use convoy_message::{Class, Outcome, Reason, Status};
@@ -132,8 +132,8 @@ pub(crate) struct Pattern {
     pub(crate) actions: Actions,
     /// The condition, as operators have written it.
     pub(crate) text: String,
-    /// See [`Match::yields_to_narrow_shaping`].
-    pub(crate) yields_to_narrow_shaping: bool,
+    /// See [`Reading::is_left_to_shaping`].
+    pub(crate) is_left_to_shaping: bool,
 }
 
 /// A failure that another node might not have, in the order of precedence within a transaction.
@@ -222,15 +222,9 @@ fn read(verdict: &mut Verdict, answer: &RemoteReply, facts: &Facts<'_>) {
         reading.scope = Some(Scope::RecipientDomain);
     }
     let found = config.patterns_of(facts.settings).and_then(|list| list.find_for(reply, reading));
-    (verdict.reading, verdict.pattern) = (reading, found.map(Pattern::of));
-
-    // Operators name further throttling replies through `mode=backoff`.
-    let is_named = reading.cause == Cause::Unknown
-        && reading.is_temporary
-        && !reading.is_narrow()
-        && matches!(verdict.actions().mode, Some(ModeAction::Backoff(_)));
-    let throttle = reading.throttling().or(is_named.then_some(Throttle::Rate(None)));
-    verdict.throttle = throttle.filter(|_| facts.disabled_before.is_none());
+    verdict.reading = reading;
+    verdict.pattern = found.map(|found| Pattern::of(found, reading, facts.settings));
+    verdict.throttle = reading.throttling_with(found).filter(|_| facts.disabled_before.is_none());
 
     // A limit on recipients is met by a smaller transaction. The status x.5.3 means one in any
     // class. Without a status, 452 does, and 552 from older servers (RFC 5321 4.5.3.1.10).
@@ -369,9 +363,9 @@ impl Facts<'_> {
 }
 
 impl Pattern {
-    pub(crate) fn of(found: Match<'_>) -> Box<Self> {
-        let Match { rule, yields_to_narrow_shaping, .. } = found;
-        Box::new(Self { actions: rule.actions, text: found.to_string(), yields_to_narrow_shaping })
+    pub(crate) fn of(found: Match<'_>, reading: Reading, settings: &DomainSettings) -> Box<Self> {
+        let is_left_to_shaping = reading.is_left_to_shaping(found, settings);
+        Box::new(Self { actions: found.rule.actions, text: found.to_string(), is_left_to_shaping })
     }
 }
 
