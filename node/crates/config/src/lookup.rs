@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use convoy_base::id::QueueName;
+use convoy_base::id::{DEFAULT_VMTA, QueueName};
 use convoy_message::outcome::Stage;
 use convoy_message::{Origin, RecordType};
 
@@ -28,7 +28,7 @@ use crate::model::rewriting::RewriteList;
 use crate::model::rollups::is_rollup;
 use crate::model::smtp_patterns::ReplyPatterns;
 use crate::settings::{
-    Config, DomainSettings, ServerTls, SigningKey, SmtpUser, SourceSettings, VirtualMta,
+    Config, DomainSettings, ServerTls, SigningKey, SmtpUser, SourceHost, SourceSettings, VirtualMta,
 };
 use crate::syntax::idn;
 use crate::syntax::network::literal_address;
@@ -154,6 +154,17 @@ impl Config {
         let cold = &self.vmtas.get(&queue.vmta).filter(|vmta| !vmta.cold.is_empty())?.cold;
         let schedule = Arc::clone(&self.queue(&queue.domain, &queue.vmta).cold_schedule);
         (!schedule.is_empty()).then_some((cold, schedule))
+    }
+
+    /// The source addresses of a virtual MTA. The default one has the server's, unless it has its
+    /// own. If there are none, the system chooses.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn source_hosts(&self, vmta: &str) -> &[SourceHost] {
+        match self.vmtas.get(vmta).map_or(&[][..], |vmta| &vmta.source_hosts) {
+            [] if vmta == DEFAULT_VMTA => &self.server.source_hosts,
+            own => own,
+        }
     }
 
     /// The sorted names of the virtual MTAs that warm up the virtual MTA `cold` by diverting part

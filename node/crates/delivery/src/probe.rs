@@ -255,7 +255,7 @@ impl Prober {
         to: SocketAddr,
     ) -> Result<(TcpStream, Option<SourceHost>), String> {
         let timeout = self.settings.connect_timeout;
-        let sources = plan::sources(config, self.vmta(config)).unwrap_or_default();
+        let sources = config.source_hosts(self.vmta(config));
         let mut fitting = plan::of_family(sources, to.ip());
         fitting.retain(|source| self.source.is_none_or(|only| only == source.address));
         if sources.iter().all(|source| source.way.is_none()) {

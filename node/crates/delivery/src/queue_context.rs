@@ -18,7 +18,6 @@ use crate::backoff::EffectiveSettings;
 use crate::context::SharedContext;
 use crate::messages::Batch;
 use crate::queue_limits::QueueLimits;
-use crate::route::plan;
 use crate::schedule::memory::QueueMemory;
 
 pub(crate) struct QueueContext {
@@ -88,7 +87,7 @@ impl QueueContext {
 
     /// The configured source addresses.
     pub(crate) fn sources(&self) -> &[SourceHost] {
-        plan::sources(&self.config, &self.name.vmta).unwrap_or_default()
+        self.config.source_hosts(&self.name.vmta)
     }
 
     /// Whether the queue may send from an address.

@@ -211,9 +211,7 @@ impl PoolRoundRobin {
     /// addresses always does, because it uses the system's default address. So does one that sends
     /// through a proxy, because any node can use the proxy.
     fn can_send(&self, config: &Config, vmta: &str) -> bool {
-        let own = config.vmtas.get(vmta).map_or(&[][..], |vmta| &vmta.source_hosts);
-        let of_server = vmta == DEFAULT_VMTA && own.is_empty();
-        let hosts = if of_server { &config.server.source_hosts } else { own };
+        let hosts = config.source_hosts(vmta);
         hosts.is_empty() || hosts.iter().any(|h| h.way.is_some() || (self.is_usable)(h.address))
     }
 }

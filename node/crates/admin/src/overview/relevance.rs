@@ -14,7 +14,6 @@ use convoy_schema::backlog::Trouble;
 use convoy_schema::waves::{Wave, WaveState};
 
 use super::trouble;
-use crate::queues::backoff::source_hosts;
 
 /// Outcomes are counted by the minute, so they can stay this much longer than the window.
 const ROUNDING: Duration = Duration::from_secs(60);
@@ -39,7 +38,7 @@ impl<'a> Relevance<'a> {
     /// Whether the address is configured, or the system may choose it for the provider's queue.
     pub(super) fn is_in_use(&self, provider: &ProviderOverview, address: IpAddr) -> bool {
         let queue = queue_of(provider);
-        let hosts = source_hosts(self.config, &queue);
+        let hosts = self.config.source_hosts(&queue.vmta);
         let system_chooses = hosts.iter().all(|it| it.address.is_ipv4() != address.is_ipv4());
         self.addresses.contains(&address)
             || (system_chooses && self.config.vmtas.contains_key(&queue.vmta))

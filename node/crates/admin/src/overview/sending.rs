@@ -15,7 +15,6 @@ use convoy_schema::suggestion::mtactl;
 
 use crate::ports::listings::Listings;
 use crate::ports::{Ports, SourcePlace};
-use crate::queues::backoff::source_hosts;
 use crate::queues::pause;
 use crate::rpc::fan_out::Scope;
 
@@ -43,7 +42,7 @@ pub(super) fn listings(listings: &Listings) -> Vec<HealthFinding> {
 
 /// Whether the queue's virtual MTA is not configured, or no node has one of its source addresses.
 pub(super) fn is_stranded(ports: &Ports, config: &Config, queue: &QueueName) -> bool {
-    let hosts = source_hosts(config, queue);
+    let hosts = config.source_hosts(&queue.vmta);
     if hosts.is_empty() {
         return config.strands(queue);
     }

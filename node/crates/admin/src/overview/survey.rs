@@ -20,7 +20,7 @@ use convoy_state::meta::queue_pattern::PauseMatcher;
 use super::providers::{choose, shortlist};
 use super::trouble;
 use crate::ports::Ports;
-use crate::queues::backoff::{Modes, source_hosts};
+use crate::queues::backoff::Modes;
 use crate::queues::state::Circumstances;
 
 /// Maximum number of providers that a node reports. It is larger than the number in the overview,
@@ -222,7 +222,7 @@ impl<'a> Examiner<'a> {
     /// The disabled addresses that the queue would otherwise use. If its virtual MTA names none,
     /// these are among the addresses that the provider has `used`.
     fn disabled_for(&self, queue: &QueueName, used: &BTreeMap<IpAddr, Outcomes>) -> Vec<IpAddr> {
-        let hosts = source_hosts(&self.config, queue);
+        let hosts = self.config.source_hosts(&queue.vmta);
         let chosen_by_system = used.keys().copied().filter(|_| hosts.is_empty());
         let addresses = hosts.iter().map(|host| host.address).chain(chosen_by_system);
         let suspects = addresses.filter(|address| self.disabled.contains(address));

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_base::id::{DEFAULT_VMTA, QueueName};
+use convoy_base::id::QueueName;
 use convoy_config::Config;
-use convoy_config::settings::SourceHost;
 use convoy_schema::admin as proto;
 use convoy_schema::text_codec;
 use convoy_state::meta::model::{Change, ChangeOutcome, ThrottleProposal};
@@ -39,15 +38,6 @@ pub(crate) struct Backoff {
     pub(crate) since: Timestamp,
     pub(crate) until: Option<Timestamp>,
     pub(crate) reason: String,
-}
-
-/// The source addresses that the configuration gives a queue.
-pub(crate) fn source_hosts<'a>(config: &'a Config, queue: &QueueName) -> &'a [SourceHost] {
-    let of_vmta = config.vmtas.get(&queue.vmta).map(|vmta| &vmta.source_hosts[..]);
-    match of_vmta.unwrap_or_default() {
-        [] if queue.vmta == DEFAULT_VMTA => &config.server.source_hosts,
-        hosts => hosts,
-    }
 }
 
 impl Modes {
@@ -82,7 +72,7 @@ impl Modes {
 
     /// Whether the queue has source addresses, and all of them are disabled for it.
     pub(crate) fn lacks_sources(&self, queue: &QueueName) -> bool {
-        let hosts = source_hosts(&self.config, queue);
+        let hosts = self.config.source_hosts(&queue.vmta);
         !hosts.is_empty() && hosts.iter().all(|host| self.is_disabled(queue, host.address))
     }
 

@@ -22,7 +22,6 @@ use super::{BackoffState, ModeTrigger};
 use crate::outcome::classify;
 use crate::outcome::judge::{Pattern, Verdict};
 use crate::outcome::queue_failure::{FailureKind, QueueFailure};
-use crate::route::plan;
 use crate::shaping::meter::Meter;
 
 /// Maximum number of characters of a reply that are quoted in a reason, apart from its URLs.
@@ -124,7 +123,7 @@ impl ReplyMatcher {
     /// addresses disabled too.
     fn must_protect_sources(&self) -> bool {
         let config = self.config.load();
-        let sources = plan::sources(&config, &self.queue.vmta).unwrap_or_default();
+        let sources = config.source_hosts(&self.queue.vmta);
         let modes = &self.backoff;
         let lost = sources.iter().map(|one| modes.disabled_since(&self.queue, one.address));
         let lost: Vec<Option<Timestamp>> = lost.collect();

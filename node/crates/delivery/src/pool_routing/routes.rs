@@ -12,8 +12,6 @@ use convoy_state::meta::diversions::Diversions;
 use convoy_state::meta::model::Cluster;
 use convoy_state::meta::throttle::{ThrottleSetting, Throttles};
 
-use crate::route::plan;
-
 /// The state from which all nodes derive the same routes.
 #[derive(Clone, Copy)]
 pub(super) struct Routes<'a> {
@@ -37,7 +35,7 @@ impl<'a> Routes<'a> {
     }
 
     pub(super) fn addresses(&self, vmta: &str) -> impl Iterator<Item = IpAddr> + use<'a> {
-        plan::sources(self.config, vmta).unwrap_or_default().iter().map(|source| source.address)
+        self.config.source_hosts(vmta).iter().map(|source| source.address)
     }
 
     /// The block of a queue, if all its source addresses are disabled.

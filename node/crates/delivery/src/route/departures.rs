@@ -11,8 +11,6 @@ use convoy_config::settings::{DeliveryType, RouteHost, RouteTarget, SourceHost};
 use convoy_dns::mx_cache::MxCache;
 use convoy_state::api::{Departure, Departures};
 
-use super::plan;
-
 /// The routes of the current configuration.
 pub struct ConfiguredDepartures {
     /// The node's configuration.
@@ -55,7 +53,7 @@ impl Departures for ConfiguredDepartures {
         if !has_affinity {
             return Departure::Anywhere;
         }
-        let hosts = plan::sources(&config, &queue.vmta).unwrap_or_default();
+        let hosts = config.source_hosts(&queue.vmta);
         let sources = hosts.iter().flat_map(SourceHost::of_nodes).copied().collect();
         let host = match settings.smtp_hosts.first() {
             Some(preferred) => preferred.iter().map(name_of).min(),

@@ -3,7 +3,6 @@
 
 use std::net::IpAddr;
 
-use convoy_base::id::DEFAULT_VMTA;
 use convoy_config::settings::{BounceUponNoMx, RouteHost, RouteTarget, SourceHost};
 use convoy_config::{Config, DomainSettings};
 use convoy_dns::Resolve;
@@ -28,9 +27,7 @@ pub(crate) struct NoRoute {
 /// The source addresses of a virtual MTA, or `None` if it does not exist. An empty list lets the
 /// system choose.
 pub(crate) fn sources<'a>(config: &'a Config, vmta: &str) -> Option<&'a [SourceHost]> {
-    let found = config.vmtas.get(vmta)?;
-    let of_server = vmta == DEFAULT_VMTA && found.source_hosts.is_empty();
-    Some(if of_server { &config.server.source_hosts } else { &found.source_hosts })
+    config.vmtas.contains_key(vmta).then(|| config.source_hosts(vmta))
 }
 
 /// Whether a virtual MTA can send now, from this node or another. One without source addresses
@@ -173,6 +170,7 @@ fn sender(config: &Config, sources: &[SourceHost]) -> RouteOrigin {
 
 #[cfg(test)]
 mod tests {
+    use convoy_base::id::DEFAULT_VMTA;
     use convoy_dns::DnsError;
 
     use super::*;

@@ -26,7 +26,7 @@ impl OtherNodes<'_> {
     /// Those of a pool's `members` that can send from one of them.
     pub(crate) fn members<'m>(self, config: &Config, members: &'m [String]) -> Vec<&'m String> {
         let is_elsewhere = |vmta: &&String| {
-            plan::sources(config, vmta).unwrap_or_default().iter().any(|it| self.have(it))
+            config.source_hosts(vmta).iter().any(|it| self.have(it))
                 && plan::can_send(config, vmta, self.egress)
         };
         members.iter().filter(is_elsewhere).collect()

@@ -16,7 +16,7 @@ use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::meta::shaping::Controllers;
 
 use crate::ports::{DeliveryPort, Ports, SourcePlace};
-use crate::queues::backoff::{Modes, source_hosts};
+use crate::queues::backoff::Modes;
 use crate::queues::{shaping, waves};
 
 /// How many waves are reported for a queue. The protocol documents this number.
@@ -166,7 +166,7 @@ impl Circumstances {
     }
 
     fn absent(&self, queue: &QueueName) -> Option<IpAddr> {
-        let hosts = source_hosts(&self.config, queue);
+        let hosts = self.config.source_hosts(&queue.vmta);
         let is_nowhere = |address| self.delivery.locate(address) == SourcePlace::Nowhere;
         let are_absent = hosts.iter().all(|host| host.way.is_none() && is_nowhere(host.address));
         hosts.first().filter(|_| are_absent).map(|host| host.address)
@@ -174,7 +174,7 @@ impl Circumstances {
 
     /// The first of the disabled addresses without which the queue may be unable to send.
     fn disabled(&self, queue: &QueueName) -> Vec<IpAddr> {
-        let hosts = source_hosts(&self.config, queue);
+        let hosts = self.config.source_hosts(&queue.vmta);
         if self.modes.lacks_sources(queue) {
             return hosts.iter().map(|host| host.address).take(MAX_DISABLED).collect();
         }
@@ -186,7 +186,7 @@ impl Circumstances {
     /// these are the addresses that have a controller.
     fn sources(&self, queue: &QueueName) -> Vec<(IpAddr, Option<&Controller>)> {
         let (hosts, is_shaped) =
-            (source_hosts(&self.config, queue), shaping::is_shaped(&self.config, queue));
+            (self.config.source_hosts(&queue.vmta), shaping::is_shaped(&self.config, queue));
         let learned = self.controllers.of(&queue.domain).filter(|_| is_shaped && hosts.is_empty());
         let all = hosts.iter().map(|host| host.address).chain(learned.map(|(address, _)| address));
         let controller =

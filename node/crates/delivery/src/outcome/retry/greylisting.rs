@@ -16,7 +16,6 @@ use convoy_state::model::{Excerpt, OpenRecipient};
 
 use crate::outcome::attempt::{Attempt, echoes};
 use crate::outcome::judge::{Greylisting, Verdict};
-use crate::route::plan;
 
 /// How many consecutive attempts use one address if the reply does not mention greylisting. The
 /// server may be throttling that address, so the next one is then tried.
@@ -46,7 +45,7 @@ pub(crate) fn retry_time(
     at: Timestamp,
 ) -> Timestamp {
     let queue = &attempt.stored.recipient(waiting.recipient).queue;
-    let sources = plan::sources(attempt.config, &queue.vmta).unwrap_or_default();
+    let sources = attempt.config.source_hosts(&queue.vmta);
     let used = attempt.path.source_ip.parse().ok();
     let Some(used) = used.filter(|_| sources.len() > 1) else { return at };
     encode(sources, used, verdict, waiting.attempts.saturating_add(1), at).unwrap_or(at)

@@ -49,7 +49,7 @@ pub(crate) async fn preview(
     };
     loaded.adapted = adapted;
     let (section, rest) = loaded.pieces();
-    let sources = plan::sources(&config, vmta).unwrap_or_default().iter();
+    let sources = config.source_hosts(vmta).iter();
     Some(Preview {
         sender: loaded.stored.envelope.sender,
         sources: sources.map(|one| (one.address, plan::helo(&config, vmta, Some(one)))).collect(),
