@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+pub(crate) use convoy_presentation::moment::parse_duration;
 pub(crate) use convoy_schema::format::{age, kbytes, plain, time, time_zoned};
-pub(crate) use convoy_schema::moment::parse_duration;
 
 /// The text, or a dash in place of an empty one.
 pub(crate) fn or_dash(text: &str) -> String {

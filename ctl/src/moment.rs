@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-pub(crate) use convoy_schema::moment::{Moment, second};
-use convoy_schema::moment::{SYNTAX_HINT, first_second, moment_at, parse_duration};
+pub(crate) use convoy_presentation::moment::{Moment, second};
+use convoy_presentation::moment::{SYNTAX_HINT, first_second, moment_at, parse_duration};
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};

@@ -4,6 +4,8 @@ use std::fmt::Write as _;
 
 use clap::builder::NonEmptyStringValueParser as NonEmpty;
 use clap::{ArgGroup, Args};
+use convoy_presentation::readings::{Readings, replies_in};
+use convoy_presentation::timeline_delays::{Delays, Step};
 use convoy_schema::admin::{
     HistoryEvent, HistoryEventKind as Kind, HistoryReply, HistoryRequest, Timeline,
 };
@@ -13,8 +15,6 @@ use convoy_schema::delays::{Delay, DelaysRequest};
 use convoy_schema::format::{history_event, plain};
 use convoy_schema::lookups::lookups_client::LookupsClient;
 use convoy_schema::lookups::{EventFilter, SearchRequest};
-use convoy_schema::readings::{Readings, replies_in};
-use convoy_schema::timeline_delays::{Delays, Step};
 use serde_json::{Value, json};
 
 use crate::client::{Connection, admin_client};

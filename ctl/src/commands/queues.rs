@@ -18,11 +18,11 @@ pub(crate) mod totals;
 pub(crate) mod warm_up;
 pub(crate) mod why;
 
+use convoy_presentation::powermta::tables::{self, state};
+use convoy_presentation::tree;
 use convoy_schema::admin::queue_item::Item;
 use convoy_schema::admin::{EventKind, ListEnd, QueueEvent, QueueMode, QueueRow, QueuesRequest};
-use convoy_schema::powermta::tables::{self, state};
 use convoy_schema::text_codec::FailureEvent;
-use convoy_schema::tree;
 
 use self::options::{Mode, Queues, Sort, sort};
 use super::{CommandStatus, truncated_reply};

@@ -6,10 +6,10 @@ mod simple;
 
 use std::time::Duration;
 
+use convoy_presentation::outcome_report::Plan;
+use convoy_presentation::report::{Question, all_outcomes_note};
 use convoy_schema::lookups::Dimension;
 use convoy_schema::lookups::lookups_client::LookupsClient;
-use convoy_schema::outcome_report::Plan;
-use convoy_schema::report::{Question, all_outcomes_note};
 use serde_json::Value;
 
 pub(crate) use self::options::{EXAMPLES, Report};

@@ -1,13 +1,13 @@
 //! The `status` and `show version` commands.
 
+use convoy_presentation::powermta;
+use convoy_presentation::status_text::{self, directions};
+use convoy_presentation::tree::{self, run_state};
 use convoy_schema::admin::{
     AcctReplica, AcctStatusRequest, Connections, DamagedFile, Missing, StatusReply, StatusRequest,
     TrafficWindows, VersionReply, VersionRequest,
 };
 use convoy_schema::format::damaged_file;
-use convoy_schema::powermta;
-use convoy_schema::status_text::{self, directions};
-use convoy_schema::tree::{self, run_state};
 use serde_json::json;
 
 use super::CommandStatus;

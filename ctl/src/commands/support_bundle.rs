@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use convoy_presentation::redact;
 use convoy_schema::admin::{
     Missing, StatusReply, StatusRequest, SupportBundleReply, SupportBundleRequest,
 };
-use convoy_schema::redact;
 use serde_json::json;
 
 use super::cluster::members;

@@ -24,7 +24,7 @@ const EXEMPT: &[(&str, &str)] = &[
     ("node/crates/state/src/codec/", "decodes the rows of formats 1 to 5"),
     ("proto/src/advice.rs", "is released, and has only the released messages"),
     ("node/crates/admin/src/rpc/redaction.rs", "masks any text, and keeps commands whole"),
-    ("node/crates/schema/src/redact.rs", "masks the lines of log files"),
+    ("node/crates/presentation/src/redact.rs", "masks the lines of log files"),
     ("ctl/src/commands/top/view.rs", "wraps any text, and keeps commands whole"),
     ("ctl/src/cli/suggest.rs", "fills in its own templates"),
     ("node/crates/message/src/report/", "reads the bounces that other servers write"),

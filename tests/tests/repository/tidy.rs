@@ -16,10 +16,10 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
     ("interfaces", &["convoy-config", "convoy-schema"]),
     ("dns", &["rustls"]),
     ("tls", &["hyper"]),
-    ("state", &["convoy-config"]),
-    ("store", &["convoy-config"]),
-    ("ingress", &["convoy-delivery"]),
-    ("delivery", &["convoy-ingress"]),
+    ("state", &["convoy-config", "convoy-presentation"]),
+    ("store", &["convoy-config", "convoy-presentation"]),
+    ("ingress", &["convoy-delivery", "convoy-presentation"]),
+    ("delivery", &["convoy-ingress", "convoy-presentation"]),
     ("admin", &["convoy-ingress", "convoy-delivery"]),
 ];
 

@@ -9,7 +9,7 @@ use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 use clap::Subcommand;
-use convoy_schema::absence::Absence;
+use convoy_presentation::absence::Absence;
 use convoy_schema::addresses::AddressRange;
 use convoy_schema::admin as proto;
 use convoy_schema::admin::{ClusterGroup, ClusterMember, ClusterStatusReply, MemberStanding};

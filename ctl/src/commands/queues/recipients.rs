@@ -6,6 +6,8 @@ pub(crate) mod options;
 use std::collections::HashMap;
 use std::io::{self, IsTerminal, Write};
 
+use convoy_presentation::powermta::tables;
+use convoy_presentation::tree;
 use convoy_schema::admin::list_item::Item;
 use convoy_schema::admin::{
     DeleteProgress, DeleteRequest, Filter as Conditions, ListAction, ListDone, ListRequest, ListRow,
@@ -13,8 +15,6 @@ use convoy_schema::admin::{
 use convoy_schema::backlog::Cause;
 use convoy_schema::feature::Feature;
 use convoy_schema::format::{deletion, is_of_other_domain, other_domains};
-use convoy_schema::powermta::tables;
-use convoy_schema::tree;
 use serde_json::json;
 
 use self::options::{Delete, Filter, List, Reroute};

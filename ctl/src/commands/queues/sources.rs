@@ -5,12 +5,12 @@ pub(crate) mod options;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use convoy_presentation::powermta::tables;
+use convoy_presentation::tree;
 use convoy_schema::admin::{
     DisableSourceRequest, DisabledSource, DisabledSourcesRequest, EnableSourceRequest,
     QueuesRequest,
 };
-use convoy_schema::powermta::tables;
-use convoy_schema::tree;
 
 use self::options::{Disable, Enable};
 use super::diversions;

@@ -1,13 +1,13 @@
 //! The `show domains`, `show topdomains`, `show vmtas` and `show jobs` commands, which show totals
 //! over queues.
 
+use convoy_presentation::powermta::tables;
+use convoy_presentation::tree;
 use convoy_schema::admin::{
     DomainRow, DomainsRequest, JobRow, JobsRequest, ListEnd, VmtaRow, VmtasRequest, domain_item,
     job_item, vmta_item,
 };
 use convoy_schema::format::percent;
-use convoy_schema::powermta::tables;
-use convoy_schema::tree;
 
 use super::DEFAULT_MAX_ROWS;
 use super::options::{Domains, Sort, Sorted, sort};

@@ -11,6 +11,7 @@ use std::collections::HashMap;
 
 use clap::builder::NonEmptyStringValueParser as NonEmpty;
 use clap::{ArgGroup, Args};
+use convoy_presentation::tree;
 use convoy_schema::admin::{
     Advice, DisabledSource, DisabledSourcesReply, DisabledSourcesRequest, LimitsReply,
     LimitsRequest, ListEnd, QueueMode, QueueRow, QueuesRequest, Sort,
@@ -22,7 +23,6 @@ use convoy_schema::objects::{Diversion, Pause};
 use convoy_schema::obstacles::{disabled_sources, exhausted_limits};
 use convoy_schema::suggestion::mtactl;
 use convoy_schema::text_codec::{FailureEvent, is_unsigned};
-use convoy_schema::tree;
 use serde_json::{Value, json};
 use tonic::Code;
 

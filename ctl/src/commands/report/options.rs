@@ -2,9 +2,9 @@
 
 use clap::Args;
 use clap::builder::{NonEmptyStringValueParser as NonEmpty, PossibleValuesParser as OneOf};
+use convoy_presentation::outcome_report::{Question, check_time, groupings};
 use convoy_schema::labels::{NO, OUTCOMES, YES};
 use convoy_schema::lookups::LabelFilter;
-use convoy_schema::outcome_report::{Question, check_time, groupings};
 use convoy_schema::outcomes::Label;
 
 pub(crate) const EXAMPLES: &str = "Examples:

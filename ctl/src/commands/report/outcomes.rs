@@ -1,8 +1,8 @@
 //! The output of a report from the table of outcomes.
 
+use convoy_presentation::outcome_report::{Answer, Line, Plan};
 use convoy_schema::labels::{self, OUTCOMES, numbers};
 use convoy_schema::lookups::Counts;
-use convoy_schema::outcome_report::{Answer, Line, Plan};
 use convoy_schema::outcomes::Label;
 use serde_json::{Map, Value, json};
 
@@ -109,8 +109,8 @@ fn line_data(plan: &Plan, answer: &Answer, line: &Line) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use convoy_presentation::outcome_report::Question;
     use convoy_schema::lookups::{LabelValue, OutcomeGroup, OutcomesReply, PeriodSum};
-    use convoy_schema::outcome_report::Question;
 
     use super::*;
 

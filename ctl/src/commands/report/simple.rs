@@ -1,8 +1,8 @@
 //! The output of a simple report, which `Lookups.Report` answers.
 
+use convoy_presentation::report::{Answer, Line, OTHERS, utc};
 use convoy_schema::format::percent;
 use convoy_schema::lookups::{CauseCount, Outcome, ReportReply};
-use convoy_schema::report::{Answer, Line, OTHERS, utc};
 use serde_json::{Value, json};
 
 use crate::format::or_dash;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::serial::Mutex;
-use convoy_schema::redact::is_transcript;
+use convoy_presentation::redact::is_transcript;
 use tracing::Level;
 
 /// How many lines are kept. A line has about 8 KiB at most.

@@ -5,12 +5,13 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+use convoy_presentation::tree;
 use convoy_schema::admin::{Filter, HistoryEvent, HistoryEventKind as Kind, ListRow, Timeline};
 use convoy_schema::backlog::QueueState;
 use convoy_schema::format::{history_event, pause, shell_word};
+use convoy_schema::idn;
 use convoy_schema::suggestion::mtactl;
 use convoy_schema::waves::Wave;
-use convoy_schema::{idn, tree};
 use serde_json::{Value, json};
 
 use super::mail::Mail;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
+use convoy_presentation::timeline_delays::TIMELINES_MAX;
 use convoy_schema::delays::{DelaysReply, DelaysRequest};
 use convoy_schema::lookups::lookups_client::LookupsClient;
 use convoy_schema::lookups::{
@@ -14,7 +15,6 @@ use convoy_schema::lookups::{
 };
 use convoy_schema::senders::senders_client::SendersClient;
 use convoy_schema::senders::{ListSendersReply, ListSendersRequest};
-use convoy_schema::timeline_delays::TIMELINES_MAX;
 use convoy_schema::{admin as proto, format};
 use convoy_state::api::History;
 use convoy_state::format::Feature;

@@ -119,7 +119,7 @@ mod tests {
     use convoy_config::model::reply_table::{Cause, Echoes, is_negative};
     use convoy_message::outcome::Stage;
     use convoy_message::signal::Harm;
-    use convoy_schema::event_formats::{EventFormat, render};
+    use convoy_presentation::event_formats::{EventFormat, render};
     use convoy_schema::events::{EventType, MessageEvent};
     use serde_json::{Value, json};
 

@@ -6,8 +6,8 @@ mod config_text;
 use std::sync::Arc;
 use std::time::Duration;
 
+use convoy_presentation::redact;
 use convoy_schema::admin::{SupportBundleReply, SupportBundleRequest, SupportSection};
-use convoy_schema::redact;
 use tokio::time::timeout;
 
 use super::probes;

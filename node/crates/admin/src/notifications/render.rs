@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
+use convoy_presentation::event_formats::time;
 use convoy_schema::admin::HealthFinding;
-use convoy_schema::event_formats::time;
 use convoy_schema::finding::Kind;
 use convoy_schema::format::{plain, time_zoned};
 use serde_json::{Value, json};

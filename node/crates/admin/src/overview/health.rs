@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::absence::Absence;
+use convoy_presentation::absence::Absence;
 use convoy_schema::admin::{
     ClusterGroup, ClusterMember, ClusterStatusReply, HealthFinding, HealthLevel, MemberStanding,
     NodeOverview, OverviewReply,

@@ -13,12 +13,12 @@ use std::time::Duration;
 use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_config::model::reply_table::{self, Echoes};
+use convoy_presentation::readings::{REPLIES_MAX, smtp_reply};
 use convoy_schema::deferrals::deferrals_client::DeferralsClient;
 use convoy_schema::deferrals::{
     CauseCount, CountRequest, Dimension, ReadRepliesReply, ReadRepliesRequest, Reading, Row,
     ShowDeferralsReply, ShowDeferralsRequest, SmtpReply, Table,
 };
-use convoy_schema::readings::{REPLIES_MAX, smtp_reply};
 use convoy_state::meta::queue_pattern::QueuePattern;
 use tonic::{Request, Response, Status};
 

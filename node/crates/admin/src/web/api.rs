@@ -4,8 +4,9 @@
 //! In JSON, a list has a plural name and is accompanied by totals over all rows. In XML, the parent
 //! element contains only the rows, because clients treat each of its children as a row.
 
+use convoy_presentation::{powermta, tree};
 use convoy_schema::admin::{ListDone, ListEnd, ListRow};
-use convoy_schema::{powermta, tree, xml};
+use convoy_schema::xml;
 use serde_json::{Value, json};
 
 use super::data::PageData;

@@ -3,10 +3,10 @@
 
 mod parse;
 
-use convoy_schema::admin as proto;
+use convoy_presentation::powermta::{self, tables};
+use convoy_presentation::{status_text, tree};
 use convoy_schema::format::plain;
-use convoy_schema::powermta::{self, tables};
-use convoy_schema::{status_text, tree, xml};
+use convoy_schema::{admin as proto, xml};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 use tonic::Status;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use convoy_schema::event_formats::EventFormat;
+use convoy_presentation::event_formats::EventFormat;
 use convoy_schema::events::EventType;
 use convoy_schema::objects::DeleteReply;
 use convoy_schema::webhooks::webhook_change::Edit;

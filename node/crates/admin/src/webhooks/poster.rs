@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::serial::Mutex;
-use convoy_schema::event_formats::EventFormat;
+use convoy_presentation::event_formats::EventFormat;
 use convoy_schema::events::{MessageEvent, MessageEventPage};
 use convoy_schema::webhooks::{StoredWebhook, WebhookAttempt};
 use convoy_state::format::Feature;

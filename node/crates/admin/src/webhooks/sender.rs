@@ -9,7 +9,7 @@ use convoy_base::descriptors;
 use convoy_base::fair_share::{Party, Permit, Policy, Pool};
 use convoy_config::settings::WebhookSecret;
 use convoy_config::syntax::url::WebUrl;
-use convoy_schema::event_formats::{EventFormat, render};
+use convoy_presentation::event_formats::{EventFormat, render};
 use convoy_schema::events::MessageEvent;
 use convoy_schema::format::plain;
 use convoy_schema::webhooks::{StoredWebhook, Webhook};

@@ -1,6 +1,6 @@
 //! Validates the settings of a webhook, and converts them from their stored form. Performs no I/O.
 
-use convoy_schema::event_formats::EventFormat;
+use convoy_presentation::event_formats::EventFormat;
 use convoy_schema::events::EventType;
 use convoy_schema::webhooks::{BasicAuth, Webhook};
 use tonic::Status;

@@ -2,7 +2,7 @@
 
 use askama::Template;
 use convoy_admin::calls::{Admin, Machines};
-use convoy_schema::absence::Absence;
+use convoy_presentation::absence::Absence;
 use convoy_schema::admin::{ClusterMember, ClusterStatusRequest, NodeOverview, OverviewRequest};
 use convoy_schema::format::age;
 use convoy_schema::machine::{Disk, ListMachinesRequest, Machine};

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use askama::Template;
 use convoy_admin::calls::{Admin, Lookups};
 use convoy_base::clock::Timestamp;
+use convoy_presentation::outcome_report::{Answer, Line, Question};
 use convoy_schema::admin::{
     CheckSourcesRequest, CheckedSource, DisabledSource, DisabledSourcesReply,
     DisabledSourcesRequest, SourceListing, WarmUpRow, WarmUpsRequest,
@@ -14,7 +15,6 @@ use convoy_schema::admin::{
 use convoy_schema::labels;
 use convoy_schema::lookups::Counts;
 use convoy_schema::objects::Diversion;
-use convoy_schema::outcome_report::{Answer, Line, Question};
 use convoy_schema::outcomes::Label;
 use tonic::Status;
 

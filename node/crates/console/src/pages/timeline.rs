@@ -2,10 +2,10 @@
 //! delays.
 
 use convoy_admin::calls::{Deferrals, Lookups};
+use convoy_presentation::readings::{Readings, replies_in};
+use convoy_presentation::timeline_delays::{Delays, Step};
 use convoy_schema::admin::{HistoryEvent, HistoryEventKind, HistoryReply, Timeline};
 use convoy_schema::delays::{Delay, DelayCause};
-use convoy_schema::readings::{Readings, replies_in};
-use convoy_schema::timeline_delays::{Delays, Step};
 
 use super::replies;
 use crate::context::Context;

@@ -1,9 +1,9 @@
 //! The delays in the timelines of `/history` and `/messages/ID`.
 
 use convoy_admin::calls::Lookups;
+use convoy_presentation::timeline_delays::Delays;
 use convoy_schema::admin::Timeline;
 use convoy_schema::delays as proto;
-use convoy_schema::timeline_delays::Delays;
 use serde::Serialize;
 use utoipa::ToSchema;
 

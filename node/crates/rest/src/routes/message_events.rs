@@ -4,8 +4,8 @@ use std::num::NonZeroU32;
 
 use axum::Json;
 use convoy_admin::calls::MessageEvents;
+use convoy_presentation::event_formats::EventFormat;
 use convoy_schema::admin::AccountingLag;
-use convoy_schema::event_formats::EventFormat;
 use convoy_schema::events::{EventType, ReadEventsRequest};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};

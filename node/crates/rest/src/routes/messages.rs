@@ -2,10 +2,10 @@
 
 use axum::Json;
 use convoy_admin::calls::{Deferrals, Lookups};
+use convoy_presentation::readings::{Readings, smtp_reply};
 use convoy_schema::admin as proto;
 use convoy_schema::deferrals::SmtpReply;
 use convoy_schema::lookups::MessageLookup;
-use convoy_schema::readings::{Readings, smtp_reply};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;

@@ -5,7 +5,7 @@ use std::num::NonZeroU64;
 use axum::Json;
 use axum::http::StatusCode;
 use convoy_admin::calls::Webhooks;
-use convoy_schema::event_formats::EventFormat;
+use convoy_presentation::event_formats::EventFormat;
 use convoy_schema::webhooks as proto;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};

@@ -9,11 +9,11 @@ use std::hash::Hasher as _;
 
 use bytes::Bytes;
 use convoy_schema::accounting::{HistoryBounds, RecipientEvent};
-use convoy_schema::event_formats::merge_metadata;
 use convoy_schema::events::{EventType, MessageEvent, MessageEventPage, ReadEventsRequest};
 use convoy_schema::text_codec;
 use prost::Message as _;
 use rayon::prelude::*;
+use serde_json::{Map, Value};
 use siphasher::sip::SipHasher13;
 
 use super::chunk;
@@ -399,4 +399,13 @@ fn annotate(event: &mut MessageEvent, acceptance: &RecipientEvent) {
         event.metadata = merge_metadata(&given.metadata, &given.recipient_metadata);
         event.tags.clone_from(&given.tags);
     }
+}
+
+/// Merges two JSON objects, of which `own` takes precedence. An empty text is an absent object.
+fn merge_metadata(common: &str, own: &str) -> String {
+    if common.is_empty() || own.is_empty() {
+        return [common, own].concat();
+    }
+    let object = |json: &str| serde_json::from_str::<Map<String, Value>>(json).unwrap_or_default();
+    Value::Object(object(common).into_iter().chain(object(own)).collect()).to_string()
 }

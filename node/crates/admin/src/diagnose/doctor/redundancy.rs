@@ -1,6 +1,6 @@
 //! Judges from `cluster status` which failures the cluster survives. Performs no I/O.
 
-use convoy_schema::absence::Absence;
+use convoy_presentation::absence::Absence;
 use convoy_schema::admin::{ClusterStatusReply, DoctorFinding, HealthLevel};
 use convoy_schema::machine::Silence;
 

@@ -9,7 +9,7 @@ use convoy_config::schema::directive::{Directive, Kind};
 use convoy_config::schema::directives::{SECTIONS, TABLES};
 use convoy_config::source::MAX_FILE_BYTES;
 use convoy_config::{Files, SystemFiles, without_secrets};
-use convoy_schema::redact::{self, CUT};
+use convoy_presentation::redact::{self, CUT};
 
 /// Parts of the names of directives whose text is never shown.
 const PRIVATE: [&str; 8] =

@@ -2,10 +2,10 @@
 
 use convoy_admin::calls::Lookups;
 use convoy_base::clock::Timestamp;
+use convoy_presentation::report;
 use convoy_schema::labels::{self, OUTCOMES};
 use convoy_schema::lookups::{Counts, Dimension, Figures, ReportRequest, ReportRow, Subject};
 use convoy_schema::outcomes::Label;
-use convoy_schema::report;
 use tonic::Status;
 
 use super::selection::Selection;

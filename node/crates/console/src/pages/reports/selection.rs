@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use convoy_presentation::outcome_report::Question;
 use convoy_schema::labels::{self, DEFERRED, DELIVERED, LABELS, OUTCOMES};
-use convoy_schema::outcome_report::Question;
 use convoy_schema::outcomes::Label;
 
 use crate::links;

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 
 use convoy_admin::calls::Lookups;
 use convoy_base::clock::Timestamp;
+use convoy_presentation::outcome_report::{Answer, Line, Plan, Question};
+use convoy_presentation::report;
 use convoy_schema::labels::{self, BOUNCED, DEFERRED, OUTCOMES, REMOTE_BOUNCE};
 use convoy_schema::lookups::{
     Dimension, OutcomeGroup, OutcomesReply, OutcomesRequest, ReportRequest,
 };
-use convoy_schema::outcome_report::{Answer, Line, Plan, Question};
 use convoy_schema::outcomes::Label;
-use convoy_schema::report;
 use tonic::Status;
 
 use super::selection::Selection;

@@ -2,9 +2,8 @@
 
 use std::collections::HashMap;
 
-use crate::admin::{HistoryEvent, Timeline};
-use crate::delays::{Delay, DelayCause, DelaysReply, DelaysRequest};
-use crate::format::{age, time};
+use convoy_schema::admin::{HistoryEvent, Timeline};
+use convoy_schema::delays::{Delay, DelaysReply, DelaysRequest};
 
 /// The most timelines in one request.
 pub const TIMELINES_MAX: usize = 100;
@@ -69,34 +68,6 @@ fn without_replies(timeline: &Timeline) -> Timeline {
     let mut timeline = timeline.clone();
     timeline.events.iter_mut().for_each(|event| event.reply.clear());
     timeline
-}
-
-impl Delay {
-    /// The name of the cause, for programs and for people.
-    #[must_use]
-    pub fn name(&self) -> &'static str {
-        match self.cause() {
-            DelayCause::Unspecified => "delayed",
-            DelayCause::QueueFailure => "queue-failure",
-            DelayCause::Hold => "held",
-            DelayCause::Pause => "paused",
-            DelayCause::Suspension => "suspended",
-            DelayCause::Backoff => "back-off",
-            DelayCause::Limit => "limited",
-            DelayCause::Schedule => "scheduled",
-        }
-    }
-
-    /// How long the delay has lasted, such as `for 5m, until 2026-01-30 09:19:02`.
-    #[must_use]
-    pub fn extent(&self) -> String {
-        if self.until_ms == 0 {
-            return "continues".to_owned();
-        }
-        let lasted = age(self.until_ms.saturating_sub(self.since_ms).div_ceil(1000));
-
-        format!("for {lasted}, until {}", time(self.until_ms))
-    }
 }
 
 #[cfg(test)]

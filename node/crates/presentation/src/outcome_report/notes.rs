@@ -1,9 +1,10 @@
 //! Sentences that state the range of a report, and how it differs from what was asked for.
 
+use convoy_schema::labels;
+use convoy_schema::lookups::{OutcomesReply, OutcomesRequest};
+
 use super::calendar::{MINUTE_MS, Unit};
 use super::question::Plan;
-use crate::labels;
-use crate::lookups::{OutcomesReply, OutcomesRequest};
 use crate::report::{OTHERS, former_note, name_advice, uncounted_note};
 
 const MINUTE: &str = "%Y-%m-%d %H:%M";

@@ -1,62 +1,17 @@
-//! The names of the types of message events, and the JSON forms in which webhooks and the REST API
-//! give out the events.
+//! The JSON forms in which webhooks and the REST API give out message events.
 
 mod failure;
 mod listmonk;
 mod sparkpost;
 
+use convoy_schema::events::{EventType, MessageEvent};
 use rayon::prelude::*;
 use serde_json::{Map, Value, json};
 
 use self::failure::Failure;
-use crate::events::{EventType, MessageEvent};
 
 /// The fewest events that a thread renders at a time. One task posts all events of a webhook.
 const MIN_PARALLEL_EVENTS: usize = 32;
-
-impl EventType {
-    /// The types that an event can have: those of messages, and then `Pause`.
-    pub const ALL: [Self; 9] = [
-        Self::Injection,
-        Self::Delivery,
-        Self::Delay,
-        Self::Bounce,
-        Self::OutOfBand,
-        Self::SpamComplaint,
-        Self::ListUnsubscribe,
-        Self::PolicyRejection,
-        Self::Pause,
-    ];
-
-    /// The types that the history has.
-    pub const OF_MESSAGES: [Self; 8] = {
-        let [of_messages @ .., _] = Self::ALL;
-        of_messages
-    };
-
-    /// The name by which a user chooses the type.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Unspecified => "unknown",
-            Self::Injection => "injection",
-            Self::Delivery => "delivery",
-            Self::Delay => "delay",
-            Self::Bounce => "bounce",
-            Self::OutOfBand => "out_of_band",
-            Self::SpamComplaint => "spam_complaint",
-            Self::ListUnsubscribe => "list_unsubscribe",
-            Self::PolicyRejection => "policy_rejection",
-            Self::Pause => "pause",
-        }
-    }
-
-    /// The type with this name.
-    #[must_use]
-    pub fn parse(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|it| it.name() == name)
-    }
-}
 
 /// A JSON form of message events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -137,17 +92,6 @@ pub fn render(format: EventFormat, events: &[MessageEvent]) -> Vec<u8> {
     let events = events.par_iter().with_min_len(MIN_PARALLEL_EVENTS);
     let items: Vec<String> = events.map(|it| format.value(it).to_string()).collect();
     format!("[{}]", items.join(",")).into_bytes()
-}
-
-/// Merges two JSON objects, of which `own` takes precedence. An empty text is an absent object.
-#[must_use]
-pub fn merge_metadata(common: &str, own: &str) -> String {
-    if common.is_empty() || own.is_empty() {
-        return [common, own].concat();
-    }
-    let mut merged = object(common);
-    merged.extend(object(own));
-    Value::Object(merged).to_string()
 }
 
 fn object(json: &str) -> Map<String, Value> {

@@ -1,13 +1,12 @@
 //! The report as `mtactl`, the REST API and the console present it: the request for a question, the
 //! rows of the answer, and the notes on what it covers.
 
-use jiff::Timestamp;
-use jiff::tz::TimeZone;
-
-use crate::csv_cell;
-use crate::lookups::{
+use convoy_schema::csv_cell;
+use convoy_schema::lookups::{
     Dimension, Figures, ReportReply, ReportRequest, ReportRow, ReportSpan, ReportStep, Subject,
 };
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 
 const DAY_MS: u64 = 86_400_000;
 pub(crate) const IN_FUTURE: &str = "the range begins in the future";

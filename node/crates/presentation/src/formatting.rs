@@ -8,13 +8,13 @@ macro_rules! wrappers {
         $(
             #[doc = concat!("`convoy_proto::", stringify!($module), "` for the current messages.")]
             pub mod $module {
-                pub use convoy_proto::$module::*;
+                pub use convoy_schema::$module::*;
 
                 $(
                     /// Calls the released function of this name.
                     #[must_use]
-                    pub fn $name(message: &crate::admin::$message) -> $result {
-                        convoy_proto::$module::$name(&crate::released::convert(message))
+                    pub fn $name(message: &convoy_schema::admin::$message) -> $result {
+                        convoy_schema::$module::$name(&convoy_schema::released::convert(message))
                     }
                 )*
             }

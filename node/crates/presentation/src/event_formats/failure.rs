@@ -1,7 +1,7 @@
 //! What a failure says about the recipient's address. Applications bar a contact on a hard bounce,
 //! so every format takes that judgement from here.
 
-use crate::events::{EventType, MessageEvent, OwnFailure};
+use convoy_schema::events::{EventType, MessageEvent, OwnFailure};
 
 /// How the diagnostic in one of Convoy's own DSNs begins, if no server has replied.
 const OWN_DSN: &str = "x-convoy;";

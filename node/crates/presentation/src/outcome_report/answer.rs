@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use convoy_schema::labels::{self, numbers};
+use convoy_schema::lookups::{Counts, OutcomeGroup, OutcomesReply, PeriodSum};
+use convoy_schema::outcomes::Label;
+
 use super::calendar::Unit;
 use super::question::Plan;
-use crate::labels::{self, numbers};
-use crate::lookups::{Counts, OutcomeGroup, OutcomesReply, PeriodSum};
-use crate::outcomes::Label;
 use crate::report::{OTHERS, cell};
 
 /// The names of the fields of [`Counts`], in order, without `postponed`.

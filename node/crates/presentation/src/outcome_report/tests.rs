@@ -1,9 +1,10 @@
 //! Tests of the ranges of questions, and of the tables of their answers.
 
+use convoy_schema::labels;
+use convoy_schema::lookups::{Counts, LabelValue, OutcomeGroup, OutcomesReply, PeriodSum};
+use convoy_schema::outcomes::Label;
+
 use super::*;
-use crate::labels;
-use crate::lookups::{Counts, LabelValue, OutcomeGroup, OutcomesReply, PeriodSum};
-use crate::outcomes::Label;
 
 /// Tuesday, 2026-03-31 12:00:00.5 UTC. Europe's clocks went forward two days before.
 const NOW_MS: u64 = 1_774_958_400_500;
@@ -187,7 +188,8 @@ fn only_a_range_that_has_moved_is_called_rounded() {
 #[test]
 fn a_former_tenant_is_not_said_to_have_no_mail() {
     let (label, value) = (Label::Tenant.into(), "old (former)".to_owned());
-    let unmatched = vec![crate::lookups::UnmatchedValue { label, value, candidates: Vec::new() }];
+    let unmatched =
+        vec![convoy_schema::lookups::UnmatchedValue { label, value, candidates: Vec::new() }];
     let notes = plan("").answer(&OutcomesReply { unmatched, ..reply(Vec::new()) }, None).notes;
     assert!(notes.last().unwrap().starts_with("A filter cannot select old (former)"), "{notes:?}");
 }

@@ -1,10 +1,10 @@
 //! A message event in the form of listmonk's bounce API, which takes one object per request.
 
+use convoy_schema::events::{EventType, MessageEvent};
 use serde_json::{Value, json};
 
 use super::failure::Failure;
 use super::{convoy, time};
-use crate::events::{EventType, MessageEvent};
 
 pub(super) const TYPES: [EventType; 4] =
     [EventType::Bounce, EventType::OutOfBand, EventType::SpamComplaint, EventType::PolicyRejection];

@@ -3,8 +3,8 @@
 
 use std::collections::HashMap;
 
-use crate::admin::{HistoryEvent, HistoryEventKind, Timeline};
-use crate::deferrals::{ReadRepliesReply, ReadRepliesRequest, Reading, SmtpReply};
+use convoy_schema::admin::{HistoryEvent, HistoryEventKind, Timeline};
+use convoy_schema::deferrals::{ReadRepliesReply, ReadRepliesRequest, Reading, SmtpReply};
 
 /// The most replies in one request.
 pub const REPLIES_MAX: usize = 500;

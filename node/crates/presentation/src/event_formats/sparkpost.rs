@@ -1,11 +1,11 @@
 //! A message event in the form of SparkPost's event webhooks, where numbers are strings and a field
 //! without a value is left out.
 
+use convoy_schema::events::{EventType, MessageEvent};
 use serde_json::{Map, Value, json};
 
 use super::failure::{Failure, is_too_large, reply_code};
 use super::{object, time};
-use crate::events::{EventType, MessageEvent};
 
 pub(super) fn value(event: &MessageEvent) -> Value {
     let (failure, rcpt_to) = (Failure::of(event), event.recipient.to_lowercase());

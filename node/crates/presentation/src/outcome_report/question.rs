@@ -2,10 +2,11 @@
 
 use std::iter::successors;
 
+use convoy_schema::labels::{self, INCONCLUSIVE, LABELS, NO, OUTCOMES, YES};
+use convoy_schema::lookups::{Dimension, LabelFilter, OutcomesRequest, ReportStep};
+use convoy_schema::outcomes::Label;
+
 use super::calendar::{Calendar, MINUTE_MS, Period, Unit};
-use crate::labels::{self, INCONCLUSIVE, LABELS, NO, OUTCOMES, YES};
-use crate::lookups::{Dimension, LabelFilter, OutcomesRequest, ReportStep};
-use crate::outcomes::Label;
 use crate::report::{self, Rows};
 
 const MAX_PERIODS: usize = 2000;
