@@ -352,14 +352,14 @@ pub mod delivery {
     };
 
     pub mod egress {
-        pub use convoy_delivery::route::egress::{
+        pub use convoy_outbound::egress::{
             Egress, Io, LocalEgress as Alone, OpenTunnelError as NoTunnel,
             SourceLocation as Places, Tunnel, TunnelBroken as Cut, TunnelRoute as Route,
         };
     }
 
     pub mod limits {
-        pub use convoy_delivery::limits::{
+        pub use convoy_outbound::limits::{
             LimitAllocator as Shared, LimitKey as Key, LimitKind as Measure, LimitSpec as Bound,
             LocalAllocator as Alone, Share, Usage,
         };

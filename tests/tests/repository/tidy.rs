@@ -20,6 +20,7 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
     ("store", &["convoy-config", "convoy-presentation"]),
     ("ingress", &["convoy-delivery", "convoy-presentation"]),
     ("delivery", &["convoy-ingress", "convoy-presentation"]),
+    ("cluster", &["convoy-delivery", "convoy-presentation"]),
     ("admin", &["convoy-ingress", "convoy-delivery"]),
 ];
 

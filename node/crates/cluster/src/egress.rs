@@ -29,7 +29,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use convoy_base::id::NodeId;
 use convoy_config::Config;
-use convoy_delivery::route::egress::{
+use convoy_outbound::egress::{
     Egress, OpenTunnelError, SourceLocation, Tunnel, TunnelRoute, is_in_service,
 };
 use convoy_schema::egress as proto;

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::id::NodeId;
-use convoy_delivery::route::nodes::{DefaultSource, Lookups};
 use convoy_dns::dnssec::{DnssecError, Signed, SignedHost, Validate};
 use convoy_dns::tlsa::Tlsa;
 use convoy_dns::{DnsError, Family, Mx, Resolve, party};
+use convoy_outbound::nodes::{DefaultSource, Lookups};
 use convoy_schema::machine::probe_client::ProbeClient;
 use convoy_schema::machine::{DefaultSourceRequest, LookupKind, LookupReply, LookupRequest};
 use convoy_state::api::Peers;

@@ -21,7 +21,7 @@ mod bulk;
 mod content;
 mod context;
 mod destination;
-pub mod limits;
+mod limits;
 mod messages;
 mod observe;
 mod outcome;

@@ -7,11 +7,7 @@
 //! slots by weight.
 
 mod accounts;
-mod allocator;
-mod key;
 mod preempt;
-pub mod rate_limiter;
-pub mod shared_rate;
 mod usage;
 mod volume;
 mod wait_queue;
@@ -25,14 +21,15 @@ use convoy_base::descriptors::{self, Consumer, Lease};
 use convoy_base::serial::Mutex;
 use convoy_config::Config;
 use convoy_config::settings::Interruption;
+use convoy_outbound::limits::shared_rate::Backlog;
+pub(crate) use convoy_outbound::limits::{
+    LimitAllocator, LimitKey, LimitSpec, LocalAllocator, shared_rate,
+};
 use tokio::sync::oneshot;
 
 pub(crate) use self::accounts::Owner;
-pub use self::allocator::{LimitAllocator, LocalAllocator, Share, Usage};
-pub use self::key::{LimitKey, LimitKind, LimitSpec};
 pub(crate) use self::preempt::{Activity, Applicant, PreemptStage, STALL};
 use self::preempt::{Predecessor, Preemption};
-use self::shared_rate::Backlog;
 use self::usage::{Slot, UsageTable};
 pub(crate) use self::volume::{REFUND_POLL, VolumeCharge};
 

@@ -1,11 +1,8 @@
 //! Routing: which hosts to try, from which source address or proxy, and the TCP connection.
 
 mod address_waits;
-pub mod connection;
 pub mod departures;
-pub mod egress;
 pub(crate) mod local_stream;
-pub mod nodes;
 pub(crate) mod origin;
 pub(crate) mod plan;
 pub(crate) mod pool_members;
@@ -26,6 +23,7 @@ use convoy_dns::happy_eyeballs::SilentAddresses;
 use convoy_dns::mx_cache::MxCache;
 use convoy_http::oauth::AccessTokens;
 use convoy_http::post::HttpPoster;
+pub(crate) use convoy_outbound::{connection, egress, nodes};
 use convoy_state::dependencies::{self, Dependencies, Target, Trouble};
 
 use self::address_waits::AddressWaits;

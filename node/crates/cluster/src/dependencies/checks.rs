@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
-use convoy_delivery::route::connection;
 use convoy_dns::DnsError;
 use convoy_dns::evict::evict_domain;
+use convoy_outbound::connection;
 use convoy_schema::machine::probe_client::ProbeClient;
 use convoy_schema::machine::{CheckReply, CheckRequest, ResolverTarget, check_request};
 use convoy_state::dependencies::{Target, Trouble};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Instant;
 use convoy_base::id::NodeId;
-use convoy_delivery::route::nodes::{NodePath, Observation};
+use convoy_outbound::nodes::{NodePath, Observation};
 
 /// How long a failure is remembered.
 const MEMORY: Duration = Duration::from_secs(60);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::NodeId;
-use convoy_delivery::route::nodes::{DefaultSource, Lookups, NodePath, Nodes, Observation};
+use convoy_outbound::nodes::{DefaultSource, Lookups, NodePath, Nodes, Observation};
 use convoy_schema::machine::probe_client::ProbeClient;
 use convoy_schema::machine::{DeliveryEvidence, Dependency, ObserveRequest, Outage};
 use convoy_state::dependencies::Target;

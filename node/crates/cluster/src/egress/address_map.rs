@@ -10,7 +10,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use convoy_base::id::NodeId;
 use convoy_base::serial::Mutex;
-use convoy_delivery::route::egress::SourceLocation;
+use convoy_outbound::egress::SourceLocation;
 use convoy_state::floating::AddressState;
 use convoy_state::local_address::{Loss, Losses};
 use convoy_state::meta::model::{Cluster, MemberLifecycle};

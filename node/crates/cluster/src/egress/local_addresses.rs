@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use convoy_base::serial::Mutex;
 use convoy_config::Config;
-use convoy_delivery::route::connection::is_local;
 use convoy_interfaces::Snapshots;
+use convoy_outbound::connection::is_local;
 use convoy_state::local_address::{Loss, Losses};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use rustix::io::Errno;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::serial::Mutex;
-use convoy_delivery::route::connection::describe_io_error;
+use convoy_outbound::connection::describe_io_error;
 use convoy_schema::egress as proto;
 use convoy_schema::egress::failed::Reason;
 use convoy_schema::egress::frame::Frame as Kind;

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use convoy_base::id::NodeId;
-use convoy_delivery::route::connection::{ConnectError, connect_using};
-use convoy_delivery::route::egress::TunnelRoute;
+use convoy_outbound::connection::{ConnectError, connect_using};
+use convoy_outbound::egress::TunnelRoute;
 use convoy_schema::egress as proto;
 use convoy_schema::egress::egress_server;
 use convoy_schema::egress::failed::Reason;

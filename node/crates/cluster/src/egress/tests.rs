@@ -2,7 +2,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::io;
 use std::net::SocketAddr;
 
-use convoy_delivery::route::egress::TunnelBroken;
+use convoy_outbound::egress::TunnelBroken;
 use convoy_state::api::ReportError;
 use convoy_state::floating::{AddressState, AddressStatus};
 use convoy_state::meta::model::{Change, ChangeOutcome, Configuration, Member};

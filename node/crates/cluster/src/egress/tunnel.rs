@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
 use convoy_base::id::NodeId;
-use convoy_delivery::route::egress::{OpenTunnelError, Tunnel, TunnelBroken, TunnelRoute};
+use convoy_outbound::egress::{OpenTunnelError, Tunnel, TunnelBroken, TunnelRoute};
 use convoy_schema::egress as proto;
 use convoy_schema::egress::egress_client::EgressClient;
 use convoy_schema::egress::frame::Frame as Kind;

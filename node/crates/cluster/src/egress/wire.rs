@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use convoy_base::id::NodeId;
-use convoy_delivery::route::egress::{OpenTunnelError, TunnelRoute};
+use convoy_outbound::egress::{OpenTunnelError, TunnelRoute};
 use convoy_schema::egress as proto;
 use convoy_schema::egress::failed::Reason;
 use convoy_schema::egress::frame::Frame as Kind;

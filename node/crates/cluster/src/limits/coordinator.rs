@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use convoy_base::clock::Instant;
 use convoy_base::id::NodeId;
-use convoy_delivery::limits::{LimitKey, LimitSpec};
+use convoy_outbound::limits::{LimitKey, LimitSpec};
 
 use super::entry::Entry;
 use super::protocol::{

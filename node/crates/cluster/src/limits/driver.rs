@@ -12,7 +12,7 @@ use std::time::Duration;
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
 use convoy_base::serial::Mutex;
-use convoy_delivery::limits::{LimitAllocator, LimitKey, LimitSpec, Share, Usage};
+use convoy_outbound::limits::{LimitAllocator, LimitKey, LimitSpec, Share, Usage};
 use convoy_schema::limits as proto;
 use convoy_schema::limits::limits_client::LimitsClient;
 use convoy_schema::limits::limits_server::{Limits, LimitsServer};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Instant;
 use convoy_base::id::NodeId;
-use convoy_delivery::limits::{LimitKind, LimitSpec};
+use convoy_outbound::limits::{LimitKind, LimitSpec};
 
 use super::coordinator::DivisionContext;
 use super::protocol::{Grant, Item, LEASE_RESERVED};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Instant;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_delivery::limits::{LimitKey, LimitKind, LimitSpec, Share, Usage};
+use convoy_outbound::limits::{LimitKey, LimitKind, LimitSpec, Share, Usage};
 
 use super::protocol::{
     ENTITLEMENT, Grant, Item, LEASE, LeaseRequest, LeaseResponse, SAFE_SHARE_RETURN,

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use convoy_base::id::NodeId;
-use convoy_delivery::limits::LimitSpec;
+use convoy_outbound::limits::LimitSpec;
 
 /// How long a lease may be used, counted from when its request was sent.
 pub const LEASE: Duration = Duration::from_secs(3);

@@ -5,7 +5,7 @@
 //! than the limit.
 
 use convoy_base::id::NodeId;
-use convoy_delivery::limits::{LimitKind, LimitSpec};
+use convoy_outbound::limits::{LimitKind, LimitSpec};
 
 /// A rate limit that allows fewer than this many events per member and period is too small to
 /// divide, so one node at a time holds all of it.
@@ -81,7 +81,7 @@ mod tests {
     use std::time::Duration;
 
     use convoy_config::settings::Rate;
-    use convoy_delivery::limits::LimitKey;
+    use convoy_outbound::limits::LimitKey;
 
     use super::*;
 

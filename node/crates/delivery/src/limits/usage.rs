@@ -9,13 +9,12 @@ use std::sync::Arc;
 use convoy_base::clock::Instant;
 use convoy_base::serial::Mutex;
 use convoy_config::settings::Priority;
+use convoy_outbound::limits::shared_rate::{Backlog, SharedRate};
+use convoy_outbound::limits::{DEMAND_TTL, LimitAllocator, LimitKey, LimitSpec, Share, Usage};
 use tokio::sync::oneshot;
 
 use super::accounts::Owner;
-use super::allocator::{DEMAND_TTL, LimitAllocator, Share, Usage};
-use super::key::{LimitKey, LimitSpec};
 use super::preempt::{Predecessor, Preemption};
-use super::shared_rate::{Backlog, SharedRate};
 use super::wait_queue::WaitQueue;
 
 /// The usage of all active limits.

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use super::key::LimitSpec;
+use convoy_outbound::limits::LimitSpec;
+
 use super::usage::UsageTable;
 
 /// Polling interval for a queue that waits on a volume limit. Polling is needed because refunds

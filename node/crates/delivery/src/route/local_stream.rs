@@ -4,11 +4,10 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use convoy_outbound::egress::TunnelBroken;
 use convoy_state::local_address::LocalAddress;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-
-use super::egress::TunnelBroken;
 
 /// Only reads report the loss, because a session also reads while it writes.
 pub(crate) struct LocalStream {

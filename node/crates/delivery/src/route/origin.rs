@@ -6,9 +6,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use convoy_base::id::NodeId;
 use convoy_config::settings::{ProxyRoute, SourceHost};
+use convoy_outbound::connection::default_source;
+use convoy_outbound::egress::{Egress, SourceLocation, SourceUnavailable};
 
-use super::connection::default_source;
-use super::egress::{Egress, SourceLocation, SourceUnavailable};
 use super::plan;
 use super::proxies::Proxies;
 
@@ -131,11 +131,11 @@ fn reason(nowhere: &[(&SourceHost, SourceLocation)]) -> String {
 mod tests {
     use std::collections::HashMap;
 
+    use convoy_outbound::egress::{OpenTunnelError, Tunnel, TunnelRoute};
     use futures_util::future::BoxFuture;
     use tokio::sync::watch;
 
     use super::*;
-    use crate::route::egress::{OpenTunnelError, Tunnel, TunnelRoute};
 
     /// A fake `Egress` with a fixed location for each address.
     struct FakeEgress(HashMap<IpAddr, SourceLocation>);

@@ -7,8 +7,7 @@ use convoy_config::settings::{BounceUponNoMx, RouteHost, RouteTarget, SourceHost
 use convoy_config::{Config, DomainSettings};
 use convoy_dns::Resolve;
 use convoy_dns::mx_route::{self, Hop, Route, RouteError, RouteOrigin, Target, Wait};
-
-use super::egress::{Egress, is_in_service};
+use convoy_outbound::egress::{Egress, is_in_service};
 
 /// The maximum number of smart hosts that the reason for a deferral lists.
 const CAUSES_MAX: usize = 3;

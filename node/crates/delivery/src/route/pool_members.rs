@@ -3,8 +3,8 @@
 use convoy_base::id::NodeId;
 use convoy_config::Config;
 use convoy_config::settings::SourceHost;
+use convoy_outbound::egress::Egress;
 
-use super::egress::Egress;
 use super::plan;
 
 /// The nodes besides the one on which an attempt has `failed`.

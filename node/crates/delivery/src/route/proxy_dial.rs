@@ -12,13 +12,13 @@ use arc_swap::ArcSwap;
 use convoy_config::Config;
 use convoy_config::settings::{ProxyRoute, ProxyServer};
 use convoy_dns::{happy_eyeballs, search};
+use convoy_outbound::connection::{self, ConnectError, describe_io_error};
 use convoy_smtp::proxy::header;
 use convoy_state::dependencies::{Target, Trouble, compared};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
 use super::Routing;
-use super::connection::{self, ConnectError, describe_io_error};
 use super::proxies::unreachable;
 use crate::runtime::Runtime;
 

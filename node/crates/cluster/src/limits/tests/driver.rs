@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::NodeId;
-use convoy_delivery::limits::{LimitAllocator as _, LimitKey, LimitSpec, Usage};
+use convoy_outbound::limits::{LimitAllocator as _, LimitKey, LimitSpec, Usage};
 
 use crate::limits::State;
 use crate::testing::TestCluster;

@@ -2,7 +2,7 @@
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_delivery::limits::{LimitKey, LimitSpec, Usage};
+use convoy_outbound::limits::{LimitKey, LimitSpec, Usage};
 
 use crate::limits::lessee::{Lessee, State};
 use crate::limits::protocol::{Grant, LEASE, LeaseResponse};

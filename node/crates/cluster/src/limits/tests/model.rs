@@ -12,7 +12,7 @@ use std::time::Duration;
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
 use convoy_config::settings::Rate;
-use convoy_delivery::limits::{LimitKey, LimitSpec};
+use convoy_outbound::limits::{LimitKey, LimitSpec};
 
 use self::traffic::{LimitUse, connect, send, transfer};
 use crate::limits::coordinator::Coordinator;

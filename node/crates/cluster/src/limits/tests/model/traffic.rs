@@ -2,8 +2,8 @@
 //! [`SharedRate`], and retry when it tells them to.
 
 use convoy_base::clock::Instant;
-use convoy_delivery::limits::shared_rate::{Backlog, SharedRate};
-use convoy_delivery::limits::{LimitKind, LimitSpec, Usage};
+use convoy_outbound::limits::shared_rate::{Backlog, SharedRate};
+use convoy_outbound::limits::{LimitKind, LimitSpec, Usage};
 
 use super::{END_MS, Rng};
 use crate::limits::lessee::Lessee;

@@ -41,7 +41,7 @@ impl SourceLocation {
 
 /// Formats the reason why a source address that is on no live node cannot be used. The text starts
 /// with the address.
-pub(crate) struct SourceUnavailable<'a>(pub(crate) IpAddr, pub(crate) &'a SourceLocation);
+pub struct SourceUnavailable<'a>(pub IpAddr, pub &'a SourceLocation);
 
 impl fmt::Display for SourceUnavailable<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -100,7 +100,7 @@ impl From<TunnelBroken> for io::Error {
 }
 
 /// Whether `error` is a failure on our side rather than of the server.
-pub(crate) fn is_interruption(error: &io::Error) -> bool {
+pub fn is_interruption(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|inner| inner.is::<TunnelBroken>())
 }
 

@@ -51,12 +51,14 @@ impl LimitKey {
     }
 
     /// Whether several queues compete for the limit, which is so unless the key names one queue.
-    pub(super) fn spans_queues(&self) -> bool {
+    #[doc(hidden)]
+    pub fn spans_queues(&self) -> bool {
         self.0.split(' ').nth(1).is_none_or(|of| of.starts_with("*/") || of.ends_with("/*"))
     }
 
     /// Whether the limit is one on a remote host.
-    pub(super) fn is_of_host(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_of_host(&self) -> bool {
         self.0.split(' ').nth(1).is_some_and(|of| of.ends_with("/*"))
     }
 
@@ -116,7 +118,8 @@ impl LimitSpec {
     }
 
     /// Like [`Self::events`], with so small a burst that the sustained rate is nearly the limit.
-    pub(crate) fn smooth(key: LimitKey, rate: Rate) -> Self {
+    #[doc(hidden)]
+    pub fn smooth(key: LimitKey, rate: Rate) -> Self {
         Self::with_burst(key, rate, SMOOTH_BURST_DIVISOR)
     }
 
@@ -128,7 +131,8 @@ impl LimitSpec {
     }
 
     /// The burst size; unlimited for a connection limit.
-    pub(crate) const fn burst(&self) -> u64 {
+    #[doc(hidden)]
+    pub const fn burst(&self) -> u64 {
         match self.measure {
             LimitKind::Places => u64::MAX,
             LimitKind::Events { step, .. } => step,

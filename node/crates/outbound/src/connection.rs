@@ -81,7 +81,7 @@ pub async fn check(
 }
 
 /// Ends the connection of a check in the background, so that the server logs no lost connection.
-pub(crate) fn quit(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) {
+pub fn quit(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) {
     tokio::spawn(send_quit(stream));
 }
 
@@ -166,7 +166,7 @@ pub fn describe_io_error(error: &io::Error) -> String {
 }
 
 /// The rustls error inside an I/O error, if there is one.
-pub(crate) fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
+pub fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
     error.get_ref()?.downcast_ref()
 }
 

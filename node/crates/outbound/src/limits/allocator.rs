@@ -70,7 +70,7 @@ impl LimitAllocator for LocalAllocator {
 }
 
 /// How long the demand of a refused request stays valid unless it is renewed.
-pub(super) const DEMAND_TTL: Duration = Duration::from_secs(5);
+pub const DEMAND_TTL: Duration = Duration::from_secs(5);
 
 /// Exposes the limit's name for display.
 impl AsRef<str> for LimitKey {
