@@ -4,24 +4,10 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use crate::admin::{DamagedFile, DeleteProgress, HistoryEventKind, SwitchReply};
+pub use crate::escape::{is_bidi_control, plain, shell_word};
 use crate::idn::to_ascii;
 use crate::objects::{Pause, PauseTarget};
 use crate::suggestion::mtactl;
-
-/// Replaces control characters with `?`, because text from a remote host must not control the
-/// terminal.
-#[must_use]
-pub fn plain(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() || is_bidi_control(c) { '?' } else { c }).collect()
-}
-
-/// Whether a character changes the order in which the text around it is shown (Unicode's
-/// `Bidi_Control`).
-#[must_use]
-pub const fn is_bidi_control(c: char) -> bool {
-    matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}')
-        || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
 
 /// The name of an event in the history, as commands and the API show it.
 #[must_use]
@@ -145,16 +131,6 @@ pub fn breaker_notes(pause: &Pause) -> Vec<String> {
         format!("this pause is shown for every queue; the {target} may have no mail in this one"),
         plain(&format!("to delete the {target}'s mail in all queues: {}", delete_command(pause))),
     ]
-}
-
-/// Quotes a word for a shell, if it needs that.
-#[must_use]
-pub fn shell_word(word: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "-_.,:/@+=".contains(c);
-    match !word.is_empty() && word.chars().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
 }
 
 /// One sentence for each way in which a change went further, or less far, than its command says.

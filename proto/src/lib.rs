@@ -21,6 +21,8 @@ pub mod tree;
 pub mod wildcard;
 pub mod xml;
 
+mod escape;
+
 /// The profile that this build used for profile-guided optimisation (`deploy/profile`). Development
 /// builds have none.
 pub const PROFILE: Option<&str> = option_env!("CONVOY_PROFILE");

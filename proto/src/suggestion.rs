@@ -4,7 +4,7 @@
 
 use std::fmt::Display;
 
-use crate::format::{plain, shell_word};
+use crate::escape::{plain, shell_word};
 
 /// A longer command might not fit on one line of a mail.
 const MAX_BYTES: usize = 800;

@@ -4,7 +4,8 @@
 
 use zeroize::Zeroizing;
 
-use crate::{decode, is_invisible};
+use crate::decode::decode;
+use crate::invisible::is_invisible;
 
 const BEGIN: &str = "-----BEGIN ";
 const END: &str = "-----END ";

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use crate::{DecodeError, Decoded, decode};
+use crate::decode::{DecodeError, Decoded, decode};
 
 /// Reads up to the end of the input.
 ///

@@ -4,16 +4,14 @@
 //! A step counts with the CPU time of its thread, so waiting and preemption do not. Reading that
 //! clock is a system call, so a part with many short steps times only a random sample of them.
 
-mod mutex;
-
+use std::any::type_name;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
-
-pub use self::mutex::{Mutex, MutexGuard};
 
 /// One in this many steps of a frequent part is timed.
 const FREQUENT_STRIDE: u32 = 16;
@@ -155,6 +153,52 @@ fn is_sampled(stride: u32) -> bool {
 #[must_use]
 pub fn totals() -> BTreeMap<Part, Duration> {
     TOTALS.lock().clone()
+}
+
+/// A mutex. All mutexes of one type count as one [`Part`].
+#[derive(Debug, Default)]
+pub struct Mutex<T>(parking_lot::Mutex<T>);
+
+/// Holds a [`Mutex`] until it is dropped.
+#[must_use]
+pub struct MutexGuard<'a, T> {
+    /// It ends first, because the release of a contended lock includes waking another thread.
+    _step: Step,
+    guard: parking_lot::MutexGuard<'a, T>,
+}
+
+impl<T> Mutex<T> {
+    /// Creates an unlocked mutex.
+    pub const fn new(value: T) -> Self {
+        Self(parking_lot::Mutex::new(value))
+    }
+
+    /// Blocks until it has the lock.
+    #[inline]
+    pub fn lock(&self) -> MutexGuard<'_, T> {
+        let part = Part { stride: LOCK_STRIDE, ..Part::lock(type_name::<T>()) };
+        MutexGuard { guard: self.0.lock(), _step: part.step() }
+    }
+}
+
+impl<T> From<T> for Mutex<T> {
+    fn from(value: T) -> Self {
+        Self::new(value)
+    }
+}
+
+impl<T> Deref for MutexGuard<'_, T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.guard
+    }
+}
+
+impl<T> DerefMut for MutexGuard<'_, T> {
+    fn deref_mut(&mut self) -> &mut T {
+        &mut self.guard
+    }
 }
 
 #[cfg(test)]

@@ -14,9 +14,9 @@ mod validating;
 mod wire;
 
 use std::collections::hash_map::Entry;
-use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::panic::AssertUnwindSafe;
+use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,42 +26,27 @@ use convoy_base::descriptors::{self, Consumer};
 use convoy_base::fair_share::{Permit, Policy, Pool};
 use convoy_base::serial::Mutex;
 use futures_util::FutureExt as _;
-use futures_util::future::{BoxFuture, Either, Shared, select};
-use hickory_resolver::config::{ResolverConfig, ResolverOpts};
+use futures_util::future::{BoxFuture, Either, select};
 use hickory_resolver::lookup::Lookup;
 use hickory_resolver::net::{DnsError as NetDnsError, NetError};
-use hickory_resolver::proto::dnssec::Proof;
-use hickory_resolver::proto::op::{Query, ResponseCode};
+use hickory_resolver::proto::dnssec::TrustAnchors;
+use hickory_resolver::proto::op::Query;
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
-use hickory_resolver::system_conf;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use self::state::{Settings, State};
-use self::validating::Anchors;
+pub use self::state::{ResolverError, system_name_servers};
+use self::state::{Settings, SharedLookup, State};
+use self::validating::{
+    ALIASES_MAX, Anchors, RESERVED, ValidatedLookup, dns_error, fully_qualified, host_text,
+    query_name, read_anchors,
+};
 pub use self::validating::{AnchorsError, anchors};
+use crate::dnssec::{DnssecError, Security, Signed, SignedHost, Validate};
+use crate::tlsa::{DATA_MAX_BYTES, RECORDS_MAX, Tlsa};
 use crate::{DnsError, Family, Mx, Resolve, merge_families, non_empty, party};
 
-/// Why a resolver cannot be created.
-#[derive(Debug, thiserror::Error)]
-pub enum ResolverError {
-    /// Neither the configuration nor the system names a server.
-    #[error("no name servers: none configured, and /etc/resolv.conf gives none: {0}")]
-    NoNameServers(String),
-    /// Hickory rejected the settings.
-    #[error("the resolver cannot be set up: {0}")]
-    Setup(String),
-    /// The file of trust anchors cannot be used.
-    #[error(transparent)]
-    Anchors(#[from] AnchorsError),
-}
-
-/// The maximum number of cached responses. The least useful are evicted first.
-const CACHE_ENTRIES: u64 = 32_768;
-/// The maximum TTL of negative responses, regardless of the zone's own: operators repair zones and
-/// then expect mail to flow.
-const NEGATIVE_TTL_MAX: Duration = Duration::from_secs(15 * 60);
 /// The timeout for one lookup, including its retries and CNAMEs. The DNAME fallback, which follows
 /// aliases one by one, gets the same time again.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -81,22 +66,9 @@ const QUERIED_TYPES: [RecordType; 9] = [
     RecordType::TLSA,
     RecordType::TXT,
 ];
-const RESOLV_CONF: &str = "/etc/resolv.conf";
-/// The port of the name servers in resolv.conf.
-const DNS_PORT: u16 = 53;
 /// How long a lookup of both address families waits for AAAA records once it has A records. Some
 /// name servers never respond to AAAA queries (RFC 4074 4.1).
 const AAAA_WAIT: Duration = Duration::from_secs(2);
-
-/// The name servers in resolv.conf.
-#[must_use]
-pub fn system_name_servers() -> Vec<SocketAddr> {
-    let servers = system(std::fs::read(RESOLV_CONF)).map(|(config, _)| config.name_servers);
-    servers.iter().flatten().map(|server| SocketAddr::new(server.ip, DNS_PORT)).collect()
-}
-
-/// A lookup in flight, which any number of callers can wait for.
-type SharedLookup = Shared<BoxFuture<'static, Result<Lookup, NetError>>>;
 
 /// A caching resolver. Sockets belong to the runtime that it was created on; look-ups may come
 /// from any thread and any runtime.
@@ -383,60 +355,159 @@ impl Resolve for SystemResolver {
     }
 }
 
-/// Parses the system's name servers and timeouts from resolv.conf. Hickory gets no search list.
-fn system(file: io::Result<Vec<u8>>) -> Result<(ResolverConfig, ResolverOpts), ResolverError> {
-    let (config, options) = file
-        .map_err(NetError::from)
-        .and_then(system_conf::parse_resolv_conf)
-        .map_err(|error| ResolverError::NoNameServers(error.to_string()))?;
-    Ok((ResolverConfig::from_name_servers(config.name_servers), options))
-}
-
-/// Converts text to a fully qualified DNS name. Labels may contain any ASCII character, because SPF
-/// macros put local parts into names (RFC 2181 11). A name with an empty or overlong label cannot
-/// be queried, and is reported as a nonexistent domain.
-fn fully_qualified(text: &str) -> Result<Name, DnsError> {
-    let ascii = if text.is_ascii() {
-        text.to_owned()
-    } else {
-        idna::domain_to_ascii(text).map_err(|_| DnsError::NoSuchDomain)?
-    };
-    let labels = ascii.strip_suffix('.').unwrap_or(&ascii).split('.').map(str::as_bytes);
-    Name::from_labels(labels).map_err(|_| DnsError::NoSuchDomain)
-}
-
-/// Formats a name in lower case without the final dot; empty for the root.
-fn host_text(name: &Name) -> String {
-    name.to_ascii().trim_end_matches('.').to_ascii_lowercase()
-}
-
 fn address_records(found: &Lookup) -> Vec<IpAddr> {
     found.answers().iter().filter_map(|record| record.data.ip_addr()).collect()
 }
 
-fn error(error: NetError) -> DnsError {
-    let temporary = |text: String| DnsError::Temporary(text);
-    match error {
-        NetError::Dns(NetDnsError::NoRecordsFound(none)) => match none.response_code {
-            ResponseCode::NXDomain => DnsError::NoSuchDomain,
-            ResponseCode::NoError => DnsError::NoRecords,
-            other => temporary(format!("DNS server answered {other}")),
-        },
-        NetError::Dns(NetDnsError::ResponseCode(code)) => {
-            temporary(format!("DNS server answered {code}"))
+impl SystemResolver {
+    /// Like [`Self::new`], but validates responses against the keys in `anchors`, or against the
+    /// root zone's keys by default.
+    ///
+    /// # Errors
+    /// Fails if no name server is known, or if the trust anchor file cannot be used.
+    pub fn validating(
+        name_servers: &[SocketAddr],
+        udp_bytes: Option<u16>,
+        anchors: Option<&Path>,
+    ) -> Result<Self, ResolverError> {
+        let root = || Anchors { keys: TrustAnchors::default(), owners: vec![Name::root()] };
+        let anchors = anchors.map(read_anchors).transpose()?.unwrap_or_else(root);
+        Self::build(name_servers, udp_bytes, Some(anchors))
+    }
+
+    /// Whether the root zone's keys validate. They do not if the name servers strip signatures or
+    /// cannot reach the root.
+    #[doc(hidden)]
+    pub async fn has_signed_root(&self) -> bool {
+        let keys = self.signed(Name::root(), RecordType::DNSKEY).await;
+        keys.is_ok_and(|keys| keys.security == Security::Secure)
+    }
+
+    async fn signed(&self, name: Name, kind: RecordType) -> Result<ValidatedLookup, DnssecError> {
+        if let Some((_, security)) = self.state.load().denials.get(&name, kind) {
+            return Ok(ValidatedLookup {
+                records: Vec::new(),
+                kind,
+                security,
+                unsigned: vec![name],
+            });
         }
-        // A negative response from an unsigned zone, which needs no proof.
-        NetError::Dns(NetDnsError::Nsec { response, proof: Proof::Insecure, .. }) => {
-            match response.response_code {
-                ResponseCode::NXDomain => DnsError::NoSuchDomain,
-                _ => DnsError::NoRecords,
+        match self.raw(name, kind).await {
+            Ok(found) => Ok(ValidatedLookup::of(found, kind)),
+            Err(error) => ValidatedLookup::from_error(error),
+        }
+    }
+
+    fn validates(&self) -> bool {
+        self.state.load().resolver.options().validate
+    }
+
+    /// Converts a failed lookup to a `DnsError`. When validating, an unproven denial becomes a
+    /// temporary error, because an attacker who could deny an existing name could make mail bounce.
+    async fn classify_failure(&self, name: &Name, error: NetError) -> DnsError {
+        let reason = dns_error(error.clone());
+        if !self.validates() || matches!(reason, DnsError::Temporary(_)) {
+            return reason;
+        }
+        let proved = match ValidatedLookup::from_error(error) {
+            Ok(denial) => self.verify_denial(name, &denial).await,
+            Err(unanswered) => Err(unanswered),
+        };
+        proved.map_or_else(|unanswered| DnsError::Temporary(unanswered.to_string()), |()| reason)
+    }
+
+    /// Checks that a denial of existence is authenticated, or that the zone is provably unsigned.
+    async fn verify_denial(&self, name: &Name, found: &ValidatedLookup) -> Result<(), DnssecError> {
+        let mut end = name.clone();
+        for _ in 0..ALIASES_MAX {
+            // The name servers of an unsigned zone may fail a CNAME query, so it comes last.
+            if found.is_trusted_for(&end) || self.is_unsigned(end.clone()).await == Ok(true) {
+                return Ok(());
             }
+            let alias = self.signed(end.clone(), RecordType::CNAME).await?.canonical(&end);
+            let Some(next) = alias else { break };
+            end = query_name(&next.name)?;
         }
-        NetError::Dns(NetDnsError::DnssecBogus | NetDnsError::Nsec { .. }) => {
-            temporary("the DNS answer does not validate".to_owned())
+        Err(DnssecError::Bogus)
+    }
+
+    /// Whether the name is in an unsigned zone.
+    async fn is_unsigned(&self, name: Name) -> Result<bool, DnssecError> {
+        if host_text(&name).rsplit('.').next().is_some_and(|last| RESERVED.contains(&last)) {
+            return Ok(true);
         }
-        NetError::Timeout => temporary("DNS look-up timed out".to_owned()),
-        other => temporary(format!("DNS look-up failed: {other}")),
+        let mut owner = name;
+        while !owner.is_root() {
+            let servers = self.signed(owner.clone(), RecordType::NS).await?;
+            // The NS records behind an alias belong to another zone.
+            if servers.is_trusted_for(&owner) && servers.canonical(&owner).is_none() {
+                return Ok(servers.security == Security::Insecure);
+            }
+            owner = owner.base_name();
+        }
+        Ok(false)
+    }
+
+    async fn mx_with_proof(&self, domain: String) -> Result<Signed<Mx>, DnssecError> {
+        let name = query_name(&domain)?;
+        let found = self.signed(name.clone(), RecordType::MX).await?;
+        self.verify_denial(&name, &found).await?;
+        Ok(found.map(|data| match data {
+            RData::MX(mx) => Some(Mx { preference: mx.preference, host: host_text(&mx.exchange) }),
+            _ => None,
+        }))
+    }
+
+    async fn host_with_proof(&self, host: String, ipv6: bool) -> Result<SignedHost, DnssecError> {
+        let name = query_name(&host)?;
+        let unsigned = |records| SignedHost {
+            addresses: Signed { records, security: Security::Insecure },
+            canonical: None,
+        };
+        if let Some(mut known) = self.static_addresses(&name) {
+            known.retain(|address| address.is_ipv6() == ipv6);
+            return Ok(unsigned(known));
+        }
+        let kind = if ipv6 { RecordType::AAAA } else { RecordType::A };
+        let found = self.signed(name.clone(), kind).await?;
+        let canonical = found.canonical(&name);
+        Ok(SignedHost { addresses: found.map(RData::ip_addr), canonical })
+    }
+
+    async fn tlsa_with_proof(&self, owner: String) -> Result<Signed<Tlsa>, DnssecError> {
+        let name = query_name(&owner)?;
+        let found = self.signed(name.clone(), RecordType::TLSA).await?;
+        self.verify_denial(&name, &found).await?;
+        let mut signed = found.map(|data| match data {
+            RData::TLSA(tlsa) if tlsa.cert_data.len() <= DATA_MAX_BYTES => Some(Tlsa {
+                usage: tlsa.cert_usage.into(),
+                selector: tlsa.selector.into(),
+                matching: tlsa.matching.into(),
+                data: tlsa.cert_data.clone(),
+            }),
+            _ => None,
+        });
+        signed.records.sort();
+        signed.records.truncate(RECORDS_MAX);
+        Ok(signed)
+    }
+}
+
+impl Validate for SystemResolver {
+    fn signed_mx(&self, domain: String) -> BoxFuture<'_, Result<Signed<Mx>, DnssecError>> {
+        self.mx_with_proof(domain).boxed()
+    }
+
+    fn signed_host(
+        &self,
+        host: String,
+        ipv6: bool,
+    ) -> BoxFuture<'_, Result<SignedHost, DnssecError>> {
+        self.host_with_proof(host, ipv6).boxed()
+    }
+
+    fn signed_tlsa(&self, owner: String) -> BoxFuture<'_, Result<Signed<Tlsa>, DnssecError>> {
+        self.tlsa_with_proof(owner).boxed()
     }
 }
 

@@ -342,7 +342,7 @@ fn connect_error(to: &Endpoint, error: ConnectError) -> String {
 impl PreparedPost {
     /// Adds the headers of a signature. They replace extra headers of the same name.
     async fn sign(&mut self, post: Post, secrets: Vec<WebhookSecret>) -> Result<(), String> {
-        let signing = move || signature::headers(&post, &secrets, Timestamp::now());
+        let signing = move || signature::headers(&post.key, &post.body, &secrets, Timestamp::now());
         let headers = tokio::task::spawn_blocking(signing).await;
         for (name, value) in headers.map_err(|error| error.to_string())? {
             let value = HeaderValue::try_from(value).map_err(|error| error.to_string())?;

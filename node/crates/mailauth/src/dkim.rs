@@ -17,26 +17,12 @@ mod record;
 mod verify;
 
 pub use self::canon::{BodyHash, Canon};
-pub use self::field::{Draft, SignatureOptions, draft, is_field_name};
+pub use self::field::{Draft, SignError, SignatureOptions, draft, is_field_name};
 pub(crate) use self::from_address::list_domains;
 pub use self::from_address::{first_from_address, responsible_address};
 pub use self::key::{Algorithm, Key, UnsupportedKey};
 pub use self::record::{published_problems, record, record_problems};
 pub use self::verify::{Keys, Signature, broken_signatures, signatures, signing_domains, verify};
-
-/// Why a message cannot be signed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SignError {
-    /// Verifiers reject signatures that do not cover the `From` field (RFC 6376 5.4).
-    #[error("the message has no From field")]
-    NoFrom,
-    /// The header is malformed, so receivers could disagree about where the body begins.
-    #[error("the header section of the message is malformed")]
-    Malformed,
-    /// The private-key operation failed.
-    #[error("the key failed to sign")]
-    Failed,
-}
 
 #[cfg(test)]
 mod tests;

@@ -6,37 +6,11 @@ mod tree_walk;
 
 use convoy_message::headers::Headers;
 
-pub use self::record::{Disposition, Mode, Record};
+pub use self::record::{Disposition, Mechanism, Mode, Record};
+pub use self::tree_walk::{DmarcResolver, LookupError, TxtAnswer};
 use self::tree_walk::{Walk, record_at};
 use crate::auth_results::Verdict;
 use crate::dkim;
-
-/// The answer to a query for TXT records.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TxtAnswer {
-    /// The records of a name that exists. There may be none.
-    Records(Vec<String>),
-    /// NXDOMAIN.
-    NoSuchDomain,
-    /// The lookup failed for the given reason.
-    Failed(String),
-}
-
-/// A DNS resolver for DMARC.
-pub trait DmarcResolver: Sync {
-    /// Queries the TXT records of a name.
-    fn txt(&self, name: String) -> impl Future<Output = TxtAnswer> + Send;
-}
-
-/// A failed DNS lookup. The message then neither passes nor fails (RFC 9989 5.3.6).
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the lookup of {name} failed: {reason}")]
-pub struct LookupError {
-    /// The name that was queried.
-    pub name: String,
-    /// The resolver's error.
-    pub reason: String,
-}
 
 /// Why a message has no author domain (RFC 9989 5.3.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -140,15 +114,6 @@ pub async fn is_aligned(
     Ok(organizational_domain(dns, identifier).await? == organization)
 }
 
-/// The mechanism that authenticates an identifier.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Mechanism {
-    /// The identifier is the domain of the envelope sender.
-    Spf,
-    /// The identifier is the `d=` tag of a signature.
-    Dkim,
-}
-
 /// A domain and the result of its SPF or DKIM check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identifier {
@@ -196,17 +161,6 @@ pub async fn evaluate(
         }
     }
     result
-}
-
-impl Mechanism {
-    /// `SPF` or `DKIM`.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Spf => "SPF",
-            Self::Dkim => "DKIM",
-        }
-    }
 }
 
 #[cfg(test)]

@@ -12,48 +12,22 @@ mod record;
 use std::net::IpAddr;
 use std::vec::IntoIter;
 
-use convoy_message::address::{ReversePath, check_domain, domain_key};
+use convoy_message::address::check_domain;
 use ipnet::IpNet;
 
 use self::client_name::is_within;
 use self::macros::DomainSpec;
+pub use self::macros::SpfInput;
+pub use self::record::SEVERAL_POLICIES;
 use self::record::{Mechanism, Policy, Prefixes};
 use crate::auth_results::{AuthCheckResult, Verdict};
 
-/// Follows the domain in the reason of a result, if the domain has several SPF records.
-pub const SEVERAL_POLICIES: &str = "there is more than one policy";
 /// Maximum number of terms that cause DNS lookups (RFC 7208 4.6.4).
 const TERMS_MAX: u32 = 10;
 /// Maximum number of hosts for one `mx` mechanism, or names for one `ptr` (RFC 7208 4.6.4).
 const HOSTS_MAX: usize = 10;
 /// Default limit on void lookups, which are terms that find no records (RFC 7208 4.6.4).
 pub const VOIDS_MAX: u32 = 2;
-
-/// The inputs of an SPF check: the client and the sender's identity.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SpfInput {
-    /// The client's IP address.
-    pub client: IpAddr,
-    /// The name that the client gave in `EHLO` or `HELO`.
-    pub helo: String,
-    /// The local part of the sender.
-    pub local: String,
-    /// The domain of the sender, whose policy is evaluated.
-    pub domain: String,
-}
-
-impl SpfInput {
-    /// Builds the input from the client's address, HELO name and envelope sender. For the null
-    /// sender, the identity is `postmaster` at the HELO name (RFC 7208 2.4).
-    #[must_use]
-    pub fn new(client: IpAddr, helo: &str, sender: &ReversePath) -> Self {
-        let (local, domain) = match sender.address() {
-            Some(address) => (address.local().to_owned(), address.domain_key()),
-            None => ("postmaster".to_owned(), domain_key(helo.strip_suffix('.').unwrap_or(helo))),
-        };
-        Self { client: client.to_canonical(), helo: helo.to_owned(), local, domain }
-    }
-}
 
 /// A DNS query that the evaluation needs.
 #[derive(Clone, Debug, PartialEq, Eq)]

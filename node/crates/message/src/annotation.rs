@@ -3,8 +3,6 @@
 use convoy_base::clock::Timestamp;
 use convoy_base::id::MessageId;
 
-use crate::{Record, RecordType};
-
 /// What a submitter attaches to a message, to get it back in the message's events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Annotation {
@@ -65,19 +63,4 @@ pub struct SentCopy {
     pub recipient: String,
     /// When the copy was sent.
     pub at: Timestamp,
-}
-
-impl SentCopy {
-    /// The record of an unsubscribe by this copy's link. It is the only kind of receipt record that
-    /// names a copy, and no accounting file shows it.
-    #[must_use]
-    pub fn unsubscribe(self, tenant: &str, at: Timestamp) -> Record {
-        Record {
-            tenant: tenant.to_owned(),
-            rcpt: self.recipient.clone(),
-            sent_copy: Some(Box::new(self)),
-            is_unlogged: true,
-            ..Record::new(RecordType::Receipt, at)
-        }
-    }
 }

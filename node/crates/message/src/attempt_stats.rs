@@ -5,7 +5,7 @@ use std::ops::AddAssign;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{Class, Outcome};
+use crate::outcome::{Class, Outcome};
 
 /// Names of the failure categories that RFC 3463 (3.1 to 3.8) calls subjects, indexed by the second
 /// number of the enhanced status code.

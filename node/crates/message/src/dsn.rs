@@ -15,10 +15,11 @@ use self::part::Part;
 pub use self::template::{DsnTemplates, TEMPLATE_NAMES};
 use self::template::{Variable, fill, format_duration};
 use crate::address::ReversePath;
-use crate::headers::Headers;
-use crate::outcome::Stage;
-use crate::transport::{self, MAX_LINE_BYTES, Width};
-use crate::{Class, Envelope, Outcome, RequireTls, Ret, received};
+use crate::envelope::{Envelope, RequireTls, Ret};
+use crate::headers::{Headers, MAX_LINE_BYTES};
+use crate::outcome::{Class, Outcome, Stage};
+use crate::received;
+use crate::transport::{self, Width};
 
 /// Maximum number of bytes of the original message that a DSN returns, whatever the sender
 /// requested.

@@ -6,8 +6,7 @@
 //! additions. A byte order mark or white space before the first field is removed, and a stray line
 //! does not push [`ESSENTIAL_FIELDS`] into the body.
 
-use crate::headers::{Headers, field_name_end, is_well_formed, line_end, lines};
-use crate::transport::MAX_LINE_BYTES;
+use crate::headers::{Headers, MAX_LINE_BYTES, field_name_end, is_well_formed, line_end, lines};
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
@@ -171,6 +170,15 @@ fn without_mark(mut line: &[u8]) -> &[u8] {
         line = rest;
     }
     line
+}
+
+impl<'a> Headers<'a> {
+    /// Returns the value that [`Self::get`] has once the header is [repaired](repair). For a sound
+    /// header, parsing stops at the first matching field.
+    #[must_use]
+    pub fn first(message: &[u8], name: &str) -> Option<String> {
+        Self::find(message, name).or_else(|| Self::find(&repair(message)?.text, name))
+    }
 }
 
 #[cfg(test)]

@@ -3,14 +3,13 @@
 
 use std::ops::Range;
 
-use crate::header_repair::repair;
-use crate::transport::MAX_LINE_BYTES;
-
 /// Initial capacity of the field list, enough for most messages.
 const USUAL_FIELDS: usize = 16;
 
 /// Maximum total size of the header values in one accounting row.
 pub const MAX_LOGGED_BYTES: usize = 1 << 20;
+/// Maximum length of a line, without its CRLF.
+pub const MAX_LINE_BYTES: usize = 998;
 
 /// Truncates the header values of an accounting row to a total of [`MAX_LOGGED_BYTES`]. If the
 /// total exceeds the limit, each value is cut to an equal share of the limit, so that a long value
@@ -69,15 +68,10 @@ impl<'a> Headers<'a> {
         is_short.then(|| Self::parse(message))
     }
 
-    /// Returns the value that [`Self::get`] has once the header is [repaired](repair). For a sound
-    /// header, parsing stops at the first matching field.
-    #[must_use]
-    pub fn first(message: &[u8], name: &str) -> Option<String> {
-        let find = |message: &[u8]| {
-            let mut fields = Fields { message, at: 0 };
-            fields.find(|field| field.has_name(message, name)).map(|field| field.value(message))
-        };
-        find(message).or_else(|| find(&repair(message)?.text))
+    /// Like [`Self::get`], but parsing stops at the first matching field.
+    pub(crate) fn find(message: &[u8], name: &str) -> Option<String> {
+        let mut fields = Fields { message, at: 0 };
+        fields.find(|field| field.has_name(message, name)).map(|field| field.value(message))
     }
 
     /// Where the body starts: after the blank line.

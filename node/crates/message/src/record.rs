@@ -10,9 +10,12 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::MessageId;
 
 use crate::annotation::SentCopy;
+use crate::envelope::{Envelope, Origin, TlsInfo};
 use crate::learning::Learned;
+use crate::outcome::{Class, Outcome};
+use crate::reason::Reason;
 use crate::signal::{Harm, Signal};
-use crate::{Class, Envelope, Origin, Outcome, Reason, TlsInfo, status};
+use crate::status;
 
 /// The kind of event, `type` in an accounting file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -353,5 +356,20 @@ impl Record {
         self.dsn_status = status::labelled(outcome.status);
         self.dsn_diag = outcome.diagnostic();
         self.dsn_mta.clone_from(&outcome.mta);
+    }
+}
+
+impl SentCopy {
+    /// The record of an unsubscribe by this copy's link. It is the only kind of receipt record that
+    /// names a copy, and no accounting file shows it.
+    #[must_use]
+    pub fn unsubscribe(self, tenant: &str, at: Timestamp) -> Record {
+        Record {
+            tenant: tenant.to_owned(),
+            rcpt: self.recipient.clone(),
+            sent_copy: Some(Box::new(self)),
+            is_unlogged: true,
+            ..Record::new(RecordType::Receipt, at)
+        }
     }
 }

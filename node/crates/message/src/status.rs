@@ -1,7 +1,7 @@
 //! Descriptions of enhanced status codes (RFC 3463 and the IANA registry), which accounting files
 //! print in parentheses.
 
-use crate::Status;
+use crate::outcome::Status;
 
 /// Descriptions by subject and detail number. The class does not affect them.
 const DETAILS: &[(u16, u16, &str)] = &[

@@ -1,5 +1,7 @@
 //! The causes for which a receiver's TLS and ours have nothing in common.
 
+use crate::tls_stats::TlsStats;
+
 /// Why a receiver's TLS is incompatible with ours, as far as its reply to the ClientHello shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TlsIncompatibility {
@@ -48,7 +50,7 @@ impl TlsIncompatibility {
 
     /// The number of failures with this cause in `stats`.
     #[must_use]
-    pub fn count_in(self, stats: &crate::TlsStats) -> u64 {
+    pub fn count_in(self, stats: &TlsStats) -> u64 {
         let found = stats.failures.iter().find(|(kind, _)| kind == self.label());
         found.map_or(0, |(_, failures)| failures.count)
     }

@@ -18,78 +18,33 @@ mod limits;
 mod options;
 mod quirks;
 mod reply_parser;
+mod state;
 mod transaction;
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use convoy_base::clock::Instant;
+use convoy_config::settings::Credentials;
 
-use self::auth::{AuthExchange, AuthState, Progress};
+use self::auth::bearer::mask;
+use self::auth::{AuthExchange, AuthState, Mechanism, Progress, Secret};
 pub use self::auth::{AuthReport, BearerToken};
-use self::body::BodyWriter;
 pub use self::event::{ClientTranscriptLine, Event};
 pub use self::extension::Extensions;
 pub use self::failure::{Failure, MissingCapability, Phase, RcptResult};
 pub use self::limits::ServerLimits;
 pub use self::options::SmtpClientOptions;
-use self::quirks::Pix;
 use self::reply_parser::ReplyParser;
 pub use self::reply_parser::{RemoteReply, ReplyParseError};
+pub use self::state::Client;
+use self::state::{Pix, State};
 use self::transaction::{ActiveTransaction, Next};
 pub use self::transaction::{Rcpt, Transaction};
+use crate::sasl;
 
 /// Maximum number of transcript lines buffered for the caller.
 const MAX_TRANSCRIPT_LINES: usize = 2000;
-
-#[derive(Debug)]
-enum State {
-    Greeting,
-    Hello {
-        by_helo: bool,
-    },
-    /// The server has replied to EHLO, and the caller must decide whether to use TLS.
-    AwaitTlsDecision,
-    StartTls,
-    Handshake,
-    Login(AuthExchange),
-    Ready,
-    Envelope(Box<ActiveTransaction>),
-    Body(Box<ActiveTransaction>, BodyWriter),
-    /// Waiting for the caller's approval to send the end of the message.
-    Finishing(Box<ActiveTransaction>, BodyWriter),
-    /// The whole message has been output, and the client is waiting for the reply. The second field
-    /// is the next transaction, if its first commands have already been pipelined.
-    End(Box<ActiveTransaction>, Option<Box<ActiveTransaction>>),
-    /// The server has refused the session. Only QUIT can still be sent.
-    Refused,
-    Quit,
-    Closed,
-}
-
-/// One SMTP session with a remote server.
-#[derive(Debug)]
-pub struct Client {
-    options: SmtpClientOptions,
-    state: State,
-    in_tls: bool,
-    extensions: Extensions,
-    limits: ServerLimits,
-    skips_ehlo: bool,
-    /// How many RCPT commands of the current transaction had been accepted when the session failed.
-    accepted_before_failure: usize,
-    needs_reset: bool,
-    /// How many messages the server has accepted with BDAT.
-    accepted_by_bdat: u64,
-    reader: ReplyParser,
-    pix: Pix,
-    auth: AuthState,
-    out: VecDeque<Bytes>,
-    events: VecDeque<Event>,
-    transcript: VecDeque<ClientTranscriptLine>,
-    replies: VecDeque<(Phase, RemoteReply)>,
-    deadline: Option<Instant>,
-}
 
 impl Client {
     /// Creates a session for a new connection. It starts by waiting for the server's greeting.
@@ -619,6 +574,62 @@ impl Client {
         self.events.push_back(Event::Next);
         self.state = State::Envelope(next);
         self.reset_deadline(now);
+    }
+}
+
+impl Client {
+    /// Sets a token to use instead of the password, and the number of mechanisms that have failed
+    /// on earlier connections. Call this before [`Self::proceed`].
+    pub fn prepare_auth(&mut self, token: Option<BearerToken>, skipped: usize) {
+        self.auth = AuthState { token, skipped, report: AuthReport::default() };
+    }
+
+    /// How far authentication got.
+    #[must_use]
+    pub const fn auth_report(&self) -> &AuthReport {
+        &self.auth.report
+    }
+
+    /// Begins the AUTH exchange and returns its first line, or `None` if there are no credentials.
+    fn start_auth(&mut self) -> Option<Result<(AuthExchange, String), Failure>> {
+        let (secret, may_reveal) = match self.auth.token.take() {
+            Some(token) => (Secret::Token(token), self.in_tls),
+            None => {
+                let secret = Secret::Password(self.options.credentials.clone()?);
+                (secret, self.in_tls || self.options.login_in_clear)
+            }
+        };
+        let started =
+            AuthExchange::start(secret, &self.extensions.auth, may_reveal, self.auth.skipped);
+        Some(started.inspect(|(login, _)| self.auth.report = login.report.clone()))
+    }
+
+    /// Passes a reply to the exchange.
+    fn continue_auth(&mut self, login: &mut AuthExchange, answer: &RemoteReply) -> Progress {
+        let progress = login.on_reply(answer);
+        self.auth.report = login.report.clone();
+        if answer.code >= 400 && matches!(progress, Progress::Send(_)) {
+            // Reply patterns must not act on a refusal that the next mechanism may overcome.
+            self.replies.pop_back();
+        }
+        progress
+    }
+
+    /// Masks the password or token in a reply, before the reply is recorded anywhere.
+    fn mask_secret(&self, answer: &mut RemoteReply) {
+        let State::Login(AuthExchange { secret, .. }) = &self.state else { return };
+        match secret {
+            Secret::Token(token) => token.mask(&mut answer.lines),
+            // A challenge must stay intact, and could contain a short password by chance.
+            Secret::Password(_) if answer.code == 334 => {}
+            Secret::Password(Credentials { password, .. }) => {
+                let plain = secret.initial_response(Mechanism::Plain).unwrap_or_default();
+                let mut forms = vec![plain, sasl::encode(password)];
+                // A very short password would match parts of ordinary words.
+                forms.extend(Some(password.clone()).filter(|password| password.len() >= 6));
+                mask(&mut answer.lines, &forms);
+            }
+        }
     }
 }
 

@@ -5,6 +5,7 @@
 
 pub mod client;
 pub mod command;
+mod incoming;
 pub mod merge;
 pub mod proxy;
 pub mod reply;

@@ -40,68 +40,21 @@ use convoy_config::settings::SourceSettings;
 use convoy_message::address::split_path;
 
 pub use self::action::{
-    Action, AuthResult, Conditions, Greeting, Identity, Incoming, LogLine, MessageOverrides,
-    Policy, SenderClaim, SubmitResult, Tls,
+    Action, AuthResult, Conditions, LogLine, Policy, SenderClaim, SubmitResult,
 };
-pub use self::buffer::HEADROOM_BYTES;
 use self::data_reader::Line;
 pub use self::gate::{Gate, ProposedMail};
-pub use self::limits::MAX_HEADER_BYTES;
-use self::state::{Login, MailState, Session, State};
+use self::state::{Login, MailState, Persona, Session, State};
+pub use self::state::{Server, Setup};
 use crate::command::{self, Command, CommandError, MailFrom};
+pub use crate::incoming::{
+    Greeting, HEADROOM_BYTES, Identity, Incoming, MAX_HEADER_BYTES, MessageOverrides, Tls,
+};
 use crate::merge::MergeCommand;
 use crate::reply::Reply;
 
 /// The minimum input buffer size for a driver, which is the length of the longest allowed line.
 pub const MIN_BUFFER_BYTES: usize = command::MAX_AUTH_LINE_BYTES;
-
-/// The configuration of a session.
-#[derive(Clone)]
-pub struct Setup {
-    /// This host's name, used in the greeting and the `EHLO` reply.
-    pub host_name: String,
-    /// The source settings that apply to the client until it authenticates.
-    pub settings: Arc<SourceSettings>,
-    /// Relay rules.
-    pub policy: Arc<dyn Policy>,
-    /// A hard limit on the message size, which overrides the source settings.
-    pub max_body_bytes: u64,
-    /// Whether a certificate is loaded, so that `STARTTLS` can be offered.
-    pub has_certificate: bool,
-    /// An unpredictable value for CRAM-MD5 challenges.
-    pub challenge_seed: u64,
-}
-
-/// The kind of server that a session presents itself as.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Persona {
-    /// A real mail server.
-    Server,
-    /// The reader of a file of SMTP commands.
-    File,
-    /// The SMTP sink (dummy service), which discards all mail.
-    Dummy { has_pipelining: bool, has_verp: bool },
-}
-
-/// The server side of one SMTP session.
-pub struct Server {
-    setup: Setup,
-    persona: Persona,
-    session: Session,
-    state: State,
-    conditions: Conditions,
-    /// Replies that the driver has not yet collected.
-    unsent: BytesMut,
-    log: VecDeque<LogLine>,
-    /// The action to return after the pending replies.
-    next: Option<Action>,
-    draining: bool,
-    /// Whether the session may begin no transaction after its first.
-    is_winding_down: bool,
-    has_had_mail: bool,
-    gate: Option<Arc<dyn Gate>>,
-    password_forms: PasswordForms,
-}
 
 impl Server {
     /// Creates a session that has not yet sent its greeting.
@@ -592,5 +545,18 @@ impl Server {
                 self.await_command(now, mail_state.reset());
             }
         }
+    }
+}
+
+impl Server {
+    /// Lets `gate` reject `MAIL`, `XMRG`, and `RCPT` outside a mail merge.
+    #[must_use]
+    pub fn with_gate(self, gate: Arc<dyn Gate>) -> Self {
+        Self { gate: Some(gate), ..self }
+    }
+
+    fn gate_refusal(&self, mail: &MailFrom, recipients: usize) -> Option<Reply> {
+        let (settings, user) = (self.settings(), self.session.user());
+        self.gate.as_ref()?.refusal(&ProposedMail { settings, user, mail, recipients })
     }
 }

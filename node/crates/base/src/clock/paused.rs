@@ -1,9 +1,7 @@
 //! The wall clock of a test that has paused or advanced tokio's clock.
 
 use std::sync::LazyLock;
-use std::time::SystemTime;
-
-use super::{Instant, monotonic};
+use std::time::{Instant, SystemTime};
 
 /// The wall-clock time that corresponds to tokio's clock, or `None` if that clock shows real time.
 #[expect(clippy::disallowed_methods, reason = "this module owns the clocks")]
@@ -15,7 +13,8 @@ pub(super) fn wall_clock() -> Option<SystemTime> {
 
     // Tokio does not tell whether its clock was paused. If it never was, it reads the real clock,
     // so its time lies between two other readings however long this thread is descheduled.
-    let (before, now, after) = (Instant::now(), monotonic(), Instant::now());
+    let (before, now, after) =
+        (Instant::now(), tokio::time::Instant::now().into_std(), Instant::now());
     if (before..=after).contains(&now) {
         return None;
     }

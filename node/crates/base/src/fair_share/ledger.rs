@@ -9,7 +9,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::Party;
+use super::party::Party;
 use crate::clock::Instant;
 
 /// How a resource is kept available for a party that holds little.

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use tokio::sync::Notify;
 
-use super::{Decision, Ledger, Party, Policy, Ticket, Use};
+use super::ledger::{Decision, Ledger, Policy, Ticket, Use};
+use super::party::Party;
 use crate::clock::Instant;
 use crate::serial::Mutex;
 

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use super::{Party, Permit, Policy, Pool, Request, Use};
+use super::ledger::{Policy, Use};
+use super::party::Party;
+use super::pool::{Permit, Pool, Request};
 use crate::clock::{Instant, monotonic};
 
 /// How long a revoked connection may continue its transaction, or send the reply to its last one.

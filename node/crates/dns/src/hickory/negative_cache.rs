@@ -10,9 +10,14 @@ use hickory_resolver::net::{DnsError as NetDnsError, NetError};
 use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
 
 use super::validating::trusted_denial;
-use super::{CACHE_ENTRIES, NEGATIVE_TTL_MAX};
 use crate::DnsError;
 use crate::dnssec::Security;
+
+/// The maximum number of cached responses. The least useful are evicted first.
+pub(super) const CACHE_ENTRIES: u64 = 32_768;
+/// The maximum TTL of negative responses, regardless of the zone's own: operators repair zones and
+/// then expect mail to flow.
+pub(super) const NEGATIVE_TTL_MAX: Duration = Duration::from_secs(15 * 60);
 
 type Denial = (DnsError, Security);
 

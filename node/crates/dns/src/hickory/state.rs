@@ -1,24 +1,24 @@
 //! The part of a resolver that depends on the system's files, and is replaced when they change.
 
 use std::collections::HashMap;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::serial::Mutex;
-use hickory_resolver::config::ResolverOpts;
+use futures_util::future::{BoxFuture, Shared};
+use hickory_resolver::config::{ResolverConfig, ResolverOpts};
+use hickory_resolver::lookup::Lookup;
+use hickory_resolver::net::NetError;
 use hickory_resolver::proto::rr::{Name, RecordType};
-use hickory_resolver::{Hosts, Resolver};
+use hickory_resolver::{Hosts, Resolver, system_conf};
 
 use super::name_servers::NameServers;
-use super::negative_cache::NegativeCache;
+use super::negative_cache::{CACHE_ENTRIES, NEGATIVE_TTL_MAX, NegativeCache};
 use super::unsigned_zones::UnsignedZones;
 use super::upstream::Upstream;
-use super::validating::Anchors;
-use super::{
-    CACHE_ENTRIES, DNS_PORT, NEGATIVE_TTL_MAX, RESOLV_CONF, ResolverError, SharedLookup, system,
-};
+use super::validating::{Anchors, AnchorsError};
 use crate::search::SearchList;
 
 const FILES: [&str; 2] = ["/etc/hosts", RESOLV_CONF];
@@ -27,6 +27,45 @@ const POSITIVE_TTL_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The timeout of one try and the number of retries. Both are the defaults of resolv.conf(5).
 const TRY_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRIES: usize = 2;
+
+/// Why a resolver cannot be created.
+#[derive(Debug, thiserror::Error)]
+pub enum ResolverError {
+    /// Neither the configuration nor the system names a server.
+    #[error("no name servers: none configured, and /etc/resolv.conf gives none: {0}")]
+    NoNameServers(String),
+    /// Hickory rejected the settings.
+    #[error("the resolver cannot be set up: {0}")]
+    Setup(String),
+    /// The file of trust anchors cannot be used.
+    #[error(transparent)]
+    Anchors(#[from] AnchorsError),
+}
+
+const RESOLV_CONF: &str = "/etc/resolv.conf";
+/// The port of the name servers in resolv.conf.
+const DNS_PORT: u16 = 53;
+
+/// The name servers in resolv.conf.
+#[must_use]
+pub fn system_name_servers() -> Vec<SocketAddr> {
+    let servers = system(std::fs::read(RESOLV_CONF)).map(|(config, _)| config.name_servers);
+    servers.iter().flatten().map(|server| SocketAddr::new(server.ip, DNS_PORT)).collect()
+}
+
+/// A lookup in flight, which any number of callers can wait for.
+pub(super) type SharedLookup = Shared<BoxFuture<'static, Result<Lookup, NetError>>>;
+
+/// Parses the system's name servers and timeouts from resolv.conf. Hickory gets no search list.
+pub(super) fn system(
+    file: io::Result<Vec<u8>>,
+) -> Result<(ResolverConfig, ResolverOpts), ResolverError> {
+    let (config, options) = file
+        .map_err(NetError::from)
+        .and_then(system_conf::parse_resolv_conf)
+        .map_err(|error| ResolverError::NoNameServers(error.to_string()))?;
+    Ok((ResolverConfig::from_name_servers(config.name_servers), options))
+}
 
 /// What a [`State`] is built from.
 #[derive(Clone, Default)]

@@ -2,17 +2,20 @@ mod denials;
 mod failover;
 mod unsigned_zones;
 
+use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use convoy_base::fair_share::Party;
 use convoy_base::testing::time::fast_forward_while;
 use hickory_resolver::Hosts;
-use hickory_resolver::proto::op::Message;
+use hickory_resolver::config::ResolverOpts;
+use hickory_resolver::proto::op::{Message, ResponseCode};
 use hickory_resolver::proto::rr::Record;
 use hickory_resolver::proto::rr::rdata::{A, AAAA, CNAME, MX, NULL, PTR, SOA, TXT};
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
 
+use super::state::system;
 use super::*;
 
 /// The default timeout of one try.

@@ -1,11 +1,8 @@
 //! DNSSEC validation for the hickory resolver: it requests signatures, validates them up to a trust
 //! anchor, and reports the security status of each response.
 
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
 use hickory_resolver::lookup::Lookup;
 use hickory_resolver::net::{DnsError as NetDnsError, NetError};
 use hickory_resolver::proto::dnssec::{Proof, TrustAnchors};
@@ -13,16 +10,14 @@ use hickory_resolver::proto::op::ResponseCode;
 use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
 use hickory_resolver::proto::serialize::txt::trust_anchor::{Entry, Parser};
 
-use super::{ResolverError, SystemResolver, fully_qualified, host_text};
-use crate::dnssec::{Canonical, DnssecError, Security, Signed, SignedHost, Validate};
-use crate::tlsa::{DATA_MAX_BYTES, RECORDS_MAX, Tlsa};
-use crate::{DnsError, Mx};
+use crate::DnsError;
+use crate::dnssec::{Canonical, DnssecError, Security, Signed};
 
 /// The maximum number of CNAMEs that are followed, the same as in hickory.
 pub(super) const ALIASES_MAX: usize = 8;
 /// Special-use top-level domains, which hickory answers itself without a query (RFC 6761, RFC
 /// 7686).
-const RESERVED: [&str; 3] = ["localhost", "invalid", "onion"];
+pub(super) const RESERVED: [&str; 3] = ["localhost", "invalid", "onion"];
 
 /// Why a file of trust anchors cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -63,7 +58,7 @@ pub(super) struct Anchors {
     pub(super) owners: Vec<Name>,
 }
 
-fn read_anchors(path: &Path) -> Result<Anchors, AnchorsError> {
+pub(super) fn read_anchors(path: &Path) -> Result<Anchors, AnchorsError> {
     let content = |fault: String| AnchorsError::Content { path: path.to_owned(), fault };
     let text = convoy_config::text::read_file(path, ANCHORS_MAX_BYTES)
         .map(|file| convoy_config::text::visible(&file.text).replace('\u{a0}', " "))
@@ -84,172 +79,20 @@ fn read_anchors(path: &Path) -> Result<Anchors, AnchorsError> {
     Ok(Anchors { keys, owners: owners.collect() })
 }
 
-impl SystemResolver {
-    /// Like [`Self::new`], but validates responses against the keys in `anchors`, or against the
-    /// root zone's keys by default.
-    ///
-    /// # Errors
-    /// Fails if no name server is known, or if the trust anchor file cannot be used.
-    pub fn validating(
-        name_servers: &[SocketAddr],
-        udp_bytes: Option<u16>,
-        anchors: Option<&Path>,
-    ) -> Result<Self, ResolverError> {
-        let root = || Anchors { keys: TrustAnchors::default(), owners: vec![Name::root()] };
-        let anchors = anchors.map(read_anchors).transpose()?.unwrap_or_else(root);
-        Self::build(name_servers, udp_bytes, Some(anchors))
-    }
-
-    /// Whether the root zone's keys validate. They do not if the name servers strip signatures or
-    /// cannot reach the root.
-    #[doc(hidden)]
-    pub async fn has_signed_root(&self) -> bool {
-        let keys = self.signed(Name::root(), RecordType::DNSKEY).await;
-        keys.is_ok_and(|keys| keys.security == Security::Secure)
-    }
-
-    async fn signed(&self, name: Name, kind: RecordType) -> Result<ValidatedLookup, DnssecError> {
-        if let Some((_, security)) = self.state.load().denials.get(&name, kind) {
-            return Ok(ValidatedLookup {
-                records: Vec::new(),
-                kind,
-                security,
-                unsigned: vec![name],
-            });
-        }
-        match self.raw(name, kind).await {
-            Ok(found) => Ok(ValidatedLookup::of(found, kind)),
-            Err(error) => ValidatedLookup::from_error(error),
-        }
-    }
-
-    pub(super) fn validates(&self) -> bool {
-        self.state.load().resolver.options().validate
-    }
-
-    /// Converts a failed lookup to a `DnsError`. When validating, an unproven denial becomes a
-    /// temporary error, because an attacker who could deny an existing name could make mail bounce.
-    pub(super) async fn classify_failure(&self, name: &Name, error: NetError) -> DnsError {
-        let reason = super::error(error.clone());
-        if !self.validates() || matches!(reason, DnsError::Temporary(_)) {
-            return reason;
-        }
-        let proved = match ValidatedLookup::from_error(error) {
-            Ok(denial) => self.verify_denial(name, &denial).await,
-            Err(unanswered) => Err(unanswered),
-        };
-        proved.map_or_else(|unanswered| DnsError::Temporary(unanswered.to_string()), |()| reason)
-    }
-
-    /// Checks that a denial of existence is authenticated, or that the zone is provably unsigned.
-    async fn verify_denial(&self, name: &Name, found: &ValidatedLookup) -> Result<(), DnssecError> {
-        let mut end = name.clone();
-        for _ in 0..ALIASES_MAX {
-            // The name servers of an unsigned zone may fail a CNAME query, so it comes last.
-            if found.is_trusted_for(&end) || self.is_unsigned(end.clone()).await == Ok(true) {
-                return Ok(());
-            }
-            let alias = self.signed(end.clone(), RecordType::CNAME).await?.canonical(&end);
-            let Some(next) = alias else { break };
-            end = query_name(&next.name)?;
-        }
-        Err(DnssecError::Bogus)
-    }
-
-    /// Whether the name is in an unsigned zone.
-    async fn is_unsigned(&self, name: Name) -> Result<bool, DnssecError> {
-        if host_text(&name).rsplit('.').next().is_some_and(|last| RESERVED.contains(&last)) {
-            return Ok(true);
-        }
-        let mut owner = name;
-        while !owner.is_root() {
-            let servers = self.signed(owner.clone(), RecordType::NS).await?;
-            // The NS records behind an alias belong to another zone.
-            if servers.is_trusted_for(&owner) && servers.canonical(&owner).is_none() {
-                return Ok(servers.security == Security::Insecure);
-            }
-            owner = owner.base_name();
-        }
-        Ok(false)
-    }
-
-    async fn mx_with_proof(&self, domain: String) -> Result<Signed<Mx>, DnssecError> {
-        let name = query_name(&domain)?;
-        let found = self.signed(name.clone(), RecordType::MX).await?;
-        self.verify_denial(&name, &found).await?;
-        Ok(found.map(|data| match data {
-            RData::MX(mx) => Some(Mx { preference: mx.preference, host: host_text(&mx.exchange) }),
-            _ => None,
-        }))
-    }
-
-    async fn host_with_proof(&self, host: String, ipv6: bool) -> Result<SignedHost, DnssecError> {
-        let name = query_name(&host)?;
-        let unsigned = |records| SignedHost {
-            addresses: Signed { records, security: Security::Insecure },
-            canonical: None,
-        };
-        if let Some(mut known) = self.static_addresses(&name) {
-            known.retain(|address| address.is_ipv6() == ipv6);
-            return Ok(unsigned(known));
-        }
-        let kind = if ipv6 { RecordType::AAAA } else { RecordType::A };
-        let found = self.signed(name.clone(), kind).await?;
-        let canonical = found.canonical(&name);
-        Ok(SignedHost { addresses: found.map(RData::ip_addr), canonical })
-    }
-
-    async fn tlsa_with_proof(&self, owner: String) -> Result<Signed<Tlsa>, DnssecError> {
-        let name = query_name(&owner)?;
-        let found = self.signed(name.clone(), RecordType::TLSA).await?;
-        self.verify_denial(&name, &found).await?;
-        let mut signed = found.map(|data| match data {
-            RData::TLSA(tlsa) if tlsa.cert_data.len() <= DATA_MAX_BYTES => Some(Tlsa {
-                usage: tlsa.cert_usage.into(),
-                selector: tlsa.selector.into(),
-                matching: tlsa.matching.into(),
-                data: tlsa.cert_data.clone(),
-            }),
-            _ => None,
-        });
-        signed.records.sort();
-        signed.records.truncate(RECORDS_MAX);
-        Ok(signed)
-    }
-}
-
-impl Validate for SystemResolver {
-    fn signed_mx(&self, domain: String) -> BoxFuture<'_, Result<Signed<Mx>, DnssecError>> {
-        self.mx_with_proof(domain).boxed()
-    }
-
-    fn signed_host(
-        &self,
-        host: String,
-        ipv6: bool,
-    ) -> BoxFuture<'_, Result<SignedHost, DnssecError>> {
-        self.host_with_proof(host, ipv6).boxed()
-    }
-
-    fn signed_tlsa(&self, owner: String) -> BoxFuture<'_, Result<Signed<Tlsa>, DnssecError>> {
-        self.tlsa_with_proof(owner).boxed()
-    }
-}
-
 /// The result of a lookup, with its DNSSEC status.
-struct ValidatedLookup {
-    records: Vec<Record>,
-    kind: RecordType,
-    security: Security,
+pub(super) struct ValidatedLookup {
+    pub(super) records: Vec<Record>,
+    pub(super) kind: RecordType,
+    pub(super) security: Security,
     /// For a negative response without a DNSSEC proof: the zones that it shows to be unsigned, and
     /// so to need no proof. Hickory accepts the response if it cites any such zone, but an on-path
     /// attacker could cite an unrelated one. The queried name must therefore be checked to lie
     /// within one of these zones.
-    unsigned: Vec<Name>,
+    pub(super) unsigned: Vec<Name>,
 }
 
 impl ValidatedLookup {
-    fn of(found: Lookup, kind: RecordType) -> Self {
+    pub(super) fn of(found: Lookup, kind: RecordType) -> Self {
         let wanted = |record: &&Record| {
             record.record_type() == kind || record.record_type() == RecordType::CNAME
         };
@@ -273,7 +116,7 @@ impl ValidatedLookup {
     }
 
     /// Converts a lookup error to a negative result, unless it is a failure or does not validate.
-    fn from_error(error: NetError) -> Result<Self, DnssecError> {
+    pub(super) fn from_error(error: NetError) -> Result<Self, DnssecError> {
         match error {
             NetError::Dns(NetDnsError::DnssecBogus) => Err(DnssecError::Bogus),
             NetError::Dns(NetDnsError::Nsec { response, proof, .. }) => {
@@ -298,7 +141,7 @@ impl ValidatedLookup {
                 let security = if is_proved { Security::Secure } else { Security::Insecure };
                 Ok(Self::denied(security, by()))
             }
-            other => match super::error(other) {
+            other => match dns_error(other) {
                 DnsError::Temporary(text) => Err(DnssecError::Failed(text)),
                 DnsError::NoSuchDomain | DnsError::NoRecords => {
                     Ok(Self::denied(Security::Insecure, std::iter::empty()))
@@ -312,20 +155,20 @@ impl ValidatedLookup {
     }
 
     /// Whether the result has records, or is a trustworthy denial for this name.
-    fn is_trusted_for(&self, name: &Name) -> bool {
+    pub(super) fn is_trusted_for(&self, name: &Name) -> bool {
         self.has_records()
             || self.security == Security::Secure
             || self.unsigned.iter().any(|zone| zone.zone_of(name))
     }
 
-    fn map<T>(self, of: impl Fn(&RData) -> Option<T>) -> Signed<T> {
+    pub(super) fn map<T>(self, of: impl Fn(&RData) -> Option<T>) -> Signed<T> {
         let wanted = self.records.iter().filter(|record| record.record_type() == self.kind);
         let records = wanted.filter_map(|record| of(&record.data)).collect();
         Signed { records, security: self.security }
     }
 
     /// The end of the CNAME chain of `host`, if it is an alias.
-    fn canonical(&self, host: &Name) -> Option<Canonical> {
+    pub(super) fn canonical(&self, host: &Name) -> Option<Canonical> {
         let alias = |name: &Name| {
             self.records.iter().find_map(|record| match &record.data {
                 RData::CNAME(target) if record.name == *name => Some((record, &target.0)),
@@ -346,7 +189,7 @@ impl ValidatedLookup {
 /// The denial that a lookup error is, if it can be trusted without further lookups.
 pub(super) fn trusted_denial(name: &Name, error: &NetError) -> Option<(DnsError, Security)> {
     let found = ValidatedLookup::from_error(error.clone()).ok()?;
-    let reason = super::error(error.clone());
+    let reason = dns_error(error.clone());
     (found.is_trusted_for(name) && !matches!(reason, DnsError::Temporary(_)))
         .then_some((reason, found.security))
 }
@@ -400,8 +243,52 @@ fn weakest(records: &[Record]) -> Security {
     }
 }
 
-fn query_name(name: &str) -> Result<Name, DnssecError> {
+pub(super) fn query_name(name: &str) -> Result<Name, DnssecError> {
     fully_qualified(name).map_err(|_| DnssecError::Failed(format!("{name} is not a domain name")))
+}
+
+/// Converts text to a fully qualified DNS name. Labels may contain any ASCII character, because SPF
+/// macros put local parts into names (RFC 2181 11). A name with an empty or overlong label cannot
+/// be queried, and is reported as a nonexistent domain.
+pub(super) fn fully_qualified(text: &str) -> Result<Name, DnsError> {
+    let ascii = if text.is_ascii() {
+        text.to_owned()
+    } else {
+        idna::domain_to_ascii(text).map_err(|_| DnsError::NoSuchDomain)?
+    };
+    let labels = ascii.strip_suffix('.').unwrap_or(&ascii).split('.').map(str::as_bytes);
+    Name::from_labels(labels).map_err(|_| DnsError::NoSuchDomain)
+}
+
+/// Formats a name in lower case without the final dot; empty for the root.
+pub(super) fn host_text(name: &Name) -> String {
+    name.to_ascii().trim_end_matches('.').to_ascii_lowercase()
+}
+
+pub(super) fn dns_error(error: NetError) -> DnsError {
+    let temporary = |text: String| DnsError::Temporary(text);
+    match error {
+        NetError::Dns(NetDnsError::NoRecordsFound(none)) => match none.response_code {
+            ResponseCode::NXDomain => DnsError::NoSuchDomain,
+            ResponseCode::NoError => DnsError::NoRecords,
+            other => temporary(format!("DNS server answered {other}")),
+        },
+        NetError::Dns(NetDnsError::ResponseCode(code)) => {
+            temporary(format!("DNS server answered {code}"))
+        }
+        // A negative response from an unsigned zone, which needs no proof.
+        NetError::Dns(NetDnsError::Nsec { response, proof: Proof::Insecure, .. }) => {
+            match response.response_code {
+                ResponseCode::NXDomain => DnsError::NoSuchDomain,
+                _ => DnsError::NoRecords,
+            }
+        }
+        NetError::Dns(NetDnsError::DnssecBogus | NetDnsError::Nsec { .. }) => {
+            temporary("the DNS answer does not validate".to_owned())
+        }
+        NetError::Timeout => temporary("DNS look-up timed out".to_owned()),
+        other => temporary(format!("DNS look-up failed: {other}")),
+    }
 }
 
 #[cfg(test)]

@@ -132,7 +132,7 @@ async fn hosts_of_equal_preference_are_shuffled_by_the_seed() {
         .flat_map(|n| [format!("d.test mx 10 h{n}.test"), format!("h{n}.test a 192.0.2.{n}")])
         .collect();
     let zone = Zone::new(&lines.iter().map(String::as_str).collect::<Vec<_>>());
-    let mut first = std::collections::HashSet::new();
+    let mut first = HashSet::new();
     for seed in 0..64 {
         let found = plan(&zone, "d.test", 25, &sender(), seed).await.unwrap();
         assert_eq!(found.len(), 4);

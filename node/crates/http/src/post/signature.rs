@@ -6,18 +6,17 @@ use data_encoding::{BASE64, HEXLOWER};
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::{Digest as _, Sha256};
 
-use super::Post;
-
 /// The headers that sign an attempt made at `now`. They cover the body before any compression,
 /// so that a library that takes the body as text can verify them.
 pub(super) fn headers(
-    post: &Post,
+    key: &str,
+    body: &[u8],
     secrets: &[WebhookSecret],
     now: Timestamp,
 ) -> [(&'static str, String); 3] {
-    let (id, timestamp) = (id(&post.key), now.as_secs().to_string());
+    let (id, timestamp) = (id(key), now.as_secs().to_string());
     let signatures: Vec<_> =
-        secrets.iter().map(|secret| sign(secret, &id, &timestamp, &post.body)).collect();
+        secrets.iter().map(|secret| sign(secret, &id, &timestamp, body)).collect();
     [
         ("webhook-id", id),
         ("webhook-timestamp", timestamp),
@@ -45,9 +44,9 @@ mod tests {
     /// The signatures were computed with the Python library `standardwebhooks`.
     #[test]
     fn each_secret_signs_the_id_the_time_and_the_body() {
-        let post = Post { media_type: "", key: "hook.json".to_owned(), body: "{}\n".into() };
         let secrets = [WebhookSecret(vec![1; 24]), WebhookSecret(vec![2; 64])];
-        let values = headers(&post, &secrets, Timestamp(1_700_000_000_999)).map(|(_, value)| value);
+        let now = Timestamp(1_700_000_000_999);
+        let values = headers("hook.json", b"{}\n", &secrets, now).map(|(_, value)| value);
         let signatures = [
             "v1,erjXWm1G0tBCg1Vy8wQoGRV5fvtZ5rDOEmEEnBYB7Ew=",
             "v1,Hf9iec9vhN6ujbWhpRP1EllEjQSFJftwtnB4DV+TlgQ=",

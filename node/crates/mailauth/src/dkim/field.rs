@@ -7,7 +7,7 @@ use convoy_base::clock::Timestamp;
 use convoy_message::headers::Headers;
 
 use super::canon::{BodyHash, Canon, push_field};
-use super::{Algorithm, Key, SignError};
+use super::key::{Algorithm, Key};
 
 const NAME: &str = "DKIM-Signature";
 /// Maximum line length in characters, unless a single word is longer.
@@ -48,6 +48,20 @@ const ALWAYS_SIGNED: &[&str] = &[
     "tls-report-domain",
     "tls-report-submitter",
 ];
+
+/// Why a message cannot be signed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SignError {
+    /// Verifiers reject signatures that do not cover the `From` field (RFC 6376 5.4).
+    #[error("the message has no From field")]
+    NoFrom,
+    /// The header is malformed, so receivers could disagree about where the body begins.
+    #[error("the header section of the message is malformed")]
+    Malformed,
+    /// The private-key operation failed.
+    #[error("the key failed to sign")]
+    Failed,
+}
 
 /// The tags of a signature, and the header fields that it covers.
 #[derive(Clone, Copy, Debug)]

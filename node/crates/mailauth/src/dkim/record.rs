@@ -1,11 +1,10 @@
 //! DKIM key records in the DNS (RFC 6376 3.6.1): generating them and checking published ones.
 
-use base64::Engine as _;
-use base64::alphabet;
 use base64::engine::general_purpose::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use base64::{Engine as _, alphabet};
 
-use super::{Algorithm, Key};
+use super::key::{Algorithm, Key};
 
 /// Upper bound on the size of the `SubjectPublicKeyInfo` wrapper around a bare RSA public key.
 const SPKI_WRAPPER_BYTES: usize = 32;

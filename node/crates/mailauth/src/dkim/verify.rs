@@ -12,8 +12,9 @@ use convoy_base::clock::Timestamp;
 use convoy_message::headers::Headers;
 
 use super::canon::{Canon, canonical_body, push_field};
+use super::field::is_field_name;
+use super::key::Algorithm;
 use super::record::{BASE64, tags};
-use super::{Algorithm, is_field_name};
 use crate::auth_results::{AuthCheckResult, Verdict};
 
 const NAME: &str = "DKIM-Signature";

@@ -1,6 +1,24 @@
 //! The DMARC policy record (RFC 9989 4.7, 4.8).
 
-use super::Mechanism;
+/// The mechanism that authenticates an identifier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Mechanism {
+    /// The identifier is the domain of the envelope sender.
+    Spf,
+    /// The identifier is the `d=` tag of a signature.
+    Dkim,
+}
+
+impl Mechanism {
+    /// `SPF` or `DKIM`.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Spf => "SPF",
+            Self::Dkim => "DKIM",
+        }
+    }
+}
 
 /// What a domain owner asks receivers to do with mail that fails DMARC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,10 +1,37 @@
 //! The DNS tree walk (RFC 9989 4.10), which takes the place of a public suffix list.
 
-use super::{DmarcResolver, LookupError, Record, TxtAnswer};
+use super::record::Record;
 
 /// The number of labels in the longest parent that is queried. A walk thus has at most eight
 /// queries.
 const PARENT_LABELS_MAX: usize = 7;
+
+/// The answer to a query for TXT records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TxtAnswer {
+    /// The records of a name that exists. There may be none.
+    Records(Vec<String>),
+    /// NXDOMAIN.
+    NoSuchDomain,
+    /// The lookup failed for the given reason.
+    Failed(String),
+}
+
+/// A DNS resolver for DMARC.
+pub trait DmarcResolver: Sync {
+    /// Queries the TXT records of a name.
+    fn txt(&self, name: String) -> impl Future<Output = TxtAnswer> + Send;
+}
+
+/// A failed DNS lookup. The message then neither passes nor fails (RFC 9989 5.3.6).
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the lookup of {name} failed: {reason}")]
+pub struct LookupError {
+    /// The name that was queried.
+    pub name: String,
+    /// The resolver's error.
+    pub reason: String,
+}
 
 /// The DMARC record of exactly this domain. Several records count as none.
 pub(super) async fn record_at(

@@ -2,10 +2,36 @@
 
 use std::net::IpAddr;
 
-use super::SpfInput;
+use convoy_message::address::{ReversePath, domain_key};
 
 /// Maximum length of a domain name in bytes, without its final dot.
 const NAME_MAX: usize = 253;
+
+/// The inputs of an SPF check: the client and the sender's identity.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SpfInput {
+    /// The client's IP address.
+    pub client: IpAddr,
+    /// The name that the client gave in `EHLO` or `HELO`.
+    pub helo: String,
+    /// The local part of the sender.
+    pub local: String,
+    /// The domain of the sender, whose policy is evaluated.
+    pub domain: String,
+}
+
+impl SpfInput {
+    /// Builds the input from the client's address, HELO name and envelope sender. For the null
+    /// sender, the identity is `postmaster` at the HELO name (RFC 7208 2.4).
+    #[must_use]
+    pub fn new(client: IpAddr, helo: &str, sender: &ReversePath) -> Self {
+        let (local, domain) = match sender.address() {
+            Some(address) => (address.local().to_owned(), address.domain_key()),
+            None => ("postmaster".to_owned(), domain_key(helo.strip_suffix('.').unwrap_or(helo))),
+        };
+        Self { client: client.to_canonical(), helo: helo.to_owned(), local, domain }
+    }
+}
 
 /// A domain specification, which may contain macros.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,18 +4,20 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
-use super::DomainSpec;
+use super::macros::DomainSpec;
 use crate::auth_results::Verdict;
 
 const VERSION: &str = "v=spf1";
 /// Maximum number of characters of an invalid term to quote in an error message.
 const SHOWN_CHARS: usize = 60;
+/// Follows the domain in the reason of a result, if the domain has several SPF records.
+pub const SEVERAL_POLICIES: &str = "there is more than one policy";
 
 /// An error in a published SPF policy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum RecordError {
     /// The domain has more than one SPF record.
-    #[error("{}", super::SEVERAL_POLICIES)]
+    #[error("{}", SEVERAL_POLICIES)]
     Several,
     /// A term has a syntax error.
     #[error("there is no sense in \"{0}\"")]

@@ -2,6 +2,8 @@
 
 use std::collections::HashMap;
 
+use convoy_message::address::ReversePath;
+
 use super::*;
 
 /// DNS records by type and name. The value `!` simulates a server failure.

@@ -1,53 +1,24 @@
 //! Parser for FBL complaints: ARF feedback reports (RFC 5965) and Microsoft's JMRP reports, which
 //! contain little more than the original message.
 
-use std::borrow::Cow;
 use std::net::IpAddr;
 
+use super::extract;
 use super::fields::{self, Group};
 use super::mime::Part;
-use super::{OriginalHeader, ParsedReport, RECIPIENTS_MAX, ReportKind, extract};
+use super::parsed::{
+    Complaint, DELIVERED_TO, OriginalHeader, ParsedReport, RECIPIENTS_MAX, ReportKind,
+};
 use crate::headers::Headers;
 use crate::verp;
 
 /// The header in which Microsoft names the recipient that complained.
 const JMRP_RECIPIENT: &str = "x-hmxmroriginalrecipient";
-/// The headers in which a provider records the mailbox that it delivered to.
-pub(super) const DELIVERED_TO: [&str; 4] =
-    ["x-original-to", "envelope-to", "x-apparently-to", "delivered-to"];
 /// The start of a JMRP report's subject. The IP address that sent the message follows it.
 const JMRP_SUBJECT: &str = "complaint about message from";
 /// Maximum total size of the values of one field. The limit matters because every accounting row of
 /// a complaint repeats them.
 const MAX_FIELD_BYTES: usize = 16 << 10;
-
-/// A mailbox provider's report that a recipient complained about a message.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Complaint {
-    /// The report's format: `arf`, `jmrp`, or the name of a file with a custom pattern.
-    pub format: Cow<'static, str>,
-    /// The feedback type, such as `abuse`, `fraud` or `opt-out`. Like all strings here, it may be
-    /// empty.
-    pub feedback_type: String,
-    /// The software that generated the report.
-    pub user_agent: String,
-    /// `ENVID` of the original message.
-    pub envid: String,
-    /// Envelope sender of the original message.
-    pub sender: String,
-    /// The recipients of the original message. Empty if the provider redacts them.
-    pub recipients: Vec<String>,
-    /// The MTA that generated the report.
-    pub reporting_mta: String,
-    /// The IP address from which the provider received the message.
-    pub source_ip: String,
-    /// The domain that is held responsible.
-    pub reported_domain: String,
-    /// The header of the original message.
-    pub original: OriginalHeader,
-    /// All fields of the report, with names in lower case.
-    pub(super) fields: Vec<(String, String)>,
-}
 
 impl Complaint {
     /// The value of the report field `name`, ignoring case. Multiple values are separated by commas

@@ -2,11 +2,12 @@
 //! bounce or complaint.
 
 use super::mime::{self, Part};
-use super::{
+use super::parsed::{
     Action, Complaint, DeliveryReport, MAX_PARSED_BYTES, OriginalHeader, ParsedReport,
-    RecipientStatus, ReportKind, extract, notice_text,
+    RecipientStatus, ReportKind,
 };
-use crate::Status;
+use super::{extract, notice_text};
+use crate::outcome::Status;
 
 /// The decoded text of a message, with LF line endings.
 pub struct ReportText<'a> {

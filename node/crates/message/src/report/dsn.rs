@@ -1,11 +1,12 @@
 //! Parser for the machine-readable part of a DSN (RFC 3464).
 
+use super::extract;
 use super::fields::{self, Group};
-use super::{
+use super::parsed::{
     Action, DeliveryReport, OriginalHeader, ParsedReport, RECIPIENTS_MAX, RecipientStatus,
-    ReportKind, extract,
+    ReportKind,
 };
-use crate::Status;
+use crate::outcome::Status;
 
 /// The DSN fields whose presence shows that a group of fields describes one recipient rather than
 /// the whole message.

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 use std::ops::Range;
 
-use crate::Status;
 use crate::address::Address;
+use crate::outcome::Status;
 
 /// Maximum length of an extracted value, in characters.
 const MAX_VALUE_CHARS: usize = 1000;

@@ -4,8 +4,9 @@
 use std::collections::HashSet;
 use std::ops::Range;
 
+use super::extract;
+use super::parsed::RECIPIENTS_MAX;
 use super::phrases::{self, any_in};
-use super::{RECIPIENTS_MAX, extract};
 
 /// Maximum number of addresses to examine in one text. Servers name a recipient several times.
 const MENTIONS_MAX: usize = 5 * RECIPIENTS_MAX;

@@ -6,9 +6,10 @@
 
 use mail_parser::parsers::MessageStream;
 
+use super::extract;
 use super::notice_text::NoticeText;
+use super::parsed::Action;
 use super::phrases::{self, any_in, any_starts};
-use super::{Action, extract};
 use crate::headers::Headers;
 
 #[rustfmt::skip]

@@ -3,8 +3,8 @@
 
 use mail_parser::decoders::html::html_to_text;
 
-use super::OriginalHeader;
 use super::mime::Part;
+use super::parsed::OriginalHeader;
 use super::phrases::{self, any_in, any_starts};
 
 /// Maximum number of lines of a server's text to read.

@@ -6,8 +6,7 @@ use super::extract;
 use super::mentions::{Mention, Role};
 use super::notice_text::{NoticeText, is_rule};
 use super::phrases::{self, any_in, any_starts};
-use crate::Status;
-use crate::outcome::Stage;
+use crate::outcome::{Stage, Status};
 
 /// Maximum number of lines in a passage.
 const PASSAGE_LINES_MAX: usize = 12;

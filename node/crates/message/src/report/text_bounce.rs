@@ -10,13 +10,13 @@ use std::collections::HashSet;
 use super::mentions::{self, Mention, Role};
 use super::notice::{self, Origin};
 use super::notice_text::NoticeText;
-use super::reasons::{Reason, Reasons};
-use super::{
-    Action, DeliveryReport, ParsedReport, RECIPIENTS_MAX, RecipientStatus, ReportKind, dsn, extract,
+use super::parsed::{
+    Action, DeliveryReport, FREE_TEXT, ParsedReport, RECIPIENTS_MAX, RecipientStatus, ReportKind,
 };
-use crate::Status;
+use super::reasons::{Reason, Reasons};
+use super::{dsn, extract};
 use crate::headers::Headers;
-use crate::outcome::Stage;
+use crate::outcome::{Stage, Status};
 use crate::verp;
 
 /// The header in which Exim and others list the failed recipients.
@@ -64,7 +64,7 @@ impl<'a> TextBounce<'a> {
         } else if self.text.words.contains("had permanent fatal errors -----") {
             "sendmail"
         } else {
-            super::FREE_TEXT
+            FREE_TEXT
         };
         Some(self.report(format, action, recipients))
     }

@@ -4,8 +4,8 @@
 use encodify::{base64, qp};
 use memchr::memchr_iter;
 
-use super::CRLF;
 use super::fold::{each_line, is_long};
+use super::lines::CRLF;
 
 /// Maximum length of a line of base64 or quoted-printable (RFC 2045 6.7, 6.8).
 const ENCODED_LINE_BYTES: usize = 76;

@@ -1,8 +1,9 @@
 //! Folds long lines where no transfer encoding is available: in header fields, and in the preamble
 //! and epilogue of a multipart.
 
-use super::{CRLF, HEADER_BLANKS_MAX, MAX_LINE_BYTES, has_long_line, long_words};
-use crate::headers::{field_name_end, line_end, lines};
+use super::lines::{CRLF, HEADER_BLANKS_MAX, has_long_line};
+use super::long_words;
+use crate::headers::{MAX_LINE_BYTES, field_name_end, line_end, lines};
 
 /// Maximum length of a boundary line without padding (RFC 2046 5.1.1).
 const BOUNDARY_LINE_BYTES: usize = 74;

@@ -6,8 +6,9 @@ use std::borrow::Cow;
 use encodify::{base64, qp};
 use memchr::memmem;
 
-use super::{FOLD, HEADER_BLANKS_MAX, MAX_LINE_BYTES, parameters, unfolded, unlabelled_charset};
-use crate::headers::field_name_end;
+use super::lines::{FOLD, HEADER_BLANKS_MAX, unfolded, unlabelled_charset};
+use super::parameters;
+use crate::headers::{MAX_LINE_BYTES, field_name_end};
 
 /// The standard fields whose value is free text, so that any word may be encoded (RFC 2047 5).
 const TEXT_FIELDS: [&str; 4] = ["subject", "comments", "content-description", "thread-topic"];

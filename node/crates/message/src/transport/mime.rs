@@ -3,7 +3,8 @@
 
 use mail_parser::{MessageParser, MimeHeaders as _};
 
-use super::{CRLF, Width, encoding, fits, fold, has_long_line, unfolded, unlabelled_charset};
+use super::lines::{CRLF, Width, fits, has_long_line, unfolded, unlabelled_charset};
+use super::{encoding, fold};
 use crate::headers::{Headers, line_end, lines};
 
 /// How much of a `Content-Type` field is parsed. The cost of the parser is quadratic in the number

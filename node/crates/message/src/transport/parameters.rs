@@ -3,7 +3,8 @@
 
 use memchr::{memchr, memmem};
 
-use super::{CRLF, FOLD, MAX_LINE_BYTES, unfolded};
+use super::lines::{CRLF, FOLD, unfolded};
+use crate::headers::MAX_LINE_BYTES;
 
 /// The length at which a section ends, once its last character is complete.
 const SECTION_BYTES: usize = 48;

@@ -5,7 +5,7 @@ use mail_parser::{MessageParser, MimeHeaders as _};
 use proptest::prelude::*;
 
 use super::*;
-use crate::headers::Headers;
+use crate::headers::{Headers, MAX_LINE_BYTES};
 
 #[track_caller]
 fn adapted(message: &str, width: Width) -> String {

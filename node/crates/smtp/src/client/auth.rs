@@ -1,24 +1,21 @@
 //! Client-side SMTP AUTH (RFC 4954): CRAM-MD5, PLAIN and LOGIN with a password, and OAUTHBEARER and
 //! XOAUTH2 with a token. If a mechanism fails, the next one that the server offers is tried.
 
-mod bearer;
+pub(super) mod bearer;
 
 use convoy_config::settings::Credentials;
 
 pub use self::bearer::BearerToken;
 use super::failure::{Failure, Phase};
 use super::reply_parser::RemoteReply;
-use super::{Client, State};
 use crate::sasl;
 
 /// Maximum length of the AUTH command without CRLF. An initial response that does not fit is sent
 /// after the server's first challenge (RFC 4954 4).
 const MAX_COMMAND_BYTES: usize = 510;
-/// The shortest part of a secret that is masked if a server quotes it.
-const MIN_QUOTED_BYTES: usize = 12;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Mechanism {
+pub(super) enum Mechanism {
     CramMd5,
     Plain,
     Login,
@@ -55,7 +52,7 @@ impl Secret {
     }
 
     /// The client's first message in base64, if the mechanism begins with one.
-    fn initial_response(&self, mechanism: Mechanism) -> Option<String> {
+    pub(super) fn initial_response(&self, mechanism: Mechanism) -> Option<String> {
         match (self, mechanism) {
             (Self::Password(Credentials { username, password }), Mechanism::Plain) => {
                 Some(sasl::encode(&format!("\0{username}\0{password}")))
@@ -99,83 +96,9 @@ impl AuthReport {
 /// The part of a session's authentication that exists before and after the exchange.
 #[derive(Debug, Default)]
 pub(super) struct AuthState {
-    token: Option<BearerToken>,
-    skipped: usize,
-    report: AuthReport,
-}
-
-impl Client {
-    /// Sets a token to use instead of the password, and the number of mechanisms that have failed
-    /// on earlier connections. Call this before [`Self::proceed`].
-    pub fn prepare_auth(&mut self, token: Option<BearerToken>, skipped: usize) {
-        self.auth = AuthState { token, skipped, report: AuthReport::default() };
-    }
-
-    /// How far authentication got.
-    #[must_use]
-    pub const fn auth_report(&self) -> &AuthReport {
-        &self.auth.report
-    }
-
-    /// Begins the AUTH exchange and returns its first line, or `None` if there are no credentials.
-    pub(super) fn start_auth(&mut self) -> Option<Result<(AuthExchange, String), Failure>> {
-        let (secret, may_reveal) = match self.auth.token.take() {
-            Some(token) => (Secret::Token(token), self.in_tls),
-            None => {
-                let secret = Secret::Password(self.options.credentials.clone()?);
-                (secret, self.in_tls || self.options.login_in_clear)
-            }
-        };
-        let started =
-            AuthExchange::start(secret, &self.extensions.auth, may_reveal, self.auth.skipped);
-        Some(started.inspect(|(login, _)| self.auth.report = login.report.clone()))
-    }
-
-    /// Passes a reply to the exchange.
-    pub(super) fn continue_auth(
-        &mut self,
-        login: &mut AuthExchange,
-        answer: &RemoteReply,
-    ) -> Progress {
-        let progress = login.on_reply(answer);
-        self.auth.report = login.report.clone();
-        if answer.code >= 400 && matches!(progress, Progress::Send(_)) {
-            // Reply patterns must not act on a refusal that the next mechanism may overcome.
-            self.replies.pop_back();
-        }
-        progress
-    }
-
-    /// Masks the password or token in a reply, before the reply is recorded anywhere.
-    pub(super) fn mask_secret(&self, answer: &mut RemoteReply) {
-        let State::Login(AuthExchange { secret, .. }) = &self.state else { return };
-        match secret {
-            Secret::Token(token) => token.mask(&mut answer.lines),
-            // A challenge must stay intact, and could contain a short password by chance.
-            Secret::Password(_) if answer.code == 334 => {}
-            Secret::Password(Credentials { password, .. }) => {
-                let plain = secret.initial_response(Mechanism::Plain).unwrap_or_default();
-                let mut forms = vec![plain, sasl::encode(password)];
-                // A very short password would match parts of ordinary words.
-                forms.extend(Some(password.clone()).filter(|password| password.len() >= 6));
-                mask(&mut answer.lines, &forms);
-            }
-        }
-    }
-}
-
-/// Replaces the forms of a secret in `lines`, and any longer parts of them.
-fn mask(lines: &mut [String], forms: &[String]) {
-    let is_quoted = |word: &&str| {
-        word.len() >= MIN_QUOTED_BYTES && forms.iter().any(|form| form.contains(word))
-    };
-    let separates = |c: char| !c.is_ascii_alphanumeric() && !"+/-_~".contains(c);
-    for line in lines {
-        let known = forms.iter().filter(|form| !form.is_empty());
-        let whole = known.fold(line.clone(), |line, form| line.replace(form, "****"));
-        let parts = whole.split(separates).filter(is_quoted);
-        *line = parts.fold(whole.clone(), |line, part| line.replace(part, "****"));
-    }
+    pub(super) token: Option<BearerToken>,
+    pub(super) skipped: usize,
+    pub(super) report: AuthReport,
 }
 
 /// What the server's next challenge asks for.
@@ -197,14 +120,14 @@ enum Step {
 /// An AUTH exchange in progress.
 #[derive(Debug)]
 pub(super) struct AuthExchange {
-    secret: Secret,
+    pub(super) secret: Secret,
     mechanisms: Vec<Mechanism>,
     /// The index of the current mechanism.
     current: usize,
     step: Step,
     /// The reply to report if all mechanisms fail.
     refusal: Option<RemoteReply>,
-    report: AuthReport,
+    pub(super) report: AuthReport,
 }
 
 /// What to do after a reply.
@@ -221,7 +144,7 @@ pub(super) enum Progress {
 impl AuthExchange {
     /// Chooses a mechanism and returns the first line to send. `may_reveal` says whether the secret
     /// itself may be sent.
-    fn start(
+    pub(super) fn start(
         secret: Secret,
         offered: &[String],
         may_reveal: bool,
@@ -266,7 +189,7 @@ impl AuthExchange {
         line
     }
 
-    fn on_reply(&mut self, answer: &RemoteReply) -> Progress {
+    pub(super) fn on_reply(&mut self, answer: &RemoteReply) -> Progress {
         self.report.is_answered = true;
         self.report.tried = self.current + 1;
         match answer.code {

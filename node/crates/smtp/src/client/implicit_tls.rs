@@ -2,7 +2,7 @@
 
 use convoy_base::clock::Instant;
 
-use super::{Client, State};
+use super::state::{Client, State};
 
 impl Client {
     /// Reports that the connection began with a TLS handshake, which is complete. Call this before

@@ -4,27 +4,15 @@
 use bytes::Bytes;
 use convoy_base::clock::Instant;
 
+use super::event::Event;
+use super::failure::{Failure, Phase};
+use super::reply_parser::RemoteReply;
+use super::state::{Client, State};
 use super::transaction::ActiveTransaction;
-use super::{Client, Event, Failure, Phase, RemoteReply, State};
 
 /// Minimum number of asterisks that identifies a greeting masked by a PIX firewall, which replaces
 /// most characters with them.
 const MIN_MASKED_CHARS: usize = 10;
-
-/// State of the workaround for a Cisco PIX firewall in front of the server.
-#[derive(Debug, Default)]
-pub(super) struct Pix {
-    is_detected: bool,
-    /// The end-of-data marker, held back until all earlier data has been written.
-    held: Option<Bytes>,
-}
-
-impl Pix {
-    /// Whether the end-of-data marker is being held back for a separate packet.
-    pub(super) const fn holds_end(&self) -> bool {
-        self.held.is_some()
-    }
-}
 
 impl Client {
     /// Whether the greeting indicates a PIX firewall.

@@ -14,7 +14,9 @@ use memchr::memmem;
 use super::template::{Piece, Pieces};
 use super::variables::Variables;
 use crate::command::{MailFrom, RcptTo};
-use crate::server::{Greeting, HEADROOM_BYTES, Incoming, MAX_HEADER_BYTES, MessageOverrides, Tls};
+use crate::incoming::{
+    Greeting, HEADROOM_BYTES, Incoming, MAX_HEADER_BYTES, MessageOverrides, Tls,
+};
 
 /// Estimated memory overhead per recipient, excluding addresses and variables.
 const RECIPIENT_BYTES: usize = 256;

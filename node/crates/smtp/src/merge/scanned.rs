@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::batch::{Batch, ExpandOptions, MergeRecipient};
 use super::limits::MAX_TEMPLATE_REFERENCES;
 use super::template::{Piece, Pieces};
-use crate::server::Incoming;
+use crate::incoming::Incoming;
 
 /// The parts of a merge, split into literal text and variable references.
 #[derive(Debug)]

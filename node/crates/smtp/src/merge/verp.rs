@@ -8,7 +8,7 @@ use convoy_message::verp;
 use super::batch::{Batch, MergeRecipient};
 use super::variables::Variables;
 use crate::command::RcptTo;
-use crate::server::{HEADROOM_BYTES, Incoming};
+use crate::incoming::{HEADROOM_BYTES, Incoming};
 
 /// A submission that is either a single message or a batch with one message per recipient.
 #[derive(Debug)]

@@ -4,27 +4,13 @@ use convoy_base::clock::Instant;
 use convoy_config::model::logins::PasswordForms;
 use zeroize::Zeroizing;
 
-use super::Server;
-use super::action::{Action, AuthResult, Greeting, Identity};
+use super::action::{Action, AuthResult};
 use super::data_reader::{Line, first_line};
-use super::state::{Login, MailState, State};
+use super::state::{Exchange, Login, MailState, Server, State};
 use crate::command::MAX_AUTH_LINE_BYTES;
+use crate::incoming::{Greeting, Identity};
 use crate::reply::Reply;
 use crate::sasl::{self, Credentials};
-
-/// The response that the server expects next in an AUTH exchange.
-pub(super) enum Exchange {
-    /// The PLAIN message.
-    Plain,
-    /// The user name for LOGIN.
-    LoginUser,
-    /// The password for LOGIN.
-    LoginPassword { user: String },
-    /// The response to this CRAM-MD5 challenge.
-    CramMd5 { challenge: String },
-    /// The authorization identity for EXTERNAL.
-    External,
-}
 
 /// The supported SASL mechanisms.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -9,9 +9,7 @@ use std::mem;
 
 use bytes::BytesMut;
 
-/// Space kept free before the message data, so that trace fields can be prepended without copying
-/// the message.
-pub const HEADROOM_BYTES: usize = 2048;
+use crate::incoming::HEADROOM_BYTES;
 
 /// The least space that is allocated for message data.
 const MIN_BYTES: usize = 4096;

@@ -3,12 +3,13 @@
 use convoy_base::clock::Instant;
 use convoy_message::address::Address;
 
-use super::action::{Action, Greeting};
+use super::action::Action;
 use super::data_reader::{Body, ChunkReader, DataError, DataReader};
-use super::state::{ChunkTarget, Login, MailState, State, Transaction, Transfer};
+use super::limits;
+use super::state::{ChunkTarget, Login, MailState, Persona, Server, State, Transaction, Transfer};
 use super::transfer::data_error_reply;
-use super::{Persona, Server, limits};
 use crate::command::{Command, MailFrom, RcptTo};
+use crate::incoming::Greeting;
 use crate::reply::Reply;
 
 impl Server {

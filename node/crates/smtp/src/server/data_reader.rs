@@ -6,8 +6,9 @@
 
 use memchr::memchr;
 
-use super::buffer::{Buffer, HEADROOM_BYTES};
+use super::buffer::Buffer;
 use super::line_scan::{LeadingDots, well_formed_end};
+use crate::incoming::HEADROOM_BYTES;
 
 /// Why message data was discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

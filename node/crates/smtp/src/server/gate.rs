@@ -1,11 +1,8 @@
 //! The driver's check of a transaction that is being built, against limits that the session cannot
 //! know.
 
-use std::sync::Arc;
-
 use convoy_config::settings::SourceSettings;
 
-use super::Server;
 use crate::command::MailFrom;
 use crate::reply::Reply;
 
@@ -25,17 +22,4 @@ pub struct ProposedMail<'a> {
 pub trait Gate: Send + Sync {
     /// The reply with which the command is rejected, if it is. Must not block.
     fn refusal(&self, proposed: &ProposedMail<'_>) -> Option<Reply>;
-}
-
-impl Server {
-    /// Lets `gate` reject `MAIL`, `XMRG`, and `RCPT` outside a mail merge.
-    #[must_use]
-    pub fn with_gate(self, gate: Arc<dyn Gate>) -> Self {
-        Self { gate: Some(gate), ..self }
-    }
-
-    pub(super) fn gate_refusal(&self, mail: &MailFrom, recipients: usize) -> Option<Reply> {
-        let (settings, user) = (self.settings(), self.session.user());
-        self.gate.as_ref()?.refusal(&ProposedMail { settings, user, mail, recipients })
-    }
 }

@@ -6,8 +6,7 @@ use convoy_message::address::{Address, ReversePath};
 use convoy_message::loose_address::{ascii_spelling, stand_in};
 
 use super::data_reader::BareLineEnds;
-use super::state::Login;
-use super::{Persona, Server};
+use super::state::{Login, Persona, Server};
 use crate::command::lenient::{self, BadRecipients, LenientParser};
 use crate::command::{Command, CommandError, MailFrom};
 use crate::merge::MergeCommand;

@@ -13,9 +13,6 @@ const MAX_IDLE_COMMANDS: u32 = 100;
 /// Hard limit on recipients per message, regardless of the configuration. Recipient indices must
 /// fit in the queue's storage keys, and all recipients of a message go into one Raft log entry.
 pub(super) const MAX_RECIPIENTS: usize = 10_000;
-/// Maximum octets of a message header. It is limited because a parsed header takes many times its
-/// size in memory.
-pub const MAX_HEADER_BYTES: usize = 1024 * 1024;
 /// Maximum memory for the recipients of a merge and their variables.
 pub(super) const MAX_MERGE_BYTES: usize = 48 * 1024 * 1024;
 /// Maximum octets of an overlong line that are discarded before the connection is closed.

@@ -1,54 +1,19 @@
 //! Mail merge handlers: the effect of the merge commands in each state, and reception of the parts.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use convoy_base::clock::Instant;
 
-use super::action::{Action, Greeting};
-use super::buffer::HEADROOM_BYTES;
+use super::action::Action;
 use super::data_reader::{Body, DataError, DataReader};
-use super::state::{MailState, State, Transfer};
+use super::limits;
+use super::state::{Content, MailState, Merge, NextVariables, Part, Server, State, Transfer};
 use super::transfer::data_error_reply;
-use super::{Server, limits};
 use crate::command::{MailFrom, RcptTo};
+use crate::incoming::{Greeting, HEADROOM_BYTES};
 use crate::merge::{Batch, MergeCommand, MergeRecipient, Variables};
 use crate::reply::Reply;
-
-/// A merge whose last part has not yet arrived.
-pub(super) struct Merge {
-    pub(super) greeting: Greeting,
-    mail: MailFrom,
-    verp: bool,
-    next: NextVariables,
-    /// The recipients and parts, or `None` if they were discarded for lack of memory.
-    content: Option<Content>,
-}
-
-/// The variables defined for the next recipient.
-enum NextVariables {
-    Defined(Variables),
-    /// An `XDFN` was rejected, so the next recipient must be rejected too. Otherwise it would get a
-    /// message without the intended variables.
-    Refused,
-}
-
-#[derive(Default)]
-struct Content {
-    recipients: Vec<MergeRecipient>,
-    parts: BTreeMap<u16, Bytes>,
-    held_bytes: usize,
-}
-
-/// A part that is being received.
-pub(super) struct Part {
-    merge: Box<Merge>,
-    number: u16,
-    last: bool,
-    reader: DataReader,
-    pub(super) transfer: Transfer,
-}
 
 impl Server {
     /// Executes a merge command. `more_follows` is true if the client has already sent further

@@ -1,8 +1,7 @@
 //! Sending replies: error counting, closing the session, and logging the SMTP transcript.
 
-use super::Server;
 use super::action::{Action, LogLine};
-use super::state::State;
+use super::state::{Server, State};
 use crate::reply::Reply;
 
 /// Maximum characters in a logged line.

@@ -1,17 +1,71 @@
 //! The states of an inbound SMTP session.
 
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::{Bytes, BytesMut};
 use convoy_base::clock::Instant;
+use convoy_config::model::logins::PasswordForms;
+use convoy_config::settings::SourceSettings;
 
-use super::action::{Greeting, Identity, Tls};
-use super::auth::Exchange;
+use super::action::{Action, Conditions, LogLine, Policy};
 use super::data_reader::{ChunkReader, DataError, DataReader};
+use super::gate::Gate;
 use super::limits::{self, AbuseCounters};
-use super::merge::{Merge, Part};
 use super::xack::ReplySuppression;
 use crate::command::{MailFrom, RcptTo};
+use crate::incoming::{Greeting, Identity, Tls};
+use crate::merge::{MergeRecipient, Variables};
 use crate::reply::Reply;
+
+/// The configuration of a session.
+#[derive(Clone)]
+pub struct Setup {
+    /// This host's name, used in the greeting and the `EHLO` reply.
+    pub host_name: String,
+    /// The source settings that apply to the client until it authenticates.
+    pub settings: Arc<SourceSettings>,
+    /// Relay rules.
+    pub policy: Arc<dyn Policy>,
+    /// A hard limit on the message size, which overrides the source settings.
+    pub max_body_bytes: u64,
+    /// Whether a certificate is loaded, so that `STARTTLS` can be offered.
+    pub has_certificate: bool,
+    /// An unpredictable value for CRAM-MD5 challenges.
+    pub challenge_seed: u64,
+}
+
+/// The kind of server that a session presents itself as.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Persona {
+    /// A real mail server.
+    Server,
+    /// The reader of a file of SMTP commands.
+    File,
+    /// The SMTP sink (dummy service), which discards all mail.
+    Dummy { has_pipelining: bool, has_verp: bool },
+}
+
+/// The server side of one SMTP session.
+pub struct Server {
+    pub(super) setup: Setup,
+    pub(super) persona: Persona,
+    pub(super) session: Session,
+    pub(super) state: State,
+    pub(super) conditions: Conditions,
+    /// Replies that the driver has not yet collected.
+    pub(super) unsent: BytesMut,
+    pub(super) log: VecDeque<LogLine>,
+    /// The action to return after the pending replies.
+    pub(super) next: Option<Action>,
+    pub(super) draining: bool,
+    /// Whether the session may begin no transaction after its first.
+    pub(super) is_winding_down: bool,
+    pub(super) has_had_mail: bool,
+    pub(super) gate: Option<Arc<dyn Gate>>,
+    pub(super) password_forms: PasswordForms,
+}
 
 /// State that lasts across transactions. `STARTTLS` resets it.
 pub(super) struct Session {
@@ -272,4 +326,52 @@ impl State {
             | Self::Closed => {}
         }
     }
+}
+
+/// The response that the server expects next in an AUTH exchange.
+pub(super) enum Exchange {
+    /// The PLAIN message.
+    Plain,
+    /// The user name for LOGIN.
+    LoginUser,
+    /// The password for LOGIN.
+    LoginPassword { user: String },
+    /// The response to this CRAM-MD5 challenge.
+    CramMd5 { challenge: String },
+    /// The authorization identity for EXTERNAL.
+    External,
+}
+
+/// A merge whose last part has not yet arrived.
+pub(super) struct Merge {
+    pub(super) greeting: Greeting,
+    pub(super) mail: MailFrom,
+    pub(super) verp: bool,
+    pub(super) next: NextVariables,
+    /// The recipients and parts, or `None` if they were discarded for lack of memory.
+    pub(super) content: Option<Content>,
+}
+
+/// The variables defined for the next recipient.
+pub(super) enum NextVariables {
+    Defined(Variables),
+    /// An `XDFN` was rejected, so the next recipient must be rejected too. Otherwise it would get a
+    /// message without the intended variables.
+    Refused,
+}
+
+#[derive(Default)]
+pub(super) struct Content {
+    pub(super) recipients: Vec<MergeRecipient>,
+    pub(super) parts: BTreeMap<u16, Bytes>,
+    pub(super) held_bytes: usize,
+}
+
+/// A part that is being received.
+pub(super) struct Part {
+    pub(super) merge: Box<Merge>,
+    pub(super) number: u16,
+    pub(super) last: bool,
+    pub(super) reader: DataReader,
+    pub(super) transfer: Transfer,
 }

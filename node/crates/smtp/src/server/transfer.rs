@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use convoy_base::clock::Instant;
 
-use super::Server;
-use super::action::{Action, Incoming, MessageOverrides};
-use super::buffer::HEADROOM_BYTES;
+use super::action::Action;
 use super::data_reader::{Body, DataError, DataReader};
-use super::state::{ChunkTarget, MailState, State, Transaction, Transfer};
+use super::state::{ChunkTarget, MailState, Server, State, Transaction, Transfer};
+use crate::incoming::{HEADROOM_BYTES, Incoming, MessageOverrides};
 use crate::reply::Reply;
 
 /// The largest message whose size is expected of the next message in the session. This bounds the

@@ -11,7 +11,7 @@ const VECTOR_BYTES: usize = 16;
 /// A vector is packed in two halves, which keeps the tables small.
 const HALF_BYTES: usize = VECTOR_BYTES / 2;
 /// How much text is reduced before it is emitted.
-pub(in crate::dkim) const WINDOW_BYTES: usize = 256 * VECTOR_BYTES;
+pub(crate) const WINDOW_BYTES: usize = 256 * VECTOR_BYTES;
 
 /// The bytes of a vector and the next two, which may be a line end.
 type Block = [u8; VECTOR_BYTES + 2];

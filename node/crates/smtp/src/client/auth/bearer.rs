@@ -9,6 +9,8 @@ use crate::sasl;
 
 /// Maximum length of the status in an error challenge.
 const MAX_STATUS_BYTES: usize = 40;
+/// The shortest part of a secret that is masked if a server quotes it.
+const MIN_QUOTED_BYTES: usize = 12;
 
 /// An OAuth 2.0 access token, with the account and the server that it is for.
 #[derive(Clone)]
@@ -48,8 +50,8 @@ impl BearerToken {
     }
 
     /// Masks the token in the lines of a reply. Some servers quote a command that they reject.
-    pub(super) fn mask(&self, lines: &mut [String]) {
-        super::mask(lines, &[self.token.to_string(), self.oauthbearer(), self.xoauth2()]);
+    pub(crate) fn mask(&self, lines: &mut [String]) {
+        mask(lines, &[self.token.to_string(), self.oauthbearer(), self.xoauth2()]);
     }
 
     /// The member `status` of the JSON object in an error challenge (RFC 7628 3.2.2), if it is a
@@ -61,5 +63,19 @@ impl BearerToken {
         let status = value.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next()?;
         let is_plain = status.len() <= MAX_STATUS_BYTES && !self.token.starts_with(status);
         is_plain.then(|| status.to_owned())
+    }
+}
+
+/// Replaces the forms of a secret in `lines`, and any longer parts of them.
+pub(crate) fn mask(lines: &mut [String], forms: &[String]) {
+    let is_quoted = |word: &&str| {
+        word.len() >= MIN_QUOTED_BYTES && forms.iter().any(|form| form.contains(word))
+    };
+    let separates = |c: char| !c.is_ascii_alphanumeric() && !"+/-_~".contains(c);
+    for line in lines {
+        let known = forms.iter().filter(|form| !form.is_empty());
+        let whole = known.fold(line.clone(), |line, form| line.replace(form, "****"));
+        let parts = whole.split(separates).filter(is_quoted);
+        *line = parts.fold(whole.clone(), |line, part| line.replace(part, "****"));
     }
 }

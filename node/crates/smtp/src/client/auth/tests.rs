@@ -1,6 +1,7 @@
 //! Tests for the client side of SMTP AUTH.
 
 use super::*;
+use crate::client::state::Client;
 
 fn start(offered: &[&str], allows_plaintext: bool) -> Result<(AuthExchange, String), Failure> {
     let credentials =
