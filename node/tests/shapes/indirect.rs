@@ -4,7 +4,8 @@
 //! or implementation that a new field, variant or method would break: add those to the listing. If
 //! a type moves or is renamed, change its import. The `.txt` listings have all such types.
 
-pub(super) use convoy_accounting::{BreakerDeps, FileService};
+pub(super) use convoy_accounting::FileService;
+pub(super) use convoy_accounting::released::BreakerDeps;
 pub(super) use convoy_admin::ports::{NextHop, SourcePlace};
 pub(super) use convoy_admin::web::{Client, ConsoleConnection, ConsolePort, RestPort};
 pub(super) use convoy_config::SharedPartError;

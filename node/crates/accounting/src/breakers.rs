@@ -23,11 +23,12 @@ use convoy_state::format::Feature;
 use convoy_state::meta::breakers::{TripEffect, action_of, pause_of};
 use convoy_state::meta::model::{Change, ChangeOutcome, Cluster};
 use convoy_state::model::{PauseRules, Submission};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
-use crate::collector::status::SharedState;
+use self::counts::Counts;
 
 /// How often the counts are examined, and how often without any rule.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -56,7 +57,7 @@ pub struct BreakerSetup {
 }
 
 pub(crate) struct Driver {
-    pub shared: Arc<SharedState>,
+    pub counts: Arc<Mutex<Counts>>,
     pub propose: Arc<dyn Propose>,
     pub deps: BreakerSetup,
 }
@@ -92,10 +93,10 @@ impl Driver {
                     feature.level()
                 );
             }
-            self.shared.breakers.lock().set_rules(rules, now);
+            self.counts.lock().set_rules(rules, now);
             // An outdated configuration may lack an exemption.
             if self.propose.has_active_configuration() {
-                let trips = self.shared.breakers.lock().trips(&cluster.breakers, now);
+                let trips = self.counts.lock().trips(&cluster.breakers, now);
                 self.propose_all(trips).await;
             }
             // A resumption is applied at once, before the results of the resumed mail arrive.
@@ -112,7 +113,7 @@ impl Driver {
         for trip in trips {
             has_failed = has_failed || !self.propose_one(&trip).await;
             if has_failed {
-                self.shared.breakers.lock().check_again(&trip);
+                self.counts.lock().check_again(&trip);
             }
         }
     }

@@ -8,8 +8,8 @@
 mod decode;
 mod event_stream;
 pub(crate) mod layout;
-pub(crate) mod rewind;
 pub(crate) mod state_machine;
 pub(crate) mod status;
 pub(crate) mod step_down;
 pub(crate) mod task;
+pub(crate) mod webhook;

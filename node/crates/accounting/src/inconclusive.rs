@@ -12,7 +12,8 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Response, Status};
 
-use crate::collector::task::{CollectorRequest, not_collector};
+use crate::collector::status::CollectorRequest;
+use crate::collector::task::not_collector;
 use crate::service::CollectorService;
 use crate::streamer::Connect;
 use crate::wire;

@@ -11,13 +11,13 @@
 
 mod breakers;
 mod collector;
-mod export;
 pub mod files;
 mod format;
 mod inconclusive;
 mod lag;
 mod model;
-mod released;
+mod pipe;
+pub mod released;
 mod service;
 mod streamer;
 mod wire;
@@ -50,9 +50,9 @@ pub use self::collector::state_machine::CollectorMachine;
 use self::collector::status::SharedState;
 use self::collector::step_down::StepDown;
 use self::collector::task::{Collector, LayoutSource, MAX_PENDING_REQUESTS};
-use self::export::webhook::Webhooks;
-pub use self::export::webhook::{Batch, WebhookClient, WebhookResponse, WebhookStats};
-pub use self::files::fetch::{AccountingFilesServer, FileService};
+use self::collector::webhook::Webhooks;
+pub use self::collector::webhook::{Batch, WebhookClient, WebhookResponse, WebhookStats};
+pub use self::files::fetch::AccountingFilesServer;
 use self::files::integrity::Integrity;
 pub(crate) use self::files::naming::Naming;
 pub use self::files::output::AccountingFileStats;
@@ -60,8 +60,7 @@ use self::files::scrub::{Scrub, Verifier};
 use self::files::search::{self, Series};
 pub use self::files::search::{FoundRow, SearchResult};
 use self::model::AccountingDirs;
-pub use self::released::BreakerDeps;
-pub use self::service::{AccountingCollectorServer, CollectorService};
+pub use self::service::{AccountingCollectorServer, CollectorService, FileService};
 pub use self::streamer::{Connect, Lag, NoCollector};
 use self::streamer::{Progress, Streamer};
 use self::wire::accounting_collector_client::AccountingCollectorClient;
@@ -279,8 +278,8 @@ impl Accounting {
 
     /// Runs the circuit breakers, until the future is dropped.
     pub fn run_breakers(&self, deps: BreakerSetup) -> impl Future<Output = ()> + use<> {
-        let (shared, propose) = (Arc::clone(&self.shared), Arc::clone(&self.propose));
-        breakers::Driver { shared, propose, deps }.run()
+        let (counts, propose) = (Arc::clone(&self.shared.breakers), Arc::clone(&self.propose));
+        breakers::Driver { counts, propose, deps }.run()
     }
 
     /// The gRPC service from which other replicas fetch good copies of their damaged files.

@@ -9,7 +9,8 @@ use convoy_state::api::{Inbox, Meta};
 use convoy_state::released::{PauseRules, Submission, all, follow};
 use tokio::sync::watch;
 
-use crate::{Accounting, BreakerSetup, ComposeMails};
+use crate::Accounting;
+use crate::breakers::{BreakerSetup, ComposeMails};
 
 type Compose = fn(&Config, &[String], &str, &[String], Timestamp) -> Vec<Submission>;
 

@@ -1,5 +1,9 @@
 //! The collector's gRPC service, with one stream per sending node.
 
+use crate::files::disk::Disk as _;
+use std::fs::File;
+use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use convoy_base::counters::count_peer_call;
@@ -11,11 +15,15 @@ use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use prost::Message as _;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::spawn_blocking;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::collector::status::SharedState;
-use crate::collector::task::{CollectorRequest, not_collector, progress_response};
+use crate::collector::status::{CollectorRequest, SharedState};
+use crate::collector::task::{not_collector, progress_response};
+use crate::files::disk::SystemDisk;
+use crate::files::integrity::{checksum_of, read_chunks};
+use crate::files::naming::Naming;
 use crate::wire;
 pub use crate::wire::accounting_collector_server::AccountingCollectorServer;
 
@@ -28,6 +36,8 @@ const BATCH_ROWS_MAX: usize = 4096;
 const BATCH_BYTES_MAX: usize = MAX_ENTRY_BYTES / 2;
 /// Maximum length of the file name in a rotate request.
 const NAME_BYTES_MAX: usize = 4096;
+/// Number of chunks buffered between the disk and the connection.
+const CHUNKS_AHEAD: usize = 4;
 
 /// The implementation of the collector's gRPC service.
 #[derive(Clone)]
@@ -165,4 +175,79 @@ fn validation_error(batch: &wire::Batch) -> Option<&'static str> {
         last = at;
     }
     None
+}
+
+type Chunks = mpsc::Sender<Result<wire::FileChunk, Status>>;
+
+/// Serves this node's accounting files to other replicas.
+#[derive(Clone)]
+pub struct FileService {
+    pub(crate) shared: Arc<SharedState>,
+}
+
+#[tonic::async_trait]
+impl wire::accounting_files_server::AccountingFiles for FileService {
+    type FetchStream = ReceiverStream<Result<wire::FileChunk, Status>>;
+
+    async fn fetch(
+        &self,
+        request: Request<wire::FetchRequest>,
+    ) -> Result<Response<Self::FetchStream>, Status> {
+        let (chunks, stream) = mpsc::channel(CHUNKS_AHEAD);
+        let (service, request) = (self.clone(), request.into_inner());
+        spawn_blocking(move || {
+            if let Err(status) = service.send(&request, &chunks) {
+                // The caller may have disconnected.
+                let _ = chunks.blocking_send(Err(status));
+            }
+        });
+        Ok(Response::new(ReceiverStream::new(stream)))
+    }
+}
+
+impl FileService {
+    fn send(&self, request: &wire::FetchRequest, chunks: &Chunks) -> Result<(), Status> {
+        let is_behind = self.shared.integrity.ledger.lock().applied < request.applied;
+        let unavailable = |error: io::Error| Status::unavailable(error.to_string());
+        let file = match self.good_copy(request).map_err(unavailable)? {
+            Some(file) => file,
+            None if is_behind => return Err(Status::unavailable("this replica is behind")),
+            None => return Err(Status::not_found("this replica has no good copy")),
+        };
+        let sent = read_chunks(&file, request.length_bytes, |bytes| {
+            let chunk = wire::FileChunk { bytes: bytes.into() };
+            chunks.blocking_send(Ok(chunk)).map_err(|_| io::ErrorKind::BrokenPipe.into())
+        });
+        sent.map_err(unavailable)
+    }
+
+    fn good_copy(&self, request: &wire::FetchRequest) -> io::Result<Option<File>> {
+        for path in self.candidate_paths(request) {
+            if let Some(file) = SystemDisk.open_for_reading(&path)?
+                && checksum_of(&file, request.length_bytes, |_| Ok(())).ok()
+                    == Some(request.checksum)
+            {
+                return Ok(Some(file));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The possible paths of the file: its original directory first, then its `move-to` directory.
+    /// Empty unless the request names an accounting file.
+    fn candidate_paths(&self, request: &wire::FetchRequest) -> Vec<PathBuf> {
+        let layout = self.shared.applied_state().layout;
+        let mut files = layout.files.iter().filter(|file| file.command.is_empty());
+        let configured = files.find(|file| file.path == request.path);
+        let is_listed =
+            self.shared.integrity.ledger.lock().series.iter().any(|one| one.path == request.path);
+        let naming = Naming::new(&self.shared.integrity.base, &request.path);
+        if !(is_listed || configured.is_some()) || !naming.owns(&request.name) {
+            return Vec::new();
+        }
+        let moves = configured.filter(|file| !file.move_to.is_empty());
+        let moved = moves.map(|file| self.shared.integrity.base.join(&file.move_to));
+        let directories = std::iter::once(naming.directory).chain(moved);
+        directories.map(|directory| directory.join(&request.name)).collect()
+    }
 }

@@ -5,18 +5,20 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
+use convoy_schema::outcomes::InconclusiveSums;
 use convoy_state::health::MachineHealth;
 use parking_lot::{Condvar, Mutex};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
+use tonic::Status;
 use tracing::{error, info};
 
 use crate::breakers::counts::Counts;
-use crate::export::pipe::Pipes;
 use crate::files::integrity::Integrity;
 use crate::files::output::AccountingFileStats;
 use crate::files::rotation::Rotations;
 use crate::files::writer::IoRetryPolicy;
 use crate::model::Marks;
+use crate::pipe::Pipes;
 use crate::wire;
 
 /// Delay before a failed file operation is retried.
@@ -30,7 +32,7 @@ pub(crate) struct SharedState {
     pub pipes: Pipes,
     pub integrity: Arc<Integrity>,
     /// What the circuit breakers have counted of the applied rows.
-    pub breakers: Mutex<Counts>,
+    pub breakers: Arc<Mutex<Counts>>,
     /// Signals that the pending batches of a webhook may have changed.
     pub batches_changed: watch::Sender<()>,
     /// The node's health, which is created after the state machine.
@@ -69,7 +71,7 @@ impl SharedState {
             proposer,
             integrity: Arc::new(integrity),
             pipes: Pipes::default(),
-            breakers: Mutex::default(),
+            breakers: Arc::default(),
             batches_changed: watch::Sender::new(()),
             health: OnceLock::new(),
             applied_state: Mutex::default(),
@@ -134,4 +136,14 @@ impl IoRetryPolicy for RetryUntilStopped {
         info!("accounting files can be written again");
         self.0.retry_state.lock().error = None;
     }
+}
+
+/// A request to include in a log entry, with the channel for its response.
+pub(crate) enum CollectorRequest {
+    Batch(wire::Batch, oneshot::Sender<Result<wire::CollectResponse, Status>>),
+    Rotate(wire::Rotate, oneshot::Sender<Result<wire::Rotated, Status>>),
+    /// A web server has accepted a webhook batch.
+    Posted(wire::Posted, oneshot::Sender<Result<(), Status>>),
+    /// The response is dropped unless the sums are counted.
+    Count(InconclusiveSums, oneshot::Sender<()>),
 }

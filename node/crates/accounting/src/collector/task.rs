@@ -22,8 +22,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout_at};
 use tonic::Status;
 
-use super::status::{AppliedState, SharedState};
-use crate::export::webhook::Webhooks;
+use super::status::{AppliedState, CollectorRequest, SharedState};
+use crate::collector::webhook::Webhooks;
 use crate::files::rotation;
 use crate::wire;
 
@@ -44,16 +44,6 @@ const MIN_BATCH_WAIT: Duration = Duration::from_millis(50);
 
 /// Returns the layout of the accounting files in the current configuration.
 pub(crate) type LayoutSource = Arc<dyn Fn() -> Arc<wire::Layout> + Send + Sync>;
-
-/// A request to include in a log entry, with the channel for its response.
-pub(crate) enum CollectorRequest {
-    Batch(wire::Batch, oneshot::Sender<Result<wire::CollectResponse, Status>>),
-    Rotate(wire::Rotate, oneshot::Sender<Result<wire::Rotated, Status>>),
-    /// A web server has accepted a webhook batch.
-    Posted(wire::Posted, oneshot::Sender<Result<(), Status>>),
-    /// The response is dropped unless the sums are counted.
-    Count(InconclusiveSums, oneshot::Sender<()>),
-}
 
 pub(crate) struct Collector {
     pub shared: Arc<SharedState>,

@@ -12,11 +12,14 @@ use rustix::io::Errno;
 use tracing::warn;
 
 use super::disk::{Disk, Mode};
-use super::integrity::{MISMATCH, MISSING};
 use crate::wire;
 
 /// Size of a slot's header: the sequence number, the checkpoint's length, and a checksum.
 const HEADER_BYTES: usize = 16;
+/// Problem description for a file whose content has changed.
+pub(crate) const MISMATCH: &str = "checksum mismatch";
+/// Problem description for a file that does not exist.
+pub(crate) const MISSING: &str = "the file is missing";
 
 /// The two on-disk slots of the checkpoint, and the content last written to them.
 #[derive(Debug)]

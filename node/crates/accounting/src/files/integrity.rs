@@ -12,17 +12,77 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use convoy_base::serial::Mutex;
 use convoy_state::damage::{DamageLog, FileKind, Repair};
 
-use super::checkpoint::CheckpointSlots;
-use super::disk::{Disk, ReadHandle};
-use super::snapshot::{self, ListedFile};
+use super::checkpoint::{CheckpointSlots, MISMATCH, MISSING};
+use super::disk::{Disk, Mode, ReadHandle};
+use super::naming::Naming;
 use crate::wire;
 
 /// Chunk size for reading files.
 pub(crate) const CHUNK_BYTES: usize = 256 << 10;
-/// Problem description for a file whose content has changed.
-pub(crate) const MISMATCH: &str = "checksum mismatch";
-/// Problem description for a file that does not exist.
-pub(crate) const MISSING: &str = "the file is missing";
+
+/// An accounting file that a checkpoint lists.
+#[derive(Clone, Debug)]
+pub(crate) struct ListedFile {
+    /// The file's name within a snapshot.
+    pub key: String,
+    /// The configured path of the file's series.
+    pub series: String,
+    pub name: String,
+    /// The file's final path.
+    pub path: PathBuf,
+    /// The temporary path of a received file, used until all files have arrived.
+    pub staged: PathBuf,
+    pub length_bytes: u64,
+    pub mode: Mode,
+    /// Whether a snapshot may omit the file: a webhook batch may have been posted, or the sender
+    /// may have withheld the file.
+    pub may_be_gone: bool,
+    /// CRC-32 of the first `length_bytes` bytes, or `None` if an older release wrote the file.
+    pub checksum: Option<u32>,
+    /// Whether rows are still being appended to the file.
+    pub is_open: bool,
+}
+
+/// The files that a checkpoint lists.
+pub(crate) fn listed_files(ledger: &wire::Ledger, base: &Path) -> Vec<ListedFile> {
+    let mut items = Vec::new();
+    for (number, one) in ledger.series.iter().enumerate() {
+        let finished = one.finished.iter().chain(&one.closed).map(|file| ListedFile {
+            may_be_gone: !one.posts_from.is_empty(),
+            checksum: file.checksum,
+            ..listed_file(one, base, &file.name, file.length_bytes)
+        });
+        let all = open_file(one, base).into_iter().chain(finished);
+        items.extend(all.map(|item| ListedFile { key: key(number, &item.name), ..item }));
+    }
+    items
+}
+
+/// The open file of a series. Its `key` is left empty.
+pub(crate) fn open_file(series: &wire::Series, base: &Path) -> Option<ListedFile> {
+    series.open.as_ref().map(|open| ListedFile {
+        may_be_gone: open.withheld,
+        checksum: open.checksum,
+        is_open: true,
+        ..listed_file(series, base, &open.name, open.length_bytes)
+    })
+}
+
+fn listed_file(series: &wire::Series, base: &Path, name: &str, length_bytes: u64) -> ListedFile {
+    let directory = Naming::new(base, &series.path).directory;
+    ListedFile {
+        key: String::new(),
+        series: series.path.clone(),
+        name: name.to_owned(),
+        path: directory.join(name),
+        staged: directory.join(format!(".{name}.incoming")),
+        length_bytes,
+        mode: if series.world_readable { Mode::World } else { Mode::Group },
+        may_be_gone: false,
+        checksum: None,
+        is_open: false,
+    }
+}
 
 /// The checkpoint and damage state, shared by all accounting components of a node.
 #[derive(Debug, Default)]
@@ -57,7 +117,7 @@ impl Integrity {
 
     /// The files that the checkpoint lists.
     pub(crate) fn files(&self) -> Vec<ListedFile> {
-        snapshot::listed_files(&self.ledger.lock(), &self.base)
+        listed_files(&self.ledger.lock(), &self.base)
     }
 
     /// The file at `path`, if the checkpoint lists it.
@@ -164,4 +224,10 @@ pub(crate) fn verify_file(
 /// Problem description for a file that is too short.
 pub(crate) fn truncated(length: u64, expected: u64) -> String {
     format!("truncated to {length} of {expected} bytes")
+}
+
+/// Builds a file's snapshot key. It includes the series, because two series in different
+/// directories may use the same file name.
+pub(super) fn key(series: usize, name: &str) -> String {
+    format!("{series}/{name}")
 }

@@ -7,7 +7,7 @@ use convoy_base::clock::Timestamp;
 use convoy_message::RecordType;
 
 use super::naming::Naming;
-use crate::export::webhook_batches::PendingBatches;
+use crate::files::webhook_batches::PendingBatches;
 use crate::format::row::Format;
 use crate::wire;
 

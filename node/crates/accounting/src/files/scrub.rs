@@ -17,8 +17,7 @@ use tracing::{info, warn};
 
 use super::disk::{Disk as _, SystemDisk};
 use super::fetch::{FetchError, fetch};
-use super::integrity::{Integrity, verify_file};
-use super::snapshot::ListedFile;
+use super::integrity::{Integrity, ListedFile, verify_file};
 
 /// Maximum read rate of a scrub pass.
 const BYTES_PER_SECOND: f64 = (16 << 20) as f64;

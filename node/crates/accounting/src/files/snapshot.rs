@@ -17,24 +17,23 @@ mod receive;
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use convoy_state::machine::{FilePart, Files, HeldFiles, MachineError, ReceivedFiles};
 use prost::Message as _;
 
-use self::receive::IncomingFiles;
-use super::checkpoint;
-use super::disk::{Disk, Mode, ReadHandle};
-use super::integrity::{self, Integrity, MISMATCH};
+use self::receive::{CHECKPOINT_KEY, IncomingFiles, io_error};
+pub(crate) use self::receive::{discard, load};
+use super::checkpoint::MISMATCH;
+use super::disk::{Disk, ReadHandle};
+use super::integrity::{self, Integrity, ListedFile, key, listed_files};
 use super::naming::Naming;
-use crate::export::webhook_batches;
+use crate::files::webhook_batches;
 use crate::model::AccountingDirs;
 use crate::wire;
 
-/// The key of the checkpoint among the files of a snapshot. All other keys contain a slash.
-const CHECKPOINT_KEY: &str = "ledger";
 /// Maximum number of files that one snapshot keeps open. Older files are omitted.
 const MAX_OPEN_FILES: usize = 256;
 /// Maximum number of attempts to open files that are being renamed concurrently.
@@ -45,97 +44,6 @@ pub(crate) struct SnapshotFiles<D> {
     disk: D,
     dirs: AccountingDirs,
     integrity: Arc<Integrity>,
-}
-
-/// An accounting file that a checkpoint lists.
-#[derive(Clone, Debug)]
-pub(crate) struct ListedFile {
-    /// The file's name within a snapshot.
-    pub key: String,
-    /// The configured path of the file's series.
-    pub series: String,
-    pub name: String,
-    /// The file's final path.
-    pub path: PathBuf,
-    /// The temporary path of a received file, used until all files have arrived.
-    pub staged: PathBuf,
-    pub length_bytes: u64,
-    pub mode: Mode,
-    /// Whether a snapshot may omit the file: a webhook batch may have been posted, or the sender
-    /// may have withheld the file.
-    pub may_be_gone: bool,
-    /// CRC-32 of the first `length_bytes` bytes, or `None` if an older release wrote the file.
-    pub checksum: Option<u32>,
-    /// Whether rows are still being appended to the file.
-    pub is_open: bool,
-}
-
-/// The files that a checkpoint lists.
-pub(crate) fn listed_files(ledger: &wire::Ledger, base: &Path) -> Vec<ListedFile> {
-    let mut items = Vec::new();
-    for (number, one) in ledger.series.iter().enumerate() {
-        let finished = one.finished.iter().chain(&one.closed).map(|file| ListedFile {
-            may_be_gone: !one.posts_from.is_empty(),
-            checksum: file.checksum,
-            ..listed_file(one, base, &file.name, file.length_bytes)
-        });
-        let all = open_file(one, base).into_iter().chain(finished);
-        items.extend(all.map(|item| ListedFile { key: key(number, &item.name), ..item }));
-    }
-    items
-}
-
-/// The open file of a series. Its `key` is left empty.
-pub(crate) fn open_file(series: &wire::Series, base: &Path) -> Option<ListedFile> {
-    series.open.as_ref().map(|open| ListedFile {
-        may_be_gone: open.withheld,
-        checksum: open.checksum,
-        is_open: true,
-        ..listed_file(series, base, &open.name, open.length_bytes)
-    })
-}
-
-fn listed_file(series: &wire::Series, base: &Path, name: &str, length_bytes: u64) -> ListedFile {
-    let directory = Naming::new(base, &series.path).directory;
-    ListedFile {
-        key: String::new(),
-        series: series.path.clone(),
-        name: name.to_owned(),
-        path: directory.join(name),
-        staged: directory.join(format!(".{name}.incoming")),
-        length_bytes,
-        mode: if series.world_readable { Mode::World } else { Mode::Group },
-        may_be_gone: false,
-        checksum: None,
-        is_open: false,
-    }
-}
-
-/// Builds a file's snapshot key. It includes the series, because two series in different
-/// directories may use the same file name.
-fn key(series: usize, name: &str) -> String {
-    format!("{series}/{name}")
-}
-
-/// The path at which a received checkpoint is kept until it is installed.
-fn incoming(dirs: &AccountingDirs) -> PathBuf {
-    dirs.checkpoint.join("incoming")
-}
-
-/// Loads the checkpoint of a received snapshot, if there is one.
-pub(crate) fn load(disk: &impl Disk, dirs: &AccountingDirs) -> io::Result<Option<wire::Ledger>> {
-    let bytes = disk.read(&incoming(dirs))?;
-    Ok(bytes.and_then(|bytes| checkpoint::decode(&bytes)).map(|(_, ledger)| ledger))
-}
-
-/// Removes received files that were not installed.
-pub(crate) fn discard(disk: &mut impl Disk, dirs: &AccountingDirs) -> io::Result<()> {
-    // If the received checkpoint is incomplete, there are no files to remove, because it is stored
-    // before any of the files that it lists.
-    for item in load(disk, dirs)?.iter().flat_map(|ledger| listed_files(ledger, &dirs.base)) {
-        disk.remove(&item.staged)?;
-    }
-    disk.remove(&incoming(dirs))
 }
 
 impl<D: Disk> SnapshotFiles<D> {
@@ -235,10 +143,6 @@ impl<D: Disk> Files for SnapshotFiles<D> {
             IncomingFiles::begin(self.disk.clone(), self.dirs.clone()).map_err(io_error)?;
         Ok(Box::new(received))
     }
-}
-
-fn io_error(source: io::Error) -> MachineError {
-    MachineError::Io { context: "accounting files of a snapshot".to_owned(), source }
 }
 
 /// The files of a snapshot that remain to be sent, in sending order.

@@ -29,19 +29,20 @@ use convoy_state::machine::MachineError;
 use convoy_state::model::OutboxPosition;
 use tracing::{error, warn};
 
-use self::replaced_member::set_aside;
-use self::sync::Unsynced;
 use super::checkpoint::CheckpointSlots;
 use super::disk::{Disk, Mode};
-use super::integrity::{self, Integrity};
+use super::integrity::{self, Integrity, ListedFile};
 use super::naming;
 use super::output::{self, AccountingFileStats, OutFile, RowBuffer};
 use super::rotation::{self, Rotations, finish};
-use super::snapshot::{self, ListedFile, SnapshotFiles};
-use crate::collector::rewind;
-use crate::export::webhook_batches::{self, PendingBatches};
+use super::snapshot::SnapshotFiles;
+use crate::files::rewind;
+use crate::files::webhook_batches::{self, PendingBatches};
 use crate::model::{AccountingDirs, Marks};
 use crate::wire;
+
+/// Maximum size of unsynced rows. One second of rows exceeds it only at very high sending rates.
+const MAX_UNSYNCED_BYTES: usize = 4 << 20;
 
 /// The retry policy for file system errors.
 pub(crate) trait IoRetryPolicy: Send + 'static {
@@ -350,7 +351,7 @@ impl<D: Disk> FileWriter<D> {
                     output::count(&mut open.counts, &of_type.r#type, of_type.rows);
                 }
                 open.last_row_ms = writer.now.as_millis();
-                let (_, unsynced) = self.unsynced.entry(path).or_insert_with(|| sync::begin(at));
+                let (_, unsynced) = self.unsynced.entry(path).or_insert_with(|| begin(at));
                 unsynced.extend_from_slice(&waiting.bytes);
                 return Ok(());
             }
@@ -515,7 +516,7 @@ impl<D: Disk> FileWriter<D> {
         self.retry("list accounting files", |disk| {
             webhook_batches::add_all_batches(disk, &base, &mut ledger)
         })?;
-        Ok(snapshot::listed_files(&ledger, &base).into_iter().map(|item| item.path).collect())
+        Ok(integrity::listed_files(&ledger, &base).into_iter().map(|item| item.path).collect())
     }
 
     /// Handles local webhook batches that a received snapshot does not contain, which means that
@@ -554,6 +555,29 @@ impl<D: Disk> FileWriter<D> {
         }
         Ok(gone)
     }
+}
+
+/// The offset and content of the rows at the end of a file that may not be on stable storage yet.
+type Unsynced = (u64, Vec<u8>);
+
+/// No rows at offset `at`, with room for a second of ordinary traffic, since growing copies them.
+fn begin(at: u64) -> Unsynced {
+    (at, Vec::with_capacity(MAX_UNSYNCED_BYTES / 4))
+}
+
+/// Renames a file to an unused name that belongs to no series, and returns the new path.
+fn set_aside(disk: &mut impl Disk, path: &Path) -> io::Result<PathBuf> {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let mut number = 1;
+    let other = loop {
+        let other = path.with_file_name(format!("{name}.other-{number}"));
+        if disk.length(&other)?.is_none() {
+            break other;
+        }
+        number += 1;
+    };
+    disk.rename(path, &other)?;
+    Ok(other)
 }
 
 #[cfg(test)]

@@ -2,20 +2,23 @@
 
 use std::collections::HashMap;
 use std::io;
+use std::path::PathBuf;
 
 use convoy_state::machine::{FilePart, MachineError, ReceivedFiles};
 use prost::Message as _;
 use tracing::warn;
 
-use super::{CHECKPOINT_KEY, ListedFile, discard, incoming, io_error, listed_files};
 use crate::files::checkpoint;
 use crate::files::disk::{Disk, Mode};
+use crate::files::integrity::{ListedFile, listed_files};
 use crate::files::naming::Naming;
 use crate::model::AccountingDirs;
 use crate::wire;
 
 /// Maximum size of a received checkpoint, far above any real one.
 const MAX_CHECKPOINT_BYTES: usize = 16 << 20;
+/// The key of the checkpoint among the files of a snapshot. All other keys contain a slash.
+pub(super) const CHECKPOINT_KEY: &str = "ledger";
 
 /// The files of a snapshot that is being received. Dropping this removes any that were not
 /// installed.
@@ -145,4 +148,29 @@ impl<D: Disk> Drop for IncomingFiles<D> {
 
 const fn inconsistent(what: String) -> MachineError {
     MachineError::Inconsistent(what)
+}
+
+/// The path at which a received checkpoint is kept until it is installed.
+fn incoming(dirs: &AccountingDirs) -> PathBuf {
+    dirs.checkpoint.join("incoming")
+}
+
+/// Loads the checkpoint of a received snapshot, if there is one.
+pub(crate) fn load(disk: &impl Disk, dirs: &AccountingDirs) -> io::Result<Option<wire::Ledger>> {
+    let bytes = disk.read(&incoming(dirs))?;
+    Ok(bytes.and_then(|bytes| checkpoint::decode(&bytes)).map(|(_, ledger)| ledger))
+}
+
+/// Removes received files that were not installed.
+pub(crate) fn discard(disk: &mut impl Disk, dirs: &AccountingDirs) -> io::Result<()> {
+    // If the received checkpoint is incomplete, there are no files to remove, because it is stored
+    // before any of the files that it lists.
+    for item in load(disk, dirs)?.iter().flat_map(|ledger| listed_files(ledger, &dirs.base)) {
+        disk.remove(&item.staged)?;
+    }
+    disk.remove(&incoming(dirs))
+}
+
+pub(super) fn io_error(source: io::Error) -> MachineError {
+    MachineError::Io { context: "accounting files of a snapshot".to_owned(), source }
 }

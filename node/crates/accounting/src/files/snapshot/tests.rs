@@ -7,8 +7,7 @@ use convoy_message::{Record, RecordType};
 use convoy_state::codec;
 use convoy_state::command::Proposal;
 use convoy_state::format::FORMAT;
-use convoy_state::machine::CommittedEntry;
-use convoy_state::machine::Memory;
+use convoy_state::machine::{CommittedEntry, Memory};
 use convoy_store::db::entry::{LogEntry, LogId, Payload};
 use convoy_store::db::testing::TestStore;
 use prost::Message as _;
@@ -18,7 +17,7 @@ use crate::AccountingSetup;
 use crate::collector::state_machine::CollectorCore;
 use crate::collector::status::SharedState;
 use crate::files::checkpoint;
-use crate::files::disk::SystemDisk;
+use crate::files::disk::{Mode, SystemDisk};
 use crate::files::memory_disk::MemoryDisk;
 use crate::files::writer::{FileWriter, IoRetryPolicy};
 

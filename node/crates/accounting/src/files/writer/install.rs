@@ -15,12 +15,11 @@ use std::path::PathBuf;
 use convoy_state::machine::MachineError;
 use tracing::{error, info, warn};
 
-use super::replaced_member::set_aside;
-use super::{FileWriter, report_interference};
+use super::{FileWriter, report_interference, set_aside};
 use crate::files::disk::{Disk, ReadHandle};
-use crate::files::output;
+use crate::files::integrity::{self, ListedFile};
 use crate::files::rotation::forget_old;
-use crate::files::snapshot::{self, ListedFile};
+use crate::files::{output, snapshot};
 use crate::wire;
 
 /// Chunk size for comparing two files.
@@ -48,7 +47,7 @@ impl<D: Disk> FileWriter<D> {
     }
 
     fn replace(&mut self, received: wire::Ledger, same_log: bool) -> Result<(), MachineError> {
-        let items = snapshot::listed_files(&received, &self.dirs.base);
+        let items = integrity::listed_files(&received, &self.dirs.base);
         let own: HashSet<PathBuf> = if same_log { self.own_paths()? } else { HashSet::new() };
         let mut announced = self.ledger.clone();
         for item in items.iter().filter(|item| !own.contains(&item.path)) {

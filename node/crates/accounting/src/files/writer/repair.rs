@@ -12,9 +12,8 @@ use tracing::error;
 use super::verify::length_problem;
 use super::{FileWriter, finish};
 use crate::files::disk::Disk;
-use crate::files::integrity::Integrity;
+use crate::files::integrity::{self, Integrity};
 use crate::files::naming::Naming;
-use crate::files::snapshot;
 use crate::wire;
 
 impl<D: Disk> FileWriter<D> {
@@ -90,7 +89,7 @@ fn check_open(
     one: &mut wire::Series,
     integrity: &Integrity,
 ) -> io::Result<()> {
-    if let Some(file) = snapshot::open_file(one, base)
+    if let Some(file) = integrity::open_file(one, base)
         && !integrity.can_fetch(file.checksum)
         && let Some(problem) = length_problem(disk.length(&file.path)?, &file)
     {

@@ -4,12 +4,12 @@
 //! renamed.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use convoy_state::machine::MachineError;
 use tracing::info;
 
-use super::FileWriter;
+use super::{FileWriter, set_aside};
 use crate::files::disk::{Disk, ReadHandle as _};
 
 impl<D: Disk> FileWriter<D> {
@@ -65,19 +65,4 @@ fn begins_with(disk: &impl Disk, path: &Path, start: &[u8]) -> io::Result<bool> 
     let Some(existing) = disk.open_for_reading(path)? else { return Ok(false) };
     let length = usize::try_from(existing.length()?).unwrap_or(usize::MAX).min(start.len());
     Ok(existing.read_at(0, length)? == start[..length])
-}
-
-/// Renames a file to an unused name that belongs to no series, and returns the new path.
-pub(super) fn set_aside(disk: &mut impl Disk, path: &Path) -> io::Result<PathBuf> {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let mut number = 1;
-    let other = loop {
-        let other = path.with_file_name(format!("{name}.other-{number}"));
-        if disk.length(&other)?.is_none() {
-            break other;
-        }
-        number += 1;
-    };
-    disk.rename(path, &other)?;
-    Ok(other)
 }

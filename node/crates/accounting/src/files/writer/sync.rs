@@ -13,20 +13,9 @@ use std::sync::Arc;
 
 use convoy_state::machine::MachineError;
 
-use super::{FileWriter, is_interference};
+use super::{FileWriter, MAX_UNSYNCED_BYTES, is_interference};
 use crate::files::disk::Disk;
 use crate::wire;
-
-/// Maximum size of unsynced rows. One second of rows exceeds it only at very high sending rates.
-const MAX_UNSYNCED_BYTES: usize = 4 << 20;
-
-/// The offset and content of the rows at the end of a file that may not be on stable storage yet.
-pub(super) type Unsynced = (u64, Vec<u8>);
-
-/// No rows at offset `at`, with room for a second of ordinary traffic, since growing copies them.
-pub(super) fn begin(at: u64) -> Unsynced {
-    (at, Vec::with_capacity(MAX_UNSYNCED_BYTES / 4))
-}
 
 impl<D: Disk> FileWriter<D> {
     /// Adopts `next` as the checkpoint after an entry has been written. Syncs immediately if the

@@ -7,11 +7,11 @@ use convoy_state::machine::MachineError;
 use tracing::warn;
 
 use super::{FileWriter, finish};
+use crate::files::checkpoint::MISSING;
 use crate::files::disk::Disk;
-use crate::files::integrity::{self, MISSING};
+use crate::files::integrity::{self, ListedFile};
 use crate::files::naming::Naming;
 use crate::files::output;
-use crate::files::snapshot::{self, ListedFile};
 use crate::model::Marks;
 use crate::wire;
 
@@ -27,7 +27,7 @@ impl<D: Disk> FileWriter<D> {
     /// supply the lost part, the file is padded to its expected length, so that later rows get the
     /// same offsets as on the other replicas. Returns false if the file cannot be continued.
     pub(super) fn keep_open(&mut self, series: &wire::Series) -> Result<bool, MachineError> {
-        let Some(file) = snapshot::open_file(series, &self.dirs.base) else { return Ok(true) };
+        let Some(file) = integrity::open_file(series, &self.dirs.base) else { return Ok(true) };
         let length = self.retry("check an accounting file", |disk| disk.length(&file.path))?;
         let Some(problem) = length_problem(length, &file) else { return Ok(true) };
         let can_fetch = self.integrity.can_fetch(file.checksum);
@@ -48,7 +48,7 @@ impl<D: Disk> FileWriter<D> {
         if names.is_empty() {
             return HashSet::new();
         }
-        let mut files = snapshot::listed_files(&self.ledger, &self.dirs.base);
+        let mut files = integrity::listed_files(&self.ledger, &self.dirs.base);
         files.retain(|file| !file.is_open && names.contains(&file.name));
         for file in &files {
             // Skip files whose move has failed. The move is retried at every log entry, which would

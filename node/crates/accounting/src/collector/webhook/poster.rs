@@ -9,6 +9,7 @@ use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::serial::Mutex;
 use convoy_state::watchdog::Affects;
 use convoy_state::webhook_policy::{Failure, Fault, classify};
+use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -16,18 +17,77 @@ use tracing::{error, info};
 
 use super::backlog::{Backlog, may_overtake, pause};
 use super::parts::{Capacity, Parts, Records};
-use super::{Batch, WebhookClient, WebhookStats};
-use crate::collector::status::SharedState;
-use crate::collector::task::CollectorRequest;
-use crate::export::webhook_batches::PendingBatches;
+use crate::collector::status::{CollectorRequest, SharedState};
+use crate::files::checkpoint::MISMATCH;
 use crate::files::disk::SystemDisk;
-use crate::files::integrity::{self, MISMATCH};
+use crate::files::integrity;
+use crate::files::webhook_batches::PendingBatches;
 use crate::wire;
 
 /// The task's name for the watchdog.
 pub(super) const TASK: &str = "webhook poster";
 /// How often to check for rejected batches that are due, and to repeat a failed step.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The HTTP client that posts to the webhooks of accounting files.
+pub trait WebhookClient: Send + Sync + 'static {
+    /// Posts a batch to the webhook of the file configured as `path`. An error means that the
+    /// server is not known to have received the batch; its text includes the server's address.
+    fn post<'a>(
+        &'a self,
+        path: &'a str,
+        batch: Batch,
+    ) -> BoxFuture<'a, Result<WebhookResponse, String>>;
+
+    /// Like [`Self::post`], with the kind of error. By default, the server counts as unavailable.
+    fn attempt<'a>(
+        &'a self,
+        path: &'a str,
+        batch: Batch,
+    ) -> BoxFuture<'a, Result<WebhookResponse, Failure>> {
+        let posting = self.post(path, batch);
+        Box::pin(async move {
+            posting.await.map_err(|text| Failure::unanswered(Fault::Unavailable, text))
+        })
+    }
+}
+
+/// A batch of records to post.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Batch {
+    /// The name of the batch's file, for log messages.
+    pub name: String,
+    /// The idempotency key: unique to this body, and the same on every node and for every retry.
+    pub key: String,
+    /// The media type of the body.
+    pub media_type: &'static str,
+    /// The content of the batch's file, or a part of it.
+    pub body: Bytes,
+}
+
+/// The HTTP response of a web server.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WebhookResponse {
+    /// The HTTP status code.
+    pub status: u16,
+    /// A description of the response that includes the server's address.
+    pub text: String,
+    /// The delay that the server requested with `Retry-After`.
+    pub retry_after: Option<Duration>,
+}
+
+/// Statistics of one file's webhook.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WebhookStats {
+    /// Number of finished batches that have not been posted yet.
+    pub waiting: u64,
+    /// Number of batches accepted since this node started posting.
+    pub posted: u64,
+    /// When the web server last accepted a batch.
+    pub posted_at: Option<Timestamp>,
+    /// If posts are failing: the time of the first failure, and the latest error.
+    pub failing: Option<(Timestamp, String)>,
+}
 
 pub(super) struct Poster {
     /// The configured path of the file.

@@ -1,5 +1,0 @@
-//! Export of accounting rows to programs and webhooks.
-
-pub(crate) mod pipe;
-pub(crate) mod webhook;
-pub(crate) mod webhook_batches;
