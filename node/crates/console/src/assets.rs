@@ -4,11 +4,7 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::LazyLock;
 
-use hyper::header::{CACHE_CONTROL, HeaderValue};
-
-use crate::response::{self, Response};
-
-const SCRIPT: &str = concat!(
+pub(crate) const SCRIPT: &str = concat!(
     "\"use strict\";\n",
     include_str!("../assets/uplot/uPlot.iife.min.js"),
     include_str!("../assets/theme.js"),
@@ -17,7 +13,7 @@ const SCRIPT: &str = concat!(
     include_str!("../assets/keyboard.js"),
 );
 
-const STYLE: &str = concat!(
+pub(crate) const STYLE: &str = concat!(
     include_str!("../assets/uplot/uPlot.min.css"),
     include_str!("../assets/layout.css"),
     include_str!("../assets/components.css"),
@@ -25,7 +21,7 @@ const STYLE: &str = concat!(
     include_str!("../assets/reports.css"),
 );
 
-const ICON: &str = include_str!("../assets/icon.svg");
+pub(crate) const ICON: &str = include_str!("../assets/icon.svg");
 
 /// A hash of the assets. It is part of their URLs, so browsers can cache them indefinitely.
 pub(crate) fn version() -> u64 {
@@ -35,17 +31,4 @@ pub(crate) fn version() -> u64 {
         hasher.finish()
     });
     *VERSION
-}
-
-/// The asset at `path`, which any client may read.
-pub(crate) fn find(path: &str) -> Option<Response> {
-    let mut response = match path {
-        "console.js" => response::new("text/javascript; charset=utf-8", SCRIPT),
-        "console.css" => response::new("text/css; charset=utf-8", STYLE),
-        "icon.svg" => response::new("image/svg+xml", ICON),
-        _ => return None,
-    };
-    let indefinitely = HeaderValue::from_static("max-age=31536000, immutable");
-    response.headers_mut().insert(CACHE_CONTROL, indefinitely);
-    Some(response)
 }

@@ -22,7 +22,7 @@ use crate::notice::Results;
 use crate::parameters::Parameters;
 use crate::response::{self, Response};
 use crate::sessions::Idle;
-use crate::{assets, links, login, routes};
+use crate::{links, login, routes};
 
 const MAX_FORM_BYTES: usize = 16 << 10;
 const FORM_TIMEOUT: Duration = Duration::from_secs(5);
@@ -73,7 +73,7 @@ impl Console {
             ("login", true) => return login::submit(access, &connection, &parameters),
             _ => {}
         }
-        if let Some(asset) = assets::find(path).filter(|_| !is_post) {
+        if let Some(asset) = response::asset(path).filter(|_| !is_post) {
             return asset;
         }
         let here = if is_post { links::HOME.to_owned() } else { links::canonical(&head.uri) };

@@ -9,6 +9,7 @@ use hyper::header::{
 };
 use tracing::error;
 
+use crate::assets::{ICON, SCRIPT, STYLE};
 use crate::{assets, links};
 
 pub(crate) type Response = hyper::Response<Full<Bytes>>;
@@ -64,4 +65,17 @@ pub(crate) fn refusal(status: StatusCode, text: &str) -> Response {
         response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD, POST"));
     }
     response
+}
+
+/// The asset at `path`, which any client may read.
+pub(crate) fn asset(path: &str) -> Option<Response> {
+    let mut response = match path {
+        "console.js" => new("text/javascript; charset=utf-8", SCRIPT),
+        "console.css" => new("text/css; charset=utf-8", STYLE),
+        "icon.svg" => new("image/svg+xml", ICON),
+        _ => return None,
+    };
+    let indefinitely = HeaderValue::from_static("max-age=31536000, immutable");
+    response.headers_mut().insert(CACHE_CONTROL, indefinitely);
+    Some(response)
 }

@@ -24,7 +24,7 @@ use tower::ServiceExt as _;
 use crate::access::{Identity, Key, lapsed_key};
 use crate::error::{Error, ErrorCode, Result};
 use crate::timeouts::Timeouts;
-use crate::{routes, sparkpost};
+use crate::{backend, routes, sparkpost};
 
 const DESCRIPTION_PATH: &str = "/api/v1/openapi.json";
 
@@ -58,7 +58,7 @@ impl Api {
         let (router, description) = routes::all().split_for_parts();
         let json = Bytes::from(description.to_json().expect("a description is plain data"));
         let describe = async move || ([(CONTENT_TYPE, "application/json")], json);
-        let backend = Arc::new(routes::Backend::new(services, timeouts));
+        let backend = Arc::new(backend::Backend::new(services, timeouts));
         let router = router
             .route(DESCRIPTION_PATH, get(describe))
             .fallback(unknown_path)

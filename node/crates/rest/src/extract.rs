@@ -15,8 +15,8 @@ use tokio::task::spawn_blocking;
 use utoipa::IntoParams;
 
 use crate::access::{Caller, Requirement};
+use crate::backend::Shared;
 use crate::error::{Error, ErrorCode, Result};
-use crate::routes::Shared;
 use crate::values::MapOnly;
 
 /// A body up to this size is parsed on the request's thread, which also runs Raft.

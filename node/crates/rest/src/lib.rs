@@ -5,10 +5,12 @@
 
 mod access;
 mod api;
+mod backend;
 mod error;
 mod extract;
 mod operation;
 mod routes;
+mod scan;
 mod sparkpost;
 mod timeouts;
 mod values;

@@ -15,9 +15,9 @@ use utoipa::openapi::{Content, Header, Ref, RefOr, ResponseBuilder};
 use utoipa_axum::router::UtoipaMethodRouter;
 
 use crate::access::{Identity, Requirement, TenantScope};
+use crate::backend::Shared;
 use crate::error::{Error, ErrorCode, Result};
 use crate::extract::Params;
-use crate::routes::Shared;
 
 /// The schemas of the responses that have an `ETag`.
 const VERSIONED: [&str; 5] = ["Tenant", "User", "ApiKey", "DkimKey", "Webhook"];

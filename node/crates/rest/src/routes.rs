@@ -24,7 +24,6 @@ mod queue_states;
 mod queues;
 mod recipients;
 mod report;
-mod scan;
 mod self_service;
 mod sender_domains;
 mod senders;
@@ -38,36 +37,13 @@ mod transmissions;
 mod users;
 mod webhooks;
 
-use std::sync::Arc;
-
-use convoy_admin::calls::Services;
 use convoy_admin::web::API_PREFIX;
-use convoy_base::fair_share::{Policy, Pool};
 use utoipa::OpenApi;
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
-use utoipa_axum::router::OpenApiRouter;
 
-use self::scan::Scans;
+use crate::backend::Routes;
 use crate::error::ErrorResponse;
 use crate::operation::error_responses;
-use crate::timeouts::Timeouts;
-
-/// The state of all routes.
-pub(crate) struct Backend {
-    pub(crate) services: Arc<Services>,
-    /// The one thread that parses large bodies.
-    pub(crate) parser: Pool,
-    scans: Scans,
-}
-
-impl Backend {
-    pub(crate) fn new(services: Arc<Services>, timeouts: Timeouts) -> Self {
-        Self { services, parser: Pool::new(1, Policy::Turns), scans: Scans::new(timeouts) }
-    }
-}
-
-pub(crate) type Shared = Arc<Backend>;
-type Routes = OpenApiRouter<Shared>;
 
 #[derive(OpenApi)]
 #[openapi(

@@ -15,10 +15,11 @@ use http_body_util::BodyExt as _;
 use serde_json::json;
 
 use self::suppression_list as list;
+use self::suppression_list::check_subaccount;
 use crate::access::{Identity, Requirement, TenantScope};
+use crate::backend::Shared;
 use crate::error::{Error, ErrorCode, Result};
 use crate::extract::Params;
-use crate::routes::Shared;
 
 /// The query parameters by which SparkPost's API selects entries or mail. No change takes them.
 const SELECTORS: &str =
@@ -69,14 +70,6 @@ async fn guard(
     request.extensions_mut().insert(grant);
     request.extensions_mut().insert(needed);
     Ok(next.run(request).await)
-}
-
-/// Only the API key selects a tenant. The subaccount 0 is the key's own account.
-fn check_subaccount(named: &str, tenant: Option<&str>, field: &str) -> Result<()> {
-    if ["", "0", tenant.unwrap_or_default()].iter().any(|own| own.eq_ignore_ascii_case(named)) {
-        return Ok(());
-    }
-    Err(Error::invalid(format!("{field} is not supported: omit it, and use a key of the tenant")))
 }
 
 async fn unknown() -> Error {

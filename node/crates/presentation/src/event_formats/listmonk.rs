@@ -4,7 +4,7 @@ use convoy_schema::events::{EventType, MessageEvent};
 use serde_json::{Value, json};
 
 use super::failure::Failure;
-use super::{convoy, time};
+use super::native::{convoy, time};
 
 pub(super) const TYPES: [EventType; 4] =
     [EventType::Bounce, EventType::OutOfBand, EventType::SpamComplaint, EventType::PolicyRejection];

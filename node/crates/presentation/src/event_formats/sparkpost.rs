@@ -5,7 +5,7 @@ use convoy_schema::events::{EventType, MessageEvent};
 use serde_json::{Map, Value, json};
 
 use super::failure::{Failure, is_too_large, reply_code};
-use super::{object, time};
+use super::native::{object, time};
 
 pub(super) fn value(event: &MessageEvent) -> Value {
     let (failure, rcpt_to) = (Failure::of(event), event.recipient.to_lowercase());

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
-use super::Routes;
 use crate::access::Caller;
+use crate::backend::Routes;
 use crate::error::Result;
 use crate::extract::Input;
 use crate::operation::calling;

@@ -14,13 +14,13 @@ use utoipa_axum::routes;
 use super::diversions::Diversion;
 use super::objects::Named;
 use super::queues::QueueMode;
-use super::scan::Outcome;
-use super::tables::MissingNode;
-use super::{Routes, Shared};
+use super::tables::{MissingNode, Switched, switched};
 use crate::access::Caller;
+use crate::backend::{Routes, Shared};
 use crate::error::Result;
 use crate::extract::{Input, Params, Segments};
 use crate::operation::calling;
+use crate::scan::Outcome;
 use crate::values::{Text, Time, each, int64};
 
 pub(super) fn routes() -> Routes {
@@ -110,19 +110,6 @@ struct SourceToEnable {
 struct SourceChoice {
     /// `domain/vmta`, where `*` matches any characters. The default is all queues.
     pattern: Option<String>,
-}
-
-#[derive(Serialize, ToSchema)]
-pub(super) struct Switched {
-    /// False if the requested state was already in effect.
-    changed: bool,
-    /// After resuming: the other patterns that still restrict some of the queues.
-    still_held_by: Vec<String>,
-    /// After pausing: the nodes that have not confirmed the pause, and so may still be sending.
-    unconfirmed: Vec<MissingNode>,
-    /// After changing a mode or a source address: the shared queues that were changed too, because
-    /// they hold the domain's mail.
-    shared_queues: Vec<String>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -341,11 +328,6 @@ async fn list_disabled_sources(
     let reply = caller.call(Admin::disabled_sources, request).await?;
     let proto::DisabledSourcesReply { sources, diversions } = reply;
     Ok(Json(DisabledSources { items: each(sources), diversions: each(diversions) }))
-}
-
-pub(super) fn switched(reply: proto::SwitchReply) -> Json<Switched> {
-    let proto::SwitchReply { changed, still_held_by, unconfirmed, shared_queues } = reply;
-    Json(Switched { changed, still_held_by, unconfirmed: each(unconfirmed), shared_queues })
 }
 
 impl From<proto::DisabledSource> for DisabledSource {

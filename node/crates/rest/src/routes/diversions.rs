@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
-use super::Routes;
-use super::controls::{Switched, switched};
+use super::tables::{Switched, switched};
 use crate::access::Caller;
+use crate::backend::Routes;
 use crate::error::Result;
 use crate::extract::Input;
 use crate::operation::calling;

@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
-use super::Routes;
 use super::objects::{Named, Owner, Paging, Versioned};
 use crate::access::{Caller, TenantScope};
+use crate::backend::Routes;
 use crate::error::{ErrorCode, Result};
 use crate::extract::{IfMatch, Input, Params, Segments};
 use crate::operation::{calling, calling_for};

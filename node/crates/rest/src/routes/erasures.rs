@@ -11,8 +11,8 @@ use tonic::Status;
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
-use super::Routes;
 use crate::access::{Caller, TenantScope};
+use crate::backend::Routes;
 use crate::error::Result;
 use crate::extract::Input;
 use crate::operation::calling_for;

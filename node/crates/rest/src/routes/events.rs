@@ -11,8 +11,8 @@ use tokio_stream::StreamExt as _;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
-use super::Routes;
 use crate::access::Caller;
+use crate::backend::Routes;
 use crate::error::{ErrorCode, Result};
 use crate::extract::Params;
 use crate::operation::calling;

@@ -7,8 +7,8 @@ use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
-use super::Routes;
 use crate::access::Caller;
+use crate::backend::Routes;
 use crate::error::Result;
 use crate::operation::calling;
 use crate::values::{Time, each};

@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
-use super::Routes;
 use super::delays::{self, Delay};
 use super::objects::Paging;
 use crate::access::{Caller, TenantScope};
+use crate::backend::Routes;
 use crate::error::Result;
 use crate::extract::Params;
 use crate::operation::calling_for;

@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
-use super::Routes;
 use super::history::{self, TenantChoice, Timeline};
 use super::tables::MissingNode;
 use crate::access::{Caller, TenantScope};
+use crate::backend::Routes;
 use crate::error::Result;
 use crate::extract::{Params, Segments};
 use crate::operation::calling_for;

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
-use super::Routes;
 use super::tables::MissingNode;
 use crate::access::Caller;
+use crate::backend::Routes;
 use crate::error::Result;
 use crate::extract::Params;
 use crate::operation::calling;

@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
-use super::Routes;
 use super::objects::Paging;
 use super::tables::{MissingNode, Part, Window};
 use crate::access::{Caller, TenantScope};
+use crate::backend::Routes;
 use crate::error::{ErrorCode, Result};
 use crate::extract::Params;
 use crate::operation::{calling, calling_for};

@@ -15,13 +15,13 @@ use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
 use super::objects::Paging;
-use super::scan::Outcome;
 use super::tables::{MissingNode, Part, Window, cut_short};
-use super::{Routes, Shared};
 use crate::access::Caller;
+use crate::backend::{Routes, Shared};
 use crate::error::{Error, Result};
 use crate::extract::{Input, Params};
 use crate::operation::calling;
+use crate::scan::Outcome;
 use crate::values::{Text, Time, each, int64, non_empty, object, only_true};
 
 pub(super) fn routes() -> Routes {

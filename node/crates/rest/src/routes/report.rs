@@ -19,10 +19,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
-use super::Routes;
 use super::history::{TenantChoice, lag_warning};
 use super::statistics::ResultCounts;
 use crate::access::{Caller, TenantScope};
+use crate::backend::Routes;
 use crate::error::{Error, ErrorCode, Result};
 use crate::extract::Params;
 use crate::operation::calling_for;

@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
-use super::Routes;
 use super::history::TenantChoice;
 use super::objects::Paging;
 use super::tables::Window;
 use crate::access::{Caller, TenantScope};
+use crate::backend::Routes;
 use crate::error::{Error, Result};
 use crate::extract::{Input, Params};
 use crate::operation::calling_for;

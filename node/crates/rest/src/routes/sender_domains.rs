@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
-use super::Routes;
 use super::self_service::tenant;
 use crate::access::{Caller, TenantScope};
+use crate::backend::Routes;
 use crate::error::Result;
 use crate::extract::Input;
 use crate::operation::calling_for;

@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
-use super::Routes;
 use super::objects::Paging;
 use super::tables::Window;
 use crate::access::Caller;
+use crate::backend::Routes;
 use crate::error::Result;
 use crate::extract::{Input, Params};
 use crate::operation::calling;

@@ -9,11 +9,11 @@ use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
-use super::Routes;
 use super::history::{TenantChoice, lag_warning};
 use super::objects::Paging;
 use super::tables::Window;
 use crate::access::{Caller, TenantScope};
+use crate::backend::Routes;
 use crate::error::{Error, Result};
 use crate::extract::Params;
 use crate::operation::calling_for;

@@ -7,9 +7,9 @@ use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
-use super::Routes;
 use super::tables::MissingNode;
 use crate::access::Caller;
+use crate::backend::Routes;
 use crate::error::Result;
 use crate::operation::calling;
 use crate::values::{Time, each, non_empty};

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
-use super::Routes;
 use crate::access::Caller;
+use crate::backend::Routes;
 use crate::error::{ErrorCode, Result};
 use crate::extract::{Input, Params, Segments};
 use crate::operation::calling;

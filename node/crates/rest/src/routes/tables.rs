@@ -1,9 +1,10 @@
-//! What the routes of the queue share: paging of streamed tables, and nodes that did not respond.
+//! What the routes of the queue share: paging, switches, and nodes that did not respond.
 //!
 //! The admin service has no cursors, so a page token is the number of rows to skip.
 
 use std::num::NonZeroU32;
 
+use axum::Json;
 use convoy_admin::calls::Stream;
 use convoy_schema::admin as proto;
 use serde::Serialize;
@@ -12,6 +13,7 @@ use utoipa::ToSchema;
 
 use super::objects::Paging;
 use crate::error::{Error, ErrorCode, Result};
+use crate::values::each;
 
 const DEFAULT_PAGE_SIZE: u32 = 100;
 const MAX_PAGE_SIZE: u32 = 1000;
@@ -94,4 +96,22 @@ impl Window {
 /// The error for a stream that lacks its last item.
 pub(super) fn cut_short() -> Error {
     ErrorCode::Unavailable.because("the command ended without a result")
+}
+
+#[derive(Serialize, ToSchema)]
+pub(super) struct Switched {
+    /// False if the requested state was already in effect.
+    changed: bool,
+    /// After resuming: the other patterns that still restrict some of the queues.
+    still_held_by: Vec<String>,
+    /// After pausing: the nodes that have not confirmed the pause, and so may still be sending.
+    unconfirmed: Vec<MissingNode>,
+    /// After changing a mode or a source address: the shared queues that were changed too, because
+    /// they hold the domain's mail.
+    shared_queues: Vec<String>,
+}
+
+pub(super) fn switched(reply: proto::SwitchReply) -> Json<Switched> {
+    let proto::SwitchReply { changed, still_held_by, unconfirmed, shared_queues } = reply;
+    Json(Switched { changed, still_held_by, unconfirmed: each(unconfirmed), shared_queues })
 }

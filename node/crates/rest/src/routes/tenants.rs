@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
-use super::Routes;
 use super::objects::{Named, Paging, Versioned};
 use crate::access::Caller;
+use crate::backend::Routes;
 use crate::error::Result;
 use crate::extract::{IfMatch, Input, Params, Segments};
 use crate::operation::calling;

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
-use super::Routes;
+use crate::backend::Routes;
 use crate::error::{Error, ErrorCode, ErrorResponse};
 
 pub(super) fn routes() -> Routes {

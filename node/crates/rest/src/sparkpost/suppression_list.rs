@@ -17,7 +17,6 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::check_subaccount;
 use crate::access::Caller;
 use crate::error::{Error, ErrorCode, Result};
 use crate::extract::{Input, Params, Segments};
@@ -252,4 +251,12 @@ fn shown(entry: &Suppression) -> Value {
         "transactional": !entry.allows_transactional, "non_transactional": true,
         "created": Time(entry.created_at), "updated": Time(entry.created_at),
     })
+}
+
+/// Only the API key selects a tenant. The subaccount 0 is the key's own account.
+pub(super) fn check_subaccount(named: &str, tenant: Option<&str>, field: &str) -> Result<()> {
+    if ["", "0", tenant.unwrap_or_default()].iter().any(|own| own.eq_ignore_ascii_case(named)) {
+        return Ok(());
+    }
+    Err(Error::invalid(format!("{field} is not supported: omit it, and use a key of the tenant")))
 }
