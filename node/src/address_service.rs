@@ -9,7 +9,8 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use convoy_config::{Files, SystemFiles};
 use convoy_interfaces::Direct;
-use convoy_interfaces::service::{Server, check_only_root_can_change};
+use convoy_interfaces::service::check_only_root_can_change;
+use convoy_interfaces::service::server::Server;
 use sd_notify::NotifyState;
 
 /// Serves until the process is killed.

@@ -105,14 +105,14 @@ pub mod cluster {
     }
 
     pub mod egress {
+        pub use convoy_cluster::egress::service::Service;
         pub use convoy_cluster::egress::{
-            AddressCheck as Look, BindCheck as System, Service, TunnelStats as Figures, Tunnels,
-            present,
+            AddressCheck as Look, BindCheck as System, TunnelStats as Figures, Tunnels, present,
         };
     }
 
     pub mod files {
-        pub use convoy_cluster::membership::identity_files::{
+        pub use convoy_cluster::pki::identity_files::{
             IdentityFiles as Kept, IdentityFilesError as FilesError, NodeIdentity as Card,
             pending_key, read, store_pending_key as keep_pending_key, write,
             write_identity as write_card,
@@ -775,9 +775,11 @@ pub mod tls {
     }
 
     pub mod key {
+        pub use convoy_tls::cert::key::dkim::{
+            load_dkim_key as mail_key, parse_dkim_key as mail_key_in,
+        };
         pub use convoy_tls::cert::key::{
-            KeyError as KeyFault, LoadedCertificate as Loaded, load, load_dkim_key as mail_key,
-            load_with, parse_dkim_key as mail_key_in,
+            KeyError as KeyFault, LoadedCertificate as Loaded, load, load_with,
         };
     }
 
@@ -842,12 +844,4 @@ pub mod tls {
             CertError as Fault, Verdict, VerifyMode as Check, VerifyResult as Finding,
         };
     }
-}
-
-/// The released paths below `runtime`, which re-exports them.
-pub(crate) mod runtime_paths {
-    pub use crate::runtime::config::{check, split};
-    pub use crate::runtime::{
-        force_new_cluster as survive, format_error_chain as explain, print_line as say,
-    };
 }

@@ -22,8 +22,11 @@ pub mod config;
 pub mod log;
 mod node;
 mod open_files;
+mod output;
 mod partitions;
 mod readiness;
+mod repair;
+mod resolvers;
 mod run_state;
 mod servers;
 mod signals;
@@ -31,7 +34,6 @@ mod startup;
 mod store;
 mod threads;
 
-use std::io::Write as _;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -40,11 +42,9 @@ use convoy_base::resources;
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_state::damage::DamageLog;
 use futures_util::FutureExt as _;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-pub use self::cluster::force_new_cluster::force_new_cluster;
 use self::cluster::join;
 pub use self::cluster::join::JoinWith;
 #[doc(hidden)]
@@ -55,15 +55,25 @@ use self::cluster::lost_spool::{self, Spool, SpoolGuard};
 use self::config::versions::{self, LocalConfig};
 use self::log::{Log, LogSettings};
 use self::node::Node;
+use self::open_files::raise_open_file_limit;
+pub use self::output::{format_error_chain, print_line};
+#[doc(hidden)]
+pub use self::released_paths::*;
 use self::signals::{Signals, StopReason};
 use self::startup::OpenedNode;
 #[doc(hidden)]
 pub use self::store::export::export_mail;
-use self::store::repair;
+pub use self::store::force_new_cluster::force_new_cluster;
 pub use self::store::salvage::salvage;
 use self::threads::Threads;
-#[doc(hidden)]
-pub use crate::compat::runtime_paths::*;
+
+/// The paths of release 0.1.0 below this module. See `compat`.
+mod released_paths {
+    pub use crate::runtime::config::{check, split};
+    pub use crate::runtime::{
+        force_new_cluster as survive, format_error_chain as explain, print_line as say,
+    };
+}
 
 const RESTART_MESSAGE: &str = "mtad is restarting to repair its store; no action is needed";
 
@@ -113,15 +123,6 @@ fn log_resources() {
     let memory = resources::memory_bytes()
         .map_or_else(|| "an unknown amount".to_owned(), |bytes| format!("{} MiB", bytes >> 20));
     tracing::info!("using {} core(s) and {memory} of memory", resources::cores());
-}
-
-/// Raises the soft limit on open files to the hard limit. Each connection and each SST file needs a
-/// descriptor, and the usual soft limit of 1,024 exists only for programs that use `select`.
-fn raise_open_file_limit() {
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
-        tracing::warn!("cannot raise the limit on open files: {error}");
-    }
 }
 
 /// Starts the node, and shuts it down on a signal or a fatal error.
@@ -189,30 +190,9 @@ fn serve(opening: LocalConfig, join: Option<JoinWith>, log: &Arc<Log>) -> Result
     ended
 }
 
-/// Prints a line to standard output. Write errors are ignored, so that a closed pipe (`mtad
-/// --manual conf | head`) does not end the process.
-pub fn print_line(line: impl std::fmt::Display) {
-    let _gone = writeln!(std::io::stdout(), "{line}");
-}
-
-/// Formats an error and its causes on one line. Many errors include their cause in their own text;
-/// such a cause is not repeated.
-#[must_use]
-pub fn format_error_chain(error: &anyhow::Error) -> String {
-    let mut text = String::new();
-    for cause in error.chain().map(ToString::to_string) {
-        if text.is_empty() {
-            text = cause;
-        } else if !text.ends_with(&cause) {
-            text = format!("{text}: {cause}");
-        }
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
-    use super::format_error_chain;
+    use super::output::format_error_chain;
 
     #[derive(Debug, thiserror::Error)]
     #[error("{what}: {source}")]

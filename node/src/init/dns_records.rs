@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use convoy_admin::is_public;
 use convoy_config::text::zone_line;
 
-use super::{NewNode, Role};
+use super::new_node::{NewNode, Role};
 
 /// The addresses of this machine's interfaces. If they cannot be listed, the operator is asked for
 /// the address.

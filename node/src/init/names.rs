@@ -5,13 +5,12 @@ use std::net::IpAddr;
 
 use convoy_config::syntax::host_port;
 
-use super::CLUSTER_PORT;
-
 /// The maximum lengths of a DNS name and of one of its labels (RFC 1035 2.3.4).
 pub(super) const NAME_MAX: usize = 253;
 const LABEL_MAX: usize = 63;
 /// Longer input is refused unread. A name in Unicode can take more bytes than its ASCII form.
 const INPUT_MAX: usize = 1024;
+pub(super) const CLUSTER_PORT: u16 = 2526;
 
 /// Converts a fully qualified name to lower-case A-labels without a final dot.
 pub(super) fn dns_name(text: &str) -> Result<String, String> {

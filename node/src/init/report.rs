@@ -7,8 +7,9 @@ use convoy_schema::format::shell_word;
 
 use super::directory::{Change, PACKAGED_COPY};
 use super::layout::{CERTIFICATE_FILE, CONFIG_FILE, TOKEN_FILE, ZONE_FILE};
+use super::new_node::{NewNode, Role, USER};
+use super::options::Ports;
 use super::web_ports::WebPorts;
-use super::{NewNode, Ports, Role, USER};
 
 pub(super) struct Report<'a> {
     pub(super) node: &'a NewNode,

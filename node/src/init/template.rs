@@ -9,8 +9,9 @@ use super::keys::DkimKey;
 use super::layout::{
     CERTIFICATE_FILE, CONFIG_FILE, DKIM_FILE, KEY_FILE, PROVIDERS_FILE, TOKEN_FILE, ZONE_FILE,
 };
+use super::new_node::{NewNode, Role, USER};
+use super::options::Ports;
 use super::web_ports::WebPorts;
-use super::{NewNode, Ports, Role, USER};
 
 // Delivery's table of decisions is recorded with these two files too.
 const DOMAIN_SETTINGS: &str = include_str!("domains.conf");

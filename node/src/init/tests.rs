@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use clap::Parser;
+use convoy_cluster::membership::token::JoinToken;
 
 use super::*;
 use crate::runtime::config::check;

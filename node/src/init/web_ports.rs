@@ -4,7 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::{CLUSTER_PORT, InitOptions, Ports};
+use super::names::CLUSTER_PORT;
+use super::options::{InitOptions, Ports};
 
 const FIRST_PORT: u16 = 8080;
 /// The number of pairs of ports among which the cluster port chooses.

@@ -4,7 +4,6 @@ pub(crate) mod admin;
 pub(crate) mod cluster;
 pub(crate) mod delivery;
 pub(crate) mod dependencies;
-pub(crate) mod dns;
 pub(crate) mod event_webhooks;
 pub(crate) mod health;
 pub(crate) mod hooks;

@@ -5,7 +5,6 @@ pub(crate) mod bootstrap;
 pub(crate) mod dedup;
 pub(crate) mod description;
 pub(crate) mod duplicates;
-pub(crate) mod force_new_cluster;
 pub(crate) mod in_doubt;
 pub(crate) mod join;
 pub(crate) mod lost_spool;

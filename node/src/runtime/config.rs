@@ -7,6 +7,7 @@ mod dsn_template;
 mod readable;
 pub(crate) mod reload;
 mod sealing_key;
+pub(super) mod sink_file;
 pub mod split;
 pub(crate) mod versions;
 mod writable;

@@ -12,69 +12,22 @@ mod text;
 mod writer;
 
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use convoy_base::clock::Timestamp;
 use convoy_base::serial::Mutex;
-use convoy_config::settings::{LogFormat, Server};
 use tokio::sync::oneshot;
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
 
-/// Capacity of the channel of lines waiting to be written.
-const LINE_CAPACITY: usize = 16 * 1024;
+pub use self::file::LogSettings;
+use self::writer::{Command, Item, LINE_CAPACITY};
 
 /// Capacity of the command channel. Each command has a caller that waits for its result.
 const COMMAND_CAPACITY: usize = 16;
-
-/// The log's destination, format and rotation settings.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LogSettings {
-    /// `log-file`; `None` means standard error.
-    pub path: Option<PathBuf>,
-    /// `log-format`.
-    pub format: LogFormat,
-    /// `log-rotate`: the number of old files to keep. 0 means that mtad does not rotate the log.
-    pub kept: u32,
-    /// `log-auto-rotation`: rotate at midnight, local time.
-    pub at_midnight: bool,
-    /// `log-file-world-readable`.
-    pub world_readable: bool,
-}
-
-impl LogSettings {
-    /// Takes the settings from the server configuration.
-    #[must_use]
-    pub fn of(server: &Server) -> Self {
-        Self {
-            path: server.log_file.clone(),
-            format: server.log_format,
-            kept: server.log_rotate,
-            at_midnight: server.log_auto_rotation,
-            world_readable: server.log_world_readable,
-        }
-    }
-}
-
-/// A control command for the writer thread.
-enum Command {
-    Rotate(oneshot::Sender<io::Result<()>>),
-    Reopen(oneshot::Sender<io::Result<()>>),
-    Configure(LogSettings, oneshot::Sender<io::Result<()>>),
-    Flush(oneshot::Sender<()>),
-    Stop,
-}
-
-/// An item in the channel that the writer thread blocks on.
-enum Item {
-    Line(Timestamp, Level, String),
-    /// Wakes the thread so that it checks for commands.
-    Nudge,
-}
 
 /// The sending side, shared by the layer and the handle.
 #[derive(Debug)]

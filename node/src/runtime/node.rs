@@ -25,7 +25,6 @@ use convoy_admin::node::sampler;
 use convoy_admin::objects::signing_keys;
 use convoy_admin::ports::RunState;
 use convoy_base::clock::Timestamp;
-use convoy_cluster::membership::reconciler::Reconciler;
 use convoy_cluster::pki::renewal;
 use convoy_cluster::tls::acme::{Acme, AcmeDeps};
 use convoy_config::ActiveConfigVersion;
@@ -33,7 +32,8 @@ use convoy_config::settings::AcctTarget;
 use convoy_dns::precache;
 use convoy_ingress::Ingress;
 use convoy_schema::machine::RefusalReason;
-use convoy_state::api::Meta as _;
+use convoy_state::api::{DeliverySource as _, Meta as _};
+use convoy_state::planned::MAX_PAUSE;
 use convoy_state::watchdog::Affects;
 use convoy_tls::cert::file_watch::FileSnapshot;
 use futures_util::FutureExt as _;
@@ -42,14 +42,14 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
-use self::components::{Components, Tasks};
+use self::components::{Components, Controls, Tasks};
 use super::adapters::admin::{AccountingAdapter, IngressAdapter, RuntimeAdapter};
 use super::adapters::cluster::ClusterAdapter;
 use super::adapters::delivery::DeliveryAdapter;
 use super::adapters::dependencies::{LocalState, declare_outages};
 use super::adapters::health::{self, HealthAdapter};
 use super::cluster::admission::Admission;
-use super::cluster::bootstrap::{self, BootstrapAdapter};
+use super::cluster::bootstrap::{self, BootstrapAdapter, ClusterListenerState};
 use super::cluster::description::Describer;
 use super::cluster::reconciler::{ReconcilerTasks, new_reconciler};
 use super::cluster::shared_tls;
@@ -57,8 +57,9 @@ use super::cluster::tls_policies::TlsAdapter;
 use super::config::certificates::{CertificateState, CertificateWatcher};
 use super::config::reload::Reloader;
 use super::log::Log;
+use super::output::print_line;
 use super::run_state::RunStateCell;
-use super::servers::cluster_rpc::{ClusterListenerState, ClusterRpc, ClusterRpcDeps};
+use super::servers::cluster_rpc::{ClusterRpc, ClusterRpcDeps};
 use super::servers::operator_services::OperatorServices;
 use super::servers::rpc::Rpc;
 use super::servers::web::{self, WebAdapter};
@@ -66,9 +67,7 @@ use super::servers::{acme, sink};
 use super::signals::StopReason;
 use super::startup::OpenedNode;
 use super::threads::Threads;
-use super::{open_files, partitions, print_line, readiness};
-use convoy_state::api::DeliverySource as _;
-use convoy_state::planned::MAX_PAUSE;
+use super::{open_files, partitions, readiness};
 
 /// How long shutdown waits for accounting rows to reach the collector. Any remaining rows stay in
 /// the store.
@@ -88,21 +87,6 @@ pub(super) struct Node {
     /// Notified once [`Self::announce`] has printed its output. The node does not report readiness
     /// before that.
     announced: Arc<Notify>,
-}
-
-/// The objects that reconfigure, drain and describe the running node.
-struct Controls {
-    started: Timestamp,
-    log: Arc<Log>,
-    run_state: Arc<RunStateCell>,
-    admission: Arc<Admission>,
-    describer: Arc<Describer>,
-    reconciler: Arc<Reconciler>,
-    reloader: Arc<Reloader>,
-    certificates: Arc<CertificateState>,
-    certificate_watcher: Arc<CertificateWatcher>,
-    acme: Arc<Acme>,
-    listener_state: watch::Sender<ClusterListenerState>,
 }
 
 /// The services that follow changes of the configuration and of the cluster.

@@ -3,11 +3,20 @@
 use convoy_admin::node::process_metrics;
 use convoy_base::descriptors::{self, Budget, Consumer};
 use convoy_config::Config;
-use rustix::process::{Resource, getrlimit};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::{info, warn};
 
 /// The number of descriptors assumed to be open if `/proc` cannot be read.
 const OPEN_ESTIMATE: u32 = 64;
+
+/// Raises the soft limit on open files to the hard limit. Each connection and each SST file needs a
+/// descriptor, and the usual soft limit of 1,024 exists only for programs that use `select`.
+pub(super) fn raise_open_file_limit() {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
+        tracing::warn!("cannot raise the limit on open files: {error}");
+    }
+}
 
 /// Divides the limit on open files between the store and connections. Must be called after the
 /// threads have started and before the store is opened.

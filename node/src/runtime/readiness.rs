@@ -14,8 +14,7 @@ use convoy_admin::{Ports, own_refusal};
 use convoy_base::clock;
 use convoy_ingress::Ingress;
 use convoy_schema::machine::RefusalReason;
-use convoy_state::api::Export as _;
-use convoy_state::api::Meta as _;
+use convoy_state::api::{Export as _, Meta as _};
 use convoy_state::health::MachineHealth;
 use convoy_store::Queue;
 use sd_notify::NotifyState;
@@ -24,7 +23,7 @@ use tracing::{info, warn};
 
 use super::adapters::health;
 use super::cluster::admission::Admission;
-use super::print_line;
+use super::output::print_line;
 
 /// How long clients are kept waiting for the greeting. An election takes a second or two.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,5 +1,5 @@
-//! Recovery from a damaged store at startup, and the rescue of a stopped node's mail.
+//! The commands that rescue the store or the mail of a stopped node.
 
 pub(crate) mod export;
-pub(crate) mod repair;
+pub(crate) mod force_new_cluster;
 pub(crate) mod salvage;

@@ -15,38 +15,27 @@ mod follow;
 mod path;
 mod references;
 mod senders;
+mod state;
 
-use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
 use convoy_base::clock::{Instant, monotonic};
-use convoy_base::id::{NodeId, QueueName};
+use convoy_base::id::NodeId;
 use convoy_base::serial::Mutex;
-use convoy_config::Config;
-use convoy_dns::Resolve;
 use convoy_schema::machine::{Dependency, Outage};
-use convoy_state::api::Peers;
 use convoy_state::dependencies::{Dependencies, Target, Trouble};
-use convoy_state::health::MachineHealth;
 use futures_util::FutureExt as _;
-use futures_util::future::{BoxFuture, Shared};
-use tokio::runtime::Handle;
+use futures_util::future::BoxFuture;
 use tokio::sync::{Notify, Semaphore};
 use tracing::{info, warn};
 
-use self::alone::Rounds;
-use self::blame::Blame;
-use self::checks::Verdict;
-use self::evidence::{Attempts, Evidence};
-use self::follow::{Case, Subject};
 use self::references::References;
+use self::state::{Comparison, Inner, Rounds, Verdict, outage};
+pub use self::state::{Components, Monitor, MonitorDeps};
 
 /// The file in the spool that has the references.
 const REFERENCES_FILE: &str = "references";
-/// How often evidence is passed on and judged.
-const TICK: Duration = Duration::from_secs(1);
 /// How long a connection attempt may be unanswered. TCP has sent three SYN segments by then.
 const HOST_PATIENCE: Duration = Duration::from_millis(3200);
 /// How long a lookup or a scan may be unanswered.
@@ -59,65 +48,6 @@ const REUSE: Duration = Duration::from_secs(5);
 const COMPARISONS_MAX: usize = 32;
 /// The number of comparisons that may run, wait or be remembered. Further troubles get none.
 const REMEMBERED_MAX: usize = 4096;
-
-/// The checks that need the other components of the node.
-pub trait Components: Send + Sync + 'static {
-    /// Has a content filter scan a test message.
-    fn check_filter(&self, name: String) -> BoxFuture<'static, Result<(), String>>;
-
-    /// Resolves a queue's route and connects as its mail would.
-    fn check_queue(&self, queue: QueueName) -> BoxFuture<'static, Result<(), String>>;
-
-    /// Retries the queues whose hosts were unreachable, because an outage has ended.
-    fn retry_queues(&self);
-}
-
-/// The dependencies of the monitor.
-pub struct MonitorDeps {
-    /// This node.
-    pub me: NodeId,
-    /// Connections to the other nodes.
-    pub peers: Arc<dyn Peers>,
-    /// Takes this node's outages.
-    pub health: Arc<MachineHealth>,
-    /// The node's configuration.
-    pub config: Arc<ArcSwap<Config>>,
-    /// The resolver that delivery uses.
-    pub resolver: Arc<dyn Resolve>,
-    /// Runs the comparisons.
-    pub runtime: Handle,
-}
-
-/// When a comparison ended, and its result.
-type Comparison = Shared<BoxFuture<'static, Option<(Instant, Verdict)>>>;
-
-/// This node's record of its dependencies.
-#[derive(Clone)]
-pub struct Monitor(Arc<Inner>);
-
-struct Inner {
-    deps: MonitorDeps,
-    components: OnceLock<Box<dyn Components>>,
-    attempts: Mutex<Attempts>,
-    /// The evidence about other nodes that they have yet to get.
-    batches: Mutex<HashMap<NodeId, Vec<Evidence>>>,
-    blame: Mutex<Blame>,
-    references: Mutex<References>,
-    lookup_rounds: Rounds,
-    connection_rounds: Rounds,
-    /// The domain whose route was resolved last.
-    resolved: Mutex<Option<String>>,
-    /// When each filter last scanned a message.
-    filters: Mutex<HashMap<String, Instant>>,
-    /// The running and recent comparisons, by the node that had the trouble.
-    comparisons: Mutex<HashMap<(NodeId, Target), Comparison>>,
-    permits: Semaphore,
-    recovered: Notify,
-    /// The faults that are being followed.
-    cases: Mutex<HashMap<Subject, Case>>,
-    /// Until when the failure of each smart host stands.
-    smart_hosts: Mutex<HashMap<String, Instant>>,
-}
 
 /// The result of a comparison that is finished.
 fn result_of(comparison: &Comparison) -> Option<(Instant, Verdict)> {
@@ -168,10 +98,6 @@ impl Monitor {
         let outage = |detail| Outage { detail, is_own: true, ..outage(dependency, "") };
         self.0.publish((dependency, ""), detail.map(outage));
     }
-}
-
-fn outage(dependency: Dependency, subject: &str) -> Outage {
-    Outage { dependency: dependency.into(), subject: subject.to_owned(), ..Outage::default() }
 }
 
 impl Inner {

@@ -15,7 +15,7 @@ mod admission;
 mod flow_control;
 mod local_addresses;
 mod relay;
-mod service;
+pub mod service;
 mod tunnel;
 mod unanswered;
 mod wire;
@@ -34,7 +34,6 @@ use convoy_outbound::egress::{
 };
 use convoy_schema::egress as proto;
 use convoy_schema::egress::egress_client::EgressClient;
-use convoy_schema::egress::egress_server::EgressServer;
 use convoy_state::api::{Meta, Peers};
 use convoy_state::dependencies::{Dependencies, Target, Trouble};
 use convoy_state::floating::{Direction, FloatingAddresses, View};
@@ -54,7 +53,6 @@ pub(crate) use self::local_addresses::configured as source_addresses;
 pub use self::local_addresses::{AddressCheck, BindCheck, NetlinkCheck, present};
 use self::local_addresses::{LocalConnections, Scan};
 use self::relay::ByteCounters;
-pub use self::service::Service;
 use self::tunnel::{ClientCounters, Owner};
 
 /// Maximum number of tunnels that other nodes may have through this one.
@@ -187,12 +185,6 @@ impl Tunnels {
     /// Reports this node's hung connections to `dependencies`.
     pub fn report_to(&self, dependencies: Arc<dyn Dependencies>) {
         self.shared.dependencies.get_or_init(|| dependencies);
-    }
-
-    /// The gRPC server that provides tunnels from this node's addresses.
-    #[must_use]
-    pub fn server(&self) -> EgressServer<Service> {
-        EgressServer::new(Service { shared: Arc::clone(&self.shared) })
     }
 
     /// Watches the set of configured source addresses that this node has statically.

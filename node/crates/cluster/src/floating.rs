@@ -6,7 +6,7 @@
 //! I/O or reads a clock.
 
 mod address_check;
-mod driver;
+pub mod driver;
 mod holder;
 #[cfg(test)]
 mod model;
@@ -21,4 +21,5 @@ mod view;
 mod wire;
 mod witness;
 
-pub use self::driver::{Driver, Duty, FloatingDeps, NotHandedOver};
+pub use self::driver::hand_over::NotHandedOver;
+pub use self::driver::{Driver, Duty, FloatingDeps};

@@ -1,7 +1,6 @@
 //! Cluster membership: joining, replica placement, and the reconciler that applies it.
 
 pub mod duplicates;
-pub mod identity_files;
 pub mod join_client;
 pub mod join_service;
 pub mod placement;

@@ -2,6 +2,7 @@
 
 pub mod ca;
 pub mod credentials;
+pub mod identity_files;
 pub mod renewal;
 pub mod subject;
 mod verifier;

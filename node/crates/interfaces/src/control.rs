@@ -4,16 +4,12 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::net::IpAddr;
-use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::direct::Direct;
-use crate::service::Client;
 use crate::snapshot::Mac;
 
 /// The lifetime that [`AddressControl::hold`] gives an address. The kernel can remove the address
@@ -106,16 +102,6 @@ pub trait AddressControl: Debug + Send + Sync {
     ///
     /// Fails if the probes cannot be sent.
     fn probe_conflicts(&self, placements: &[Placement]) -> Result<Vec<Conflict>, Failure>;
-}
-
-/// Changes addresses directly if this process has the rights, and otherwise through the address
-/// service at `socket`, which need not be running yet. It blocks for some milliseconds.
-#[must_use]
-pub fn control(socket: &Path) -> Arc<dyn AddressControl> {
-    match Direct::new() {
-        Ok(direct) => Arc::new(direct),
-        Err(reason) => Arc::new(Client::new(socket, format!("mtad {reason}"))),
-    }
 }
 
 /// The same failure for each of `addresses`.

@@ -22,10 +22,23 @@ pub mod sysctl;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
+use std::path::Path;
+use std::sync::Arc;
+
 pub use self::control::{
     ADDRESSES_MAX, Access, AddressControl, Conflict, Failure, Failures, LIFETIME, Placement,
-    control,
 };
 pub use self::direct::Direct;
+use self::service::client::Client;
 pub use self::snapshot::{Address, Link, Mac, NoInterface, Snapshot};
 pub use self::subscription::{Snapshots, watch};
+
+/// Changes addresses directly if this process has the rights, and otherwise through the address
+/// service at `socket`, which need not be running yet. It blocks for some milliseconds.
+#[must_use]
+pub fn control(socket: &Path) -> Arc<dyn AddressControl> {
+    match Direct::new() {
+        Ok(direct) => Arc::new(direct),
+        Err(reason) => Arc::new(Client::new(socket, format!("mtad {reason}"))),
+    }
+}

@@ -10,11 +10,12 @@ use std::{fs, thread};
 
 use convoy_base::clock::{self, Instant};
 
+use crate::service::{client, server};
 use crate::subscription::Subscription;
 use crate::sysctl::{RpFilter, rp_filter};
 use crate::{
     Access, AddressControl, Direct, Failure, Failures, LIFETIME, NoInterface, Placement, Snapshot,
-    control, service, watch,
+    control, watch,
 };
 
 const INSIDE: &str = "CONVOY_TEST_IN_NAMESPACE";
@@ -286,9 +287,9 @@ fn a_probe_through_the_service_finds_only_other_machines() {
         let socket = directory.path().join("socket");
         let networks = ["10.0.0.0/24", "fd00::/64"].map(|text| text.parse().unwrap()).into();
         let direct = Arc::new(Direct::new().unwrap());
-        let server = service::Server::bind(&socket, networks, direct).unwrap();
+        let server = server::Server::bind(&socket, networks, direct).unwrap();
         thread::spawn(move || server.run());
-        let client = service::Client::new(&socket, String::new());
+        let client = client::Client::new(&socket, String::new());
 
         neighbour.shell("ip addr add 10.0.0.9/16 dev eth0; ip addr add fd00::9/64 dev eth0");
         let asked = place(["10.0.0.1", "10.0.0.8", "10.0.0.9", "fd00::1", "fd00::8", "fd00::9"]);

@@ -7,8 +7,8 @@
 //! A deadline is sent as the time that is left when the client has read the greeting. The service
 //! counts it from before it wrote the greeting, so no delay on either side can extend it.
 
-mod client;
-mod server;
+pub mod client;
+pub mod server;
 mod trust;
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
@@ -18,8 +18,6 @@ use std::os::unix::net::UnixStream;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-pub use self::client::Client;
-pub use self::server::Server;
 pub use self::trust::check_only_root_can_change;
 use crate::control::Placement;
 

@@ -23,16 +23,17 @@ use rustls::{
 };
 use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 
+use self::acme::AcmeSlot;
 use self::sni::Certificates;
 use self::tickets::{TicketBinding, TicketSecrets, Ticketer};
-use crate::TlsError;
-use crate::cert::crl::{self, CrlError};
+use crate::cert::error::{CrlError, TlsError};
 use crate::cert::inventory::CertInfo;
 use crate::cert::roots::Roots;
-use crate::cert::summary;
-use crate::connector::verify::{CertError, Verdict};
+use crate::cert::verify_error::CertError;
+use crate::cert::{crl, summary};
+use crate::connector::verify::Verdict;
+use crate::provider::{protocol_versions, provider};
 use crate::suite::error_text::camel_case_to_words;
-use crate::suite::provider::{protocol_versions, provider};
 
 /// The loaded TLS configuration of a listener.
 #[derive(Debug)]
@@ -439,6 +440,14 @@ impl ClientCertVerifier for RequestClientCert {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
+    }
+}
+
+impl AcmeSlot {
+    /// Like [`Self::attach`], for an SMTP or HTTP listener.
+    #[must_use]
+    pub fn attach_listener(self: &Arc<Self>, tls: ListenerTlsConfig) -> Arc<ListenerTlsConfig> {
+        Arc::new(ListenerTlsConfig { config: self.attach(&tls.config, &tls.certificates), ..tls })
     }
 }
 

@@ -3,8 +3,10 @@
 pub(crate) mod chain;
 pub(crate) mod crl;
 pub mod dkim_keys;
+pub(crate) mod error;
 pub mod file_watch;
 pub mod inventory;
 pub mod key;
 pub mod roots;
 pub mod summary;
+pub(crate) mod verify_error;

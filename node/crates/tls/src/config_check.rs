@@ -18,11 +18,12 @@ use rustls::sign::CertifiedKey;
 use rustls_pki_types::CertificateDer;
 
 use crate::acceptor::{self, ClientCas};
+use crate::cert::chain::CertPurpose;
+use crate::cert::error::{TlsError, read};
 use crate::cert::roots::{self, Roots};
 use crate::cert::{chain, crl, key};
 use crate::connector::Connector;
 use crate::suite::cipher;
-use crate::{CertPurpose, TlsError};
 
 /// Maximum number of diagnostics, so that a problem is not repeated for thousands of sections.
 const DIAGNOSTICS_MAX: usize = 200;
@@ -134,7 +135,7 @@ impl Checker<'_> {
         let all = chains.len() > tls.further_certificates.len();
         // A missing certificate would hide a missing key.
         for file in tls.key_files.iter().filter(|_| !all) {
-            if let Err(error) = crate::read(&file.path) {
+            if let Err(error) = read(&file.path) {
                 self.error(&error);
             }
         }

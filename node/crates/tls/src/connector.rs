@@ -13,7 +13,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use convoy_base::serial::Mutex;
 use convoy_config::settings::ClientTls;
-use convoy_message::TlsInfo;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::sign::SingleCertAndKey;
@@ -22,41 +21,14 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::client::TlsStream;
 
 pub use self::failure::{HandshakeError, HandshakeFailure};
-pub use self::handshake::{Handshake, OfferedSession};
+pub use self::handshake::{Established, Handshake, OfferedSession};
 pub use self::incompatibility::WatchedStream;
 use self::session_cache::{ConnectionSessionStore, SessionCache, SessionKey};
-use self::verify::{CertError, Verdict, Verifier, VerifyMode};
-use crate::TlsError;
+use self::verify::{Verifier, VerifyMode};
+use crate::cert::error::TlsError;
 use crate::cert::key;
 use crate::cert::roots::Roots;
-use crate::policy::HandshakeResult;
-use crate::suite::provider::{protocol_versions, provider};
-
-/// The negotiated parameters and verification result of an outbound handshake.
-#[derive(Clone, Debug)]
-pub struct Established {
-    /// Protocol and cipher, as accounting prints them.
-    pub info: TlsInfo,
-    /// Size of the symmetric key in bits.
-    pub bits: u16,
-    /// Key exchange group.
-    pub group: &'static str,
-    /// The verification result of the server's certificate.
-    pub verdict: Verdict,
-    /// The reason why verification failed, if it did.
-    pub fault: Option<CertError>,
-    /// The verification result as input for the TLS policy decision.
-    pub seen: HandshakeResult,
-    /// The TLSA record that the certificate matched.
-    pub record: Option<String>,
-    /// For the log: `TLSv1.2 connected with 128-bit ECDHE-RSA-AES128-GCM-SHA256`.
-    pub summary: String,
-    /// For the log: `Cert: /CN=mx.example; issuer=/CN=Authority; verified=no`.
-    pub certificate: String,
-    /// Whether an earlier session was resumed. If so, `verdict` and `fault` come from that
-    /// session's full handshake.
-    pub resumed: bool,
-}
+use crate::provider::{protocol_versions, provider};
 
 /// Makes outbound TLS connections with one set of settings. It is cheap to share between many
 /// tasks.

@@ -16,7 +16,7 @@ use rustls_pki_types::{CertificateDer, Der, ServerName, TrustAnchor, UnixTime};
 use sha2::{Digest as _, Sha256, Sha512};
 
 use crate::cert::summary;
-use crate::connector::verify::CertError;
+use crate::cert::verify_error::CertError;
 
 const DANE_TA: u8 = 2;
 const DANE_EE: u8 = 3;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
-use crate::tlsrpt_event::ResultType;
+use crate::policy::event::ResultType;
 
 /// Maximum size of a policy file in bytes.
 pub const POLICY_MAX_BYTES: usize = 64 << 10;

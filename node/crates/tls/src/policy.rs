@@ -9,7 +9,7 @@
 //!
 //! `docs/reference/tls-decisions.md` shows this function as a table.
 
-mod event;
+pub(crate) mod event;
 mod labels;
 mod reuse;
 
@@ -21,53 +21,9 @@ pub use self::event::{
     Decision, Event, HandshakeResult, RequiredVerification, SkipHost, Step, TlsRptResult,
     VerifyFailure,
 };
-use self::event::{bounce, defer, leave};
-pub use self::labels::{AppliedPolicy, PlaintextReason};
+use self::event::{ResultType, bounce, defer, leave};
+pub use self::labels::{AppliedPolicy, Level, PlaintextReason};
 pub use self::reuse::{ConnectionSecurity, ReuseError, ServerAuthentication};
-use crate::tlsrpt_event::ResultType;
-
-/// The TLS security level that a domain's settings specify.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Level {
-    /// `use-starttls no`.
-    None,
-    /// Opportunistic TLS, accepting any certificate.
-    May,
-    /// Opportunistic TLS with certificate verification (`smtp-tls-ca-file`). Falls back to
-    /// plaintext if verification fails.
-    MayVerify,
-    /// `require-starttls yes`, accepting any certificate.
-    Encrypt,
-    /// `require-starttls yes` with certificate verification.
-    Verify,
-}
-
-impl Level {
-    const fn from_directives(use_starttls: bool, require_starttls: bool, ca_file: bool) -> Self {
-        match (use_starttls, require_starttls, ca_file) {
-            (false, _, _) => Self::None,
-            (true, false, false) => Self::May,
-            (true, false, true) => Self::MayVerify,
-            (true, true, false) => Self::Encrypt,
-            (true, true, true) => Self::Verify,
-        }
-    }
-
-    /// The level for a queue's settings. `require-starttls` has an effect only together with
-    /// `use-starttls`. OAuth implies it, because a token is never sent in plaintext.
-    #[must_use]
-    pub const fn of(settings: &DomainSettings) -> Self {
-        let is_required = settings.require_starttls || settings.oauth.is_some();
-        Self::from_directives(settings.use_starttls, is_required, settings.tls.ca_file.is_some())
-    }
-
-    /// The level for a connection with implicit TLS, which has no plaintext to fall back to (RFC
-    /// 8314 3.3).
-    #[must_use]
-    pub const fn of_implicit_tls(settings: &DomainSettings) -> Self {
-        Self::from_directives(true, true, settings.tls.ca_file.is_some())
-    }
-}
 
 /// The result of the DNSSEC lookup of a host's TLSA records (RFC 7672 2.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -453,6 +409,37 @@ impl PolicyInput {
     /// Suppresses the TLS report result if the domain's policy was overridden.
     const fn reportable(&self, told: TlsRptResult) -> TlsRptResult {
         if self.heeds_domain() { told } else { TlsRptResult::Nothing }
+    }
+}
+
+impl PolicyInput {
+    /// Whether an open connection that was made for another domain, with the same host and
+    /// settings, also satisfies this policy. `proof` is how that connection's server was
+    /// authenticated.
+    #[must_use]
+    pub const fn accepts(&self, proof: ServerAuthentication) -> bool {
+        let Ok(rule) = self.admits() else { return false };
+        match rule.applied {
+            AppliedPolicy::Dane => matches!(proof, ServerAuthentication::Tlsa),
+            AppliedPolicy::Sts | AppliedPolicy::RequireTls => {
+                matches!(proof, ServerAuthentication::Chain)
+            }
+            AppliedPolicy::DaneUnusable if matches!(proof, ServerAuthentication::Clear) => false,
+            // These policies depend on the configured level, which was already enforced when the
+            // connection was opened. The exception is a connection authenticated by DANE: it
+            // skipped PKIX verification, so it cannot be reused where PKIX is required.
+            AppliedPolicy::None
+            | AppliedPolicy::May
+            | AppliedPolicy::MayVerify
+            | AppliedPolicy::Encrypt
+            | AppliedPolicy::Verify
+            | AppliedPolicy::DaneUnusable
+            | AppliedPolicy::StsTesting
+            | AppliedPolicy::SetAside => {
+                !(matches!(rule.demand, RequiredVerification::Pkix)
+                    && matches!(proof, ServerAuthentication::Tlsa))
+            }
+        }
     }
 }
 

@@ -3,5 +3,4 @@
 pub mod cipher;
 pub mod error_text;
 pub mod openssl_names;
-mod p521;
-pub(crate) mod provider;
+pub(crate) mod p521;

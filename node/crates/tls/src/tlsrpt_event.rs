@@ -4,64 +4,11 @@
 //! A session records one [`TlsEvent`] per connection, once the result of TLS negotiation is known.
 //! Counting and reporting are behind the [`TlsReports`] trait.
 
-use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::mta_sts::Policy;
-
-/// The reason why a session did not meet its TLS policy (RFC 8460 4.3).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum ResultType {
-    /// The server does not offer STARTTLS.
-    StarttlsNotSupported,
-    /// The certificate does not cover the host name.
-    CertificateHostMismatch,
-    /// The certificate has expired.
-    CertificateExpired,
-    /// The certificate does not chain to a trusted CA.
-    CertificateNotTrusted,
-    /// Any other TLS failure.
-    ValidationFailure,
-    /// The TLSA records are unusable, or the certificate does not match them.
-    TlsaInvalid,
-    /// DNSSEC validation failed.
-    DnssecInvalid,
-    /// DANE was required, but no usable TLSA records were found.
-    DaneRequired,
-    /// The policy cannot be fetched.
-    StsPolicyFetchError,
-    /// The policy was fetched but is invalid, or lists none of the domain's MX hosts.
-    StsPolicyInvalid,
-    /// The policy's web server has no valid certificate.
-    StsWebpkiInvalid,
-}
-
-impl ResultType {
-    /// The `result-type` keyword used in reports.
-    #[must_use]
-    pub const fn word(self) -> &'static str {
-        match self {
-            Self::StarttlsNotSupported => "starttls-not-supported",
-            Self::CertificateHostMismatch => "certificate-host-mismatch",
-            Self::CertificateExpired => "certificate-expired",
-            Self::CertificateNotTrusted => "certificate-not-trusted",
-            Self::ValidationFailure => "validation-failure",
-            Self::TlsaInvalid => "tlsa-invalid",
-            Self::DnssecInvalid => "dnssec-invalid",
-            Self::DaneRequired => "dane-required",
-            Self::StsPolicyFetchError => "sts-policy-fetch-error",
-            Self::StsPolicyInvalid => "sts-policy-invalid",
-            Self::StsWebpkiInvalid => "sts-webpki-invalid",
-        }
-    }
-}
-
-impl fmt::Display for ResultType {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.word())
-    }
-}
+pub use crate::policy::event::ResultType;
 
 /// The policy that applied to a session.
 #[derive(Clone, Debug, PartialEq, Eq)]

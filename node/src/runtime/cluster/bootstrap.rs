@@ -1,6 +1,7 @@
 //! Cluster bootstrap and admission: the admin operations that create a cluster, issue join tokens
 //! and operator certificates, and rotate the CA.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,13 +29,22 @@ use rustls_pki_types::pem::PemObject as _;
 use tokio::sync::watch;
 use tracing::info;
 
-use crate::runtime::servers::cluster_rpc::ClusterListenerState;
-
 /// How long the cluster listener may take to start after bootstrap.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a change that the leader has committed to be applied locally. It usually
 /// takes one heartbeat.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The state of the cluster listener.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ClusterListenerState {
+    /// Not listening: no listener is configured, or the node is not in a cluster.
+    Off,
+    /// Listening on this address.
+    On(SocketAddr),
+    /// Binding to this address failed, for the given reason.
+    Failed(SocketAddr, String),
+}
 
 /// Waits until a change is applied on this node, so that the client's next read sees its own write.
 pub(crate) async fn wait_until_applied(queue: &Queue, is_applied: impl Fn(&Cluster) -> bool) {

@@ -19,7 +19,7 @@ use convoy_state::api::{Meta as _, Peers};
 use convoy_store::Queue;
 use convoy_store::db::FatalHook;
 
-use crate::runtime::store::repair;
+use crate::runtime::repair;
 
 /// The interval between the checks of a running node.
 const INTERVAL: Duration = Duration::from_secs(3);

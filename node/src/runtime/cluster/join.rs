@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 use super::bootstrap;
 use crate::runtime::config::check::{self, Shared};
 use crate::runtime::config::versions;
-use crate::runtime::print_line;
+use crate::runtime::output::print_line;
 
 /// Maximum size of a token file.
 const MAX_TOKEN_FILE_BYTES: u64 = 4096;

@@ -29,8 +29,8 @@ use self::advice::{Invocation, Loss};
 use self::marker::{Found, Markers, Membership};
 use super::join::{self, JoinWith};
 use crate::runtime::config::{check, versions};
-use crate::runtime::store::repair;
-use crate::runtime::{format_error_chain, print_line};
+use crate::runtime::output::{format_error_chain, print_line};
+use crate::runtime::repair;
 
 /// The file by which `--forget-cluster` tells the next start that the spool is meant to be empty.
 const START_ALONE: &str = "start-alone";

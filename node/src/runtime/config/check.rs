@@ -13,9 +13,8 @@ use convoy_config::{Bundle, Config, Diagnostic, Files, Loaded, Severity, SystemF
 use convoy_http::config_check;
 use convoy_tls as tls;
 
-use super::{dsn_template, readable, sealing_key, writable};
-use crate::runtime::print_line;
-use crate::runtime::servers::sink;
+use super::{dsn_template, readable, sealing_key, sink_file, writable};
+use crate::runtime::output::print_line;
 
 /// A loaded configuration with its diagnostics.
 pub struct Checked {
@@ -144,7 +143,7 @@ fn check_referenced_files(loaded: Loaded, unwritable: Severity) -> Checked {
     diagnostics.extend(found);
     diagnostics.extend(sealing_key::load(&mut config));
     diagnostics.extend(dsn_template::load(&mut config));
-    diagnostics.extend(sink::check(&config));
+    diagnostics.extend(sink_file::check(&config));
     diagnostics.extend(check_fixed_listeners(&config));
     diagnostics.extend(writable::check_own(&config.server, unwritable));
     diagnostics.extend(writable::check(&config, unwritable));

@@ -26,9 +26,9 @@ use tracing::{error, info, warn};
 use super::certificates::CertificateState;
 use super::check::{self, Checked, Shared};
 use super::versions;
-use crate::runtime::adapters::dns::Resolvers;
 use crate::runtime::log::{Log, LogSettings};
 use crate::runtime::open_files;
+use crate::runtime::resolvers::Resolvers;
 
 /// Loads a new configuration and applies it to the components that must be notified of it.
 pub(crate) struct Reloader {

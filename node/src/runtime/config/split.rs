@@ -12,7 +12,7 @@ use convoy_config::split::{CLUSTER_FILE, NODE_FILE, split};
 use convoy_state::durable;
 
 use super::check;
-use crate::runtime::print_line;
+use crate::runtime::output::print_line;
 
 /// Writes the node file and the cluster file into `out` and prints which settings went where.
 /// Returns true if the two files are valid together. Existing files are never overwritten.

@@ -7,12 +7,41 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use convoy_base::clock::Timestamp;
-use convoy_config::settings::LogFormat;
+use convoy_config::settings::{LogFormat, Server};
 use convoy_state::durable;
 use jiff::civil::Date;
 use tracing::Level;
 
-use super::{LogSettings, json};
+use super::json;
+
+/// The log's destination, format and rotation settings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogSettings {
+    /// `log-file`; `None` means standard error.
+    pub path: Option<PathBuf>,
+    /// `log-format`.
+    pub format: LogFormat,
+    /// `log-rotate`: the number of old files to keep. 0 means that mtad does not rotate the log.
+    pub kept: u32,
+    /// `log-auto-rotation`: rotate at midnight, local time.
+    pub at_midnight: bool,
+    /// `log-file-world-readable`.
+    pub world_readable: bool,
+}
+
+impl LogSettings {
+    /// Takes the settings from the server configuration.
+    #[must_use]
+    pub fn of(server: &Server) -> Self {
+        Self {
+            path: server.log_file.clone(),
+            format: server.log_format,
+            kept: server.log_rotate,
+            at_midnight: server.log_auto_rotation,
+            world_readable: server.log_world_readable,
+        }
+    }
+}
 
 /// An open log.
 pub(super) struct Target {

@@ -1,6 +1,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use convoy_config::settings::LogFormat;
 use tracing_subscriber::layer::SubscriberExt as _;
 
 use super::file::Target;

@@ -6,16 +6,34 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
 use convoy_base::clock::{self, Timestamp};
+use tokio::sync::oneshot;
 use tracing::Level;
 
-use super::file::Target;
-use super::{Command, Item};
+use super::file::{LogSettings, Target};
 
 /// How often the idle thread wakes up to rotate at midnight and to report dropped lines.
 const IDLE: Duration = Duration::from_secs(1);
 
 /// Maximum number of lines to write between checks for commands.
 const BATCH: usize = 1024;
+/// Capacity of the channel of lines waiting to be written.
+pub(super) const LINE_CAPACITY: usize = 16 * 1024;
+
+/// A control command for the writer thread.
+pub(crate) enum Command {
+    Rotate(oneshot::Sender<io::Result<()>>),
+    Reopen(oneshot::Sender<io::Result<()>>),
+    Configure(LogSettings, oneshot::Sender<io::Result<()>>),
+    Flush(oneshot::Sender<()>),
+    Stop,
+}
+
+/// An item in the channel that the writer thread blocks on.
+pub(crate) enum Item {
+    Line(Timestamp, Level, String),
+    /// Wakes the thread so that it checks for commands.
+    Nudge,
+}
 
 /// Writes lines until a stop command arrives or all senders are dropped.
 pub(super) fn run(
@@ -110,7 +128,7 @@ fn execute(
     dropped: &AtomicU64,
     command: Command,
 ) -> Flow {
-    write_waiting(target, lines, dropped, super::LINE_CAPACITY);
+    write_waiting(target, lines, dropped, LINE_CAPACITY);
     report_dropped(target, dropped);
     count_error(dropped, target.flush());
     // The caller may have stopped waiting; the command is executed anyway.

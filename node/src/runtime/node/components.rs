@@ -9,12 +9,15 @@ use anyhow::{Context, Result};
 use arc_swap::ArcSwap;
 use convoy_accounting::{Accounting, AccountingSetup, BreakerSetup};
 use convoy_admin::{Ports, notifications, webhooks};
+use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_cluster::dependencies::{Monitor, MonitorDeps};
 use convoy_cluster::egress::{self, Tunnels};
 use convoy_cluster::in_doubt::{Journal, PeerTransactions};
+use convoy_cluster::membership::reconciler::Reconciler;
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_cluster::remote_lookups::server::LookupServer;
+use convoy_cluster::tls::acme::Acme;
 use convoy_cluster::{clock, floating, limits, probe};
 use convoy_config::Config;
 use convoy_delivery::route::departures::ConfiguredDepartures;
@@ -35,18 +38,40 @@ use tokio::task::JoinHandle;
 use tracing::warn;
 
 use crate::runtime::adapters::dependencies::ComponentsAdapter;
-use crate::runtime::adapters::dns::Resolvers;
 use crate::runtime::adapters::event_webhooks::EventWebhookAdapter;
 use crate::runtime::adapters::hooks::HookAdapter;
 use crate::runtime::adapters::notifications::NotificationAdapter;
 use crate::runtime::adapters::webhooks::WebhookAdapter;
+use crate::runtime::cluster::admission::Admission;
+use crate::runtime::cluster::bootstrap::ClusterListenerState;
 use crate::runtime::cluster::dedup::{self, Announcer};
+use crate::runtime::cluster::description::Describer;
 use crate::runtime::cluster::in_doubt::{InDoubtTracking, start_in_doubt_tracking};
 use crate::runtime::cluster::tls_policies::TlsServices;
+use crate::runtime::config::certificates::{CertificateState, CertificateWatcher};
+use crate::runtime::config::reload::Reloader;
+use crate::runtime::log::Log;
 use crate::runtime::partitions;
+use crate::runtime::resolvers::Resolvers;
+use crate::runtime::run_state::RunStateCell;
 use crate::runtime::servers::rpc::CollectorConnector;
 use crate::runtime::startup::OpenedNode;
 use crate::runtime::threads::Threads;
+
+/// The objects that reconfigure, drain and describe the running node.
+pub(super) struct Controls {
+    pub(super) started: Timestamp,
+    pub(super) log: Arc<Log>,
+    pub(super) run_state: Arc<RunStateCell>,
+    pub(super) admission: Arc<Admission>,
+    pub(super) describer: Arc<Describer>,
+    pub(super) reconciler: Arc<Reconciler>,
+    pub(super) reloader: Arc<Reloader>,
+    pub(super) certificates: Arc<CertificateState>,
+    pub(super) certificate_watcher: Arc<CertificateWatcher>,
+    pub(super) acme: Arc<Acme>,
+    pub(super) listener_state: watch::Sender<ClusterListenerState>,
+}
 
 /// The components that accept, store and send mail. They survive reloads.
 pub(super) struct Components {

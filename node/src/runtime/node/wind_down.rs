@@ -8,8 +8,8 @@ use convoy_state::planned::{MAX_PAUSE, MAX_WAIT, SLOW_SERVER};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use super::components::Components;
-use super::{Controls, addresses};
+use super::addresses;
+use super::components::{Components, Controls};
 use crate::runtime::cluster::reconciler::{keep_transferring_leadership, transfer_all_leadership};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

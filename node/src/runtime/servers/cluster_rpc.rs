@@ -37,6 +37,7 @@ use tonic::transport::Server;
 use tracing::{error, info};
 
 use super::operator_services;
+use crate::runtime::cluster::bootstrap::ClusterListenerState;
 use crate::runtime::cluster::dedup::RepeatsService;
 use crate::runtime::partitions;
 
@@ -59,17 +60,6 @@ const MAX_STREAMS: u32 = 4096;
 /// machine many such resets are not an attack, and because the connection carries the heartbeats of
 /// every Raft group.
 const MAX_PENDING_RESETS: usize = 4096;
-
-/// The state of the cluster listener.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum ClusterListenerState {
-    /// Not listening: no listener is configured, or the node is not in a cluster.
-    Off,
-    /// Listening on this address.
-    On(SocketAddr),
-    /// Binding to this address failed, for the given reason.
-    Failed(SocketAddr, String),
-}
 
 /// The dependencies of the cluster listener: its settings, and the components that it serves.
 pub(crate) struct ClusterRpcDeps {

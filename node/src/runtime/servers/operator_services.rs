@@ -39,36 +39,8 @@ use tonic_reflection::server::Builder;
 use tower::util::MapRequestLayer;
 use tracing::error;
 
-use super::grpc_health::NodeHealth;
+use super::grpc_health::{NodeHealth, PUBLIC};
 use super::submission;
-
-/// The service whose health is the node's readiness to accept mail.
-pub(super) const SUBMISSION: &str = "convoy.submission.v1.Submission";
-
-/// Convoy's services that are meant for clients. The others are protocols between nodes.
-pub(super) const PUBLIC: [&str; 21] = [
-    "convoy.addresses.v1.Addresses",
-    "convoy.admin.v1.Admin",
-    "convoy.backlog.v1.QueueStates",
-    "convoy.backup.v1.Backups",
-    "convoy.controllers.v1.Controllers",
-    "convoy.deferrals.v1.Deferrals",
-    "convoy.erasure.v1.Erasures",
-    "convoy.events.v1.MessageEvents",
-    "convoy.jobs.v1.Jobs",
-    "convoy.lookups.v1.Lookups",
-    "convoy.machine.v1.Machines",
-    "convoy.notifications.v1.Notifications",
-    "convoy.objects.v1.Credentials",
-    "convoy.objects.v1.SigningKeys",
-    "convoy.objects.v1.SuppressionEntries",
-    "convoy.objects.v1.Suppressions",
-    "convoy.objects.v1.Tenants",
-    "convoy.senders.v1.Senders",
-    SUBMISSION,
-    "convoy.warmup.v1.WarmUps",
-    "convoy.webhooks.v1.Webhooks",
-];
 
 /// The standard services for health checks and reflection.
 pub(super) const STANDARD: [&str; 3] = [

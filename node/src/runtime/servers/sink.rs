@@ -1,35 +1,21 @@
 //! Lifecycle of the SMTP sink (`dummy-smtp-port`), which is started and stopped to match the
 //! configuration.
 
-use std::fs::File;
-use std::io::{self, Read as _};
+use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::path::Path;
 use std::sync::Arc;
 
 use actix_rt::ArbiterHandle;
 use arc_swap::ArcSwap;
 use convoy_config::settings::DummySmtp;
-use convoy_config::{ActiveConfigVersion, Config, Diagnostic};
+use convoy_config::{ActiveConfigVersion, Config};
 use convoy_ingress::Ingress;
 use convoy_ingress::sink::{SinkOptions, SinkRejections, SmtpSink};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{error, info, warn};
 
-use crate::runtime::config::diagnostic::unreadable;
-
-/// The directive that names the file of rejection replies.
-const DIRECTIVE: &str = "dummy-smtp-blacklist";
-/// Maximum size of the reply file. Anything beyond it is ignored.
-const MAX_FILE_BYTES: u64 = 1024 * 1024;
-
-/// Returns an error if the sink is configured and its reply file cannot be read.
-pub(crate) fn check(config: &Config) -> Option<Diagnostic> {
-    let path = config.server.dummy_smtp.as_ref()?.replies_file.as_deref()?;
-    let failed = read(path).err()?;
-    Some(unreadable(config, DIRECTIVE, path, &failed))
-}
+use crate::runtime::config::sink_file::{DIRECTIVE, read};
 
 /// Binds the port if the sink is configured. Must be called before mail is sent, or a queue that
 /// routes to the sink would fail to connect and wait for a retry.
@@ -125,15 +111,10 @@ fn rejection_replies(settings: &DummySmtp) -> SinkRejections {
     if rejections.is_empty() { SinkRejections::default() } else { rejections }
 }
 
-fn read(path: &Path) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    File::open(path)?.take(MAX_FILE_BYTES).read_to_end(&mut bytes)?;
-    Ok(convoy_config::text::decode(&bytes)?.text.into_owned())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::runtime::config::sink_file::check;
 
     #[test]
     fn a_missing_reply_file_is_a_configuration_error() {

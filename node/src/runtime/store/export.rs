@@ -9,9 +9,10 @@ use std::path::{Path, absolute};
 use anyhow::{Context as _, Result, ensure};
 use convoy_schema::backup::MailSummary;
 
-use super::repair;
 use crate::runtime::config::versions;
-use crate::runtime::{print_line, raise_open_file_limit};
+use crate::runtime::open_files::raise_open_file_limit;
+use crate::runtime::output::print_line;
+use crate::runtime::repair;
 
 /// The unfinished file, and the copies of the store and of one that a rebuild has set aside.
 const SCRATCH_ENTRIES: [&str; 3] = ["mail", "0", "1"];

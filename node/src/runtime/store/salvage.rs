@@ -9,10 +9,10 @@ use convoy_base::id::NodeId;
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_store::salvage::SalvageReport;
 
-use super::repair;
-use crate::runtime::cluster::force_new_cluster;
 use crate::runtime::config::versions;
-use crate::runtime::{force_new_cluster, print_line};
+use crate::runtime::output::print_line;
+use crate::runtime::repair;
+use crate::runtime::store::force_new_cluster::{self, force_new_cluster};
 
 /// The error that explains why a cluster member is not salvaged by default.
 const HAS_PEERS: &str = "other nodes have replicas of this store, and a salvaged one would \

@@ -11,11 +11,11 @@ use convoy_schema::machine::{Dependency, Outage};
 use convoy_state::dependencies::Target;
 use convoy_state::durable;
 use futures_util::future::join_all;
-use tokio::time::{sleep, sleep_until};
+use tokio::time::sleep;
 
 use super::path::Path;
 use super::references::{Reference, References};
-use super::{Inner, TICK, outage};
+use super::state::{Inner, TICK, outage};
 
 /// The least time between two rounds of lookups.
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(250);
@@ -25,42 +25,6 @@ const CONNECTION_INTERVAL: Duration = Duration::from_secs(5);
 const GREETING_TIME: Duration = Duration::from_secs(5);
 /// The least time between two writes of the file, unless it gains lines.
 const SAVE_INTERVAL: Duration = Duration::from_secs(10 * 60);
-
-/// A rate-limited check, whose result serves all callers that have asked before it began.
-#[derive(Default)]
-pub(super) struct Rounds(tokio::sync::Mutex<History>);
-
-#[derive(Default)]
-struct History {
-    /// When the last round began, and its result.
-    last: Option<(Instant, Option<String>)>,
-    /// When a round last passed after one that had failed.
-    recovered: Option<Instant>,
-}
-
-impl Rounds {
-    /// `check` yields the domain of a reference that works. A caller that has asked before a
-    /// recovery gets none, because its own failure belongs to the outage.
-    async fn join(
-        &self,
-        interval: Duration,
-        check: impl Future<Output = Option<String>>,
-    ) -> Option<String> {
-        let asked = monotonic();
-        let mut history = self.0.lock().await;
-        let earlier = history.last.clone();
-        if earlier.as_ref().is_none_or(|(began, _)| *began <= asked) {
-            if let Some((began, _)) = &earlier {
-                sleep_until((*began + interval).into()).await;
-            }
-            history.last = Some((monotonic(), check.await));
-            if matches!((earlier, &history.last), (Some((_, None)), Some((_, Some(_))))) {
-                history.recovered = Some(monotonic());
-            }
-        }
-        history.last.clone()?.1.filter(|_| history.recovered < Some(asked))
-    }
-}
 
 impl Inner {
     pub(super) fn is_alone(&self) -> bool {
@@ -196,6 +160,7 @@ pub(super) async fn keep_saving(monitor: Weak<Inner>, file: PathBuf) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::dependencies::state::Rounds;
 
     #[tokio::test(start_paused = true)]
     async fn callers_share_a_round_but_never_one_that_began_before_they_asked() {

@@ -18,7 +18,7 @@ use rand::seq::SliceRandom as _;
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::{Inner, Monitor};
+use super::state::{Inner, Monitor, Verdict};
 use crate::egress::source_addresses;
 
 /// The number of other nodes that are asked, one after the other, until one succeeds.
@@ -29,26 +29,6 @@ const CALL_MARGIN: Duration = Duration::from_secs(1);
 const REFERENCES_MAX: usize = 8;
 /// How long the check of a host or of the resolver may take.
 pub(super) const CHECK_TIME: Duration = Duration::from_millis(2500);
-
-/// The result of a comparison.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
-    /// The target works on this witness, and still fails on the node that had the trouble.
-    OwnFault(NodeId),
-    /// It works on a witness, and again on that node.
-    Recovered,
-    /// Nothing points to that node.
-    Inconclusive,
-}
-
-impl Verdict {
-    pub(super) const fn witness(self) -> Option<NodeId> {
-        match self {
-            Self::OwnFault(witness) => Some(witness),
-            Self::Recovered | Self::Inconclusive => None,
-        }
-    }
-}
 
 /// How long a check may take.
 const fn time_limit(target: &Target) -> Duration {

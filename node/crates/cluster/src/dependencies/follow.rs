@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use super::blame::check_interval;
 use super::path::Path;
-use super::{Inner, TICK, outage};
+use super::state::{Case, Inner, Subject, TICK, outage};
 
 /// The least time between two checks of a path that works.
 const PATH_INTERVAL: Duration = Duration::from_secs(10);
@@ -23,15 +23,6 @@ const PATH_INTERVAL: Duration = Duration::from_secs(10);
 const MEMORY: Duration = Duration::from_secs(60 * 60);
 /// How long a node stays away from its partitions so that another can try a queue.
 const QUEUE_HOLD: Duration = Duration::from_secs(60);
-
-/// What one case is about.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Subject {
-    Path(Path),
-    Resolver,
-    Filter(String),
-    Queues,
-}
 
 impl Subject {
     fn of(target: &Target) -> Self {
@@ -42,14 +33,6 @@ impl Subject {
             Target::Queue(_) => Self::Queues,
         }
     }
-}
-
-/// A fault that is being followed.
-#[derive(Debug)]
-pub(super) struct Case {
-    target: Target,
-    failed_at: Instant,
-    published: Option<Outage>,
 }
 
 impl Inner {

@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use super::blame::{Checked, Scope};
 use super::checks::CHECK_TIME;
 use super::evidence::Evidence;
-use super::{Inner, Monitor, TICK};
+use super::state::{Inner, Monitor, TICK};
 use crate::remote_lookups;
 
 /// The number of deliveries in one call, and the number of failures.

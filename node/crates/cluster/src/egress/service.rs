@@ -9,6 +9,7 @@ use convoy_outbound::connection::{ConnectError, connect_using};
 use convoy_outbound::egress::TunnelRoute;
 use convoy_schema::egress as proto;
 use convoy_schema::egress::egress_server;
+use convoy_schema::egress::egress_server::EgressServer;
 use convoy_schema::egress::failed::Reason;
 use convoy_schema::egress::frame::Frame as Kind;
 use convoy_state::local_address::LocalAddress;
@@ -19,7 +20,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::admission::{AdmissionError, TunnelPermit};
 use super::relay::{self, Outgoing, TunnelEnd};
 use super::wire::{self, failed, frame};
-use super::{FIRST_FRAME_TIMEOUT, Shared, local_addresses};
+use super::{FIRST_FRAME_TIMEOUT, Shared, Tunnels, local_addresses};
 
 /// Number of frames buffered for the connection between the nodes.
 const FRAME_BUFFER: usize = 4;
@@ -205,5 +206,13 @@ impl OpenTunnel<'_> {
                 );
             }
         }
+    }
+}
+
+impl Tunnels {
+    /// The gRPC server that provides tunnels from this node's addresses.
+    #[must_use]
+    pub fn server(&self) -> EgressServer<Service> {
+        EgressServer::new(Service { shared: Arc::clone(&self.shared) })
     }
 }

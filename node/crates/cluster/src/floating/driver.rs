@@ -2,14 +2,13 @@
 //!
 //! Without floating addresses it sends nothing and sets no timer, but still answers as a witness.
 
-mod commands;
-mod hand_over;
+pub mod hand_over;
 mod heartbeats;
 mod kernel;
 mod log;
 mod planning;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -17,8 +16,9 @@ use arc_swap::ArcSwap;
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::NodeId;
 use convoy_base::serial::Mutex;
-use convoy_config::settings::floating::Floating;
+use convoy_config::settings::floating::{AddressCommand, Floating};
 use convoy_config::{ActiveConfigVersion, Config};
+use convoy_interfaces::command::{Action, Program, Runner};
 use convoy_interfaces::{Access, AddressControl, Failure, Snapshot, Snapshots};
 use convoy_state::api::{Meta, Peers};
 use convoy_state::floating::{FloatingAddresses, Mover, View};
@@ -26,19 +26,18 @@ use convoy_state::format::Feature;
 use convoy_state::meta::floating::{AppliedAssignments, Assignment};
 use convoy_state::meta::model::{Cluster, MemberLifecycle};
 use tokio::sync::{Notify, watch};
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, sleep_until};
 
-use self::commands::Commands;
-pub use self::hand_over::NotHandedOver;
 use super::address_check::LeaseCheck;
-use super::owner::{Event, Owner, Situation};
+use super::owner::{Event, Job, Owner, Situation};
 use super::plan::Planner;
 use super::protocol::{
     Addresses, Assigned, BUSY_INTERVAL, Claimant, Claims, HOLD, INTERVAL, Voters,
 };
 use super::reports::{Report, Reports};
 use super::survey::{self, Survey};
+use super::tenure::Stage;
 use super::view::Locator;
 use super::witness::Witness;
 use crate::egress::AddressCheck;
@@ -355,4 +354,44 @@ impl Driver {
         let [acquired, released, lost] = *counts;
         self.live.publish(View { trials, acquired, released, lost, ..view });
     }
+}
+
+/// One running command for each of the owner's jobs. Dropping it kills them.
+#[derive(Default)]
+struct Commands {
+    runner: Arc<Runner>,
+    tasks: JoinSet<()>,
+    by_number: BTreeMap<u64, AbortHandle>,
+}
+
+impl Commands {
+    /// Starts the new jobs, and kills the commands of those that were cancelled.
+    fn update(&mut self, driver: &Arc<Driver>) {
+        while self.tasks.try_join_next().is_some() {}
+        let mut previous = std::mem::take(&mut self.by_number);
+        let state = driver.state.lock();
+        if let Some(command) = &state.config.command {
+            for job in state.owner.jobs() {
+                let task = previous.remove(&job.number).unwrap_or_else(|| {
+                    let (driver, runner) = (Arc::clone(driver), Arc::clone(&self.runner));
+                    self.tasks.spawn(run_job(driver, runner, program(command), job.clone()))
+                });
+                self.by_number.insert(job.number, task);
+            }
+        }
+        previous.values().for_each(AbortHandle::abort);
+    }
+}
+
+fn program(command: &AddressCommand) -> Program {
+    let AddressCommand { program: path, arguments, timeout, retries } = command.clone();
+    Program { path, arguments, timeout, retries }
+}
+
+async fn run_job(driver: Arc<Driver>, runner: Arc<Runner>, program: Program, job: Job) {
+    let action = if job.stage == Stage::Attaching { Action::Acquire } else { Action::Release };
+    let outcome = runner.run(&program, action, &job.group, &job.addresses).await;
+    let outcome = outcome.map_err(|error| error.to_string());
+    driver.state.lock().owner.job_ended(monotonic(), &job, outcome);
+    driver.wake.notify_one();
 }

@@ -9,7 +9,8 @@ use convoy_base::id::{GroupId, NodeId};
 use convoy_state::api::{DeliverySource, InDoubtHandle, MarkUnknown};
 use convoy_state::model::FinalDot;
 
-use super::{Journal, PeerTransactions};
+use super::journal::Journal;
+use super::peers::PeerTransactions;
 
 /// Retry interval while a partition has no leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);

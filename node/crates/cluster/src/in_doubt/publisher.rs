@@ -14,8 +14,7 @@ use convoy_state::model::FinalDot;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::Journal;
-use super::journal::Changes;
+use super::journal::{Changes, Journal};
 use super::peers::attempt;
 
 /// How long changes accumulate before they are sent.

@@ -7,7 +7,7 @@ use convoy_schema::indoubt as proto;
 use convoy_schema::indoubt::in_doubt_server::{InDoubt, InDoubtServer};
 use tonic::{Request, Response, Status};
 
-use super::PeerTransactions;
+use super::peers::PeerTransactions;
 
 /// The service that other nodes call.
 pub struct InDoubtService(Arc<PeerTransactions>);

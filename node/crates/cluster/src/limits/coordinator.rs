@@ -8,37 +8,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use convoy_base::clock::Instant;
 use convoy_base::id::NodeId;
-use convoy_outbound::limits::{LimitKey, LimitSpec};
+use convoy_outbound::limits::LimitKey;
 
-use super::entry::Entry;
+use super::entry::{Contact, DivisionContext, Entry};
 use super::protocol::{
-    ENTITLEMENT_RESERVED, FORMER_RESERVED, INITIAL_GRACE, LEASE_RESERVED, LeaseRequest,
-    LeaseResponse,
+    ENTITLEMENT_RESERVED, INITIAL_GRACE, LEASE_RESERVED, LeaseRequest, LeaseResponse,
 };
-use super::safe_share;
 
 /// Maximum number of limits that are leased at a time. Further limits stay at their safe shares.
 const ENTRIES_MAX: usize = 16_384;
 /// Number of responses per node whose send time is remembered. Older ones are not needed, because a
 /// node always acknowledges one of the most recent responses.
 const ANSWERS_MAX: usize = 32;
-
-/// What the coordinator knows about a node that has sent a request.
-#[derive(Clone, Debug)]
-pub(super) struct Contact {
-    incarnation: u64,
-    number: u64,
-    last: Instant,
-    members: Vec<NodeId>,
-    entitlement: Option<Vec<NodeId>>,
-    /// For each response that the node has not acknowledged yet: the sequence number of its
-    /// request, and when the response was sent.
-    answered: Vec<(u64, Instant)>,
-    /// When the latest response that the node has acknowledged was sent.
-    acknowledged_at: Option<Instant>,
-    /// Whether the node has been prompted since its last request.
-    is_prompted: bool,
-}
 
 /// The coordinator of a group in one term.
 #[derive(Clone, Debug)]
@@ -57,76 +38,6 @@ pub struct Coordinator {
     learnt_at: Option<Instant>,
     /// The nodes whose next request would let a stalled queue send.
     awaited: BTreeSet<NodeId>,
-}
-
-/// The context, apart from the limit itself, that determines how a limit is divided.
-pub(super) struct DivisionContext<'a> {
-    pub(super) epoch: u64,
-    pub(super) now: Instant,
-    started: Instant,
-    /// By this time, every lease of an earlier coordinator has expired or has been reported.
-    pub(super) learnt_at: Instant,
-    pub(super) learning: bool,
-    pub(super) gathering: bool,
-    pub(super) members: &'a [NodeId],
-    former: &'a [(Vec<NodeId>, Instant)],
-    pub(super) contacts: &'a BTreeMap<NodeId, Contact>,
-    /// All nodes that may be using part of a limit.
-    pub(super) nodes: BTreeSet<NodeId>,
-}
-
-impl DivisionContext<'_> {
-    /// Whether the node has sent a request recently.
-    pub(super) fn is_live(&self, node: NodeId) -> bool {
-        self.contacts.get(&node).is_some_and(|contact| contact.last + LEASE_RESERVED > self.now)
-    }
-
-    /// When the latest response that the node has acknowledged was sent.
-    pub(super) fn acknowledged_at(&self, node: NodeId) -> Option<Instant> {
-        self.contacts.get(&node)?.acknowledged_at
-    }
-
-    /// Whether the node was entitled to safe shares at its last request.
-    pub(super) fn may_use_safe_share(&self, node: NodeId) -> bool {
-        self.contacts.get(&node).is_none_or(|contact| contact.entitlement.is_some())
-    }
-
-    /// Whether the node was removed, and has been silent, for so long that it uses no safe share.
-    fn has_left(&self, node: NodeId) -> bool {
-        if self.members.contains(&node) {
-            return false;
-        }
-        let with_node = self.former.iter().filter(|(members, _)| members.contains(&node));
-        // A membership is remembered for `ENTITLEMENT_RESERVED` after its end.
-        let forgotten_at = with_node.map(|(_, until)| *until).max();
-        let is_silent = |contact: &Contact| contact.last + FORMER_RESERVED <= self.now;
-        forgotten_at.is_some_and(|at| at + FORMER_RESERVED <= self.now + ENTITLEMENT_RESERVED)
-            && self.contacts.get(&node).is_none_or(is_silent)
-    }
-
-    /// The safe share of `node`: the most that it may use of the limit `bound` without a lease.
-    /// `limit` is the hash of the limit's key.
-    pub(super) fn safe(&self, bound: &LimitSpec, limit: u64, node: NodeId) -> u64 {
-        if self.has_left(node) {
-            return 0;
-        }
-        if let Some(contact) = self.contacts.get(&node) {
-            let right = contact
-                .entitlement
-                .as_ref()
-                .filter(|_| contact.last + ENTITLEMENT_RESERVED > self.now);
-            return right.map_or(0, |right| {
-                let share = safe_share::safe(bound, limit, right, node);
-                share.min(safe_share::safe(bound, limit, &contact.members, node))
-            });
-        }
-        if self.started + ENTITLEMENT_RESERVED <= self.now {
-            return 0;
-        }
-        let former = self.former.iter().map(|(members, _)| members.as_slice());
-        let all = former.chain([self.members]);
-        all.map(|members| safe_share::safe(bound, limit, members, node)).max().unwrap_or(0)
-    }
 }
 
 impl Coordinator {

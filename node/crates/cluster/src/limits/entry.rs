@@ -8,8 +8,7 @@ use convoy_base::clock::Instant;
 use convoy_base::id::NodeId;
 use convoy_outbound::limits::{LimitKind, LimitSpec};
 
-use super::coordinator::DivisionContext;
-use super::protocol::{Grant, Item, LEASE_RESERVED};
+use super::protocol::{ENTITLEMENT_RESERVED, FORMER_RESERVED, Grant, Item, LEASE_RESERVED};
 use super::{max_min, safe_share};
 
 /// If a limit is too small to give every node with demand a usable share, the nodes take turns,
@@ -25,6 +24,93 @@ const KEEP_UNUSED_FOR: Duration = Duration::from_secs(5);
 /// much of the limit and save only seconds.
 const RESERVE_DIVISOR: u64 = 50;
 const RESERVE_GAP_MAX: Duration = Duration::from_secs(2);
+
+/// What the coordinator knows about a node that has sent a request.
+#[derive(Clone, Debug)]
+pub(super) struct Contact {
+    pub(super) incarnation: u64,
+    pub(super) number: u64,
+    pub(super) last: Instant,
+    pub(super) members: Vec<NodeId>,
+    pub(super) entitlement: Option<Vec<NodeId>>,
+    /// For each response that the node has not acknowledged yet: the sequence number of its
+    /// request, and when the response was sent.
+    pub(super) answered: Vec<(u64, Instant)>,
+    /// When the latest response that the node has acknowledged was sent.
+    pub(super) acknowledged_at: Option<Instant>,
+    /// Whether the node has been prompted since its last request.
+    pub(super) is_prompted: bool,
+}
+
+/// The context, apart from the limit itself, that determines how a limit is divided.
+pub(super) struct DivisionContext<'a> {
+    pub(super) epoch: u64,
+    pub(super) now: Instant,
+    pub(super) started: Instant,
+    /// By this time, every lease of an earlier coordinator has expired or has been reported.
+    pub(super) learnt_at: Instant,
+    pub(super) learning: bool,
+    pub(super) gathering: bool,
+    pub(super) members: &'a [NodeId],
+    pub(super) former: &'a [(Vec<NodeId>, Instant)],
+    pub(super) contacts: &'a BTreeMap<NodeId, Contact>,
+    /// All nodes that may be using part of a limit.
+    pub(super) nodes: BTreeSet<NodeId>,
+}
+
+impl DivisionContext<'_> {
+    /// Whether the node has sent a request recently.
+    fn is_live(&self, node: NodeId) -> bool {
+        self.contacts.get(&node).is_some_and(|contact| contact.last + LEASE_RESERVED > self.now)
+    }
+
+    /// When the latest response that the node has acknowledged was sent.
+    pub(super) fn acknowledged_at(&self, node: NodeId) -> Option<Instant> {
+        self.contacts.get(&node)?.acknowledged_at
+    }
+
+    /// Whether the node was entitled to safe shares at its last request.
+    fn may_use_safe_share(&self, node: NodeId) -> bool {
+        self.contacts.get(&node).is_none_or(|contact| contact.entitlement.is_some())
+    }
+
+    /// Whether the node was removed, and has been silent, for so long that it uses no safe share.
+    fn has_left(&self, node: NodeId) -> bool {
+        if self.members.contains(&node) {
+            return false;
+        }
+        let with_node = self.former.iter().filter(|(members, _)| members.contains(&node));
+        // A membership is remembered for `ENTITLEMENT_RESERVED` after its end.
+        let forgotten_at = with_node.map(|(_, until)| *until).max();
+        let is_silent = |contact: &Contact| contact.last + FORMER_RESERVED <= self.now;
+        forgotten_at.is_some_and(|at| at + FORMER_RESERVED <= self.now + ENTITLEMENT_RESERVED)
+            && self.contacts.get(&node).is_none_or(is_silent)
+    }
+
+    /// The safe share of `node`: the most that it may use of the limit `bound` without a lease.
+    /// `limit` is the hash of the limit's key.
+    pub(super) fn safe(&self, bound: &LimitSpec, limit: u64, node: NodeId) -> u64 {
+        if self.has_left(node) {
+            return 0;
+        }
+        if let Some(contact) = self.contacts.get(&node) {
+            let right = contact
+                .entitlement
+                .as_ref()
+                .filter(|_| contact.last + ENTITLEMENT_RESERVED > self.now);
+            return right.map_or(0, |right| {
+                let share = safe_share::safe(bound, limit, right, node);
+                share.min(safe_share::safe(bound, limit, &contact.members, node))
+            });
+        }
+        if self.started + ENTITLEMENT_RESERVED <= self.now {
+            return 0;
+        }
+        let former = self.former.iter().map(|(members, _)| members.as_slice());
+        let all = former.chain([self.members]);
+        all.map(|members| safe_share::safe(bound, limit, members, node)).max().unwrap_or(0)
+    }
+}
 
 /// A grant that the node may still be using.
 #[derive(Clone, Copy, Debug)]

@@ -25,11 +25,11 @@ use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Response, Status};
 
-use super::identity_files::NodeIdentity;
 use super::reachability::Greeter;
 use super::token::{BadToken, JoinToken};
 use crate::pki::ca::{self, CaError, CertifiedKeyPem};
 use crate::pki::credentials::{Credentials, CredentialsError, JOIN_PROTOCOL};
+use crate::pki::identity_files::NodeIdentity;
 use crate::pki::subject::ANY_NODE;
 
 /// Timeout for the member's response, including the time for its Raft commit.

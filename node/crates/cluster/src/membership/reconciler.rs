@@ -159,7 +159,7 @@ impl Reconciler {
     /// Runs until `stopped` becomes true.
     pub async fn run(self: Arc<Self>, mut stopped: watch::Receiver<bool>) {
         let mut tasks = JoinSet::new();
-        tasks.spawn(step_down::run(Arc::clone(&self)));
+        tasks.spawn(Arc::clone(&self).step_down_when_unfit());
         tasks.spawn(Arc::clone(&self).keep_described());
         let health = self.meta.health();
         tasks.spawn(health.watchdog().watch("reconciler", Affects::All, self.run_passes()));

@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use super::ca::{self, CaError, CertifiedKeyPem, NodeKey};
 use super::subject::Validity;
 use super::verifier::ClockTolerant;
-use crate::membership::identity_files::{
+use crate::pki::identity_files::{
     self, FileDamage, IdentityFiles, IdentityFilesError, Inspection, NodeIdentity,
 };
 

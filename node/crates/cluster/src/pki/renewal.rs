@@ -16,7 +16,7 @@ use tracing::{error, info};
 use super::ca::{CertifiedKeyPem, ClusterCa, NodeKey};
 use super::credentials::{Credentials, CredentialsError};
 use super::subject::Validity;
-use crate::membership::identity_files::NodeIdentity;
+use crate::pki::identity_files::NodeIdentity;
 
 /// How often the certificate is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);

@@ -21,11 +21,11 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::server::Connected as _;
 
-use crate::membership::identity_files::NodeIdentity;
 use crate::membership::join_client::{self, Applicant, JoinError, Readiness};
 use crate::membership::token::JoinToken;
 use crate::pki::ca::{self, CertifiedKeyPem, ClusterCa, NodeKey};
 use crate::pki::credentials::{Credentials, PROTOCOL};
+use crate::pki::identity_files::NodeIdentity;
 use crate::pki::renewal;
 use crate::pki::subject::{ANY_NODE, serial_of};
 use crate::rpc::accept::{Caller, Connection, accept};

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
-use convoy_base::id::{GroupId, NodeId};
+use convoy_base::id::GroupId;
 use convoy_base::serial::Mutex;
 use convoy_config::{ActiveConfigVersion, Config};
 use convoy_dns::Resolve;
@@ -31,14 +31,12 @@ use convoy_tls::acceptor::acme::{AcmeCertificate, AcmeSlot};
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 
+pub use self::keys::PeerKeys;
 use self::keys::Purpose;
 use self::record::Record;
 
 const LEVEL_WARNING: &str = "acme-host-name has no effect below cluster level 2: upgrade all \
                              nodes, then run `mtactl cluster upgrade --finish`";
-
-/// Another member and the ids of its sealing keys, or `None` if it does not respond.
-pub type PeerKeys = (NodeId, Option<Vec<String>>);
 
 /// The dependencies of [`Acme`].
 pub struct AcmeDeps {

@@ -2,6 +2,7 @@ use std::time::Duration;
 
 use convoy_base::id::QueueName;
 use convoy_config::settings::Priority;
+use convoy_outbound::limits::{Share, Usage};
 use futures_util::FutureExt as _;
 
 use super::*;

@@ -3,7 +3,7 @@
 use convoy_config::settings::SourceSettings;
 use convoy_message::headers::Headers;
 use convoy_message::{KeyText, MessageDkimOptions, RequireTls};
-use convoy_tls::cert::key::raw_ed25519_to_pem;
+use convoy_tls::cert::key::dkim::raw_ed25519_to_pem;
 
 /// Maximum characters of `x-dkim-options:` that are parsed.
 const MAX_OPTIONS_CHARS: usize = 2_000;

@@ -11,6 +11,8 @@ use convoy_base::clock::{self, Instant};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
+use super::client::Client;
+use super::server::Server;
 use super::*;
 use crate::{ADDRESSES_MAX, Access, AddressControl, Conflict, Failure, Failures, Mac};
 

@@ -3,27 +3,23 @@
 //! Listeners read it from a shared slot at each handshake. A renewal therefore reads no file, and
 //! takes effect even while a certificate file on the disk is damaged.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 use convoy_base::clock::Timestamp;
 use rustls::ServerConfig;
-use rustls::crypto::aws_lc_rs;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
+use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 
-use super::ListenerTlsConfig;
-use super::sni::{CertificateEntry, ClientCapabilities};
+use super::sni::{ClientCapabilities, PLACEHOLDER_LABEL, certify};
+use crate::cert::chain::CertPurpose;
 use crate::cert::inventory::CertInfo;
-use crate::{CertPurpose, TlsError};
 
 /// What the ACME certificate has in place of a file name.
 pub const LABEL: &str = "ACME";
-/// The same for the certificate that a listener without a file presents until then.
-pub const PLACEHOLDER_LABEL: &str = "ACME placeholder";
 
 /// A certificate that an ACME CA has issued, with its key.
 #[derive(Debug)]
@@ -88,28 +84,6 @@ fn is_placeholder(file: &CertInfo) -> bool {
     file.path == Path::new(PLACEHOLDER_LABEL)
 }
 
-fn certify(
-    chain: Vec<CertificateDer<'static>>,
-    key: &[u8],
-) -> Result<Arc<CertifiedKey>, rustls::Error> {
-    let key = PrivatePkcs8KeyDer::from(key.to_vec()).into();
-    CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider()).map(Arc::new)
-}
-
-/// Generates the self-signed certificate of a listener that has no certificate file.
-pub(super) fn placeholder(names: &[String]) -> Result<CertificateEntry, TlsError> {
-    let failed = |error: rcgen::Error| TlsError::Setup(error.to_string());
-    let key = rcgen::KeyPair::generate().map_err(failed)?;
-    let mut params = rcgen::CertificateParams::new(names).map_err(failed)?;
-    params.distinguished_name.push(rcgen::DnType::CommonName, PLACEHOLDER_LABEL);
-    let certificate = params.self_signed(&key).map_err(failed)?;
-    Ok(CertificateEntry {
-        path: PathBuf::from(PLACEHOLDER_LABEL),
-        certified: certify(vec![certificate.der().clone()], key.serialized_der())?,
-        warnings: vec!["it is self-signed, and in use until the ACME CA has issued one".to_owned()],
-    })
-}
-
 /// The ACME certificate that this node's listeners present, if there is one.
 #[derive(Debug, Default)]
 pub struct AcmeSlot(ArcSwapOption<AcmeCertificate>);
@@ -134,12 +108,6 @@ impl AcmeSlot {
         config.cert_resolver =
             Arc::new(PreferAcme { slot: Arc::clone(self), of_files, files: files.to_vec() });
         Arc::new(config)
-    }
-
-    /// Like [`Self::attach`], for an SMTP or HTTP listener.
-    #[must_use]
-    pub fn attach_listener(self: &Arc<Self>, tls: ListenerTlsConfig) -> Arc<ListenerTlsConfig> {
-        Arc::new(ListenerTlsConfig { config: self.attach(&tls.config, &tls.certificates), ..tls })
     }
 
     /// Whether a listener with `files` has a certificate other than the placeholder.
@@ -183,6 +151,8 @@ impl ResolvesServerCert for PreferAcme {
 
 #[cfg(test)]
 mod tests {
+    use std::path::PathBuf;
+
     use super::*;
 
     fn issue(names: &[&str]) -> AcmeCertificate {

@@ -9,15 +9,20 @@ use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_config::settings::ServerTls;
+use rustls::crypto::aws_lc_rs;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SigningKey};
 use rustls::{CipherSuite, SignatureAlgorithm, SignatureScheme};
-use rustls_pki_types::CertificateDer;
+use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 
+use crate::cert::chain::{CertPurpose, ChainProblem};
+use crate::cert::error::TlsError;
 use crate::cert::inventory::CertInfo;
 use crate::cert::{chain, key, summary};
 use crate::suite::openssl_names;
-use crate::{CertPurpose, ChainProblem, TlsError};
+
+/// The same for the certificate that a listener without a file presents until then.
+pub(super) const PLACEHOLDER_LABEL: &str = "ACME placeholder";
 
 /// One certificate of a set.
 #[derive(Debug)]
@@ -49,7 +54,7 @@ impl Certificates {
     pub(crate) fn load(tls: &ServerTls) -> Result<Self, TlsError> {
         let mut files = tls.certificate_files().peekable();
         if files.peek().is_none() {
-            return Ok(Self { members: vec![super::acme::placeholder(&tls.acme_names)?] });
+            return Ok(Self { members: vec![placeholder(&tls.acme_names)?] });
         }
         let member = |file| {
             let loaded = key::load_with(file, &tls.key_files)?;
@@ -130,6 +135,28 @@ impl<'a> ClientCapabilities<'a> {
         key.choose_scheme(self.schemes).is_some()
             && (offers(&openssl_names::TLS13, "TLS_") || offers(&openssl_names::TLS12, word))
     }
+}
+
+pub(super) fn certify(
+    chain: Vec<CertificateDer<'static>>,
+    key: &[u8],
+) -> Result<Arc<CertifiedKey>, rustls::Error> {
+    let key = PrivatePkcs8KeyDer::from(key.to_vec()).into();
+    CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider()).map(Arc::new)
+}
+
+/// Generates the self-signed certificate of a listener that has no certificate file.
+fn placeholder(names: &[String]) -> Result<CertificateEntry, TlsError> {
+    let failed = |error: rcgen::Error| TlsError::Setup(error.to_string());
+    let key = rcgen::KeyPair::generate().map_err(failed)?;
+    let mut params = rcgen::CertificateParams::new(names).map_err(failed)?;
+    params.distinguished_name.push(rcgen::DnType::CommonName, PLACEHOLDER_LABEL);
+    let certificate = params.self_signed(&key).map_err(failed)?;
+    Ok(CertificateEntry {
+        path: PathBuf::from(PLACEHOLDER_LABEL),
+        certified: certify(vec![certificate.der().clone()], key.serialized_der())?,
+        warnings: vec!["it is self-signed, and in use until the ACME CA has issued one".to_owned()],
+    })
 }
 
 #[cfg(test)]

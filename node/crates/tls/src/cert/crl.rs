@@ -8,26 +8,9 @@ use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 use x509_parser::revocation_list::CertificateRevocationList;
 
+use super::error::CrlError;
 use super::summary::{self, one_line};
-use crate::{TlsError, read};
-
-/// An error in a CRL file.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CrlError {
-    /// There is no `BEGIN X509 CRL`.
-    #[error("no revocation list in this file")]
-    Empty,
-    /// A version 1 CRL, the format from before 2002 that has no extensions. The value is the
-    /// issuer's name.
-    #[error(
-        "the revocation list of {0} has version 1, which is not supported; openssl ca makes \
-         version 2 with `crlnumber` in its configuration"
-    )]
-    FirstVersion(String),
-    /// A PEM block is not a valid CRL.
-    #[error("damaged revocation list{0}")]
-    Damaged(String),
-}
+use crate::cert::error::{TlsError, read};
 
 /// Loads the CRLs in a PEM file, skipping other blocks.
 ///

@@ -9,8 +9,8 @@ use convoy_config::model::domain_keys::{DomainKey, SigningKeys};
 use convoy_config::{Config, Diagnostic, Severity};
 use convoy_mailauth::dkim::{Algorithm, Key};
 
-use super::key;
-use crate::{KeyError, TlsError};
+use super::key::dkim;
+use crate::cert::error::{KeyError, TlsError};
 
 /// RSA keys with fewer bits cause a warning (RFC 8301 3.2).
 const RECOMMENDED_RSA_BITS: usize = 2048;
@@ -51,9 +51,9 @@ pub fn load(config: &Config) -> (SigningKeys, Vec<Diagnostic>) {
 
 /// Also returns a warning if the permissions of the key's file are too wide.
 fn load_key(line: &DomainKey) -> Result<(Key, Option<String>), TlsError> {
-    let Some(inline) = &line.inline else { return key::load_dkim_key(&line.file) };
+    let Some(inline) = &line.inline else { return dkim::load_dkim_key(&line.file) };
     let failed = |fault| TlsError::Key { path: line.file.path.clone(), fault };
-    Ok((key::parse_inline_dkim_key(&inline.0).map_err(failed)?, None))
+    Ok((dkim::parse_inline_dkim_key(&inline.0).map_err(failed)?, None))
 }
 
 fn load_error(line: &DomainKey, error: &TlsError) -> Diagnostic {

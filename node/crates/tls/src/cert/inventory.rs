@@ -11,7 +11,7 @@ use x509_parser::public_key::PublicKey;
 
 use super::summary::{self, one_line};
 use super::{chain, roots};
-use crate::CertPurpose;
+use crate::cert::chain::CertPurpose;
 
 /// A description of a certificate chain, with warnings about it.
 #[derive(Clone, Debug, PartialEq, Eq)]

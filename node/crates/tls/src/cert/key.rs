@@ -6,7 +6,7 @@
 //! are never printed.
 
 mod diagnose;
-mod dkim;
+pub mod dkim;
 mod encoding;
 mod legacy;
 
@@ -25,78 +25,10 @@ use rustls_pki_types::{
 };
 use zeroize::Zeroizing;
 
-pub use self::dkim::{load_dkim_key, parse_dkim_key, parse_inline_dkim_key, raw_ed25519_to_pem};
 use self::encoding::parse;
+pub use super::error::KeyError;
 use super::summary;
-use crate::{TlsError, read};
-
-/// An error in a certificate or key file.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum KeyError {
-    /// The PEM framing is malformed.
-    #[error("not a PEM file: {0}")]
-    NotPem(&'static str),
-    /// The file is in a recognized format other than PEM.
-    #[error("this is {what}, not PEM; convert it with: {way}")]
-    Foreign {
-        /// The name of the format.
-        what: &'static str,
-        /// A command that converts it to PEM.
-        way: &'static str,
-    },
-    /// There is no `BEGIN CERTIFICATE`.
-    #[error("no certificate in this file")]
-    NoCertificate,
-    /// There is no private key.
-    #[error("no private key in this file")]
-    NoKey,
-    /// Neither the certificate file nor any key file has the matching private key.
-    #[error("no private key in this file, and none of the key files belongs to its certificate")]
-    KeyNotFound,
-    /// The file has several private keys, and it is ambiguous which one to use.
-    #[error("more than one private key in this file")]
-    SeveralKeys,
-    /// The key is encrypted, and no password is configured.
-    #[error("the private key is encrypted: a password is needed")]
-    PasswordNeeded,
-    /// Decryption did not produce a valid key.
-    #[error("wrong password or damaged private key")]
-    WrongPassword,
-    /// The key's encryption scheme is obsolete or unknown.
-    #[error(
-        "the private key is encrypted with {0}, which is not supported; \
-         convert it with: openssl pkcs8 -topk8 -in OLD -out NEW"
-    )]
-    UnsupportedEncryption(String),
-    /// An RSA key below 2048 bits.
-    #[error("the RSA key has {0} bits; at least 2048 are needed")]
-    TooSmall(usize),
-    /// The key type is not supported for TLS.
-    #[error("{0} keys are not supported; use RSA, P-256, P-384, P-521 or Ed25519")]
-    UnsupportedKind(String),
-    /// An EC key or its certificate has explicit curve parameters instead of a named curve.
-    #[error(
-        "the EC key has explicit parameters, but TLS needs a named curve; convert the key with: \
-         openssl ec -in OLD -param_enc named_curve -out NEW; a certificate with explicit \
-         parameters must be reissued"
-    )]
-    UnnamedCurve,
-    /// An RSA key below 1024 bits.
-    #[error("the RSA key has {0} bits; DKIM needs at least 1024")]
-    TooSmallForMail(usize),
-    /// The key type is not supported for DKIM.
-    #[error("{0} keys cannot sign mail: DKIM supports only RSA and Ed25519")]
-    NotForMail(String),
-    /// The key cannot be parsed.
-    #[error("damaged private key")]
-    DamagedKey,
-    /// A certificate cannot be parsed.
-    #[error("damaged certificate")]
-    DamagedCertificate,
-    /// No certificate in the file matches the private key.
-    #[error("the private key does not belong to the certificate")]
-    Mismatch,
-}
+use crate::cert::error::{TlsError, read};
 
 /// A loaded certificate chain with its key.
 #[derive(Debug)]

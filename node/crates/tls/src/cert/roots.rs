@@ -9,19 +9,9 @@ use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, UnixTime};
 use x509_parser::x509::X509Version;
 
+pub use super::error::CaFileError;
 use super::summary;
-use crate::{TlsError, read};
-
-/// An error in a CA or certificate file.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CaFileError {
-    /// There is no `BEGIN CERTIFICATE`.
-    #[error("no certificate in this file")]
-    Empty,
-    /// A PEM block is not a valid certificate.
-    #[error("damaged certificate: {0}")]
-    Damaged(String),
-}
+use crate::cert::error::{TlsError, read};
 
 /// A set of trusted CAs and pinned certificates.
 #[derive(Debug)]

@@ -5,7 +5,8 @@ use std::{fmt, io};
 use convoy_message::TlsIncompatibility;
 use rustls::Error;
 
-use super::verify::{CertError, VerifyResult};
+use super::verify::VerifyResult;
+use crate::cert::verify_error::CertError;
 use crate::policy::Event;
 use crate::suite::error_text;
 

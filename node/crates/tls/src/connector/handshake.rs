@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use convoy_base::clock::{Instant, monotonic};
+use convoy_message::TlsInfo;
 use rustls::client::{ClientSessionStore, Resumption};
 use rustls::{ClientConfig, HandshakeKind};
 use rustls_pki_types::{CertificateDer, ServerName};
@@ -10,12 +11,40 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use super::failure::{HandshakeError, HandshakeFailure};
 use super::incompatibility::{self, RecordStart, WatchedStream};
 use super::session_cache::ConnectionSessionStore;
 use super::verify::{Verdict, Verifier, VerifyResult};
-use super::{Established, HandshakeError, HandshakeFailure};
 use crate::cert::summary;
+use crate::cert::verify_error::CertError;
+use crate::policy::HandshakeResult;
 use crate::suite::openssl_names::Negotiated;
+
+/// The negotiated parameters and verification result of an outbound handshake.
+#[derive(Clone, Debug)]
+pub struct Established {
+    /// Protocol and cipher, as accounting prints them.
+    pub info: TlsInfo,
+    /// Size of the symmetric key in bits.
+    pub bits: u16,
+    /// Key exchange group.
+    pub group: &'static str,
+    /// The verification result of the server's certificate.
+    pub verdict: Verdict,
+    /// The reason why verification failed, if it did.
+    pub fault: Option<CertError>,
+    /// The verification result as input for the TLS policy decision.
+    pub seen: HandshakeResult,
+    /// The TLSA record that the certificate matched.
+    pub record: Option<String>,
+    /// For the log: `TLSv1.2 connected with 128-bit ECDHE-RSA-AES128-GCM-SHA256`.
+    pub summary: String,
+    /// For the log: `Cert: /CN=mx.example; issuer=/CN=Authority; verified=no`.
+    pub certificate: String,
+    /// Whether an earlier session was resumed. If so, `verdict` and `fault` come from that
+    /// session's full handshake.
+    pub resumed: bool,
+}
 
 /// A prepared handshake that has not started yet.
 pub struct Handshake {

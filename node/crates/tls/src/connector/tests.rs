@@ -1,6 +1,8 @@
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+use super::verify::Verdict;
 use super::*;
+use crate::cert::verify_error::CertError;
 use crate::testing::{Authority, Files, ONLY_1_2, accept, client, named, self_signed};
 
 /// Performs one handshake with a server that presents `certificate`, trusting `ca`.

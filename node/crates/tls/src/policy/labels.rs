@@ -3,7 +3,54 @@
 
 use std::fmt;
 
-use super::Level;
+use convoy_config::DomainSettings;
+
+/// The TLS security level that a domain's settings specify.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Level {
+    /// `use-starttls no`.
+    None,
+    /// Opportunistic TLS, accepting any certificate.
+    May,
+    /// Opportunistic TLS with certificate verification (`smtp-tls-ca-file`). Falls back to
+    /// plaintext if verification fails.
+    MayVerify,
+    /// `require-starttls yes`, accepting any certificate.
+    Encrypt,
+    /// `require-starttls yes` with certificate verification.
+    Verify,
+}
+
+impl Level {
+    pub(super) const fn from_directives(
+        use_starttls: bool,
+        require_starttls: bool,
+        ca_file: bool,
+    ) -> Self {
+        match (use_starttls, require_starttls, ca_file) {
+            (false, _, _) => Self::None,
+            (true, false, false) => Self::May,
+            (true, false, true) => Self::MayVerify,
+            (true, true, false) => Self::Encrypt,
+            (true, true, true) => Self::Verify,
+        }
+    }
+
+    /// The level for a queue's settings. `require-starttls` has an effect only together with
+    /// `use-starttls`. OAuth implies it, because a token is never sent in plaintext.
+    #[must_use]
+    pub const fn of(settings: &DomainSettings) -> Self {
+        let is_required = settings.require_starttls || settings.oauth.is_some();
+        Self::from_directives(settings.use_starttls, is_required, settings.tls.ca_file.is_some())
+    }
+
+    /// The level for a connection with implicit TLS, which has no plaintext to fall back to (RFC
+    /// 8314 3.3).
+    #[must_use]
+    pub const fn of_implicit_tls(settings: &DomainSettings) -> Self {
+        Self::from_directives(true, true, settings.tls.ca_file.is_some())
+    }
+}
 
 /// The policy that determined a connection's TLS requirements.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

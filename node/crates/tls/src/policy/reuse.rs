@@ -5,8 +5,6 @@
 
 use convoy_message::RequireTls;
 
-use super::{AppliedPolicy, PolicyInput, RequiredVerification};
-
 /// The security properties of an open connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ConnectionSecurity {
@@ -60,43 +58,13 @@ pub enum ServerAuthentication {
     Tlsa,
 }
 
-impl PolicyInput {
-    /// Whether an open connection that was made for another domain, with the same host and
-    /// settings, also satisfies this policy. `proof` is how that connection's server was
-    /// authenticated.
-    #[must_use]
-    pub const fn accepts(&self, proof: ServerAuthentication) -> bool {
-        let Ok(rule) = self.admits() else { return false };
-        match rule.applied {
-            AppliedPolicy::Dane => matches!(proof, ServerAuthentication::Tlsa),
-            AppliedPolicy::Sts | AppliedPolicy::RequireTls => {
-                matches!(proof, ServerAuthentication::Chain)
-            }
-            AppliedPolicy::DaneUnusable if matches!(proof, ServerAuthentication::Clear) => false,
-            // These policies depend on the configured level, which was already enforced when the
-            // connection was opened. The exception is a connection authenticated by DANE: it
-            // skipped PKIX verification, so it cannot be reused where PKIX is required.
-            AppliedPolicy::None
-            | AppliedPolicy::May
-            | AppliedPolicy::MayVerify
-            | AppliedPolicy::Encrypt
-            | AppliedPolicy::Verify
-            | AppliedPolicy::DaneUnusable
-            | AppliedPolicy::StsTesting
-            | AppliedPolicy::SetAside => {
-                !(matches!(rule.demand, RequiredVerification::Pkix)
-                    && matches!(proof, ServerAuthentication::Tlsa))
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use convoy_config::settings::TlsFallback;
 
     use super::*;
-    use crate::policy::{Dane, Level, Sts};
+    use crate::policy::labels::Level;
+    use crate::policy::{Dane, PolicyInput, Sts};
 
     #[test]
     fn a_connection_is_reused_only_if_its_authentication_meets_the_policy() {

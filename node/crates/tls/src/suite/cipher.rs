@@ -10,10 +10,8 @@ mod atom;
 mod list;
 
 use self::list::List;
+pub use self::list::{CipherWarning, Suite};
 use super::openssl_names::{self, SuiteName};
-
-/// A cipher suite, as a reference to its row in [`name::TLS12`] or [`name::TLS13`].
-pub type Suite = &'static SuiteName;
 
 /// The suites that a string selects, with warnings for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,39 +28,6 @@ impl Selection {
     pub fn list(&self) -> String {
         joined(&self.suites)
     }
-}
-
-/// A warning about a part of the string that has no effect.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CipherWarning {
-    /// OpenSSL knows the keyword, but it matches no suite that this server supports.
-    #[error("{word} is ignored: this server does not support that cipher")]
-    Unavailable {
-        /// The part as written.
-        word: String,
-    },
-    /// An unknown keyword, which OpenSSL also ignores.
-    #[error("unknown cipher {word}{}; ignored", hint(*nearest))]
-    Unknown {
-        /// The part as written.
-        word: String,
-        /// The most similar known name.
-        nearest: Option<&'static str>,
-    },
-}
-
-impl CipherWarning {
-    /// The part of the string, as written.
-    #[must_use]
-    pub fn word(&self) -> &str {
-        match self {
-            Self::Unavailable { word } | Self::Unknown { word, .. } => word,
-        }
-    }
-}
-
-fn hint(nearest: Option<&str>) -> String {
-    nearest.map(|name| format!(", did you mean {name}?")).unwrap_or_default()
 }
 
 /// An error in a cipher string.

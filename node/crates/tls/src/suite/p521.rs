@@ -12,7 +12,7 @@ const UNCOMPRESSED: u8 = 4;
 
 /// The key exchange group `secp521r1`.
 #[derive(Debug)]
-pub(super) struct P521;
+pub(crate) struct P521;
 
 impl SupportedKxGroup for P521 {
     fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, Error> {

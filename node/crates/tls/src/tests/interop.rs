@@ -7,7 +7,8 @@ use std::process::{Child, Command, Stdio};
 
 use convoy_config::settings::ClientTls;
 
-use crate::connector::verify::{CertError, Verdict, VerifyMode};
+use crate::cert::verify_error::CertError;
+use crate::connector::verify::{Verdict, VerifyMode};
 use crate::connector::{Connector, Established, HandshakeError};
 use crate::testing::{Files, client};
 

@@ -12,7 +12,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::acceptor::tickets::TicketSecrets;
 use crate::cert::roots;
-use crate::suite::provider;
+use crate::provider;
 use crate::testing::{Authority, Files, ONLY_1_2, ONLY_1_3, accept_with, named, self_signed};
 
 /// The server settings that all nodes share, and a client that caches its tickets.

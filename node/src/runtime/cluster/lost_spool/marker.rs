@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use convoy_base::id::NodeId;
-use convoy_cluster::membership::identity_files::NodeIdentity;
+use convoy_cluster::pki::identity_files::NodeIdentity;
 use convoy_config::settings::Server;
 use convoy_config::{Files as _, SystemFiles, text};
 use convoy_state::durable;

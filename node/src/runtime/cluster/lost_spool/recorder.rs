@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use convoy_base::id::NodeId;
 use convoy_base::serial::Mutex;
-use convoy_cluster::membership::identity_files::NodeIdentity;
+use convoy_cluster::pki::identity_files::NodeIdentity;
 use convoy_config::settings::Server;
 use convoy_state::meta::model::{Cluster, MemberLifecycle};
 use tokio::sync::watch;

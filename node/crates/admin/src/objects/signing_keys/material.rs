@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use convoy_base::resources;
 use convoy_mailauth::dkim::{Algorithm, Key};
-use convoy_tls::cert::key::parse_dkim_key;
+use convoy_tls::cert::key::dkim::parse_dkim_key;
 use tokio::sync::Semaphore;
 use tonic::Status;
 use zeroize::Zeroizing;

@@ -7,7 +7,7 @@ use convoy_base::id::NodeId;
 use convoy_schema::objects::{Action, ActionLog};
 use convoy_state::meta::floating::{AUTHOR, Assignment, Batch, Reassignment};
 
-use super::{Condition, Inputs};
+use super::inputs::{Condition, Inputs};
 
 /// The number of ranges that a record lists.
 const MAX_LISTED_RANGES: usize = 8;

@@ -9,7 +9,7 @@ use convoy_config::settings::floating::AddressGroup;
 use convoy_state::meta::floating::Assignment;
 
 use super::batch::{Decision, Reason};
-use super::{Condition, Inputs, Node};
+use super::inputs::{Condition, Inputs, Node};
 
 /// Which moves a layout may make.
 #[derive(Default)]

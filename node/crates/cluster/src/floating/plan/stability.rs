@@ -9,8 +9,8 @@ use convoy_base::clock::Instant;
 use convoy_base::id::NodeId;
 use convoy_config::settings::floating::Floating;
 
+use super::inputs::{Condition, Inputs, Node};
 use super::layout::Policy;
-use super::{Condition, Inputs, Node};
 
 /// How long planning waits for a node's report about a new configuration.
 const REPORT_WAIT: Duration = Duration::from_secs(2);

@@ -2,13 +2,18 @@
 
 mod trials;
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock;
 use convoy_config::Config;
+use convoy_config::settings::floating::Floating;
+use convoy_state::health::Hindrance;
+use convoy_state::meta::floating::Assignments;
 
 use self::Step::{Able, Configure, Forget, Hindered, Is, Minutes, Move, Rebalance, Static};
-use super::Condition::{Drained, Healthy, Removing, Silent, Stopping};
+use super::inputs::Condition::{Drained, Healthy, Removing, Silent, Stopping};
 use super::*;
 
 /// Addresses are given by their last octets, and nodes by their numbers.

@@ -12,8 +12,8 @@ use convoy_state::meta::floating::Assignment;
 
 use super::super::sending::{self, DAY_MS, FAILURE_AGE_MS, MAX_URGENT, MINUTE_MS, Records};
 use super::batch::Reason;
+use super::inputs::{Condition, Inputs};
 use super::layout::Restriction;
-use super::{Condition, Inputs};
 
 /// How long the other nodes have to report a success before a trial begins.
 const BEGIN_AFTER_MS: u64 = 4000;

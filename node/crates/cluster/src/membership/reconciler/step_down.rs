@@ -22,33 +22,35 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// reports arrive within this time, and nothing moves.
 const REPORT_DELAY: Duration = Duration::from_secs(2);
 
-/// Runs until it is dropped.
-pub(super) async fn run(reconciler: Arc<Reconciler>) {
-    let (me, health) = (reconciler.meta.me(), reconciler.meta.health());
-    let (mut stalls, mut published) = (Stalls::new(monotonic()), None);
-    let mut impaired_since: BTreeMap<GroupId, Instant> = BTreeMap::new();
-    let mut transfers = JoinSet::new();
-    loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
-        while transfers.try_join_next().is_some() {}
-        let groups = reconciler.groups.figures();
-        let stall = stalls.check(&groups, &health.watchdog().unfinished(), monotonic());
-        publish(&health, stall, &mut published);
-        let judgement = health.judgement(me);
-        for &RaftGroupStatus { group, .. } in &groups {
-            let own = judgement.fitness(me, group);
-            if own == Fitness::Fit {
-                impaired_since.remove(&group);
-                continue;
-            }
-            let since = impaired_since.entry(group).or_insert_with(monotonic);
-            // A link counts as cut only after the other nodes have had time to report theirs.
-            let is_certain = matches!(own, Fitness::Stalled | Fitness::Cut(_));
-            if (is_certain || since.elapsed() >= REPORT_DELAY)
-                && reconciler.meta.leader(group) == Some(me)
-                && !reconciler.handing.lock().contains(&group)
-            {
-                transfers.spawn(hand_over(Arc::clone(&reconciler), group, own));
+impl Reconciler {
+    /// Runs until it is dropped.
+    pub(super) async fn step_down_when_unfit(self: Arc<Self>) {
+        let (me, health) = (self.meta.me(), self.meta.health());
+        let (mut stalls, mut published) = (Stalls::new(monotonic()), None);
+        let mut impaired_since: BTreeMap<GroupId, Instant> = BTreeMap::new();
+        let mut transfers = JoinSet::new();
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            while transfers.try_join_next().is_some() {}
+            let groups = self.groups.figures();
+            let stall = stalls.check(&groups, &health.watchdog().unfinished(), monotonic());
+            publish(&health, stall, &mut published);
+            let judgement = health.judgement(me);
+            for &RaftGroupStatus { group, .. } in &groups {
+                let own = judgement.fitness(me, group);
+                if own == Fitness::Fit {
+                    impaired_since.remove(&group);
+                    continue;
+                }
+                let since = impaired_since.entry(group).or_insert_with(monotonic);
+                // A link counts as cut only after the other nodes have had time to report theirs.
+                let is_certain = matches!(own, Fitness::Stalled | Fitness::Cut(_));
+                if (is_certain || since.elapsed() >= REPORT_DELAY)
+                    && self.meta.leader(group) == Some(me)
+                    && !self.handing.lock().contains(&group)
+                {
+                    transfers.spawn(hand_over(Arc::clone(&self), group, own));
+                }
             }
         }
     }

@@ -14,15 +14,15 @@ use futures_util::future::BoxFuture;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
+use super::Acme;
 use super::failure::{Failure, Void};
-use super::keys::{self, Purpose};
+use super::keys::{self, PeerKeys, Purpose};
 use super::order::Attempt;
 use super::plan::{self, Circumstances};
 use super::record::Record;
 use super::renewal_info::{self, Leaf};
 use super::schedule::Schedule;
 use super::transport::Transport;
-use super::{Acme, PeerKeys};
 
 /// How often the leader checks whether an attempt is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,10 +1,12 @@
 //! Seals and opens the private keys of ACME. Without a sealing key, they are stored as they are.
 
+use convoy_base::id::NodeId;
 use convoy_schema::storage::{AcmeKey, AcmeState};
 use convoy_secret::seal::{Owner, SealError, SealingKeys};
 use zeroize::Zeroizing;
 
-use super::PeerKeys;
+/// Another member and the ids of its sealing keys, or `None` if it does not respond.
+pub type PeerKeys = (NodeId, Option<Vec<String>>);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Purpose {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use convoy_base::serial::Mutex;
 use convoy_mailauth::dkim::Key;
 use convoy_message::KeyText;
-use convoy_tls::cert::key::{KeyError, parse_dkim_key};
+use convoy_tls::cert::key::KeyError;
+use convoy_tls::cert::key::dkim::parse_dkim_key;
 
 use crate::bounded_map::BoundedMap;
 

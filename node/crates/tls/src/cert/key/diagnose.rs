@@ -7,7 +7,7 @@ use pkcs8::der::{Decode as _, Reader as _, SliceReader, Tag, Tagged as _};
 use pkcs8::spki::AlgorithmIdentifierRef;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use super::KeyError;
+use crate::cert::error::KeyError;
 use crate::cert::summary;
 
 const RSA: &str = "1.2.840.113549.1.1.1";

@@ -8,8 +8,9 @@ use data_encoding::{BASE64, BASE64_NOPAD};
 use rustls_pki_types::PrivateKeyDer;
 use zeroize::Zeroizing;
 
-use super::{KeyError, diagnose, mode_warning, only_key, parse, private_key};
-use crate::{TlsError, read};
+use super::encoding::parse;
+use super::{diagnose, mode_warning, only_key, private_key};
+use crate::cert::error::{KeyError, TlsError, read};
 
 const CURVE: &str = "elliptic curve";
 /// The size of an Ed25519 private key, which is called the seed, and that of a public key.

@@ -5,7 +5,7 @@
 use pem::{Pem, PemError};
 use rustls_pki_types::CertificateDer;
 
-use super::KeyError;
+use crate::cert::error::KeyError;
 
 /// The certificates and keys in a file. The keys are still raw, possibly encrypted, PEM blocks.
 pub(super) struct Content {

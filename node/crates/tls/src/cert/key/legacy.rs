@@ -7,7 +7,8 @@ use data_encoding::HEXUPPER_PERMISSIVE;
 use md5::{Digest as _, Md5};
 use zeroize::Zeroizing;
 
-use super::{KeyError, diagnose};
+use super::diagnose;
+use crate::cert::error::KeyError;
 
 /// Decrypts `body`. `info` is the value of `DEK-Info`.
 pub(super) fn decrypt(

@@ -2,8 +2,44 @@
 //! suites.
 
 use super::atom::{self, Atom, STRENGTH_MASK};
-use super::{CipherWarning, Suite};
 use crate::suite::openssl_names;
+use crate::suite::openssl_names::SuiteName;
+
+/// A cipher suite, as a reference to its row in [`name::TLS12`] or [`name::TLS13`].
+pub type Suite = &'static SuiteName;
+
+/// A warning about a part of the string that has no effect.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CipherWarning {
+    /// OpenSSL knows the keyword, but it matches no suite that this server supports.
+    #[error("{word} is ignored: this server does not support that cipher")]
+    Unavailable {
+        /// The part as written.
+        word: String,
+    },
+    /// An unknown keyword, which OpenSSL also ignores.
+    #[error("unknown cipher {word}{}; ignored", hint(*nearest))]
+    Unknown {
+        /// The part as written.
+        word: String,
+        /// The most similar known name.
+        nearest: Option<&'static str>,
+    },
+}
+
+impl CipherWarning {
+    /// The part of the string, as written.
+    #[must_use]
+    pub fn word(&self) -> &str {
+        match self {
+            Self::Unavailable { word } | Self::Unknown { word, .. } => word,
+        }
+    }
+}
+
+fn hint(nearest: Option<&str>) -> String {
+    nearest.map(|name| format!(", did you mean {name}?")).unwrap_or_default()
+}
 
 /// The suites that a token selects: a bit set, restricted by strength classes.
 #[derive(Clone, Copy)]

@@ -7,8 +7,9 @@ use convoy_base::id::NodeId;
 use convoy_state::damage::{DamageLog, Repair};
 use convoy_state::meta::model::Identity;
 
+use super::content::{CA_PEM, IDENTITY, NODE_PEM, NodeIdentity, PENDING, identity_json};
 use super::copy::{COPY, copy_text};
-use super::{CA_PEM, IDENTITY, NODE_PEM, NodeIdentity, PENDING, identity_json, read};
+use super::read;
 use crate::pki::credentials::Credentials;
 use crate::pki::{ca, renewal};
 

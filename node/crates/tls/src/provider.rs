@@ -9,9 +9,9 @@ use rustls::crypto::aws_lc_rs::{self, kx_group};
 use rustls::crypto::{CryptoProvider, SupportedKxGroup};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 
-use super::cipher::{self, Suite};
-use super::p521::P521;
-use crate::TlsError;
+use crate::cert::error::TlsError;
+use crate::suite::cipher::{self, Suite};
+use crate::suite::p521::P521;
 
 /// Builds the provider from a cipher string, a TLS 1.3 suite list and the enabled versions. The
 /// list of a disabled version is ignored.

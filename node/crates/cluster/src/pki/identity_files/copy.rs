@@ -14,7 +14,7 @@ use std::{fs, io};
 use rustix::io::Errno;
 use serde_json::{Value, json};
 
-use super::{
+use super::content::{
     CA_PEM, IDENTITY, IdentityFiles, IdentityFilesError, NODE_PEM, PENDING, identity_json, parse,
 };
 

@@ -14,8 +14,8 @@ use convoy_store as queue;
 use convoy_store::db::FatalHook;
 
 use crate::runtime::config::versions;
-use crate::runtime::store::repair;
-use crate::runtime::{print_line, startup};
+use crate::runtime::output::print_line;
+use crate::runtime::{repair, startup};
 
 /// Makes the node configured in `path` the only member of its cluster. The node must not be
 /// running. Returns false if the configuration is rejected; the diagnostics have then been printed.
