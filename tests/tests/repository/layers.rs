@@ -1,17 +1,22 @@
-//! The layers of the large crates: the modules of each crate import each other in one direction
-//! only, and a delivery session runs its stages in order.
+//! The layers of the product: the modules of each crate import each other in one direction only,
+//! `convoy-schema` has no presentation, and a delivery session runs its stages in order.
 //!
 //! The rules are checked on the paths in the source text. A module counts together with its
-//! submodules, and a parent's own file counts as one more module beside its children.
+//! submodules, and a parent's own file counts as one more module beside its children. A re-export
+//! is an import too, so a module cannot hide a cycle by importing through its parent.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot read the sources has failed")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-/// The crates that have no import cycles.
-const CRATES: [&str; 7] = ["admin", "config", "ctl", "delivery", "ingress", "state", "store"];
+/// The modules of `convoy-schema` with the rules of stored data, files and replies.
+const SCHEMA_FORMATS: &str = "backup_file feature filter_codec finding labels normalize_reply \
+    pauses released sections tenant_lists text_codec";
+/// Its modules with methods of generated types, which Rust allows in no other crate.
+const SCHEMA_METHODS: &str = "delay_text event_type key_scope listed_controller listed_sender \
+    queue_state refusal_reason scoped_controller stored_options wave_rules wave_text";
 /// The modules of `session`, from the top down. Each may import only those after it.
 const SESSION_LAYERS: [&[&str]; 4] = [
     &["agent", "tls_optional", "rollup", "message_loop", "transfer", "reconnect", "any_node"],
@@ -23,6 +28,7 @@ const SESSION_LAYERS: [&[&str]; 4] = [
         "replies",
         "watched",
         "opening",
+        "inconclusive",
         "sharing",
         "source_ip",
         "sending_node",
@@ -44,14 +50,22 @@ fn module(path: &str) -> Module {
     path.split("::").map(str::to_owned).collect()
 }
 
-fn sources_of(name: &str) -> Sources {
-    let (parent, root) =
-        if name == "ctl" { ("..", "main.rs") } else { ("../node/crates", "lib.rs") };
-    let directory = convoy_tests::package_directory().join(format!("{parent}/{name}/src"));
+/// The root files of the libraries and programs in `directory` and below it.
+fn crate_roots(directory: &Path) -> Vec<PathBuf> {
+    let below = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    let own = ["src/lib.rs", "src/main.rs"].map(|root| directory.join(root));
+    let below = below.filter(|path| path.is_dir()).flat_map(|path| crate_roots(&path));
+    own.into_iter().filter(|root| root.exists()).chain(below).collect()
+}
+
+fn sources_at(root: &Path) -> Sources {
     let mut sources = Sources::new();
-    collect(&directory, Module::new(), &directory.join(root), &mut sources);
-    assert!(sources.len() > 50, "the sources were not found");
+    collect(root.parent().unwrap(), Module::new(), root, &mut sources);
     sources
+}
+
+fn sources_of(name: &str) -> Sources {
+    sources_at(&convoy_tests::package_directory().join(format!("../node/crates/{name}/src/lib.rs")))
 }
 
 /// Reads the module in `file`, and the submodules that it declares, from `directory`.
@@ -132,6 +146,21 @@ fn read_path<'t, 'a>(
     }
 }
 
+/// The paths of `code`, and the full form of those that start with an imported module.
+fn full_paths(code: &str) -> Vec<Vec<&str>> {
+    let mut all = paths(code);
+    let own = all.iter().filter(|path| ["crate", "super", "self"].contains(&path[0]));
+    let imported: BTreeMap<&str, &[&str]> = own
+        .map(|path| path.strip_suffix(&["self"]).unwrap_or(path))
+        .map(|path| (path[path.len() - 1], path))
+        .collect();
+    let continued =
+        all.iter().filter_map(|path| Some([*imported.get(path[0])?, &path[1..]].concat()));
+    let continued: Vec<_> = continued.collect();
+    all.extend(continued);
+    all
+}
+
 /// The module that `path` leads into when it is written in `from`. That is `from` itself if the
 /// path starts with an imported name or with another crate.
 fn resolve(sources: &Sources, from: &Module, path: &[&str]) -> Module {
@@ -158,7 +187,7 @@ fn resolve(sources: &Sources, from: &Module, path: &[&str]) -> Module {
 fn imports(sources: &Sources) -> BTreeMap<Module, Graph> {
     let mut by_parent = BTreeMap::<Module, Graph>::new();
     for (from, code) in sources {
-        let targets = paths(code).into_iter().map(|path| resolve(sources, from, &path));
+        let targets = full_paths(code).into_iter().map(|path| resolve(sources, from, &path));
         for to in targets.filter(|to| to != from) {
             let common = from.iter().zip(&to).take_while(|(a, b)| a == b).count();
             let lifted = |end: &Module| end.iter().take(common + 1).cloned().collect::<Module>();
@@ -191,9 +220,13 @@ fn cyclic_imports(sources: &Sources) -> Vec<String> {
 
 #[test]
 fn the_modules_of_each_crate_have_no_import_cycle() {
+    let repository = convoy_tests::package_directory().join("..");
+    let roots = ["ctl", "node", "proto"].map(|part| crate_roots(&repository.join(part))).concat();
+    assert!(roots.len() > 20, "the crates were not found");
     let mut cyclic = Vec::new();
-    for name in CRATES {
-        let imports = cyclic_imports(&sources_of(name));
+    for root in roots {
+        let name = root.strip_prefix(&repository).unwrap().display();
+        let imports = cyclic_imports(&sources_at(&root));
         cyclic.extend(imports.iter().map(|import| format!("{name}: {import}")));
     }
     assert!(cyclic.is_empty(), "these imports form cycles:\n{}", cyclic.join("\n"));
@@ -217,6 +250,30 @@ fn cycles_are_found_in_every_form_of_path() {
         let files = [("a", a), ("a::x", x), ("b", b)];
         let sources = files.map(|(name, text)| (module(name), code(text))).into();
         assert_eq!(cyclic_imports(&sources), expected, "{files:?}");
+    }
+}
+
+#[test]
+fn a_cycle_is_found_behind_a_re_export_or_an_imported_module() {
+    for (a, x, expected) in [
+        ("pub use self::y::Y;", "use super::Y;", &["a -> a::y", "a::x -> a", "a::y -> a::x"][..]),
+        ("", "use crate::a; fn f() { a::y::g() }", &["a::x -> a::y", "a::y -> a::x"]),
+    ] {
+        let files = [("a", a), ("a::x", x), ("a::y", "use super::x::X;")];
+        let sources = files.map(|(name, text)| (module(name), code(text))).into();
+        assert_eq!(cyclic_imports(&sources), expected, "{files:?}");
+    }
+}
+
+#[test]
+fn the_schema_has_only_formats_and_the_methods_of_its_types() {
+    let sources = sources_of("schema");
+    let allowed: Vec<_> =
+        [SCHEMA_FORMATS, SCHEMA_METHODS].map(|it| it.split(' ')).into_iter().flatten().collect();
+    for (name, code) in sources.iter().filter_map(|(name, code)| Some((name.first()?, code))) {
+        assert!(allowed.contains(&name.as_str()), "{name} may belong in convoy-presentation");
+        let has_only_methods = SCHEMA_METHODS.split(' ').any(|it| it == name);
+        assert!(!(has_only_methods && code.contains("\npub ")), "{name} exports an item");
     }
 }
 
