@@ -8,6 +8,7 @@ pub mod fair_share;
 pub mod id;
 pub mod next_release;
 pub mod resources;
+pub mod retry;
 pub mod serial;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

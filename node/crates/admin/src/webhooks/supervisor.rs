@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
+use convoy_base::retry::Retry;
 use convoy_schema::webhooks::{StoredWebhook, WebhookChange, webhook_change};
 use convoy_state::meta::webhooks::{key_of, value, version};
 use convoy_state::watchdog::Affects;
@@ -50,14 +51,15 @@ struct Supervisor {
     interval: watch::Sender<Duration>,
     pauses: watch::Sender<PauseEvents>,
     idle_saved_at: Instant,
+    saving: Retry,
 }
 
 /// Runs until it is dropped.
 pub(super) async fn run(ports: Arc<Ports>, sender: Arc<Sender>) {
     let (running, interval) = (HashMap::new(), watch::Sender::new(INTERVAL));
-    let pauses = watch::Sender::default();
+    let (pauses, saving) = (watch::Sender::default(), Retry::default());
     let mut supervisor =
-        Supervisor { ports, sender, running, interval, pauses, idle_saved_at: monotonic() };
+        Supervisor { ports, sender, running, interval, pauses, idle_saved_at: monotonic(), saving };
     loop {
         tokio::time::sleep(INTERVAL).await;
         supervisor.reconcile();
@@ -120,9 +122,9 @@ impl Supervisor {
         let unsaved: Vec<_> = unsaved.collect();
         for batch in unsaved.chunks(PROGRESS_PER_COMMAND) {
             let change = WebhookChange { edits: Vec::new(), progress: batch.to_vec() };
-            if let Err(error) = self.ports.meta.change_webhooks(change).await {
-                tracing::debug!("cannot replicate the progress of webhooks: {error}");
-                return;
+            if self.saving.is_due() {
+                let saved = self.ports.meta.change_webhooks(change).await;
+                self.saving.note("replicate the progress of webhooks", saved);
             }
         }
     }

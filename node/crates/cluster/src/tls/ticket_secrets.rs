@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
+use convoy_base::retry::Retry;
 use convoy_state::api::Meta;
 use convoy_state::meta::model::{Change, ChangeOutcome, TicketSecret};
 use tracing::{debug, info};
@@ -23,14 +24,17 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Rotates the secrets for as long as the node runs.
 pub async fn run(meta: Arc<dyn Meta>) {
-    let mut cluster = meta.cluster();
+    let (mut cluster, mut retry) = (meta.cluster(), Retry::default());
     loop {
         let newest = cluster.borrow_and_update().ticket_secrets.last().map(|secret| secret.from);
         // Call `now` on followers too, because it logs a warning if the local clock is wrong.
         let now = meta.now();
         let leads = meta.leader(GroupId::META) == Some(meta.me());
-        if leads && let Some(from) = due(now, newest) {
-            propose(meta.as_ref(), from).await;
+        if leads
+            && retry.is_due()
+            && let Some(from) = due(now, newest)
+        {
+            retry.note("add a session ticket secret", propose(meta.as_ref(), from).await);
         }
         let pause = if newest.is_none() { INITIAL_CHECK_INTERVAL } else { CHECK_INTERVAL };
         let changed = tokio::time::timeout(pause, cluster.changed()).await;
@@ -42,19 +46,17 @@ pub async fn run(meta: Arc<dyn Meta>) {
 
 /// Proposes a new secret. If the proposal is rejected or lost, the next check generates another;
 /// the secret has not been used anywhere.
-async fn propose(meta: &dyn Meta, from: Timestamp) {
+async fn propose(meta: &dyn Meta, from: Timestamp) -> Result<(), String> {
     let secret = TicketSecret { secret: rand::random(), from };
     let changing = meta.change(Change::add_ticket_secret(&secret));
-    match tokio::time::timeout(PROPOSAL_TIMEOUT, changing).await {
-        Ok(Ok(ChangeOutcome::Done | ChangeOutcome::Number(_))) => {
+    let changed = tokio::time::timeout(PROPOSAL_TIMEOUT, changing).await;
+    match changed.map_err(|_| "timed out")?.map_err(|error| error.to_string())? {
+        ChangeOutcome::Done | ChangeOutcome::Number(_) => {
             info!("generated a new session ticket secret, in use from {from}");
         }
-        Ok(Ok(ChangeOutcome::Refused)) => {
-            debug!("another node has already added a session ticket secret")
-        }
-        Ok(Err(error)) => debug!("cannot add a session ticket secret: {error}"),
-        Err(_) => debug!("timed out adding a session ticket secret"),
+        ChangeOutcome::Refused => debug!("another node has already added a session ticket secret"),
     }
+    Ok(())
 }
 
 /// If a new secret is due, returns the time from which it will be used.

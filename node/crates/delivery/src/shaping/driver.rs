@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::GroupId;
+use convoy_base::retry::Retry;
 use convoy_schema::released;
 use convoy_schema::shaping::shaping_client::ShapingClient;
 use convoy_schema::shaping::shaping_server::{self, ShapingServer};
@@ -51,6 +52,8 @@ pub(crate) async fn run(
 }
 
 async fn send_reports(shaping: &Shaping, meta: &dyn Meta, peers: &dyn Peers) {
+    // Only for its log: no report is repeated, and the next one has new replies.
+    let mut retry = Retry::default();
     loop {
         shaping.meters.started.notified().await;
         let (mut since, mut period) = (monotonic(), DECISION_PERIOD);
@@ -63,9 +66,8 @@ async fn send_reports(shaping: &Shaping, meta: &dyn Meta, peers: &dyn Peers) {
             period = report_period(Duration::from_millis(shortest));
             let elapsed_ms = millis(now - std::mem::replace(&mut since, now));
             let report = ReportRequest { node: meta.me().0, elapsed_ms, samples };
-            if let Err(error) = send(shaping, meta, peers, report).await {
-                tracing::debug!("cannot report the replies for adaptive shaping: {error}");
-            }
+            let sent = send(shaping, meta, peers, report).await;
+            retry.note("report the replies for adaptive shaping", sent);
         }
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::id::GroupId;
+use convoy_base::retry::Retry;
 use convoy_schema::objects::{
     EntryFilter, SelectedEntry, SuppressionChange, SuppressionEdit, SuppressionKey,
 };
@@ -34,6 +35,7 @@ struct Progress {
     next_search: Instant,
     /// The count, which outlasts a failed write and the clearing of the row's field.
     withdrawn: u64,
+    retry: Retry,
 }
 
 /// Withdraws entries, until the task is dropped.
@@ -49,24 +51,23 @@ pub async fn run(ports: Arc<Ports>) {
         let all = Arc::clone(ports.meta.cluster().borrow().waves());
         known.retain(|id, _| all.iter().any(|wave| wave.id == *id));
         for wave in due(&all, &known, now, now_ms) {
-            let new = Progress { first_search: now, next_search: now, withdrawn: 0 };
+            let retry = Retry::default();
+            let new = Progress { first_search: now, next_search: now, withdrawn: 0, retry };
             let progress = known.entry(wave.id).or_insert(new);
             match wave.withdrawn {
                 Some(stored) => progress.withdrawn = progress.withdrawn.max(stored),
                 None => progress.first_search = now,
             }
-            if let Err(status) =
-                Box::pin(withdraw(&ports, wave, now_ms, &mut progress.withdrawn)).await
-            {
-                let (id, why) = (wave.id, status.message());
-                tracing::debug!("cannot withdraw the suppressions of wave {id} yet: {why}");
-            }
+            let result = Box::pin(withdraw(&ports, wave, now_ms, &mut progress.withdrawn)).await;
+            let action = format!("withdraw the suppressions of wave {}", wave.id);
+            progress.retry.note(&action, result.as_ref().map_err(Status::message));
             progress.next_search = Instant::now() + progress.first_search.elapsed() / 2;
         }
     }
 }
 
-/// The waves without a count, and the one whose next search is most overdue.
+/// The waves without a count, and the one whose next search is most overdue. A wave whose last
+/// search has failed waits for the end of its pause.
 fn due<'a>(
     all: &'a [Wave],
     known: &HashMap<u64, Progress>,
@@ -76,6 +77,7 @@ fn due<'a>(
     let (mut due, mut counted): (Vec<&Wave>, Vec<&Wave>) = all
         .iter()
         .filter(|wave| wave.state() != WaveState::Confirmed && !wave.kinds.is_empty())
+        .filter(|wave| known.get(&wave.id).is_none_or(|progress| progress.retry.is_due()))
         .partition(|wave| wave.withdrawn.is_none());
     let next_search = |id: u64| known.get(&id).map(|progress| progress.next_search);
     counted.retain(|wave| {
@@ -203,11 +205,30 @@ mod tests {
         }
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_wave_whose_search_keeps_failing_is_searched_ever_less_often() {
+        let kinds = vec![ReplyKind::default()];
+        let all = [1, 2].map(|id| Wave { id, kinds: kinds.clone(), ..Wave::default() });
+        let (start, retry) = (Instant::now(), Retry::default());
+        let failing = Progress { first_search: start, next_search: start, withdrawn: 0, retry };
+        let (mut known, mut searches) = (HashMap::from([(1, failing)]), [0, 0]);
+        while start.elapsed() < Duration::from_secs(60) {
+            for wave in due(&all, &known, Instant::now(), 0) {
+                searches[usize::from(wave.id == 2)] += 1;
+                if let Some(progress) = known.get_mut(&wave.id) {
+                    progress.retry.note("withdraw", Err::<(), _>("the list is unreadable"));
+                }
+            }
+            tokio::time::advance(CHECK_INTERVAL).await;
+        }
+        assert_eq!(searches, [7, 120]);
+    }
+
     #[test]
     fn a_wave_is_searched_until_a_day_after_its_end_unless_it_is_confirmed() {
         let (now, now_ms) = (Instant::now(), 2 * LATE_ENTRIES_MS);
-        let waiting =
-            Progress { first_search: now, next_search: now + CHECK_INTERVAL, withdrawn: 3 };
+        let (next_search, retry) = (now + CHECK_INTERVAL, Retry::default());
+        let waiting = Progress { first_search: now, next_search, withdrawn: 3, retry };
         let known = HashMap::from([(1, waiting)]);
         for (id, state, ended_at, withdrawn, expected) in [
             (1, WaveState::Active, 0, None, 1),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::id::GroupId;
+use convoy_base::retry::Retry;
 use convoy_schema::format;
 use convoy_schema::objects::{ActionLog, Pause, PauseTarget};
 use convoy_schema::pauses::pause_kind;
@@ -23,12 +24,12 @@ const AUTHOR: &str = "mtad";
 
 /// Ends expired pauses, until the task is dropped.
 pub async fn run(ports: Arc<Ports>) {
+    let mut retry = Retry::default();
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        if ports.meta.leader(GroupId::META) == Some(ports.meta.me())
-            && let Err(status) = Box::pin(end_expired(&ports)).await
-        {
-            tracing::debug!("cannot end an expired pause: {}", status.message());
+        if ports.meta.leader(GroupId::META) == Some(ports.meta.me()) && retry.is_due() {
+            let ended = Box::pin(end_expired(&ports)).await;
+            retry.note("end expired pauses", ended.as_ref().map_err(Status::message));
         }
     }
 }

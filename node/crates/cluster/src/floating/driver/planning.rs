@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
+use convoy_base::retry::Retry;
 use convoy_config::{ActiveConfigVersion, Config};
 use convoy_state::floating::{MoveError, Mover};
 use convoy_state::health::{Hindrance, Job, Judgement};
@@ -15,7 +16,7 @@ use convoy_state::meta::model::{ChangeOutcome, Member, MemberLifecycle};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use tracing::{debug, info};
+use tracing::info;
 
 use super::super::plan::{self, Condition, Inputs, Node, Planner};
 use super::super::protocol::SILENCE;
@@ -98,6 +99,8 @@ const fn may_plan(loaded: &ActiveConfigVersion, version: u64, has_addresses: boo
 impl Driver {
     pub(super) async fn keep_planning(&self, in_force: watch::Receiver<ActiveConfigVersion>) {
         let (mut view, mut assignments) = (self.live.watch(), self.assignments.clone());
+        // Only for its log: a failover must not wait for the end of a pause.
+        let mut retry = Retry::default();
         loop {
             let is_idle = view.borrow_and_update().addresses.is_empty();
             if is_idle && assignments.borrow_and_update().assignments.is_empty() {
@@ -122,10 +125,8 @@ impl Driver {
                 log::trials(&planner.advance_trials(now, inputs));
                 planner.plan(now, inputs)
             });
-            if let Some(batch) = batch
-                && let Err(error) = self.propose(batch).await
-            {
-                debug!("cannot assign floating addresses: {error}");
+            if let Some(batch) = batch {
+                retry.note("assign floating addresses", self.propose(batch).await);
             }
             sleep(PLAN_INTERVAL).await;
         }
