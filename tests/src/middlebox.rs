@@ -30,7 +30,7 @@ use tokio::time::timeout;
 
 use self::draw::{Draw, Way};
 use self::fault::Layer;
-use self::rules::Verdict;
+use self::rules::Assessment;
 use self::site::Site;
 use crate::cluster::fresh_directory;
 use crate::isolation;
@@ -77,7 +77,7 @@ impl Job {
     /// # Errors
     ///
     /// Fails if the run reaches no verdict.
-    pub async fn run(&self) -> Result<Verdict> {
+    pub async fn run(&self) -> Result<Assessment> {
         let see = || format!("see {}", self.directory.display());
         let verdict = self.run_child().await.with_context(see)?;
         if verdict.passed() {
@@ -104,7 +104,7 @@ impl Job {
     /// # Errors
     ///
     /// As [`Job::run`].
-    pub async fn run_simulated(self) -> Result<Verdict> {
+    pub async fn run_simulated(self) -> Result<Assessment> {
         ensure!(
             is_simulated() && self.draw.stage.layer() != Layer::Tcp,
             "it needs a packet filter"
@@ -112,7 +112,7 @@ impl Job {
         Box::pin(execute(self)).await
     }
 
-    async fn run_child(&self) -> Result<Verdict> {
+    async fn run_child(&self) -> Result<Assessment> {
         let starting = STARTS.acquire().await?;
         let mut command = isolation::command(&program("middlebox"));
         command.arg("--isolated").arg(serde_json::to_string(self)?).stdout(Stdio::piped());
@@ -129,7 +129,7 @@ impl Job {
         for node in 0..draw::NODES {
             let _ = std::fs::remove_dir_all(self.directory.join(format!("node{node}/spool")));
         }
-        serde_json::from_str::<Result<Verdict, String>>(&line)?.map_err(anyhow::Error::msg)
+        serde_json::from_str::<Result<Assessment, String>>(&line)?.map_err(anyhow::Error::msg)
     }
 }
 
@@ -146,11 +146,11 @@ pub async fn run_isolated(job: &str) -> Result<()> {
     Ok(())
 }
 
-async fn execute(job: Job) -> Result<Verdict> {
+async fn execute(job: Job) -> Result<Assessment> {
     let mut site = Box::pin(Site::start(job.draw, job.way, job.mtad, &job.directory)).await?;
     println!("{STARTED}");
     let result = Box::pin(run::run(&mut site, job.released_attempts)).await;
-    if !result.as_ref().is_ok_and(Verdict::passed) {
+    if !result.as_ref().is_ok_and(Assessment::passed) {
         site.save_health(&job.directory.join("health")).await?;
     }
     result

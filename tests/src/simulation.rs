@@ -58,7 +58,7 @@ pub struct Job {
 
 /// How a run has ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Verdict {
+pub struct RunResult {
     /// The violations, or the error that stopped the run. It has passed if there are none.
     pub failures: Vec<String>,
     /// The simulated duration, without the time that was skipped.
@@ -71,7 +71,7 @@ pub struct Verdict {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Run {
     /// Its result.
-    pub verdict: Verdict,
+    pub verdict: RunResult,
     /// The harness's steps and the logs of all nodes, in the order in which they were written.
     pub log: String,
 }
@@ -153,7 +153,7 @@ impl Job {
         let verdict = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| {
             let last = log.lines().last().unwrap_or_default();
             let failures = vec![format!("the run has ended with {}: {last}", output.status)];
-            Verdict { failures, took: Duration::ZERO, world: World::default() }
+            RunResult { failures, took: Duration::ZERO, world: World::default() }
         });
         Ok(Run { verdict, log })
     }
@@ -186,7 +186,7 @@ impl Job {
     /// # Errors
     ///
     /// Fails if this process is not simulated, or the scenario is unknown or cannot begin.
-    pub async fn run_here(&self) -> Result<Verdict> {
+    pub async fn run_here(&self) -> Result<RunResult> {
         prepare().await?;
         let (plan, began) = (self.plan()?, Instant::now());
         WORKER_THREADS.get_or_init(|| plan.threads);
@@ -207,7 +207,7 @@ impl Job {
             failures.push("OneOwner: two nodes had the same address".to_owned());
         }
         let took = began.elapsed().saturating_sub(Duration::from_secs(world.skipped_s));
-        Ok(Verdict { failures, took, world })
+        Ok(RunResult { failures, took, world })
     }
 
     /// Has the chaos engine run a scenario, and returns the failures.

@@ -9,7 +9,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::MessageId;
 use convoy_config::settings::{CertificateFile, Config};
 use convoy_dns::tlsa::Tlsa;
-use convoy_ingress::filter::{self, Verdict, hook, milter};
+use convoy_ingress::filter::{self, FilterDecision, hook, milter};
 use convoy_mailauth::dkim;
 use convoy_mailauth::spf::{SpfAnswer, SpfCheck, SpfInput, SpfQuery, Step};
 use convoy_message::Envelope;
@@ -532,14 +532,17 @@ fn fuzz_tlsa_records() {
 }
 
 /// Whatever a filter answers, its changes leave one well-formed header, and its reason is printable.
-fn check_verdict(verdict: &Verdict) {
-    if let Verdict::Accept(changes) | Verdict::Hold(changes, _) = verdict {
+fn check_verdict(verdict: &FilterDecision) {
+    if let FilterDecision::Accept(changes) | FilterDecision::Hold(changes, _) = verdict {
         let header = filter::header::edited(FILTERED_HEADER, &changes.headers);
         let parsed = Headers::parse(&header);
         assert_eq!(parsed.section(), &*header);
         assert!(parsed.fields().count() <= 2 + changes.headers.len());
     }
-    if let Verdict::Hold(_, reason) | Verdict::Defer(reason) | Verdict::Reject(reason) = verdict {
+    if let FilterDecision::Hold(_, reason)
+    | FilterDecision::Defer(reason)
+    | FilterDecision::Reject(reason) = verdict
+    {
         assert!(!reason.contains(char::is_control), "{reason:?}");
     }
 }

@@ -68,16 +68,16 @@ pub(crate) enum Address {
         /// The new owner: n2, or the member's name
         node: String,
         #[command(flatten)]
-        wait: Wait,
+        wait: MoveTimeout,
     },
     /// Spread the floating addresses over the nodes now
     #[command(after_help = REBALANCE_EXAMPLES)]
-    Rebalance(Wait),
+    Rebalance(MoveTimeout),
 }
 
 /// Options of the commands that move addresses.
 #[derive(Args, Debug)]
-pub(crate) struct Wait {
+pub(crate) struct MoveTimeout {
     /// How long to wait; a move continues after that
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_duration)]
     timeout: Duration,

@@ -9,7 +9,7 @@ use anyhow::{Result, anyhow};
 use clap::Parser;
 use convoy_tests::isolation;
 use convoy_tests::middlebox::draw::{Draw, Way};
-use convoy_tests::middlebox::rules::Verdict;
+use convoy_tests::middlebox::rules::Assessment;
 use convoy_tests::middlebox::{Job, run_isolated};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
@@ -124,7 +124,7 @@ async fn report(arguments: Arc<Arguments>, seed: u64, way: Way) -> (Way, bool) {
     (way, passed)
 }
 
-async fn run(arguments: &Arguments, seed: u64, way: Way) -> Result<(Verdict, PathBuf)> {
+async fn run(arguments: &Arguments, seed: u64, way: Way) -> Result<(Assessment, PathBuf)> {
     let name = format!("{seed}-{way:?}").to_lowercase();
     let mut job = Job::new(&name, Draw::from_seed(seed), way)?;
     job.mtad.clone_from(&arguments.mtad);
@@ -135,8 +135,8 @@ async fn run(arguments: &Arguments, seed: u64, way: Way) -> Result<(Verdict, Pat
     Ok((verdict, job.directory))
 }
 
-fn describe(verdict: &Verdict) -> String {
-    let Verdict { violations, inconclusive, checked, longest_delay, attempts, .. } = verdict;
+fn describe(verdict: &Assessment) -> String {
+    let Assessment { violations, inconclusive, checked, longest_delay, attempts, .. } = verdict;
     let word = match (violations.is_empty(), inconclusive) {
         (false, _) => "FAILED",
         (true, Some(_)) => "INCONCLUSIVE",

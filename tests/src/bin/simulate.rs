@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use convoy_tests::isolation;
-use convoy_tests::simulation::{Job, Library, Verdict, scenario_names};
+use convoy_tests::simulation::{Job, Library, RunResult, scenario_names};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -142,7 +142,7 @@ fn describe(job: &Job) -> Result<String> {
     Ok(format!("seed {}: {}", job.seed, job.plan()?))
 }
 
-async fn run(job: Job, arguments: &Arguments, library: &Library, cpu: usize) -> Result<Verdict> {
+async fn run(job: Job, arguments: &Arguments, library: &Library, cpu: usize) -> Result<RunResult> {
     let description = describe(&job)?;
     let first = job.run(library, cpu).await?;
     let mut verdict = first.verdict.clone();
@@ -182,7 +182,7 @@ fn replay(job: &Job) -> String {
     format!("make simulate SEED={}{options}", job.seed)
 }
 
-fn summarise(verdicts: &[Verdict], real: Duration) -> Result<bool> {
+fn summarise(verdicts: &[RunResult], real: Duration) -> Result<bool> {
     let failed = verdicts.iter().filter(|it| !it.failures.is_empty()).count();
     let simulated: Duration = verdicts.iter().map(|it| it.took).sum();
     let (simulated, real) = (simulated.as_secs(), real.as_secs());

@@ -36,7 +36,7 @@ pub enum Exemption {
 
 /// The result of a run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Verdict {
+pub struct Assessment {
     pub violations: Vec<String>,
     /// Why the run proves less than it should.
     pub inconclusive: Option<String>,
@@ -53,7 +53,7 @@ pub struct Verdict {
     pub max_attempts: Option<usize>,
 }
 
-impl Verdict {
+impl Assessment {
     /// Whether every check was made and has held.
     #[must_use]
     pub fn passed(&self) -> bool {
@@ -270,7 +270,7 @@ impl Rules {
 
     /// Judges a run that has ended. `released` has the attempts of a release in the same run.
     #[must_use]
-    pub fn judge(&self, history: &History, now: At, released: Option<usize>) -> Verdict {
+    pub fn judge(&self, history: &History, now: At, released: Option<usize>) -> Assessment {
         let mut verdict = self.judge_mail(history, now);
         verdict.attempts = history.attempts;
         verdict.is_named = history.named.contains_key(&history.node);
@@ -300,8 +300,8 @@ impl Rules {
         verdict
     }
 
-    fn judge_mail(&self, history: &History, now: At) -> Verdict {
-        let mut verdict = Verdict::default();
+    fn judge_mail(&self, history: &History, now: At) -> Assessment {
+        let mut verdict = Assessment::default();
         let delay = |it: &Message| {
             it.copies.first().unwrap_or(&now).saturating_sub(it.accepted.unwrap_or(now))
         };

@@ -13,7 +13,7 @@ use super::fault::Layer;
 use super::history::History;
 use super::injector::Injector;
 use super::packets;
-use super::rules::{Rules, Verdict};
+use super::rules::{Assessment, Rules};
 use super::site::Site;
 use crate::chaos::floating::Watcher;
 use crate::cluster::Status;
@@ -29,7 +29,7 @@ const IDLE_TIME: Duration = Duration::from_secs(3);
 /// How long a node may take to get its leaderships back after a restart.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(40);
 
-pub(super) async fn run(site: &mut Site, released_attempts: Option<usize>) -> Result<Verdict> {
+pub(super) async fn run(site: &mut Site, released_attempts: Option<usize>) -> Result<Assessment> {
     let (injector, node) = (Arc::clone(&site.injector), site.node);
     let rules = Rules { draw: injector.draw, way: injector.way };
     deliver_first_mail(site).await?;

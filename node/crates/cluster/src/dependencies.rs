@@ -31,7 +31,7 @@ use tokio::sync::{Notify, Semaphore};
 use tracing::{info, warn};
 
 use self::references::References;
-use self::state::{Comparison, Inner, Rounds, Verdict, outage};
+use self::state::{Comparison, Diagnosis, Inner, Rounds, outage};
 pub use self::state::{Components, Monitor, MonitorDeps};
 
 /// The file in the spool that has the references.
@@ -50,7 +50,7 @@ const COMPARISONS_MAX: usize = 32;
 const REMEMBERED_MAX: usize = 4096;
 
 /// The result of a comparison that is finished.
-fn result_of(comparison: &Comparison) -> Option<(Instant, Verdict)> {
+fn result_of(comparison: &Comparison) -> Option<(Instant, Diagnosis)> {
     comparison.clone().now_or_never().flatten()
 }
 
@@ -139,7 +139,7 @@ impl Inner {
             let is_remote = matches!(trouble.target, Target::Host(_) | Target::Queue(_));
             let _permit = if is_remote { this.permits.acquire().await.ok() } else { None };
             let verdict = Box::pin(this.examine(trouble)).await;
-            (monotonic(), verdict.unwrap_or(Verdict::Inconclusive))
+            (monotonic(), verdict.unwrap_or(Diagnosis::Inconclusive))
         });
         let comparison = task.map(Result::ok).boxed().shared();
         comparisons.insert(key, comparison.clone());
@@ -147,7 +147,7 @@ impl Inner {
     }
 
     /// The result of a comparison that has just ended, for `node` or else for this node.
-    fn recent_verdict(&self, node: Option<NodeId>, target: &Target) -> Option<Verdict> {
+    fn recent_verdict(&self, node: Option<NodeId>, target: &Target) -> Option<Diagnosis> {
         let key = (node.unwrap_or(self.deps.me), target.clone());
         let (ended, verdict) = self.comparisons.lock().get(&key).and_then(result_of)?;
         (monotonic() < ended + REUSE).then_some(verdict)
@@ -172,12 +172,12 @@ impl Dependencies for Monitor {
     }
 
     fn has_recovered(&self, node: Option<NodeId>, target: &Target) -> bool {
-        self.0.recent_verdict(node, target) == Some(Verdict::Recovered)
+        self.0.recent_verdict(node, target) == Some(Diagnosis::Recovered)
     }
 
     fn patience(&self, node: Option<NodeId>, target: &Target) -> Duration {
         match (self.0.recent_verdict(node, target), target) {
-            (Some(Verdict::OwnFault(_)), _) => SHORT_PATIENCE,
+            (Some(Diagnosis::OwnFault(_)), _) => SHORT_PATIENCE,
             (_, Target::Host(_)) => HOST_PATIENCE,
             (_, Target::Resolver | Target::Filter(_) | Target::Queue(_)) => PATIENCE,
         }

@@ -9,7 +9,7 @@ use convoy_base::clock::monotonic;
 use convoy_base::id::{DEFAULT_VMTA, QueueName};
 use convoy_config::settings::{SourceHost, VirtualMta};
 use convoy_config::{Config, DomainSettings};
-use convoy_dns::mx_route::{Candidate, Wait};
+use convoy_dns::mx_route::{AwaitedLookups, Candidate};
 use convoy_message::RequireTls;
 use convoy_schema::text_codec::NO_SOURCE;
 use convoy_smtp::client::{Client, Event, SmtpClientOptions};
@@ -84,7 +84,8 @@ pub(crate) async fn next_hops(
     let settings = config.queue(&queue.domain, &queue.vmta);
     let only = source.map(|address| SourceHost { address, host_name: None, way: None });
     let (resolver, sources) = (shared.routing.resolver.as_ref(), only.as_slice());
-    let route = plan::plan(resolver, &config, &settings, &queue.domain, sources, Wait::ForAll);
+    let route =
+        plan::plan(resolver, &config, &settings, &queue.domain, sources, AwaitedLookups::ForAll);
     let route = route.await.map_err(|no_route| no_route.error.to_string())?;
     let with_local = |to: Candidate| {
         let local = source.or_else(|| default_source(to.address));
@@ -100,8 +101,14 @@ pub(crate) async fn check_queue(shared: &SharedContext, queue: &QueueName) -> Re
     let config = shared.config.load_full();
     let settings = config.queue(&queue.domain, &queue.vmta);
     let sources = plan::sources(&config, &queue.vmta).ok_or("no such virtual MTA")?;
-    let route =
-        plan::plan(&*routing.resolver, &config, &settings, &queue.domain, sources, Wait::ForAll);
+    let route = plan::plan(
+        &*routing.resolver,
+        &config,
+        &settings,
+        &queue.domain,
+        sources,
+        AwaitedLookups::ForAll,
+    );
     let route = route.await.map_err(|no_route| no_route.error.to_string())?;
     let timeout = settings.connect_timeout;
     let check = async |destination: SocketAddr| {

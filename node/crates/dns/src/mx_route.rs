@@ -138,7 +138,7 @@ pub enum Target {
 
 /// Which address lookups of a route to wait for.
 #[derive(Clone, Copy, Debug)]
-pub enum Wait<'a> {
+pub enum AwaitedLookups<'a> {
     /// All of them.
     ForAll,
     /// Those that decide the most preferred address that is not in this list. A slow lookup of
@@ -146,7 +146,7 @@ pub enum Wait<'a> {
     ForFirstExcept(&'a [SocketAddr]),
 }
 
-impl Wait<'_> {
+impl AwaitedLookups<'_> {
     fn ends_with(self, address: SocketAddr) -> bool {
         matches!(self, Self::ForFirstExcept(known) if !known.contains(&address))
     }
@@ -183,7 +183,9 @@ pub async fn plan(
     sender: &RouteOrigin,
     seed: u64,
 ) -> Result<Vec<Candidate>, RouteError> {
-    route_by_mx(resolver, domain, port, sender, seed, Wait::ForAll).await?.into_candidates()
+    route_by_mx(resolver, domain, port, sender, seed, AwaitedLookups::ForAll)
+        .await?
+        .into_candidates()
 }
 
 /// Like [`plan`], but waits only for the lookups that `wait` selects.
@@ -196,7 +198,7 @@ pub async fn route_by_mx(
     port: u16,
     sender: &RouteOrigin,
     seed: u64,
-    wait: Wait<'_>,
+    wait: AwaitedLookups<'_>,
 ) -> Result<Route, RouteError> {
     let mut planner = Planner { resolver, sender, wait, rng: StdRng::seed_from_u64(seed) };
     let mut route = match literal(domain) {
@@ -231,7 +233,7 @@ pub async fn plan_hosts(
     sender: &RouteOrigin,
     seed: u64,
 ) -> Result<Vec<Candidate>, RouteError> {
-    match route_by_hosts(resolver, levels, sender, seed, Wait::ForAll).await {
+    match route_by_hosts(resolver, levels, sender, seed, AwaitedLookups::ForAll).await {
         Ok(route) => route.into_candidates(),
         Err(failures) => {
             let errors = failures.into_iter().map(|(_, error)| error);
@@ -249,7 +251,7 @@ pub async fn route_by_hosts(
     levels: &[Vec<Hop>],
     sender: &RouteOrigin,
     seed: u64,
-    wait: Wait<'_>,
+    wait: AwaitedLookups<'_>,
 ) -> Result<Route, Vec<(Target, RouteError)>> {
     let mut rng = StdRng::seed_from_u64(seed);
     let (mut hops, mut lookups) = (Vec::new(), Vec::new());
@@ -314,7 +316,7 @@ type Addresses = Result<Vec<IpAddr>, DnsError>;
 struct Planner<'a> {
     resolver: &'a dyn Resolve,
     sender: &'a RouteOrigin,
-    wait: Wait<'a>,
+    wait: AwaitedLookups<'a>,
     rng: StdRng,
 }
 

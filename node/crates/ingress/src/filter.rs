@@ -16,4 +16,4 @@ pub(crate) use self::chain::{Amendments, Chain, ScanDeps, Scanned};
 pub use self::failure::Failure;
 pub(crate) use self::milter::client::{SmtpDetails, TlsNames};
 pub(crate) use self::servers::FilterServers;
-pub use self::verdict::{Changes, MAX_ANSWER_BYTES, Message, Verdict};
+pub use self::verdict::{Changes, FilterDecision, MAX_ANSWER_BYTES, Message};

@@ -29,9 +29,9 @@ use convoy_state::partition::tenants::{TenantIndex, Volume};
 use tokio::sync::watch;
 
 pub(crate) use self::ledger::Reservation;
-use self::ledger::{Ledger, LocalVerdict, Verdict};
+use self::ledger::{Grant, Ledger, LocalVerdict};
 pub(crate) use self::limits::has_limits;
-use self::refusal::{Reason, Refusal, Refusals};
+use self::refusal::{Refusal, RefusalKind, Refusals};
 
 /// How long a submission waits to learn whether the submissions ahead of it leave room for it.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -108,7 +108,7 @@ impl Tenants {
         };
         match self.directory.get::<User>(name).filter(|user| !user.value.revoked) {
             Some(user) => Ok(Some(user.value.tenant.clone()).filter(|name| !name.is_empty())),
-            None => Err(self.refuse(Reason::UnknownUser, format!("user {name} is not valid"))),
+            None => Err(self.refuse(RefusalKind::UnknownUser, format!("user {name} is not valid"))),
         }
     }
 
@@ -133,10 +133,10 @@ impl Tenants {
             } else {
                 format!("tenant {name} does not exist: tenants need cluster level 2")
             };
-            return Err(self.refuse(Reason::UnknownTenant, text));
+            return Err(self.refuse(RefusalKind::UnknownTenant, text));
         };
         if tenant.value.suspended {
-            return Err(self.refuse(Reason::Suspended, format!("tenant {name} is suspended")));
+            return Err(self.refuse(RefusalKind::Suspended, format!("tenant {name} is suspended")));
         }
         Ok(tenant)
     }
@@ -167,7 +167,7 @@ impl Tenants {
         let text = format!(
             "tenant {tenant} has queued more than its share of a nearly full disk, try again later"
         );
-        Err(self.refuse(Reason::DiskShare, text))
+        Err(self.refuse(RefusalKind::DiskShare, text))
     }
 
     /// Whether a source's `default-tenant` could submit the smallest possible message.
@@ -236,16 +236,16 @@ impl Tenants {
         let (deadline, mut delay) = (monotonic() + WAIT_TIMEOUT, FIRST_RETRY);
         loop {
             match self.try_reserve(inbox, tenant, wanted).await {
-                Verdict::Granted(reservation) => return Ok(reservation),
-                Verdict::Undecided(_) if monotonic() < deadline => {}
-                Verdict::Undecided(refusal) | Verdict::Refused(refusal) => return Err(refusal),
+                Grant::Granted(reservation) => return Ok(reservation),
+                Grant::Undecided(_) if monotonic() < deadline => {}
+                Grant::Undecided(refusal) | Grant::Refused(refusal) => return Err(refusal),
             }
             tokio::time::sleep(delay).await;
             delay = LONGEST_RETRY.min(2 * delay);
         }
     }
 
-    async fn try_reserve(&self, inbox: &dyn Inbox, tenant: &Tenant, wanted: Volume) -> Verdict {
+    async fn try_reserve(&self, inbox: &dyn Inbox, tenant: &Tenant, wanted: Volume) -> Grant {
         let nodes = self.cluster.borrow().members.len() as u64;
         match self.ledger.reserve(tenant, wanted, nodes) {
             LocalVerdict::Final(verdict) => verdict,
@@ -256,7 +256,7 @@ impl Tenants {
         }
     }
 
-    pub(crate) fn refuse(&self, reason: Reason, text: String) -> Reply {
+    pub(crate) fn refuse(&self, reason: RefusalKind, text: String) -> Reply {
         self.refusals.reply(Refusal { reason, text, remedy: None })
     }
 }

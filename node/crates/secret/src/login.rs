@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const MAX_LOGGED_CHARS: usize = 128;
 
 /// The failures since the process started, by protocol and reason.
-static COUNTS: [[AtomicU64; Reason::ALL.len()]; Protocol::ALL.len()] =
-    [const { [const { AtomicU64::new(0) }; Reason::ALL.len()] }; Protocol::ALL.len()];
+static COUNTS: [[AtomicU64; FailureKind::ALL.len()]; Protocol::ALL.len()] =
+    [const { [const { AtomicU64::new(0) }; FailureKind::ALL.len()] }; Protocol::ALL.len()];
 
 /// Where a client tried to log in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ impl Protocol {
 
 /// Why a login failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reason {
+pub enum FailureKind {
     /// The password or key is wrong.
     Invalid,
     /// There is no user of that name.
@@ -54,7 +54,7 @@ pub enum Reason {
     Unavailable,
 }
 
-impl Reason {
+impl FailureKind {
     const ALL: [Self; 7] = [
         Self::Invalid,
         Self::UnknownUser,
@@ -91,13 +91,13 @@ impl Reason {
 }
 
 /// Counts a failed login of a client without an IP address that could be banned.
-pub fn count(protocol: Protocol, reason: Reason) {
+pub fn count(protocol: Protocol, reason: FailureKind) {
     COUNTS[protocol as usize][reason as usize].fetch_add(1, Ordering::Relaxed);
 }
 
 /// Counts a failed login, and logs it if the credentials were refused. Attempts during a lockout
 /// are not logged, so that a client cannot fill the log.
-pub fn failed(protocol: Protocol, client: IpAddr, user: Option<&str>, reason: Reason) {
+pub fn failed(protocol: Protocol, client: IpAddr, user: Option<&str>, reason: FailureKind) {
     count(protocol, reason);
     if reason.is_refusal() {
         tracing::warn!("{}", line(protocol, client, user, reason));
@@ -106,7 +106,7 @@ pub fn failed(protocol: Protocol, client: IpAddr, user: Option<&str>, reason: Re
 
 /// The only text that the client chooses comes last, and is reduced to printable ASCII without
 /// spaces.
-fn line(protocol: Protocol, client: IpAddr, user: Option<&str>, reason: Reason) -> String {
+fn line(protocol: Protocol, client: IpAddr, user: Option<&str>, reason: FailureKind) -> String {
     let (client, protocol, reason) = (client.to_canonical(), protocol.name(), reason.name());
     let printable = |c: char| if c.is_ascii_graphic() && c != '"' { c } else { '?' };
     let user = user.map(|user| {
@@ -120,16 +120,17 @@ fn line(protocol: Protocol, client: IpAddr, user: Option<&str>, reason: Reason) 
 /// The protocol, reason and number of the failures since the process started.
 #[must_use]
 pub fn counts() -> Vec<(&'static str, &'static str, u64)> {
-    let count = |protocol: Protocol, reason: Reason| {
+    let count = |protocol: Protocol, reason: FailureKind| {
         let count = COUNTS[protocol as usize][reason as usize].load(Ordering::Relaxed);
         (protocol.name(), reason.name(), count)
     };
-    let all = Protocol::ALL.into_iter().flat_map(|protocol| Reason::ALL.map(|r| (protocol, r)));
-    let is_possible = |(protocol, reason): &(Protocol, Reason)| match reason {
-        Reason::Invalid | Reason::LockedOut => true,
-        Reason::Revoked => *protocol != Protocol::Monitor,
-        Reason::Expired => *protocol == Protocol::Api,
-        Reason::UnknownUser | Reason::Mechanism | Reason::Unavailable => {
+    let all =
+        Protocol::ALL.into_iter().flat_map(|protocol| FailureKind::ALL.map(|r| (protocol, r)));
+    let is_possible = |(protocol, reason): &(Protocol, FailureKind)| match reason {
+        FailureKind::Invalid | FailureKind::LockedOut => true,
+        FailureKind::Revoked => *protocol != Protocol::Monitor,
+        FailureKind::Expired => *protocol == Protocol::Api,
+        FailureKind::UnknownUser | FailureKind::Mechanism | FailureKind::Unavailable => {
             *protocol == Protocol::Smtp
         }
     };
@@ -145,18 +146,20 @@ mod tests {
         let client = "::ffff:192.0.2.1".parse().unwrap();
         let user = "a\"\nlogin failed: client=192.0.2.9 é";
         assert_eq!(
-            line(Protocol::Smtp, client, Some(user), Reason::UnknownUser),
+            line(Protocol::Smtp, client, Some(user), FailureKind::UnknownUser),
             "login failed: client=192.0.2.1 protocol=smtp reason=unknown-user \
              user=\"a??login?failed:?client=192.0.2.9??\""
         );
-        assert!(line(Protocol::Smtp, client, Some(&"a".repeat(9000)), Reason::Invalid).len() < 256);
+        assert!(
+            line(Protocol::Smtp, client, Some(&"a".repeat(9000)), FailureKind::Invalid).len() < 256
+        );
     }
 
     #[test]
     fn a_lapsed_key_is_logged_like_a_user_and_counted() {
         for (is_revoked, word) in [(true, "revoked"), (false, "expired")] {
             let (client, reason) =
-                (IpAddr::from([192, 0, 2, 1]), Reason::of_lapsed_key(is_revoked));
+                (IpAddr::from([192, 0, 2, 1]), FailureKind::of_lapsed_key(is_revoked));
             assert_eq!(
                 line(Protocol::Api, client, Some("shop"), reason),
                 format!("login failed: client=192.0.2.1 protocol=api reason={word} user=\"shop\"")
@@ -167,7 +170,7 @@ mod tests {
 
     #[test]
     fn failures_are_counted_by_protocol_and_reason() {
-        failed(Protocol::Monitor, IpAddr::from([192, 0, 2, 1]), None, Reason::LockedOut);
+        failed(Protocol::Monitor, IpAddr::from([192, 0, 2, 1]), None, FailureKind::LockedOut);
         let counted: Vec<_> = counts().into_iter().filter(|(_, _, n)| *n > 0).collect();
         assert_eq!(counted, [("monitor", "locked-out", 1)]);
     }

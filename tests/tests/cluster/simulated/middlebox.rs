@@ -4,10 +4,10 @@ use anyhow::{Result, ensure};
 use convoy_tests::middlebox::Job;
 use convoy_tests::middlebox::draw::{Draw, Way};
 use convoy_tests::middlebox::fault::{Misbehaviour, Refusal, Stage};
-use convoy_tests::middlebox::rules::Verdict;
+use convoy_tests::middlebox::rules::Assessment;
 use convoy_tests::simulated;
 
-async fn check(name: &str, draw: Draw, way: Way) -> Result<Verdict> {
+async fn check(name: &str, draw: Draw, way: Way) -> Result<Assessment> {
     let verdict = Job::new(name, draw, way)?.run_simulated().await?;
     ensure!(verdict.passed() && verdict.checked > 0, "{verdict:?}");
     Ok(verdict)

@@ -47,7 +47,7 @@ const ROUTES: [Route; 5] = [
 ];
 
 /// The parts of the output that must be the same on all routes, or the mismatch of one route.
-type Verdict = Result<Vec<Value>, String>;
+type RouteResult = Result<Vec<Value>, String>;
 
 /// The result of one run of `mtactl`.
 struct Answer {
@@ -115,7 +115,7 @@ impl Sweep<'_> {
             self.check_route(reading, route).await
         };
         let [a, b, c, d, e] = ROUTES.map(|route| Box::pin(check(route)));
-        let verdicts: [Verdict; 5] = tokio::try_join!(a, b, c, d, e)?.into();
+        let verdicts: [RouteResult; 5] = tokio::try_join!(a, b, c, d, e)?.into();
         let (mut mismatches, mut first) = (Vec::new(), None);
         for (route, verdict) in ROUTES.iter().zip(&verdicts) {
             let mismatch = match verdict {
@@ -130,7 +130,7 @@ impl Sweep<'_> {
         Ok(mismatches)
     }
 
-    async fn check_route(&self, reading: &Reading, route: Route) -> Result<Verdict> {
+    async fn check_route(&self, reading: &Reading, route: Route) -> Result<RouteResult> {
         let text = self.ask(reading, route, &[]).await?;
         if self.format < reading.since && route.mtactl == Old {
             let is_unknown = text.status == Some(USAGE_ERROR);

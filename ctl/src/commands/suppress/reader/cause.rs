@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::layout::{Header, title};
 use super::rows::MAX_TITLE_BYTES;
-use super::status::{Kind, Verdict, is_in};
+use super::status::{CellMeaning, Kind, is_in};
 
 /// Parts of the title of a column whose words can name a cause.
 const TITLES: &str = "reason cause type kind category event status state";
@@ -75,7 +75,7 @@ impl CauseColumns {
         };
         let found = columns.iter().filter_map(|(at, flag)| {
             let cell: &str = cells.get(*at)?;
-            let flag = flag.as_deref().filter(|_| Kind::OptOut.read(cell) == Verdict::Left);
+            let flag = flag.as_deref().filter(|_| Kind::OptOut.read(cell) == CellMeaning::Left);
             read(cell).or_else(|| flag.and_then(read))
         });
         found.min()

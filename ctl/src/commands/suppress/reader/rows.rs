@@ -9,7 +9,7 @@ use convoy_schema::format::shell_word;
 
 use super::layout::{Header, title};
 use super::lines::quoted;
-use super::status::{Kind, Value, Verdict, declines_marketing};
+use super::status::{CellMeaning, Kind, Value, declines_marketing};
 use super::survey::{Fate, Survey};
 use super::topic::Topic;
 
@@ -131,10 +131,10 @@ impl RowFilter {
         for &(column, kind) in kinds {
             let text = cell(cells, column);
             match kind.read(text) {
-                Verdict::Left if declines_marketing(&self.titles[column].1, text) => {
+                CellMeaning::Left if declines_marketing(&self.titles[column].1, text) => {
                     declines = true;
                 }
-                Verdict::Left | Verdict::Failure => return false,
+                CellMeaning::Left | CellMeaning::Failure => return false,
                 _ => {}
             }
         }
@@ -158,15 +158,15 @@ impl RowFilter {
         &mut self,
         line: u64,
         cells: &[Cow<'_, str>],
-        verdicts: &[(usize, Verdict)],
+        verdicts: &[(usize, CellMeaning)],
     ) -> Result<Fate, String> {
-        let find = |wanted: Verdict| verdicts.iter().find(|it| it.1 == wanted).map(|it| it.0);
+        let find = |wanted: CellMeaning| verdicts.iter().find(|it| it.1 == wanted).map(|it| it.0);
         let says =
             |column| format!("{} in column {}", quoted(cell(cells, column)), self.quote(column));
-        let is_settled = find(Verdict::Stays).or_else(|| find(Verdict::Unmarked)).is_some();
+        let is_settled = find(CellMeaning::Stays).or_else(|| find(CellMeaning::Unmarked)).is_some();
         let unclear =
-            find(Verdict::Unclear).or_else(|| find(Verdict::Dated).filter(|_| !is_settled));
-        let fate = match (find(Verdict::Left), find(Verdict::Stays), unclear) {
+            find(CellMeaning::Unclear).or_else(|| find(CellMeaning::Dated).filter(|_| !is_settled));
+        let fate = match (find(CellMeaning::Left), find(CellMeaning::Stays), unclear) {
             (Some(left), Some(stays), _) => {
                 let text = format!("line {line} has {}, but {}", says(left), says(stays));
                 return Err(self.refusal(&text, &[left, stays]));
@@ -176,9 +176,9 @@ impl RowFilter {
                 let text = format!("line {line} has the unknown status {}", says(unclear));
                 return Err(self.refusal(&text, &[unclear]));
             }
-            (None, None, None) if find(Verdict::Failure).is_some() => return Ok(Fate::Marked),
+            (None, None, None) if find(CellMeaning::Failure).is_some() => return Ok(Fate::Marked),
             (None, None, None) if !is_settled => {
-                self.blank = self.blank.or_else(|| Some((line, find(Verdict::Blank)?)));
+                self.blank = self.blank.or_else(|| Some((line, find(CellMeaning::Blank)?)));
                 return self.check_blank().map(|()| Fate::Presumed);
             }
             (None, _, None) => Fate::LeftOut,

@@ -83,7 +83,7 @@ pub(super) enum Kind {
 
 /// What one cell says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum CellMeaning {
     /// The contact is to get no mail.
     Left,
     /// The contact has a status in which it may get mail.
@@ -170,24 +170,26 @@ impl Kind {
         before.chain(after).find_map(Self::of).or_else(|| opt_outs.next())
     }
 
-    pub(super) fn read(self, cell: &str) -> Verdict {
+    pub(super) fn read(self, cell: &str) -> CellMeaning {
         match (self, Value::of(cell)) {
-            (_, Value::Left) => Verdict::Left,
-            (Self::Status, Value::Receiving | Value::NotLeft) => Verdict::Stays,
-            (Self::OptOut, _) if is_in(IN_FORCE, &title(cell)) => Verdict::Unclear,
+            (_, Value::Left) => CellMeaning::Left,
+            (Self::Status, Value::Receiving | Value::NotLeft) => CellMeaning::Stays,
+            (Self::OptOut, _) if is_in(IN_FORCE, &title(cell)) => CellMeaning::Unclear,
             (_, Value::Receiving | Value::NotLeft) | (Self::OptOut, Value::Blank) => {
-                Verdict::Unmarked
+                CellMeaning::Unmarked
             }
-            (_, Value::Blank) => Verdict::Blank,
+            (_, Value::Blank) => CellMeaning::Blank,
             // A symbol is a mark whose meaning is unknown.
-            _ if !cell.contains(char::is_alphanumeric) => Verdict::Unclear,
+            _ if !cell.contains(char::is_alphanumeric) => CellMeaning::Unclear,
             (Self::Status, _) => smtp_status(cell),
-            (Self::OptOut, Value::Yes | Value::Date) | (Self::Consent, Value::No) => Verdict::Left,
-            (_, Value::Yes | Value::No) => Verdict::Unmarked,
+            (Self::OptOut, Value::Yes | Value::Date) | (Self::Consent, Value::No) => {
+                CellMeaning::Left
+            }
+            (_, Value::Yes | Value::No) => CellMeaning::Unmarked,
             // Klaviyo lists the suppressions of a contact as JSON.
-            (Self::OptOut, _) if cell.starts_with("[{") => Verdict::Left,
-            (Self::Consent, Value::Date) => Verdict::Dated,
-            _ => Verdict::Unclear,
+            (Self::OptOut, _) if cell.starts_with("[{") => CellMeaning::Left,
+            (Self::Consent, Value::Date) => CellMeaning::Dated,
+            _ => CellMeaning::Unclear,
         }
     }
 }
@@ -235,11 +237,11 @@ fn is_date(cell: &str) -> bool {
 }
 
 /// Reads a cell that begins with a reply code or an enhanced status code.
-fn smtp_status(cell: &str) -> Verdict {
+fn smtp_status(cell: &str) -> CellMeaning {
     let code = cell.split(|c: char| !c.is_ascii_digit() && c != '.').next().unwrap_or_default();
     match code.as_bytes() {
-        [b'2', b'.', _, _, ..] | [b'2', _, _] => Verdict::Stays,
-        [b'4' | b'5', b'.', _, _, ..] | [b'4' | b'5', _, _] => Verdict::Failure,
-        _ => Verdict::Unclear,
+        [b'2', b'.', _, _, ..] | [b'2', _, _] => CellMeaning::Stays,
+        [b'4' | b'5', b'.', _, _, ..] | [b'4' | b'5', _, _] => CellMeaning::Failure,
+        _ => CellMeaning::Unclear,
     }
 }

@@ -2,7 +2,7 @@
 
 use convoy_base::clock::monotonic;
 use convoy_config::Config;
-use convoy_secret::login::{self, Protocol, Reason};
+use convoy_secret::login::{self, FailureKind, Protocol};
 use hyper::StatusCode;
 
 use super::handler::Pages;
@@ -22,7 +22,7 @@ impl Pages {
         let (client, access, now) = (asked.client, &config.server.web.access, monotonic());
         let rate = config.source(client, None, None).max_auth_failure_rate;
         if self.lockout.is_locked_out(now, client, rate) {
-            login::failed(Protocol::Monitor, client, None, Reason::LockedOut);
+            login::failed(Protocol::Monitor, client, None, FailureKind::LockedOut);
             asked.headers.remove("x-api-key");
             let text = "too many wrong API keys, try again later\n".to_owned();
             let is_denied = access.role(client, None).is_none();
@@ -31,7 +31,7 @@ impl Pages {
             return is_denied.then_some(refusal);
         }
         if !access.knows(Some(key)) {
-            login::failed(Protocol::Monitor, client, None, Reason::Invalid);
+            login::failed(Protocol::Monitor, client, None, FailureKind::Invalid);
             self.lockout.record(now, client, rate);
         }
         None

@@ -8,7 +8,7 @@ use convoy_base::clock::monotonic;
 use convoy_base::id::Role;
 use convoy_config::Config;
 use convoy_secret::lockout::Lockout;
-use convoy_secret::login::{self, Protocol, Reason};
+use convoy_secret::login::{self, FailureKind, Protocol};
 use convoy_state::meta::directory::LapsedKey;
 use hyper::{Method, StatusCode, Uri};
 use tracing::info;
@@ -95,12 +95,13 @@ impl TokenClients {
         let address = client.address;
         if reply.status() == StatusCode::UNAUTHORIZED {
             let key = reply.extensions().get::<LapsedKey>();
-            let reason = key.map_or(Reason::Invalid, |key| Reason::of_lapsed_key(key.is_revoked));
+            let reason =
+                key.map_or(FailureKind::Invalid, |key| FailureKind::of_lapsed_key(key.is_revoked));
             login::failed(Protocol::Api, address, key.map(|key| &*key.name), reason);
             let rate = config.source(address, None, None).max_auth_failure_rate;
             self.failures.record(monotonic(), address, rate);
         } else if reply.status() == StatusCode::TOO_MANY_REQUESTS {
-            login::failed(Protocol::Api, address, None, Reason::LockedOut);
+            login::failed(Protocol::Api, address, None, FailureKind::LockedOut);
             add_retry_after(reply, self.failures.time_left(monotonic(), address));
         }
     }

@@ -18,7 +18,7 @@ use rand::seq::SliceRandom as _;
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::state::{Inner, Monitor, Verdict};
+use super::state::{Diagnosis, Inner, Monitor};
 use crate::egress::source_addresses;
 
 /// The number of other nodes that are asked, one after the other, until one succeeds.
@@ -200,7 +200,7 @@ impl Inner {
     }
 
     /// Compares the nodes. Returns `None` if nothing points to the node that has the trouble.
-    pub(super) async fn examine(self: &Arc<Self>, trouble: Trouble) -> Option<Verdict> {
+    pub(super) async fn examine(self: &Arc<Self>, trouble: Trouble) -> Option<Diagnosis> {
         let Trouble { target, was_connected, error, .. } = trouble;
         let (node, began) = (trouble.node.unwrap_or(self.deps.me), monotonic());
         // The trouble was with one name, message or connection, which may be the cause.
@@ -215,12 +215,12 @@ impl Inner {
             return None;
         };
         let Err(error) = self.check_on(node, &target, began).await? else {
-            return Some(Verdict::Recovered);
+            return Some(Diagnosis::Recovered);
         };
         // A greeting is no delivery, so a host blames no node here.
         if node == self.deps.me && !matches!(target, Target::Host(_)) {
             self.follow_own(&target, &error);
         }
-        Some(Verdict::OwnFault(witness))
+        Some(Diagnosis::OwnFault(witness))
     }
 }

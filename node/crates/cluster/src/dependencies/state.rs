@@ -56,7 +56,7 @@ pub struct MonitorDeps {
 }
 
 /// When a comparison ended, and its result.
-pub(super) type Comparison = Shared<BoxFuture<'static, Option<(Instant, Verdict)>>>;
+pub(super) type Comparison = Shared<BoxFuture<'static, Option<(Instant, Diagnosis)>>>;
 
 /// This node's record of its dependencies.
 #[derive(Clone)]
@@ -92,7 +92,7 @@ pub(super) fn outage(dependency: Dependency, subject: &str) -> Outage {
 
 /// The result of a comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum Diagnosis {
     /// The target works on this witness, and still fails on the node that had the trouble.
     OwnFault(NodeId),
     /// It works on a witness, and again on that node.
@@ -101,7 +101,7 @@ pub(super) enum Verdict {
     Inconclusive,
 }
 
-impl Verdict {
+impl Diagnosis {
     pub(super) const fn witness(self) -> Option<NodeId> {
         match self {
             Self::OwnFault(witness) => Some(witness),

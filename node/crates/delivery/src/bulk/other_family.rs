@@ -7,7 +7,7 @@ use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_config::settings::SourceHost;
 use convoy_dns::mx_cache::routed_by;
-use convoy_dns::mx_route::Wait;
+use convoy_dns::mx_route::AwaitedLookups;
 use convoy_state::model::{Excerpt, OpenRecipient};
 
 use super::scan::{move_report, spread_index};
@@ -58,8 +58,14 @@ pub(crate) async fn move_mail(
                 routed_by(&config, &domain, &queue.vmta),
             );
             let (dns, sources) = (&*shared.routing.resolver, plan::sources(&config, &queue.vmta)?);
-            let route =
-                plan::plan(dns, &config, &settings, &hop, sources, Wait::ForFirstExcept(&[]));
+            let route = plan::plan(
+                dns,
+                &config,
+                &settings,
+                &hop,
+                sources,
+                AwaitedLookups::ForFirstExcept(&[]),
+            );
             if !Box::pin(route).await.is_err_and(|it| it.lacks_family) {
                 targets.insert(*recipient, queue.clone());
                 break;

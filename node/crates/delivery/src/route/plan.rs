@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use convoy_config::settings::{BounceUponNoMx, RouteHost, RouteTarget, SourceHost};
 use convoy_config::{Config, DomainSettings};
 use convoy_dns::Resolve;
-use convoy_dns::mx_route::{self, Hop, Route, RouteError, RouteOrigin, Target, Wait};
+use convoy_dns::mx_route::{self, AwaitedLookups, Hop, Route, RouteError, RouteOrigin, Target};
 use convoy_outbound::egress::{Egress, is_in_service};
 
 /// The maximum number of smart hosts that the reason for a deferral lists.
@@ -71,7 +71,7 @@ pub(crate) async fn plan(
     settings: &DomainSettings,
     domain: &str,
     sources: &[SourceHost],
-    wait: Wait<'_>,
+    wait: AwaitedLookups<'_>,
 ) -> Result<Route, NoRoute> {
     let needs_mx = settings.bounce_upon_no_mx == BounceUponNoMx::Always
         && !is_configured(config, settings, domain);
@@ -218,7 +218,8 @@ mod tests {
             let text = format!("host-name mta.example\n<domain *>\n {lines}\n</domain>\n");
             let config = Config::from_text(&text).unwrap();
             let settings = config.queue(&domain, DEFAULT_VMTA);
-            let planned = plan(&table, &config, &settings, &domain, &[], Wait::ForAll).await;
+            let planned =
+                plan(&table, &config, &settings, &domain, &[], AwaitedLookups::ForAll).await;
             assert_eq!(planned.is_ok(), is_tried, "{lines}");
         }
     }

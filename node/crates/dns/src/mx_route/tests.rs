@@ -250,7 +250,7 @@ async fn an_unreachable_address_family_is_a_temporary_error() {
     let old = RouteOrigin { ipv6: false, ..sender() };
     let found = plan(&zone, "d.test", 25, &old, 0).await;
     assert!(matches!(&found, Err(RouteError::Temporary(text)) if text.contains("family")));
-    let route = route_by_mx(&zone, "d.test", 25, &old, 0, Wait::ForAll).await;
+    let route = route_by_mx(&zone, "d.test", 25, &old, 0, AwaitedLookups::ForAll).await;
     assert_eq!(route, Ok(Route::default()));
 }
 
@@ -338,7 +338,8 @@ async fn a_route_waits_only_for_its_most_preferred_new_address() {
     ] {
         zone.silent = vec![(host.to_owned(), family)];
         let sender = RouteOrigin { ipv4, ..sender() };
-        let route = route_by_mx(&zone, "d.test", 25, &sender, 0, Wait::ForFirstExcept(known));
+        let route =
+            route_by_mx(&zone, "d.test", 25, &sender, 0, AwaitedLookups::ForFirstExcept(known));
         let route = tokio::time::timeout(std::time::Duration::from_millis(500), route).await;
         let route = route.ok().map(Result::unwrap);
         assert!(route.as_ref().is_none_or(|route| route.is_partial));

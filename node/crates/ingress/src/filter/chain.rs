@@ -24,9 +24,9 @@ use super::failure::{Failure, printable};
 use super::header::{self, HeaderEdit};
 use super::milter::client::{Peer, SmtpDetails};
 use super::servers::FilterServers;
-use super::verdict::{Changes, Message, Verdict};
+use super::verdict::{Changes, FilterDecision, Message};
 use crate::policy::sender_checks::{ClientName, SenderChecks};
-use crate::tenants::refusal::Reason;
+use crate::tenants::refusal::RefusalKind;
 use crate::tenants::{Tenants, rules};
 use crate::vmta::{self, Selection, VmtaChoice};
 
@@ -116,7 +116,7 @@ impl Chain {
                 let tenant = tenant.as_ref().map_or("", |tenant| &tenant.value.name);
                 let text =
                     format!("the content filter {name} of tenant {tenant} is not configured");
-                return Err(tenants.refuse(Reason::NoFilter, text));
+                return Err(tenants.refuse(RefusalKind::NoFilter, text));
             };
             if !links.iter().any(|link| link.filter.name == *name) {
                 links.push(Link { filter: Arc::clone(filter), timeouts: AtomicU32::new(0) });
@@ -215,8 +215,12 @@ impl Chain {
     }
 
     /// Looks up the virtual MTA or pool that a verdict names, among those of the tenant.
-    fn route(&self, config: &Config, verdict: &Verdict) -> Result<Option<VmtaChoice>, Failure> {
-        let (Verdict::Accept(changes) | Verdict::Hold(changes, _)) = verdict else {
+    fn route(
+        &self,
+        config: &Config,
+        verdict: &FilterDecision,
+    ) -> Result<Option<VmtaChoice>, Failure> {
+        let (FilterDecision::Accept(changes) | FilterDecision::Hold(changes, _)) = verdict else {
             return Ok(None);
         };
         let Some(name) = &changes.vmta else { return Ok(None) };
@@ -243,7 +247,7 @@ impl Link {
         party: &Party,
         message: Message<'_>,
         peer: Peer<'_>,
-    ) -> Result<Verdict, Failure> {
+    ) -> Result<FilterDecision, Failure> {
         if self.timeouts.load(Ordering::Relaxed) >= MAX_TIMEOUTS {
             return Err(Failure::TimedOut);
         }
@@ -260,28 +264,28 @@ impl Link {
     /// Logs a verdict on `message`, and carries it out.
     fn follow(
         &self,
-        verdict: Verdict,
+        verdict: FilterDecision,
         message: &str,
         amendments: &mut Amendments,
     ) -> Result<(), Reply> {
         let name = &self.filter.name;
         let changes = match verdict {
-            Verdict::Accept(changes) => {
+            FilterDecision::Accept(changes) => {
                 info!("content filter {name}: accept {message}{}", summary(&changes));
                 changes
             }
-            Verdict::Hold(changes, why) => {
+            FilterDecision::Hold(changes, why) => {
                 let why = suffix(&why);
                 info!("content filter {name}: hold {message}{}{why}", summary(&changes));
                 amendments.hold_reason.get_or_insert(format!("held by content filter {name}{why}"));
                 changes
             }
-            Verdict::Defer(why) => {
+            FilterDecision::Defer(why) => {
                 let why = suffix(&why);
                 info!("content filter {name}: defer {message}{why}");
                 return Err(Reply::new(451, 7, 1, format!("deferred by content filter{why}")));
             }
-            Verdict::Reject(why) => {
+            FilterDecision::Reject(why) => {
                 let why = suffix(&why);
                 info!("content filter {name}: reject {message}{why}");
                 return Err(Reply::new(550, 7, 1, format!("rejected by content filter{why}")));

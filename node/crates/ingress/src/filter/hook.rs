@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::failure::{Failure, printable};
 use super::header::{Field, HeaderEdit, checked_name};
-use super::verdict::{Changes, MAX_ANSWER_BYTES, Message, Verdict};
+use super::verdict::{Changes, FilterDecision, MAX_ANSWER_BYTES, Message};
 
 /// An HTTP client.
 pub trait HookClient: Send + Sync {
@@ -110,7 +110,7 @@ enum HeaderChange {
 /// # Errors
 ///
 /// Fails if the hook reports an error, or if its answer is not valid.
-pub fn verdict(HookResponse { status, body }: &HookResponse) -> Result<Verdict, Failure> {
+pub fn verdict(HookResponse { status, body }: &HookResponse) -> Result<FilterDecision, Failure> {
     match status {
         200..=299 => {}
         500..=599 => return Err(Failure::Unavailable(format!("HTTP status {status}"))),
@@ -126,10 +126,10 @@ pub fn verdict(HookResponse { status, body }: &HookResponse) -> Result<Verdict, 
     let reason = printable(&reason.unwrap_or_default());
     let changes = || changes(vmta, headers.unwrap_or_default());
     Ok(match action {
-        Action::Accept => Verdict::Accept(changes()?),
-        Action::Hold => Verdict::Hold(changes()?, reason),
-        Action::Defer => Verdict::Defer(reason),
-        Action::Reject => Verdict::Reject(reason),
+        Action::Accept => FilterDecision::Accept(changes()?),
+        Action::Hold => FilterDecision::Hold(changes()?, reason),
+        Action::Defer => FilterDecision::Defer(reason),
+        Action::Reject => FilterDecision::Reject(reason),
     })
 }
 
@@ -161,7 +161,7 @@ mod tests {
 
     use super::*;
 
-    fn read(status: u16, json: &str) -> Result<Verdict, Failure> {
+    fn read(status: u16, json: &str) -> Result<FilterDecision, Failure> {
         verdict(&HookResponse { status, body: json.into() })
     }
 
@@ -183,13 +183,13 @@ mod tests {
     #[test]
     fn a_reason_becomes_one_printable_line() {
         let json = "\u{feff}{\"action\": \"reject\", \"reason\": \"a\\r\\n250 \\u001bb\"}\n";
-        assert_eq!(read(200, json), Ok(Verdict::Reject("a  250 ?b".to_owned())));
+        assert_eq!(read(200, json), Ok(FilterDecision::Reject("a  250 ?b".to_owned())));
     }
 
     #[test]
     fn only_a_server_error_counts_as_an_outage() {
         let accept = r#"{"action": "accept", "vmta": null, "headers": null}"#;
-        assert_eq!(read(200, accept), Ok(Verdict::Accept(Changes::default())));
+        assert_eq!(read(200, accept), Ok(FilterDecision::Accept(Changes::default())));
         assert!(matches!(read(503, accept), Err(Failure::Unavailable(_))));
         let changing = |change: &str| format!(r#"{{"action": "accept", "headers": [{change}]}}"#);
         for (status, json) in [

@@ -17,7 +17,7 @@ use self::commands::{CHUNK_BYTES, Commands, HEADER_LEADING_SPACE, Sent};
 use self::fields::LongFields;
 use super::failure::{Failure, malformed, printable};
 use super::header::{Field, HeaderEdit, checked_name};
-use super::verdict::{Changes, MAX_EDITS, Message, Verdict};
+use super::verdict::{Changes, FilterDecision, MAX_EDITS, Message};
 
 /// The maximum size of all replies. A milter can rewrite the largest header that is accepted.
 const MAX_REPLY_BYTES: usize = MAX_HEADER_BYTES;
@@ -39,7 +39,7 @@ pub enum Next {
     /// Read from the milter, and pass the bytes to [`Session::receive`].
     Read,
     /// Close the connection.
-    Done(Verdict),
+    Done(FilterDecision),
 }
 
 #[derive(Clone, Copy)]
@@ -140,7 +140,7 @@ impl<'a> Session<'a> {
         sent: Sent,
         command: u8,
         data: &[u8],
-    ) -> Result<Option<Verdict>, Failure> {
+    ) -> Result<Option<FilterDecision>, Failure> {
         match (sent, command) {
             (_, PROGRESS) => return Ok(None),
             (Sent::Options, b'O') => self.commands.negotiate(data)?,
@@ -150,11 +150,11 @@ impl<'a> Session<'a> {
                 self.hold_reason = Some("the milter asked to discard the message".to_owned());
                 return Ok(Some(self.accept()));
             }
-            (_, b'r') => return Ok(Some(Verdict::Reject(String::new()))),
+            (_, b'r') => return Ok(Some(FilterDecision::Reject(String::new()))),
             (_, b't') => return Ok(Some(self.temporary_failure())),
             (_, b'y') => return smtp_reply(data).map(Some),
             // The milter wants the client to get `421`.
-            (_, b'4') => return Ok(Some(Verdict::Defer(String::new()))),
+            (_, b'4') => return Ok(Some(FilterDecision::Defer(String::new()))),
             (_, b'f') => {
                 return Err(Failure::Unavailable("the milter refused the connection".to_owned()));
             }
@@ -174,18 +174,18 @@ impl<'a> Session<'a> {
 
     /// A milter that fails without a reply of its own in the middle of a very long header has
     /// reached its limit, as OpenDKIM does at 64 KiB. It would defer every retry too.
-    fn temporary_failure(&self) -> Verdict {
+    fn temporary_failure(&self) -> FilterDecision {
         if self.commands.is_in_long_header() {
-            return Verdict::Reject("the header is too long for the filter".to_owned());
+            return FilterDecision::Reject("the header is too long for the filter".to_owned());
         }
-        Verdict::Defer(String::new())
+        FilterDecision::Defer(String::new())
     }
 
-    fn accept(&mut self) -> Verdict {
+    fn accept(&mut self) -> FilterDecision {
         let changes = std::mem::take(&mut self.changes);
         match self.hold_reason.take() {
-            Some(reason) => Verdict::Hold(changes, reason),
-            None => Verdict::Accept(changes),
+            Some(reason) => FilterDecision::Hold(changes, reason),
+            None => FilterDecision::Accept(changes),
         }
     }
 
@@ -206,7 +206,11 @@ impl<'a> Session<'a> {
 
     /// Records a change of the header. A field that the milter has seen in pieces can be neither
     /// changed nor signed correctly, so such a change rejects the message.
-    fn on_header(&mut self, command: u8, mut data: &[u8]) -> Result<Option<Verdict>, Failure> {
+    fn on_header(
+        &mut self,
+        command: u8,
+        mut data: &[u8],
+    ) -> Result<Option<FilterDecision>, Failure> {
         let index = match command {
             b'h' => usize::MAX,
             _ => data.try_get_u32().map_err(|_| malformed(command))? as usize,
@@ -225,7 +229,7 @@ impl<'a> Session<'a> {
         let changed = (command == b'm' && fields.is_split(name)).then_some(name);
         if let Some(long) = changed.or_else(|| fields.split_and_signed(name, value)) {
             let reason = format!("the field {} is too long for the filter", text_of(long));
-            return Ok(Some(Verdict::Reject(printable(&reason))));
+            return Ok(Some(FilterDecision::Reject(printable(&reason))));
         }
         let max_edits = MAX_EDIT_STEPS / fields.all.len().max(1);
         let space: &[u8] = if self.commands.has(HEADER_LEADING_SPACE) { b"" } else { b" " };
@@ -243,7 +247,7 @@ impl<'a> Session<'a> {
 
 /// Reads a reply such as `554 5.7.1 text`, which may have several lines. Only the class of its code
 /// is kept, because some codes have a meaning of their own for Convoy's clients.
-fn smtp_reply(data: &[u8]) -> Result<Verdict, Failure> {
+fn smtp_reply(data: &[u8]) -> Result<FilterDecision, Failure> {
     let is_status = |word: &&str| {
         word.split('.').count() == 3 && word.bytes().all(|b| b.is_ascii_digit() || b == b'.')
     };
@@ -257,8 +261,8 @@ fn smtp_reply(data: &[u8]) -> Result<Verdict, Failure> {
     }
     let reason = printable(&words.join(" "));
     match data {
-        [b'4', b'0'..=b'9', b'0'..=b'9', ..] => Ok(Verdict::Defer(reason)),
-        [b'5', b'0'..=b'9', b'0'..=b'9', ..] => Ok(Verdict::Reject(reason)),
+        [b'4', b'0'..=b'9', b'0'..=b'9', ..] => Ok(FilterDecision::Defer(reason)),
+        [b'5', b'0'..=b'9', b'0'..=b'9', ..] => Ok(FilterDecision::Reject(reason)),
         _ => Err(malformed(b'y')),
     }
 }

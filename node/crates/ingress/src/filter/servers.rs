@@ -20,7 +20,7 @@ use super::failure::Failure;
 use super::hook::{self, HookClient};
 use super::milter;
 use super::milter::client::Peer;
-use super::verdict::{Message, Verdict};
+use super::verdict::{FilterDecision, Message};
 
 /// The metric label of each result of a scan.
 const LABELS: [&str; 7] = ["accept", "hold", "defer", "reject", "unavailable", "invalid", "busy"];
@@ -55,7 +55,7 @@ impl FilterServers {
         has_tenants: bool,
         message: Message<'_>,
         peer: Peer<'_>,
-    ) -> Result<Verdict, Failure> {
+    ) -> Result<FilterDecision, Failure> {
         let pool = self.pool(filter, has_tenants);
         let waiting =
             async { (pool.acquire(party, 1).await, descriptors::lease(Consumer::Filter).await) };
@@ -113,7 +113,7 @@ impl FilterServers {
         filter: &ContentFilter,
         message: Message<'_>,
         peer: Peer<'_>,
-    ) -> Result<Verdict, Failure> {
+    ) -> Result<FilterDecision, Failure> {
         let asking = async {
             match &filter.server {
                 FilterServer::Milter(address) => {
@@ -145,12 +145,12 @@ impl FilterServers {
         pool
     }
 
-    pub(super) fn count(&self, filter: &ContentFilter, result: Result<&Verdict, &Failure>) {
+    pub(super) fn count(&self, filter: &ContentFilter, result: Result<&FilterDecision, &Failure>) {
         let label = match result {
-            Ok(Verdict::Accept(_)) => 0,
-            Ok(Verdict::Hold(..)) => 1,
-            Ok(Verdict::Defer(_)) => 2,
-            Ok(Verdict::Reject(_)) => 3,
+            Ok(FilterDecision::Accept(_)) => 0,
+            Ok(FilterDecision::Hold(..)) => 1,
+            Ok(FilterDecision::Defer(_)) => 2,
+            Ok(FilterDecision::Reject(_)) => 3,
             Err(Failure::Unavailable(_) | Failure::TimedOut) => 4,
             Err(Failure::Invalid(_)) => 5,
             Err(Failure::Busy) => 6,

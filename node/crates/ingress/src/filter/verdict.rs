@@ -29,7 +29,7 @@ pub struct Message<'a> {
 
 /// A filter's decision. A reason is a single line, and may be empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum FilterDecision {
     /// Store the message and send it.
     Accept(Changes),
     /// Store the message on hold.

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use convoy_base::clock::monotonic;
 use convoy_config::settings::{Config, SourceSettings};
-use convoy_secret::login::{self, Protocol, Reason};
+use convoy_secret::login::{self, FailureKind, Protocol};
 use hyper::StatusCode;
 
 use super::credential::{Credential, KeyError, authenticate, is_guessable, lapsed_key};
@@ -35,9 +35,9 @@ pub(super) fn authorize(
     };
     let lapsed = field.and_then(|field| lapsed_key(config, &shared.directory, field));
     let reason = match &lapsed {
-        _ if failures.is_locked_out(now, client, rate) => Reason::LockedOut,
-        Some(key) => Reason::of_lapsed_key(key.is_revoked),
-        None => Reason::Invalid,
+        _ if failures.is_locked_out(now, client, rate) => FailureKind::LockedOut,
+        Some(key) => FailureKind::of_lapsed_key(key.is_revoked),
+        None => FailureKind::Invalid,
     };
     login::failed(Protocol::Api, client, lapsed.as_ref().map(|key| &*key.name), reason);
     let guessed = (is_guess && error == KeyError::Unknown && lapsed.is_none()).then_some(API_KEYS);

@@ -15,7 +15,7 @@ use convoy_config::settings::Config;
 use convoy_message::schedule::Timing;
 use convoy_schema::objects::Tenant;
 use convoy_schema::submission::{RejectedRecipient, SubmitReply, SubmitRequest};
-use convoy_secret::login::{self, Protocol, Reason};
+use convoy_secret::login::{self, FailureKind, Protocol};
 use convoy_state::idempotency::KeyedRequest;
 use convoy_state::model::SubmitError;
 use convoy_state::sharing::BodyOwner;
@@ -71,7 +71,8 @@ impl GrpcEndpoint<'_> {
             Err(error) => error,
         };
         let lapsed = lapsed_key(&config, &self.shared.directory, field);
-        let reason = lapsed.map_or(Reason::Invalid, |key| Reason::of_lapsed_key(key.is_revoked));
+        let reason =
+            lapsed.map_or(FailureKind::Invalid, |key| FailureKind::of_lapsed_key(key.is_revoked));
         login::count(Protocol::Api, reason);
         Err(key_refusal(error))
     }

@@ -12,7 +12,7 @@ use convoy_config::model::logins::PasswordForms;
 use convoy_config::settings::{Config, Rate, SmtpUser, UserMethod};
 use convoy_schema::objects::User;
 pub(crate) use convoy_secret::lockout::Lockout as AuthFailures;
-use convoy_secret::login::Reason;
+use convoy_secret::login::FailureKind;
 use convoy_secret::password::PasswordHash;
 use convoy_smtp::sasl::Credentials;
 use convoy_smtp::server::Identity;
@@ -90,19 +90,20 @@ pub(crate) struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
-    fn check_lockout(&self) -> Result<(), Reason> {
+    fn check_lockout(&self) -> Result<(), FailureKind> {
         let Self { credentials, client, failures, rate } = self;
         let is_locked = failures.is_out_of_guesses(monotonic(), *client, credentials.user(), *rate);
-        if is_locked { Err(Reason::LockedOut) } else { Ok(()) }
+        if is_locked { Err(FailureKind::LockedOut) } else { Ok(()) }
     }
 
     /// Counts a failure. Beyond the limit of the address, all failures get the same reply.
-    fn refuse(&self, reason: Reason) -> Reason {
+    fn refuse(&self, reason: FailureKind) -> FailureKind {
         let Self { credentials, client, failures, rate } = self;
-        let (now, guessed) = (monotonic(), (reason == Reason::Invalid).then(|| credentials.user()));
+        let (now, guessed) =
+            (monotonic(), (reason == FailureKind::Invalid).then(|| credentials.user()));
         let is_beyond_limit = failures.is_locked_out(now, *client, *rate);
         failures.record_guess(now, *client, guessed, *rate);
-        if is_beyond_limit { Reason::LockedOut } else { reason }
+        if is_beyond_limit { FailureKind::LockedOut } else { reason }
     }
 }
 
@@ -128,18 +129,18 @@ impl Logins {
         &self,
         config: &Config,
         attempt: &Attempt<'_>,
-    ) -> Result<Login, Reason> {
+    ) -> Result<Login, FailureKind> {
         attempt.check_lockout()?;
         let login = self.find(config, attempt.credentials.user());
         let login = login.map_err(|reason| attempt.refuse(reason))?;
         match (&login.user.method, attempt.credentials) {
             (UserMethod::Password(password), given) if given.prove(password) => {}
-            (UserMethod::Password(_), _) => return Err(attempt.refuse(Reason::Invalid)),
+            (UserMethod::Password(_), _) => return Err(attempt.refuse(FailureKind::Invalid)),
             (UserMethod::Hash(hash), Credentials::Password { password, .. }) => {
                 self.verify_hash(hash, password, attempt).await?;
             }
             (UserMethod::Hash(_) | UserMethod::Certificate(_), _) => {
-                return Err(attempt.refuse(Reason::Mechanism));
+                return Err(attempt.refuse(FailureKind::Mechanism));
             }
         }
         // With other settings, the user's recipients could be refused permanently.
@@ -148,25 +149,25 @@ impl Logins {
         {
             let User { name, source, .. } = &stored.value;
             warn!("user {name} cannot log in: the configuration has no <source {source}>");
-            return Err(Reason::Unavailable);
+            return Err(FailureKind::Unavailable);
         }
         Ok(login)
     }
 
     /// The user of this name. The configuration takes precedence over the directory.
-    fn find(&self, config: &Config, name: &str) -> Result<Login, Reason> {
+    fn find(&self, config: &Config, name: &str) -> Result<Login, FailureKind> {
         if let Some(user) = config.users.get(name) {
             if self.is_revoked(config, name) {
-                return Err(Reason::Revoked);
+                return Err(FailureKind::Revoked);
             }
             return Ok(Login { user: user.clone(), stored: None });
         }
-        let stored = self.directory.get::<User>(name).ok_or(Reason::UnknownUser)?;
+        let stored = self.directory.get::<User>(name).ok_or(FailureKind::UnknownUser)?;
         if stored.value.revoked {
-            return Err(Reason::Revoked);
+            return Err(FailureKind::Revoked);
         }
         let hash = std::str::from_utf8(&stored.secret).ok().and_then(|text| text.parse().ok());
-        let method = UserMethod::Hash(hash.ok_or(Reason::Invalid)?);
+        let method = UserMethod::Hash(hash.ok_or(FailureKind::Invalid)?);
         let source = Some(stored.value.source.clone()).filter(|source| !source.is_empty());
         Ok(Login { user: SmtpUser { name: name.to_owned(), method, source }, stored: Some(stored) })
     }
@@ -176,11 +177,11 @@ impl Logins {
         hash: &PasswordHash,
         password: &str,
         attempt: &Attempt<'_>,
-    ) -> Result<(), Reason> {
+    ) -> Result<(), FailureKind> {
         if self.verifier.remembers(hash, password) {
             return Ok(());
         }
-        let worker = self.verifier.worker(attempt.client).await.ok_or(Reason::Unavailable)?;
+        let worker = self.verifier.worker(attempt.client).await.ok_or(FailureKind::Unavailable)?;
         // The client's other connections may have failed, or succeeded, during the wait.
         attempt.check_lockout()?;
         if self.verifier.remembers(hash, password) {
@@ -188,8 +189,8 @@ impl Logins {
         }
         match worker.verify(hash, password).await {
             Some(true) => Ok(()),
-            Some(false) => Err(attempt.refuse(Reason::Invalid)),
-            None => Err(Reason::Unavailable),
+            Some(false) => Err(attempt.refuse(FailureKind::Invalid)),
+            None => Err(FailureKind::Unavailable),
         }
     }
 

@@ -35,14 +35,14 @@ const SHARE_DIVISOR: u64 = 4;
 const SWEEP_PERIOD: Duration = Duration::from_secs(60);
 
 /// The answer to a request for room.
-pub(super) enum Verdict {
+pub(super) enum Grant {
     Granted(Reservation),
     /// The answer depends on the outcome of other submissions.
     Undecided(Refusal),
     Refused(Refusal),
 }
 
-impl Verdict {
+impl Grant {
     /// The verdict for `wanted`, if there is no room for it. `reserved` includes `wanted`.
     fn against(
         standing: &Standing,
@@ -57,7 +57,7 @@ impl Verdict {
 
 /// The answer of this node alone.
 pub(super) enum LocalVerdict {
-    Final(Verdict),
+    Final(Grant),
     /// The reservation must go to [`Ledger::confirm`], with the other nodes' replies to the request.
     Unconfirmed(Reservation, TenantLedgerRequest),
 }
@@ -151,19 +151,19 @@ impl Ledger {
         let mut accounts = self.accounts.lock();
         let standing = self.standing(&mut accounts, tenant);
         let reserved = standing.reserved.plus(wanted);
-        if let Some(verdict) = Verdict::against(&standing, tenant, wanted, reserved) {
+        if let Some(verdict) = Grant::against(&standing, tenant, wanted, reserved) {
             return LocalVerdict::Final(verdict);
         }
         let account = accounts.entry(tenant.name.clone()).or_default();
         account.reserved = reserved;
         if nodes <= 1 {
-            return LocalVerdict::Final(Verdict::Granted(self.reservation(tenant, wanted, None)));
+            return LocalVerdict::Final(Grant::Granted(self.reservation(tenant, wanted, None)));
         }
         let shares = SHARE_DIVISOR * nodes;
         let exceeds_share = standing.exceeded(tenant, account.share_used(), shares).is_some();
         if !exceeds_share && account.contended_at.is_none() {
             account.add_recent(wanted);
-            return LocalVerdict::Final(Verdict::Granted(self.reservation(tenant, wanted, None)));
+            return LocalVerdict::Final(Grant::Granted(self.reservation(tenant, wanted, None)));
         }
         // Reservations with equal tickets wait for each other, which a random step makes rare.
         let step = u64::from(rand::random::<u16>()) + 1;
@@ -190,14 +190,14 @@ impl Ledger {
         reservation: Reservation,
         request: &TenantLedgerRequest,
         mut ledgers: Vec<TenantLedgerReply>,
-    ) -> Verdict {
+    ) -> Grant {
         let mut accounts = self.accounts.lock();
         let known = self.standing(&mut accounts, tenant);
         ledgers.push(self.report(&accounts, request));
         let whole = Standing::of_ledgers(&ledgers, created_at(tenant), Timestamp::now());
         let account = accounts.entry(tenant.name.clone()).or_default();
         let wanted = account.unconfirmed.get(&request.ticket).copied().unwrap_or_default();
-        if let Some(verdict) = Verdict::against(&whole, tenant, wanted, whole.reserved) {
+        if let Some(verdict) = Grant::against(&whole, tenant, wanted, whole.reserved) {
             // Dropping the reservation takes the lock.
             drop(accounts);
             return verdict;
@@ -207,7 +207,7 @@ impl Ledger {
         account
             .contended_at
             .take_if(|at| *at < request.ticket && known.is_close_to(&whole, tenant));
-        Verdict::Granted(reservation)
+        Grant::Granted(reservation)
     }
 
     fn update(&self, tenant: &str, change: impl FnOnce(&mut Account)) {

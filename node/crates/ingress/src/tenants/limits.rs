@@ -4,7 +4,7 @@ use convoy_schema::objects::{Rate, Tenant};
 use convoy_smtp::reply::Remedy;
 use convoy_state::partition::tenants::{PERIODS, Usage, Volume};
 
-use super::refusal::{Reason, Refusal};
+use super::refusal::{Refusal, RefusalKind};
 
 /// The periods of rates, as replies name them and in seconds.
 const PERIOD_NAMES: [(&str, u64); 4] =
@@ -20,7 +20,7 @@ pub(crate) const fn has_limits(tenant: &Tenant) -> bool {
 
 /// One limit of a tenant.
 pub(super) struct Limit {
-    reason: Reason,
+    reason: RefusalKind,
     max: u64,
     /// The period of a rate.
     period_seconds: u64,
@@ -44,17 +44,17 @@ pub(super) fn of<'a>(
             Limit { reason, max: count, period_seconds, used }
         })
     };
-    (queued(Reason::QueuedRecipients, tenant.max_queued_recipients).into_iter())
-        .chain(queued(Reason::QueuedBytes, tenant.max_queued_bytes))
-        .chain(rates(Reason::MessageRate, &tenant.max_message_rates))
-        .chain(rates(Reason::RecipientRate, &tenant.max_recipient_rates))
+    (queued(RefusalKind::QueuedRecipients, tenant.max_queued_recipients).into_iter())
+        .chain(queued(RefusalKind::QueuedBytes, tenant.max_queued_bytes))
+        .chain(rates(RefusalKind::MessageRate, &tenant.max_message_rates))
+        .chain(rates(RefusalKind::RecipientRate, &tenant.max_recipient_rates))
 }
 
 impl Limit {
     const fn measure(&self, volume: Volume) -> u64 {
         match self.reason {
-            Reason::MessageRate => volume.messages,
-            Reason::QueuedBytes => volume.bytes,
+            RefusalKind::MessageRate => volume.messages,
+            RefusalKind::QueuedBytes => volume.bytes,
             _ => volume.recipients,
         }
     }
@@ -75,9 +75,9 @@ impl Limit {
         // A rate is counted in tenths of its period, so it gains room at that interval.
         let wait = u16::try_from(seconds.div_ceil(10)).ok().filter(|_| self.period_seconds > 0);
         let unit = match self.reason {
-            Reason::MessageRate => format!("messages per {period}"),
-            Reason::RecipientRate => format!("recipients per {period}"),
-            Reason::QueuedBytes => "queued bytes".to_owned(),
+            RefusalKind::MessageRate => format!("messages per {period}"),
+            RefusalKind::RecipientRate => format!("recipients per {period}"),
+            RefusalKind::QueuedBytes => "queued bytes".to_owned(),
             _ => "queued recipients".to_owned(),
         };
         let (name, max) = (&tenant.name, self.max);
@@ -100,18 +100,19 @@ mod tests {
     fn the_reply_for_a_limit_tells_how_long_to_wait() {
         let tenant = Tenant { name: "day".into(), ..Tenant::default() };
         for (reason, period_seconds, recipients, expected) in [
-            (Reason::MessageRate, 1, 1, Remedy::Wait(Some(1))),
-            (Reason::MessageRate, 60, 1, Remedy::Wait(Some(6))),
-            (Reason::RecipientRate, 3600, 1, Remedy::Wait(Some(360))),
-            (Reason::RecipientRate, 86_400, 1, Remedy::Wait(Some(8640))),
-            (Reason::QueuedRecipients, 0, 1, Remedy::Wait(None)),
-            (Reason::RecipientRate, 3600, 3, Remedy::Split),
+            (RefusalKind::MessageRate, 1, 1, Remedy::Wait(Some(1))),
+            (RefusalKind::MessageRate, 60, 1, Remedy::Wait(Some(6))),
+            (RefusalKind::RecipientRate, 3600, 1, Remedy::Wait(Some(360))),
+            (RefusalKind::RecipientRate, 86_400, 1, Remedy::Wait(Some(8640))),
+            (RefusalKind::QueuedRecipients, 0, 1, Remedy::Wait(None)),
+            (RefusalKind::RecipientRate, 3600, 3, Remedy::Split),
         ] {
             let limit = Limit { reason, max: 2, period_seconds, used: Volume::of_message(2, 1) };
             let refusal = limit.refusal(&tenant, Volume::of_message(recipients, 1));
             assert_eq!(remedy(&Refusals::default().reply(refusal)), Some(expected));
         }
-        let suspended = Refusal { reason: Reason::Suspended, text: String::new(), remedy: None };
+        let suspended =
+            Refusal { reason: RefusalKind::Suspended, text: String::new(), remedy: None };
         assert_eq!(remedy(&Refusals::default().reply(suspended)), Some(Remedy::Wait(Some(60))));
     }
 }

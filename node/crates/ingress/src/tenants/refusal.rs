@@ -17,7 +17,7 @@ const SUSPENDED_WAIT: Remedy = Remedy::Wait(Some(60));
 
 /// Why mail is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reason {
+pub(crate) enum RefusalKind {
     UnknownTenant,
     UnknownUser,
     Suspended,
@@ -51,7 +51,7 @@ const LABELS: [&str; 12] = [
 /// A rejection that has not been counted yet.
 #[derive(Debug)]
 pub(crate) struct Refusal {
-    pub(crate) reason: Reason,
+    pub(crate) reason: RefusalKind,
     pub(crate) text: String,
     pub(crate) remedy: Option<Remedy>,
 }
@@ -84,30 +84,30 @@ impl Refusals {
     pub(crate) fn reply(&self, Refusal { reason, text, remedy }: Refusal) -> Reply {
         self.counts[reason as usize].fetch_add(1, Ordering::Relaxed);
         let (code, subject, detail) = match reason {
-            Reason::UnknownTenant | Reason::NoVmta | Reason::NoFilter => (451, 3, 5),
-            Reason::UnknownUser => (451, 7, 0),
-            Reason::SenderDomain | Reason::Vmta => (550, 7, 1),
-            Reason::Suspended
-            | Reason::MessageRate
-            | Reason::RecipientRate
-            | Reason::QueuedRecipients
-            | Reason::QueuedBytes
-            | Reason::DiskShare => (WAIT_CODE, 7, 1),
+            RefusalKind::UnknownTenant | RefusalKind::NoVmta | RefusalKind::NoFilter => (451, 3, 5),
+            RefusalKind::UnknownUser => (451, 7, 0),
+            RefusalKind::SenderDomain | RefusalKind::Vmta => (550, 7, 1),
+            RefusalKind::Suspended
+            | RefusalKind::MessageRate
+            | RefusalKind::RecipientRate
+            | RefusalKind::QueuedRecipients
+            | RefusalKind::QueuedBytes
+            | RefusalKind::DiskShare => (WAIT_CODE, 7, 1),
         };
         if !self.is_quiet && self.is_log_due(reason) {
             match reason {
-                Reason::UnknownTenant | Reason::NoVmta | Reason::NoFilter => {
+                RefusalKind::UnknownTenant | RefusalKind::NoVmta | RefusalKind::NoFilter => {
                     warn!("mail is refused: {text}")
                 }
                 _ => info!("mail is refused: {}", text.replace(char::is_control, "?")),
             }
         }
         let mut reply = Reply::new(code, subject, detail, text);
-        reply.remedy = if reason == Reason::Suspended { Some(SUSPENDED_WAIT) } else { remedy };
+        reply.remedy = if reason == RefusalKind::Suspended { Some(SUSPENDED_WAIT) } else { remedy };
         reply
     }
 
-    fn is_log_due(&self, reason: Reason) -> bool {
+    fn is_log_due(&self, reason: RefusalKind) -> bool {
         let (now, mut logged_at) = (monotonic(), self.logged_at.lock());
         let last = &mut logged_at[reason as usize];
         let is_due = last.is_none_or(|last| now.saturating_duration_since(last) >= LOG_INTERVAL);

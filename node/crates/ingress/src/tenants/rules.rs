@@ -7,7 +7,7 @@ use convoy_message::headers::Headers;
 use convoy_schema::objects::Tenant;
 use convoy_schema::tenant_lists::{has_domain, is_none};
 
-use super::refusal::{Reason, Refusal};
+use super::refusal::{Refusal, RefusalKind};
 use super::{Tenants, authors};
 use crate::qualify::qualify_address;
 use crate::vmta::{self, Selection, VmtaChoice};
@@ -29,7 +29,7 @@ impl Tenants {
     ) -> Result<(), Refusal> {
         if is_none(&tenant.sender_domains) {
             let text = format!("tenant {} has no sender domain yet", tenant.name);
-            return Err(Refusal { reason: Reason::SenderDomain, text, remedy: None });
+            return Err(Refusal { reason: RefusalKind::SenderDomain, text, remedy: None });
         }
         let address = sender.address().filter(|_| !tenant.sender_domains.is_empty());
         let Some(mut address) = address.cloned() else { return Ok(()) };
@@ -59,7 +59,7 @@ pub(crate) fn check_authors(tenant: &Tenant, headers: &Headers<'_>) -> Result<()
         if domains.is_empty() || count > MAX_AUTHORS {
             let name = &tenant.name;
             let text = format!("tenant {name} needs 1 to {MAX_AUTHORS} addresses in a From field");
-            return Err(Refusal { reason: Reason::SenderDomain, text, remedy: None });
+            return Err(Refusal { reason: RefusalKind::SenderDomain, text, remedy: None });
         }
         if let Some(domain) = domains.iter().find(|it| !allows(&tenant.sender_domains, it)) {
             return Err(forbidden(tenant, domain, "the From field"));
@@ -76,7 +76,7 @@ fn allows(patterns: &[String], domain: &str) -> bool {
 fn forbidden(tenant: &Tenant, domain: &str, place: &str) -> Refusal {
     let shown: String = domain.chars().take(MAX_DOMAIN_CHARS).collect();
     let text = format!("tenant {} may not use the domain \"{shown}\" in {place}", tenant.name);
-    Refusal { reason: Reason::SenderDomain, text, remedy: None }
+    Refusal { reason: RefusalKind::SenderDomain, text, remedy: None }
 }
 
 /// The virtual MTA or pool for a tenant's message. A default that the tenant may not use gives way
@@ -93,7 +93,7 @@ pub(crate) fn route(
     }
     if !is_default {
         let text = format!("tenant {} may not use the virtual MTA \"{name}\"", tenant.name);
-        return Err(Refusal { reason: Reason::Vmta, text, remedy: None });
+        return Err(Refusal { reason: RefusalKind::Vmta, text, remedy: None });
     }
     let find = |own: &String| match own.as_str() {
         DEFAULT_VMTA => Some(VmtaChoice::default_vmta()),
@@ -101,7 +101,7 @@ pub(crate) fn route(
     };
     tenant.vmtas.iter().find_map(find).ok_or_else(|| Refusal {
         remedy: None,
-        reason: Reason::NoVmta,
+        reason: RefusalKind::NoVmta,
         text: if is_none(&tenant.vmtas) {
             format!("tenant {} has no virtual MTA yet", tenant.name)
         } else {

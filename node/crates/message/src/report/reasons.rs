@@ -38,7 +38,7 @@ const CONTENT_STAGE: &[&str] = &[
 
 /// Why delivery to a recipient failed.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Reason {
+pub(super) struct Explanation {
     /// The enhanced status code, or the class of the reply code.
     pub(super) status: Option<Status>,
     /// The diagnostic with its type, or empty.
@@ -47,7 +47,7 @@ pub(super) struct Reason {
     pub(super) stage: Option<Stage>,
 }
 
-impl Reason {
+impl Explanation {
     fn of(passage: &str) -> Self {
         let reply = extract::reply(passage);
         let words = extract::line(&reply.map_or_else(|| passage.to_owned(), reply_lines));
@@ -67,17 +67,17 @@ impl Reason {
 }
 
 /// The reasons in the text of one bounce.
-pub(super) struct Reasons<'a> {
+pub(super) struct Explanations<'a> {
     lines: &'a [String],
     mentions: HashMap<&'a str, Vec<&'a Mention>>,
     /// For each line, the recipient whose entry begins there.
     entries: Vec<Option<&'a str>>,
     /// The first reply in the text, and the index of its line.
-    first_reply: Option<(usize, Reason)>,
+    first_reply: Option<(usize, Explanation)>,
     stage: Option<Stage>,
 }
 
-impl<'a> Reasons<'a> {
+impl<'a> Explanations<'a> {
     pub(super) fn new(text: &'a NoticeText, found: &'a [Mention]) -> Self {
         let lines = text.lines.as_slice();
         let (mut mentions, mut entries) = (HashMap::<_, Vec<_>>::new(), vec![None; lines.len()]);
@@ -91,7 +91,7 @@ impl<'a> Reasons<'a> {
         let mut reasons = Self { lines, mentions, entries, first_reply: None, stage };
         let first = lines.iter().position(|line| extract::reply(line).is_some());
         reasons.first_reply = first.map(|index| {
-            let mut reason = Reason::of(&reasons.passage(index, 0, reasons.entries[index]));
+            let mut reason = Explanation::of(&reasons.passage(index, 0, reasons.entries[index]));
             if reason.mta.is_empty() {
                 let above = lines[index.saturating_sub(PASSAGE_LINES_MAX / 3)..index].join(" ");
                 reason.mta = extract::host(&above).unwrap_or_default();
@@ -103,11 +103,11 @@ impl<'a> Reasons<'a> {
 
     /// The reason for a recipient. `is_only` says that the bounce has no other recipient, so that
     /// all of its text is about this one.
-    pub(super) fn of(&self, recipient: &str, is_only: bool) -> Reason {
+    pub(super) fn of(&self, recipient: &str, is_only: bool) -> Explanation {
         let key = recipient.to_lowercase();
         let mentions = self.mentions.get(key.as_str()).map_or(&[][..], Vec::as_slice);
         let read = mentions.iter().take(MENTIONS_READ_MAX);
-        let own: Vec<Reason> = read.map(|mention| self.at(mention)).collect();
+        let own: Vec<Explanation> = read.map(|mention| self.at(mention)).collect();
         // A reply that is not in the entry of another recipient applies to all.
         let common = self.first_reply.as_ref().filter(|(line, _)| is_only || self.is_free(*line));
         let common = common.map(|(_, reason)| reason);
@@ -117,19 +117,19 @@ impl<'a> Reasons<'a> {
         let mut reason = match found {
             Some(reason) => reason.clone(),
             None if is_only => self.around(mentions.first().map(|mention| mention.line)),
-            None => Reason::default(),
+            None => Explanation::default(),
         };
         reason.stage = reason.stage.or(self.stage);
         reason
     }
 
     /// The passage that begins with a mention. An entry's own address is left out.
-    fn at(&self, mention: &Mention) -> Reason {
+    fn at(&self, mention: &Mention) -> Explanation {
         let start = if mention.role == Role::Listed { mention.end } else { 0 };
         let passage = self.passage(mention.line, start, Some(&mention.key));
         let passage =
             passage.trim_start_matches(|c: char| c.is_whitespace() || ">\"':.,".contains(c));
-        if is_rule(passage) { Reason::default() } else { Reason::of(passage) }
+        if is_rule(passage) { Explanation::default() } else { Explanation::of(passage) }
     }
 
     /// The text from an offset in a line up to the next blank line or the entry of a recipient
@@ -156,7 +156,7 @@ impl<'a> Reasons<'a> {
     }
 
     /// The text below the line that names the only recipient, or else the text above it.
-    fn around(&self, line: Option<usize>) -> Reason {
+    fn around(&self, line: Option<usize>) -> Explanation {
         let (above, below) = self.lines.split_at(line.map_or(0, |line| line + 1));
         let is_text = |line: &&String| !is_rule(line) && !line.trim_start().starts_with("--");
         let mut lines: Vec<_> = below.iter().filter(is_text).take(PASSAGE_LINES_MAX / 2).collect();
@@ -164,7 +164,7 @@ impl<'a> Reasons<'a> {
             lines = above.iter().rev().skip(1).filter(is_text).take(2).collect();
             lines.reverse();
         }
-        Reason::of(&lines.into_iter().map(String::as_str).collect::<Vec<_>>().join("\n"))
+        Explanation::of(&lines.into_iter().map(String::as_str).collect::<Vec<_>>().join("\n"))
     }
 }
 

@@ -13,7 +13,7 @@ use super::notice_text::NoticeText;
 use super::parsed::{
     Action, DeliveryReport, FREE_TEXT, ParsedReport, RECIPIENTS_MAX, RecipientStatus, ReportKind,
 };
-use super::reasons::{Reason, Reasons};
+use super::reasons::{Explanation, Explanations};
 use super::{dsn, extract};
 use crate::headers::Headers;
 use crate::outcome::{Stage, Status};
@@ -169,7 +169,7 @@ impl<'a> TextBounce<'a> {
         {
             only.recipient.clone_from(named);
         }
-        let reasons = Reasons::new(&self.text, &self.mentions);
+        let reasons = Explanations::new(&self.text, &self.mentions);
         let (is_only, has_status) = (report.recipients.len() == 1, report.format == "dsn");
         let complete = |one: &mut RecipientStatus| {
             if !matches!(one.action, Action::Failed | Action::Delayed) {
@@ -186,7 +186,7 @@ impl<'a> TextBounce<'a> {
 
 /// Adds the reason to a recipient that has no diagnostic, or only a reply code. `has_status` says
 /// that the report gave the class of the status code.
-fn explain(one: &mut RecipientStatus, reason: Reason, has_status: bool) {
+fn explain(one: &mut RecipientStatus, reason: Explanation, has_status: bool) {
     let has_words = extract::value(&one.diagnostic).chars().any(char::is_alphabetic);
     if has_words || reason.diagnostic.is_empty() {
         return;

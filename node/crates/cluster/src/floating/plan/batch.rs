@@ -17,11 +17,11 @@ pub(super) struct Decision {
     pub(super) address: IpAddr,
     pub(super) next: Option<Assignment>,
     /// It applies only if `next` differs from the stored assignment.
-    pub(super) reason: Reason,
+    pub(super) reason: MoveReason,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Reason {
+pub(super) enum MoveReason {
     /// The previous node cannot keep the address.
     Unavailable(NodeId),
     New,
@@ -37,7 +37,7 @@ pub(super) enum Reason {
     FailedTrial(NodeId),
 }
 
-impl Reason {
+impl MoveReason {
     fn text(self, inputs: Inputs<'_>) -> String {
         match self {
             Self::Unavailable(node) => match inputs.nodes.get(&node).map(|node| node.condition) {
@@ -71,7 +71,7 @@ pub(super) fn unconfigured(inputs: Inputs<'_>) -> impl Iterator<Item = Decision>
         inputs.config.group_of(**address).is_none() && !is_offered
     };
     let obsolete = inputs.assignments.iter().filter(is_obsolete).map(|(address, _)| *address);
-    obsolete.map(|address| Decision { address, next: None, reason: Reason::Unconfigured })
+    obsolete.map(|address| Decision { address, next: None, reason: MoveReason::Unconfigured })
 }
 
 /// The change that gives `address` the assignment `next`; `None` if it has that one.
@@ -99,7 +99,7 @@ pub(super) fn with_records(me: NodeId, inputs: Inputs<'_>, decisions: &[Decision
         records.entry((*reason, next.map(|next| next.node))).or_default().insert(*address);
     }
     let action =
-        |((reason, node), addresses): ((Reason, Option<NodeId>), BTreeSet<IpAddr>)| Action {
+        |((reason, node), addresses): ((MoveReason, Option<NodeId>), BTreeSet<IpAddr>)| Action {
             log: ActionLog::Automatic.into(),
             node: me.0,
             author: AUTHOR.to_owned(),

@@ -8,7 +8,7 @@ use convoy_base::id::NodeId;
 use convoy_config::settings::floating::AddressGroup;
 use convoy_state::meta::floating::Assignment;
 
-use super::batch::{Decision, Reason};
+use super::batch::{Decision, MoveReason};
 use super::inputs::{Condition, Inputs, Node};
 
 /// Which moves a layout may make.
@@ -28,7 +28,7 @@ pub(super) struct Policy {
 
 /// Narrows the candidates of a group, unless no healthy one would remain.
 pub(super) enum Restriction {
-    Only { node: NodeId, manual: bool, reason: Reason },
+    Only { node: NodeId, manual: bool, reason: MoveReason },
     Avoid(Vec<NodeId>),
 }
 
@@ -54,9 +54,9 @@ struct Group {
     node: Option<NodeId>,
     manual: bool,
     /// Why an address would leave a node that could keep the group.
-    reason: Reason,
+    reason: MoveReason,
     /// The reason, if a trial dictates the node.
-    trial: Option<Reason>,
+    trial: Option<MoveReason>,
 }
 
 /// Where every configured address should be.
@@ -117,7 +117,7 @@ impl<'a> Layout<'a> {
             Some(Restriction::Only { manual, reason, .. }) => (*manual, Some(*reason)),
             Some(Restriction::Avoid(_)) | None => (manual, None),
         };
-        let reason = Reason::Regrouped;
+        let reason = MoveReason::Regrouped;
         let group =
             Group { addresses, candidates, preferred, origin, node: None, manual, reason, trial };
         self.groups.push(group);
@@ -126,7 +126,7 @@ impl<'a> Layout<'a> {
         }
     }
 
-    fn put(&mut self, index: usize, node: NodeId, reason: Reason) {
+    fn put(&mut self, index: usize, node: NodeId, reason: MoveReason) {
         let group = &mut self.groups[index];
         if let Some(previous) = group.node.replace(node) {
             *self.loads.entry(previous).or_default() -= 1;
@@ -142,7 +142,7 @@ impl<'a> Layout<'a> {
             let better = group.preferred.iter().take_while(|node| **node != present).copied();
             let mut available = better.filter(|node| policy.stable.contains(node));
             if let Some(node) = available.find(|node| group.candidates.contains(node)) {
-                self.put(index, node, Reason::Preferred);
+                self.put(index, node, MoveReason::Preferred);
             }
         }
     }
@@ -166,7 +166,7 @@ impl<'a> Layout<'a> {
                 candidates.filter(|node| self.inputs.is(*node, condition)).min_by_key(rank)
             };
             if let Some(node) = best(Condition::Healthy).or_else(|| best(Condition::Drained)) {
-                self.put(index, node, Reason::Regrouped);
+                self.put(index, node, MoveReason::Regrouped);
             }
         }
     }
@@ -194,7 +194,7 @@ impl<'a> Layout<'a> {
             let stable = candidates.filter(|node| policy.stable.contains(node));
             let emptiest = stable.min_by_key(|node| self.loads[node]);
             if let Some(to) = emptiest.filter(|to| self.loads[to] + 1 < self.loads[&from]) {
-                self.put(index, to, Reason::Even);
+                self.put(index, to, MoveReason::Even);
                 has_moved = true;
             }
         }
@@ -223,7 +223,7 @@ impl<'a> Layout<'a> {
         let statics = self.statics.iter().map(|(address, node)| Decision {
             address: *address,
             next: Some(Assignment { is_static: true, ..Assignment::to(*node) }),
-            reason: Reason::Static,
+            reason: MoveReason::Static,
         });
         statics.chain(self.groups.iter().flat_map(move |group| {
             group.addresses.iter().map(move |address| decide(self.inputs, group, *address))
@@ -287,12 +287,16 @@ fn decide(inputs: Inputs<'_>, group: &Group, address: IpAddr) -> Decision {
             .map(|previous| Assignment { is_static: false, ..previous }),
     };
     let reason = match previous {
-        None => Reason::New,
-        Some(previous) if previous.is_static => Reason::NoLongerStatic(previous.node),
+        None => MoveReason::New,
+        Some(previous) if previous.is_static => MoveReason::NoLongerStatic(previous.node),
         Some(Assignment { node, .. }) if Some(node) == group.origin => group.reason,
         Some(Assignment { node, .. }) => {
             let is_able = inputs.is(node, Condition::Healthy) && group.candidates.contains(&node);
-            if is_able { group.reason } else { group.trial.unwrap_or(Reason::Unavailable(node)) }
+            if is_able {
+                group.reason
+            } else {
+                group.trial.unwrap_or(MoveReason::Unavailable(node))
+            }
         }
     };
     Decision { address, next, reason }

@@ -11,7 +11,7 @@ use convoy_schema::floating::{GroupRecord, Trial, TrialPhase};
 use convoy_state::meta::floating::Assignment;
 
 use super::super::sending::{self, DAY_MS, FAILURE_AGE_MS, MAX_URGENT, MINUTE_MS, Records};
-use super::batch::Reason;
+use super::batch::MoveReason;
 use super::inputs::{Condition, Inputs};
 use super::layout::Restriction;
 
@@ -203,10 +203,10 @@ impl Case<'_> {
         Some(match trial.phase() {
             TrialPhase::Running if !self.can_take(target) => Restriction::Avoid(vec![origin]),
             TrialPhase::Running => {
-                Restriction::Only { node: target, manual: false, reason: Reason::Trial(origin) }
+                Restriction::Only { node: target, manual: false, reason: MoveReason::Trial(origin) }
             }
             TrialPhase::Returning => {
-                let reason = Reason::FailedTrial(target);
+                let reason = MoveReason::FailedTrial(target);
                 Restriction::Only { node: origin, manual: trial.was_manual, reason }
             }
             TrialPhase::Succeeded | TrialPhase::Ended => Restriction::Avoid(left.collect()),

@@ -10,7 +10,7 @@ use std::collections::HashSet;
 
 use convoy_base::id::DEFAULT_VMTA;
 
-use self::rules::{Facts, Queue, RULES, Rule, Verdict};
+use self::rules::{Facts, LineEffect, Queue, RULES, Rule};
 use self::samples::{ANY_DOMAIN, MAX_COMBINED_SECTIONS, sample_domains, sample_vmtas};
 use super::{MAX_LISTED, Verdicts, is_on, report_at_most, warning};
 use crate::checker::Checked;
@@ -89,10 +89,12 @@ impl Survey<'_> {
             let is_broad =
                 (domain, vmta) == (ANY_DOMAIN, DEFAULT_VMTA) && line.row.name == "require-starttls";
             match (rule.judge)(&queue, line) {
-                Verdict::TakesEffect => self.verdicts.takes_effect(line),
-                Verdict::Irrelevant => {}
-                Verdict::Defeated if is_broad => self.verdicts.is_broadly_defeated(line, explain),
-                Verdict::Defeated => self.verdicts.is_defeated(line, explain),
+                LineEffect::TakesEffect => self.verdicts.takes_effect(line),
+                LineEffect::Irrelevant => {}
+                LineEffect::Defeated if is_broad => {
+                    self.verdicts.is_broadly_defeated(line, explain)
+                }
+                LineEffect::Defeated => self.verdicts.is_defeated(line, explain),
             }
         }
         settings.depth()

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 
 use convoy_base::clock::monotonic;
-use convoy_dns::mx_route::{Candidate, Route, Wait};
+use convoy_dns::mx_route::{AwaitedLookups, Candidate, Route};
 
 use crate::observe::trace::{LineKind, Transcript};
 use crate::route::plan::{self, NoRoute};
@@ -50,10 +50,10 @@ impl<'a> LateHosts<'a> {
             some_skipped: false,
             left,
         };
-        let mut route = late.route(Wait::ForFirstExcept(&[])).await?;
+        let mut route = late.route(AwaitedLookups::ForFirstExcept(&[])).await?;
         // A retry continues with the hosts that earlier attempts left out, so it needs all of them.
         if route.is_partial && session.failures > 0 && route.candidates.len() >= left {
-            route = late.route(Wait::ForAll).await?;
+            route = late.route(AwaitedLookups::ForAll).await?;
         }
         Ok((late.take(route), late))
     }
@@ -78,7 +78,7 @@ impl<'a> LateHosts<'a> {
         if !self.is_partial {
             return None;
         }
-        let mut route = self.route(Wait::ForFirstExcept(&self.known)).await.ok()?;
+        let mut route = self.route(AwaitedLookups::ForFirstExcept(&self.known)).await.ok()?;
         if let Some(domain) = self.purpose.domain {
             attach_domain_policy(self.session, domain, &mut route.candidates).await;
         }
@@ -120,7 +120,7 @@ impl<'a> LateHosts<'a> {
         self.purpose.domain.unwrap_or(&self.session.queue.domain)
     }
 
-    async fn route(&self, wait: Wait<'_>) -> Result<Route, NoRoute> {
+    async fn route(&self, wait: AwaitedLookups<'_>) -> Result<Route, NoRoute> {
         let (config, settings) = (&self.session.config, &self.session.settings);
         let sources = self.session.sources();
         let resolver = self.sender.policy_lookup(self.purpose.require).resolver();

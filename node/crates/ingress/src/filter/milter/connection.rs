@@ -12,7 +12,7 @@ use super::client::Peer;
 use super::fields::LongFields;
 use super::{Next, Session};
 use crate::filter::failure::Failure;
-use crate::filter::verdict::{Message, Verdict};
+use crate::filter::verdict::{FilterDecision, Message};
 
 const READ_BYTES: usize = 4096;
 
@@ -23,7 +23,7 @@ pub(crate) async fn scan(
     resolver: &dyn Resolve,
     message: Message<'_>,
     peer: Peer<'_>,
-) -> Result<Verdict, Failure> {
+) -> Result<FilterDecision, Failure> {
     let mut session = Session::for_peer(message, peer, LongFields::Whole);
     let result = run(address, resolver, &mut session).await;
     if !matches!(result, Err(Failure::Unavailable(_))) || !session.has_sent_long_field() {
@@ -37,7 +37,7 @@ async fn run(
     address: &MilterAddress,
     resolver: &dyn Resolve,
     session: &mut Session<'_>,
-) -> Result<Verdict, Failure> {
+) -> Result<FilterDecision, Failure> {
     match address {
         MilterAddress::Unix(path) => {
             drive(UnixStream::connect(path).await.map_err(not_connected)?, session).await
@@ -59,7 +59,7 @@ async fn connect(resolver: &dyn Resolve, host: &str, port: u16) -> Result<TcpStr
 async fn drive(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     session: &mut Session<'_>,
-) -> Result<Verdict, Failure> {
+) -> Result<FilterDecision, Failure> {
     let lost = |error: io::Error| Failure::Unavailable(format!("the connection was lost: {error}"));
     let (mut output, mut input) = (Vec::new(), vec![0; READ_BYTES]);
     loop {

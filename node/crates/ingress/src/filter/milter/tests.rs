@@ -40,7 +40,7 @@ fn message<'a>(envelope: &'a Envelope, header: &'a [u8], body: &'a [u8]) -> Mess
 }
 
 /// The result of a session, and the packets sent.
-type Outcome = (Result<Verdict, Failure>, Vec<Vec<u8>>);
+type Outcome = (Result<FilterDecision, Failure>, Vec<Vec<u8>>);
 
 /// Runs a session, and omits the macros from its packets.
 fn run(body: &[u8], replies: &[Vec<u8>]) -> Outcome {
@@ -75,7 +75,7 @@ fn commands(packets: &[Vec<u8>]) -> String {
     packets.iter().map(|packet| char::from(packet[0])).collect()
 }
 
-fn at_the_end(replies: &[Vec<u8>]) -> Result<Verdict, Failure> {
+fn at_the_end(replies: &[Vec<u8>]) -> Result<FilterDecision, Failure> {
     run(b"text\r\n", &[options(6, NO_REPLIES), replies.concat()]).0
 }
 
@@ -83,7 +83,7 @@ fn at_the_end(replies: &[Vec<u8>]) -> Result<Verdict, Failure> {
 fn a_milter_gets_the_whole_transaction() {
     let body = vec![b'x'; CHUNK_BYTES + 1];
     let (result, sent) = run(&body, &[options(6, 0), packet(b'c', b"").repeat(12)]);
-    assert_eq!(result, Ok(Verdict::Accept(Changes::default())));
+    assert_eq!(result, Ok(FilterDecision::Accept(Changes::default())));
     assert_eq!(commands(&sent), "OCHMRRTLLNBBEQ");
     assert_eq!(sent[1], b"C[127.0.0.1]\x004\x00\x00127.0.0.1\0");
     assert_eq!(sent[3..5], [b"M<>\0".to_vec(), b"R<a@x.example>\0".to_vec()]);
@@ -108,11 +108,11 @@ fn the_milter_chooses_its_commands() {
 #[test]
 fn refusals_keep_their_class_and_text() {
     for (command, data, expected) in [
-        (b'r', "", Verdict::Reject(String::new())),
-        (b't', "", Verdict::Defer(String::new())),
-        (b'4', "", Verdict::Defer(String::new())),
-        (b'y', "421 4.7.0 100%% sure\0", Verdict::Defer("100% sure".to_owned())),
-        (b'y', "554-5.7.1 a\r\n554 5.7.1 \x1bb\0", Verdict::Reject("a ?b".to_owned())),
+        (b'r', "", FilterDecision::Reject(String::new())),
+        (b't', "", FilterDecision::Defer(String::new())),
+        (b'4', "", FilterDecision::Defer(String::new())),
+        (b'y', "421 4.7.0 100%% sure\0", FilterDecision::Defer("100% sure".to_owned())),
+        (b'y', "554-5.7.1 a\r\n554 5.7.1 \x1bb\0", FilterDecision::Reject("a ?b".to_owned())),
     ] {
         let reply = packet(command, data.as_bytes());
         assert_eq!(at_the_end(&[packet(PROGRESS, b""), reply.clone()]), Ok(expected.clone()));
@@ -133,7 +133,9 @@ fn headers_are_changed_and_one_selects_the_virtual_mta() {
             packet(b'h', b"X-Virtual-MTA\0 slow\0"),
             packet(b'a', b""),
         ];
-        let Ok(Verdict::Accept(changes)) = run(b"", &replies).0 else { panic!("not accepted") };
+        let Ok(FilterDecision::Accept(changes)) = run(b"", &replies).0 else {
+            panic!("not accepted")
+        };
         let expected = format!("B:{space}d\r\nsubject:{space}e\r\nA:{space}b\r\n\tc\r\n");
         assert_eq!(edited(HEADER, &changes.headers), expected.as_bytes());
         assert_eq!(changes.vmta.as_deref(), Some("slow"));
@@ -152,14 +154,17 @@ fn quarantine_discard_and_unsupported_changes_hold_the_message() {
     ] {
         let verdict = at_the_end(&[reply, packet(b'a', b"")]);
         assert!(
-            matches!(&verdict, Ok(Verdict::Hold(_, why)) if why.contains(expected)),
+            matches!(&verdict, Ok(FilterDecision::Hold(_, why)) if why.contains(expected)),
             "{verdict:?}"
         );
     }
     let early = [options(6, 0), packet(b'q', b"virus\0"), packet(b'a', b"")];
-    assert_eq!(run(b"", &early).0, Ok(Verdict::Hold(Changes::default(), "virus".to_owned())));
+    assert_eq!(
+        run(b"", &early).0,
+        Ok(FilterDecision::Hold(Changes::default(), "virus".to_owned()))
+    );
     let rejected = at_the_end(&[packet(b'b', b"new"), packet(b'r', b"")]);
-    assert_eq!(rejected, Ok(Verdict::Reject(String::new())));
+    assert_eq!(rejected, Ok(FilterDecision::Reject(String::new())));
 }
 
 #[test]
@@ -189,7 +194,9 @@ fn a_milter_can_remove_many_fields_and_rewrite_a_long_one() {
     let long = [&b"\0\0\0\x01Subject\0"[..], &vec![b'x'; 100_000], b"\0"].concat();
     let removals = packet(b'm', b"\0\0\0\x01X-Spam\0\0").repeat(1000);
     let verdict = at_the_end(&[removals, packet(b'm', &long), packet(b'a', b"")]);
-    assert!(matches!(verdict, Ok(Verdict::Accept(changes)) if changes.headers.len() == 1001));
+    assert!(
+        matches!(verdict, Ok(FilterDecision::Accept(changes)) if changes.headers.len() == 1001)
+    );
 }
 
 /// The macros that a milter gets for each command, if it declines all commands that it can.
@@ -300,7 +307,7 @@ fn with_long_field(long_fields: LongFields, replies: &[Vec<u8>]) -> Outcome {
 
 #[test]
 fn a_split_field_is_scanned_whole_but_cannot_be_signed_or_changed() {
-    let too_long = Verdict::Reject("the field CC is too long for the filter".to_owned());
+    let too_long = FilterDecision::Reject("the field CC is too long for the filter".to_owned());
     for (change, is_harmless) in [
         (packet(b'h', b"DKIM-Signature\0v=1; bh=Cc;\n\th=Subject:X-Cc; b=\0"), true),
         (packet(b'h', b"X-Report\0h=Cc\0"), true),
@@ -310,11 +317,14 @@ fn a_split_field_is_scanned_whole_but_cannot_be_signed_or_changed() {
         (packet(b'm', b"\0\0\0\x02CC\0\0"), false),
     ] {
         let replies = [options(6, NO_REPLIES), change, packet(b'a', b"")];
-        assert!(matches!(with_long_field(LongFields::Whole, &replies).0, Ok(Verdict::Accept(_))));
+        assert!(matches!(
+            with_long_field(LongFields::Whole, &replies).0,
+            Ok(FilterDecision::Accept(_))
+        ));
         let (result, sent) = with_long_field(LongFields::Split, &replies);
         let verdict = result.unwrap();
         assert!(if is_harmless {
-            matches!(verdict, Verdict::Accept(_))
+            matches!(verdict, FilterDecision::Accept(_))
         } else {
             verdict == too_long
         });
@@ -327,8 +337,8 @@ fn a_split_field_is_scanned_whole_but_cannot_be_signed_or_changed() {
 
 #[test]
 fn only_a_deferral_within_a_long_header_is_permanent() {
-    let too_long = Verdict::Reject("the header is too long for the filter".to_owned());
-    let deferred = Verdict::Defer(String::new());
+    let too_long = FilterDecision::Reject("the header is too long for the filter".to_owned());
+    let deferred = FilterDecision::Defer(String::new());
     // The milter gets only the two fields and the end of the message.
     for (passed, expected) in [(0, &deferred), (1, &too_long), (2, &deferred)] {
         let replies = [options(6, 0x25f), packet(b'c', b"").repeat(passed), packet(b't', b"")];
@@ -336,5 +346,5 @@ fn only_a_deferral_within_a_long_header_is_permanent() {
     }
     let explained = [options(6, 0x25f), packet(b'c', b""), packet(b'y', b"451 4.7.1 later\0")];
     let result = with_long_field(LongFields::Whole, &explained).0;
-    assert_eq!(result, Ok(Verdict::Defer("later".to_owned())));
+    assert_eq!(result, Ok(FilterDecision::Defer("later".to_owned())));
 }

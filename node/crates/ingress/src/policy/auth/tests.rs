@@ -24,11 +24,11 @@ impl Site {
         Self { logins, config: Config::from_text("").unwrap(), failures: AuthFailures::default() }
     }
 
-    async fn log_in(&self, user: &str, password: &str) -> Option<Reason> {
+    async fn log_in(&self, user: &str, password: &str) -> Option<FailureKind> {
         self.log_in_from(CLIENT, user, password).await
     }
 
-    async fn log_in_from(&self, client: IpAddr, user: &str, password: &str) -> Option<Reason> {
+    async fn log_in_from(&self, client: IpAddr, user: &str, password: &str) -> Option<FailureKind> {
         let password = password.to_owned().into();
         let credentials = &Credentials::Password { user: user.to_owned(), password };
         let rate = self.config.source(client, None, None).max_auth_failure_rate;
@@ -44,11 +44,11 @@ async fn a_full_queue_defers_only_logins_that_need_a_worker() {
     let busy = site.logins.verifier.worker(CLIENT).await.unwrap();
     let mut waiting = Box::pin(site.log_in("ann", "wrong"));
     assert!(waiting.as_mut().now_or_never().is_none());
-    assert_eq!(site.log_in("ann", "other").await, Some(Reason::Unavailable));
+    assert_eq!(site.log_in("ann", "other").await, Some(FailureKind::Unavailable));
     assert_eq!(site.log_in("ann", "correct horse").now_or_never(), Some(None));
-    assert_eq!(site.log_in("bob", "wrong").now_or_never(), Some(Some(Reason::UnknownUser)));
+    assert_eq!(site.log_in("bob", "wrong").now_or_never(), Some(Some(FailureKind::UnknownUser)));
     drop(busy);
-    assert_eq!(waiting.await, Some(Reason::Invalid));
+    assert_eq!(waiting.await, Some(FailureKind::Invalid));
 }
 
 #[tokio::test]
@@ -56,8 +56,8 @@ async fn parallel_guesses_stop_at_the_default_limit() {
     let site = Site::new(100);
     let reasons = join_all((0..50).map(|_| site.log_in("ann", "wrong"))).await;
     let count = |reason| reasons.iter().filter(|found| **found == Some(reason)).count();
-    assert_eq!((count(Reason::Invalid), count(Reason::LockedOut)), (20, 30));
-    assert_eq!(site.log_in("ann", "correct horse").await, Some(Reason::LockedOut));
+    assert_eq!((count(FailureKind::Invalid), count(FailureKind::LockedOut)), (20, 30));
+    assert_eq!(site.log_in("ann", "correct horse").await, Some(FailureKind::LockedOut));
 }
 
 #[tokio::test]
@@ -72,8 +72,8 @@ async fn the_failures_of_other_users_at_an_address_do_not_lock_out_a_valid_login
             assert!(site.log_in(name, "wrong").await.is_some());
         }
     }
-    assert_eq!(site.log_in("stale", "correct horse").await, Some(Reason::LockedOut));
-    assert_eq!(site.log_in("ann", "wrong").await, Some(Reason::LockedOut));
+    assert_eq!(site.log_in("stale", "correct horse").await, Some(FailureKind::LockedOut));
+    assert_eq!(site.log_in("ann", "wrong").await, Some(FailureKind::LockedOut));
     assert_eq!(site.log_in("ann", "correct horse").await, None);
 }
 
@@ -86,7 +86,7 @@ async fn a_login_does_not_wait_behind_the_queue_of_another_address() {
     let mut other = Box::pin(site.log_in_from([192, 0, 2, 2].into(), "ann", "correct horse"));
     assert!(other.as_mut().now_or_never().is_none());
     drop(busy);
-    assert_eq!(flood.remove(0).await, Some(Reason::Invalid));
+    assert_eq!(flood.remove(0).await, Some(FailureKind::Invalid));
     assert_eq!(other.await, None);
 }
 
@@ -97,11 +97,11 @@ async fn a_remembered_password_ends_with_its_hash() {
     let ann = User { name: "ann".to_owned(), ..User::default() };
     let directory = &site.logins.directory;
     directory.insert(User { revoked: true, ..ann.clone() }, HASH);
-    assert_eq!(site.log_in("ann", "correct horse").await, Some(Reason::Revoked));
+    assert_eq!(site.log_in("ann", "correct horse").await, Some(FailureKind::Revoked));
     directory.insert(User { source: "gone".to_owned(), ..ann.clone() }, HASH);
-    assert_eq!(site.log_in("ann", "correct horse").await, Some(Reason::Unavailable));
+    assert_eq!(site.log_in("ann", "correct horse").await, Some(FailureKind::Unavailable));
     directory.insert(ann, PasswordHash::new("new").unwrap().as_str().to_owned());
-    assert_eq!(site.log_in("ann", "correct horse").await, Some(Reason::Invalid));
+    assert_eq!(site.log_in("ann", "correct horse").await, Some(FailureKind::Invalid));
     assert_eq!(site.log_in("ann", "new").await, None);
 }
 
@@ -112,6 +112,6 @@ async fn the_configuration_takes_precedence() {
     assert!(site.logins.renew(&site.config, &stored).is_some());
     site.config = Config::from_text("<smtp-user ann>\npassword own\n</smtp-user>").unwrap();
     assert!(site.logins.renew(&site.config, &stored).is_none());
-    assert_eq!(site.log_in("ann", "correct horse").await, Some(Reason::Invalid));
+    assert_eq!(site.log_in("ann", "correct horse").await, Some(FailureKind::Invalid));
     assert_eq!(site.log_in("ann", "own").await, None);
 }

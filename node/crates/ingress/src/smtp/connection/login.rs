@@ -1,7 +1,7 @@
 //! Answers AUTH, and ends the login of a user that has been revoked or changed.
 
 use convoy_base::clock::monotonic;
-use convoy_secret::login::{self, Protocol, Reason};
+use convoy_secret::login::{self, FailureKind, Protocol};
 use convoy_smtp::reply::Reply;
 use convoy_smtp::sasl::Credentials;
 use convoy_smtp::server::{AuthResult, SubmitResult};
@@ -35,13 +35,13 @@ impl Connection {
         let spent = monotonic().saturating_duration_since(started);
         tokio::time::sleep(FAILURE_DELAY.saturating_sub(spent)).await;
         match reason {
-            Reason::LockedOut => AuthResult::Locked,
-            Reason::Unavailable => AuthResult::Unavailable,
-            Reason::Invalid
-            | Reason::UnknownUser
-            | Reason::Revoked
-            | Reason::Expired
-            | Reason::Mechanism => AuthResult::Refused,
+            FailureKind::LockedOut => AuthResult::Locked,
+            FailureKind::Unavailable => AuthResult::Unavailable,
+            FailureKind::Invalid
+            | FailureKind::UnknownUser
+            | FailureKind::Revoked
+            | FailureKind::Expired
+            | FailureKind::Mechanism => AuthResult::Refused,
         }
     }
 

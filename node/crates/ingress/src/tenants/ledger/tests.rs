@@ -18,7 +18,7 @@ fn setup(max: u64) -> (Arc<Ledger>, Tenant) {
 /// The reservations that one of `nodes` nodes grants without asking the others.
 fn grants(ledger: &Arc<Ledger>, tenant: &Tenant, nodes: u64) -> Vec<Reservation> {
     let next = || match ledger.reserve(tenant, ONE, nodes) {
-        LocalVerdict::Final(Verdict::Granted(reservation)) => Some(reservation),
+        LocalVerdict::Final(Grant::Granted(reservation)) => Some(reservation),
         _ => None,
     };
     std::iter::from_fn(next).collect()
@@ -44,7 +44,7 @@ fn a_stored_message_counts_once_before_and_after_it_is_applied() {
 fn failures_and_repetitions_release_their_room_but_doubts_do_not() {
     let (ledger, tenant) = setup(4);
     let all = grants(&ledger, &tenant, 1);
-    assert!(matches!(ledger.reserve(&tenant, ONE, 1), LocalVerdict::Final(Verdict::Undecided(_))));
+    assert!(matches!(ledger.reserve(&tenant, ONE, 1), LocalVerdict::Final(Grant::Undecided(_))));
     let locator = Locator { group: GROUP, index: 7, slot: 0 };
     end(&all[0], Ok(Accepted { locator, repeated: true }));
     end(&all[1], Err(SubmitError::NoQuorum));
@@ -84,7 +84,7 @@ fn begin(
     }
 }
 
-fn ask(ledger: &Arc<Ledger>, other: &Ledger, tenant: &Tenant, recipients: usize) -> Verdict {
+fn ask(ledger: &Arc<Ledger>, other: &Ledger, tenant: &Tenant, recipients: usize) -> Grant {
     let (reservation, request) = begin(ledger, tenant, recipients);
     ledger.confirm(tenant, reservation, &request, vec![other.answer(&request)])
 }
@@ -105,26 +105,26 @@ fn of_two_simultaneous_reservations_the_later_one_waits() {
     let (to_early, to_late) = (second.answer(&early.1), first.answer(&late.1));
     let late = second.confirm(&tenant, late.0, &late.1, vec![to_late]);
     let early = first.confirm(&tenant, early.0, &early.1, vec![to_early]);
-    assert!(matches!((&early, &late), (Verdict::Granted(_), Verdict::Undecided(_))));
-    assert!(matches!(ask(&second, &first, &tenant, 10), Verdict::Granted(_)));
+    assert!(matches!((&early, &late), (Grant::Granted(_), Grant::Undecided(_))));
+    assert!(matches!(ask(&second, &first, &tenant, 10), Grant::Granted(_)));
     drop(early);
-    assert!(matches!(ask(&second, &first, &tenant, 90), Verdict::Granted(_)));
+    assert!(matches!(ask(&second, &first, &tenant, 90), Grant::Granted(_)));
 }
 
 #[test]
 fn another_nodes_message_counts_once_whichever_node_has_applied_it() {
     for applied_at in [vec![], vec![0], vec![1], vec![0, 1]] {
         let (nodes, tenant) = ([setup(3).0, setup(3).0], setup(3).1);
-        let Verdict::Granted(stored) = ask(&nodes[0], &nodes[1], &tenant, 1) else { panic!() };
+        let Grant::Granted(stored) = ask(&nodes[0], &nodes[1], &tenant, 1) else { panic!() };
         let locator = Locator { group: GROUP, index: 7, slot: 0 };
         end(&stored, Ok(Accepted { locator, repeated: false }));
         for node in applied_at {
             let row = TenantRow { open_recipients: 1, changed_at: 7, ..TenantRow::default() };
             nodes[node].counters.merge(GROUP, 7, [("a".to_owned(), row)]);
         }
-        assert!(matches!(ask(&nodes[1], &nodes[0], &tenant, 2), Verdict::Granted(_)));
+        assert!(matches!(ask(&nodes[1], &nodes[0], &tenant, 2), Grant::Granted(_)));
         if nodes[1].check(&tenant, Volume::of_message(3, 10)).is_ok() {
-            assert!(matches!(ask(&nodes[1], &nodes[0], &tenant, 3), Verdict::Refused(_)));
+            assert!(matches!(ask(&nodes[1], &nodes[0], &tenant, 3), Grant::Refused(_)));
         }
     }
 }
@@ -133,9 +133,9 @@ fn another_nodes_message_counts_once_whichever_node_has_applied_it() {
 fn a_node_has_no_share_while_another_holds_a_large_reservation() {
     let ((first, tenant), (second, _)) = (setup(1000), setup(1000));
     let large = ask(&first, &second, &tenant, 900);
-    assert!(matches!(ask(&second, &first, &tenant, 1), Verdict::Granted(_)));
+    assert!(matches!(ask(&second, &first, &tenant, 1), Grant::Granted(_)));
     assert!(grants(&second, &tenant, 2).is_empty());
     drop(large);
-    assert!(matches!(ask(&second, &first, &tenant, 1), Verdict::Granted(_)));
+    assert!(matches!(ask(&second, &first, &tenant, 1), Grant::Granted(_)));
     assert!(!grants(&second, &tenant, 2).is_empty());
 }

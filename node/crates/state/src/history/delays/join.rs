@@ -28,7 +28,7 @@ const NOTICEABLE_MS: u64 = 1000;
 
 /// The time in which a recipient waited.
 #[derive(Clone, Copy)]
-struct Wait {
+struct WaitingTime {
     since_ms: u64,
     until_ms: u64,
     /// Whether the recipient has no result yet.
@@ -64,17 +64,17 @@ pub fn read(
     Ok(reply)
 }
 
-fn wait_of(timeline: &Timeline, now: Timestamp) -> Option<Wait> {
+fn wait_of(timeline: &Timeline, now: Timestamp) -> Option<WaitingTime> {
     let since_ms = timeline.events.first().filter(|_| !timeline.id.is_empty())?.at_ms;
     let is_result = |kind| matches!(kind, Kind::Delivered | Kind::Bounced | Kind::Deleted);
     let result = timeline.events.iter().rfind(|event| is_result(event.kind()));
     let until_ms = result.map_or(now.0, |event| event.at_ms);
-    Some(Wait { since_ms, until_ms, continues: result.is_none() })
+    Some(WaitingTime { since_ms, until_ms, continues: result.is_none() })
 }
 
 /// The subjects that include a recipient, each with the part of `wait` in which it does. Those in
 /// one list are combined, because the release of a recipient also ends the hold of its message.
-fn subjects(timeline: &Timeline, wait: Wait) -> Vec<(Vec<String>, Wait)> {
+fn subjects(timeline: &Timeline, wait: WaitingTime) -> Vec<(Vec<String>, WaitingTime)> {
     let Timeline { id, rcpt, tenant, .. } = timeline;
     let own = vec![Subject::Message(id).name(), Subject::Recipient(id, rcpt).name()];
     let queues = queues(timeline).into_iter();
@@ -85,11 +85,11 @@ fn subjects(timeline: &Timeline, wait: Wait) -> Vec<(Vec<String>, Wait)> {
 
 /// The part of `wait` in which a recipient may have been in `queue`. A move has no event, so the
 /// time between the events in two queues counts for both.
-fn wait_in(queue: &str, timeline: &Timeline, wait: Wait) -> Wait {
+fn wait_in(queue: &str, timeline: &Timeline, wait: WaitingTime) -> WaitingTime {
     let events = || timeline.events.iter().filter(|event| !event.queue.is_empty());
     let before = events().take_while(|event| event.queue != queue).last();
     let after = events().rev().take_while(|event| event.queue != queue).last();
-    Wait {
+    WaitingTime {
         since_ms: before.map_or(wait.since_ms, |event| event.at_ms),
         until_ms: after.map_or(wait.until_ms, |event| event.at_ms.min(wait.until_ms)),
         continues: wait.continues && after.is_none(),
@@ -111,7 +111,7 @@ fn combined(
     view: &dyn View,
     rows: &mut Rows,
     subjects: &[String],
-    wait: Wait,
+    wait: WaitingTime,
 ) -> Result<Vec<DelayReport>, MachineError> {
     let first = (wait.since_ms / DAY_MS).saturating_sub(1);
     let mut known = Vec::new();
@@ -152,7 +152,7 @@ fn is_in(pattern: &QueuePattern, queue: &str, timeline: &Timeline) -> bool {
 }
 
 /// The part of a delay that lies within a wait, unless that explains nothing.
-fn within(report: DelayReport, wait: Wait) -> Option<Delay> {
+fn within(report: DelayReport, wait: WaitingTime) -> Option<Delay> {
     let delay = report.delay.filter(|_| !report.is_end)?;
     let since_ms = delay.since_ms.max(wait.since_ms);
     let until_ms = delay.until_ms.min(wait.until_ms);

@@ -20,21 +20,21 @@ pub(super) struct Rule {
     /// The other directives that the verdict depends on.
     pub(super) inputs: &'static [&'static str],
     /// Judges an effective line of one of the directives.
-    pub(super) judge: fn(&Queue<'_>, &Setting) -> Verdict,
+    pub(super) judge: fn(&Queue<'_>, &Setting) -> LineEffect,
     /// The message and the help for a line that has no effect.
     pub(super) explain: fn(&Queue<'_>, &Setting) -> (String, String),
     /// Whether the conflict usually affects many lines, which one change repairs.
     pub(super) is_reported_once: bool,
 }
 
-pub(super) enum Verdict {
+pub(super) enum LineEffect {
     TakesEffect,
     Defeated,
     /// The queue says nothing about the line.
     Irrelevant,
 }
 
-impl Verdict {
+impl LineEffect {
     const fn effective_if(condition: bool) -> Self {
         if condition { Self::TakesEffect } else { Self::Defeated }
     }
@@ -108,8 +108,8 @@ pub(super) static RULES: [Rule; 15] = [
         directives: &["bounce-after"],
         inputs: &INTERVALS,
         judge: |queue, _| match late_interval(queue) {
-            Some(name) if is_blamed(queue, name) => Verdict::Irrelevant,
-            late => Verdict::effective_if(late.is_none()),
+            Some(name) if is_blamed(queue, name) => LineEffect::Irrelevant,
+            late => LineEffect::effective_if(late.is_none()),
         },
         explain: |queue, _| late_retry(queue),
         is_reported_once: false,
@@ -118,8 +118,10 @@ pub(super) static RULES: [Rule; 15] = [
         directives: &INTERVALS,
         inputs: &["bounce-after"],
         judge: |queue, line| match late_interval(queue) {
-            Some(name) if name != line.row.name || !is_blamed(queue, name) => Verdict::Irrelevant,
-            late => Verdict::effective_if(late.is_none()),
+            Some(name) if name != line.row.name || !is_blamed(queue, name) => {
+                LineEffect::Irrelevant
+            }
+            late => LineEffect::effective_if(late.is_none()),
         },
         explain: |queue, _| late_retry(queue),
         is_reported_once: false,
@@ -138,7 +140,7 @@ pub(super) static RULES: [Rule; 15] = [
         judge: |queue, _| {
             let list = queue.settings.text("smtp-pattern-list");
             let by_reply = list.is_some_and(|name| queue.facts.backoff_lists.contains(&*name));
-            Verdict::effective_if(by_reply || queue.is_on("backoff-upon-all-sources-disabled"))
+            LineEffect::effective_if(by_reply || queue.is_on("backoff-upon-all-sources-disabled"))
         },
         explain: |_, line| {
             let name = line.row.name;
@@ -152,7 +154,7 @@ pub(super) static RULES: [Rule; 15] = [
         inputs: &[],
         judge: |queue, _| {
             let has_key = queue.config.domain_keys.of(queue.vmta).next().is_some();
-            Verdict::effective_if(has_key || queue.facts.has_other_keys)
+            LineEffect::effective_if(has_key || queue.facts.has_other_keys)
         },
         explain: |queue, line| {
             let fate = if queue.is_on("dkim-hold-unsigned") { "deferred" } else { "sent unsigned" };
@@ -167,7 +169,7 @@ pub(super) static RULES: [Rule; 15] = [
         // The mail of a tenant is signed with its replicated keys regardless of `dkim-sign`.
         judge: |queue, _| {
             let signs = SIGN.iter().any(|name| queue.is_on(name));
-            Verdict::effective_if(signs || queue.config.sealing.file.is_some())
+            LineEffect::effective_if(signs || queue.config.sealing.file.is_some())
         },
         explain: |_, line| without(line, "dkim-sign yes", "mail is sent unsigned"),
         is_reported_once: false,
@@ -180,7 +182,9 @@ pub(super) static RULES: [Rule; 15] = [
         ],
         inputs: &["second-dkim-sign"],
         // An explicit `no` turns the signature off on purpose.
-        judge: |queue, _| Verdict::effective_if(queue.settings.last("second-dkim-sign").is_some()),
+        judge: |queue, _| {
+            LineEffect::effective_if(queue.settings.last("second-dkim-sign").is_some())
+        },
         explain: |_, line| without(line, "second-dkim-sign yes", "there is no second signature"),
         is_reported_once: false,
     },
@@ -195,7 +199,7 @@ pub(super) static RULES: [Rule; 15] = [
             "smtp-hosts",
         ],
         inputs: &["type"],
-        judge: |queue, line| Verdict::effective_if(queue.delivery_type() == needed_type(line)),
+        judge: |queue, line| LineEffect::effective_if(queue.delivery_type() == needed_type(line)),
         explain: |queue, line| {
             let consequence = format!("the mail is delivered by {}", queue.delivery_type());
             without(line, &format!("type {}", needed_type(line)), &consequence)
@@ -207,7 +211,7 @@ pub(super) static RULES: [Rule; 15] = [
         inputs: &[],
         judge: |queue, _| {
             let vmta = queue.config.vmtas.get(queue.vmta);
-            Verdict::effective_if(vmta.is_some_and(|vmta| !vmta.source_hosts.is_empty()))
+            LineEffect::effective_if(vmta.is_some_and(|vmta| !vmta.source_hosts.is_empty()))
         },
         explain: |_, line| without(line, "smtp-source-host", "mail is sent unchecked"),
         is_reported_once: false,
@@ -215,7 +219,9 @@ pub(super) static RULES: [Rule; 15] = [
     Rule {
         directives: &["allow-priority-interruption-during-transfer"],
         inputs: &["allow-priority-interruption"],
-        judge: |queue, _| Verdict::effective_if(queue.settings.flag("allow-priority-interruption")),
+        judge: |queue, _| {
+            LineEffect::effective_if(queue.settings.flag("allow-priority-interruption"))
+        },
         explain: |_, line| {
             without(line, "allow-priority-interruption yes", "no connection is interrupted")
         },
@@ -224,14 +230,16 @@ pub(super) static RULES: [Rule; 15] = [
     Rule {
         directives: &["adaptive-interval"],
         inputs: &["adaptive-shaping"],
-        judge: |queue, _| Verdict::effective_if(queue.settings.last("adaptive-shaping").is_some()),
+        judge: |queue, _| {
+            LineEffect::effective_if(queue.settings.last("adaptive-shaping").is_some())
+        },
         explain: |_, line| without(line, "adaptive-shaping yes", "the limits do not adapt"),
         is_reported_once: false,
     },
     Rule {
         directives: &["hold-warm-up-when-throttled"],
         inputs: &["max-cold-virtual-mta-msg"],
-        judge: |queue, _| Verdict::effective_if(queue.is_on("max-cold-virtual-mta-msg")),
+        judge: |queue, _| LineEffect::effective_if(queue.is_on("max-cold-virtual-mta-msg")),
         explain: |_, line| without(line, "max-cold-virtual-mta-msg", "there is no quota to hold"),
         is_reported_once: false,
     },
@@ -240,7 +248,7 @@ pub(super) static RULES: [Rule; 15] = [
         inputs: &["use-starttls", "require-starttls"],
         judge: |queue, line| {
             let agrees = !queue.settings.flag("require-starttls") || line.text(0) == Some("never");
-            Verdict::effective_if(queue.settings.flag("use-starttls") && agrees)
+            LineEffect::effective_if(queue.settings.flag("use-starttls") && agrees)
         },
         explain: |queue, _| {
             let is_tried = queue.settings.flag("use-starttls");
@@ -254,7 +262,7 @@ pub(super) static RULES: [Rule; 15] = [
     Rule {
         directives: &["auth-password"],
         inputs: &["auth-oauth-token-url"],
-        judge: |queue, _| Verdict::effective_if(!queue.is_on("auth-oauth-token-url")),
+        judge: |queue, _| LineEffect::effective_if(!queue.is_on("auth-oauth-token-url")),
         explain: |queue, _| {
             let help = format!("remove this line, or {}", queue.cite("auth-oauth-token-url"));
             ("auth-password has no effect: OAuth is used instead".to_owned(), help)
@@ -265,7 +273,7 @@ pub(super) static RULES: [Rule; 15] = [
         directives: &["use-unencrypted-plain-auth"],
         inputs: &["auth-username", "auth-password"],
         judge: |queue, _| {
-            Verdict::effective_if(queue.is_on("auth-username") || queue.is_on("auth-password"))
+            LineEffect::effective_if(queue.is_on("auth-username") || queue.is_on("auth-password"))
         },
         explain: |_, line| without(line, "auth-password", "Convoy does not authenticate"),
         is_reported_once: false,
@@ -278,13 +286,13 @@ fn without(line: &Setting, needed: &str, consequence: &str) -> (String, String) 
     (message, format!("add {needed}, or remove this line"))
 }
 
-fn needs_tls(queue: &Queue<'_>, _: &Setting) -> Verdict {
+fn needs_tls(queue: &Queue<'_>, _: &Setting) -> LineEffect {
     match queue.delivery_type().as_str() {
-        "smtp" if queue.settings.flag("use-starttls") => Verdict::TakesEffect,
-        "smtp" => Verdict::effective_if(uses_implicit_tls(queue.settings)),
+        "smtp" if queue.settings.flag("use-starttls") => LineEffect::TakesEffect,
+        "smtp" => LineEffect::effective_if(uses_implicit_tls(queue.settings)),
         // HTTPS uses the same certificates.
-        "http-delivery" => Verdict::TakesEffect,
-        _ => Verdict::Irrelevant,
+        "http-delivery" => LineEffect::TakesEffect,
+        _ => LineEffect::Irrelevant,
     }
 }
 
