@@ -128,7 +128,7 @@ enum Command {
 const INIT_EXAMPLES: &str = "Examples:
   mtad init --domain example.com --host-name mx1.example.com --out /etc/convoy
   mtad init --join mx1.example.com:2526 --token TOKEN --host-name mx2.example.com --out /etc/convoy
-  mtad init --domain example.com --host-name mx.example.com --listen-address 127.0.0.1 --out trial";
+  mtad init --domain example.com --host-name mx.example.com --listen-address 127.0.0.1 --out demo";
 
 const EXAMPLES: &str = "Examples:
   mtad init --domain example.com --host-name mx1.example.com --out /etc/convoy

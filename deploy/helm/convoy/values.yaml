@@ -58,7 +58,7 @@ zones:
   # label topology.kubernetes.io/zone.
   whenUnsatisfiable: ScheduleAnyway
 
-# Whether two nodes may run on one machine. Allow it only for trials: they would fail together.
+# Whether two nodes may run on one machine. Allow it only for tests: they would fail together.
 allowSharedMachines: false
 
 # Fields of the StatefulSet's volume claims cannot be changed after the installation.

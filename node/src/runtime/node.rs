@@ -506,10 +506,10 @@ fn spawn_readiness(
     let Components { queue, ingress, .. } = components;
     let open = readiness::open(Arc::clone(queue), Arc::clone(ingress), Arc::clone(admission));
     let report = readiness::report(Arc::clone(ingress), Arc::clone(admin_ports));
-    let trial = readiness::complete_start(queue.health());
+    let start = readiness::complete_start(queue.health());
     tasks.until_shutdown.push(components.runtime.spawn(async move {
         signal.notified().await;
-        tokio::join!(open, report, trial);
+        tokio::join!(open, report, start);
     }));
     announced
 }

@@ -28,7 +28,7 @@ use super::output::print_line;
 /// How long clients are kept waiting for the greeting. An election takes a second or two.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a node runs before it may become a voter. One that fails at once thus stays a learner.
-const TRIAL: Duration = Duration::from_secs(2);
+const MIN_UPTIME: Duration = Duration::from_secs(2);
 /// Polling interval while the node is starting.
 const STARTING_STEP: Duration = Duration::from_millis(10);
 /// Polling interval while the node waits for other nodes or for an operator.
@@ -58,7 +58,7 @@ pub(super) async fn open(queue: Arc<Queue>, ingress: Arc<Ingress>, admission: Ar
 
 /// Lets the node become a voter once it has run for a moment.
 pub(super) async fn complete_start(health: Arc<MachineHealth>) {
-    sleep(TRIAL).await;
+    sleep(MIN_UPTIME).await;
     health.process().complete_start();
 }
 

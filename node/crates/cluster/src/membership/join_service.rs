@@ -117,7 +117,7 @@ impl JoinService {
                 Status::unavailable(format!("{me} cannot reach the new node at {address}: {why}"))
             })?;
         }
-        // Issue a trial certificate before admitting the node, so that the token is not used up by
+        // Issue a test certificate before admitting the node, so that the token is not used up by
         // a request for which no certificate can be issued.
         let certify = |node| {
             ca.node(node, &host, &request.public_key, Timestamp::now())

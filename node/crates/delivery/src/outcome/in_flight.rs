@@ -46,17 +46,17 @@ struct State {
 #[derive(Debug)]
 struct Watch {
     switch: Switch,
-    /// When the queue sent the first dot of its current trial.
+    /// When the queue sent the first dot of its current test.
     since: Instant,
-    trial: Trial,
+    test: SpeedTest,
 }
 
 /// The test of whether a queue's server is slow for every message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Trial {
+enum SpeedTest {
     First,
     /// A transaction was only a little slow, as one slow commit on this node can make it. The next
-    /// dot begins the second trial.
+    /// dot begins the second test.
     Inconclusive,
     Second,
     /// The server has answered a dot promptly.
@@ -90,9 +90,9 @@ pub struct PendingSwitch(Arc<InFlight>, Switch);
 impl State {
     /// The switch for which `queue` is held. That of an address may be over.
     fn hold(&self, queue: &QueueName, now: Instant) -> Option<Switch> {
-        let Watch { switch, since, trial } = self.watched.get(queue)?;
-        let is_tried = matches!(trial, Trial::First | Trial::Second);
-        (is_tried && (*since + SLOW_SERVER..*since + MAX_WAIT).contains(&now)).then_some(*switch)
+        let Watch { switch, since, test } = self.watched.get(queue)?;
+        let is_testing = matches!(test, SpeedTest::First | SpeedTest::Second);
+        (is_testing && (*since + SLOW_SERVER..*since + MAX_WAIT).contains(&now)).then_some(*switch)
     }
 }
 
@@ -166,11 +166,11 @@ impl InFlightGuard {
                 state.watched.retain(|_, watch| now < watch.since + MAX_WAIT);
             }
             let begins = match state.watched.get(queue).filter(|old| now < old.since + MAX_WAIT) {
-                None => Some(Trial::First),
-                Some(old) => (old.trial == Trial::Inconclusive).then_some(Trial::Second),
+                None => Some(SpeedTest::First),
+                Some(old) => (old.test == SpeedTest::Inconclusive).then_some(SpeedTest::Second),
             };
-            if let Some(trial) = begins {
-                state.watched.insert(queue.clone(), Watch { switch, since: now, trial });
+            if let Some(test) = begins {
+                state.watched.insert(queue.clone(), Watch { switch, since: now, test });
             }
             *self.watched.lock() = Some(queue.clone());
         }
@@ -188,9 +188,9 @@ impl Drop for InFlightGuard {
         {
             let took = monotonic().saturating_duration_since(since);
             if took < SLOW_SERVER {
-                watch.trial = Trial::Passed;
-            } else if took < 2 * SLOW_SERVER && watch.trial == Trial::First {
-                watch.trial = Trial::Inconclusive;
+                watch.test = SpeedTest::Passed;
+            } else if took < 2 * SLOW_SERVER && watch.test == SpeedTest::First {
+                watch.test = SpeedTest::Inconclusive;
             }
         }
     }

@@ -14,7 +14,7 @@ pub(super) mod preview;
 mod reactions;
 pub(super) mod spf_check;
 mod suppression;
-mod trial;
+mod takeover;
 mod verdicts;
 
 use std::net::IpAddr;
@@ -295,7 +295,7 @@ pub(super) fn evaluate(
             return Err(TransferResult { result, after: NextStep::Closed });
         }
     };
-    if trial::has_failed(session, link, &results, doubt.is_some()) {
+    if takeover::has_failed(session, link, &results, doubt.is_some()) {
         count_discarded(session, link, &prepared.loaded, &results, true);
         return Err(TransferResult { result: BatchEnd::NotTried, after: NextStep::Quit });
     }

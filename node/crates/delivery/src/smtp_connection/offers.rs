@@ -191,7 +191,7 @@ impl Offers {
     }
 
     /// Records whether a server refused the first message on a connection that changed queues.
-    pub(crate) fn note_trial(&self, server: SocketAddr, is_refused: bool) {
+    pub(crate) fn note_takeover(&self, server: SocketAddr, is_refused: bool) {
         let refusals = &mut self.0.lock().refusals;
         if !is_refused {
             refusals.remove(&server);

@@ -259,7 +259,7 @@ pub(super) fn signing_job(
     let has_large_key = input.as_ref().is_some_and(|input| signer.has_large_key(input));
     let cost = Cost::of(loaded.body.len(), unfit.is_some(), has_large_key);
     Some((cost, move || {
-        // A detached signer does not count the signatures of this trial.
+        // A detached signer does not count the signatures of this check.
         let own_signatures = |message: &Bytes| {
             let sign = |input| signer.detached().sign(input, Some(message), Timestamp::now());
             input.as_ref().map(sign).unwrap_or_default().fields

@@ -32,7 +32,7 @@ pub(crate) fn has_failed(
         return false;
     }
     let has_failed = !has_sent_dot && !verdicts.iter().any(is_conclusive);
-    session.shared.offers.note_trial(link.host, has_failed);
+    session.shared.offers.note_takeover(link.host, has_failed);
     if has_failed {
         let text = format!("leaving {}: the shared connection did not take the message", link.mta);
         link.driver.transcript.write(LineKind::Connection, &text);
