@@ -12,3 +12,4 @@ pub(crate) mod queue_failure;
 pub(crate) mod record;
 pub(crate) mod results;
 pub(crate) mod retry;
+pub(crate) mod skipped_hosts;

@@ -8,7 +8,6 @@ pub(crate) mod plan;
 pub(crate) mod pool_members;
 pub(crate) mod proxies;
 pub(crate) mod proxy_dial;
-pub(crate) mod skipped_hosts;
 
 use std::collections::HashMap;
 use std::net::IpAddr;

@@ -12,10 +12,10 @@ use super::lanes::Lanes;
 use crate::outcome::attempt::DeliveryPath;
 use crate::outcome::judge::Verdict;
 use crate::outcome::queue_failure::{FailureKind, QueueFailure};
+use crate::outcome::skipped_hosts::{SkipSnapshot, SkippedHosts};
 use crate::outcome::{record, retry};
 use crate::queue_context::QueueContext;
 use crate::route::departures::name_of;
-use crate::route::skipped_hosts::{SkipSnapshot, SkippedHosts};
 use crate::schedule::memory::EarlyRetry;
 
 /// Maximum delay before opening another connection when one has failed but others are working.

@@ -18,12 +18,12 @@ use tokio::sync::{mpsc, watch};
 use crate::backoff::reply_matcher::ReplyMatcher;
 use crate::limits::{Activity, Owner, Permit};
 use crate::messages::{Batch, FromSession, SessionEnd, SessionEvent};
+use crate::outcome::skipped_hosts::SkipSnapshot;
 use crate::queue_context::QueueContext;
 use crate::queue_limits::SourceLimits;
 use crate::route::nodes::{NodePath, Observation};
 use crate::route::plan;
 use crate::route::pool_members::OtherNodes;
-use crate::route::skipped_hosts::SkipSnapshot;
 use crate::tls::policy_lookup::PolicyLookup;
 
 /// The parameters with which a session is started.
