@@ -22,7 +22,7 @@ use crate::history::header_message_id;
 use crate::idempotency::KeyedRequest;
 use crate::meta::model::Change;
 use crate::meta::pause::PauseChange;
-use crate::model::{AttemptReport, FinalDot, Operation, OutboxPosition, Submission, Wait};
+use crate::model::{AttemptReport, BatchDelay, FinalDot, Operation, OutboxPosition, Submission};
 
 /// Bodies larger than this are replicated in chunks of this size.
 pub const CHUNK_BYTES: usize = 1 << 20;
@@ -47,14 +47,22 @@ pub struct Draft {
     /// The format version that the command needs, or in which another node encoded it; otherwise 0.
     pub format: u32,
     /// How long the command may wait for others to share its entry.
-    pub wait: Wait,
+    pub wait: BatchDelay,
 }
 
 impl Draft {
     fn new(kind: proto::command::Kind, bodies: Vec<Bytes>, rows: usize) -> Self {
         let command = proto::Command { kind: Some(kind) };
         let size = command.encoded_len() + bodies.iter().map(Bytes::len).sum::<usize>();
-        Self { command, bodies, size_bytes: size, rows, term: None, format: 0, wait: Wait::No }
+        Self {
+            command,
+            bodies,
+            size_bytes: size,
+            rows,
+            term: None,
+            format: 0,
+            wait: BatchDelay::No,
+        }
     }
 
     /// Rebuilds a draft that another node has forwarded.
@@ -66,7 +74,7 @@ impl Draft {
         format: u32,
     ) -> Self {
         let size = command.encoded_len() + bodies.iter().map(Bytes::len).sum::<usize>();
-        Self { command, bodies, size_bytes: size, rows, term, format, wait: Wait::No }
+        Self { command, bodies, size_bytes: size, rows, term, format, wait: BatchDelay::No }
     }
 
     /// Returns the command and its bodies, for forwarding to another node.

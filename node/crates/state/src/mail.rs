@@ -190,12 +190,12 @@ pub struct AttemptReport {
     /// is deduplicated by its id.
     pub copy: Option<Submission>,
     /// How long the commit can be delayed without holding up a connection.
-    pub wait: Wait,
+    pub wait: BatchDelay,
 }
 
 /// How long a command may wait for others to share its log entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Wait {
+pub enum BatchDelay {
     /// Not at all.
     #[default]
     No,
@@ -214,7 +214,7 @@ impl AttemptReport {
     /// Creates results without a DSN or copy.
     #[must_use]
     pub const fn of(locator: Locator, results: Vec<RecipientResult>) -> Self {
-        Self { locator, results, notice: None, copy: None, wait: Wait::No }
+        Self { locator, results, notice: None, copy: None, wait: BatchDelay::No }
     }
 
     /// Counts the recipients by outcome. A recipient that was only moved or rescheduled, without an

@@ -11,8 +11,9 @@ use convoy_base::id::{GroupId, Locator, NodeId, QueueName};
 pub use crate::lane::DueCursor;
 use crate::lane::Lane;
 pub use crate::mail::{
-    AttemptReport, BounceResult, Composed, Excerpt, FinalDot, LoadedMessage, NEXT_ENTRY_WAIT,
-    OpenRecipient, Operation, RecipientResult, Stored, Submission, Target, UnknownAttempt, Wait,
+    AttemptReport, BatchDelay, BounceResult, Composed, Excerpt, FinalDot, LoadedMessage,
+    NEXT_ENTRY_WAIT, OpenRecipient, Operation, RecipientResult, Stored, Submission, Target,
+    UnknownAttempt,
 };
 pub use crate::meta::pause::PauseRules;
 #[doc(hidden)]

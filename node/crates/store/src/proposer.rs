@@ -23,7 +23,7 @@ use convoy_state::command::{self, Draft, ENTRY_BYTES, ENTRY_COMMANDS, ENTRY_ROWS
 use convoy_state::format::formats;
 use convoy_state::machine::CommandResult;
 use convoy_state::meta::model::Cluster;
-use convoy_state::model::Wait;
+use convoy_state::model::BatchDelay;
 use convoy_state::watchdog::{Affects, Watchdog};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
@@ -193,11 +193,11 @@ impl Proposer {
 
     /// Shortens the wait of the next entry for a command that was just queued. The proposer does so
     /// itself for the entry's first command, which it takes from the queue at once.
-    fn queued(&self, wait: Wait) {
+    fn queued(&self, wait: BatchDelay) {
         match MAX_WAITING - self.tx.capacity() {
             0 => {}
             others if others + 1 >= ENTRY_COMMANDS => {
-                self.batch_wait.queued(Wait::No, Timestamp::now)
+                self.batch_wait.queued(BatchDelay::No, Timestamp::now)
             }
             _ => self.batch_wait.queued(wait, Timestamp::now),
         }
@@ -254,7 +254,7 @@ async fn run(
             None => {
                 context.linger.wait(ENTRY_COMMANDS.saturating_sub(rx.len())).await;
                 let Some(item) = next(&mut rx, &mut stopped).await else { break };
-                if item.draft.wait != Wait::No {
+                if item.draft.wait != BatchDelay::No {
                     context.batch_wait.queued(item.draft.wait, Timestamp::now);
                     tokio::select! {
                         biased;
@@ -269,7 +269,7 @@ async fn run(
         context.batch_wait.begin_entry();
         (batch, carried) = gather(first, &mut rx);
         if !rx.is_empty() {
-            context.batch_wait.queued(Wait::No, Timestamp::now);
+            context.batch_wait.queued(BatchDelay::No, Timestamp::now);
         }
         if let Some(spacing) = spacing(context.group.round_trip()) {
             let is_full = is_full(&batch) || carried.is_some();

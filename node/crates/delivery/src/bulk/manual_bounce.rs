@@ -11,7 +11,7 @@ use convoy_config::Config;
 use convoy_message::Outcome;
 use convoy_state::api::ReportError;
 use convoy_state::codec::encode_record;
-use convoy_state::model::{BounceResult, Excerpt, RecipientResult, Target, Wait};
+use convoy_state::model::{BatchDelay, BounceResult, Excerpt, RecipientResult, Target};
 use futures_util::{StreamExt as _, stream};
 
 use crate::content::rewrite;
@@ -107,7 +107,7 @@ impl Bouncer<'_> {
             _ => self.store.source.body(stored.locator).await.unwrap_or_default(),
         };
         let results = AttemptResults::new(&Attempt { body: &body, ..attempt }, pending);
-        match commit_results(self.store, term, None, results, Wait::No).await {
+        match commit_results(self.store, term, None, results, BatchDelay::No).await {
             true => Ok(notified),
             false if self.store.is_stopping() => Err(ReportError::Stopping),
             false => Err(ReportError::LostLeadership),

@@ -20,7 +20,7 @@ use convoy_config::model::reply_table::Echoes;
 use convoy_config::{Config, DomainSettings};
 use convoy_message::{Class, Envelope, Outcome};
 use convoy_state::meta::queue_pattern::PauseMatcher;
-use convoy_state::model::{Due, Excerpt, OpenRecipient, Wait};
+use convoy_state::model::{BatchDelay, Due, Excerpt, OpenRecipient};
 use futures_util::{StreamExt as _, stream};
 
 use super::other_family;
@@ -149,7 +149,8 @@ impl NoSourceScan {
         let path = DeliveryPath { dlv_type: "smtp", ..DeliveryPath::default() };
         let attempt = store.attempt((&self.config, &self.settings), (&stored, &body), &path);
         let pending = stored.waiting.iter().filter_map(|it| self.result(&stored, it)).collect();
-        commit_results(store, term, None, AttemptResults::new(&attempt, pending), Wait::No).await
+        commit_results(store, term, None, AttemptResults::new(&attempt, pending), BatchDelay::No)
+            .await
     }
 
     /// The result for one recipient, or `None` if it already has this outcome and cannot be moved.

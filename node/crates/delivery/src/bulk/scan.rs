@@ -16,7 +16,7 @@ use convoy_config::{Config, DomainSettings};
 use convoy_message::{Class, Status};
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::model::{
-    AttemptReport, BodyFault, Due, Excerpt, OpenRecipient, RecipientResult, Wait,
+    AttemptReport, BatchDelay, BodyFault, Due, Excerpt, OpenRecipient, RecipientResult,
 };
 use futures_util::future::{BoxFuture, Shared};
 use futures_util::{StreamExt as _, stream};
@@ -337,7 +337,7 @@ impl Bouncer<'_> {
         let attempt = self.store.attempt((config, self.settings), (stored, &body), path);
         let attempt = Attempt { learns, feeds_breakers, ..attempt };
         let results = bounces(&attempt, recipients, verdict, is_lost);
-        commit_results(self.store, term, Some(self.queue), results, Wait::No).await
+        commit_results(self.store, term, Some(self.queue), results, BatchDelay::No).await
     }
 }
 

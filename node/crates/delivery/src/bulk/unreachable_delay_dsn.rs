@@ -11,7 +11,7 @@ use std::time::Duration;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
 use convoy_message::Outcome;
-use convoy_state::model::{BodyFault, Due, Wait};
+use convoy_state::model::{BatchDelay, BodyFault, Due};
 
 use super::pages::Pages;
 use crate::content::rewrite;
@@ -83,7 +83,7 @@ impl DelayNotifier {
         } else {
             results::delay_dsns(&attempt, &claim.recipients, &self.outcome)
         };
-        commit_results(store, term, None, results, Wait::No).await
+        commit_results(store, term, None, results, BatchDelay::No).await
     }
 }
 

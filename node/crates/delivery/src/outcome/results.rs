@@ -16,7 +16,7 @@ use convoy_message::headers::Headers;
 use convoy_message::{Class, Outcome, RecordType};
 use convoy_schema::admin::{TestOutcome, TestResult};
 use convoy_state::codec::entry_size::{SPLIT_BYTES, result_bytes};
-use convoy_state::model::{AttemptReport, Excerpt, OpenRecipient, RecipientResult, Wait};
+use convoy_state::model::{AttemptReport, BatchDelay, Excerpt, OpenRecipient, RecipientResult};
 
 use super::attempt::Attempt;
 use super::judge::{Effect, Verdict};
@@ -226,7 +226,7 @@ impl Iterator for AttemptResults<'_> {
         let notice = dsn.and_then(|kind| dsns::build_dsn(&self.attempt, kind, &results));
         let copy = self.lacks_copy.then(|| dsns::bcc_copy(&self.attempt, &results)).flatten();
         self.lacks_copy &= copy.is_none();
-        Some(AttemptReport { locator: self.locator(), results, notice, copy, wait: Wait::No })
+        Some(AttemptReport { locator: self.locator(), results, notice, copy, wait: BatchDelay::No })
     }
 }
 

@@ -17,7 +17,7 @@ use convoy_message::Class;
 use convoy_message::sender_domains::SenderDomains;
 use convoy_smtp::client::{Failure, Phase, RcptResult};
 use convoy_state::format::Feature;
-use convoy_state::model::{BodyFault, Wait};
+use convoy_state::model::{BatchDelay, BodyFault};
 
 use self::pending::{InDoubtTransaction, PendingCommits};
 use super::context::SessionContext;
@@ -380,9 +380,9 @@ async fn record(
     let has_backlog = counted.iter().flatten().any(|commit| commit.has_backlog);
     let wait = match (has_backlog, loaded.can_wait) {
         // The connection's next message has to wait for the signers anyway.
-        (true, _) if loaded.is_in_background => Wait::Long,
-        (_, true) => Wait::Brief,
-        (_, false) => Wait::No,
+        (true, _) if loaded.is_in_background => BatchDelay::Long,
+        (_, true) => BatchDelay::Brief,
+        (_, false) => BatchDelay::No,
     };
     if !commit_results(&session.shared.store, batch.term, Some(&session.queue), results, wait).await
     {

@@ -8,7 +8,7 @@ use convoy_base::id::{Locator, QueueName};
 use convoy_schema::admin::watch_event::Event;
 use convoy_state::api::ReportError;
 use convoy_state::codec::entry_size::split_report;
-use convoy_state::model::{AttemptReport, Wait};
+use convoy_state::model::{AttemptReport, BatchDelay};
 
 use super::{QueueStore, hold, retry_until_committed};
 use crate::observe::status::Reported;
@@ -40,7 +40,7 @@ pub(crate) async fn commit_results(
     term: u64,
     queue: Option<&QueueName>,
     results: AttemptResults<'_>,
-    wait: Wait,
+    wait: BatchDelay,
 ) -> bool {
     let group = results.locator().group;
     let _permit = if results.is_large() { store.large_reports.permit(group).await } else { None };

@@ -19,8 +19,8 @@ use convoy_state::lane::{DueLanes, Lane, LaneRead};
 use convoy_state::machine::MachineError;
 use convoy_state::meta::model::Cluster;
 use convoy_state::model::{
-    AttemptReport, BodyFault, Due, DueCursor, Excerpt, LoadedMessage, Operation, OutboxPosition,
-    OutboxRow, PauseRules, Stored, Submission, Target, Wait, Wake,
+    AttemptReport, BatchDelay, BodyFault, Due, DueCursor, Excerpt, LoadedMessage, Operation,
+    OutboxPosition, OutboxRow, PauseRules, Stored, Submission, Target, Wake,
 };
 use convoy_state::partition::keys::DueRange;
 use convoy_state::released;
@@ -371,7 +371,7 @@ impl Outbox for Queue {
         upto: OutboxPosition,
     ) -> BoxFuture<'_, Result<(), ReportError>> {
         let mut draft = Draft::acknowledge(upto);
-        draft.wait = Wait::ForNextEntry;
+        draft.wait = BatchDelay::ForNextEntry;
         Box::pin(async move {
             self.propose(group, draft, AckWhen::Committed).await.map(drop).map_err(report_error)
         })

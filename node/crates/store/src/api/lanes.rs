@@ -10,7 +10,7 @@ use convoy_message::priority::Given;
 use convoy_state::format::Feature;
 use convoy_state::lane::{DueLanes, Lane, LaneRead};
 use convoy_state::machine::{MachineError, Row, Table};
-use convoy_state::model::{Due, DueCursor, Wait};
+use convoy_state::model::{BatchDelay, Due, DueCursor};
 use convoy_state::partition::keys::{self, DueRange};
 
 use super::reads::StateReader;
@@ -36,8 +36,8 @@ impl Queue {
     }
 
     /// A new message that will queue up behind a signing backlog loses nothing by waiting.
-    pub(crate) fn wait_of(&self, envelope: &Envelope) -> Wait {
-        if self.joins_signing_backlog(envelope) { Wait::Long } else { Wait::No }
+    pub(crate) fn wait_of(&self, envelope: &Envelope) -> BatchDelay {
+        if self.joins_signing_backlog(envelope) { BatchDelay::Long } else { BatchDelay::No }
     }
 
     pub(crate) fn joins_signing_backlog(&self, envelope: &Envelope) -> bool {

@@ -2,15 +2,15 @@
 //!
 //! An entry costs a sync on every replica, however few commands it has. While a backlog drains,
 //! delivery results arrive one at a time, and each would get an entry of its own. An entry
-//! therefore begins only when the first of its commands has used up its [`Wait`]. Short waits end
-//! at multiples of their length on the wall clock, so that the entries of all partitions share a
-//! sync.
+//! therefore begins only when the first of its commands has used up its [`BatchDelay`]. Short waits
+//! end at multiples of their length on the wall clock, so that the entries of all partitions share
+//! a sync.
 
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::serial::Mutex;
-use convoy_state::model::{NEXT_ENTRY_WAIT, Wait};
+use convoy_state::model::{BatchDelay, NEXT_ENTRY_WAIT};
 use tokio::sync::Notify;
 use tokio::time::timeout_at;
 
@@ -40,7 +40,7 @@ struct Times {
 
 impl BatchWait {
     /// Records that a command is queued for the next entry.
-    pub(super) fn queued(&self, wait: Wait, clock: impl FnOnce() -> Timestamp) {
+    pub(super) fn queued(&self, wait: BatchDelay, clock: impl FnOnce() -> Timestamp) {
         let (now, mut times) = (monotonic(), self.times.lock());
         let rest_of = |interval: Duration| {
             let passed = clock().as_millis() % interval.as_millis() as u64;
@@ -49,10 +49,10 @@ impl BatchWait {
         let is_busy = times.last.is_some_and(|last| now < last + IDLE_AFTER);
         let due = now
             + match wait {
-                Wait::Brief if is_busy => rest_of(BRIEF),
-                Wait::No | Wait::Brief => Duration::ZERO,
-                Wait::Long => rest_of(LONG),
-                Wait::ForNextEntry => NEXT_ENTRY_WAIT,
+                BatchDelay::Brief if is_busy => rest_of(BRIEF),
+                BatchDelay::No | BatchDelay::Brief => Duration::ZERO,
+                BatchDelay::Long => rest_of(LONG),
+                BatchDelay::ForNextEntry => NEXT_ENTRY_WAIT,
             };
         // The clock's milliseconds are rounded, so the same multiple can give an earlier instant.
         if times.next.is_none_or(|next| due + Duration::from_millis(1) < next || due <= now) {
@@ -96,7 +96,7 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    async fn waited(batch_wait: &BatchWait, wait: Wait, now_ms: u64) -> Duration {
+    async fn waited(batch_wait: &BatchWait, wait: BatchDelay, now_ms: u64) -> Duration {
         let began = monotonic();
         batch_wait.queued(wait, || Timestamp(now_ms));
         batch_wait.wait().await;
@@ -107,25 +107,27 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_command_waits_only_for_the_rest_of_its_interval() {
         let batch_wait = BatchWait::default();
-        assert_eq!(waited(&batch_wait, Wait::No, 1005).await, Duration::ZERO);
-        assert_eq!(waited(&batch_wait, Wait::Brief, 1005).await, 15 * MS);
-        assert_eq!(waited(&batch_wait, Wait::Brief, 1037).await, 3 * MS);
-        assert_eq!(waited(&batch_wait, Wait::Long, 1037).await, 13 * MS);
-        assert_eq!(waited(&batch_wait, Wait::ForNextEntry, 1037).await, NEXT_ENTRY_WAIT);
+        assert_eq!(waited(&batch_wait, BatchDelay::No, 1005).await, Duration::ZERO);
+        assert_eq!(waited(&batch_wait, BatchDelay::Brief, 1005).await, 15 * MS);
+        assert_eq!(waited(&batch_wait, BatchDelay::Brief, 1037).await, 3 * MS);
+        assert_eq!(waited(&batch_wait, BatchDelay::Long, 1037).await, 13 * MS);
+        assert_eq!(waited(&batch_wait, BatchDelay::ForNextEntry, 1037).await, NEXT_ENTRY_WAIT);
         sleep(IDLE_AFTER).await;
-        assert_eq!(waited(&batch_wait, Wait::Brief, 1145).await, Duration::ZERO);
+        assert_eq!(waited(&batch_wait, BatchDelay::Brief, 1145).await, Duration::ZERO);
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_most_urgent_command_ends_the_wait_of_its_own_entry_only() {
         let batch_wait = BatchWait::default();
         batch_wait.begin_entry();
-        for (other, expected) in [(Wait::No, 2), (Wait::Brief, 20), (Wait::ForNextEntry, 50)] {
+        for (other, expected) in
+            [(BatchDelay::No, 2), (BatchDelay::Brief, 20), (BatchDelay::ForNextEntry, 50)]
+        {
             let arrives = async {
                 sleep(2 * MS).await;
                 batch_wait.queued(other, || Timestamp(2));
             };
-            let (time, ()) = tokio::join!(waited(&batch_wait, Wait::Long, 0), arrives);
+            let (time, ()) = tokio::join!(waited(&batch_wait, BatchDelay::Long, 0), arrives);
             assert_eq!(time, expected * MS, "{other:?}");
         }
     }
@@ -134,11 +136,11 @@ mod tests {
     async fn only_queued_commands_are_hurried() {
         let batch_wait = BatchWait::default();
         batch_wait.hurry();
-        assert_eq!(waited(&batch_wait, Wait::Long, 0).await, LONG);
+        assert_eq!(waited(&batch_wait, BatchDelay::Long, 0).await, LONG);
         let hurries = async {
             sleep(2 * MS).await;
             batch_wait.hurry();
         };
-        assert_eq!(tokio::join!(waited(&batch_wait, Wait::Long, 0), hurries).0, 2 * MS);
+        assert_eq!(tokio::join!(waited(&batch_wait, BatchDelay::Long, 0), hurries).0, 2 * MS);
     }
 }
