@@ -54,44 +54,44 @@ async fn demonstrate() -> Result<bool> {
     println!("Starting {NODES} nodes in {}", directory.display());
     let targets = vec![target("clear.example", false), target("tls.example", true)];
     let setting = RunSpec::new(NODES, Topology::loopback(), directory, targets);
-    let mut trial = TestRun::start(setting).await?;
-    let result = run(&mut trial).await;
+    let mut test_run = TestRun::start(setting).await?;
+    let result = run(&mut test_run).await;
     if result.is_err() {
-        eprintln!("{}", trial.cluster.logs());
+        eprintln!("{}", test_run.cluster.logs());
     }
     result
 }
 
-async fn run(trial: &mut TestRun) -> Result<bool> {
-    print_status(&trial.cluster.status().await?);
-    let mut load = trial.load(MESSAGES);
+async fn run(test_run: &mut TestRun) -> Result<bool> {
+    print_status(&test_run.cluster.status().await?);
+    let mut load = test_run.load(MESSAGES);
     load.pace = Pace::Open(RATE);
     load.connections = 12;
     load.bounces = 0.05;
     load.retries = 20;
     println!("\nSending {MESSAGES} messages through all nodes, {RATE} per second");
-    let source = trial.send(load);
+    let source = test_run.send(load);
     wait_accepted(&source, MESSAGES_BEFORE_KILL).await?;
 
-    let victim = victim(trial).await?;
-    let member = trial.cluster.member(victim);
+    let victim = victim(test_run).await?;
+    let member = test_run.cluster.member(victim);
     println!("{} messages accepted; kill -9 of {}", source.accepted(), member.id);
-    let killed = trial.kill(victim).await?;
-    let takeover = trial.takeover(&source.sent(), victim, killed).await?;
+    let killed = test_run.kill(victim).await?;
+    let takeover = test_run.takeover(&source.sent(), victim, killed).await?;
     let takeover = takeover.context("the killed node had nothing to send")?;
     println!("After {} ms the other nodes have taken over its deliveries", takeover.as_millis());
-    print_status(&trial.cluster.status().await?);
+    print_status(&test_run.cluster.status().await?);
 
-    trial.cluster.restart(victim).await?;
-    trial.cluster.wait_healthy().await?;
+    test_run.cluster.restart(victim).await?;
+    test_run.cluster.wait_healthy().await?;
     println!("\nThe killed node is back; waiting until everything is delivered");
     let sent =
         tokio::time::timeout(PHASE_TIMEOUT, source.finish()).await.context("sending timed out")?;
-    let missing = trial.wait_for_rows(&sent, PHASE_TIMEOUT).await;
+    let missing = test_run.wait_for_rows(&sent, PHASE_TIMEOUT).await;
     if !missing.is_empty() {
         println!("{} recipients have no final result after {PHASE_TIMEOUT:?}", missing.len());
     }
-    let judgement = check_invariants(&trial.history(sent).await?, Tolerance::default());
+    let judgement = check_invariants(&test_run.history(sent).await?, Tolerance::default());
     Ok(print_summary(&judgement, takeover))
 }
 
@@ -106,13 +106,13 @@ async fn wait_accepted(source: &Source, count: u32) -> Result<()> {
 }
 
 /// The node that leads the most partitions.
-async fn victim(trial: &TestRun) -> Result<u8> {
-    let status = trial.cluster.status().await?;
+async fn victim(test_run: &TestRun) -> Result<u8> {
+    let status = test_run.cluster.status().await?;
     let leads = |node: &u8| {
-        let led = status.led_by(&trial.cluster.member(*node).id);
+        let led = status.led_by(&test_run.cluster.member(*node).id);
         led.iter().filter(|group| group.starts_with('p')).count()
     };
-    let victim = trial.cluster.all_running().into_iter().max_by_key(leads);
+    let victim = test_run.cluster.all_running().into_iter().max_by_key(leads);
     let victim = victim.context("no node is running")?;
     ensure!(leads(&victim) > 0, "no node leads a partition");
     Ok(victim)

@@ -166,30 +166,44 @@ async fn attempt(
     if let Some(plan) = scenario.maintenance {
         maintenance::prepare(&mut setting, scenario, plan)?;
     }
-    let mut trial = TestRun::start(setting).await?;
+    let mut test_run = TestRun::start(setting).await?;
     if scenario.nodes > NODES {
-        trial.cluster.mtactl(0, &["cluster", "replicas", &scenario.nodes.to_string()]).await?;
-        let status = async || trial.cluster.status().await.ok().filter(|it| it.can_lose_any > 1);
+        test_run.cluster.mtactl(0, &["cluster", "replicas", &scenario.nodes.to_string()]).await?;
+        let status = async || test_run.cluster.status().await.ok().filter(|it| it.can_lose_any > 1);
         eventually("the further replicas", status).await?;
     }
-    trial.limits = mail::limits(scenario);
+    test_run.limits = mail::limits(scenario);
     let tried = if let Some(plan) = scenario.maintenance {
-        Box::pin(maintenance::attempt_on(&mut trial, scenario, plan, options, &directory, outcome))
-            .await
+        Box::pin(maintenance::attempt_on(
+            &mut test_run,
+            scenario,
+            plan,
+            options,
+            &directory,
+            outcome,
+        ))
+        .await
     } else {
-        Box::pin(attempt_on(&mut trial, services.as_ref(), scenario, options, &directory, outcome))
-            .await
+        Box::pin(attempt_on(
+            &mut test_run,
+            services.as_ref(),
+            scenario,
+            options,
+            &directory,
+            outcome,
+        ))
+        .await
     };
     if tried.as_ref().is_ok_and(|judgement| judgement.violations.is_empty()) {
-        drop(trial);
+        drop(test_run);
         // A successful run needs no inspection, so reclaim its disk space.
         let _ = std::fs::remove_dir_all(&directory);
         return tried;
     }
     // A node's own disk disappears with the run.
-    for node in trial.cluster.all() {
-        std::fs::write(directory.join(format!("node{node}.log")), trial.cluster.log(node))?;
-        let path = trial.cluster.member(node).directory.display().to_string();
+    for node in test_run.cluster.all() {
+        std::fs::write(directory.join(format!("node{node}.log")), test_run.cluster.log(node))?;
+        let path = test_run.cluster.member(node).directory.display().to_string();
         let (_, sizes) = crate::programs::try_run("du", &["-ak", &path]).await?;
         std::fs::write(directory.join(format!("node{node}.files")), sizes)?;
     }
@@ -197,7 +211,7 @@ async fn attempt(
 }
 
 async fn attempt_on(
-    trial: &mut TestRun,
+    test_run: &mut TestRun,
     services: Option<&Services>,
     scenario: &Scenario,
     options: Options,
@@ -207,21 +221,21 @@ async fn attempt_on(
     // One measurement is enough, so only the scenario without faults makes it.
     let is_calm = scenario.steps.iter().all(|step| matches!(step, Step::Wait(_)));
     if is_calm && !scenario.has_tenant && !options.idle.is_zero() {
-        outcome.idle = idle(trial, options.idle).await?;
+        outcome.idle = idle(test_run, options.idle).await?;
     }
-    let load = mail::load(trial, scenario, options);
+    let load = mail::load(test_run, scenario, options);
     if scenario.has_tenant {
-        mail::create_tenant(trial, directory).await?;
+        mail::create_tenant(test_run, directory).await?;
     }
-    mail::suppress(trial, &load, scenario.has_tenant).await?;
+    mail::suppress(test_run, &load, scenario.has_tenant).await?;
     let listener = match scenario.floating {
         Floating::Nothing => None,
-        floating => Some(ListenerClient::start(trial, floating).await?),
+        floating => Some(ListenerClient::start(test_run, floating).await?),
     };
-    let source = trial.send(load.clone());
-    let writer = ObjectWriter::start(&trial.cluster);
+    let source = test_run.send(load.clone());
+    let writer = ObjectWriter::start(&test_run.cluster);
     let journal = File::create(directory.join("steps"))?;
-    let plain = Engine::new(trial, &load, &source, outcome, journal);
+    let plain = Engine::new(test_run, &load, &source, outcome, journal);
     let mut engine = Engine { services, listener: listener.as_ref(), ..plain };
     let played = engine.play(scenario).await;
     let checked = engine.check_bystanders().await;
@@ -232,23 +246,23 @@ async fn attempt_on(
     })?;
     sleep(LOAD_AFTER_LAST_STEP).await;
     if let Some(client) = listener {
-        violations.extend(liveness::check_listener(&periods, &client.accepted(), trial.now()));
+        violations.extend(liveness::check_listener(&periods, &client.accepted(), test_run.now()));
     }
     let (sent, changes) = tokio::join!(source.stop(), writer.stop());
-    let history = mail::history(trial, &load, [sent, bulk_sent].concat()).await?;
-    violations.extend(liveness::check_delivery(&periods, &history, &load, trial.now()));
+    let history = mail::history(test_run, &load, [sent, bulk_sent].concat()).await?;
+    violations.extend(liveness::check_delivery(&periods, &history, &load, test_run.now()));
     let mut judgement = check_invariants(&history, Tolerance::default());
     judgement.violations.extend(check_results(&history));
     if is_simulated() {
-        judgement.violations.extend(mail::check_report(trial).await?);
+        judgement.violations.extend(mail::check_report(test_run).await?);
     }
     judgement.violations.extend(violations);
-    judgement.violations.extend(changes?.check(&trial.cluster).await?);
+    judgement.violations.extend(changes?.check(&test_run.cluster).await?);
     Ok(judgement)
 }
 
 struct Engine<'a> {
-    trial: &'a mut TestRun,
+    test_run: &'a mut TestRun,
     load: &'a Load,
     source: &'a Source,
     outcome: &'a mut Outcome,
@@ -281,14 +295,14 @@ struct Engine<'a> {
 
 impl<'a> Engine<'a> {
     fn new(
-        trial: &'a mut TestRun,
+        test_run: &'a mut TestRun,
         load: &'a Load,
         source: &'a Source,
         outcome: &'a mut Outcome,
         journal: File,
     ) -> Self {
         Self {
-            trial,
+            test_run,
             load,
             source,
             outcome,
@@ -346,11 +360,11 @@ impl<'a> Engine<'a> {
 
     fn note(&self, what: &str) {
         // A run is valid without its journal.
-        let _ = writeln!(&self.journal, "{} {:.1?} {what}", Timestamp::now(), self.trial.now());
+        let _ = writeln!(&self.journal, "{} {:.1?} {what}", Timestamp::now(), self.test_run.now());
     }
 
     fn violate(&mut self, invariant: Invariant, what: &str) {
-        let what = format!("at {:.0?}, during {:?}: {what}", self.trial.now(), self.faults);
+        let what = format!("at {:.0?}, during {:?}: {what}", self.test_run.now(), self.faults);
         let violation = Violation::new(invariant, what);
         self.note(&violation.to_string());
         self.violations.push(violation);
@@ -363,7 +377,7 @@ impl<'a> Engine<'a> {
                 sleep(Duration::from_millis(ms).mul_f64(factor)).await;
                 Ok(())
             }
-            Step::Healthy => self.trial.cluster.wait_healthy().await,
+            Step::Healthy => self.test_run.cluster.wait_healthy().await,
             Step::Gather(who) => self.gather(who).await,
             Step::Kill(_) | Step::KillAll | Step::PowerCut | Step::FailSync(_) => {
                 self.kill(step).await
@@ -373,14 +387,18 @@ impl<'a> Engine<'a> {
             Step::Drain(who) => self.drain(who).await,
             Step::Undrain => {
                 let id = self.id(self.chosen()?);
-                self.trial.cluster.mtactl_any(&["cluster", "undrain", &id]).await.map(drop)
+                self.test_run.cluster.mtactl_any(&["cluster", "undrain", &id]).await.map(drop)
             }
             Step::Replace(who) => self.replace(who).await,
             Step::Join => {
-                let running = self.trial.cluster.all_running().into_iter();
+                let running = self.test_run.cluster.all_running().into_iter();
                 // Join through a node that is not affected by the current fault.
                 let contact = running.filter(|node| !self.selected.contains(node)).min();
-                self.trial.cluster.join_at(contact.context("no node is running")?).await.map(drop)
+                self.test_run
+                    .cluster
+                    .join_at(contact.context("no node is running")?)
+                    .await
+                    .map(drop)
             }
             Step::Remove(who) => self.remove(who).await,
             Step::Push => self.push().await,
@@ -406,7 +424,7 @@ impl<'a> Engine<'a> {
     }
 
     fn id(&self, node: u8) -> String {
-        self.trial.cluster.member(node).id.clone()
+        self.test_run.cluster.member(node).id.clone()
     }
 
     fn chosen(&self) -> Result<u8> {
@@ -414,7 +432,7 @@ impl<'a> Engine<'a> {
     }
 
     async fn choose(&mut self, who: NodeSelector) -> Result<u8> {
-        let cluster = &self.trial.cluster;
+        let cluster = &self.test_run.cluster;
         let node = match who {
             NodeSelector::Collector => cluster.wait_leader("accounting").await?,
             NodeSelector::Meta => cluster.wait_leader("meta").await?,
@@ -446,7 +464,7 @@ impl<'a> Engine<'a> {
     async fn gather(&mut self, who: NodeSelector) -> Result<()> {
         let node = self.choose(who).await?;
         let id = self.id(node);
-        let cluster = &self.trial.cluster;
+        let cluster = &self.test_run.cluster;
         for group in cluster.status().await?.groups {
             if group.name.starts_with('p') && group.leader.as_ref() != Some(&id) {
                 cluster.transfer(&group.name, node).await?;
@@ -459,7 +477,7 @@ impl<'a> Engine<'a> {
         let (node, killed) = match step {
             Step::Kill(who) => {
                 let node = self.choose(who).await?;
-                (node, self.trial.kill(node).await?)
+                (node, self.test_run.kill(node).await?)
             }
             Step::FailSync(who) => {
                 let node = self.choose(who).await?;
@@ -471,62 +489,62 @@ impl<'a> Engine<'a> {
         let leads =
             matches!(step, Step::Kill(NodeSelector::Leader) | Step::FailSync(NodeSelector::Leader));
         if leads {
-            let takeover = self.trial.takeover(&self.source.sent(), node, killed).await?;
+            let takeover = self.test_run.takeover(&self.source.sent(), node, killed).await?;
             self.outcome.takeovers.extend(takeover);
         }
         Ok(())
     }
 
     async fn fail_sync(&mut self, node: u8) -> Result<At> {
-        let from = self.trial.now();
-        let control = self.trial.cluster.control(node)?;
+        let from = self.test_run.now();
+        let control = self.test_run.cluster.control(node)?;
         // Fail every fsync until the node exits. A single failure might hit an accounting file,
         // which is not fatal.
         control.fail(u64::MAX)?;
-        let status = self.trial.cluster.wait_ended(node).await?;
+        let status = self.test_run.cluster.wait_ended(node).await?;
         control.fail(0)?;
-        self.trial.record_fault("sync error", Some(node), from);
+        self.test_run.record_fault("sync error", Some(node), from);
         ensure!(!status.success(), "the node exited with status 0 although its fsync failed");
         Ok(from)
     }
 
     async fn kill_all(&mut self) -> Result<()> {
-        let from = self.trial.now();
-        self.selected = self.trial.cluster.all_running();
+        let from = self.test_run.now();
+        self.selected = self.test_run.cluster.all_running();
         for node in self.selected.clone() {
-            self.trial.cluster.kill(node).await?;
+            self.test_run.cluster.kill(node).await?;
         }
-        self.trial.record_fault("kill -9 of all", None, from);
+        self.test_run.record_fault("kill -9 of all", None, from);
         Ok(())
     }
 
     async fn power_cut(&mut self) -> Result<()> {
         self.kill_all().await?;
         for node in &self.selected {
-            shim::cut_power(&self.trial.cluster.member(*node).directory)?;
+            shim::cut_power(&self.test_run.cluster.member(*node).directory)?;
         }
         Ok(())
     }
 
     async fn restart(&mut self) -> Result<()> {
-        for node in self.trial.cluster.all_down() {
-            self.trial.cluster.restart(node).await?;
+        for node in self.test_run.cluster.all_down() {
+            self.test_run.cluster.restart(node).await?;
         }
         Ok(())
     }
 
     async fn terminate(&mut self, who: NodeSelector) -> Result<()> {
         let node = self.choose(who).await?;
-        self.trial.cluster.terminate(node).await
+        self.test_run.cluster.terminate(node).await
     }
 
     /// Drains a node and waits until it leads no group.
     async fn drain(&mut self, who: NodeSelector) -> Result<()> {
         let node = self.choose(who).await?;
-        let (id, from) = (self.id(node), self.trial.now());
-        self.trial.cluster.mtactl_any(&["cluster", "drain", &id]).await?;
+        let (id, from) = (self.id(node), self.test_run.now());
+        self.test_run.cluster.mtactl_any(&["cluster", "drain", &id]).await?;
         let leads_nothing = async {
-            while !self.trial.cluster.status().await?.led_by(&id).is_empty() {
+            while !self.test_run.cluster.status().await?.led_by(&id).is_empty() {
                 sleep(Duration::from_millis(50)).await;
             }
             anyhow::Ok(())
@@ -534,30 +552,30 @@ impl<'a> Engine<'a> {
         timeout(DELIVERY_TIMEOUT, leads_nothing)
             .await
             .context("the drained node still leads a group")??;
-        self.outcome.drains.push(self.trial.now() - from);
+        self.outcome.drains.push(self.test_run.now() - from);
         self.violations.extend(check_drain_replies(&self.source.sent(), node, from));
         Ok(())
     }
 
     async fn replace(&mut self, who: NodeSelector) -> Result<()> {
         let node = self.choose(who).await?;
-        self.trial.kill(node).await?;
-        self.trial.cluster.wipe(node)?;
-        self.trial.cluster.replace(node).await.map(drop)
+        self.test_run.kill(node).await?;
+        self.test_run.cluster.wipe(node)?;
+        self.test_run.cluster.replace(node).await.map(drop)
     }
 
     async fn remove(&mut self, who: NodeSelector) -> Result<()> {
         self.drain(who).await?;
         let node = self.chosen()?;
         let id = self.id(node);
-        self.trial.cluster.mtactl_any(&["cluster", "remove", &id]).await?;
+        self.test_run.cluster.mtactl_any(&["cluster", "remove", &id]).await?;
         // The removed node is never notified of its removal, so query another node.
-        let running = self.trial.cluster.all_running().into_iter();
+        let running = self.test_run.cluster.all_running().into_iter();
         let other =
             running.filter(|other| *other != node).min().context("no other node is running")?;
         let gone = async {
             loop {
-                let status = self.trial.cluster.status_of(other).await?;
+                let status = self.test_run.cluster.status_of(other).await?;
                 if status.members.iter().all(|member| member.id != id) {
                     return anyhow::Ok(());
                 }
@@ -565,7 +583,7 @@ impl<'a> Engine<'a> {
             }
         };
         timeout(DELIVERY_TIMEOUT, gone).await.context("the removed node is still a member")??;
-        self.trial.cluster.retire(node).await
+        self.test_run.cluster.retire(node).await
     }
 }
 

@@ -70,8 +70,8 @@ async fn transfer_groups(cluster: &Cluster, from: u8, to: u8) -> Result<()> {
 
 /// Waits until every node has accepted new messages and one has been delivered, by the node `by` if
 /// given.
-async fn mail_flows(trial: &TestRun, source: &Source, by: Option<u8>) -> Result<()> {
-    let since = trial.now();
+async fn mail_flows(test_run: &TestRun, source: &Source, by: Option<u8>) -> Result<()> {
+    let since = test_run.now();
     let before = source.accepted();
     eventually("mail to be accepted by all nodes", async || {
         let sent = source.sent();
@@ -84,7 +84,7 @@ async fn mail_flows(trial: &TestRun, source: &Source, by: Option<u8>) -> Result<
     .await?;
     eventually("mail to be delivered", async || {
         let wanted = |sender: Option<u8>| by.is_none() || sender == by;
-        trial.receiver_log.first_accepted(since, |taken| wanted(taken.node)).map(drop)
+        test_run.receiver_log.first_accepted(since, |taken| wanted(taken.node)).map(drop)
     })
     .await
 }
@@ -102,7 +102,7 @@ async fn start(directory: &TempDir) -> Result<(TestRun, Source)> {
     let mut setting =
         RunSpec::new(3, topology, directory.path().to_owned(), vec![clear, encrypted]);
     setting.extra_config = "queue-partitions 3\n".to_owned();
-    let trial = TestRun::start(setting).await?;
+    let test_run = TestRun::start(setting).await?;
     let load = Load {
         connections: 6,
         per_connection: 10,
@@ -114,38 +114,38 @@ async fn start(directory: &TempDir) -> Result<(TestRun, Source)> {
         fails_over: false,
         retries: 1000,
         seed: 11,
-        ..trial.load(u32::MAX)
+        ..test_run.load(u32::MAX)
     };
-    let source = trial.send(load);
-    Ok((trial, source))
+    let source = test_run.send(load);
+    Ok((test_run, source))
 }
 
 /// Checks a mixed cluster with one upgraded node: leadership moves in both directions, the upgrade
 /// cannot be finished, and the node can be rolled back.
-async fn check_mixed_cluster(trial: &mut TestRun, source: &Source, next: &Path) -> Result<()> {
+async fn check_mixed_cluster(test_run: &mut TestRun, source: &Source, next: &Path) -> Result<()> {
     let (old, new) = (0, 2);
-    swap_binary(&mut trial.cluster, new, Some(next.to_owned())).await?;
-    let status = trial.cluster.mtactl(old, &["cluster", "status"]).await?;
+    swap_binary(&mut test_run.cluster, new, Some(next.to_owned())).await?;
+    let status = test_run.cluster.mtactl(old, &["cluster", "status"]).await?;
     let warned = format!("members run different versions: {OLD} on n1 n2, {OLD}+next on n3");
     ensure!(status.contains(&warned), "{status}");
     let level = format!("Level: {FORMAT}; an upgrade to {NEXT} is in progress, not yet on n1 n2");
     ensure!(status.contains(&level), "{status}");
     for from in [old, 1] {
-        transfer_groups(&trial.cluster, from, new).await?;
+        transfer_groups(&test_run.cluster, from, new).await?;
     }
-    mail_flows(trial, source, Some(new)).await?;
-    transfer_groups(&trial.cluster, new, old).await?;
-    mail_flows(trial, source, Some(old)).await?;
+    mail_flows(test_run, source, Some(new)).await?;
+    transfer_groups(&test_run.cluster, new, old).await?;
+    mail_flows(test_run, source, Some(old)).await?;
 
-    let refused = trial.cluster.mtactl(new, &["cluster", "upgrade", "--finish"]).await;
+    let refused = test_run.cluster.mtactl(new, &["cluster", "upgrade", "--finish"]).await;
     let said = refused.err().context("an upgrade was finished with old members")?.to_string();
     let too_old = format!("n1 is too old: {OLD} reads formats 1 to {FORMAT}, and not {NEXT}");
     for expected in [too_old.as_str(), "n2 is too old", &format!("the level stays {FORMAT}")] {
         ensure!(said.contains(expected), "{said}");
     }
 
-    swap_binary(&mut trial.cluster, new, None).await?;
-    mail_flows(trial, source, None).await
+    swap_binary(&mut test_run.cluster, new, None).await?;
+    mail_flows(test_run, source, None).await
 }
 
 /// Checks that the old binary refuses to start once the cluster format version has been raised.
@@ -162,38 +162,38 @@ async fn check_no_rollback(cluster: &mut Cluster, next: &Path) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_under_load_is_upgraded_node_by_node() -> Result<()> {
     let (directory, next) = (TempDir::new()?, next()?);
-    let (mut trial, source) = start(&directory).await?;
-    mail_flows(&trial, &source, None).await?;
-    check_mixed_cluster(&mut trial, &source, &next).await?;
+    let (mut test_run, source) = start(&directory).await?;
+    mail_flows(&test_run, &source, None).await?;
+    check_mixed_cluster(&mut test_run, &source, &next).await?;
     for node in [2, 1, 0] {
-        swap_binary(&mut trial.cluster, node, Some(next.to_owned())).await?;
-        mail_flows(&trial, &source, None).await?;
+        swap_binary(&mut test_run.cluster, node, Some(next.to_owned())).await?;
+        mail_flows(&test_run, &source, None).await?;
     }
 
-    let dry = json(&trial.cluster, &["cluster", "upgrade", "--finish", "--dry-run"]).await?;
+    let dry = json(&test_run.cluster, &["cluster", "upgrade", "--finish", "--dry-run"]).await?;
     assert_eq!(
         (&dry["data"]["level"], &dry["data"]["raised"]),
         (&FORMAT.into(), &false.into()),
         "{dry}"
     );
-    let done = json(&trial.cluster, &["cluster", "upgrade", "--finish"]).await?;
+    let done = json(&test_run.cluster, &["cluster", "upgrade", "--finish"]).await?;
     assert_eq!((&done["data"]["level"], &done["data"]["raised"]), (&NEXT.into(), &true.into()));
-    mail_flows(&trial, &source, None).await?;
-    let status = json(&trial.cluster, &["cluster", "status"]).await?;
+    mail_flows(&test_run, &source, None).await?;
+    let status = json(&test_run.cluster, &["cluster", "status"]).await?;
     assert_eq!(status["data"]["level"], NEXT, "{status}");
-    check_no_rollback(&mut trial.cluster, &next).await?;
-    mail_flows(&trial, &source, None).await?;
+    check_no_rollback(&mut test_run.cluster, &next).await?;
+    mail_flows(&test_run, &source, None).await?;
 
     let sent = source.stop().await;
-    let missing = trial.wait_for_rows(&sent, Duration::from_secs(60)).await;
+    let missing = test_run.wait_for_rows(&sent, Duration::from_secs(60)).await;
     ensure!(
         missing.is_empty(),
         "recipients without a final result: {missing:?}\n{}",
-        trial.cluster.logs()
+        test_run.cluster.logs()
     );
-    eventually("a successful audit", async || trial.cluster.mtactl_any(&["audit"]).await.ok())
+    eventually("a successful audit", async || test_run.cluster.mtactl_any(&["audit"]).await.ok())
         .await?;
-    let judgement = check_invariants(&trial.history(sent).await?, Tolerance::default());
+    let judgement = check_invariants(&test_run.history(sent).await?, Tolerance::default());
     let broken: Vec<_> = judgement.violations.iter().map(ToString::to_string).collect();
     ensure!(broken.is_empty(), "{}\n{:?}", broken.join("\n"), judgement.counts);
     let figures = &judgement.counts;
@@ -203,7 +203,7 @@ async fn a_cluster_under_load_is_upgraded_node_by_node() -> Result<()> {
     );
 
     // A node with the old binary cannot join either.
-    let refused = trial.cluster.join().await;
+    let refused = test_run.cluster.join().await;
     let said = format!("{:#}", refused.err().context("the old binary joined")?);
     ensure!(said.contains(&format!("the cluster uses format {NEXT}")), "{said}");
     Ok(())

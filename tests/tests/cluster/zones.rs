@@ -37,19 +37,19 @@ async fn start(directory: &TempDir, zones: &str) -> Result<(TestRun, Source)> {
     let (nodes, directory) = (u8::try_from(zones.len())?, directory.path().to_owned());
     let mut setting = RunSpec::new(nodes, Topology::loopback(), directory, vec![target]);
     setting.extra_config = "queue-partitions 4\n".to_owned();
-    let trial = TestRun::start(setting).await?;
+    let test_run = TestRun::start(setting).await?;
     let load = Load {
         connections: zones.len(),
         pace: Pace::Open(RATE),
         retries: 1000,
-        ..trial.load(u32::MAX)
+        ..test_run.load(u32::MAX)
     };
-    let source = trial.send(load);
+    let source = test_run.send(load);
     for (node, zone) in (0..).zip(zones.chars()) {
-        configure(&trial.cluster, node, &format!("cluster-zone {zone}"))?;
+        configure(&test_run.cluster, node, &format!("cluster-zone {zone}"))?;
     }
-    trial.cluster.mtactl_any(&["reload"]).await?;
-    Ok((trial, source))
+    test_run.cluster.mtactl_any(&["reload"]).await?;
+    Ok((test_run, source))
 }
 
 /// Waits until `cluster status` contains all of `texts` and no replica is being moved. A status
@@ -80,85 +80,85 @@ async fn placed(cluster: &Cluster, zones: &str, voters: usize) -> Result<()> {
 }
 
 /// Waits until 20 more messages are accepted, and one is delivered.
-async fn mail_flows(trial: &TestRun, source: &Source) -> Result<()> {
-    let (since, before) = (trial.now(), source.accepted());
+async fn mail_flows(test_run: &TestRun, source: &Source) -> Result<()> {
+    let (since, before) = (test_run.now(), source.accepted());
     eventually("accepted mail", async || (source.accepted() > before + 20).then_some(())).await?;
     eventually("delivered mail", async || {
-        trial.receiver_log.first_accepted(since, |_| true).map(drop)
+        test_run.receiver_log.first_accepted(since, |_| true).map(drop)
     })
     .await
 }
 
 /// Stops the load, and checks that every accepted recipient has an accounting row.
-async fn settle(trial: &TestRun, source: Source) -> Result<Vec<Sent>> {
+async fn settle(test_run: &TestRun, source: Source) -> Result<Vec<Sent>> {
     let sent = source.stop().await;
-    let missing = trial.wait_for_rows(&sent, Duration::from_secs(60)).await;
-    ensure!(missing.is_empty(), "not delivered: {missing:?}\n{}", trial.cluster.logs());
+    let missing = test_run.wait_for_rows(&sent, Duration::from_secs(60)).await;
+    ensure!(missing.is_empty(), "not delivered: {missing:?}\n{}", test_run.cluster.logs());
     Ok(sent)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn six_nodes_in_three_zones_survive_the_loss_of_a_zone() -> Result<()> {
     let directory = TempDir::new()?;
-    let (mut trial, source) = start(&directory, "aabbcc").await?;
-    placed(&trial.cluster, "aabbcc", 3).await?;
+    let (mut test_run, source) = start(&directory, "aabbcc").await?;
+    placed(&test_run.cluster, "aabbcc", 3).await?;
     let tolerant = ["Can lose: any one of", "Can lose: any one zone"];
-    source.paused(status_says(&trial.cluster, &tolerant)).await?;
+    source.paused(status_says(&test_run.cluster, &tolerant)).await?;
     // A replica can fall behind between two calls.
     let status = eventually("a status in which each zone can be lost", async || {
-        let status = trial.cluster.json(0, &["cluster", "status"]).await.ok()?;
+        let status = test_run.cluster.json(0, &["cluster", "status"]).await.ok()?;
         (status["canLoseZones"] == Value::from(["a", "b", "c"].as_slice())).then_some(status)
     });
     let status = source.paused(status).await?;
     assert_eq!(status["member"][5]["zone"], "c", "{status}");
-    mail_flows(&trial, &source).await?;
+    mail_flows(&test_run, &source).await?;
 
-    trial.kill(0).await?;
-    trial.kill(1).await?;
-    status_says(&trial.cluster, &["Can lose: no zone"]).await?;
-    mail_flows(&trial, &source).await?;
+    test_run.kill(0).await?;
+    test_run.kill(1).await?;
+    status_says(&test_run.cluster, &["Can lose: no zone"]).await?;
+    mail_flows(&test_run, &source).await?;
     // Show that the other Raft groups work too: accounting rows need the accounting group, and a
     // pause needs the meta group.
-    settle(&trial, source).await?;
-    trial.cluster.mtactl_any(&["pause", "queue", "other.example/*"]).await?;
+    settle(&test_run, source).await?;
+    test_run.cluster.mtactl_any(&["pause", "queue", "other.example/*"]).await?;
 
-    trial.cluster.restart(0).await?;
-    trial.cluster.restart(1).await?;
-    status_says(&trial.cluster, &["Can lose: any one zone"]).await
+    test_run.cluster.restart(0).await?;
+    test_run.cluster.restart(1).await?;
+    status_says(&test_run.cluster, &["Can lose: any one zone"]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_replication_factor_goes_from_three_to_five_and_back_under_load() -> Result<()> {
     let directory = TempDir::new()?;
-    let (mut trial, source) = start(&directory, "aabbc").await?;
-    let refused = trial.cluster.mtactl_any(&["cluster", "replicas", "4"]).await;
+    let (mut test_run, source) = start(&directory, "aabbc").await?;
+    let refused = test_run.cluster.mtactl_any(&["cluster", "replicas", "4"]).await;
     ensure!(refused.is_err_and(|error| error.to_string().contains("must be 3 or 5")));
-    let same = trial.cluster.mtactl_any(&["cluster", "replicas", "3"]).await?;
+    let same = test_run.cluster.mtactl_any(&["cluster", "replicas", "3"]).await?;
     ensure!(same.contains("Nothing was changed"), "{same}");
 
-    trial.cluster.mtactl_any(&["cluster", "replicas", "5"]).await?;
+    test_run.cluster.mtactl_any(&["cluster", "replicas", "5"]).await?;
     let five = ["Replication factor: 5\n", "Can lose: any 2 of", "Can lose: any one zone"];
-    placed(&trial.cluster, "aabbc", 5).await?;
-    source.paused(status_says(&trial.cluster, &five)).await?;
-    mail_flows(&trial, &source).await?;
+    placed(&test_run.cluster, "aabbc", 5).await?;
+    source.paused(status_says(&test_run.cluster, &five)).await?;
+    mail_flows(&test_run, &source).await?;
     // Kill two nodes in different zones.
-    trial.kill(0).await?;
-    trial.kill(4).await?;
-    mail_flows(&trial, &source).await?;
-    trial.cluster.restart(0).await?;
-    trial.cluster.restart(4).await?;
-    source.paused(status_says(&trial.cluster, &five)).await?;
+    test_run.kill(0).await?;
+    test_run.kill(4).await?;
+    mail_flows(&test_run, &source).await?;
+    test_run.cluster.restart(0).await?;
+    test_run.cluster.restart(4).await?;
+    source.paused(status_says(&test_run.cluster, &five)).await?;
 
-    trial.cluster.mtactl_any(&["cluster", "replicas", "3"]).await?;
+    test_run.cluster.mtactl_any(&["cluster", "replicas", "3"]).await?;
     let three = ["Replication factor: 3\n", "Can lose: any one of", "Can lose: any one zone"];
-    placed(&trial.cluster, "aabbc", 3).await?;
-    source.paused(status_says(&trial.cluster, &three)).await?;
-    mail_flows(&trial, &source).await?;
+    placed(&test_run.cluster, "aabbc", 3).await?;
+    source.paused(status_says(&test_run.cluster, &three)).await?;
+    mail_flows(&test_run, &source).await?;
 
-    let sent = settle(&trial, source).await?;
-    eventually("a successful audit", async || trial.cluster.mtactl_any(&["audit"]).await.ok())
+    let sent = settle(&test_run, source).await?;
+    eventually("a successful audit", async || test_run.cluster.mtactl_any(&["audit"]).await.ok())
         .await?;
-    let judgement = check_invariants(&trial.history(sent).await?, Tolerance::default());
+    let judgement = check_invariants(&test_run.history(sent).await?, Tolerance::default());
     let broken: Vec<_> = judgement.violations.iter().map(ToString::to_string).collect();
     ensure!(broken.is_empty(), "{}\n{:?}", broken.join("\n"), judgement.counts);
     Ok(())

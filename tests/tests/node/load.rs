@@ -38,27 +38,27 @@ async fn a_node_killed_under_load_maintains_the_invariants() -> Result<()> {
     let directory = TempDir::new()?;
     let topology = Topology::loopback();
     let setting = RunSpec::new(1, topology, directory.path().to_owned(), targets());
-    let mut trial = TestRun::start(setting).await?;
-    trial.limits.push(Limit { receiver: 0, source: None, rule: Rule::Connections(CONNECTIONS) });
-    let mut load = trial.load(300);
+    let mut test_run = TestRun::start(setting).await?;
+    test_run.limits.push(Limit { receiver: 0, source: None, rule: Rule::Connections(CONNECTIONS) });
+    let mut load = test_run.load(300);
     load.connections = 6;
     load.recipients = 1..=3;
     load.sizes = vec![200, 5_000, 60_000];
     load.bounces = 0.1;
     load.retries = 20;
-    let source = trial.send(load);
+    let source = test_run.send(load);
     eventually("half of the load", async || (source.accepted() > 150).then_some(())).await?;
-    trial.kill(0).await?;
-    trial.cluster.restart(0).await?;
+    test_run.kill(0).await?;
+    test_run.cluster.restart(0).await?;
     let sent = source.finish().await;
-    let missing = trial.wait_for_rows(&sent, Duration::from_secs(60)).await;
+    let missing = test_run.wait_for_rows(&sent, Duration::from_secs(60)).await;
     ensure!(
         missing.is_empty(),
         "recipients without a final result: {missing:?}\n{}",
-        trial.cluster.logs()
+        test_run.cluster.logs()
     );
 
-    let judgement = check_invariants(&trial.history(sent).await?, Tolerance::default());
+    let judgement = check_invariants(&test_run.history(sent).await?, Tolerance::default());
     let broken: Vec<_> = judgement.violations.iter().map(ToString::to_string).collect();
     ensure!(broken.is_empty(), "{}\n{:?}", broken.join("\n"), judgement.counts);
     let figures = &judgement.counts;

@@ -67,16 +67,16 @@ async fn start_released_cluster(
     // With four partitions, each node is the preferred leader of at least one.
     let own = format!("queue-partitions 4\n{own}");
     (setting.extra_config, setting.program) = (format!("{own}{shared}"), Some(released("mtad")?));
-    let trial = TestRun::start(setting).await?;
+    let test_run = TestRun::start(setting).await?;
     let path = directory.join(SHARED_FILE);
-    std::fs::write(&path, trial.cluster.shared().replace(&own, ""))?;
-    trial.cluster.mtactl_any(&["config", "push", &path.display().to_string()]).await?;
-    trial.cluster.mtactl_any(&["pause", "queue", "paused.example/*"]).await?;
-    Ok(trial)
+    std::fs::write(&path, test_run.cluster.shared().replace(&own, ""))?;
+    test_run.cluster.mtactl_any(&["config", "push", &path.display().to_string()]).await?;
+    test_run.cluster.mtactl_any(&["pause", "queue", "paused.example/*"]).await?;
+    Ok(test_run)
 }
 
 /// The load during an upgrade.
-fn load(trial: &TestRun) -> Load {
+fn load(test_run: &TestRun) -> Load {
     Load {
         per_connection: 10,
         recipients: 1..=3,
@@ -87,16 +87,16 @@ fn load(trial: &TestRun) -> Load {
         // mail.
         fails_over: false,
         retries: 1000,
-        ..trial.load(36_000)
+        ..test_run.load(36_000)
     }
 }
 
 /// Makes `leader` the leader of every group, and waits until it delivers and all nodes accept mail.
-async fn check_mail_flows(trial: &TestRun, source: &Source, leader: u8) -> Result<()> {
-    for group in trial.cluster.status().await?.groups {
-        trial.cluster.transfer(&group.name, leader).await?;
+async fn check_mail_flows(test_run: &TestRun, source: &Source, leader: u8) -> Result<()> {
+    for group in test_run.cluster.status().await?.groups {
+        test_run.cluster.transfer(&group.name, leader).await?;
     }
-    let (since, before) = (trial.now(), source.accepted());
+    let (since, before) = (test_run.now(), source.accepted());
     eventually("all nodes to accept mail", async || {
         let attempts = source.sent().into_iter().flat_map(|sent| sent.attempts);
         let accepted =
@@ -106,59 +106,61 @@ async fn check_mail_flows(trial: &TestRun, source: &Source, leader: u8) -> Resul
     })
     .await?;
     let by_leader = |transaction: &Transaction| transaction.node == Some(leader);
-    eventually("a delivery", async || trial.receiver_log.first_accepted(since, by_leader).map(drop))
-        .await
+    eventually("a delivery", async || {
+        test_run.receiver_log.first_accepted(since, by_leader).map(drop)
+    })
+    .await
 }
 
 /// Replaces a node's binary as `docs/how-to/upgrade.md` describes. `None` is this tree's `mtad`.
-async fn replace_binary(trial: &mut TestRun, node: u8, mtad: Option<PathBuf>) -> Result<()> {
-    trial.cluster.mtactl(node, &["drain"]).await?;
-    trial.cluster.terminate(node).await?;
-    trial.cluster.restart_as(node, mtad).await?;
-    trial.cluster.wait_healthy().await
+async fn replace_binary(test_run: &mut TestRun, node: u8, mtad: Option<PathBuf>) -> Result<()> {
+    test_run.cluster.mtactl(node, &["drain"]).await?;
+    test_run.cluster.terminate(node).await?;
+    test_run.cluster.restart_as(node, mtad).await?;
+    test_run.cluster.wait_healthy().await
 }
 
 /// Checks that the upgraded `node` refuses to finish while n1 runs the release.
-async fn check_cannot_finish(trial: &TestRun, node: u8) -> Result<()> {
-    let refused = trial.cluster.mtactl(node, &FINISH).await;
+async fn check_cannot_finish(test_run: &TestRun, node: u8) -> Result<()> {
+    let refused = test_run.cluster.mtactl(node, &FINISH).await;
     let said = refused.err().context("the upgrade was finished with old members")?.to_string();
     ensure!(said.contains("n1 is too old"), "{said}");
     Ok(())
 }
 
-async fn finish(trial: &TestRun) -> Result<()> {
-    let finished = trial.cluster.json(0, &FINISH).await?;
+async fn finish(test_run: &TestRun) -> Result<()> {
+    let finished = test_run.cluster.json(0, &FINISH).await?;
     ensure!(finished["raised"] == true && finished["level"] == FORMAT, "{finished}");
     Ok(())
 }
 
 /// Checks that the release refuses a node's store after `finish`, and leaves it intact.
-async fn check_no_rollback(trial: &mut TestRun) -> Result<()> {
-    trial.cluster.terminate(1).await?;
-    let refused = trial.cluster.restart_as(1, Some(released("mtad")?)).await;
+async fn check_no_rollback(test_run: &mut TestRun) -> Result<()> {
+    test_run.cluster.terminate(1).await?;
+    let refused = test_run.cluster.restart_as(1, Some(released("mtad")?)).await;
     let said = format!("{:#}", refused.err().context("the released mtad opened the store")?);
     ensure!(said.contains(&format!("is in format {FORMAT}")), "{said}");
-    trial.cluster.restart_as(1, None).await?;
-    trial.cluster.wait_redundant().await?;
-    trial.cluster.wait_audited().await
+    test_run.cluster.restart_as(1, None).await?;
+    test_run.cluster.wait_redundant().await?;
+    test_run.cluster.wait_audited().await
 }
 
 /// Stops the load and delivers the paused mail. Then checks that no message was lost, damaged or
 /// delivered twice, and returns the submissions.
-async fn check_all_mail(trial: &TestRun, source: Source) -> Result<Vec<Sent>> {
+async fn check_all_mail(test_run: &TestRun, source: Source) -> Result<Vec<Sent>> {
     let sent = source.stop().await;
-    trial.cluster.mtactl_any(&["resume", "queue", "paused.example/*"]).await?;
-    let missing = trial.wait_for_rows(&sent, Duration::from_secs(120)).await;
+    test_run.cluster.mtactl_any(&["resume", "queue", "paused.example/*"]).await?;
+    let missing = test_run.wait_for_rows(&sent, Duration::from_secs(120)).await;
     ensure!(missing.is_empty(), "neither delivered nor bounced: {missing:?}");
-    trial.cluster.wait_audited().await?;
-    let history = trial.history(sent).await?;
+    test_run.cluster.wait_audited().await?;
+    let history = test_run.history(sent).await?;
     let judgement = check_invariants(&history, Tolerance::default());
     let figures = &judgement.counts;
     println!("{figures:?}");
     ensure!(judgement.violations.is_empty(), "{:?}", judgement.violations);
     ensure!(figures.accepted > 500 && figures.bounced > 0 && figures.duplicates == 0);
     for node in 0..3 {
-        ensure!(trial.cluster.damage_reports(node).is_empty(), "node {node} reported damage");
+        ensure!(test_run.cluster.damage_reports(node).is_empty(), "node {node} reported damage");
     }
     Ok(history.sent)
 }

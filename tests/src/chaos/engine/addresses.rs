@@ -24,10 +24,10 @@ pub(super) struct ListenerClient {
 
 impl ListenerClient {
     /// Configures the addresses, starts the client, and waits for its first accepted message.
-    pub(super) async fn start(trial: &mut TestRun, floating: Floating) -> Result<Self> {
-        let network = trial.cluster.topology.network()?;
+    pub(super) async fn start(test_run: &mut TestRun, floating: Floating) -> Result<Self> {
+        let network = test_run.cluster.topology.network()?;
         let (listener, source) = (network.on(LISTENER), network.on(SOURCE));
-        let cluster = &trial.cluster;
+        let cluster = &test_run.cluster;
         let lines = if floating == Floating::Both {
             let first = &cluster.member(0).id;
             format!(
@@ -48,7 +48,7 @@ impl ListenerClient {
         cluster.mtactl(0, &["reload"]).await?;
 
         let (accepted, mut tasks) = (Arc::default(), JoinSet::new());
-        tasks.spawn(keep_submitting(listener, trial.start, Arc::clone(&accepted)));
+        tasks.spawn(keep_submitting(listener, test_run.start, Arc::clone(&accepted)));
         let client = Self { accepted, _tasks: tasks };
         eventually("the floating listener", async || client.accepted().pop()).await?;
         Ok(client)
@@ -80,8 +80,8 @@ async fn keep_submitting(listener: SocketAddr, start: Instant, accepted: Arc<Mut
 impl Engine<'_> {
     /// Waits until a node has the floating address with this last octet, and returns that node.
     pub(super) async fn owner(&mut self, last: u8) -> Result<u8> {
-        let nodes = self.trial.cluster.all();
-        let network = &*self.trial.cluster.topology.network()?;
+        let nodes = self.test_run.cluster.all();
+        let network = &*self.test_run.cluster.topology.network()?;
         let has = |node: &u8| network.has_address(*node, network.on(last)).unwrap_or(false);
         eventually("an owner of the address", async || nodes.iter().copied().find(has)).await
     }

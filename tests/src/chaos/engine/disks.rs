@@ -40,45 +40,45 @@ impl Engine<'_> {
         if let Some(node) = smaller {
             self.resize(node, SMALLER_DISK_MIB)?;
         }
-        self.trial.cluster.mtactl_any(&["pause", "queue", mail::BULK_QUEUES]).await?;
+        self.test_run.cluster.mtactl_any(&["pause", "queue", mail::BULK_QUEUES]).await?;
         let (source, bulk) = (self.source_without_tenant(), self.bulk_load(BACKLOG_MESSAGES));
         let load = Load { source, fails_over: false, retries: 3, ..bulk };
         let (first_id, before) = (load.first_id, self.disk_states()?);
-        self.bulk = Some(Bulk { source: Some(self.trial.send(load)), first_id, before });
+        self.bulk = Some(Bulk { source: Some(self.test_run.send(load)), first_id, before });
         Ok(())
     }
 
     /// A client address whose mail has no tenant, and so may fill the last part of a disk. In
     /// network namespaces, the harness has only the tenant's address.
     fn source_without_tenant(&self) -> Option<Ipv4Addr> {
-        let is_loopback = self.trial.cluster.listeners().iter().all(|it| it.ip().is_loopback());
+        let is_loopback = self.test_run.cluster.listeners().iter().all(|it| it.ip().is_loopback());
         is_loopback.then_some(Ipv4Addr::new(127, 0, 0, 2))
     }
 
     pub(super) async fn begin_outage(&mut self, node: u8) -> Result<()> {
-        self.trial.cluster.all().into_iter().try_for_each(|n| self.resize(n, LARGE_DISK_MIB))?;
+        self.test_run.cluster.all().into_iter().try_for_each(|n| self.resize(n, LARGE_DISK_MIB))?;
         let load = Load { retries: 100, ..self.bulk_load(OUTAGE_MESSAGES) };
         self.bulk =
             Some(Bulk { source: None, first_id: load.first_id, before: self.disk_states()? });
-        self.trial.kill(node).await?;
-        let sent = self.trial.send(load).finish().await;
+        self.test_run.kill(node).await?;
+        let sent = self.test_run.send(load).finish().await;
         self.wait_for_bulk(sent).await
     }
 
     fn bulk_load(&self, count: u32) -> Load {
         let first_id = self.bulk_sent.iter().map(|sent| sent.id + 1).max();
         let first_id = first_id.unwrap_or(self.load.total);
-        let load = Load::new(self.trial.cluster.listeners(), &[mail::BULK_DOMAIN], count);
+        let load = Load::new(self.test_run.cluster.listeners(), &[mail::BULK_DOMAIN], count);
         Load { first_id, sizes: vec![MESSAGE_BYTES], text: random_text, ..load }
     }
 
     fn resize(&self, node: u8, mib: u32) -> Result<()> {
-        let disk = self.trial.cluster.disk(node)?;
+        let disk = self.test_run.cluster.disk(node)?;
         disk.resize(mib.max(u32::try_from(disk.used_mib()?)? + MIN_FREE_MIB))
     }
 
     fn disk_states(&self) -> Result<Vec<DiskState>> {
-        let cluster = &self.trial.cluster;
+        let cluster = &self.test_run.cluster;
         let state = |node| {
             let failed_writes = cluster.log(node).matches(FAILED_WRITE).count();
             anyhow::Ok(DiskState { node, used_mib: cluster.disk(node)?.used_mib()?, failed_writes })
@@ -111,7 +111,7 @@ impl Engine<'_> {
     }
 
     async fn wait_for_bulk(&mut self, sent: Vec<Sent>) -> Result<()> {
-        let waiting = self.trial.wait_for_rows(&sent, DELIVERY_TIMEOUT).await.len();
+        let waiting = self.test_run.wait_for_rows(&sent, DELIVERY_TIMEOUT).await.len();
         self.bulk_sent.extend(sent);
         ensure!(waiting == 0, "{waiting} of the large messages were not delivered");
         Ok(())
@@ -122,7 +122,7 @@ impl Engine<'_> {
         let Some(source) = self.bulk.as_mut().and_then(|bulk| bulk.source.take()) else {
             return Ok(());
         };
-        let (sent, cluster) = (source.stop().await, &self.trial.cluster);
+        let (sent, cluster) = (source.stop().await, &self.test_run.cluster);
         let resume =
             async || cluster.mtactl_any(&["resume", "queue", mail::BULK_QUEUES]).await.ok();
         eventually("the queue to be resumed", resume).await?;
@@ -152,7 +152,7 @@ impl Engine<'_> {
         let end = Instant::now() + RECLAIM_TIME;
         for DiskState { node, used_mib, .. } in before {
             loop {
-                let kept = self.trial.cluster.disk(*node)?.used_mib()?.saturating_sub(*used_mib);
+                let kept = self.test_run.cluster.disk(*node)?.used_mib()?.saturating_sub(*used_mib);
                 if kept <= allowed_mib {
                     break;
                 }

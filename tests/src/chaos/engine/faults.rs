@@ -31,10 +31,10 @@ impl Engine<'_> {
         if kind.loses_packets_to_receivers() {
             // The receivers never learn that the connections on a lost path have ended, and their
             // replies are lost. Any node may have been sending through that path.
-            self.trial.begin_fault(&format!("{kind:?}"), None, true);
+            self.test_run.begin_fault(&format!("{kind:?}"), None, true);
         }
         self.begin_period();
-        self.since = self.trial.now();
+        self.since = self.test_run.now();
         if kind == FaultKind::Isolated {
             self.minorities.push((node, self.since));
         }
@@ -44,7 +44,7 @@ impl Engine<'_> {
     /// Waits until no node counts as slow. Until then, a second of three keeps its leaderships.
     pub(super) async fn wait_none_slow(&self) -> Result<()> {
         sleep(SLOW_VERDICT_DELAY).await;
-        let (cluster, end) = (&self.trial.cluster, Instant::now() + SLOW_HOLD_TIMEOUT);
+        let (cluster, end) = (&self.test_run.cluster, Instant::now() + SLOW_HOLD_TIMEOUT);
         let is_slow = |node: &u8| {
             let log = cluster.log(*node);
             log.rfind("this node is slow") > log.rfind("this node is no longer slow")
@@ -64,15 +64,15 @@ impl Engine<'_> {
         if matches!(kind, Uplink(_) | NoFamily(_) | Resolver(_) | Middlebox(..))
             || self.floating == Floating::Both
         {
-            self.trial.expect_tunnels(node);
+            self.test_run.expect_tunnels(node);
         }
         // A cut can change the leader of any group, so any node may lose results.
         if kind.is_cut() || !self.has_healthy_majority() {
-            self.trial.begin_fault(&name, None, false);
+            self.test_run.begin_fault(&name, None, false);
         }
         if matches!(kind, HungDisk(..) | SlowDisk | FilledDisk | NearlyFullDisk | SlowNode | Paused)
         {
-            self.trial.begin_fault(&name, Some(node), kind == Paused);
+            self.test_run.begin_fault(&name, Some(node), kind == Paused);
         }
     }
 
@@ -80,19 +80,19 @@ impl Engine<'_> {
     fn excuse_uncounted(&mut self, kind: FaultKind) {
         match kind {
             FaultKind::Middlebox(_, Misbehaviour::Reply(_)) => {}
-            FaultKind::Middlebox(..) => self.trial.interrupt(InterruptionKind::Path),
+            FaultKind::Middlebox(..) => self.test_run.interrupt(InterruptionKind::Path),
             // The node may exit at any time.
-            FaultKind::FilledDisk => self.trial.interrupt(InterruptionKind::Crash),
+            FaultKind::FilledDisk => self.test_run.interrupt(InterruptionKind::Crash),
             // The node stops without a collector.
             FaultKind::Shutdown if self.faults.len() > 1 && !self.has_healthy_majority() => {
-                self.trial.interrupt(InterruptionKind::Crash);
+                self.test_run.interrupt(InterruptionKind::Crash);
             }
             _ => {}
         }
     }
 
     async fn inject(&mut self, kind: FaultKind, node: u8) -> Result<()> {
-        let (ms, cluster) = (Duration::from_millis, &mut self.trial.cluster);
+        let (ms, cluster) = (Duration::from_millis, &mut self.test_run.cluster);
         match kind {
             FaultKind::Deferrals => self.defer(1.0),
             FaultKind::Distance(round_trip) => cluster.set_round_trip(ms(round_trip))?,
@@ -144,15 +144,15 @@ impl Engine<'_> {
                 self.throttles.push(cluster.throttle(node, ms(400), TIME_SLICE)?);
             }
             FaultKind::Paused => _ = cluster.pause(node)?,
-            FaultKind::Crash => _ = self.trial.kill(node).await?,
+            FaultKind::Crash => _ = self.test_run.kill(node).await?,
             FaultKind::CrashAtStart => self.crash_at_start(node).await?,
             FaultKind::PowerLoss => {
-                self.trial.kill(node).await?;
-                shim::cut_power(&self.trial.cluster.member(node).directory)?;
+                self.test_run.kill(node).await?;
+                shim::cut_power(&self.test_run.cluster.member(node).directory)?;
             }
             FaultKind::DamagedStore => {
-                self.trial.kill(node).await?;
-                let directory = &self.trial.cluster.member(node).directory;
+                self.test_run.kill(node).await?;
+                let directory = &self.test_run.cluster.member(node).directory;
                 std::fs::remove_file(directory.join("spool/store/CURRENT"))?;
             }
             FaultKind::LostSpool => self.lose_spool(node).await?,
@@ -163,10 +163,10 @@ impl Engine<'_> {
     /// Ends all faults, and waits until the cluster has recovered.
     pub(super) async fn end(&mut self) -> Result<()> {
         self.end_period();
-        let may_have_failed = self.demands().receivers.len() < self.trial.receivers.len()
+        let may_have_failed = self.demands().receivers.len() < self.test_run.receivers.len()
             || rule::can_fail_after_dot(&self.faults);
         for (node, from) in std::mem::take(&mut self.minorities) {
-            self.trial.record_minority(node, from);
+            self.test_run.record_minority(node, from);
         }
         self.throttles.clear();
         let faults = self.faults.clone();
@@ -178,11 +178,12 @@ impl Engine<'_> {
             sleep(EXIT_TIME).await;
         }
         self.check_exits()?;
-        let (emptied, mut down) = (node_with(FaultKind::LostSpool), self.trial.cluster.all_down());
+        let (emptied, mut down) =
+            (node_with(FaultKind::LostSpool), self.test_run.cluster.all_down());
         down.retain(|node| Some(*node) != emptied);
-        self.trial.cluster.restart_all(&down).await?;
+        self.test_run.cluster.restart_all(&down).await?;
         if let Some(node) = emptied {
-            self.trial.cluster.rejoin(node).await?;
+            self.test_run.cluster.rejoin(node).await?;
         }
         if let Some(node) = node_with(FaultKind::Draining) {
             self.administer("undrain", node).await?;
@@ -214,24 +215,24 @@ impl Engine<'_> {
             }
             self.retry_now().await?;
         }
-        self.trial.end_faults();
+        self.test_run.end_faults();
         self.end_bulk().await?;
         self.faults.clear();
         self.begin_period();
-        self.since = self.trial.now();
+        self.since = self.test_run.now();
         Ok(())
     }
 
     async fn retry_now(&self) -> Result<()> {
         let command = ["schedule", "*/*", "--retry-recipients"];
-        let schedule = async || self.trial.cluster.mtactl_any(&command).await.ok();
+        let schedule = async || self.test_run.cluster.mtactl_any(&command).await.ok();
         eventually("the queues to be scheduled", schedule).await.map(drop)
     }
 
     /// Undoes what a fault has done to the machine, the network or the receivers.
     fn lift(&mut self, kind: FaultKind, node: u8) -> Result<()> {
         use FaultKind::*;
-        let cluster = &mut self.trial.cluster;
+        let cluster = &mut self.test_run.cluster;
         match kind {
             Deferrals => self.defer(0.0),
             Distance(_) | Jitter => cluster.set_conditions(LinkConditions::default())?,
@@ -254,7 +255,7 @@ impl Engine<'_> {
 
     /// Waits until the cluster is healthy and reports that it can lose any node.
     async fn wait_recovered(&self) -> Result<()> {
-        let cluster = &self.trial.cluster;
+        let cluster = &self.test_run.cluster;
         cluster.wait_healthy().await?;
         let is_safe = async || (cluster.status().await.ok()?.can_lose_any > 0).then_some(());
         eventually("a cluster that can lose any node", is_safe).await
@@ -263,23 +264,24 @@ impl Engine<'_> {
     /// Makes the first receiver defer this share of the recipients.
     fn defer(&self, defer_recipients: f64) {
         let usual = mail::targets(Limits::DEFAULT).swap_remove(FIRST_RECEIVER).policy;
-        self.trial.receivers[FIRST_RECEIVER]
+        self.test_run.receivers[FIRST_RECEIVER]
             .set_policy(ReceiverPolicy { defer_recipients, ..usual });
     }
 
     /// Runs a `cluster` command about a node as soon as the cluster accepts it.
     async fn administer(&self, command: &str, node: u8) -> Result<()> {
-        let (cluster, id) = (&self.trial.cluster, self.id(node));
+        let (cluster, id) = (&self.test_run.cluster, self.id(node));
         let accepted = async || cluster.mtactl_any(&["cluster", command, &id]).await.ok();
         eventually(&format!("cluster {command} {id}"), accepted).await.map(drop)
     }
 
     fn cut(&mut self, kind: FaultKind, node: u8) -> Result<()> {
-        let all = self.trial.cluster.all();
+        let all = self.test_run.cluster.all();
         let others: Vec<u8> = all.iter().copied().filter(|other| *other != node).collect();
         let peer = bridged_from(node, &all).context("there is no other node")?;
-        let [own_port, peer_port] = [node, peer].map(|n| self.trial.cluster.member(n).peer.port());
-        let network = self.trial.cluster.topology.network()?;
+        let [own_port, peer_port] =
+            [node, peer].map(|n| self.test_run.cluster.member(n).peer.port());
+        let network = self.test_run.cluster.topology.network()?;
         match kind {
             FaultKind::Isolated => network.partition(&[node], &others),
             FaultKind::Bridged => network.partition(&[node], &[peer]),
@@ -291,16 +293,16 @@ impl Engine<'_> {
     }
 
     async fn crash_at_start(&mut self, node: u8) -> Result<()> {
-        self.trial.kill(node).await?;
+        self.test_run.kill(node).await?;
         sleep(Duration::from_millis(self.rng.random_range(0..3_000))).await;
-        self.trial.cluster.restart(node).await?;
+        self.test_run.cluster.restart(node).await?;
         sleep(Duration::from_millis(self.rng.random_range(0..1_000))).await;
-        self.trial.kill(node).await.map(drop)
+        self.test_run.kill(node).await.map(drop)
     }
 
     async fn lose_spool(&mut self, node: u8) -> Result<()> {
-        self.trial.kill(node).await?;
-        let cluster = &mut self.trial.cluster;
+        self.test_run.kill(node).await?;
+        let cluster = &mut self.test_run.cluster;
         cluster.wipe_spool(node)?;
         let Err(error) = cluster.restart(node).await else {
             bail!("node {node} runs although it has lost its spool")
@@ -312,19 +314,19 @@ impl Engine<'_> {
     /// Kills the selected node, unless it has exited, and starts it while the faults last.
     pub(super) async fn reboot(&mut self) -> Result<()> {
         let node = self.chosen()?;
-        if self.trial.cluster.all_running().contains(&node) {
-            self.trial.kill(node).await?;
+        if self.test_run.cluster.all_running().contains(&node) {
+            self.test_run.kill(node).await?;
         }
         if self.faults.contains(&(FaultKind::FilledDisk, node)) {
-            self.trial.cluster.disk(node)?.fill()?;
+            self.test_run.cluster.disk(node)?.fill()?;
         }
         // A node trusts this record of its time only until the machine reboots.
-        let clock = self.trial.cluster.member(node).directory.join("spool/clock");
+        let clock = self.test_run.cluster.member(node).directory.join("spool/clock");
         if clock.exists() {
             std::fs::remove_file(clock)?;
         }
-        self.trial.cluster.restart(node).await?;
-        self.since = self.trial.now();
+        self.test_run.cluster.restart(node).await?;
+        self.since = self.test_run.now();
         Ok(())
     }
 }

@@ -3,12 +3,12 @@
 use super::*;
 
 /// Measures the idle nodes for `time` and returns the highest CPU and memory use among them.
-pub(super) async fn idle(trial: &TestRun, time: Duration) -> Result<IdleUsage> {
+pub(super) async fn idle(test_run: &TestRun, time: Duration) -> Result<IdleUsage> {
     if time.is_zero() {
         return Ok(IdleUsage::default());
     }
-    let nodes = trial.cluster.all_running();
-    let pids: Vec<u32> = nodes.iter().filter_map(|node| trial.cluster.pid(*node)).collect();
+    let nodes = test_run.cluster.all_running();
+    let pids: Vec<u32> = nodes.iter().filter_map(|node| test_run.cluster.pid(*node)).collect();
     let before = pids.iter().map(|pid| cpu(*pid)).collect::<Result<Vec<_>>>()?;
     sleep(time).await;
     let mut most = IdleUsage::default();

@@ -9,16 +9,17 @@ use crate::simulation::control::metrics;
 impl Engine<'_> {
     /// The faults that have begun and not ended, and a crash for each node that a step has stopped.
     fn active_faults(&self) -> Vec<(FaultKind, u8)> {
-        let down = self.trial.cluster.all_down().into_iter().map(|node| (FaultKind::Crash, node));
+        let down =
+            self.test_run.cluster.all_down().into_iter().map(|node| (FaultKind::Crash, node));
         self.faults.iter().copied().chain(down).collect()
     }
 
     /// What the rule demands now.
     pub(super) fn demands(&self) -> Demands {
-        let receivers = self.trial.receivers.iter().map(|to| Family::of(to.address.ip()));
+        let receivers = self.test_run.receivers.iter().map(|to| Family::of(to.address.ip()));
         let families: Vec<_> = receivers.collect();
         let mut demands =
-            rule::demands(&self.active_faults(), &self.trial.cluster.all(), &families);
+            rule::demands(&self.active_faults(), &self.test_run.cluster.all(), &families);
         if rule::exhausts_attempts(&self.faults) {
             demands.receivers.clear();
         } else if self.floating == Floating::Both && rule::breaks_only_tls(&self.faults) {
@@ -33,13 +34,13 @@ impl Engine<'_> {
     }
 
     pub(super) fn has_healthy_majority(&self) -> bool {
-        2 * self.demands().healthy.len() > self.trial.cluster.all().len()
+        2 * self.demands().healthy.len() > self.test_run.cluster.all().len()
     }
 
     /// Notes that the faults have stopped changing, so that the rule applies from now on.
     pub(super) fn begin_period(&mut self) {
         self.end_period();
-        let (from, faults, demands) = (self.trial.now(), self.active_faults(), self.demands());
+        let (from, faults, demands) = (self.test_run.now(), self.active_faults(), self.demands());
         let limit = self.delivery_time();
         self.periods.push(Period { from, until: At::MAX, faults, demands, limit });
     }
@@ -47,7 +48,7 @@ impl Engine<'_> {
     /// Notes that the faults are about to change.
     pub(super) fn end_period(&mut self) {
         if let Some(period) = self.periods.last_mut() {
-            period.until = period.until.min(self.trial.now());
+            period.until = period.until.min(self.test_run.now());
         }
     }
 
@@ -61,19 +62,20 @@ impl Engine<'_> {
             }
         }
         let duration = self.faults.iter().map(|(kind, _)| kind.min_duration()).max();
-        sleep((self.since + duration.unwrap_or_default()).saturating_sub(self.trial.now())).await;
+        sleep((self.since + duration.unwrap_or_default()).saturating_sub(self.test_run.now()))
+            .await;
         if self.faults.iter().any(|(kind, _)| kind.is_backlog()) {
             if self.has_healthy_majority() {
                 self.wait_full(&demands.healthy).await?;
             }
             return Ok(());
         }
-        let from = self.trial.now();
+        let from = self.test_run.now();
         self.check_flow(&demands).await?;
         if let Some(client) = self.listener.filter(|_| demands.accepts) {
             // `check_listener` reports a listener that takes too long.
             let end = from + LISTENER_TIME;
-            while client.accepted().pop() < Some(from) && self.trial.now() <= end {
+            while client.accepted().pop() < Some(from) && self.test_run.now() <= end {
                 sleep(POLL_INTERVAL).await;
             }
         }
@@ -87,8 +89,8 @@ impl Engine<'_> {
         let Some((prefix, limit)) = kind.hand_over() else { return };
         let id = self.id(node);
         loop {
-            let asked = self.trial.now().saturating_sub(self.since);
-            let problem = match self.trial.cluster.status_of(observer).await {
+            let asked = self.test_run.now().saturating_sub(self.since);
+            let problem = match self.test_run.cluster.status_of(observer).await {
                 Ok(status) => {
                     let groups = status.groups.iter().filter(|g| g.name.starts_with(prefix));
                     let kept = groups.filter(|g| g.leader.as_ref().is_none_or(|by| *by == id));
@@ -109,15 +111,15 @@ impl Engine<'_> {
 
     /// Each healthy node must accept new mail, and get the rows of all that can be delivered.
     async fn check_flow(&mut self, demands: &Demands) -> Result<()> {
-        let (from, limit) = (self.trial.now(), self.delivery_time());
+        let (from, limit) = (self.test_run.now(), self.delivery_time());
         let healthy = &demands.healthy;
         // The recipients that were accepted until every healthy node had accepted a new message.
         let mut due = None;
         loop {
             self.check_exits()?;
-            let (sent, waited) = (self.source.sent(), self.trial.now().saturating_sub(from));
+            let (sent, waited) = (self.source.sent(), self.test_run.now().saturating_sub(from));
             let is_last_try = waited > limit && {
-                let mail = Mail::of(&self.trial.traffic(sent.clone()), self.load, &self.periods);
+                let mail = Mail::of(&self.test_run.traffic(sent.clone()), self.load, &self.periods);
                 waited > limit + mail.longest_backlog_time(from, limit)
             };
             let idle = healthy.iter().find(|node| !has_accepted(&sent, **node, from));
@@ -126,7 +128,7 @@ impl Engine<'_> {
                 None => {
                     let due = due.get_or_insert_with(|| self.deliverable(&sent, demands));
                     if rule::can_fail_after_dot(&self.faults) {
-                        let hit = self.trial.receiver_log.hit_in_data();
+                        let hit = self.test_run.receiver_log.hit_in_data();
                         due.retain(|to| !hit.contains_key(to));
                     }
                     self.missing_rows(due, healthy)?
@@ -151,7 +153,7 @@ impl Engine<'_> {
 
     /// The leader and the term of every group.
     pub(super) async fn leaders(&self) -> Result<Vec<String>> {
-        let groups = self.trial.cluster.status().await?.groups.into_iter();
+        let groups = self.test_run.cluster.status().await?.groups.into_iter();
         Ok(groups
             .map(|g| format!("{} {} {}", g.name, g.leader.unwrap_or_default(), g.term))
             .collect())
@@ -176,7 +178,7 @@ impl Engine<'_> {
             return Ok(());
         }
         let faults: Vec<_> = self.periods.iter().flat_map(|it| it.faults.clone()).collect();
-        let cluster = &self.trial.cluster;
+        let cluster = &self.test_run.cluster;
         for node in rule::bystanders(&faults, &cluster.all()) {
             let port = cluster.node(node)?.health.context("no health-listener")?.port();
             let address = SocketAddr::new(cluster.topology.address(node), port);
@@ -187,7 +189,7 @@ impl Engine<'_> {
 
     fn missing_rows(&self, due: &[Recipient], nodes: &[u8]) -> Result<Option<String>> {
         for node in nodes {
-            let rows = test_run::read(&self.trial.cluster.member(*node).directory)?;
+            let rows = test_run::read(&self.test_run.cluster.member(*node).directory)?;
             let finished: HashSet<Recipient> = rows.iter().map(|row| row.recipient).collect();
             let mut by_domain = BTreeMap::<&str, usize>::new();
             for to in due.iter().filter(|to| !finished.contains(*to)) {
@@ -213,7 +215,7 @@ impl Engine<'_> {
 
     /// Fails if a node has exited, unless another program has filled its disk.
     pub(super) fn check_exits(&mut self) -> Result<()> {
-        let cluster = &mut self.trial.cluster;
+        let cluster = &mut self.test_run.cluster;
         for node in cluster.all_running() {
             if cluster.has_ended(node)? && !self.faults.contains(&(FaultKind::FilledDisk, node)) {
                 let errors =

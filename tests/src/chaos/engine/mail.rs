@@ -95,9 +95,9 @@ pub(super) fn limits(scenario: &Scenario) -> Vec<Limit> {
 }
 
 /// The ordinary load, with enough messages for the longest that the scenario may take.
-pub(super) fn load(trial: &TestRun, scenario: &Scenario, options: Options) -> Load {
+pub(super) fn load(test_run: &TestRun, scenario: &Scenario, options: Options) -> Load {
     let rate = options.rate * scenario.load_share;
-    let mut load = trial.load((rate * time_limit(scenario).as_secs_f64()) as u32);
+    let mut load = test_run.load((rate * time_limit(scenario).as_secs_f64()) as u32);
     load.domains.retain(|domain| domain != BULK_DOMAIN);
     load.pace = Pace::Open(rate);
     load.connections = 12;
@@ -147,18 +147,18 @@ pub(super) fn tenant_directives(spec: &RunSpec) -> Result<String> {
 }
 
 /// Creates the tenant, with limits that the load does not reach, and its DKIM key.
-pub(super) async fn create_tenant(trial: &TestRun, directory: &Path) -> Result<()> {
+pub(super) async fn create_tenant(test_run: &TestRun, directory: &Path) -> Result<()> {
     let limits = ["--max-msg-rate", "10000/s", "--max-queued-recipients", "1000000"];
-    trial.cluster.mtactl(0, &[&["tenant", "create", TENANT][..], &limits].concat()).await?;
+    test_run.cluster.mtactl(0, &[&["tenant", "create", TENANT][..], &limits].concat()).await?;
     let key = signature::write_key(directory)?.display().to_string();
     let import = ["dkim", "import", "load.example", &key, "--selector", signature::SELECTOR];
-    let said = trial.cluster.mtactl(0, &[&import[..], &["--tenant", TENANT]].concat()).await?;
+    let said = test_run.cluster.mtactl(0, &[&import[..], &["--tenant", TENANT]].concat()).await?;
     ensure!(said.contains("which is active"), "{said}");
     Ok(())
 }
 
 /// Lists the load's suppressed addresses: all globally, or every other one for the tenant.
-pub(super) async fn suppress(trial: &TestRun, load: &Load, has_tenant: bool) -> Result<()> {
+pub(super) async fn suppress(test_run: &TestRun, load: &Load, has_tenant: bool) -> Result<()> {
     let expires_at = Some((Timestamp::now() + SUPPRESSION_TIME).as_millis());
     let entry = |(n, to): (usize, Recipient)| Suppression {
         tenant: if has_tenant && n.is_multiple_of(2) { TENANT.to_owned() } else { String::new() },
@@ -167,7 +167,7 @@ pub(super) async fn suppress(trial: &TestRun, load: &Load, has_tenant: bool) -> 
         ..Suppression::default()
     };
     let entries: Vec<_> = load.suppressed().enumerate().map(entry).collect();
-    let node = Objects::connect(&trial.cluster.member(0).directory, CONVERGENCE_TIME).await?;
+    let node = Objects::connect(&test_run.cluster.member(0).directory, CONVERGENCE_TIME).await?;
     for entries in entries.chunks(500) {
         node.suppressions().add(AddSuppressionsRequest { entries: entries.to_vec() }).await?;
     }
@@ -175,14 +175,14 @@ pub(super) async fn suppress(trial: &TestRun, load: &Load, has_tenant: bool) -> 
 }
 
 /// The history of a run whose load has ended, with the events of every replica.
-pub(super) async fn history(trial: &TestRun, load: &Load, sent: Vec<Sent>) -> Result<History> {
-    trial.wait_for_rows(&sent, DELIVERY_TIMEOUT).await;
+pub(super) async fn history(test_run: &TestRun, load: &Load, sent: Vec<Sent>) -> Result<History> {
+    test_run.wait_for_rows(&sent, DELIVERY_TIMEOUT).await;
     let end = Instant::now() + CONVERGENCE_TIME;
     loop {
-        let mut history = trial.history(sent.clone()).await?;
+        let mut history = test_run.history(sent.clone()).await?;
         history.suppressed = load.suppressed().collect();
         for node in history.replicas.iter().map(|replica| replica.node) {
-            let lines = trial.cluster.mtactl(node, &["--local", "events"]).await?;
+            let lines = test_run.cluster.mtactl(node, &["--local", "events"]).await?;
             history.events.push((node, lines.lines().filter_map(event).collect()));
         }
         // Mail whose submission got no reply may still be in flight.
@@ -195,17 +195,17 @@ pub(super) async fn history(trial: &TestRun, load: &Load, sent: Vec<Sent>) -> Re
 }
 
 /// Compares the report with the replies of the receivers, once the last ones can have been counted.
-pub(super) async fn check_report(trial: &TestRun) -> Result<Vec<Violation>> {
+pub(super) async fn check_report(test_run: &TestRun) -> Result<Vec<Violation>> {
     let end = Instant::now() + CONVERGENCE_TIME;
     let by = "provider,source,attempted,cause";
     loop {
         let command = ["report", "--since", "390d", "--by", by, "--csv"];
-        let read = async || trial.cluster.mtactl_any(&command).await.ok();
+        let read = async || test_run.cluster.mtactl_any(&command).await.ok();
         let text = eventually("the report", read).await?;
         let mut reported = Reported::new();
         for row in csv::Reader::from_reader(text.as_bytes()).deserialize() {
             let row: HashMap<String, String> = row?;
-            let receiver = trial.receivers.iter().position(|it| it.domain == row["provider"]);
+            let receiver = test_run.receivers.iter().position(|it| it.domain == row["provider"]);
             let is_reply = row["attempted"] != "no" && row["cause"] != "no-reply";
             if let Some(receiver) = receiver.filter(|_| is_reply) {
                 let count = |outcome: &str| row[outcome].parse::<u64>();
@@ -215,7 +215,7 @@ pub(super) async fn check_report(trial: &TestRun) -> Result<Vec<Violation>> {
                 sums.refused += count("deferred")? + count("bounced")?;
             }
         }
-        let found = replies::check(&trial.traffic(Vec::new()), &reported, Tolerance::default());
+        let found = replies::check(&test_run.traffic(Vec::new()), &reported, Tolerance::default());
         if found.is_empty() || Instant::now() > end {
             return Ok(found);
         }

@@ -100,17 +100,17 @@ pub(super) fn prepare(spec: &mut RunSpec, scenario: &Scenario, plan: Maintenance
 
 /// Does the tasks under load, and checks the invariants and the pauses.
 pub(super) async fn attempt_on(
-    trial: &mut TestRun,
+    test_run: &mut TestRun,
     scenario: &Scenario,
     plan: Maintenance,
     options: Options,
     directory: &Path,
     outcome: &mut Outcome,
 ) -> Result<CheckResult> {
-    let network = trial.cluster.topology.network()?;
+    let network = test_run.cluster.topology.network()?;
     let (listener, source) = (SocketAddr::new(network.on(LISTENER), PORT), network.on(SOURCE));
-    tasks::push(&trial.cluster, "").await?;
-    let (_haproxy, front) = balancer::start(&trial.cluster, plan.machines(), directory).await?;
+    tasks::push(&test_run.cluster, "").await?;
+    let (_haproxy, front) = balancer::start(&test_run.cluster, plan.machines(), directory).await?;
     let entrances = [listener, front];
     let to = format!("first@{}", mail::BULK_DOMAIN);
     for entrance in entrances {
@@ -118,61 +118,61 @@ pub(super) async fn attempt_on(
         eventually(&format!("{entrance} to accept mail"), accepts).await?;
     }
     let domains = mail::DOMAINS.map(str::to_owned).to_vec();
-    let load = Load { domains, ..mail::load(trial, scenario, options) };
-    mail::suppress(trial, &load, false).await?;
+    let load = Load { domains, ..mail::load(test_run, scenario, options) };
+    mail::suppress(test_run, &load, false).await?;
 
-    let mut slow = SlowPeers::start(trial, plan.slowness, entrances);
-    slow.stall(trial).await?;
+    let mut slow = SlowPeers::start(test_run, plan.slowness, entrances);
+    slow.stall(test_run).await?;
     let rate = options.rate * scenario.load_share;
-    let clients = Clients::start(load.clone(), entrances, rate, trial.start);
-    let writer = ObjectWriter::start(&trial.cluster);
-    let steps = Box::pin(work(trial, plan.tasks, &mut slow, directory)).await?;
+    let clients = Clients::start(load.clone(), entrances, rate, test_run.start);
+    let writer = ObjectWriter::start(&test_run.cluster);
+    let steps = Box::pin(work(test_run, plan.tasks, &mut slow, directory)).await?;
     let (submissions, changes) = tokio::join!(clients.stop(), writer.stop());
-    let (submissions, slow) = (submissions?, slow.stop(trial).await);
-    slow::release_held(trial).await?;
+    let (submissions, slow) = (submissions?, slow.stop(test_run).await);
+    slow::release_held(test_run).await?;
 
     let mut sent: Vec<Sent> = submissions.iter().map(|one| one.sent.clone()).collect();
     sent.extend(slow.sent.iter().cloned());
-    let mut history = mail::history(trial, &load, sent).await?;
+    let mut history = mail::history(test_run, &load, sent).await?;
     slow::excuse_duplicates(&mut history);
     let observed = Observed {
         history: &history,
         load: &load,
         submissions: &submissions,
         slow: &slow,
-        end: trial.now(),
+        end: test_run.now(),
     };
     outcome.pauses = observed.pauses(&steps);
     let mut result = check_invariants(&history, Tolerance::default());
     result.violations.extend(check_results(&history));
     if crate::simulation::control::is_simulated() {
-        result.violations.extend(mail::check_report(trial).await?);
+        result.violations.extend(mail::check_report(test_run).await?);
     }
     result.violations.extend(observed.check(source));
     result.violations.extend(outcome.pauses.iter().filter_map(Pauses::check));
-    result.violations.extend(changes?.check(&trial.cluster).await?);
+    result.violations.extend(changes?.check(&test_run.cluster).await?);
     Ok(result)
 }
 
 /// Does the tasks, and returns each with its beginning and its end. No time is between two of them.
 async fn work(
-    trial: &mut TestRun,
+    test_run: &mut TestRun,
     tasks: &[Task],
     slow: &mut SlowPeers,
     directory: &Path,
 ) -> Result<Vec<(Task, At, At)>> {
     let mut journal = File::create(directory.join("steps"))?;
-    let (mut steps, mut from) = (Vec::new(), trial.now());
+    let (mut steps, mut from) = (Vec::new(), test_run.now());
     for (number, &task) in tasks.iter().enumerate() {
         if number > 0 {
-            slow.stall(trial).await.with_context(|| format!("before {task:?}"))?;
+            slow.stall(test_run).await.with_context(|| format!("before {task:?}"))?;
         }
-        writeln!(journal, "{} {:.1?} {task:?}", Timestamp::now(), trial.now())?;
-        let done = Box::pin(task.execute(&mut trial.cluster)).await;
+        writeln!(journal, "{} {:.1?} {task:?}", Timestamp::now(), test_run.now())?;
+        let done = Box::pin(task.execute(&mut test_run.cluster)).await;
         // An exit is the likely cause of any other failure.
-        tasks::check_exits(&mut trial.cluster).and(done).with_context(|| format!("{task:?}"))?;
+        tasks::check_exits(&mut test_run.cluster).and(done).with_context(|| format!("{task:?}"))?;
         sleep(REST).await;
-        let until = trial.now();
+        let until = test_run.now();
         steps.push((task, from, until));
         from = until;
     }

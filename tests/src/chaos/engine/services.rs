@@ -84,8 +84,8 @@ impl Engine<'_> {
     /// Injects a fault that concerns the [`Services`].
     pub(super) fn break_service(&mut self, kind: FaultKind, node: u8) -> Result<()> {
         let services = self.services.context("the scenario has no services")?;
-        let all = self.trial.cluster.all();
-        let network = self.trial.cluster.topology.network()?;
+        let all = self.test_run.cluster.all();
+        let network = self.test_run.cluster.topology.network()?;
         let mut receivers = services.receivers.iter().copied();
         match kind {
             FaultKind::Uplink(loss) => {
@@ -113,7 +113,7 @@ impl Engine<'_> {
         let services = self.services.context("the scenario has no services")?;
         match stage.layer() {
             Layer::Dns => {
-                let client = self.trial.cluster.topology.address(node);
+                let client = self.test_run.cluster.topology.address(node);
                 services.resolver.set(client, Failure::Middlebox(stage, fault));
             }
             Layer::Tcp => {
@@ -125,19 +125,19 @@ impl Engine<'_> {
         let is_own = move |source| control::has_address(node, source).unwrap_or(false);
         let middlebox: Middlebox =
             Arc::new(move |source, at| (at == stage && is_own(source)).then_some(fault));
-        self.trial.receivers.iter().for_each(|it| it.set_middlebox(Some(middlebox.clone())));
+        self.test_run.receivers.iter().for_each(|it| it.set_middlebox(Some(middlebox.clone())));
         Ok(())
     }
 
     pub(super) fn remove_middlebox(&self) -> Result<()> {
         self.services.into_iter().for_each(Services::restore);
-        self.trial.receivers.iter().for_each(|it| it.set_middlebox(None));
+        self.test_run.receivers.iter().for_each(|it| it.set_middlebox(None));
         control::heal()
     }
 
     /// Changes the sealing key file that a node's configuration names, and reloads the node.
     pub(super) async fn change_sealing_key(&self, node: u8, from: &str, to: &str) -> Result<()> {
-        let cluster = &self.trial.cluster;
+        let cluster = &self.test_run.cluster;
         let path = cluster.member(node).directory.join("config");
         std::fs::write(&path, std::fs::read_to_string(&path)?.replace(from, to))?;
         let reload = async || cluster.mtactl(node, &["--local", "reload"]).await.ok();
@@ -147,13 +147,16 @@ impl Engine<'_> {
     pub(super) async fn queue_for_dead_domains(&self, node: u8) -> Result<()> {
         let to: Vec<_> = dead_domains().map(|domain| format!("ann@{domain}")).collect();
         let to: Vec<_> = to.iter().map(String::as_str).collect();
-        submit(self.trial.cluster.member(node).smtp, &to, "Subject: x\n\nhello").await.map(drop)
+        submit(self.test_run.cluster.member(node).smtp, &to, "Subject: x\n\nhello").await.map(drop)
     }
 
     /// Deletes that mail, which would otherwise hide lost mail in the count of queued recipients.
     pub(super) async fn delete_dead_domains(&self) -> Result<()> {
         for domain in dead_domains() {
-            self.trial.cluster.mtactl_any(&["delete", "--queue", &format!("{domain}/*")]).await?;
+            self.test_run
+                .cluster
+                .mtactl_any(&["delete", "--queue", &format!("{domain}/*")])
+                .await?;
         }
         Ok(())
     }

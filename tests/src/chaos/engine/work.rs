@@ -35,12 +35,12 @@ impl Engine<'_> {
     pub(super) async fn push(&mut self) -> Result<()> {
         self.pushes += 1;
         let lines = format!("<domain push{}.example>\n max-smtp-out 7\n</domain>\n", self.pushes);
-        push(&self.trial.cluster, &lines).await
+        push(&self.test_run.cluster, &lines).await
     }
 
     /// The command must succeed unless there is a fault.
     pub(super) async fn try_work(&mut self, work: Work) -> Result<()> {
-        let cluster = &self.trial.cluster;
+        let cluster = &self.test_run.cluster;
         let command = async |words: &[&str]| cluster.mtactl_any(words).await.map(drop);
         let done = match work {
             Work::Push => self.push().await,

@@ -21,7 +21,7 @@ pub(super) async fn run(
     file: File,
     fault: Corruption,
 ) -> Result<CheckResult> {
-    let cluster = &stage.trial.cluster;
+    let cluster = &stage.test_run.cluster;
     cluster.wait_redundant().await?;
     let node = cluster.wait_leader("p0").await?;
     if matches!(file, File::Accounting | File::Ledger) {
@@ -33,10 +33,10 @@ pub(super) async fn run(
     let damaged = stage.damage(node, file, fault).await?;
 
     let started = Instant::now();
-    stage.trial.cluster.restart(node).await?;
+    stage.test_run.cluster.restart(node).await?;
     stage.check_named(node, &damaged).await?;
     while let Err(why) = check_repaired(stage, node).await {
-        ensure!(!stage.trial.cluster.has_ended(node)?, "the damaged node has exited");
+        ensure!(!stage.test_run.cluster.has_ended(node)?, "the damaged node has exited");
         if started.elapsed() > REPAIR_TIME {
             return Err(why);
         }

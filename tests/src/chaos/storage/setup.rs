@@ -35,7 +35,7 @@ const TIME_PER_MESSAGE: Duration = Duration::from_millis(10);
 
 /// The nodes of a cell and the mail submitted to them.
 pub(super) struct CellFixture {
-    pub(super) trial: TestRun,
+    pub(super) test_run: TestRun,
     pub(super) sent: Vec<Sent>,
     /// See [`crate::chaos::Outcome::recovery`].
     pub(super) recovery: Option<Duration>,
@@ -69,18 +69,18 @@ impl CellFixture {
         if campaign {
             setting.sign_mail()?;
         }
-        let trial = TestRun::start(setting).await?;
+        let test_run = TestRun::start(setting).await?;
         if matches!(cell, Cell::Single(..)) {
             // A node has identity files only after it has bootstrapped a cluster.
-            trial.cluster.mtactl_any(&["cluster", "init"]).await?;
+            test_run.cluster.mtactl_any(&["cluster", "init"]).await?;
         }
-        trial.cluster.mtactl_any(&["pause", "queue", QUEUES]).await?;
+        test_run.cluster.mtactl_any(&["pause", "queue", QUEUES]).await?;
         // A node that has not applied the pause yet would still deliver.
         if !matches!(cell, Cell::Single(..)) {
-            trial.cluster.wait_redundant().await?;
+            test_run.cluster.wait_redundant().await?;
         }
         Ok(Self {
-            trial,
+            test_run,
             sent: Vec::new(),
             recovery: None,
             queued: BTreeSet::new(),
@@ -97,19 +97,19 @@ impl CellFixture {
         connections: usize,
     ) -> Result<()> {
         let (domains, sizes) = (vec![QUEUED_DOMAIN.to_owned()], vec![bytes]);
-        self.submit(Load { domains, sizes, connections, ..self.trial.load(count) }).await?;
+        self.submit(Load { domains, sizes, connections, ..self.test_run.load(count) }).await?;
         self.queued = (0..count).collect();
         Ok(())
     }
 
     /// Submits messages of several sizes. The even ones stay queued; the odd ones are delivered.
     pub(super) async fn fill_half_delivered(&mut self, count: u32) -> Result<()> {
-        self.submit(Load { sizes: SIZES.to_vec(), connections: 6, ..self.trial.load(count) })
+        self.submit(Load { sizes: SIZES.to_vec(), connections: 6, ..self.test_run.load(count) })
             .await?;
         self.queued = (0..count).step_by(2).collect();
         let delivered = self.sent.iter().filter(|sent| !self.queued.contains(&sent.id));
         let delivered: Vec<_> = delivered.cloned().collect();
-        let missing = self.trial.wait_for_rows(&delivered, DELIVERY_TIME).await;
+        let missing = self.test_run.wait_for_rows(&delivered, DELIVERY_TIME).await;
         ensure!(missing.is_empty(), "before the fault, {} rows are missing", missing.len());
         Ok(())
     }
@@ -117,16 +117,17 @@ impl CellFixture {
     async fn queue_more(&mut self, count: u32) -> Result<()> {
         let first_id = u32::try_from(self.sent.len())?;
         let (domains, sizes) = (vec![QUEUED_DOMAIN.to_owned()], SIZES.to_vec());
-        self.submit(Load { domains, sizes, first_id, ..self.trial.load(count) }).await?;
+        self.submit(Load { domains, sizes, first_id, ..self.test_run.load(count) }).await?;
         self.queued.extend(first_id..first_id + count);
         Ok(())
     }
 
     async fn submit(&mut self, mut load: Load) -> Result<()> {
-        let running = self.trial.cluster.all_running().into_iter();
-        load.nodes = running.map(|node| self.trial.cluster.member(node).smtp).collect();
+        let running = self.test_run.cluster.all_running().into_iter();
+        load.nodes = running.map(|node| self.test_run.cluster.member(node).smtp).collect();
         (load.campaign, load.text) = (self.campaign, random_text);
-        let sent = self.trial.send(Load { retries: 300, seed: self.seed, ..load }).finish().await;
+        let sent =
+            self.test_run.send(Load { retries: 300, seed: self.seed, ..load }).finish().await;
         let refused = sent.iter().filter(|sent| !sent.is_accepted()).count();
         ensure!(refused == 0, "before the fault, {refused} messages were not accepted");
         self.sent.extend(sent);
@@ -145,13 +146,13 @@ impl CellFixture {
         if file == File::Log {
             // A node empties that log soon after it has delivered mail.
             self.queue_more(LAST_MESSAGES).await?;
-            self.trial.kill(node).await?;
+            self.test_run.kill(node).await?;
         } else {
-            self.trial.cluster.terminate(node).await?;
+            self.test_run.cluster.terminate(node).await?;
         }
-        let directory = &self.trial.cluster.member(node).directory;
+        let directory = &self.test_run.cluster.member(node).directory;
         // Use a fixed port, because the node may reopen its listeners during the repair.
-        let health = self.trial.cluster.topology.free_port(node)?;
+        let health = self.test_run.cluster.topology.free_port(node)?;
         let config = std::fs::read_to_string(directory.join("config"))?;
         std::fs::write(directory.join("config"), format!("{config}health-listener {health}\n"))?;
         files::damage(directory, (file, fault), &self.queued, self.seed)
@@ -159,14 +160,14 @@ impl CellFixture {
 
     /// The records of damaged files in a node's `status`.
     pub(super) async fn damage_records(&self, node: u8) -> Result<Vec<Value>> {
-        let status = self.trial.cluster.json(node, &["--local", "status"]).await?;
+        let status = self.test_run.cluster.json(node, &["--local", "status"]).await?;
         let records = status["damage"].as_array();
         records.cloned().with_context(|| format!("the status has no `damage`: {status}"))
     }
 
     /// Checks that a running node names the damaged file in its log, `status` and metrics.
     pub(super) async fn check_named(&self, node: u8, damaged: &Damaged) -> Result<()> {
-        let (cluster, name) = (&self.trial.cluster, &damaged.name);
+        let (cluster, name) = (&self.test_run.cluster, &damaged.name);
         let logged = async || damaged.is_named_in(&cluster.log(node)).then_some(());
         eventually(&format!("the log to name {name}"), logged).await?;
         let is_it = |record: &Value| {
@@ -185,12 +186,12 @@ impl CellFixture {
 
     /// Resumes delivery of the queued mail.
     pub(super) async fn resume(&self) -> Result<()> {
-        self.trial.cluster.mtactl_any(&["resume", "queue", QUEUES]).await.map(drop)
+        self.test_run.cluster.mtactl_any(&["resume", "queue", QUEUES]).await.map(drop)
     }
 
     /// Waits for full redundancy, and records how long it took since `started`.
     pub(super) async fn wait_redundant(&mut self, started: Instant) -> Result<()> {
-        self.trial.cluster.wait_redundant().await?;
+        self.test_run.cluster.wait_redundant().await?;
         self.recovery = Some(started.elapsed());
         Ok(())
     }
@@ -199,31 +200,33 @@ impl CellFixture {
     /// commit without `repaired`. Then `repaired` is made the leader of every partition and must
     /// deliver the queue.
     pub(super) async fn deliver_from(&mut self, repaired: u8) -> Result<CheckResult> {
-        let known = self.trial.cluster.damage_reports(repaired).len();
+        let known = self.test_run.cluster.damage_reports(repaired).len();
         let other = (repaired + 1) % 3;
-        self.trial.kill(other).await?;
-        let cluster = &self.trial.cluster;
+        self.test_run.kill(other).await?;
+        let cluster = &self.test_run.cluster;
         cluster.wait_leader("meta").await?;
         for group in cluster.status().await?.groups.iter().filter(|g| g.name.starts_with('p')) {
             cluster.transfer(&group.name, repaired).await?;
         }
-        let resumed_at = self.trial.now();
+        let resumed_at = self.test_run.now();
         self.resume().await?;
         let timeout = DELIVERY_TIME + TIME_PER_MESSAGE * u32::try_from(self.sent.len())?;
-        let missing = self.trial.wait_for_rows(&self.sent, timeout).await;
+        let missing = self.test_run.wait_for_rows(&self.sent, timeout).await;
         ensure!(missing.is_empty(), "{} recipients were not delivered", missing.len());
         let by_repaired = |transaction: &Transaction| transaction.node == Some(repaired);
-        let first = self.trial.receiver_log.first_accepted(resumed_at, by_repaired);
+        let first = self.test_run.receiver_log.first_accepted(resumed_at, by_repaired);
         ensure!(first.is_some(), "the repaired node delivered nothing");
         let more = cluster.damage_reports(repaired).split_off(known);
         ensure!(more.is_empty(), "the repaired node found more damage: {more:?}");
 
         // The audit and the comparison of the accounting files need all three nodes.
-        self.trial.cluster.restart(other).await?;
-        self.trial.cluster.wait_redundant().await?;
-        self.trial.cluster.wait_audited().await?;
-        let judgement =
-            check_invariants(&self.trial.history(self.sent.clone()).await?, Tolerance::default());
+        self.test_run.cluster.restart(other).await?;
+        self.test_run.cluster.wait_redundant().await?;
+        self.test_run.cluster.wait_audited().await?;
+        let judgement = check_invariants(
+            &self.test_run.history(self.sent.clone()).await?,
+            Tolerance::default(),
+        );
         let bounced = judgement.counts.bounced;
         ensure!(bounced == 0, "{bounced} recipients bounced although good replicas exist");
         Ok(judgement)

@@ -28,7 +28,7 @@ pub(super) async fn run(
     file: File,
     fault: Corruption,
 ) -> Result<CheckResult> {
-    let directory = stage.trial.cluster.member(NODE).directory.clone();
+    let directory = stage.test_run.cluster.member(NODE).directory.clone();
     let earlier_rows = crate::test_run::read(&directory)?;
     let damaged = stage.damage(NODE, file, fault).await?;
     let needs_salvage = matches!(file, File::Log | File::Table | File::Manifest | File::Current);
@@ -46,8 +46,8 @@ pub(super) async fn run(
         reported_loss = needs_salvage && (lists_losses || lacks_rows);
         // The salvage may also have lost delivery results, so any earlier delivery may be repeated.
         // Record a fault that covers the whole run, to allow these duplicates.
-        stage.trial.record_fault("salvage", None, At::ZERO);
-        stage.trial.cluster.restart(NODE).await.context("after the salvage")?;
+        stage.test_run.record_fault("salvage", None, At::ZERO);
+        stage.test_run.cluster.restart(NODE).await.context("after the salvage")?;
     } else {
         stage.check_named(NODE, &damaged).await?;
     }
@@ -69,7 +69,7 @@ async fn start(
     damaged: &Damaged,
     must_exit: bool,
 ) -> Result<Option<ExitStatus>> {
-    let cluster = &mut stage.trial.cluster;
+    let cluster = &mut stage.test_run.cluster;
     if let Err(error) = cluster.restart(NODE).await {
         return Ok(Some(error.downcast::<EarlyExit>()?.status));
     }
@@ -85,7 +85,7 @@ fn stderr(directory: &Path) -> String {
 }
 
 fn check_refusal(stage: &CellFixture, damaged: &Damaged, status: ExitStatus) -> Result<()> {
-    let output = stderr(&stage.trial.cluster.member(NODE).directory);
+    let output = stderr(&stage.test_run.cluster.member(NODE).directory);
     ensure!(status.code() == Some(1), "the node exited with {status}: {output}");
     for expected in [&damaged.name, "--salvage"] {
         ensure!(
@@ -116,25 +116,25 @@ async fn salvage(directory: &Path, damaged: &Damaged) -> Result<bool> {
 async fn deliver(stage: &mut CellFixture, earlier_rows: &[Row], is_lossy: bool) -> Result<History> {
     // This fails if the pause itself was lost, which is harmless.
     let resumed = stage.resume().await;
-    let cluster = &stage.trial.cluster;
+    let cluster = &stage.test_run.cluster;
     let is_empty = async || (cluster.queued().await.ok()? == 0).then_some(());
     eventually("an empty queue", is_empty).await.with_context(|| format!("resume: {resumed:?}"))?;
     audit(stage).await?;
     if !is_lossy {
-        stage.trial.wait_for_rows(&stage.sent, ROWS_TIME).await;
-        return stage.trial.history(stage.sent.clone()).await;
+        stage.test_run.wait_for_rows(&stage.sent, ROWS_TIME).await;
+        return stage.test_run.history(stage.sent.clone()).await;
     }
     let directory = cluster.member(NODE).directory.clone();
-    let delivered = stage.trial.receiver_log.answered(At::MAX);
+    let delivered = stage.test_run.receiver_log.answered(At::MAX);
     eventually("a row for every delivery", async || {
         let rows = readable_rows(&directory, earlier_rows).ok()?;
         delivered.is_subset(&rows.iter().map(|row| row.recipient).collect()).then_some(())
     })
     .await?;
     // Bounce rows may still be pending; a clean shutdown writes them.
-    stage.trial.cluster.terminate(NODE).await?;
+    stage.test_run.cluster.terminate(NODE).await?;
     let rows = readable_rows(&directory, earlier_rows)?;
-    Ok(History { rows, ..stage.trial.traffic(stage.sent.clone()) })
+    Ok(History { rows, ..stage.test_run.traffic(stage.sent.clone()) })
 }
 
 /// Checks that the node's totals match.
@@ -142,7 +142,7 @@ async fn audit(stage: &CellFixture) -> Result<()> {
     // A salvage may lose the accounting group's position in a partition's rows. The partition's
     // next rows restore it, and they may arrive after the queue is empty.
     let audited = eventually("the accounting group to have the acknowledged rows", async || {
-        match stage.trial.cluster.mtactl_any(&["audit"]).await {
+        match stage.test_run.cluster.mtactl_any(&["audit"]).await {
             Err(error) if error.to_string().contains("the accounting group has them only") => None,
             audited => Some(audited),
         }

@@ -130,9 +130,9 @@ pub(super) async fn run(
     let receiver = leave_behind(stage, role).await?;
     let others = [(receiver + 1) % 3, (receiver + 2) % 3];
     stage.fill(MESSAGES, MESSAGE_BYTES, 2).await?;
-    purge_logs(&mut stage.trial.cluster, others).await?;
+    purge_logs(&mut stage.test_run.cluster, others).await?;
 
-    let cluster = &mut stage.trial.cluster;
+    let cluster = &mut stage.test_run.cluster;
     let transfer = Transfer::begin(cluster, receiver, phase).await?;
     let node = if role == Role::Sender { transfer.sender(cluster).await? } else { receiver };
     transfer.advance(cluster, phase).await?;
@@ -153,7 +153,7 @@ pub(super) async fn run(
     cluster.restart(node).await?;
     stage.wait_redundant(started).await?;
     for node in 0..3 {
-        let reports = stage.trial.cluster.damage_reports(node);
+        let reports = stage.test_run.cluster.damage_reports(node);
         ensure!(reports.is_empty(), "the interruption damaged node {node}: {reports:?}");
     }
     stage.deliver_from(receiver).await
@@ -161,7 +161,7 @@ pub(super) async fn run(
 
 /// Kills the node that will need the snapshot, and returns its number.
 async fn leave_behind(stage: &mut CellFixture, role: Role) -> Result<u8> {
-    let cluster = &mut stage.trial.cluster;
+    let cluster = &mut stage.test_run.cluster;
     let leader = cluster.wait_leader("p0").await?;
     let followers = [(leader + 1) % 3, (leader + 2) % 3];
     if role != Role::FormerLeader {
@@ -201,7 +201,7 @@ async fn leave_behind(stage: &mut CellFixture, role: Role) -> Result<u8> {
     let attempt = Attempt {
         node: leader,
         dot: None,
-        ended: stage.trial.now(),
+        ended: stage.test_run.now(),
         result: SubmitResult::Unknown,
     };
     let in_doubt = |id| Sent { id, recipients: 1, refused: Vec::new(), attempts: vec![attempt] };

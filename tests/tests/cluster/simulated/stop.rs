@@ -39,28 +39,28 @@ async fn three(directory: &TempDir, delay: Duration) -> Result<TestRun> {
 async fn a_stopping_node_transfers_leadership_at_once_without_duplicates() -> Result<()> {
     simulated!();
     let directory = TempDir::new()?;
-    let mut trial = three(&directory, SLOWEST).await?;
-    let mut load = trial.load(60);
+    let mut test_run = three(&directory, SLOWEST).await?;
+    let mut load = test_run.load(60);
     load.pace = Pace::Open(20.0);
     load.retries = 20;
-    let source = trial.send(load);
+    let source = test_run.send(load);
     eventually("a backlog", async || (source.accepted() >= 50).then_some(())).await?;
-    let node = trial.cluster.wait_leader("p0").await?;
-    let id = trial.cluster.member(node).id.clone();
+    let node = test_run.cluster.wait_leader("p0").await?;
+    let id = test_run.cluster.member(node).id.clone();
     let asked = (0..3).find(|by| *by != node).context("no other node")?;
 
     // A client in the middle of a message delays the exit, but not the leadership transfer.
-    let mut lingering = Client::connect(trial.cluster.member(node).smtp).await?;
+    let mut lingering = Client::connect(test_run.cluster.member(node).smtp).await?;
     lingering.ehlo().await?;
     lingering.send("MAIL FROM:<sender@client.example>").await?;
     lingering.expect(250).await?;
     let begun = Instant::now();
     let led = async || {
-        let status = trial.cluster.mtactl(asked, &["--json", "cluster", "status"]).await.ok()?;
+        let status = test_run.cluster.mtactl(asked, &["--json", "cluster", "status"]).await.ok()?;
         let status = convoy_tests::cluster::Status::parse(&status).ok()?;
         Some(status.led_by(&id).len())
     };
-    trial.cluster.signal_stop(node)?;
+    test_run.cluster.signal_stop(node)?;
     eventually("other nodes to take over leadership", async || {
         (led().await == Some(0)).then_some(())
     })
@@ -71,22 +71,22 @@ async fn a_stopping_node_transfers_leadership_at_once_without_duplicates() -> Re
     // A leadership that arrives later, as from a rebalancing that had already begun, is passed on.
     let transfer = ["cluster", "transfer", "p0", &id];
     eventually("the stopping node to get p0", async || {
-        trial.cluster.mtactl(asked, &transfer).await.ok()
+        test_run.cluster.mtactl(asked, &transfer).await.ok()
     })
     .await?;
     let begun = Instant::now();
     eventually("p0 to be passed on", async || (led().await == Some(0)).then_some(())).await?;
     ensure!(begun.elapsed() < TRANSFER_TIMEOUT + SLOWEST, "p0 was kept for {:?}", begun.elapsed());
     drop(lingering);
-    trial.cluster.wait_ended(node).await?;
+    test_run.cluster.wait_ended(node).await?;
 
-    trial.cluster.restart(node).await?;
+    test_run.cluster.restart(node).await?;
     let sent = tokio::time::timeout(DELIVERY_TIMEOUT, source.finish())
         .await
         .context("sending timed out")?;
-    let missing = trial.wait_for_rows(&sent, DELIVERY_TIMEOUT).await;
+    let missing = test_run.wait_for_rows(&sent, DELIVERY_TIMEOUT).await;
     ensure!(missing.is_empty(), "not delivered: {missing:?}");
-    let judgement = check_invariants(&trial.history(sent).await?, Tolerance::default());
+    let judgement = check_invariants(&test_run.history(sent).await?, Tolerance::default());
     ensure!(judgement.violations.is_empty(), "{:?}", judgement.counts);
     ensure!(judgement.counts.duplicates == 0, "{:?}", judgement.counts);
     Ok(())
@@ -96,21 +96,21 @@ async fn a_stopping_node_transfers_leadership_at_once_without_duplicates() -> Re
 async fn the_last_node_stops_promptly_and_logs_the_groups_without_quorum() -> Result<()> {
     simulated!();
     let directory = TempDir::new()?;
-    let mut trial = three(&directory, SLOWEST).await?;
-    let mut load = trial.load(30);
+    let mut test_run = three(&directory, SLOWEST).await?;
+    let mut load = test_run.load(30);
     load.retries = 0;
-    let source = trial.send(load);
+    let source = test_run.send(load);
     eventually("a backlog", async || (source.accepted() >= 20).then_some(())).await?;
-    let last = trial.cluster.wait_leader("p0").await?;
+    let last = test_run.cluster.wait_leader("p0").await?;
     for node in (0..3).filter(|node| *node != last) {
-        trial.cluster.kill(node).await?;
+        test_run.cluster.kill(node).await?;
     }
     let begun = Instant::now();
-    trial.cluster.signal_stop(last)?;
-    trial.cluster.wait_ended(last).await?;
+    test_run.cluster.signal_stop(last)?;
+    test_run.cluster.wait_ended(last).await?;
     let took = begun.elapsed();
     ensure!(took < Duration::from_secs(30), "stopped after {took:?}");
-    let log = std::fs::read_to_string(trial.cluster.member(last).directory.join("mtad.log"))?;
+    let log = std::fs::read_to_string(test_run.cluster.member(last).directory.join("mtad.log"))?;
     let said = log.lines().find(|line| line.contains("no majority answers for"));
     let said =
         said.with_context(|| format!("the log does not name the groups without a quorum:\n{log}"))?;

@@ -17,36 +17,37 @@ use crate::released;
 /// Replaces a node's binary. Then checks that mail flows with that node as leader, and with another
 /// node as leader.
 async fn install(
-    trial: &mut TestRun,
+    test_run: &mut TestRun,
     source: &Source,
     node: u8,
     mtad: Option<PathBuf>,
 ) -> Result<()> {
-    replace_binary(trial, node, mtad).await?;
-    check_mail_flows(trial, source, node).await?;
-    check_mail_flows(trial, source, (node + 1) % 3).await
+    replace_binary(test_run, node, mtad).await?;
+    check_mail_flows(test_run, source, node).await?;
+    check_mail_flows(test_run, source, (node + 1) % 3).await
 }
 
-async fn upgrade(trial: &mut TestRun, source: Source) -> Result<()> {
-    check_mail_flows(trial, &source, 0).await?;
-    install(trial, &source, 2, None).await?;
-    check_cannot_finish(trial, 2).await?;
-    install(trial, &source, 2, Some(released("mtad")?)).await.context("rolling back")?;
+async fn upgrade(test_run: &mut TestRun, source: Source) -> Result<()> {
+    check_mail_flows(test_run, &source, 0).await?;
+    install(test_run, &source, 2, None).await?;
+    check_cannot_finish(test_run, 2).await?;
+    install(test_run, &source, 2, Some(released("mtad")?)).await.context("rolling back")?;
     for node in [2, 1, 0] {
-        install(trial, &source, node, None).await.with_context(|| format!("node {node}"))?;
+        install(test_run, &source, node, None).await.with_context(|| format!("node {node}"))?;
     }
-    finish(trial).await?;
-    check_mail_flows(trial, &source, 2).await?;
-    check_all_mail(trial, source).await?;
-    check_no_rollback(trial).await
+    finish(test_run).await?;
+    check_mail_flows(test_run, &source, 2).await?;
+    check_all_mail(test_run, source).await?;
+    check_no_rollback(test_run).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs released binaries: make upgrade-test"]
 async fn a_released_cluster_is_upgraded_under_load() -> Result<()> {
     let directory = TempDir::new()?;
-    let mut trial = start_released_cluster(Topology::loopback(), directory.path(), "", "").await?;
-    let source = trial.send(load(&trial));
-    let upgraded = upgrade(&mut trial, source).await;
-    upgraded.with_context(|| trial.cluster.logs())
+    let mut test_run =
+        start_released_cluster(Topology::loopback(), directory.path(), "", "").await?;
+    let source = test_run.send(load(&test_run));
+    let upgraded = upgrade(&mut test_run, source).await;
+    upgraded.with_context(|| test_run.cluster.logs())
 }

@@ -54,7 +54,7 @@ impl Release {
 
 struct Upgrade<'a> {
     release: Release,
-    trial: TestRun,
+    test_run: TestRun,
     directory: &'a Path,
     dkim_key: PathBuf,
     /// The receiver of the customers' mail.
@@ -87,7 +87,7 @@ impl<'a> Upgrade<'a> {
         );
         Ok(Self {
             release,
-            trial: start_released_cluster(topology, directory, &own, &shared).await?,
+            test_run: start_released_cluster(topology, directory, &own, &shared).await?,
             directory,
             dkim_key: signature::write_key(directory)?,
             sink,
@@ -105,7 +105,7 @@ impl<'a> Upgrade<'a> {
 
     fn access(&self, node: u8) -> Result<Access<'_>> {
         let mtactl = self.version(node).program("mtactl")?;
-        let cluster = &self.trial.cluster;
+        let cluster = &self.test_run.cluster;
         let command_prefix = cluster.topology.command_prefix(node);
         Ok(Access { node: cluster.node(node)?, mtactl, files: self.directory, command_prefix })
     }
@@ -115,7 +115,7 @@ impl<'a> Upgrade<'a> {
         let path = self.directory.join(SHARED_FILE);
         std::fs::write(&path, std::fs::read_to_string(&path)? + lines)?;
         self.access(0)?.mtactl(&["config", "push", &path.display().to_string()]).await?;
-        self.trial.cluster.wait_healthy().await
+        self.test_run.cluster.wait_healthy().await
     }
 
     /// Creates with the release all that must exist before the load begins.
@@ -124,7 +124,7 @@ impl<'a> Upgrade<'a> {
         self.access(0)?.import_dkim_key("load", LOAD_DOMAIN, &self.dkim_key).await?;
         self.push(stock::CONFIG).await?;
         if self.release.format >= 3 {
-            let services = Services::start(&mut self.trial, self.directory).await?;
+            let services = Services::start(&mut self.test_run, self.directory).await?;
             self.push(&services.config()).await?;
             services.create_objects(&self.access(0)?).await?;
             self.services = Some(services);
@@ -133,16 +133,16 @@ impl<'a> Upgrade<'a> {
             self.push("hold-refusal-waves yes\n").await?;
             stock::create_wave_and_silence(&self.access(0)?).await?;
         }
-        Stock::create(&self.trial.cluster, &self.access(0)?, &self.dkim_key).await
+        Stock::create(&self.test_run.cluster, &self.access(0)?, &self.dkim_key).await
     }
 
     async fn run(&mut self) -> Result<()> {
         let stock = self.prepare().await?;
-        let source = self.trial.send(Load { campaign: true, ..load(&self.trial) });
+        let source = self.test_run.send(Load { campaign: true, ..load(&self.test_run) });
         self.check_warning().await?;
         self.lead(&source, 0).await?;
         self.install(&source, 2, Version::New).await?;
-        check_cannot_finish(&self.trial, 2).await?;
+        check_cannot_finish(&self.test_run, 2).await?;
         self.check_commands(&stock, "with one new node").await?;
         self.install(&source, 2, Version::Old).await.context("rolling back")?;
         for node in [2, 1, 0] {
@@ -153,25 +153,25 @@ impl<'a> Upgrade<'a> {
                 self.check_commands(&stock, "with two new nodes").await?;
             }
         }
-        finish(&self.trial).await?;
+        finish(&self.test_run).await?;
         self.lead(&source, 2).await?;
         self.check_last_customer(2).await?;
         self.check_all_customers().await?;
         let programs = if self.release.format >= 3 { &BOTH[..] } else { &[Version::New] };
-        let selected = stock::check_user_filter(&self.trial.cluster, &[0], programs).await;
+        let selected = stock::check_user_filter(&self.test_run.cluster, &[0], programs).await;
         selected.context("after the upgrade")?;
         stock::delete_mail(&self.access(0)?).await?;
-        let sent = check_all_mail(&self.trial, source).await?;
+        let sent = check_all_mail(&self.test_run, source).await?;
         if let Some(services) = &self.services {
             services.check_events(&self.access(0)?, &sent).await?;
         }
-        check_no_rollback(&mut self.trial).await?;
+        check_no_rollback(&mut self.test_run).await?;
         self.services.as_ref().map_or(Ok(()), Services::check_one_owner)
     }
 
     /// Runs the commands of both `mtactl` programs at an old node and at a new one.
     async fn check_commands(&mut self, stock: &Stock, phase: &str) -> Result<()> {
-        let (cluster, old, new) = (&self.trial.cluster, 0, 2);
+        let (cluster, old, new) = (&self.test_run.cluster, 0, 2);
         ensure!((self.version(old), self.version(new)) == (Version::Old, Version::New));
         stock::spread_partitions(cluster).await?;
         let sweep = Sweep { cluster, stock, format: self.release.format, old, new };
@@ -187,7 +187,7 @@ impl<'a> Upgrade<'a> {
 
     /// Replaces a node's binary. Then that node leads, and after it another node.
     async fn install(&mut self, source: &Source, node: u8, version: Version) -> Result<()> {
-        replace_binary(&mut self.trial, node, Some(version.program("mtad")?)).await?;
+        replace_binary(&mut self.test_run, node, Some(version.program("mtad")?)).await?;
         self.versions[usize::from(node)] = version;
         self.check_warning().await?;
         self.lead(source, node).await?;
@@ -196,10 +196,10 @@ impl<'a> Upgrade<'a> {
 
     /// Makes a node the leader of every group. It checks the last customer and creates the next.
     async fn lead(&mut self, source: &Source, node: u8) -> Result<()> {
-        check_mail_flows(&self.trial, source, node).await?;
+        check_mail_flows(&self.test_run, source, node).await?;
         self.check_last_customer(node).await?;
         if let Some(services) = &self.services {
-            services.check_addresses(&self.trial.cluster, &self.sink, node).await?;
+            services.check_addresses(&self.test_run.cluster, &self.sink, node).await?;
             services.check_shaping(&self.access(node)?, self.customers.len()).await?;
         }
         let number = u32::try_from(self.customers.len())?;
@@ -232,7 +232,7 @@ impl<'a> Upgrade<'a> {
     async fn check_warning(&self) -> Result<()> {
         let members = |version| {
             let nodes = (0..3).filter(|node| self.version(*node) == version);
-            let ids: Vec<_> = nodes.map(|node| &*self.trial.cluster.member(node).id).collect();
+            let ids: Vec<_> = nodes.map(|node| &*self.test_run.cluster.member(node).id).collect();
             (!ids.is_empty())
                 .then(|| format!("{} on {}", self.release.printed(version), ids.join(" ")))
         };
@@ -255,7 +255,7 @@ pub(super) async fn upgrade_cluster(release: Release, topology: Topology) -> Res
     let mut upgrade = Box::pin(Upgrade::start(release, topology, directory.path())).await?;
     let upgraded = Box::pin(upgrade.run()).await;
     let mismatches = upgrade.mismatches.join("\n");
-    upgraded.with_context(|| format!("{}{mismatches}", upgrade.trial.cluster.logs()))?;
+    upgraded.with_context(|| format!("{}{mismatches}", upgrade.test_run.cluster.logs()))?;
     ensure!(mismatches.is_empty(), "commands gave wrong results:\n{mismatches}");
     Ok(())
 }

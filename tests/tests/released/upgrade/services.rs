@@ -38,14 +38,14 @@ pub(super) struct Services {
 
 impl Services {
     /// Starts the webhook's endpoint, and the observation of the nodes' addresses.
-    pub(super) async fn start(trial: &mut TestRun, directory: &Path) -> Result<Self> {
-        let network = trial.cluster.topology.network()?;
+    pub(super) async fn start(test_run: &mut TestRun, directory: &Path) -> Result<Self> {
+        let network = test_run.cluster.topology.network()?;
         let spaces = [0, 1, 2].map(|node| network.namespace(node));
         Ok(Self {
             endpoint: Endpoint::start_on(network.host(), 200).await?,
             secret: OnceLock::new(),
-            watcher: Watcher::start(&spaces, trial.start, directory).await?,
-            ids: [0, 1, 2].map(|node| trial.cluster.member(node).id.clone()),
+            watcher: Watcher::start(&spaces, test_run.start, directory).await?,
+            ids: [0, 1, 2].map(|node| test_run.cluster.member(node).id.clone()),
         })
     }
 

@@ -71,12 +71,12 @@ pub(super) fn excuse_duplicates(history: &mut History) {
 
 /// Releases the mail that is on hold because five of its deliveries in a row were cut, as the log
 /// tells the operator to. Only the receiver that stalls for minutes can cause that.
-pub(super) async fn release_held(trial: &TestRun) -> Result<()> {
+pub(super) async fn release_held(test_run: &TestRun) -> Result<()> {
     let queue = format!("{MINUTES_DOMAIN}/*");
     let release = ["list", "--queue", &queue, "--maxitems", "0", "--release"];
-    let node = super::tasks::first(&trial.cluster)?;
+    let node = super::tasks::first(&test_run.cluster)?;
     // The command asks to be repeated if a leadership moves while it runs.
-    let attempt = async || match trial.cluster.mtactl(node, &release).await {
+    let attempt = async || match test_run.cluster.mtactl(node, &release).await {
         Err(error) if format!("{error:#}").contains("repeat the command later") => None,
         result => Some(result),
     };
@@ -105,7 +105,11 @@ pub(super) struct SlowPeers {
 }
 
 impl SlowPeers {
-    pub(super) fn start(trial: &TestRun, slowness: Slowness, entrances: [SocketAddr; 2]) -> Self {
+    pub(super) fn start(
+        test_run: &TestRun,
+        slowness: Slowness,
+        entrances: [SocketAddr; 2],
+    ) -> Self {
         let [listener, front] = entrances;
         let mut kinds = vec![(listener, MINUTES)];
         let mut steady = None;
@@ -115,7 +119,7 @@ impl SlowPeers {
             kinds.extend([(front, MINUTES); 3]);
             let load = Load::new(entrances.to_vec(), &[SECONDS_DOMAIN], IDS);
             let pace = Pace::Open(0.5);
-            steady = Some(trial.send(Load { pace, retries: 30, first_id: IDS, ..load }));
+            steady = Some(test_run.send(Load { pace, retries: 30, first_id: IDS, ..load }));
         }
         let ((stop, stopped), mut clients) = (watch::channel(()), JoinSet::new());
         let stalling = Arc::new(AtomicUsize::new(0));
@@ -124,7 +128,7 @@ impl SlowPeers {
                 server,
                 stall,
                 stalls_in_data: number.is_multiple_of(2),
-                start: trial.start,
+                start: test_run.start,
                 stalling: Arc::clone(&stalling),
                 stopped: stopped.clone(),
                 record: SlowRecord::default(),
@@ -136,14 +140,14 @@ impl SlowPeers {
 
     /// Gives each node a message for the receiver that stalls for minutes. Waits until that
     /// receiver has begun a new stall, and all slow clients are stalling.
-    pub(super) async fn stall(&mut self, trial: &TestRun) -> Result<()> {
-        let now = trial.now();
-        for listener in trial.cluster.listeners() {
+    pub(super) async fn stall(&mut self, test_run: &TestRun) -> Result<()> {
+        let now = test_run.now();
+        for listener in test_run.cluster.listeners() {
             let first_id = 2 * IDS + self.sent.len() as u32;
             let load = Load::new(vec![listener], &[MINUTES_DOMAIN], 1);
-            self.sent.extend(trial.send(Load { first_id, retries: 30, ..load }).finish().await);
+            self.sent.extend(test_run.send(Load { first_id, retries: 30, ..load }).finish().await);
         }
-        let log = &trial.receiver_log;
+        let log = &test_run.receiver_log;
         let arrived = async || log.first_accepted(now, |t| t.receiver == MINUTES_RECEIVER);
         eventually("the slow receiver to stall", arrived).await?;
         let (count, stalling) = (self.clients.len(), &self.stalling);
@@ -152,10 +156,10 @@ impl SlowPeers {
     }
 
     /// Ends all stalls, so that the mail can be finished.
-    pub(super) async fn stop(self, trial: &TestRun) -> SlowRecord {
+    pub(super) async fn stop(self, test_run: &TestRun) -> SlowRecord {
         let Self { stop, clients, steady, sent, .. } = self;
         drop(stop);
-        for receiver in &trial.receivers[DOMAINS.len()..] {
+        for receiver in &test_run.receivers[DOMAINS.len()..] {
             receiver.end_delays();
         }
         let mut all = SlowRecord { sent, cuts: Vec::new() };
