@@ -1,4 +1,5 @@
-//! The outcome of a delivery attempt: its verdict, the retry schedule, and the result for the queue.
+//! The outcome of a delivery attempt: its verdict, the retry schedule, and the result for the
+//! queue.
 
 pub(crate) mod attempt;
 pub(crate) mod classify;

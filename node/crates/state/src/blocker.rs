@@ -10,7 +10,7 @@
 //!
 //! Delivery acts on the answer, sets its timer by it and reports it to the message history. The
 //! admin service shows it in `why`, `list`, `show queues` and the findings. A caller leaves out the
-//! facts that it does not know, and so may get a later answer, but never a contradictory one.
+//! facts that it does not know, and so may get a wait of lower precedence, but never a false one.
 //!
 //! Back-off mode is not a wait. It gives the queue lower limits and a longer retry interval.
 
@@ -42,8 +42,8 @@ pub enum WaitFor {
     UserPause,
     /// Its sender has scheduled it for later.
     Schedule,
-    /// Adaptive shaping has postponed it, because the provider throttles its sender's or its own
-    /// domain.
+    /// Adaptive shaping has postponed it, because the provider throttles the sender's or the
+    /// recipient's domain.
     Shaping,
     /// It was refused in an active wave of refusals, or not tried because of one.
     Wave,
@@ -88,7 +88,7 @@ impl WaitFor {
         (Self::QueuePause..=Self::UserPause).contains(&self)
     }
 
-    /// Whether the queue neither sends nor moves any mail meanwhile.
+    /// For one of a queue's waits: whether it neither sends nor moves any mail meanwhile.
     #[must_use]
     pub fn stops_queue(self) -> bool {
         self != Self::Reroute && !self.is_limit()
@@ -107,7 +107,8 @@ pub struct Blocker {
     pub waits_for: WaitFor,
     /// The pattern or name that is paused, the throttled domain, or the id of the wave.
     pub subject: String,
-    /// When the wait ends by itself. A limit keeps that time itself, on the monotonic clock.
+    /// The end of a schedule's wait, or the retry time of the recipient or its queue. A limit keeps
+    /// its time itself, on the monotonic clock.
     pub until: Option<Timestamp>,
 }
 
@@ -188,7 +189,7 @@ impl Mail<'_> {
         if self.open.due <= self.now {
             return None;
         }
-        // Shaping and waves may bring the due time forward, so it is not the end of their waits.
+        // Shaping and waves may release it before its due time, so no end is reported.
         let shaped = self.open.postponed_for.as_ref().map(|it| about(WaitFor::Shaping, it));
         let postponed = shaped.or_else(|| self.wave().map(|wave| about(WaitFor::Wave, wave.id)));
         postponed.or_else(|| Some(until(WaitFor::Retry, Some(self.open.due))))

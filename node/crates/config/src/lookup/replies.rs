@@ -16,7 +16,8 @@ use crate::settings::Config;
 
 impl Reading {
     /// The harm that the rejection `status;type;reply` with this reading shows. The reply table
-    /// decides whether it is a block, and the built-in bounce categories decide what that leaves open.
+    /// decides whether it is a block, and the built-in bounce categories decide what that leaves
+    /// open.
     #[doc(hidden)]
     #[must_use]
     pub fn harm(self, text: &str, stage: Stage, echoes: &Echoes) -> Option<Harm> {

@@ -1,7 +1,8 @@
 //! Reads the rows of a queue that are due within a range of time, page by page.
 //!
-//! A page can only begin at a due time. The rows with the last due time of a full page are therefore
-//! left for the next page, and a page whose rows all have one due time is read again at twice the size.
+//! A page can only begin at a due time. The rows with the last due time of a full page are
+//! therefore left for the next page, and a page whose rows all have one due time is read again at
+//! twice the size.
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, QueueName};
@@ -60,8 +61,8 @@ pub(crate) fn next_page(from: Timestamp, last: Timestamp, limit: usize) -> (Time
     if limit < PAGE_ROWS_MAX { (from, limit * 2) } else { (Timestamp(from.0 + 1), PAGE_ROWS) }
 }
 
-/// The rows of each message. An archive copy has a lane of its own, and does not share its message's
-/// schedule.
+/// The rows of each message. An archive copy has a lane of its own, and does not share its
+/// message's schedule.
 pub(crate) fn messages(rows: &[Due]) -> impl Iterator<Item = &[Due]> {
     rows.chunk_by(|a, b| (a.locator, &a.lane) == (b.locator, &b.lane))
 }

@@ -341,8 +341,8 @@ impl Bouncer<'_> {
     }
 }
 
-/// The report that moves recipients of a message to the virtual MTAs `to`, round-robin. That cancels
-/// their retry delay, which came from the old virtual MTA, but not a delivery schedule.
+/// The report that moves recipients of a message to the virtual MTAs `to`, round-robin. That
+/// cancels their retry delay, which came from the old virtual MTA, but not a delivery schedule.
 pub(crate) fn reroute_report<'a>(
     config: &Config,
     from: &QueueName,

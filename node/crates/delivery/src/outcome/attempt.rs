@@ -109,8 +109,8 @@ pub(crate) fn echoes(stored: &Excerpt, waiting: &[OpenRecipient]) -> Echoes {
     Echoes::default().with_addresses(addresses.map(Address::unquoted))
 }
 
-/// The bounce of a recipient that expires without an attempt. It has the `last` outcome, or the text
-/// `untried` if the recipient has never had an attempt.
+/// The bounce of a recipient that expires without an attempt. It has the `last` outcome, or the
+/// text `untried` if the recipient has never had an attempt.
 pub(crate) fn expired(
     config: &Config,
     stored: &Excerpt,

@@ -1,5 +1,5 @@
-//! Judges the result of an attempt. [`judge`] turns a server's reply, or a failure without one, into
-//! a [`Verdict`]. It is pure, and no other part of delivery reads the reply table. Accounting,
+//! Judges the result of an attempt. [`judge`] turns a server's reply, or a failure without one,
+//! into a [`Verdict`]. It is pure, and no other part of delivery reads the reply table. Accounting,
 //! retries, failover, shaping, back-off, warm-up, breakers and suppression all take the verdict.
 //!
 //! A result is judged in four steps:
@@ -7,28 +7,38 @@
 //! 1. The code gives the outcome. In a transaction, 2xx delivers, 4xx defers and 5xx bounces. A
 //!    refused or broken connection defers, unless a setting such as `bounce-upon-5xx-greeting` says
 //!    otherwise.
-//! 2. The reply table gives the cause and the scope, and with them any throttling. The first
-//!    matching line of the queue's `smtp-pattern-list` gives the actions.
-//! 3. Both decide where the mail may be tried at once: at the next host
-//!    ([`Verdict::tries_next_host`]), or from another node ([`NodeFault`]). If neither applies or
+//! 2. The reply table gives the cause, and the scope, which is whose mail the reply means. A scope
+//!    is narrow if that is a message, a mailbox, or a sender's or recipient's domain. Cause and
+//!    scope give any throttling. The first matching line of the `smtp-pattern-list` gives the
+//!    actions.
+//! 3. They decide where the mail may be tried at once: first from another node ([`NodeFault`]), and
+//!    then at the next host ([`Verdict::tries_next_host`]). If neither applies or
 //!    succeeds, a deferred recipient waits for `retry-after`, and bounces after `bounce-after`.
 //!    [`Greylisting`] says whether that retry keeps its source address.
 //! 4. The outcome is overruled if a pattern says so, if a 5xx reply is about our route, or if its
-//!    cause passes by itself. In doubt Convoy defers, because a bounce cannot be undone.
+//!    cause is temporary, as a rate limit is. In doubt Convoy defers, since a bounce is final.
 //!
-//! For example, `451 4.3.0 Local error` defers, and its cause is unknown. Nothing is slowed, held or
-//! suppressed, and no breaker counts it as harm. As a reply to MAIL it leads to the next host. Its
-//! status blames the server or the path, so with `retry-from-other-node` a cluster first repeats the
-//! transaction from another node. What remains deferred waits for `retry-after`, and keeps the address
-//! of its last attempt in case that was greylisting after all. After the final dot nothing is
-//! repeated at once, and the retry is the attempt that goes to another node.
+//! For example, `451 4.3.0 Local error` defers, and its cause is unknown. One such reply slows,
+//! holds and suppresses nothing, and breakers count it as harmless. Its status blames the server or
+//! the path. So unless it names a mail address, a cluster with `retry-from-other-node` repeats the
+//! attempt once from another node. The rest depends on the command:
+//!
+//! - The greeting or EHLO: the next hosts are tried, and then the whole queue waits for
+//!   `retry-after`.
+//! - MAIL: up to two more hosts are tried, and then the recipient waits for `retry-after`.
+//! - RCPT or DATA: the recipient waits for `retry-after`.
+//! - The final dot: nothing is repeated at once. It is the retry that goes to the other node.
+//!
+//! Any other retry keeps the address of the last attempt, in case the reply was greylisting after
+//! all.
 //!
 //! Some conclusions need more than one result, and amend the verdict before it is committed:
 //!
 //! - The transaction's other replies, and a series of unexplained 421s, deferrals of MAIL or
 //!   disconnects, can show a limit or throttling (`session::send::reactions`).
-//! - A 5xx reply that only one node has got is deferred (`session::send::other_node`), and so is one
-//!   that belongs to a wave of refusals (`session::record::waves`). Both call [`Verdict::defer`].
+//! - A 5xx reply that only one node has got is deferred (`session::send::other_node`), and so is
+//!   one that belongs to a wave of refusals (`session::record::waves`). Both call
+//!   [`Verdict::defer`].
 //!
 //! `tests/decisions/table.txt` lists what follows for every example reply.
 
@@ -60,7 +70,8 @@ pub(crate) struct Facts<'a> {
     pub(crate) echoes: &'a Echoes,
     /// Whether the recipient, or the queue's connection, has failed before.
     pub(crate) is_retry: bool,
-    /// The source address that the message has disabled, if the reply would disable a second one.
+    /// The address that an earlier reply to the message has disabled, if this one would disable
+    /// another.
     pub(crate) disabled_before: Option<IpAddr>,
     /// `None` if the result decides no recipient, as that of a connection does.
     pub(crate) transaction: Option<Transaction>,
@@ -99,7 +110,7 @@ pub(crate) struct Verdict {
     pub(crate) is_confined: bool,
     /// Whether the reply means "too many recipients".
     pub(crate) is_excess: bool,
-    /// Whether [`judge`] has bounced it in step 1, whatever has overruled that.
+    /// Whether step 1 of [`judge`] bounces. It stays true if the outcome is later deferred.
     pub(crate) is_permanent: bool,
     pub(crate) node_fault: Option<NodeFault>,
     may_fail_over: bool,
@@ -114,7 +125,7 @@ pub(crate) enum Effect {
     Attempt,
     /// The same interval applies, but no transaction was tried, as when the route has failed.
     Untried,
-    /// It is recorded, but Convoy has decided it without an attempt for this recipient.
+    /// It is recorded, but Convoy has decided it alone, and the interval does not advance.
     NoAttempt,
     /// Our side broke the connection after the final dot. The recipient is due again at once.
     Interrupted,
@@ -154,9 +165,10 @@ pub(crate) enum NodeFault {
 pub(crate) enum Greylisting {
     No,
     /// The status blames the server, the network or the protocol (4.3.x to 4.5.x). The retry keeps
-    /// its address for a few attempts.
+    /// its address for four attempts.
     Possible,
-    /// Any other 450 or 451. In addition, the first attempt is not repeated from another node.
+    /// Any other 450 or 451. The retry keeps its address likewise, and the first attempt is not
+    /// repeated from another node.
     Likely,
     /// The reply table knows it. No attempt changes the address.
     Stated,
@@ -167,7 +179,7 @@ pub(crate) fn judge(result: &RcptResult, facts: &Facts<'_>) -> Verdict {
     let outcome = Outcome { mta: facts.mta.to_owned(), ..by_code(result, facts) };
     let mut verdict = Verdict::from(outcome).attempted();
     if verdict.outcome.class == Class::Delivered {
-        return verdict;
+        return Verdict { node_fault: None, ..verdict };
     }
     verdict.phase = classify::phase(result);
     verdict.is_permanent = verdict.outcome.class == Class::Bounced;
@@ -277,7 +289,7 @@ fn may_fail_over(result: &RcptResult, verdict: &Verdict, defers: bool, of: Trans
         RcptResult::Broken(Failure::ServiceClosed { .. }) => !verdict.is_confined,
         RcptResult::Broken(_) => !of.has_sent_dot,
         RcptResult::Lacks(_) => true,
-        // Such a reply is deferred only if it may be a fault of the route or of this node.
+        // This matters only if a fault of the route or of this node defers the reply later.
         RcptResult::Refused { .. } if verdict.is_permanent && !defers => true,
         RcptResult::Refused { phase, .. } => {
             // Another host may succeed in resolving the sender's domain.
@@ -288,15 +300,15 @@ fn may_fail_over(result: &RcptResult, verdict: &Verdict, defers: bool, of: Trans
     }
 }
 
-/// The pattern's actions that apply. A message that has disabled one source address must not be tried
-/// from all the others too, so `skip-mx` is dropped for it, together with `bounce-rcpt`.
+/// The pattern's actions that apply. A message that has disabled one source address must not be
+/// tried from all the others too, so `skip-mx` is dropped for it, together with `bounce-rcpt`.
 fn actions(verdict: &Verdict, facts: &Facts<'_>) -> Actions {
     let actions = verdict.actions();
     let stays = facts.disabled_before.is_some() && actions.course == Some(QueueAction::SkipMx);
     if stays { Actions { course: None, bounce_rcpt: false, ..actions } } else { actions }
 }
 
-/// Whether a 5xx reply only defers: a pattern says so, or its cause passes by itself and the queue
+/// Whether a 5xx reply only defers: a pattern says so, or its cause is temporary and the queue
 /// has adaptive shaping or `cause` lines.
 fn only_defers(verdict: &Verdict, facts: &Facts<'_>) -> bool {
     let passes = verdict.reading.is_temporary || verdict.is_by_customer;
@@ -456,7 +468,8 @@ impl Verdict {
         matches!(self.effect, Effect::Attempt | Effect::Untried)
     }
 
-    /// Whether the deferral waits for the answer of the next host, if there is one.
+    /// Whether a recipient's deferral waits for the answer of the next host, if there is one. After
+    /// a failed connection, `session::route` always tries that host.
     pub(crate) fn tries_next_host(&self) -> bool {
         self.may_fail_over && self.is_recorded() && self.outcome.class == Class::Deferred
     }
@@ -531,8 +544,8 @@ impl Verdict {
         };
     }
 
-    /// Leaves the recipient to the next connection, unless a pattern has bounced it. The result then
-    /// says nothing about the node.
+    /// Leaves the recipient to the next connection, unless a pattern has bounced it. The result
+    /// then says nothing about the node.
     pub(crate) const fn leave_due(&mut self) {
         if !matches!(self.reason, Some(Reason::Pattern | Reason::QueueBounced)) {
             (self.effect, self.node_fault) = (Effect::NextConnection, None);

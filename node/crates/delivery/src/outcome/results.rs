@@ -74,8 +74,9 @@ fn next_attempt(
     }
 }
 
-/// Defers recipients for a fault of this node. That bypasses the retry schedule, so it never expires
-/// them. Only the first such deferral of a recipient gets an accounting row and the first of `waits`.
+/// Defers recipients for a fault of this node. That bypasses the retry schedule, so it never
+/// expires them. Only the first such deferral of a recipient gets an accounting row and the first
+/// of `waits`.
 pub(crate) fn after_own_fault<'a>(
     attempt: &Attempt<'a>,
     recipients: impl IntoIterator<Item = &'a OpenRecipient>,

@@ -31,7 +31,8 @@ pub(super) fn of_recipients(
     link: &mut SmtpConnection,
     Transacted { loaded, results, has_sent_dot }: Transacted<'_>,
 ) -> Vec<Verdict> {
-    // A reply to MAIL or DATA applies to many recipients. Those with the same facts share a verdict.
+    // A reply to MAIL or DATA applies to many recipients. Those with the same facts share a
+    // verdict.
     let mut shared: Vec<((Transaction, bool), Verdict)> = Vec::new();
     let verdict = |(i, result): (usize, &RcptResult)| {
         if let RcptResult::Accepted(_) = result {
@@ -56,7 +57,8 @@ pub(super) fn of_recipients(
 }
 
 /// Has the replies judged that decide no recipient, such as that to DATA after all recipients were
-/// refused, since patterns apply to them too. Those after the final dot's belong to the next message.
+/// refused, since patterns apply to them too. Those after the final dot's belong to the next
+/// message.
 pub(super) fn judge_other_replies(
     session: &SessionContext,
     link: &mut SmtpConnection,
