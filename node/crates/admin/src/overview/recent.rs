@@ -56,7 +56,9 @@ impl Recent {
             provider.delivered = total(|it| it.delivered);
             provider.inconclusive = self.inconclusive.get(&name).copied().unwrap_or(0);
             provider.deferred = total(|it| it.deferred) + provider.inconclusive;
-            provider.bounced = total(|it| it.bounced);
+            // The bounces that follow from a refused connection are no attempts of their own.
+            let of_connections = if provider.inconclusive > 0 { provider.bounced } else { 0 };
+            provider.bounced = total(|it| it.bounced).max(of_connections);
         }
         // A failed connection is no recipient's outcome, so only the nodes know its error.
         if conditions.contains(&Trouble::Unreachable) {
@@ -104,6 +106,15 @@ mod tests {
             recent.apply(&mut one, &condition.into_iter().collect());
             assert_eq!((one.bounced, one.last_error.as_str()), expected);
         }
+    }
+
+    #[test]
+    fn the_bounces_after_a_refused_greeting_stay_in_the_counts() {
+        let replies = HashMap::from([("a.test".to_owned(), Vec::new())]);
+        let inconclusive = HashMap::from([("a.test".to_owned(), 1)]);
+        let mut one = ProviderOverview { name: "a.test".into(), bounced: 90, ..Default::default() };
+        Recent { replies, inconclusive, is_behind: false }.apply(&mut one, &BTreeSet::new());
+        assert_eq!((one.deferred, one.bounced), (1, 90));
     }
 
     #[test]

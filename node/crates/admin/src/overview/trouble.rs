@@ -37,7 +37,7 @@ fn describe(provider: &ProviderOverview, conditions: &BTreeSet<Trouble>) -> Stri
 /// Whether the provider is in trouble for another reason than the conditions of its queues.
 pub(super) fn has_bad_outcomes(provider: &ProviderOverview) -> bool {
     let conditions = conditions(provider);
-    high_shares(provider.delivered, provider.deferred, provider.bounced).next().is_some()
+    high_shares_of(provider).next().is_some()
         || provider.sources.iter().any(|it| it.is_disabled || is_refused(provider, &conditions, it))
 }
 
@@ -55,12 +55,14 @@ pub(super) fn is_refused(
         && provider.sources.iter().any(|other| other.delivered > 0)
 }
 
-/// The [`high_shares`] of a provider's results. Inconclusive attempts are left out, because healthy
-/// mail has them too: at a dead MX host beside a working one, or at a limit on recipients.
+/// The [`high_shares`] of a provider's results. While mail is delivered, inconclusive attempts are
+/// left out, because healthy mail has them too: at a dead MX host beside a working one, or at a
+/// limit on recipients.
 pub(super) fn high_shares_of(
     it: &ProviderOverview,
 ) -> impl Iterator<Item = (u64, &'static str)> + use<> {
-    high_shares(it.delivered, it.deferred.saturating_sub(it.inconclusive), it.bounced)
+    let harmless = if it.delivered > 0 { it.inconclusive } else { 0 };
+    high_shares(it.delivered, it.deferred.saturating_sub(harmless), it.bounced)
 }
 
 /// The shares of deferrals and bounces that are too high, in percent and with their names.
@@ -107,6 +109,16 @@ mod tests {
         ] {
             let provider = ProviderOverview { delivered, deferred, bounced, ..Default::default() };
             assert_eq!(describe(&provider, &BTreeSet::new()), expected);
+        }
+    }
+
+    #[test]
+    fn inconclusive_attempts_are_trouble_only_if_nothing_is_delivered() {
+        for (delivered, expected) in [(0, "100% deferred"), (30, "")] {
+            let (deferred, inconclusive) = (30, 30);
+            let one = ProviderOverview { delivered, deferred, inconclusive, ..Default::default() };
+            assert_eq!(describe(&one, &BTreeSet::new()), expected);
+            assert_eq!(has_bad_outcomes(&one), !expected.is_empty());
         }
     }
 
