@@ -165,10 +165,14 @@ impl<'a> AttemptResults<'a> {
         self.attempt.stored
     }
 
-    /// Whether the results are those of an attempt, and not decided by Convoy. Call this before any
-    /// is put in a report.
+    /// Whether the results follow from a transaction or from the failure of a host, and are not
+    /// decided by Convoy alone. Call this before any is put in a report.
     pub(crate) fn are_tried(&self) -> bool {
-        self.pending.iter().flat_map(|one| &one.row_for).any(|it| it.1.effect == Effect::Attempt)
+        let mut verdicts = self.pending.iter().flat_map(|one| &one.row_for).map(|it| &it.1);
+        verdicts.any(|it| {
+            it.effect == Effect::Attempt
+                || it.effect == Effect::Untried && !it.outcome.mta.is_empty()
+        })
     }
 
     /// The results that have not been put in a report yet, without their accounting records.

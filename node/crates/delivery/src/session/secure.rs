@@ -171,7 +171,9 @@ impl HostAttempt<'_> {
             }
             ReuseError::NotOffered => (Status(5, 7, 30), "the server does not offer REQUIRETLS"),
         };
-        Err(Verdict::local(Class::Bounced, status, reason).into())
+        let verdict = Verdict::local(Class::Bounced, status, reason);
+        self.count_failure(verdict.clone());
+        Err(verdict.into())
     }
 
     /// Applies the TLS policy's decision for `event`. `why` describes the event in detail.
