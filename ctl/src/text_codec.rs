@@ -1,6 +1,14 @@
-//! Decodes the facts that the errors of released nodes carry only as text.
+//! Decodes the facts that the replies of released nodes carry only as text.
 
+use convoy_schema::admin::ListRow;
+use convoy_schema::backlog::Cause;
 use tonic::{Code, Status};
+
+/// Whether a recipient waits until someone releases or resumes it.
+pub(crate) fn is_stopped(row: &ListRow) -> bool {
+    Cause::try_from(row.cause).is_ok_and(Cause::is_stopped)
+        || row.statement.is_empty() && row.next.contains(" is resumed")
+}
 
 /// Whether the node does not know the call. Its cluster listener takes an unknown call for one of
 /// those between nodes, and denies it with one of these texts; the second is that of release 0.1.0.

@@ -12,7 +12,6 @@ use convoy_schema::admin::list_item::Item;
 use convoy_schema::admin::{
     DeleteProgress, DeleteRequest, Filter as Conditions, ListAction, ListDone, ListRequest, ListRow,
 };
-use convoy_schema::backlog::Cause;
 use convoy_schema::feature::Feature;
 use convoy_schema::format::{deletion, is_of_other_domain, other_domains};
 use serde_json::json;
@@ -22,9 +21,9 @@ use crate::client::{self, Client};
 use crate::commands::{CommandStatus, truncated_reply};
 use crate::error::Error;
 use crate::format::{kbytes, time};
-use crate::missing;
 use crate::output::{CommandOutput, ListWriter, Output};
 use crate::table::{Align, Columns, Table};
+use crate::{missing, text_codec};
 
 /// Rows per printed table. Column widths are computed separately for each table.
 const ROWS_PER_TABLE: usize = 1000;
@@ -296,7 +295,7 @@ fn before_last<T>([a, b, c, d, e, f, g, h, i, last]: [T; 10], added: T) -> [T; 1
 fn next(row: &ListRow, now_ms: u64) -> String {
     match row.due_ms {
         _ if row.held => "when released".to_owned(),
-        _ if Cause::try_from(row.cause).is_ok_and(Cause::is_stopped) => "when resumed".to_owned(),
+        _ if text_codec::is_stopped(row) => "when resumed".to_owned(),
         due_ms if (1..=now_ms).contains(&due_ms) => "with its queue".to_owned(),
         due_ms => time(due_ms),
     }
@@ -410,6 +409,7 @@ fn render_dry_run(queues: HashMap<String, u64>, done: &ListDone) -> CommandOutpu
 #[cfg(test)]
 mod tests {
     use convoy_schema::admin::UnknownAttempt;
+    use convoy_schema::backlog::Cause;
 
     use super::*;
 
@@ -440,8 +440,9 @@ message  rcpt         orig           queue                kbytes  tries  st  nex
             [5000, 4999].map(|now_ms| next(&due, now_ms) == "with its queue"),
             [true, false]
         );
-        let paused = ListRow { cause: Cause::JobPaused.into(), ..due };
-        assert_eq!(next(&paused, 0), "when resumed");
+        let paused = ListRow { cause: Cause::JobPaused.into(), ..due.clone() };
+        let of_older_node = ListRow { next: "until its job is resumed: mtactl".into(), ..due };
+        assert_eq!([next(&paused, 0), next(&of_older_node, 0)], ["when resumed"; 2]);
         let done = |more| ListDone { recipients: 1, more, ..ListDone::default() };
         assert_eq!(footer(&done(false)), "1 recipient(s) shown.\n");
         assert_eq!(footer(&done(true)), "1 recipient(s) shown; there are more, see --maxitems.\n");

@@ -9,6 +9,7 @@ use convoy_mailauth::auth_results::AuthCheckResult;
 use convoy_mailauth::spf::SEVERAL_POLICIES;
 use convoy_schema::admin as proto;
 use convoy_schema::backlog::Trouble;
+use convoy_schema::finding::Kind;
 use convoy_schema::text_codec::{NEXT_STEP, NO_SOURCE};
 use convoy_schema::webhooks::WebhookStatus;
 
@@ -25,6 +26,10 @@ pub(crate) fn complete_overview(report: &mut proto::OverviewReply) {
     for one in findings.filter(|it| it.name.is_empty()) {
         let (evidence, step) = one.text.split_once(NEXT_STEP).unwrap_or((&one.text, ""));
         (one.evidence, one.next_step) = (evidence.to_owned(), step.to_owned());
+    }
+    let findings = report.findings.iter_mut().chain(&mut report.external_findings);
+    for one in findings.filter(|it| it.is(Kind::SourceListed) && it.source.is_empty()) {
+        one.source = one.subject.split(' ').next().unwrap_or_default().to_owned();
     }
     for one in report.providers.iter_mut().filter(|it| it.conditions.is_empty()) {
         let all = (1..).map_while(|number: i32| Trouble::try_from(number).ok());
@@ -74,8 +79,6 @@ pub(crate) fn probe_problem(step: &proto::ResolveStep, host: SocketAddr) -> (Str
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::finding::Kind;
-
     use super::*;
 
     #[test]
@@ -91,9 +94,11 @@ mod tests {
         let mut report = proto::OverviewReply {
             findings: vec![finding("a; b"), finding("a; b; next: c"), current],
             providers: vec![provider(older, &[]), provider("paused", &[Trouble::Wave])],
+            external_findings: vec![Kind::SourceListed.of("::1 list.test", "listed")],
             ..Default::default()
         };
         complete_overview(&mut report);
+        assert_eq!(report.external_findings[0].source, "::1");
         let parts = Vec::from_iter(report.findings.iter().map(|it| [&it.evidence, &it.next_step]));
         assert_eq!(parts, [["a; b", ""], ["a; b", "c"], ["a; next: b", "c"]]);
         let decoded = provider(older, &[Trouble::Unreachable, Trouble::Backoff]);

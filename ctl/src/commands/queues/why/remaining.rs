@@ -13,7 +13,7 @@ use crate::client::{Connection, admin_client};
 use crate::commands::queues::fetch_queues;
 use crate::commands::queues::recipients;
 use crate::error::Error;
-use crate::missing;
+use crate::{missing, text_codec};
 
 /// The most queues that are described. Up to this number, nodes use no sample from before a change.
 const QUEUES_MAX: u32 = 10;
@@ -97,9 +97,8 @@ async fn of_recipients(connection: &Connection, filter: Filter) -> Result<Vec<St
     let (mut client, mut sent) = (admin_client(connection.clone()), Some(filter.clone()));
     recipients::adapt(&mut client, &mut sent).await?;
     let (rows, end) = mail::sample(&mut client, sent.unwrap_or_default(), SEARCH_TIME).await?;
-    let (stopped, others): (Vec<_>, Vec<_>) = rows
-        .into_iter()
-        .partition(|row| row.held || Cause::try_from(row.cause).is_ok_and(Cause::is_stopped));
+    let (stopped, others): (Vec<_>, Vec<_>) =
+        rows.into_iter().partition(|row| row.held || text_codec::is_stopped(row));
     let (groups, most) = (answer::groups(&stopped, Some(&filter)), QUEUES_MAX as usize);
     let mut lines: Vec<_> = groups.iter().take(most).map(answer::Group::text).collect();
     let queues = mail::largest_queues(&others, usize::MAX);
