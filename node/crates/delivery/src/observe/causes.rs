@@ -19,13 +19,13 @@ const PROVIDERS_MAX: usize = 50;
 const HALF_LIFE_S: u64 = 3600;
 
 /// The names of a cause and a scope. The scope is empty if the reply has none.
-pub(crate) type Reason = (&'static str, &'static str);
+pub(crate) type Labels = (&'static str, &'static str);
 
 /// The results of attempts, counted in recipients. Only failures allocate.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Counts {
     pub(super) all: Outcomes,
-    failures: Vec<(Reason, Outcomes)>,
+    failures: Vec<(Labels, Outcomes)>,
 }
 
 impl Counts {
@@ -58,7 +58,7 @@ impl Counts {
         }
     }
 
-    fn add_failures(&mut self, reason: Reason, outcomes: Outcomes) {
+    fn add_failures(&mut self, reason: Labels, outcomes: Outcomes) {
         self.all += outcomes;
         match self.failures.iter_mut().find(|(known, _)| *known == reason) {
             Some((_, sum)) => *sum += outcomes,
@@ -85,7 +85,7 @@ impl Counts {
     }
 }
 
-pub(crate) fn reason(outcome: &Outcome, reading: Option<Reading>) -> Reason {
+pub(crate) fn reason(outcome: &Outcome, reading: Option<Reading>) -> Labels {
     match reading {
         Some(reading) => (reading.cause.name(), reading.scope.map_or("", Scope::name)),
         None if outcome.reply.is_empty() => (NO_REPLY, ""),

@@ -89,11 +89,9 @@ impl HostAttempt<'_> {
                     if self.in_clear.is_some() || self.path.tls.is_some() {
                         driver.client.proceed(monotonic());
                     } else {
-                        let offered = driver.client.extensions().starttls;
-                        let event = if offered {
-                            policy::Event::Offered
-                        } else {
-                            policy::Event::NotOffered
+                        let event = match driver.client.extensions().starttls {
+                            true => policy::Event::Offered,
+                            false => policy::Event::NotOffered,
                         };
                         self.decide(driver, event, "").await?;
                     }
@@ -115,11 +113,8 @@ impl HostAttempt<'_> {
                 // asked to quit.
                 Event::Finishing | Event::Done(_) | Event::Next | Event::Closed => {
                     let failure = Failure::TimedOut(Phase::Idle);
-                    return Err(self.failed(
-                        driver,
-                        &failure,
-                        replies::of_failure(self.session, &mta, &failure),
-                    ));
+                    let verdict = replies::of_failure(self.session, &mta, &failure);
+                    return Err(self.failed(driver, &failure, verdict));
                 }
             }
         }
