@@ -361,7 +361,7 @@ mod tests {
             "Only 1 of 7 rows are shown.",
         ];
         assert_eq!(shown.notes, expected);
-        let row = r#""'=a,""b",,1970-01-02T00:00:00Z,1970-01-03T00:00:00Z,3,0,0,0,0,400"#;
+        let row = r#""'=a,""b",,1970-01-02T00:00:00Z,1970-01-03T00:00:00Z,3,0,0,0,0,400,0"#;
         assert_eq!(shown.csv().lines().nth(1), Some(row));
         assert!(answer(&question, &ReportReply { end_ms: 0, ..reply("a") }).is_err());
         assert!(answer(&question, &ReportReply { steps: Vec::new(), ..reply("a") }).is_err());
