@@ -51,6 +51,16 @@ pub(crate) fn has_other_address(session: &SessionContext, path: NodePath) -> boo
     session.sources().iter().any(is_usable)
 }
 
+/// Whether `path` counts as another node than `earlier`. An address that several nodes have is used
+/// from this one, so the attempt can get no further away than such an address.
+fn is_elsewhere(session: &SessionContext, earlier: NodePath, path: NodePath) -> bool {
+    let is_shared = |it: &SourceHost| {
+        Some(it.address) == path.source && session.nodes_besides(path.node).have(it)
+    };
+    earlier.node != path.node
+        || earlier.source != path.source && session.sources().iter().any(is_shared)
+}
+
 /// The queue of a member of the message's pool that sends from another node.
 pub(crate) fn other_member(
     session: &SessionContext,

@@ -189,6 +189,18 @@ async fn mail_keeps_to_its_source_addresses_and_expires_only_after_two_nodes_hav
 }
 
 #[actix_rt::test]
+async fn a_refusal_at_two_addresses_that_all_nodes_have_is_final() {
+    const TEXT: &str = "<virtual-mta v>\nsmtp-source-host 127.0.0.2 a.example\n\
+        smtp-source-host 127.0.0.3 b.example\n</virtual-mta>\n";
+    let here = failing("MAIL", "554 no outbound mail");
+    let site = Site::start(&format!("{ENABLED}{TEXT}"), here, Behaviour::default()).await;
+    site.harness.cluster.put(2, &[1, 2, 3]);
+    site.harness.cluster.put(3, &[1, 2, 3]);
+    assert_eq!(site.send(message()).await, RecordType::Bounce);
+    assert_eq!((site.here.connections(), site.elsewhere.connections()), (2, 0));
+}
+
+#[actix_rt::test]
 async fn a_retry_that_is_due_at_another_node_does_not_keep_its_address_for_greylisting() {
     const TEXT: &str = "<virtual-mta v>\nsmtp-source-host 127.0.0.2 a.example\n\
         smtp-source-host 127.0.0.3 b.example\n</virtual-mta>\n\
