@@ -158,14 +158,17 @@ struct Episode {
     for_signers: Duration,
     /// The same for [`WaitFor::Commits`].
     for_commits: Duration,
+    /// The same for [`WaitFor::MxLookup`].
+    for_lookup: Duration,
     /// The latest observation.
     last: (Timestamp, Option<WaitFor>),
 }
 
 impl Episode {
     const fn new(now: Timestamp) -> Self {
-        let (first, [for_signers, for_commits]) = (WaitFor::EarlierMail, [Duration::ZERO; 2]);
-        Self { since: now, reported: now, first, for_signers, for_commits, last: (now, None) }
+        let (first, last) = (WaitFor::EarlierMail, (now, None));
+        let [for_signers, for_commits, for_lookup] = [Duration::ZERO; 3];
+        Self { since: now, reported: now, first, for_signers, for_commits, for_lookup, last }
     }
 
     /// Records what the mail waits for from now on, or that the episode has ended.
@@ -173,9 +176,12 @@ impl Episode {
         match self.last {
             (at, Some(WaitFor::Signers)) => self.for_signers += now.since(at),
             (at, Some(WaitFor::Commits)) => self.for_commits += now.since(at),
+            (at, Some(WaitFor::MxLookup)) => self.for_lookup += now.since(at),
             _ => {}
         }
         self.last = (now, limit);
+        // A queue looks its MX records up whenever it starts, whatever it then waits for.
+        let limit = limit.filter(|limit| *limit != WaitFor::MxLookup);
         self.first = limit.map_or(self.first, |limit| limit.min(self.first));
     }
 
@@ -186,11 +192,13 @@ impl Episode {
         let main = match is_paced {
             true if self.for_commits > self.for_signers => WaitFor::Commits,
             true => WaitFor::Signers,
+            false if self.for_lookup * 2 > now.since(self.reported) => WaitFor::MxLookup,
             false => self.first,
         };
         let report = (self.reported, main);
-        (self.reported, self.for_signers, self.for_commits) = (now, Duration::ZERO, Duration::ZERO);
-        self.first = self.last.1.unwrap_or(WaitFor::EarlierMail);
+        let limit = self.last.1;
+        *self = Self { since: self.since, ..Self::new(now) };
+        self.observe(now, limit);
         report
     }
 
@@ -205,6 +213,17 @@ impl Episode {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lookup_is_blamed_only_if_it_has_taken_most_of_the_time() {
+        for (found_ms, expected) in [(20, WaitFor::Rate), (50_000, WaitFor::MxLookup)] {
+            let mut episode = Episode::new(Timestamp(0));
+            episode.observe(Timestamp(0), Some(WaitFor::MxLookup));
+            episode.observe(Timestamp(found_ms), Some(WaitFor::Rate));
+            episode.observe(Timestamp(60_000), Some(WaitFor::MxLookup));
+            assert_eq!(episode.take_report(Timestamp(60_000)), (Timestamp(0), expected));
+        }
+    }
 
     #[test]
     fn a_short_wait_is_not_reported_and_a_long_one_once_a_minute() {
