@@ -58,8 +58,15 @@ fn bounds(history: &History, tolerance: Tolerance) -> (Reported, Reported) {
     for transaction in accepted() {
         // A delivery whose result is lost is repeated, which `NoDuplicates` judges.
         let repeated = transaction.recipients.iter().filter(|to| copies[*to] > 1).count() as u64;
+        // The copies for other recipients than those of the load cannot be matched.
+        let settled = transaction.replied.map_or(At::MAX, |replied| replied + tolerance.settle);
+        let cuts_off = |it: &Interruption| it.from <= settled && transaction.dot <= it.until;
+        let certain = match history.interruptions.iter().any(cuts_off) {
+            true => transaction.recipients.len() as u64,
+            false => transaction.envelope_size,
+        };
         let key = (transaction.receiver, transaction.source);
-        least.entry(key).or_default().accepted += transaction.envelope_size - repeated;
+        least.entry(key).or_default().accepted += certain - repeated;
         most.entry(key).or_default().accepted += transaction.envelope_size;
     }
     for refusal in &history.refusals {
