@@ -18,7 +18,8 @@ const NO_TENANT: u8 = 1;
 const ACME: u8 = 2;
 const BETA: u8 = 3;
 
-/// Starts a receiver, and returns it with a configuration that sends all mail to it.
+/// Starts a receiver, and returns it with a configuration that sends all mail to it. A refusal on a
+/// shared connection would be repeated on a new one, and counted twice.
 async fn receiver() -> Result<(Sink, String)> {
     let behaviour = Behaviour::new(Tls::NotOffered)
         .answering("<slow", "451 4.7.0 try later")
@@ -34,7 +35,8 @@ async fn receiver() -> Result<(Sink, String)> {
          <source 127.0.0.0/8>\n always-allow-relaying yes\n process-x-virtual-mta yes\n</source>\n\
          <virtual-mta v1>\n smtp-source-host 127.0.0.21 v1.example\n</virtual-mta>\n\
          <virtual-mta v2>\n smtp-source-host 127.0.0.22 v2.example\n</virtual-mta>\n\
-         <domain *>\n smtp-hosts [127.0.0.1]:{}\n retry-after 1h\n</domain>\n",
+         <domain *>\n smtp-hosts [127.0.0.1]:{}\n retry-after 1h\n\
+         share-connections no\n</domain>\n",
         sink.address.port()
     );
     Ok((sink, config))
