@@ -88,7 +88,7 @@ pub(super) fn choose(
     let (loaded, table) = (&ended.prepared.loaded, &session.shared.schedule.failed_nodes);
     let found = fault_of(session, link, ended);
     let earlier = found.as_ref().and_then(|_| table.messages.lock().remove(&key(loaded)));
-    let elsewhere = earlier.filter(|it| it.path.node != path.node);
+    let elsewhere = earlier.filter(|it| is_elsewhere(session, it.path, path));
     mark(link, found.is_some() && elsewhere.is_none(), false);
     let Some((fault, verdict)) = found.filter(|it| it.0 != NodeFault::Throttling) else {
         report_success(session, link, ended, path);
