@@ -32,7 +32,7 @@ recipients and the top causes. Add --time-zone UTC to get all outcomes instead.
 Columns:
   deferred   failed attempts at a receiver; one recipient can have several, and a failed
              connection counts once
-  postponed  retries that Convoy put off without asking a receiver, as for a missing DKIM key
+  postponed  retries that Convoy deferred without asking a receiver, as for a missing DKIM key
   remote     bounces that came back by mail
   success    deliveries as a percentage of deliveries plus bounces, without queued recipients
   queued     recipients that are in the queue now

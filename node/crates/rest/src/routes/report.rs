@@ -181,7 +181,7 @@ struct OutcomeItem {
     delivered: u64,
     /// Failed attempts at a receiver. A failed connection counts once.
     deferred: u64,
-    /// Retries that were put off without asking a receiver.
+    /// Retries that were deferred without asking a receiver.
     postponed: u64,
     bounced: u64,
     remote_bounces: u64,

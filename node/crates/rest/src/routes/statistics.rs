@@ -72,7 +72,7 @@ pub(super) struct ResultCounts {
     delivered: u64,
     /// Failed attempts at a receiver. A failed connection counts once.
     deferred: u64,
-    /// Retries that were put off without asking a receiver.
+    /// Retries that were deferred without asking a receiver.
     postponed: u64,
     /// Without suppressed and deleted recipients.
     bounced: u64,
