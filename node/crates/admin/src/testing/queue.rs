@@ -49,19 +49,7 @@ pub(crate) fn stored(n: u64, at_ms: u64) -> Stored {
         },
         ..Envelope::new(MessageId::new(at, n.into()), at, sender, recipients)
     };
-    let waiting = |recipient| OpenRecipient {
-        recipient,
-        due: at,
-        attempts: 0,
-        first_attempt_at: None,
-        last: None,
-        reason: None,
-        limited_deferrals: 0,
-        postponed_for: None,
-        held: false,
-        unknown: None,
-        priority: convoy_message::priority::DEFAULT,
-    };
+    let waiting = |recipient| OpenRecipient::new(recipient, at, convoy_message::priority::DEFAULT);
     Stored {
         locator: Locator { group: GroupId::partition(0), index: n, slot: 0 },
         envelope,
