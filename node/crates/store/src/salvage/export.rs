@@ -23,7 +23,7 @@ use prost::Message as _;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
 
-use self::mail::{Export, not_written};
+use self::mail::{Collected, Export, not_written};
 use super::partition::{self, SalvageReport};
 use super::replica::{Replica, restore_identity};
 use crate::db::database::salvage::DamagedDatabase;
@@ -95,7 +95,7 @@ impl Export<'_> {
         if let Some(id) = cluster_id(&Replica::read(&database, GroupId::META, node)?) {
             self.summary.cluster_id = id;
         }
-        let history = Replica::read(&database, GroupId::ACCOUNTING, node)?;
+        let collected = Collected::read(Replica::read(&database, GroupId::ACCOUNTING, node)?);
         for number in 0..partitions {
             let replica = Replica::read(&database, GroupId::partition(number), node)?;
             let checked = formats().check(replica.format, || replica.group.to_string());
@@ -110,7 +110,7 @@ impl Export<'_> {
                 self.apply_rest(&replica)
             };
             let (messages, unreadable) = (self.summary.messages, self.summary.unreadable);
-            mail::write_all(self, &replica, &history, &source)?;
+            mail::write_all(self, &replica, &collected, &source)?;
             if described.last_index > 0 || self.summary.messages > messages {
                 let complete = is_whole && self.summary.unreadable == unreadable;
                 self.summary.replicas.push(ExportedReplica { complete, ..described });

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use bytes::Bytes;
 use convoy_base::id::Locator;
 use convoy_message::priority;
+use convoy_schema::accounting;
 use convoy_schema::backup::{ExportedMail, MailSection, MailSummary};
 use convoy_schema::sections::{MAX_MAIL_BYTES, Writer};
 use convoy_schema::storage as proto;
@@ -33,12 +34,36 @@ const PAGE_BYTES: usize = 16 << 20;
 /// Encoded annotations, by message id.
 type Annotations = HashMap<Bytes, Bytes>;
 
-/// Writes the messages of `replica`, which becomes the next replica of the summary. `accounting`
-/// has the history.
+/// The annotations that the accounting group has collected.
+pub(super) struct Collected<'a> {
+    /// The replica whose state has the history.
+    replica: Replica<'a>,
+    /// Those of the entries that this state does not include yet. Each group writes its state at its
+    /// own time, so a partition may already have deleted these rows.
+    unapplied: Annotations,
+}
+
+impl<'a> Collected<'a> {
+    /// Skips what is damaged, since mail is worth exporting without its annotation.
+    pub(super) fn read(replica: Replica<'a>) -> Self {
+        let indexes = replica.terms.range(replica.first_unapplied()..).map(|(index, _)| *index);
+        let entries = indexes.filter_map(|index| replica.entry(index).ok()?);
+        let entries = entries.filter_map(|it| decode::<accounting::Entry>(&it.payload).ok());
+        let rows = entries.flat_map(|entry| entry.batches).flat_map(|batch| batch.rows);
+        let annotated = |row: accounting::Row| {
+            let accepted = decode::<proto::Record>(&row.record).ok()?.acceptance?;
+            let id = decode::<proto::EnvelopeIdentity>(&accepted.envelope).ok()?.id;
+            (!accepted.annotation.is_empty()).then_some((id, accepted.annotation))
+        };
+        Self { unapplied: rows.filter_map(annotated).collect(), replica }
+    }
+}
+
+/// Writes the messages of `replica`, which becomes the next replica of the summary.
 pub(super) fn write_all(
     export: &mut Export<'_>,
     replica: &Replica<'_>,
-    accounting: &Replica<'_>,
+    collected: &Collected<'_>,
     source: &DamagedDatabase,
 ) -> Result<()> {
     let reader = Reader { replica, source, bases: BaseCache::default() };
@@ -56,7 +81,7 @@ pub(super) fn write_all(
             let envelope: proto::Envelope = decode(&row.envelope)?;
             messages.push((at, row, envelope));
         }
-        let annotations = annotations(replica, accounting, &messages)?;
+        let annotations = annotations(replica, collected, &messages)?;
         for (at, row, envelope) in messages {
             let id = codec::read_message_id(&envelope.id)?;
             let annotation = annotations.get(&envelope.id).cloned().unwrap_or_default();
@@ -77,11 +102,11 @@ pub(super) fn write_all(
     }
 }
 
-/// A message's row has no annotation. That passes from the log through the outbox to the history,
-/// and any of them may be the only one that has it.
+/// A message's row has no annotation. That passes from the partition's log through the outbox and
+/// the accounting log to the history, and any of them may be the only one that has it.
 fn annotations(
     replica: &Replica<'_>,
-    accounting: &Replica<'_>,
+    collected: &Collected<'_>,
     messages: &[(Locator, proto::MessageRow, proto::Envelope)],
 ) -> Result<Annotations> {
     let mut indexes: Vec<u64> = messages.iter().map(|(at, ..)| at.index).collect();
@@ -93,9 +118,11 @@ fn annotations(
         }
     }
     let envelopes = messages.iter().map(|(.., envelope)| envelope);
+    let unapplied = envelopes.clone().filter_map(|it| collected.unapplied.get_key_value(&it.id));
+    found.extend(unapplied.map(|(id, annotation)| (id.clone(), annotation.clone())));
     let missing = envelopes.filter(|envelope| !found.contains_key(&envelope.id));
     let missing: Vec<_> = missing.map(|it| (it.id.clone(), it.received_at)).collect();
-    let older = history::annotations(&accounting.state(), &missing)?;
+    let older = history::annotations(&collected.replica.state(), &missing)?;
     found.extend(older.into_iter().map(|(id, given)| (id, Bytes::from(given.encode_to_vec()))));
     Ok(found)
 }
