@@ -184,9 +184,6 @@ impl MachineHealth {
         }
         let contacts = self.contacts.lock().clone();
         let silent = contacts.iter().filter(|(_, contact)| contact.at + MAX_AGE <= now);
-        // The last report of a node that has crashed does not show that a link stays missing.
-        let is_quiet = |node| contacts.get(&node).is_some_and(|it| it.is_quiet(now));
-        let is_current = |(one, other): &Pair| !is_quiet(*one) && !is_quiet(*other);
         let answers = self.answers().into_iter().map(|(node, answer)| (node, answer.report));
         let reports = Reports {
             me,
@@ -194,8 +191,11 @@ impl MachineHealth {
             silent: silent.map(|(node, _)| *node).collect(),
         };
         let since = |link| (link, judging.missing_links.get(&link).copied().unwrap_or(now));
-        let missing = reports.missing_links().into_iter().filter(is_current);
-        judging.missing_links = missing.map(since).collect();
+        // The last report of a node that has crashed shows neither that a link stays missing, nor
+        // that a node which it used to reach still runs.
+        let mut current = reports.clone();
+        current.by_node.retain(|node, _| !contacts.get(node).is_some_and(|it| it.is_quiet(now)));
+        judging.missing_links = current.missing_links().into_iter().map(since).collect();
         let cuts = judging.missing_links.iter().filter(|(_, since)| **since + CUT_AFTER <= now);
         let cuts: BTreeSet<Pair> = cuts.map(|(link, _)| *link).collect();
         let judgement = Arc::new(Judgement::new(reports, cuts));
@@ -354,6 +354,24 @@ mod tests {
                 tokio::time::advance(Duration::from_secs(1)).await;
             }
             assert_eq!(was_cut, is_running);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_last_report_of_a_crashed_node_does_not_make_a_dead_one_look_cut_off() {
+        let health = MachineHealth::default();
+        let links = [1, 2, 3].map(|node| Link { node, round_trip_us: 1 }).into();
+        let report = MachineReport { links, ..MachineReport::default() };
+        for second in 0..12 {
+            // Node 3 crashes before it notices that node 2 has crashed.
+            for (node, last_second) in [(2, 0), (3, 4)] {
+                if second <= last_second {
+                    health.record(NodeId(node), answer(report.clone(), 1));
+                }
+            }
+            let cuts = health.judgement(NodeId(1)).cut_from(NodeId(1)).count();
+            assert_eq!(cuts, 0, "after {second} s");
+            tokio::time::advance(Duration::from_secs(1)).await;
         }
     }
 

@@ -77,7 +77,7 @@ impl Hindrance {
 }
 
 /// What one node has heard.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Reports {
     pub(super) me: NodeId,
     /// This node and those that answer it. One of release 0.2.0 or earlier has no report.
