@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::id::{GroupId, NodeId};
+use convoy_base::retry::Retry;
 use convoy_schema::outcomes::InconclusiveSums;
 use convoy_state::format::Feature;
 use convoy_state::outcomes::inconclusive::Inconclusive;
@@ -48,18 +49,27 @@ pub(crate) async fn run(
     own: CollectorService,
     connect: Arc<dyn Connect>,
 ) {
+    let mut retry = Retry::default();
     loop {
         sleep(INTERVAL).await;
         let Some(sums) = attempts.next(me, rand::random()) else { continue };
         let send = async {
             if own.propose.leads(GroupId::ACCOUNTING).is_some() {
-                return own.count(Request::new(sums)).await.ok();
+                return own.count(Request::new(sums)).await;
             }
-            InconclusiveAttemptsClient::new(connect.collector().await.ok()?).count(sums).await.ok()
+            let collector = connect.collector().await.map_err(|it| Status::unavailable(it.0))?;
+            InconclusiveAttemptsClient::new(collector).count(sums).await
         };
-        let is_enabled = Feature::InconclusiveAttempts.is_enabled_at(own.propose.format());
-        if !is_enabled || matches!(timeout(TIMEOUT, send).await, Ok(Some(_))) {
+        if !Feature::InconclusiveAttempts.is_enabled_at(own.propose.format()) {
+            attempts.confirm();
+            continue;
+        }
+        let late = |_| Err(Status::deadline_exceeded("the collector does not answer"));
+        let sent = timeout(TIMEOUT, send).await.unwrap_or_else(late);
+        if sent.is_ok() {
             attempts.confirm();
         }
+        // The interval stays the same, because a crash loses the sums that wait.
+        retry.note("report inconclusive attempts", sent.as_ref().map_err(Status::message));
     }
 }
