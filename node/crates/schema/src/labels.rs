@@ -43,7 +43,7 @@ pub const REMOTE_BOUNCE: &str = "remote-bounce";
 pub const COMPLAINT: &str = "complaint";
 /// A recipient unsubscribed.
 pub const UNSUBSCRIBE: &str = "unsubscribe";
-/// A recipient's retry was put off for a reason that no receiver gave for this recipient.
+/// A recipient was deferred for a reason that no receiver gave for this recipient.
 pub const POSTPONED: &str = "postponed";
 /// The values of [`Label::Outcome`], in the order of the fields of [`Counts`].
 pub const OUTCOMES: [&str; 10] = [
