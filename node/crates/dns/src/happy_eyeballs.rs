@@ -48,6 +48,11 @@ impl SilentAddresses {
         self.0.lock().remove(&address);
     }
 
+    /// Whether `address` has recently not answered.
+    pub fn contains(&self, address: SocketAddr, now: Instant) -> bool {
+        self.0.lock().get(&address).is_some_and(|until| *until > now)
+    }
+
     /// Moves the items with a silent address to the end, and otherwise keeps the order.
     pub fn put_last<T>(&self, items: &mut [T], address: impl Fn(&T) -> SocketAddr, now: Instant) {
         let silent = self.0.lock();
