@@ -437,6 +437,32 @@ impl Config {
             .any(|warm| view(warm).flag("hold-warm-up-when-throttled"))
     }
 
+    /// The queue's `retry-after-greylisting`; empty if it is not set.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn retry_after_greylisting(&self, queue: &QueueName) -> Vec<Duration> {
+        self.optional_times(queue, "retry-after-greylisting")
+    }
+
+    /// The queue's `retry-after-throttling`; empty if it is not set.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn retry_after_throttling(&self, queue: &QueueName) -> Vec<Duration> {
+        self.optional_times(queue, "retry-after-throttling")
+    }
+
+    fn optional_times(&self, queue: &QueueName, directive: &str) -> Vec<Duration> {
+        let view = self.rules.domains.view(&queue.domain, &queue.vmta);
+        view.value(directive).map(|_| view.times(directive)).unwrap_or_default()
+    }
+
+    /// The queue's `pipeline-messages`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn pipelines_messages(&self, queue: &QueueName) -> bool {
+        self.rules.domains.view(&queue.domain, &queue.vmta).flag("pipeline-messages")
+    }
+
     /// Whether the queue's mail may move to a rollup queue, depending on the domain's MX hosts.
     #[must_use]
     pub fn may_roll_up(&self, domain: &str, vmta: &str) -> bool {

@@ -26,6 +26,23 @@ pub(super) const TABLE: &[Directive] = &[
         .since("5.0r5")
         .example("retry-after-dns-error 1m")
         .doc("How long the queue waits after the domain's DNS records could not be looked up."),
+    Directive::new("retry-after-greylisting", DOMAIN, TIMES)
+        .since("convoy 0.6")
+        .example("retry-after-greylisting 5s,1m,5m")
+        .doc(
+            "When to retry greylisted mail, counted from its first attempt. Convoy learns each \
+             server's delay, and then skips the times that are too early for it. A retry is never \
+             later than retry-after would make it. If not set, only retry-after applies.",
+        ),
+    Directive::new("retry-after-throttling", DOMAIN, TIMES)
+        .since("convoy 0.6")
+        .example("retry-after-throttling 30s,1m,2m,5m")
+        .doc(
+            "How long a recipient waits after its first, second and further attempts if the reply \
+             was throttling and adaptive-shaping sets the pace. A retry is never later than \
+             retry-after would make it. After the last value, in backoff mode, or if not set, only \
+             retry-after applies.",
+        ),
     Directive::new("retry-upon-new-mail", DOMAIN, BOOLEAN)
         .default("no")
         .since("5.0")

@@ -136,6 +136,15 @@ pub(super) const PROTOCOL: &[Directive] = &[
             "Act as if the server did not offer CHUNKING, and send messages with DATA. Set it to \
              no to use BDAT with servers that are known to implement it correctly.",
         ),
+    Directive::new("pipeline-messages", DOMAIN, BOOLEAN)
+        .default("yes")
+        .since("convoy 0.6")
+        .example("pipeline-messages no")
+        .doc(
+            "While mail is waiting, send the first commands of the next message together with the \
+             end of the current one, if the server offers PIPELINING. This saves a round trip per \
+             message. If set to no, each message begins after the reply to the previous one.",
+        ),
     Directive::new("ignore-pipelining", DOMAIN, BOOLEAN)
         .default("no")
         .since("5.0")
