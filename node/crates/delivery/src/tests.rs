@@ -529,17 +529,21 @@ async fn nothing_is_sent_while_the_node_may_not_send() {
 }
 
 #[actix_rt::test]
-async fn no_final_dot_follows_a_journal_write_that_outlasts_the_lease() {
-    let sink = Sink::start(Behaviour::default()).await;
-    let site = Harness::start(&domain("x.example", &sink, ""));
-    *site.queue.loses_lease_in_journal.lock() = true;
-    site.queue.submit(Message::default());
-    while *site.queue.may_send.lock() {
-        tokio::task::yield_now().await;
+async fn the_final_dot_waits_for_a_lapsed_lease_and_a_long_lapse_ends_the_connection() {
+    for (lapse_s, connections) in [(1, 1), (8, 2)] {
+        let sink = Sink::start(Behaviour::default()).await;
+        let site = Harness::start(&domain("x.example", &sink, ""));
+        *site.queue.loses_lease_in_journal.lock() = true;
+        site.queue.submit(Message::default());
+        while *site.queue.may_send.lock() {
+            tokio::task::yield_now().await;
+        }
+        fast_forward(Duration::from_secs(lapse_s)).await;
+        assert_eq!(sink.arrivals(), 0);
+        *site.queue.may_send.lock() = true;
+        site.queue.until_empty().await;
+        assert_eq!((sink.connections(), sink.messages().len()), (connections, 1));
     }
-    *site.queue.may_send.lock() = true;
-    site.queue.until_empty().await;
-    assert_eq!((sink.connections(), sink.messages().len()), (2, 1));
 }
 
 #[actix_rt::test]

@@ -9,8 +9,10 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
-use convoy_base::clock::Timestamp;
+use convoy_base::clock::{Instant, Timestamp, monotonic};
+use convoy_base::id::GroupId;
 use convoy_state::api::{InDoubtHandle, TrackInDoubt};
 use convoy_state::model::FinalDot;
 use futures_util::future::{BoxFuture, MaybeDone, maybe_done};
@@ -24,6 +26,10 @@ use crate::session::outgoing::LoadedBatch;
 /// its time waiting for this node's disk. With a distant server, the commit finishes before the
 /// next message ends anyway.
 pub(crate) const MAX_IN_DOUBT: usize = 2;
+/// How long a final dot waits for a leader's lease that has lapsed. That happens whenever the other
+/// nodes are busy for a moment, and servers hold a connection that ends in DATA against the sender.
+const LEASE_WAIT: Duration = Duration::from_secs(5);
+const LEASE_POLL: Duration = Duration::from_millis(20);
 
 /// The results that are being committed, oldest first.
 #[derive(Default)]
@@ -133,15 +139,15 @@ impl InDoubtTransaction {
         loaded: &LoadedBatch,
     ) -> Option<Self> {
         let (store, locator) = (&session.shared.store, loaded.stored.locator);
-        let may_send = || store.source.may_send(locator.group, term).then_some(());
-        may_send()?;
+        let until = monotonic() + LEASE_WAIT;
+        await_lease(session, locator.group, term, until).await?;
         let recipients = loaded.waiting.iter().map(|w| (w.recipient, w.attempts)).collect();
         let doubts = Arc::clone(&store.in_doubt);
         let ticket = doubts.begin(FinalDot { locator, term, at: Timestamp::now(), recipients });
         // Until this function returns, the server cannot have the message.
         let mut begun = Self { doubts, ticket, known: true };
         begun.doubts.recorded(ticket).await;
-        may_send()?;
+        await_lease(session, locator.group, term, until).await?;
         begun.known = false;
         Some(begun)
     }
@@ -150,6 +156,24 @@ impl InDoubtTransaction {
     pub(crate) fn resolve(mut self) {
         self.known = true;
     }
+}
+
+/// Resolves once this node may send the mail of `group`, or to `None` if it may not by `until`.
+async fn await_lease(
+    session: &SessionContext,
+    group: GroupId,
+    term: u64,
+    until: Instant,
+) -> Option<()> {
+    let source = &session.shared.store.source;
+    while !source.may_send(group, term) {
+        let is_lost = !source.is_responsible(group, term) || session.shared.runtime.is_stopping();
+        if is_lost || monotonic() >= until {
+            return None;
+        }
+        tokio::time::sleep(LEASE_POLL).await;
+    }
+    Some(())
 }
 
 impl Drop for InDoubtTransaction {
