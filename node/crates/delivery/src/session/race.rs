@@ -1,6 +1,8 @@
 //! Races the addresses of one MX preference (RFC 8305). While an address does not answer, stages 1
 //! and 2 run for the next one, its rival. The first TCP connection wins, and the other attempts are
 //! cancelled before their handshakes complete, so a race needs only the session's one permit.
+//!
+//! A less preferred host joins the race only against addresses that have recently been silent.
 
 use std::time::Duration;
 
@@ -10,7 +12,7 @@ use convoy_dns::happy_eyeballs::ATTEMPT_DELAY;
 use convoy_dns::mx_route::Candidate;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use tokio::time::{sleep_until, timeout};
+use tokio::time::{sleep_until, timeout, timeout_at};
 
 use super::connect;
 use super::opening::{HostAttempt, HostError};
@@ -20,6 +22,9 @@ use crate::smtp_connection::driver::Driver;
 
 /// How often the limits are checked again for a rival that they have refused.
 const RECHECK_DELAY: Duration = Duration::from_secs(1);
+/// How long an address that has recently been silent has to answer before a less preferred host is
+/// tried. That allows for one lost packet.
+const BACKUP_DELAY: Duration = Duration::from_secs(2);
 
 /// Connects to `first` or to one of its rivals. Returns `None` if no attempt is left running; the
 /// route has then recorded the failures.
@@ -84,10 +89,15 @@ async fn next_rival<'a>(
     not_before: Instant,
 ) -> (HostAttempt<'a>, Lease) {
     sleep_until(not_before.into()).await;
+    let backups_at = route.were_silent(unanswered).then_some(not_before + BACKUP_DELAY);
     loop {
-        let rivals = route.rivals(unanswered);
+        let pending = backups_at.filter(|at| monotonic() < *at);
+        let rivals = route.rivals(unanswered, backups_at.is_some() && pending.is_none());
         if rivals.is_empty() {
-            route.add_late_hosts().await;
+            match pending {
+                Some(at) => drop(timeout_at(at.into(), route.add_late_hosts()).await),
+                None => route.add_late_hosts().await,
+            }
             continue;
         }
         if let Some(lease) = descriptors::try_lease(Consumer::Outbound) {

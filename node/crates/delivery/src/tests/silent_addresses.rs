@@ -116,6 +116,22 @@ async fn a_backup_host_is_used_only_after_the_timeout_of_the_preferred_one() {
 }
 
 #[actix_rt::test]
+async fn a_preferred_host_that_was_silent_delays_mail_briefly_and_is_used_once_it_answers() {
+    let backup = Sink::start(Behaviour::default()).await;
+    let silent = silence(SILENT_V4, &backup).await;
+    let mut table = zone(&[(10, &[SILENT_V4]), (20, &[SINK])]);
+    table.mx.insert("z.example".to_owned(), table.mx["x.example"].clone());
+    let site = start(&backup, table, "", "connect-timeout 1s");
+    deliver(&site, Message::default()).await;
+    deliver(&site, to(&["u@y.example"])).await;
+    drop(silent);
+    let primary = Sink::start_at((SILENT_V4, backup.address.port()).into(), Behaviour::default());
+    let primary = primary.await;
+    deliver(&site, to(&["u@z.example"])).await;
+    assert_eq!((backup.messages().len(), primary.messages().len()), (2, 1));
+}
+
+#[actix_rt::test]
 async fn a_refusal_by_the_winner_does_not_bounce_mail_that_the_loser_might_accept() {
     let sink = Sink::start(Behaviour { greeting: "554 5.3.2 no", ..Behaviour::default() }).await;
     let _silent = silence(SILENT_V6, &sink).await;

@@ -1,6 +1,7 @@
 //! The part of a route that supplies a race with further addresses. Selecting a rival records no
 //! failure: one that cannot be used now keeps its turn. All methods are cancel safe.
 
+use convoy_base::clock::monotonic;
 use convoy_dns::mx_route::Candidate;
 
 use super::Route;
@@ -10,11 +11,22 @@ use crate::session::source_ip::SourceSelector;
 use crate::tls::policy_lookup::HostTlsPolicy;
 
 impl<'a> Route<'a> {
-    /// The untried addresses with the same preference as the `unanswered` ones, including those
-    /// that a limit has refused earlier.
-    pub(crate) fn rivals(&mut self, unanswered: &[Candidate]) -> Vec<Candidate> {
+    /// Whether none of the candidates has answered an earlier attempt.
+    pub(crate) fn were_silent(&self, candidates: &[Candidate]) -> bool {
+        let silent = &self.session.shared.routing.silent_addresses;
+        candidates.iter().all(|one| silent.contains(one.address, monotonic()))
+    }
+
+    /// The untried addresses with the same preference as the `unanswered` ones, or `with_backups`
+    /// of any preference. They include those that a limit has refused earlier.
+    pub(crate) fn rivals(
+        &mut self,
+        unanswered: &[Candidate],
+        with_backups: bool,
+    ) -> Vec<Candidate> {
         let is_rival = |one: &Candidate| {
-            unanswered.iter().all(|it| it.preference == one.preference && it.address != one.address)
+            let is_peer = |it: &Candidate| with_backups || it.preference == one.preference;
+            unanswered.iter().all(|it| is_peer(it) && it.address != one.address)
         };
         for candidate in std::mem::take(&mut self.throttled).into_iter().filter(is_rival) {
             self.put_back(candidate);
