@@ -3,6 +3,7 @@
 
 pub(crate) mod due_queues;
 pub(crate) mod failed_nodes;
+pub(crate) mod greylists;
 pub(crate) mod memory;
 pub(crate) mod next_connection;
 pub(crate) mod setbacks;
@@ -18,6 +19,7 @@ use convoy_state::model::Wake;
 
 use self::due_queues::DueQueues;
 use self::failed_nodes::FailedNodes;
+use self::greylists::Greylists;
 use self::memory::{FollowUp, QueueMemory};
 use self::setbacks::Setbacks;
 use crate::bounded_map::BoundedMap;
@@ -32,6 +34,7 @@ pub(crate) struct ScheduleTables {
     pub(crate) due_queues: Mutex<DueQueues>,
     rows: Mutex<BoundedMap<QueueName, Box<QueueMemory>, ROWS_MAX>>,
     pub(crate) setbacks: Setbacks,
+    pub(crate) greylists: Greylists,
     pub(crate) failed_nodes: FailedNodes,
     /// The earliest due time of the work that diverted queues have received since the last round.
     pub(crate) diverted_work: Mutex<HashMap<(QueueName, GroupId), Timestamp>>,

@@ -266,6 +266,8 @@ impl FakeQueue {
                         }
                         waiting.due = result.next_due;
                         waiting.attempts += u32::from(result.counts_as_attempt);
+                        let began = result.counts_as_attempt.then(Timestamp::now);
+                        waiting.first_attempt_at = waiting.first_attempt_at.or(began);
                         waiting.last = Some(result.outcome.clone());
                         let is_limited =
                             result.reason.is_some_and(convoy_message::Reason::is_limited);

@@ -2,6 +2,7 @@ mod alternatives;
 mod connection_limits;
 mod content;
 mod decisions;
+mod early_retries;
 mod egress;
 mod fairness;
 mod faults;

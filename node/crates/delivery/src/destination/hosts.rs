@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, Timestamp, monotonic};
-use convoy_config::model::reply_table::{Scope, Throttle};
+use convoy_config::model::reply_table::{Cause, Scope, Throttle};
 
 use super::delays;
 use super::lanes::Lanes;
@@ -154,7 +154,12 @@ impl Hosts {
             FailureKind::RetryDns => retry::dns_wait(&queue.settings, jitter),
             _ => retry::queue_wait(&queue.settings, self.failures, jitter),
         };
-        let wait = wait.min(if path.retries_soon { CUT_OFF_RETRY } else { max_wait });
+        let mut wait = wait.min(if path.retries_soon { CUT_OFF_RETRY } else { max_wait });
+        let is_greylisted = failure.verdict.reading.cause == Cause::Greylisting;
+        if is_greylisted && failure.kind == FailureKind::Retry && !queue.in_backoff {
+            let ages = queue.config.retry_after_greylisting(&queue.name);
+            wait = wait.min(retry::greylisting_wait(&ages, self.failures).unwrap_or(wait));
+        }
         // A back-off retry interval must not extend past the end of back-off mode.
         let until = queue.mode_until.map_or(now + wait, |end| end.min(now + wait));
         self.state = Reachability::Deferred { until, by_pattern: failure.is_from_pattern() };

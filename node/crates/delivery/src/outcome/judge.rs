@@ -39,12 +39,15 @@
 //! - A 5xx reply that only one node has got is deferred (`session::send::other_node`), and so is
 //!   one that belongs to a wave of refusals (`session::record::waves`). Both call
 //!   [`Verdict::defer`].
+//! - A greylisted or throttled recipient may be retried before `retry-after`
+//!   (`session::record::early_retry`).
 //!
 //! `tests/decisions/table.txt` lists what follows for every example reply.
 
 pub(crate) mod route_fault;
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_config::model::reply_table::{Cause, Echoes, Reading, Scope, Throttle};
@@ -116,6 +119,8 @@ pub(crate) struct Verdict {
     may_fail_over: bool,
     /// The time of the retry, if it does not follow `retry-after`.
     pub(crate) due: Option<Timestamp>,
+    /// The wait for the retry, if the server will accept it sooner than `retry-after`.
+    pub(crate) early_retry: Option<Duration>,
 }
 
 /// What becomes of a verdict's outcome.
@@ -191,7 +196,11 @@ pub(crate) fn judge(result: &RcptResult, facts: &Facts<'_>) -> Verdict {
     let defers = verdict.is_permanent && answer.is_some() && only_defers(&verdict, facts);
     match facts.transaction {
         Some(transaction) => {
-            verdict.may_fail_over = may_fail_over(result, &verdict, defers, transaction);
+            // A receiver's other MX hosts have the same limit, and shaping finds the pace for all.
+            let DomainSettings { adaptive_shaping, smtp_hosts, .. } = facts.settings;
+            let is_shaped = adaptive_shaping.is_some() && smtp_hosts.is_empty();
+            verdict.may_fail_over = !(is_shaped && verdict.throttle.is_some())
+                && may_fail_over(result, &verdict, defers, transaction);
             overrule(&mut verdict, result, defers, (facts, transaction));
         }
         None if defers => verdict.keep_waiting(),
@@ -411,6 +420,7 @@ impl From<Outcome> for Verdict {
             node_fault: Some(fault),
             may_fail_over: false,
             due: None,
+            early_retry: None,
         }
     }
 }

@@ -62,7 +62,8 @@ fn next_attempt(
         end = end + retry::UNCONFIRMED_GRACE;
     }
     let limits = (end, envelope.schedule.as_deref());
-    match (retry::recipient(settings, now, limits, attempts, jitter), verdict.due) {
+    let next = retry::recipient(settings, now, limits, (attempts, verdict.early_retry), jitter);
+    match (next, verdict.due) {
         (Next::Expired, _) => Next::Expired,
         (Next::Retry(_), Some(due)) => Next::Retry(due.min(end)),
         (Next::Retry(at), None) if path.retries_soon => {

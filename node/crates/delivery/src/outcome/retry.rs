@@ -48,6 +48,13 @@ pub(crate) fn queue_wait(settings: &DomainSettings, failures: u32, jitter: f64) 
     with_jitter(interval(settings, failures), jitter)
 }
 
+/// The time between two ages of `retry-after-greylisting`, for a queue whose connections have been
+/// greylisted `failures` times in a row (at least once).
+pub(crate) fn greylisting_wait(ages: &[Duration], failures: u32) -> Option<Duration> {
+    let (age, earlier) = ages.get(..failures as usize)?.split_last()?;
+    Some(age.saturating_sub(earlier.last().copied().unwrap_or_default()))
+}
+
 /// How long a queue waits after name resolution failed.
 pub(crate) fn dns_wait(settings: &DomainSettings, jitter: f64) -> Duration {
     with_jitter(settings.retry_after_dns_error, jitter)
@@ -67,20 +74,20 @@ pub(crate) fn expires_at(settings: &DomainSettings, envelope: &Envelope) -> Time
 }
 
 /// Decides what happens to a recipient that was deferred in attempt number `attempts` (counted from
-/// 1). The message expires at `end`, and a last attempt is made at that time if its schedule
-/// allows.
+/// 1), and waits no longer than `early`. The message expires at `end`, and a last attempt is made at
+/// that time if its schedule allows.
 pub(crate) fn recipient(
     settings: &DomainSettings,
     now: Timestamp,
     (end, schedule): (Timestamp, Option<&Schedule>),
-    attempts: u32,
+    (attempts, early): (u32, Option<Duration>),
     jitter: f64,
 ) -> Next {
     if end <= now {
         return Next::Expired;
     }
     let wait = interval(settings, attempts).max(settings.retry_recipients_after);
-    let at = (now + with_jitter(wait, jitter)).min(end);
+    let at = (now + with_jitter(wait, jitter).min(early.unwrap_or(Duration::MAX))).min(end);
     match schedule.map(|schedule| schedule.turn(at)) {
         Some(ScheduleState::From(later)) => Next::Retry(later),
         Some(ScheduleState::Now | ScheduleState::Over) | None => Next::Retry(at),
@@ -119,7 +126,7 @@ mod tests {
         let check = |now: u64, attempts, expected| {
             let now = Timestamp(now * MINUTE);
             let end = Timestamp(0) + settings.bounce_after;
-            let next = recipient(&settings, now, (end, None), attempts, 0.0);
+            let next = recipient(&settings, now, (end, None), (attempts, None), 0.0);
             assert_eq!(next, expected, "{now:?} {attempts}");
         };
         let at = |minute: u64| Next::Retry(Timestamp(minute * MINUTE));
@@ -144,7 +151,7 @@ mod tests {
             (620, Next::Expired),
         ] {
             let limits = (schedule.end(), Some(&schedule));
-            assert_eq!(recipient(&settings, at(now), limits, 1, 0.0), expected, "{now}");
+            assert_eq!(recipient(&settings, at(now), limits, (1, None), 0.0), expected, "{now}");
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Stage 5, record: commits the results of a batch and updates the delivery statistics. A clean
 //! success is committed in the background (`pending`) while the next message is sent.
 
+mod early_retry;
 mod log;
 pub(super) mod pending;
 pub(super) mod stalls;
@@ -262,6 +263,7 @@ pub(crate) async fn report(
     let path = confirmed.as_deref().unwrap_or(path);
     if path.dlv_type == "smtp" {
         waves::apply(session, loaded, &mut verdicts).await;
+        early_retry::apply(session, loaded, path, &mut verdicts);
     }
     let attempts =
         verdicts.iter().filter(|it| path.dlv_type == "smtp" && it.1.effect == Effect::Attempt);

@@ -35,6 +35,7 @@ pub(super) fn react(
         leave_excess(&mut verdicts);
         obey_stated_limit(link, &mut verdicts);
         compare_unexplained(session, link, transacted, &mut verdicts);
+        leave_after_greylisting(session, link, &verdicts);
         verdicts::apply_to_connection(session, link, transacted.results, &verdicts);
     }
     link.scope.refusals_in_a_row = if is_refused { link.scope.refusals_in_a_row + 1 } else { 0 };
@@ -88,6 +89,22 @@ fn obey_stated_limit(link: &mut SmtpConnection, verdicts: &mut [Verdict]) {
     link.scope.is_single_use |= is_full || is_bound;
     if let Some(meter) = link.driver.meter().filter(|_| is_full) {
         meter.on_message_limit(link.transfers);
+    }
+}
+
+/// Ends a connection that may be greylisted as a whole. postscreen refuses all mail on a new client's
+/// first connection, with a status about the mail system, and accepts it on the next.
+fn leave_after_greylisting(
+    session: &SessionContext,
+    link: &mut SmtpConnection,
+    verdicts: &[Verdict],
+) {
+    let is_early = |it: &&Verdict| it.reading.cause == Cause::Greylisting && it.phase != Phase::End;
+    if let Some(verdict) = verdicts.iter().find(is_early)
+        && let Some(first) = session.config.retry_after_greylisting(&session.queue).first()
+    {
+        let is_long = session.shared.schedule.greylists.outlasts(link.host.ip(), *first);
+        link.scope.is_single_use |= verdict.outcome.status.1 == 3 || !is_long;
     }
 }
 
