@@ -1,13 +1,14 @@
 //! Connection and rate limits that are shared between queues and between nodes.
 //!
-//! `total-max-smtp-out` applies to this node alone. All other limits are cluster-wide:
-//! `LimitAllocator` determines this node's share, and the usage table enforces it. When queues wait
-//! for a connection, the one with the highest priority gets the next slot, and the connection that
-//! has been idle longest is closed to free it. Among queues of equal priority, tenants share the
-//! slots by weight.
+//! `total-max-smtp-out` and the learned limits of `servers` apply to this node alone. All other
+//! limits are cluster-wide: `LimitAllocator` determines this node's share, and the usage table
+//! enforces it. When queues wait for a connection, the one with the highest priority gets the next
+//! slot, and the connection that has been idle longest is closed to free it. Among queues of equal
+//! priority, tenants share the slots by weight.
 
 mod accounts;
 mod preempt;
+mod servers;
 mod usage;
 mod volume;
 mod wait_queue;
@@ -30,6 +31,8 @@ use tokio::sync::oneshot;
 pub(crate) use self::accounts::Owner;
 pub(crate) use self::preempt::{Activity, Applicant, PreemptStage, STALL};
 use self::preempt::{Predecessor, Preemption};
+pub(crate) use self::servers::Ends;
+use self::servers::{Servers, is_of_server};
 use self::usage::{Slot, UsageTable};
 pub(crate) use self::volume::{REFUND_POLL, VolumeCharge};
 
@@ -194,10 +197,11 @@ fn total(config: &Config) -> LimitSpec {
 #[derive(Debug)]
 pub(crate) struct Limits {
     shared_usage: Arc<UsageTable>,
-    /// The usage table for `total`, the `total-max-smtp-out` limit, which is not shared with other
-    /// nodes.
+    /// The usage of the limits that are not shared with other nodes: `total` and `servers`.
     local_usage: Arc<UsageTable>,
+    /// The limit `total-max-smtp-out`.
     total: Mutex<LimitSpec>,
+    servers: Servers,
 }
 
 impl Limits {
@@ -206,7 +210,34 @@ impl Limits {
             shared_usage: Arc::new(UsageTable::new(shared)),
             local_usage: Arc::new(UsageTable::new(Arc::new(LocalAllocator::default()))),
             total: Mutex::new(total(config)),
+            servers: Servers::default(),
         }
+    }
+
+    fn usage_of(&self, key: &LimitKey) -> &Arc<UsageTable> {
+        if is_of_server(key) { &self.local_usage } else { &self.shared_usage }
+    }
+
+    /// The number of connections that this node has under a limit.
+    pub(crate) fn taken(&self, key: &LimitKey) -> u64 {
+        self.usage_of(key).taken(key)
+    }
+
+    /// The limit on this node's connections to a server, for a queue with this control period.
+    pub(crate) fn of_server(&self, ends: Ends, period: Duration) -> LimitSpec {
+        self.servers.limit(ends, period, monotonic())
+    }
+
+    /// Records that a server has refused a permit's connection as one too many. Returns the number
+    /// of the node's other connections to it, which become its limit if there are any.
+    pub(crate) fn refused_by_server(&self, permit: &Permit, ends: Ends) -> u64 {
+        // The connection must not count as accepted when the next one is refused.
+        drop(permit.remove_slots(&[LimitSpec::connections(ends.key(), 1)]));
+        let others = self.taken(&ends.key());
+        if others > 0 {
+            self.servers.learn(ends, u32::try_from(others).unwrap_or(u32::MAX), monotonic());
+        }
+        others
     }
 
     /// Whether a request is waiting for a slot.
@@ -342,7 +373,14 @@ impl Limits {
     pub(crate) fn extend(&self, permit: &Permit, bounds: &[LimitSpec]) -> bool {
         let has = |bound: &LimitSpec| permit.slots.lock().iter().any(|slot| slot.is_of(&bound.key));
         let (held, missing): (Vec<_>, Vec<_>) = bounds.iter().cloned().partition(has);
-        match self.shared_usage.try_take(&missing, &permit.preemption, monotonic()) {
+        let (own, shared): (Vec<_>, Vec<_>) =
+            missing.into_iter().partition(|bound| is_of_server(&bound.key));
+        let take = |table: &Arc<UsageTable>, bounds: &[LimitSpec]| {
+            table.try_take(bounds, &permit.preemption, monotonic())
+        };
+        let taken = take(&self.local_usage, &own)
+            .and_then(|own| Ok(own.into_iter().chain(take(&self.shared_usage, &shared)?)));
+        match taken {
             Ok(places) => {
                 permit.slots.lock().extend(places);
                 permit.shared.lock().extend(held.into_iter().map(|bound| bound.key));
@@ -360,7 +398,7 @@ impl Limits {
     pub(crate) async fn reclaim(&self, permit: &Permit) -> Option<LimitSpec> {
         let key = permit.refused.lock().last().filter(|key| key.spans_queues())?.clone();
         let (bound, wait) =
-            self.shared_usage.wait_if_owed(&key, &permit.preemption, monotonic())?;
+            self.usage_of(&key).wait_if_owed(&key, &permit.preemption, monotonic())?;
         let slot = tokio::time::timeout(RECLAIM_WAIT, wait.granted()).await.ok()??;
         permit.slots.lock().push(slot);
         Some(bound)
@@ -370,13 +408,13 @@ impl Limits {
     /// and waits for it to close. Returns false if none of those limits has an idle connection.
     pub(crate) async fn make_room(&self, permit: &Permit) -> bool {
         let refused = std::mem::take(&mut *permit.refused.lock());
-        let Some(key) = refused.iter().find(|key| self.shared_usage.evict_one(key)) else {
+        let Some(key) = refused.iter().find(|key| self.usage_of(key).evict_one(key)) else {
             return false;
         };
         // An earlier retry would evict a second connection.
         for _ in 0..EVICTION_POLLS_MAX {
             tokio::time::sleep(EVICTION_POLL).await;
-            if !self.shared_usage.is_evicting(key) {
+            if !self.usage_of(key).is_evicting(key) {
                 break;
             }
         }

@@ -7,6 +7,7 @@ mod egress;
 mod fairness;
 mod faults;
 mod http_delivery;
+mod learned_connections;
 mod local_delivery;
 mod many_domains;
 mod narrow_limits;

@@ -4,7 +4,7 @@
 //! Actions that change the queue's mode or disable a source address are applied immediately. An
 //! action that affects the session is stored until the session checks for it.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,6 +45,7 @@ pub(crate) struct ReplyMatcher {
     pub(crate) since: Instant,
     /// The connection's source address.
     pub(crate) source: Option<IpAddr>,
+    pub(crate) server: SocketAddr,
     /// The server, as `name (address)`.
     pub(crate) mta: String,
     /// The failure of the host or queue that the first matching pattern has asked for.

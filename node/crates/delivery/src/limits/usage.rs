@@ -184,6 +184,11 @@ impl UsageTable {
         Some((bound, wait))
     }
 
+    /// The slots that are held under a limit.
+    pub(super) fn taken(&self, key: &LimitKey) -> u64 {
+        self.state.lock().connections.get(key).map_or(0, |places| places.queue.taken())
+    }
+
     /// The slots that a tenant holds under a limit, relative to its weight.
     pub(super) fn load(&self, key: &LimitKey, owner: &Owner) -> u64 {
         self.state.lock().connections.get(key).map_or(0, |places| places.queue.load(owner))

@@ -113,6 +113,9 @@ pub(crate) struct Verdict {
     pub(crate) is_confined: bool,
     /// Whether the reply means "too many recipients".
     pub(crate) is_excess: bool,
+    /// Whether the server has refused the connection because of this node's other ones. The mail
+    /// then only waits for a slot under the limit that has been learned from that.
+    pub(crate) is_at_server_limit: bool,
     /// Whether step 1 of [`judge`] bounces. It stays true if the outcome is later deferred.
     pub(crate) is_permanent: bool,
     pub(crate) node_fault: Option<NodeFault>,
@@ -416,6 +419,7 @@ impl From<Outcome> for Verdict {
             throttle: None,
             is_confined: false,
             is_excess: false,
+            is_at_server_limit: false,
             is_permanent: false,
             node_fault: Some(fault),
             may_fail_over: false,

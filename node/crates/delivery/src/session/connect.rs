@@ -135,7 +135,7 @@ async fn connect_from(host: &mut HostAttempt<'_>) -> Result<Driver, DialError> {
     let mut profile = SmtpClientOptions::of(&session.settings, helo);
     profile.keeps_dialogue = transcript.wants_commands();
     host.local = local.map(|local| local.ip()).or(chosen);
-    let matcher = host.session.reply_matcher(host.local, &host.mta());
+    let matcher = host.session.reply_matcher(host.local, address, &host.mta());
     // Every refusal while the connection is opened is counted, even if the client goes on.
     profile.keeps_replies = true;
     let mut client = Client::new(profile, monotonic());

@@ -1,6 +1,6 @@
 //! The parameters of one session, and its channel to the destination that started it.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -126,7 +126,12 @@ impl SessionContext {
     }
 
     /// Creates the reply matcher for a connection, if the queue has reply patterns or is shaped.
-    pub(super) fn reply_matcher(&self, source: Option<IpAddr>, mta: &str) -> Option<ReplyMatcher> {
+    pub(super) fn reply_matcher(
+        &self,
+        source: Option<IpAddr>,
+        server: SocketAddr,
+        mta: &str,
+    ) -> Option<ReplyMatcher> {
         let patterns = self.config.patterns_of(&self.settings).cloned();
         let shaping = &self.shared.shaping;
         let meter = shaping.interval(&self.settings).zip(source).and_then(|(interval, source)| {
@@ -148,6 +153,7 @@ impl SessionContext {
             message_limit,
             since: monotonic(),
             source,
+            server,
             mta: mta.to_owned(),
             action: None,
         })

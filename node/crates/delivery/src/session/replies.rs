@@ -7,11 +7,15 @@ use convoy_base::clock::monotonic;
 use convoy_base::id::MessageId;
 use convoy_config::model::reply_table::{Echoes, Throttle};
 use convoy_config::model::smtp_patterns::ModeAction;
+use convoy_message::outcome::Stage;
 use convoy_smtp::client::{Failure, RcptResult};
 
 use super::context::SessionContext;
 use super::inconclusive;
 use crate::backoff::culprits::Culprit;
+use crate::backoff::reply_matcher::ReplyMatcher;
+use crate::context::SharedContext;
+use crate::limits::Ends;
 use crate::outcome::classify;
 use crate::outcome::judge::{Facts, Verdict, judge};
 use crate::schedule::setbacks::{Finding, Setback};
@@ -50,7 +54,7 @@ pub(super) fn judge_and_act(
     facts: &Facts<'_>,
     culprit: Option<Culprit<'_>>,
 ) -> Verdict {
-    let verdict = judge(result, facts);
+    let mut verdict = judge(result, facts);
     let Some(answer) = classify::refusal(result) else { return verdict };
     if let Some(Err(earlier)) =
         driver.matcher.as_mut().map(|it| it.apply(&verdict, answer, culprit))
@@ -58,6 +62,9 @@ pub(super) fn judge_and_act(
         // This fact is settled only by the attempt to disable the address, because other sessions
         // may have the same message.
         return judge(result, &Facts { disabled_before: Some(earlier), ..*facts });
+    }
+    if verdict.throttle == Some(Throttle::Connections) && verdict.stage() == Stage::Session {
+        verdict.is_at_server_limit = learn_server_limit(session, driver);
     }
     let sighting = Sighting {
         source,
@@ -67,6 +74,24 @@ pub(super) fn judge_and_act(
     };
     session.shared.warm_up.on_reply(&session.queue, verdict.text(), verdict.reading, sighting);
     verdict
+}
+
+/// Records that the server has refused a shaped connection as one too many. Returns whether this
+/// node's other connections to it explain that.
+fn learn_server_limit(session: &SessionContext, driver: &mut Driver) -> bool {
+    let Some(ReplyMatcher { meter: Some(meter), source: Some(source), server, .. }) =
+        &mut driver.matcher
+    else {
+        return false;
+    };
+    let SharedContext { limits, shaping, .. } = &*session.shared;
+    let others =
+        limits.refused_by_server(&session.permit, Ends { source: *source, server: *server });
+    let of_provider = limits.taken(&shaping.connections(&session.queue.domain, *source).key);
+    if others >= of_provider.max(1) {
+        meter.ignore_refused_connection();
+    }
+    others > 0
 }
 
 /// Judges the negative replies of a connection that has no transaction. Returns the verdict on

@@ -199,7 +199,9 @@ impl<'a> Route<'a> {
             NoSource::Throttled(until) => {
                 self.throttled.push(candidate.clone());
                 let Candidate { host, address, preference, .. } = candidate;
-                if RemoteHostLimits::new(&session.config, host, address.ip()).any() {
+                if session.shared.shaping.interval(&session.settings).is_some()
+                    || RemoteHostLimits::new(&session.config, host, address.ip()).any()
+                {
                     tried.at_limit(*preference, until);
                 } else if tried.hosts.is_empty() || tried.all_refuse() {
                     // An earlier host's temporary failure would be more informative.
@@ -224,6 +226,14 @@ impl<'a> Route<'a> {
     pub(super) fn host_failed(&mut self, host: &mut HostAttempt<'_>, error: HostError) {
         match error {
             HostError::NoSource(why) => self.no_source(&host.candidate, why),
+            HostError::Failed(failed)
+                if failed.failure.verdict.is_at_server_limit
+                    && !failed.failure.is_from_pattern() =>
+            {
+                host.give_up(&failed);
+                let until = monotonic() + source_ip::RETRY_DELAY;
+                self.tried.at_limit(host.candidate.preference, until);
+            }
             HostError::Failed(failed) => {
                 let address = host.give_up(&failed);
                 let fault = failed.failure.verdict.node_fault;

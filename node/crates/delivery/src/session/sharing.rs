@@ -127,7 +127,7 @@ pub(crate) async fn take_over(
     };
     transcript.write(LineKind::Connection, &format!("reusing a connection to {}", link.mta));
     link.driver.transcript = Arc::clone(transcript);
-    link.driver.matcher = session.reply_matcher(link.local, &link.mta);
+    link.driver.matcher = session.reply_matcher(link.local, link.host, &link.mta);
     link.driver.withhold_replies();
     link.scope.preference = None;
     if let Some(Shareable { tls_result: (result, detail), .. }) = &link.scope.shareable {

@@ -11,13 +11,13 @@ use convoy_dns::mx_route::Candidate;
 use super::context::SessionContext;
 use super::sending_node::SendingNode;
 use crate::backoff::ModeTrigger;
-use crate::limits::LimitSpec;
+use crate::limits::{Ends, LimitSpec};
 use crate::queue_limits::{RemoteHostLimits, SourceLimits};
 use crate::route::origin::{self, Origin};
 use crate::shaping::MAX_RATE_WAIT;
 
 /// Retry delay when all source addresses are at their connection limits.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
+pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Minimum retry delay when an address is at the rate that adaptive shaping allows.
 const SHAPED_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Maximum number of failed origins to try for one host.
@@ -356,7 +356,7 @@ async fn admit_now<'a>(
             // The system has no route to the server; let the connection attempt report that.
             return Ok(unlimited(origin));
         };
-        match admit(session, &limits, of_host, address) {
+        match admit(session, &limits, of_host, Ends { source: address, server: to }) {
             Ok(slot_limits) => {
                 if !is_counted {
                     wait(session, &session.limits.connects).await;
@@ -372,16 +372,18 @@ async fn admit_now<'a>(
     Err(again.unwrap_or_else(|| monotonic() + RETRY_DELAY))
 }
 
-/// Takes the slots and the rate allowance for a connection from `address`. Returns the limits under
-/// which slots were taken.
+/// Takes the slots and the rate allowance for a connection. Returns the limits under which slots
+/// were taken.
 fn admit(
     session: &SessionContext,
     limits: &SourceLimits<'_>,
     of_host: &RemoteHostLimits,
-    address: IpAddr,
+    ends: Ends,
 ) -> Result<Vec<LimitSpec>, Instant> {
+    let (address, period) = (ends.source, session.shared.shaping.interval(&session.settings));
     let mut places = limits.connections(address);
     places.extend(of_host.connections(address));
+    places.extend(period.map(|period| session.shared.limits.of_server(ends, period)));
     if !session.shared.limits.extend(&session.permit, &places) {
         return Err(monotonic() + RETRY_DELAY);
     }

@@ -174,7 +174,12 @@ impl Meters {
         (sample.source, sample.interval_ms) = (source.to_string(), millis(interval));
         sample.ceiling = Some(ceiling(settings, source));
         drop(counts);
-        Some(Meter { tally, throttled: Arc::clone(&self.throttled), stage: Stage::Opening })
+        Some(Meter {
+            tally,
+            throttled: Arc::clone(&self.throttled),
+            stage: Stage::Opening,
+            has_shared_server: false,
+        })
     }
 
     /// Masks an address in the replies that have not been reported.
@@ -216,6 +221,8 @@ pub(crate) struct Meter {
     tally: SharedTally,
     throttled: Arc<Mutex<ThrottledMessages>>,
     stage: Stage,
+    /// Whether the server's limit on connections is used up by the mail for other providers too.
+    has_shared_server: bool,
 }
 
 /// Whether a connection counts as one that the server allows.
@@ -247,11 +254,18 @@ impl Meter {
         }
     }
 
+    /// Notes that a refusal of this connection says nothing about its provider, because the server
+    /// has the mail of other providers too.
+    pub(crate) const fn ignore_refused_connection(&mut self) {
+        self.has_shared_server = true;
+    }
+
     /// Counts throttling outside a transaction, where only the address can be meant.
     pub(crate) fn on_refusal(&self, throttle: Throttle, reply: &str) {
         let Tally { sample, open, .. } = &mut *self.tally.lock();
         match throttle {
             Throttle::Rate(None | Some(Scope::SourceAddress)) => sample.throttled += 1,
+            Throttle::Connections if self.has_shared_server => return,
             Throttle::Connections => {
                 // The server may have allowed more connections before it began to refuse them.
                 if sample.refused == 0 {

@@ -37,6 +37,9 @@ pub(crate) struct Behaviour {
     /// Greetings that the first connections get instead of `greeting`. An empty one drops the
     /// connection.
     pub(crate) first_greetings: &'static [&'static str],
+    /// Connections beyond this number of open ones get the reply to the command with this prefix,
+    /// or as their greeting if the prefix is empty.
+    pub(crate) max_open: Option<(usize, &'static [(&'static str, &'static str)])>,
     /// Extra EHLO lines advertised inside TLS, each ending in CRLF.
     pub(crate) in_tls: &'static str,
     /// Replies to RCPT by address prefix. Other recipients are accepted.
@@ -79,6 +82,7 @@ impl Default for Behaviour {
             tls: Tls::NotOffered,
             greeting: "220 sink.example ready",
             first_greetings: &[],
+            max_open: None,
             in_tls: "",
             rcpt: Vec::new(),
             too_many: None,
@@ -119,6 +123,8 @@ struct Seen {
     /// The number of complete messages received, whether or not they have been replied to.
     arrivals: usize,
     connections: usize,
+    open: usize,
+    refused: usize,
     /// The commands of each connection, in the order in which the connections began.
     sessions: Vec<Vec<String>>,
     /// The client name and the RCPT command of each pair that has been greylisted.
@@ -154,16 +160,38 @@ impl Sink {
             let mut first = behaviour.first_greetings.iter();
             while let Ok((stream, _)) = listener.accept().await {
                 let greeting = first.next().copied().unwrap_or(behaviour.greeting);
-                let (sink, behaviour) =
+                let (sink, mut behaviour) =
                     (serving.clone(), Behaviour { greeting, ..behaviour.clone() });
-                sink.seen.lock().connections += 1;
+                let is_accepted = sink.admit(&mut behaviour);
                 tokio::task::spawn_local(async move {
                     // Errors only mean that the client disconnected.
                     drop(sink.serve(stream, &behaviour).await);
+                    sink.seen.lock().open -= usize::from(is_accepted);
                 });
             }
         });
         sink
+    }
+
+    /// Counts a new connection, and makes `behaviour` refuse it if it is one too many.
+    fn admit(&self, behaviour: &mut Behaviour) -> bool {
+        let mut seen = self.seen.lock();
+        seen.connections += 1;
+        match behaviour.max_open.filter(|(most, _)| seen.open >= *most) {
+            Some((_, [("", greeting)])) => behaviour.greeting = greeting,
+            Some((_, replies)) => behaviour.replies = replies,
+            None => {
+                seen.open += 1;
+                return true;
+            }
+        }
+        seen.refused += 1;
+        false
+    }
+
+    /// The number of connections that exceeded `max_open`.
+    pub(crate) fn refused(&self) -> usize {
+        self.seen.lock().refused
     }
 
     pub(crate) fn messages(&self) -> Vec<Received> {

@@ -34,6 +34,10 @@ pub(super) fn react(
         }
         leave_excess(&mut verdicts);
         obey_stated_limit(link, &mut verdicts);
+        for verdict in verdicts.iter_mut().filter(|verdict| verdict.is_at_server_limit) {
+            verdict.leave_due();
+            link.scope.is_single_use = true;
+        }
         compare_unexplained(session, link, transacted, &mut verdicts);
         leave_after_greylisting(session, link, &verdicts);
         verdicts::apply_to_connection(session, link, transacted.results, &verdicts);
@@ -160,7 +164,8 @@ fn count(meter: &Meter, tenant: &str, loaded: &LoadedBatch, verdicts: &[Verdict]
         let throttled = verdict.throttle.map(|throttle| Throttled { phase, throttle, reply });
         let (recipient, is_retry) = (loaded.address(i), loaded.waiting[i].attempts > 0);
         let is_answered = !verdict.outcome.reply.is_empty() || throttled.is_some();
-        let counts = is_answered && verdict.effect != Effect::NextConnection;
+        let counts =
+            is_answered && (verdict.effect != Effect::NextConnection || verdict.is_at_server_limit);
         counts.then_some(Answer { recipient, is_retry, throttled })
     });
     let mail = Mail {
