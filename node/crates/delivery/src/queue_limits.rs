@@ -113,9 +113,12 @@ impl<'a> SourceLimits<'a> {
 
     /// Whether any per-source limit is configured, or may be set by adaptive shaping.
     pub(crate) fn any(&self) -> bool {
+        self.settings.adaptive_shaping.is_some() || self.any_configured()
+    }
+
+    pub(crate) fn any_configured(&self) -> bool {
         let settings = self.settings;
-        !(settings.adaptive_shaping.is_none()
-            && settings.source_ip_max_smtp_out.is_empty()
+        !(settings.source_ip_max_smtp_out.is_empty()
             && settings.source_ip_max_connect_rate.is_empty()
             && settings.source_ip_max_msg_rate.is_empty()
             && settings.source_ip_max_data_volume_rate.is_empty())

@@ -51,10 +51,8 @@ pub(super) async fn reuse<'a>(
     let origin = origin.filter(|_| purpose.may_take_over());
     let terms = origin.and_then(|origin| sharing::terms(session, origin, candidate, tls_policy));
     let terms = terms.map(Arc::new);
-    let link = match &terms {
-        Some(terms) => {
-            sharing::take_over(session, terms, (candidate, tls_policy), transcript).await
-        }
+    let link = match origin.zip(terms.as_ref()) {
+        Some(way) => sharing::take_over(session, way, (candidate, tls_policy), transcript).await,
         None => None,
     };
     sharing::close_predecessor(session).await;

@@ -8,6 +8,7 @@
 //! A connection is listed only when all its results are committed, so the bound on in-doubt
 //! messages per connection holds across queues.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use convoy_dns::mx_route::Candidate;
 use tokio::sync::oneshot;
 
 use super::context::SessionContext;
-use crate::limits::IdleMark;
+use crate::limits::{IdleMark, LimitSpec};
 use crate::observe::trace::{LineKind, Transcript};
 use crate::queue_limits::SourceLimits;
 use crate::route::origin::Origin;
@@ -81,13 +82,21 @@ impl<'a> IdleSession<'a> {
 }
 
 /// Gives the connection to the session that asked for it, or closes it if that session has ended.
-pub(super) async fn give(session: &SessionContext, link: SmtpConnection, request: Request) {
+pub(super) async fn give(session: &SessionContext, mut link: SmtpConnection, request: Request) {
+    let own = limits_of_queue(session, link.source);
+    session.shared.limits.release_slots(&session.permit, &own);
+    link.slot_limits.retain(|held| own.iter().all(|bound| bound.key != held.key));
     session.permit.move_slots(&link.slot_limits, &request.permit);
     let text = format!("done {}, passing on the connection to {}", session.queue, link.mta);
     link.driver.transcript.write(LineKind::Connection, &text);
     if let Err(mut link) = request.reply.send(Box::new(link)) {
         link.quit_within(Duration::ZERO).await;
     }
+}
+
+/// The limits on a connection that belong to the session's queue, and do not pass to another one.
+fn limits_of_queue(session: &SessionContext, source: Option<IpAddr>) -> Vec<LimitSpec> {
+    source.map(|source| session.source_limits().connections(source)).unwrap_or_default()
 }
 
 async fn ask(
@@ -99,10 +108,10 @@ async fn ask(
     link.await.ok()
 }
 
-/// Takes over an idle connection that was opened on `terms`, if there is one.
+/// Takes over an idle connection that was opened from `origin` on `terms`, if there is one.
 pub(crate) async fn take_over(
     session: &SessionContext,
-    terms: &Arc<Terms>,
+    (origin, terms): (Origin<'_>, &Arc<Terms>),
     (candidate, tls): (&Candidate, &HostTlsPolicy),
     transcript: &Arc<Transcript>,
 ) -> Option<Box<SmtpConnection>> {
@@ -110,21 +119,18 @@ pub(crate) async fn take_over(
     if transcript.has_readers() {
         return None;
     }
-    let predecessor = session.permit.predecessor();
-    if predecessor.is_some_and(|number| !session.shared.offers.fits(number, terms)) {
-        close_predecessor(session).await;
+    // The slots come first, or the connection would have to be closed for lack of one.
+    let is_limited = session.source_limits().any();
+    let source = is_limited.then(|| origin.address_towards(candidate.address)).flatten();
+    let own = limits_of_queue(session, source);
+    if !session.shared.limits.extend(&session.permit, &own) {
+        return None;
     }
-    let mut link = loop {
-        let offer = match session.shared.offers.take_fitting(terms, predecessor) {
-            Some(offer) => offer,
-            // A queue that needs several connections would not give them up for each other.
-            None if session.is_first => session.shared.offers.next_fitting(terms).await?,
-            None => return None,
-        };
-        if let Some(link) = ask(session, offer).await {
-            break link;
-        }
+    let Some(mut link) = find(session, terms).await else {
+        session.shared.limits.release_slots(&session.permit, &own);
+        return None;
     };
+    link.slot_limits.extend(own);
     transcript.write(LineKind::Connection, &format!("reusing a connection to {}", link.mta));
     link.driver.transcript = Arc::clone(transcript);
     link.driver.matcher = session.reply_matcher(link.local, link.host, &link.mta);
@@ -138,17 +144,34 @@ pub(crate) async fn take_over(
     Some(link)
 }
 
+async fn find(session: &SessionContext, terms: &Arc<Terms>) -> Option<Box<SmtpConnection>> {
+    let predecessor = session.permit.predecessor();
+    if predecessor.is_some_and(|number| !session.shared.offers.fits(number, terms)) {
+        close_predecessor(session).await;
+    }
+    loop {
+        let offer = match session.shared.offers.take_fitting(terms, predecessor) {
+            Some(offer) => offer,
+            // A queue that needs several connections would not give them up for each other.
+            None if session.is_first => session.shared.offers.next_fitting(terms).await?,
+            None => return None,
+        };
+        if let Some(link) = ask(session, offer).await {
+            return Some(link);
+        }
+    }
+}
+
 /// Closes the connection whose slot this session has received, unless a session has taken it over.
 pub(crate) async fn close_predecessor(session: &SessionContext) {
     let number = session.permit.predecessor();
     let Some(offer) = number.and_then(|number| session.shared.offers.take(number)) else { return };
-    if let Some(mut link) = ask(session, offer).await {
-        link.quit_within(QUIT_WAIT).await;
-        link.driver.transcript.write(LineKind::Connection, &format!("closed {}", link.mta));
-        let slot_limits = std::mem::take(&mut link.slot_limits);
-        drop(link);
-        session.shared.limits.release_slots(&session.permit, &slot_limits);
-    }
+    let Some(mut link) = ask(session, offer).await else { return };
+    link.quit_within(QUIT_WAIT).await;
+    link.driver.transcript.write(LineKind::Connection, &format!("closed {}", link.mta));
+    let slot_limits = std::mem::take(&mut link.slot_limits);
+    drop(link);
+    session.shared.limits.release_slots(&session.permit, &slot_limits);
 }
 
 /// The terms of the session's connection from `origin` to a host, or `None` if it cannot be shared.
@@ -173,5 +196,5 @@ fn may_share(session: &SessionContext) -> bool {
         && session.failures == 0
         && session.limits.connects.is_empty()
         && session.limits.charged_upfront.is_empty()
-        && !SourceLimits::new(&session.settings, &session.queue).any()
+        && !SourceLimits::new(&session.settings, &session.queue).any_configured()
 }

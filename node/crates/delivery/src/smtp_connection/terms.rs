@@ -90,5 +90,5 @@ fn connect_alike(a: &DomainSettings, b: &DomainSettings) -> bool {
         && same!(ignore_8bitmime, ignore_chunking, ignore_pipelining, ignore_dsn)
         && same!(data_send_timeout, smtp_data_termination_timeout)
         && same!(smtp_multiple_line_response_timeout, pix_bug_workaround)
-        && same!(smtp_pattern_list, log_commands)
+        && same!(smtp_pattern_list, adaptive_shaping, log_commands)
 }

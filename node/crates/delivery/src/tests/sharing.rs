@@ -5,6 +5,7 @@ use futures_util::FutureExt as _;
 use tokio::sync::Semaphore;
 
 use super::*;
+use crate::context::SharedContext;
 use crate::smtp_connection::offers::Offers;
 
 /// Keeps idle connections open for the whole test.
@@ -34,6 +35,18 @@ fn assert_only_deliveries(site: &Harness, count: usize) {
         assert_eq!((state.count(Class::Delivered), state.outcomes().len()), (count, count));
         assert!(state.records.is_empty(), "{:?}", state.records);
     });
+}
+
+#[actix_rt::test]
+async fn shaped_queues_share_a_connection_which_counts_only_for_its_current_queue() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let site = site("", &sink, "adaptive-shaping yes");
+    send_to(&site, 0..5).await;
+    assert_only_deliveries(&site, 5);
+    assert_eq!(sink.connections(), 1);
+    let SharedContext { limits, shaping, .. } = &*site.delivery.shared;
+    let limit = |n| shaping.connections(&format!("d{n}.example"), sink.address.ip());
+    assert_eq!([0, 3, 4].map(|n| limits.taken(&limit(n).key)), [0, 0, 1]);
 }
 
 /// Gives each domain its own MX host name at the sink's address.
