@@ -216,8 +216,8 @@ impl Destination {
     fn refresh(&mut self) {
         let new = QueueContext::load(Arc::clone(&self.queue.shared), self.queue.name.clone());
         let old = std::mem::replace(&mut self.queue, Arc::clone(&new));
-        if !Arc::ptr_eq(&new.config, &old.config) {
-            // A session keeps the configuration with which it started.
+        if !Arc::ptr_eq(&new.config, &old.config) || (old.in_backoff && !new.in_backoff) {
+            // A session keeps the configuration and the rates with which it started.
             self.sessions.retire();
         }
         if new.in_backoff && !old.in_backoff {
@@ -330,9 +330,9 @@ impl Destination {
             return self.refusals.add(WaitFor::MxLookup, None);
         }
         let Self { queue, lanes, reader, screen, sessions, refusals, .. } = self;
-        assignment::assign(queue, (lanes, reader), sessions, refusals);
+        assignment::assign(queue, (lanes, reader), sessions, screen.narrow().is_some(), refusals);
         while screen.narrow().is_some_and(|limits| narrow::admit(queue, lanes, limits)) {
-            assignment::assign(queue, (lanes, reader), sessions, refusals);
+            assignment::assign(queue, (lanes, reader), sessions, true, refusals);
         }
         refusals.retry(lanes.throttled().retry_at());
         if let Some(searching) = self.probes.search(&self.queue, &self.lanes) {
@@ -380,6 +380,9 @@ impl Destination {
 
     fn batch_ended(&mut self, number: u64, result: BatchEnd, is_last: bool) {
         let batch = self.sessions.ended(number, is_last);
+        if result == BatchEnd::NotTried && !is_last {
+            self.sessions.pause_prefetch();
+        }
         if is_last {
             pool::read_again(&mut self.lanes, self.sessions.take_unfinished(number));
         }

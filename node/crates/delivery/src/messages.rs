@@ -88,6 +88,8 @@ pub(crate) struct Batch {
     pub(crate) claim: Claim,
     /// The message size, or 0 if no limit depends on it.
     pub(crate) size_bytes: u32,
+    /// False while a session holds the batch in advance and has yet to charge it to the rates.
+    pub(crate) is_charged: bool,
     /// The charges made for the message against data volume limits.
     pub(crate) volumes: Vec<VolumeCharge>,
     /// Counts the batch as admitted by its narrow limits, until a session takes it.
@@ -100,7 +102,8 @@ impl Batch {
     /// Creates a batch whose message size is not known.
     pub(crate) fn new(term: u64, due: Timestamp, claim: Claim) -> Self {
         let (lane, volumes, admissions) = (Lane::default(), Vec::new(), Vec::new());
-        Self { term, due, lane, claim, size_bytes: 0, volumes, admissions, is_probe: false }
+        let (is_charged, is_probe) = (true, false);
+        Self { term, due, lane, claim, size_bytes: 0, is_charged, volumes, admissions, is_probe }
     }
 
     /// Moves some recipients to a new batch, which has not been charged to any limit.

@@ -2,6 +2,7 @@
 //! limits, its pause and its reroute targets. The value never changes. A destination loads a new
 //! one after each change, and shares it with its parts and its tasks.
 
+mod charge;
 mod reroute;
 
 use std::net::IpAddr;
@@ -30,6 +31,8 @@ pub(crate) struct QueueContext {
     /// When back-off mode ends, if it has an end.
     pub(crate) mode_until: Option<Timestamp>,
     pub(crate) limits: QueueLimits,
+    /// `pipeline-messages`.
+    pub(crate) pipelines_messages: bool,
     /// The pattern that pauses the queue.
     pub(crate) paused_by: Option<String>,
     /// The virtual MTAs to which the queue's mail is rerouted, if any.
@@ -62,6 +65,7 @@ impl QueueContext {
             permanent_targets: targets(&|queue| config.queue(&queue.domain, &queue.vmta)),
             paused_by: pauses.paused_by(&name).map(ToString::to_string),
             limits: QueueLimits::new(&config, &settings, &name),
+            pipelines_messages: config.pipelines_messages(&name),
             shared,
             name,
             config,

@@ -14,6 +14,7 @@ mod narrow_limits;
 mod next_hops;
 mod pacing;
 mod patterns;
+mod pipelining;
 mod priority;
 mod receivers;
 mod reply_scope;

@@ -41,9 +41,14 @@ const FEW_CONNECTIONS: u32 = 10;
 /// Maximum batches assigned to one session: one that is finishing, one pipelined after it, and one
 /// to start when the first has finished.
 const MAX_ASSIGNED: usize = 3;
-/// Sessions get no batches in advance while a batch takes longer than this on average. Urgent mail
-/// thus waits less than a second for the two batches that a session may hold in advance.
-const SLOW_BATCH: Duration = Duration::from_millis(400);
+/// While a batch takes longer than this on average, a session gets one batch in advance instead of
+/// two. Urgent mail must wait for those.
+pub(super) const SLOW_BATCH: Duration = Duration::from_millis(400);
+/// While it takes longer than this, a session gets none, since a round trip is then little gain.
+const SLOWEST_BATCH: Duration = Duration::from_secs(3);
+/// How long sessions get no batches in advance after one has returned a batch, usually because a
+/// limit on bytes or one that other queues share has refused it.
+const PREFETCH_PAUSE: Duration = Duration::from_secs(10);
 
 /// A batch that has been assigned to a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -131,6 +136,7 @@ pub(super) struct SessionPool {
     next: u64,
     /// The moving average of the time that a session takes for a batch.
     batch_time: Option<Duration>,
+    prefetch_paused_until: Option<Instant>,
     /// Whether the queue reconnects often, and so keeps idle sessions longer.
     reconnects_often: bool,
     /// Tells the sessions whether more batches are coming, in which case they are not idle.
@@ -268,19 +274,24 @@ impl SessionPool {
     }
 
     /// The busy sessions that can take another batch in advance without exceeding `max_messages`
-    /// per connection. Sessions whose source address has its own limits are excluded: a batch is
-    /// charged to those limits when it is assigned, so it must not be sent later.
+    /// per connection, each with its source address.
     pub(super) fn prefetchable(&self, max_messages: Option<u32>) -> Vec<(u64, Option<IpAddr>)> {
-        if self.batch_time.is_some_and(|time| time > SLOW_BATCH) {
-            return Vec::new();
-        }
+        let is_paused = self.prefetch_paused_until.is_some_and(|until| monotonic() < until);
+        let most = match self.batch_time.unwrap_or_default() {
+            time if time > SLOWEST_BATCH || is_paused => return Vec::new(),
+            time if time > SLOW_BATCH => MAX_ASSIGNED - 1,
+            _ => MAX_ASSIGNED,
+        };
         let can = |slot: &PooledSession| {
             let allowed = max_messages.is_none_or(|max_messages| slot.given < max_messages);
-            let is_free = slot.source.is_none() && slot.tasks.len() < MAX_ASSIGNED;
-            slot.is_open && slot.state == State::Busy && is_free && allowed
+            slot.is_open && slot.state == State::Busy && slot.tasks.len() < most && allowed
         };
         let able = self.slots.iter().filter(|slot| can(slot));
         able.map(|slot| (slot.number, slot.source)).collect()
+    }
+
+    pub(super) fn pause_prefetch(&mut self) {
+        self.prefetch_paused_until = Some(monotonic() + PREFETCH_PAUSE);
     }
 
     /// Hands a batch to a session. Returns the batch as an error if the session is closing.

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix::Recipient;
 use actix::prelude::SendError;
@@ -20,7 +21,6 @@ use crate::limits::{Activity, Owner, Permit};
 use crate::messages::{Batch, FromSession, SessionEnd, SessionEvent};
 use crate::outcome::skipped_hosts::SkipSnapshot;
 use crate::queue_context::QueueContext;
-use crate::queue_limits::SourceLimits;
 use crate::route::nodes::{NodePath, Observation};
 use crate::route::plan;
 use crate::route::pool_members::OtherNodes;
@@ -120,9 +120,23 @@ impl SessionContext {
         }
     }
 
-    /// The limits of the queue's source addresses.
-    pub(super) fn source_limits(&self) -> SourceLimits<'_> {
-        SourceLimits::new(&self.settings, &self.queue).shaped_by(&self.shared.shaping)
+    /// Charges a batch that was assigned in advance to the rates, and waits no longer than
+    /// `patience` for them. Returns whether it may be sent from `source`.
+    pub(super) async fn charge_within(
+        &self,
+        batch: &mut Batch,
+        source: Option<IpAddr>,
+        patience: Duration,
+    ) -> bool {
+        let until = monotonic() + patience;
+        while !batch.is_charged {
+            match self.charge(batch, source, || *self.has_backlog.borrow()) {
+                Err(when) if when > until || monotonic() > until => return false,
+                Err(when) => tokio::time::sleep_until(when.into()).await,
+                Ok(()) => {}
+            }
+        }
+        true
     }
 
     /// Creates the reply matcher for a connection, if the queue has reply patterns or is shaped.

@@ -129,11 +129,11 @@ async fn next_action(
     let mut idle: Option<IdleSession<'_>> = None;
     loop {
         let may_idle = idle.is_none() && commits.is_empty();
-        let is_idle = idle.is_some();
+        let (is_idle, has_begun) = (idle.is_some(), batches.has_begun());
         return tokio::select! {
             biased;
             () = &mut stopped => SessionAction::Leave,
-            () = &mut preempted => {
+            () = &mut preempted, if !has_begun => {
                 batches.close();
                 let Some(idle) = idle else { return SessionAction::Yield(sharing::QUIT_WAIT) };
                 let request = Box::pin(idle.preempted()).await;

@@ -36,7 +36,8 @@ pub(super) fn next_step(
     }
     let reached = |limit: Option<u32>, count| limit.is_some_and(|limit| count >= limit);
     let learned = link.driver.matcher.as_ref().and_then(|matcher| matcher.message_limit);
-    let full = session.permit.is_preempted()
+    // A message whose commands were pipelined is finished first, or the server sees a hang-up.
+    let full = (session.permit.is_preempted() && link.driver.client.may_quit())
         || link.scope.is_single_use
         || reached(link.driver.client.limits().transactions, link.messages)
         || reached(session.settings.max_msg_per_connection, link.messages)

@@ -2,6 +2,7 @@
 //! session takes its messages from a [`MessageSource`].
 
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
@@ -184,19 +185,31 @@ impl MessageSource<'_> {
         self.assignments.as_mut()?.recv().await.map(NextMessage::Batch)
     }
 
-    /// Returns a batch that is already waiting, without blocking.
-    pub(crate) fn try_next(&mut self) -> Option<Batch> {
-        self.assignments.as_mut()?.try_recv().ok()
+    /// Returns a batch that is already waiting, or that arrives within `patience`.
+    pub(crate) async fn try_next(&mut self, patience: Option<Duration>) -> Option<Batch> {
+        let assignments = self.assignments.as_mut()?;
+        match assignments.try_recv() {
+            Ok(batch) => Some(batch),
+            Err(_) => tokio::time::timeout(patience?, assignments.recv()).await.ok()?,
+        }
     }
 
     /// Turns the prefetched message back into a batch, because it was prepared for, and perhaps
-    /// begun on, a connection that is being left.
+    /// begun on, a connection that is being left. The next one may have another source address, so
+    /// the batch is charged again.
     pub(crate) fn undo_prefetch(&mut self) {
-        self.next = self.next.take().map(|next| match next {
-            NextMessage::Prepared(prepared) => NextMessage::Batch(prepared.batch),
-            NextMessage::Signing(message) => NextMessage::Batch(message.batch),
-            NextMessage::Batch(_) => next,
+        let batch = self.next.take().map(|next| match next {
+            NextMessage::Prepared(prepared) => prepared.batch,
+            NextMessage::Signing(message) => message.batch,
+            NextMessage::Batch(batch) => batch,
         });
+        let uncharged = |batch| Batch { is_charged: false, volumes: Vec::new(), ..batch };
+        self.next = batch.map(uncharged).map(NextMessage::Batch);
+    }
+
+    /// Whether the first commands of the next message have been sent.
+    pub(crate) fn has_begun(&self) -> bool {
+        matches!(&self.next, Some(NextMessage::Prepared(next)) if next.has_begun)
     }
 
     /// Closes the channel and drops all pending batches, releasing their claims.

@@ -20,6 +20,7 @@ mod verdicts;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_message::Reason;
@@ -44,6 +45,9 @@ use crate::outcome::in_flight::InFlightGuard;
 use crate::outcome::judge::{Effect, Verdict, judge};
 use crate::outcome::queue_failure::{FailureKind, QueueFailure};
 use crate::smtp_connection::SmtpConnection;
+
+/// How long a final dot waits for the next batch, and again for a rate to allow it.
+const PREFETCH_WAIT: Duration = Duration::from_millis(10);
 
 /// How a transaction ended.
 pub(super) enum TransactionEnd {
@@ -121,7 +125,9 @@ pub(super) async fn run_transaction(
                     return TransactionEnd::BrokenOff(BatchEnd::Lost);
                 }
                 if !loaded.is_split {
-                    commits.drive_during(pin!(prefetch(session, link, batches))).await;
+                    commits
+                        .drive_during(pin!(prefetch(session, link, batches, prepared.has_begun)))
+                        .await;
                 }
                 let begin = InDoubtTransaction::begin(session, batch.term, loaded);
                 let begun = commits.drive_during(pin!(begin)).await;
@@ -204,15 +210,18 @@ async fn wait_to_send_dot(
 }
 
 /// Prefetches the next message just before the current one ends, if there is one and the session
-/// will continue.
+/// will continue. A message that `is_pipelined` itself ends moments after the previous one, so the
+/// next batch may still be on its way.
 async fn prefetch(
     session: &SessionContext,
     link: &mut SmtpConnection,
     batches: &mut MessageSource<'_>,
+    is_pipelined: bool,
 ) {
     let recorded = BatchEnd::Reported { later: None };
     // After a failover, the batch that was prefetched for the previous connection is still next.
     if batches.next.is_some()
+        || session.permit.is_preempted()
         || link.driver.transcript.watches.has_any()
         || link.driver.has_unread_refusal()
         || pattern_step(link).is_some()
@@ -220,7 +229,13 @@ async fn prefetch(
     {
         return;
     }
-    let Some(batch) = batches.try_next() else { return };
+    let is_expected = is_pipelined && *session.has_backlog.borrow();
+    let Some(mut batch) = batches.try_next(is_expected.then_some(PREFETCH_WAIT)).await else {
+        return;
+    };
+    if !session.charge_within(&mut batch, link.source, PREFETCH_WAIT).await {
+        return batches.next = Some(NextMessage::Batch(batch));
+    }
     let loaded = load_ahead(session, &batch).await;
     let is_fit = |loaded: &LoadedBatch| {
         let envelope = &loaded.stored.envelope;

@@ -3,6 +3,7 @@
 
 use std::ops::ControlFlow;
 use std::pin::pin;
+use std::time::Duration;
 
 use super::context::SessionContext;
 use super::next_step::{NextStep, TransferResult};
@@ -16,6 +17,9 @@ use super::stages::{self, AfterTransaction};
 use super::{reconnect, watched};
 use crate::messages::{Batch, BatchEnd};
 use crate::smtp_connection::SmtpConnection;
+
+/// How long a batch that was assigned in advance waits for a rate before it returns to its queue.
+const RATE_WAIT: Duration = Duration::from_millis(500);
 
 /// Sends a message and commits its result. On success the commit may still be pending in
 /// `commits` when this returns, and the next message may already be pipelined in `batches`.
@@ -100,6 +104,9 @@ async fn prepare(
     let leave = TransferResult { result: BatchEnd::NotTried, after: NextStep::Quit };
     if must_close(session, link) {
         return Err(leave);
+    }
+    if !session.charge_within(&mut batch, link.source, RATE_WAIT).await {
+        return Err(ready(BatchEnd::NotTried));
     }
     let mut loaded = match load(session, &batch).await {
         Err(BatchEnd::NotTried) => return Err(leave),

@@ -46,7 +46,7 @@ async fn a_higher_priority_preempts_a_lower_one_after_its_current_message() {
     until_scarce(&site).await;
     gate.add_permits(40);
     reset.arrived.notified().await;
-    assert_eq!(newsletter.messages().len(), 1, "only the current newsletter message was completed");
+    assert!(newsletter.messages().len() <= 2, "only the messages that had begun were completed");
     site.queue.until_empty().await;
     assert_eq!(
         (newsletter.messages().len(), reset.messages().len()),
@@ -54,6 +54,30 @@ async fn a_higher_priority_preempts_a_lower_one_after_its_current_message() {
         "each message is delivered exactly once"
     );
     assert_eq!(site.queue.inspect(|state| state.count(Class::Deferred)), 0);
+}
+
+#[actix_rt::test]
+async fn a_preempted_connection_finishes_a_pipelined_message_and_does_not_hang_up() {
+    let gate = Arc::new(tokio::sync::Semaphore::new(0));
+    let behaviour = Behaviour { gate: Some(Arc::clone(&gate)), ..Behaviour::default() };
+    let (newsletter, reset) =
+        (Sink::start(behaviour).await, Sink::start(Behaviour::default()).await);
+    let site = site(&newsletter, &reset, "");
+    for _ in 0..40 {
+        site.queue.submit(to(&["a@news.example"]));
+    }
+    gate.add_permits(9);
+    while newsletter.arrivals() < 10 {
+        newsletter.arrived.notified().await;
+    }
+    site.queue.submit(to(&["b@reset.example"]));
+    until_scarce(&site).await;
+    gate.add_permits(40);
+    reset.arrived.notified().await;
+    assert!(newsletter.messages().len() <= 11);
+    assert_eq!(newsletter.sessions()[0].last().map(String::as_str), Some("QUIT"));
+    site.queue.until_empty().await;
+    assert_eq!(newsletter.messages().len(), 40);
 }
 
 #[actix_rt::test]
