@@ -28,7 +28,7 @@ pub(super) const TABLE: &[Directive] = &[
         .doc("How long the queue waits after the domain's DNS records could not be looked up."),
     Directive::new("retry-after-greylisting", DOMAIN, TIMES)
         .since("convoy 0.6")
-        .example("retry-after-greylisting 5s,1m,5m")
+        .example("retry-after-greylisting 3s,1m,5m")
         .doc(
             "When to retry greylisted mail, counted from its first attempt. Convoy learns each \
              server's delay, and then skips the times that are too early for it. A retry is never \
