@@ -9,6 +9,7 @@ mod call;
 mod certificates;
 mod clock;
 mod configuration;
+mod delays;
 mod domains;
 mod findings;
 mod host_names;
@@ -93,6 +94,7 @@ async fn check_node(call: &Call<'_>) -> Vec<DoctorFinding> {
     let in_use = ports.certificates.certificates();
     found.extend(certificates::judge(config, &in_use, Timestamp::now()));
     found.extend(reply_patterns::judge(config).into_iter().chain(settings::judge(config)));
+    found.extend(delays::judge(config));
     let directory = ports.meta.cluster().borrow().directory.clone();
     found.extend(tenants::judge(config, &directory));
     found.extend(waves::judge(config, ports.meta.cluster().borrow().level));

@@ -27,6 +27,7 @@ pub(super) enum Check {
     Clock,
     Redundancy,
     ReplyPatterns,
+    Delays,
     Waves,
     Headers,
     Monitoring,
@@ -36,7 +37,7 @@ pub(super) enum Check {
 }
 
 /// The names of the checks, in the order of [`Check`] and of the reply.
-const NAMES: [&str; 21] = [
+const NAMES: [&str; 22] = [
     "node",
     "host-name",
     "reverse-dns",
@@ -52,6 +53,7 @@ const NAMES: [&str; 21] = [
     "clock",
     "redundancy",
     "reply-patterns",
+    "delays",
     "waves",
     "headers",
     "monitoring",

@@ -10,7 +10,7 @@ use convoy_schema::admin::DoctorFinding;
 use super::findings::Check;
 
 /// A domain that only `<domain *>` applies to.
-const ANY_RECEIVER: &str = "receiver.invalid";
+pub(super) const ANY_RECEIVER: &str = "receiver.invalid";
 
 const DEFER_LIMITS_AND_BLOCKS: &str = "include the current providers file, and set \
     `smtp-pattern-list providers`, `bounce-upon-5xx-greeting no`, `backoff-max-smtp-out 2`, \
