@@ -5,6 +5,7 @@ mod login;
 pub(super) mod tls_skip;
 
 use convoy_base::clock::monotonic;
+use convoy_config::model::reply_table::Cause;
 use convoy_dns::mx_route::Candidate;
 use convoy_message::{Class, Status};
 use convoy_smtp::client::{Event, Failure, Phase};
@@ -134,7 +135,10 @@ impl HostAttempt<'_> {
             replies::count_dropped_greeting(self.session, driver, &verdict);
         }
         let of_login = self.login_failed(driver.client.auth_report(), failure).await;
-        let retry = of_login.or_else(|| self.helo_fallback(failure));
+        let is_explained =
+            verdict.throttle.is_some() || verdict.reading.cause == Cause::Greylisting;
+        let retry =
+            of_login.or_else(|| if is_explained { None } else { self.helo_fallback(failure) });
         retry.unwrap_or_else(|| self.failed(driver, failure, verdict))
     }
 
