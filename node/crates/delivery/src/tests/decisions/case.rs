@@ -344,9 +344,9 @@ impl Case {
         let since = round.refusals.last().map_or_else(Timestamp::now, |last| last.at);
         for (who, until) in ["recipient", "queue"].into_iter().zip(round.waits) {
             let Some(until) = until else { continue };
-            // Jitter adds up to a minute to the longer waits.
+            // Jitter adds up to a minute to the longer waits, and a second to the others.
             let wait = match (until.since(since) + Duration::from_millis(500)).as_secs() {
-                seconds @ ..300 => format!("{seconds}s"),
+                seconds @ ..300 => format!("{}s", seconds / 3 * 3),
                 seconds => format!("{}m", seconds / 300 * 5),
             };
             self.note(Topic::Wait, format!("{who} waits {wait}"));
