@@ -14,26 +14,29 @@ use super::source::Load;
 use super::tenant_keys;
 use super::testbed::Testbed;
 use crate::endpoint::Endpoint;
-use crate::node::{eventually, mtactl, program};
+use crate::node::{eventually, mtactl};
 use crate::objects::Objects;
 use crate::programs::run;
 
-/// The domain is not the sender's, because the target cannot verify the key that `mtad init` makes.
+/// The domain for `mtad init`. It is not that of the campaign's sender, because the target cannot
+/// verify the key that `mtad init` makes.
+pub(super) const INIT_DOMAIN: &str = "init.example";
 /// The ports are never opened. They are given so that `mtad init` does not probe for free ones.
-const INIT: &str = "init --domain init.example --host-name mx.init.example \
-                    --listen-address 127.0.0.1 --console-port 8080 --metrics-port 8081 --out";
+const INIT: &str = "init --host-name mx.init.example --listen-address 127.0.0.1 \
+                    --console-port 8080 --metrics-port 8081";
 
 /// Runs `mtad init` below `directory`, and returns the shared settings that it writes. The console
 /// is turned off, because the nodes of a cluster on one machine cannot share its port.
-pub(super) async fn init_settings(directory: &Path) -> Result<String> {
+pub(super) async fn init_settings(mtad: &Path, directory: &Path) -> Result<String> {
     let [mtad, init, config, split] = [
-        program("mtad"),
+        mtad.to_owned(),
         directory.join("init"),
         directory.join("init/config"),
         directory.join("split"),
     ]
     .map(|path| path.display().to_string());
-    let arguments: Vec<&str> = INIT.split(' ').chain([init.as_str()]).collect();
+    let arguments: Vec<&str> =
+        INIT.split(' ').chain(["--domain", INIT_DOMAIN, "--out", &init]).collect();
     run(&mtad, &arguments).await?;
     run(&mtad, &["--split-config", &config, "--out", &split]).await?;
     let read = |name: &str| std::fs::read_to_string(directory.join("split").join(name));

@@ -56,7 +56,9 @@ pub struct Workload {
     pub round_trip: Option<Duration>,
     /// The time that is added to each fsync of Convoy's nodes.
     pub sync_delay: Option<Duration>,
-    /// Whether Convoy needs the settings of `mtad init` and an endpoint for a webhook.
+    /// Whether Convoy runs with the settings of `mtad init` and a source address.
+    pub is_as_installed: bool,
+    /// Whether Convoy needs an endpoint for a webhook.
     pub has_features: bool,
     /// Whether the costs of Convoy's serial parts are read from its metrics.
     pub reads_serial_parts: bool,

@@ -204,6 +204,7 @@ fn default_workload() -> Workload {
         has_noisy_tenant: false,
         round_trip: None,
         sync_delay: None,
+        is_as_installed: false,
         has_features: false,
         reads_serial_parts: false,
         tenants: 0,
@@ -305,7 +306,7 @@ fn campaign_scenarios() -> Vec<Scenario> {
     let one = |name, about, workload| Scenario {
         method: Method::Campaign,
         systems: SERVERS,
-        ..Scenario::new(name, about, workload)
+        ..Scenario::new(name, about, Workload { is_as_installed: true, ..workload })
     };
     let form = |form| Workload { content: Content::Campaign(form), ..campaign_workload() };
     // Deferred mail leaves a tail of a few seconds, which must not dominate the run.
@@ -361,7 +362,12 @@ fn serial_scenarios() -> Vec<Scenario> {
     };
     let lines = "<domain *>\n max-smtp-out 400\n</domain>";
     let provider = Workload { domains: 1, lines, ..large.clone() };
-    let typical = Workload { has_features: true, has_tenant_keys: true, ..large.clone() };
+    let typical = Workload {
+        is_as_installed: true,
+        has_features: true,
+        has_tenant_keys: true,
+        ..large.clone()
+    };
     let one = |method, name, about, workload| Scenario {
         method,
         systems: CONVOY,

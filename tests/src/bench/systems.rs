@@ -91,7 +91,8 @@ pub struct SystemSetup {
     pub release: Option<PathBuf>,
     /// The other machines on which Convoy runs.
     pub hosts: Option<Arc<Hosts>>,
-    /// The settings of `mtad init`, if Convoy's configuration builds on them.
+    /// The settings of `mtad init`, if Convoy's configuration builds on them. The nodes then also
+    /// have a source address.
     pub init_settings: Option<String>,
     /// Extra lines for Convoy's configuration.
     pub lines: Vec<String>,

@@ -23,6 +23,7 @@ use super::{features, tenant_keys};
 use crate::certificates::{TestCa, client_config};
 use crate::cluster::fresh_directory;
 use crate::endpoint::Endpoint;
+use crate::node::program;
 use crate::signature;
 
 /// The settings and certificates that all runs share.
@@ -145,8 +146,10 @@ impl Bench {
             lines.push(tenant_keys::write_sealing_key(&directory)?);
         }
         let (mut init_settings, mut webhook) = (None, None);
+        if workload.is_as_installed && (system.nodes().is_some() || system == System::Remote) {
+            init_settings = Some(features::init_settings(&self.mtad(system), &directory).await?);
+        }
         if workload.has_features {
-            init_settings = Some(features::init_settings(&directory).await?);
             webhook = Some(Endpoint::start(200).await?);
         }
         let noisy = workload.has_noisy_tenant.then(Endpoints::open).transpose()?;
@@ -195,6 +198,12 @@ impl Bench {
             std::fs::remove_dir_all(stage.directory)?;
         }
         Ok(sample)
+    }
+
+    /// The `mtad` that a system runs.
+    pub(super) fn mtad(&self, system: System) -> PathBuf {
+        let release = self.release.as_ref().filter(|_| system.is_release());
+        release.map_or_else(|| program("mtad"), |programs| programs.join("mtad"))
     }
 
     /// The address on which the servers in this process listen.

@@ -24,6 +24,9 @@ pub(super) async fn start(
     let encrypted: Option<SocketAddr> =
         if nodes == 1 { Some(([127, 0, 0, 1], free_port()?).into()) } else { None };
     let mut shared = configuration(setting, nodes);
+    if setting.init_settings.is_some() {
+        shared += "smtp-source-host 127.0.0.1\n";
+    }
     if let Some(address) = encrypted {
         shared += &format!("smtp-listener {address} tls=yes\n");
     }
@@ -116,7 +119,7 @@ pub(super) fn configuration(setting: &SystemSetup, nodes: u8) -> String {
     text + &format!(
         "smtp-server-tls-certificate {}\ntotal-max-smtp-in 2000\n\
          <source {clients}>\n smtp-service yes\n always-allow-relaying yes\n allow-starttls yes\n\
-         \x20allow-mailmerge yes\n</source>\n\
+         \x20require-auth no\n allow-mailmerge yes\n</source>\n\
          <domain *>\n{domain} smtp-hosts [{}]:{}\n use-starttls yes\n require-starttls yes\n\
          \x20retry-after 1s\n retry-recipients-after 1s\n max-smtp-out {}\n</domain>\n\
          health-listener 127.0.0.1:0\n{}\n",

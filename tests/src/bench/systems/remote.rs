@@ -60,6 +60,9 @@ async fn install(setting: &SystemSetup, machines: &[Machine], smtp: u16, peer: u
              smtp-listener {address}:{smtp}\n{shared}",
             host_name(number)
         );
+        if setting.init_settings.is_some() {
+            config += &format!("smtp-source-host {address}\n");
+        }
         if machines.len() > 1 {
             config += &format!("cluster-listener {address}:{peer}\n");
         }
