@@ -10,6 +10,7 @@ pub mod backlog;
 pub mod campaign;
 pub mod counters;
 pub mod counts;
+mod distant;
 mod features;
 pub mod floor;
 pub mod flow;

@@ -42,6 +42,8 @@ pub struct Workload {
     pub implicit: bool,
     /// How the receiving server treats the mail.
     pub target: Behaviour,
+    /// The round-trip time to the target. If it is set, the server delivers through a proxy.
+    pub target_round_trip: Option<Duration>,
     /// Which hosts receive the mail.
     pub receivers: Receivers,
     /// Convoy's `max-msg-rate` for each domain, in messages per second.

@@ -60,6 +60,7 @@ const GOALS: &[(&str, &[Row])] = &[
             AtLeast(70.0),
         )],
     ),
+    ("distant", &[("% of the bare rate", Convoy, Absolute(Metric::BaselineRate), AtLeast(95.0))]),
     (
         "flow",
         &[

@@ -87,7 +87,9 @@ pub enum Metric {
     FanOutCpu,
     /// The delivery rate as a percentage of the rate limit.
     LimitUsed,
-    /// The rate in percent of that of a system without the objects, history, delay or noise.
+    /// Messages per second without a source address, shaping or a rate limit.
+    BareRate,
+    /// The rate in percent of that without the scenario's objects, history, delay, noise or settings.
     BaselineRate,
     /// The memory per node beyond that of a system without the objects, in MiB.
     ExtraMemory,
@@ -257,6 +259,7 @@ impl Metric {
         Self::RecipientCpu,
         Self::FanOutCpu,
         Self::LimitUsed,
+        Self::BareRate,
         Self::BaselineRate,
         Self::ExtraMemory,
         Self::LoadTime,
@@ -330,6 +333,7 @@ impl Metric {
             Self::RecipientCpu => ("cpu_us_per_recipient", "CPU us/recipient", 0),
             Self::FanOutCpu => ("cpu_percent_of_smaller", "% of smaller messages", 0),
             Self::LimitUsed => ("limit_used_percent", "% of the rate limit", 1),
+            Self::BareRate => ("bare_messages_per_second", "bare messages/s", 0),
             Self::BaselineRate => ("percent_of_baseline", "% of baseline", 0),
             Self::ExtraMemory => ("extra_mib_per_node", "extra MiB/node", 0),
             Self::LoadTime => ("load_s", "loaded in s", 0),

@@ -7,6 +7,7 @@ use anyhow::Result;
 
 use super::backlog::{backlog, restart};
 use super::campaign::Form;
+use super::distant::{self, distant};
 use super::features::features;
 use super::flow::{Content, Receivers, Workload, campaign, crowd, distance, domains, flow, nodes};
 use super::handshakes::{connections, handshakes};
@@ -61,6 +62,8 @@ pub enum Method {
     Domains,
     /// Maximum throughput with a delay between the nodes, alternating with none.
     Distance,
+    /// Maximum throughput to a distant provider, with and without the settings that limit it.
+    Distant,
     /// Maximum throughput, with the sessions multiplied by the number of nodes.
     Nodes,
     /// More concurrent message data than the server may hold in memory.
@@ -110,6 +113,7 @@ impl Method {
             Self::Handshakes => Some(Metric::Handshakes),
             Self::Nodes
             | Self::Distance
+            | Self::Distant
             | Self::Crowd
             | Self::Latency
             | Self::Rates
@@ -151,6 +155,7 @@ impl Method {
             Self::Reports => Box::pin(reports(stage, workload)).await,
             Self::Domains => domains(stage, workload).await,
             Self::Distance => distance(stage, workload).await,
+            Self::Distant => distant(stage, workload).await,
             Self::Nodes => nodes(stage, workload).await,
             Self::Crowd => crowd(stage, workload).await,
             Self::Latency => latency(stage, workload).await,
@@ -197,6 +202,7 @@ fn default_workload() -> Workload {
         amount: seconds(3),
         implicit: false,
         target: Behaviour::default(),
+        target_round_trip: None,
         receivers: Receivers::OneWithEcdsa,
         rate_limit: None,
         lines: "",
@@ -277,6 +283,7 @@ pub fn scenarios() -> Vec<Scenario> {
         rate_scenarios,
         serial_scenarios,
         distance_scenarios,
+        receiver_scenarios,
         mail_scenarios,
         domain_scenarios,
         client_scenarios,
@@ -395,6 +402,23 @@ fn distance_scenarios() -> Vec<Scenario> {
         one("distance-30ms", "the campaign, 400 sessions, round trips of 30 ms between nodes", 30),
         one("distance-80ms", "the campaign, 400 sessions, round trips of 80 ms between nodes", 80),
     ]
+}
+
+fn receiver_scenarios() -> Vec<Scenario> {
+    let mut provider = Workload {
+        amount: Amount::Messages(1000),
+        target_round_trip: Some(Duration::from_millis(60)),
+        rate_limit: Some(1000),
+        lines: distant::SHAPED,
+        ..default_workload()
+    };
+    provider.target.policy.max_connections = 5;
+    let about = "a provider 60 ms away that allows five connections, with an address and shaping";
+    vec![Scenario {
+        method: Method::Distant,
+        systems: &[System::Convoy],
+        ..Scenario::new("distant", about, provider)
+    }]
 }
 
 fn domain_scenarios() -> Vec<Scenario> {

@@ -1,7 +1,7 @@
 //! The environment of a benchmark run: a freshly started system, the target server behind it, and
 //! the delivery counters.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +24,7 @@ use crate::certificates::{TestCa, client_config};
 use crate::cluster::fresh_directory;
 use crate::endpoint::Endpoint;
 use crate::node::program;
+use crate::proxy::{LinkConditions, Proxy};
 use crate::signature;
 
 /// The settings and certificates that all runs share.
@@ -145,21 +146,17 @@ impl Bench {
         if workload.has_tenant_keys {
             lines.push(tenant_keys::write_sealing_key(&directory)?);
         }
-        let (mut init_settings, mut webhook) = (None, None);
-        if workload.is_as_installed && (system.nodes().is_some() || system == System::Remote) {
-            init_settings = Some(features::init_settings(&self.mtad(system), &directory).await?);
-        }
-        if workload.has_features {
-            webhook = Some(Endpoint::start(200).await?);
-        }
+        let init_settings = self.init_settings(system, workload, &directory).await?;
+        let webhook = if workload.has_features { Some(Endpoint::start(200).await?) } else { None };
         let noisy = workload.has_noisy_tenant.then(Endpoints::open).transpose()?;
         if let Some(endpoints) = &noisy {
             lines.push(endpoints.lines(&self.certificate)?);
         }
+        let proxy = delay(target.address, workload.target_round_trip).await?;
         let setting = SystemSetup {
             directory: directory.clone(),
             certificate: self.certificate.clone(),
-            target: target.address,
+            target: proxy.as_ref().map_or(target.address, |proxy| proxy.address),
             target_encrypted: target.encrypted,
             hops: target.add_hops(hops)?,
             dkim_key: campaign.as_ref().map(|_| self.dkim_key.clone()),
@@ -200,6 +197,20 @@ impl Bench {
         Ok(sample)
     }
 
+    /// The settings of `mtad init`, if the system needs them.
+    async fn init_settings(
+        &self,
+        system: System,
+        workload: &Workload,
+        directory: &Path,
+    ) -> Result<Option<String>> {
+        let is_convoy = system.nodes().is_some() || system == System::Remote;
+        if !(is_convoy && workload.is_as_installed) {
+            return Ok(None);
+        }
+        features::init_settings(&self.mtad(system), directory).await.map(Some)
+    }
+
     /// The `mtad` that a system runs.
     pub(super) fn mtad(&self, system: System) -> PathBuf {
         let release = self.release.as_ref().filter(|_| system.is_release());
@@ -216,6 +227,14 @@ impl Bench {
         let (size, is_signed) = (*workload.sizes.first()?, system != System::Straight);
         Some(Arc::new(Campaign::new(form, size, workload.domains, self.seed, is_signed)))
     }
+}
+
+/// Starts a proxy in front of the target, if there is a round-trip time to add.
+async fn delay(target: SocketAddr, round_trip: Option<Duration>) -> Result<Option<Proxy>> {
+    let Some(round_trip) = round_trip else { return Ok(None) };
+    let proxy = Proxy::start(SocketAddr::new(target.ip(), 0), target).await?;
+    proxy.set(LinkConditions::round_trip(round_trip));
+    Ok(Some(proxy))
 }
 
 /// The maximum number of recipients in a run.

@@ -97,6 +97,16 @@ fn replication_is_counted_at_each_offered_rate() -> Result<()> {
 }
 
 #[test]
+fn a_distant_provider_costs_a_round_trip_for_each_message() -> Result<()> {
+    let figures = figures("--only distant --messages 20")?;
+    for figure in ["messages_per_second", "bare_messages_per_second"] {
+        let rate = figures[figure]["median"].as_f64();
+        ensure!(rate > Some(0.0) && rate < Some(5.0 / 0.06), "{figure}: {figures}");
+    }
+    Ok(())
+}
+
+#[test]
 fn a_merged_campaign_is_replicated() -> Result<()> {
     let options = "--only campaign-merge --system convoy3 --messages 2 --recipients 40 --size 20k";
     let figures = figures(options)?;
