@@ -57,8 +57,8 @@ nextest = env $(addprefix -u ,MTACTL_SOCKET MTACTL_NODE MTACTL_CREDENTIALS MTAD_
 NEED_NAMESPACES := test(/^(egress|dane_postfix|haproxy|kubernetes::listeners)::/) \
   | (binary(cluster) & test(/^floating::/)) | test(/^address_service::the_service_/) \
   | (package(convoy-interfaces) & test(/^namespace_tests::/)) \
-  | test(/^interoperation::(exim|opensmtpd)_/) | test(/^bench::nodes_on_other_machines_/) | test(/^crash::crash_images_/) \
-  | $(SIMULATED_CLUSTERS)
+  | test(/^interoperation::(exim|opensmtpd)_/) | test(/^bench::(nodes_on_other_machines|the_internet)_/) \
+  | test(/^crash::crash_images_/) | $(SIMULATED_CLUSTERS)
 NEED_NODE := binary(cluster) & test(/^console::/) | test(/^interoperation::nodemailer_/)
 NEED_HELM := test(/^kubernetes::helm_/)
 NEED_MACHINES := binary(tutorial) & test(/^clean_machines_/)

@@ -17,6 +17,7 @@ pub mod flow;
 pub mod goals;
 pub mod handshakes;
 pub mod hosts;
+pub mod internet;
 pub mod latency;
 mod lookups;
 pub mod message;

@@ -27,6 +27,8 @@ const NO_SERVER: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 210);
 pub enum Entry {
     /// An A record.
     Address(Ipv4Addr),
+    /// Several A records.
+    Addresses(Vec<Ipv4Addr>),
     /// An AAAA record.
     Ipv6Address(Ipv6Addr),
     /// MX hosts with their preferences; `.` is the null MX.
@@ -110,17 +112,33 @@ pub async fn serve_with_failures(
     zone: HashMap<&'static str, Entry>,
     failures: Failures,
 ) -> Result<SocketAddr> {
-    listen(host, Zone(Arc::new(Mutex::new(zone))), failures).await
+    let zone = Zone { records: Arc::new(Mutex::new(zone)), ..Zone::default() };
+    listen(SocketAddr::new(host, 0), zone, failures).await
 }
 
 /// A zone that can change while it is served. Clones share the records.
-#[derive(Clone, Debug, Default)]
-pub struct Zone(Arc<Mutex<HashMap<&'static str, Entry>>>);
+#[derive(Clone, Debug)]
+pub struct Zone {
+    records: Arc<Mutex<HashMap<&'static str, Entry>>>,
+    ttl_s: u16,
+}
+
+impl Default for Zone {
+    fn default() -> Self {
+        Self::with_ttl(1)
+    }
+}
 
 impl Zone {
+    /// An empty zone whose records may be cached for this many seconds.
+    #[must_use]
+    pub fn with_ttl(ttl_s: u16) -> Self {
+        Self { records: Arc::default(), ttl_s }
+    }
+
     /// Sets the records of a name.
     pub fn publish(&self, name: &'static str, entry: Entry) {
-        self.0.lock().expect("the lock is not poisoned").insert(name, entry);
+        self.records.lock().expect("the lock is not poisoned").insert(name, entry);
     }
 
     /// Like [`serve`], for this zone.
@@ -129,16 +147,20 @@ impl Zone {
     ///
     /// Fails if no port can be bound.
     pub async fn serve(&self) -> Result<SocketAddr> {
-        listen(Ipv4Addr::LOCALHOST.into(), self.clone(), Failures::default()).await
+        self.serve_at((Ipv4Addr::LOCALHOST, 0).into()).await
+    }
+
+    pub(crate) async fn serve_at(&self, address: SocketAddr) -> Result<SocketAddr> {
+        listen(address, self.clone(), Failures::default()).await
     }
 
     pub(crate) fn answer(&self, packet: &[u8], failure: Option<Failure>) -> Option<Vec<u8>> {
-        answer(packet, &self.0.lock().expect("the lock is not poisoned"), failure)
+        answer(packet, &self.records.lock().expect("the lock is not poisoned"), self.ttl_s, failure)
     }
 }
 
-async fn listen(host: IpAddr, zone: Zone, failures: Failures) -> Result<SocketAddr> {
-    let socket = Arc::new(UdpSocket::bind((host, 0)).await?);
+async fn listen(address: SocketAddr, zone: Zone, failures: Failures) -> Result<SocketAddr> {
+    let socket = Arc::new(UdpSocket::bind(address).await?);
     let address = socket.local_addr()?;
     tokio::spawn(async move {
         let mut packet = [0; 512];
@@ -199,6 +221,7 @@ impl Question {
 fn answer(
     packet: &[u8],
     zone: &HashMap<&'static str, Entry>,
+    ttl_s: u16,
     failure: Option<Failure>,
 ) -> Option<Vec<u8>> {
     let asked = Question::parse(packet)?;
@@ -214,6 +237,9 @@ fn answer(
     };
     let records: Vec<Vec<u8>> = match (entry, kind) {
         (Some(Entry::Address(address)), TYPE_A) => vec![address.octets().to_vec()],
+        (Some(Entry::Addresses(all)), TYPE_A) => {
+            all.iter().map(|it| it.octets().to_vec()).collect()
+        }
         (Some(Entry::Ipv6Address(address)), TYPE_AAAA) => vec![address.octets().to_vec()],
         (Some(Entry::Mx(hosts)), TYPE_MX) => hosts.iter().map(mx_data).collect(),
         (Some(Entry::Text(text) | Entry::TextAndMx(text)), TYPE_TXT) => vec![text_data(text)],
@@ -232,9 +258,9 @@ fn answer(
     }
     reply.extend(question);
     for data in records {
-        // A compression pointer to the query name, then the type, class IN and a TTL of one second.
+        // A compression pointer to the query name, then the type, class IN and the TTL.
         reply.extend([0xc0, 12]);
-        for word in [kind, 1, 0, 1, u16::try_from(data.len()).ok()?] {
+        for word in [kind, 1, 0, ttl_s, u16::try_from(data.len()).ok()?] {
             reply.extend(word.to_be_bytes());
         }
         reply.extend(data);

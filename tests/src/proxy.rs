@@ -145,6 +145,16 @@ async fn link(
     }
 }
 
+/// Forwards one direction with a constant delay.
+pub(crate) async fn forward_after(
+    from: impl AsyncRead + Unpin,
+    to: impl AsyncWrite + Unpin,
+    delay: Duration,
+) {
+    let conditions = watch::Sender::new(LinkConditions { delay, ..LinkConditions::default() });
+    forward(from, to, conditions.subscribe(), &AtomicBool::new(false)).await;
+}
+
 /// Forwards one direction until EOF, then propagates the EOF.
 async fn forward(
     mut from: impl AsyncRead + Unpin,

@@ -231,7 +231,16 @@ impl Report {
     /// The titles and the rows of the tables that follow the main table of a scenario.
     #[must_use]
     pub fn detail_tables(&self, scenario: &str) -> Vec<(String, Vec<Vec<String>>)> {
-        [self.level_tables(scenario), self.serial_tables(scenario)].concat()
+        [self.level_tables(scenario), self.serial_tables(scenario), self.kind_tables(scenario)]
+            .concat()
+    }
+
+    fn kind_tables(&self, scenario: &str) -> Vec<(String, Vec<Vec<String>>)> {
+        let table = |run: &Run| {
+            let rows = run.result.as_ref().ok()?.internet.as_ref()?.rows();
+            Some((format!("receivers of {}, round {}", run.system.name(), run.round), rows))
+        };
+        self.runs.iter().filter(|run| run.scenario == scenario).filter_map(table).collect()
     }
 
     fn level_tables(&self, scenario: &str) -> Vec<(String, Vec<Vec<String>>)> {
@@ -327,6 +336,7 @@ impl Report {
                     "round": run.round,
                     "figures": figures.collect::<Map<_, _>>(),
                     "curves": curves.collect::<Map<_, _>>(),
+                    "internet": sample.internet,
                 })
             }
             Err(why) => json!({"round": run.round, "failed": why}),
@@ -364,7 +374,7 @@ fn format_spread(spread: Option<Spread>, digits: usize) -> String {
 }
 
 /// Aligns rows in columns: the first column to the left, the numbers to the right.
-fn aligned(rows: &[Vec<String>]) -> String {
+pub(crate) fn aligned(rows: &[Vec<String>]) -> String {
     let columns = rows.first().map_or(0, Vec::len);
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
     let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();

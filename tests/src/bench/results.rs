@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::internet::Figures;
 use super::rates::Levels;
 use super::serial::{Cost, Part};
 
@@ -151,6 +152,22 @@ pub enum Metric {
     QuietP99,
     /// The first of these as a multiple of the second.
     P99OverQuiet,
+    /// The seconds until half of a campaign has arrived.
+    ArrivedP50,
+    /// The same for 90 %.
+    ArrivedP90,
+    /// The same for 99 %.
+    ArrivedP99,
+    /// 90th percentile of the delay of the transactional mail beside it, in seconds.
+    TransactionalP90,
+    /// Delivery attempts per delivered message.
+    Attempts,
+    /// Connections per delivered message.
+    ConnectionsPerMessage,
+    /// Throttling replies per delivered message.
+    Throttled,
+    /// The deliverable messages that were still queued at the end.
+    NotArrived,
 }
 
 /// A series of points to plot.
@@ -180,6 +197,8 @@ pub struct Sample {
     pub parts: BTreeMap<Part, Cost>,
     /// The results at fixed offered rates.
     pub levels: Levels,
+    /// The results in the model of the Internet.
+    pub internet: Option<Figures>,
 }
 
 impl Curve {
@@ -290,6 +309,14 @@ impl Metric {
         Self::TotalP99,
         Self::QuietP99,
         Self::P99OverQuiet,
+        Self::ArrivedP50,
+        Self::ArrivedP90,
+        Self::ArrivedP99,
+        Self::TransactionalP90,
+        Self::Attempts,
+        Self::ConnectionsPerMessage,
+        Self::Throttled,
+        Self::NotArrived,
     ];
 
     const fn row(self) -> (&'static str, &'static str, usize) {
@@ -364,6 +391,14 @@ impl Metric {
             Self::TotalP99 => ("total_ms_p99", "total p99 ms", 1),
             Self::QuietP99 => ("quiet_total_ms_p99", "when quiet", 1),
             Self::P99OverQuiet => ("total_p99_to_quiet", "x quiet", 2),
+            Self::ArrivedP50 => ("arrived_s_p50", "arrived p50 s", 0),
+            Self::ArrivedP90 => ("arrived_s_p90", "p90", 0),
+            Self::ArrivedP99 => ("arrived_s_p99", "p99", 0),
+            Self::TransactionalP90 => ("transactional_s_p90", "transactional p90 s", 1),
+            Self::Attempts => ("attempts_per_message", "attempts", 2),
+            Self::ConnectionsPerMessage => ("connections_per_message", "connections", 2),
+            Self::Throttled => ("throttled_per_message", "throttled", 3),
+            Self::NotArrived => ("not_arrived", "not arrived", 0),
         }
     }
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 
 use super::backlog::{backlog, restart};
 use super::campaign::Form;
@@ -11,6 +11,7 @@ use super::distant::{self, distant};
 use super::features::features;
 use super::flow::{Content, Receivers, Workload, campaign, crowd, distance, domains, flow, nodes};
 use super::handshakes::{connections, handshakes};
+use super::internet;
 use super::latency::latency;
 use super::lookups;
 use super::noisy::noisy_tenant;
@@ -100,6 +101,8 @@ pub enum Method {
     QueueLookup,
     /// Reports on a month of generated outcomes.
     Reports,
+    /// Arrival times in a model of the Internet, for all systems at the same time.
+    Internet,
 }
 
 impl Method {
@@ -128,7 +131,8 @@ impl Method {
             | Self::HistoryCost
             | Self::HistoryLookup
             | Self::QueueLookup
-            | Self::Reports => None,
+            | Self::Reports
+            | Self::Internet => None,
         }
     }
 
@@ -163,6 +167,7 @@ impl Method {
             Self::Handshakes => handshakes(stage, workload).await,
             Self::Connections => connections(stage, workload).await,
             Self::Backlog => backlog(stage, workload).await,
+            Self::Internet => bail!("the model of the Internet has no testbed"),
         };
         bench.run(system, workload, method).await
     }
@@ -253,6 +258,9 @@ impl Scenario {
     /// [`System::obstacle`].
     #[must_use]
     pub fn obstacle(&self, system: System, peers: &Path) -> Option<String> {
+        if self.method == Method::Internet && system != System::Postfix {
+            return system.nodes().is_none().then(|| format!("{} cannot start it", self.name));
+        }
         if system != System::Remote {
             return system.obstacle(&self.workload, peers);
         }
@@ -414,11 +422,23 @@ fn receiver_scenarios() -> Vec<Scenario> {
     };
     provider.target.policy.max_connections = 5;
     let about = "a provider 60 ms away that allows five connections, with an address and shaping";
-    vec![Scenario {
-        method: Method::Distant,
-        systems: &[System::Convoy],
-        ..Scenario::new("distant", about, provider)
-    }]
+    let campaign = Workload { amount: Amount::Messages(internet::CAMPAIGN), ..default_workload() };
+    vec![
+        Scenario {
+            method: Method::Internet,
+            systems: SERVERS,
+            ..Scenario::new(
+                "internet",
+                "a campaign for 300 domains with limits and delays",
+                campaign,
+            )
+        },
+        Scenario {
+            method: Method::Distant,
+            systems: &[System::Convoy],
+            ..Scenario::new("distant", about, provider)
+        },
+    ]
 }
 
 fn domain_scenarios() -> Vec<Scenario> {

@@ -29,7 +29,7 @@ use crate::signature;
 
 /// The settings and certificates that all runs share.
 pub struct Bench {
-    directory: PathBuf,
+    pub(super) directory: PathBuf,
     certificate: PathBuf,
     dkim_key: PathBuf,
     /// The TLS configuration of the source, with session resumption enabled.

@@ -10,14 +10,16 @@ use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use convoy_tests::bench::flow::Workload;
 use convoy_tests::bench::hosts::{Host, Hosts};
+use convoy_tests::bench::internet::{self, Trial};
 use convoy_tests::bench::report::{Report, Run};
 use convoy_tests::bench::results::{Metric, Sample};
-use convoy_tests::bench::scenarios::{Scenario, scenarios};
+use convoy_tests::bench::scenarios::{Method, Scenario, scenarios};
 use convoy_tests::bench::source::Amount;
 use convoy_tests::bench::systems::System;
 use convoy_tests::bench::target::Behaviour;
 use convoy_tests::bench::testbed::Bench;
 use convoy_tests::bench::{plots, slow_disk};
+use convoy_tests::isolation;
 
 /// Measures how fast mail servers accept and relay mail over TLS, and what resources they use.
 #[derive(Debug, Parser)]
@@ -55,7 +57,7 @@ struct Arguments {
     #[arg(long, value_name = "N")]
     repeat: Option<u32>,
 
-    /// Finish in three minutes instead of thirty, with fewer scenarios and rounds and a small
+    /// Finish in three minutes instead of fifty, with fewer scenarios and rounds and a small
     /// backlog.
     #[arg(long)]
     quick: bool,
@@ -123,7 +125,8 @@ struct Arguments {
     #[arg(long, value_name = "MS", value_parser = milliseconds)]
     sync_delay: Option<Duration>,
 
-    /// Seed that determines the content and size of each message.
+    /// Seed that determines the content and size of each message, and the model of the scenario
+    /// internet.
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u32,
 
@@ -155,6 +158,11 @@ struct Arguments {
     /// List the scenarios and exit.
     #[arg(long)]
     list: bool,
+
+    /// Run this trial of the scenario internet and print its figures. The program calls itself
+    /// this way.
+    #[arg(long, value_name = "JSON", hide = true)]
+    isolated: Option<String>,
 }
 
 const EXAMPLES: &str = "Examples:
@@ -255,6 +263,11 @@ fn behaviour(arguments: &Arguments, mut target: Behaviour) -> Behaviour {
 }
 
 async fn run_all(arguments: &Arguments) -> Result<bool> {
+    if let Some(trial) = &arguments.isolated {
+        let figures = Box::pin(serde_json::from_str::<Trial>(trial)?.run_here()).await?;
+        println!("{}", serde_json::to_string(&figures)?);
+        return Ok(true);
+    }
     if let Some(delay) = arguments.sync_delay.filter(|_| !slow_disk::is_slowed()) {
         return Ok(slow_disk::run_slowed(delay).await?.success());
     }
@@ -352,8 +365,11 @@ async fn run_scenario(
     let rounds = arguments.repeat.unwrap_or(if arguments.quick { 1 } else { scenario.rounds });
     let scenario = Scenario { workload: workload.clone(), ..scenario };
     let mut systems = systems(arguments, &scenario);
+    let lacks_namespaces =
+        scenario.method == Method::Internet && isolation::available().await.is_err();
     systems.retain(|&system| {
-        let obstacle = scenario.obstacle(system, &bench.peers);
+        let unisolated = lacks_namespaces.then(|| "internet needs namespaces, and so root".into());
+        let obstacle = scenario.obstacle(system, &bench.peers).or(unisolated);
         obstacle.map(|why| report.skip(system, why)).is_none()
     });
     let (name, play) = (scenario.name, scenario.method);
@@ -361,12 +377,20 @@ async fn run_scenario(
         report.scenarios.push(scenario);
     }
     for round in 1..=rounds {
+        let mut record = |system, result: Result<Sample>| {
+            let result = result.map_err(|e| format!("{e:#}"));
+            print_progress(name, round, system, &result);
+            report.runs.push(Run { scenario: name, system, round, result });
+        };
+        if play == Method::Internet {
+            let results = internet::measure(bench, &systems, &workload).await;
+            systems.iter().zip(results).for_each(|(system, result)| record(*system, result));
+            continue;
+        }
         for at in 0..systems.len() {
             // Rotate the order in each round, so that no system always runs last.
             let system = systems[(at + round as usize - 1) % systems.len()];
-            let result = play.run(bench, system, &workload).await.map_err(|e| format!("{e:#}"));
-            print_progress(name, round, system, &result);
-            report.runs.push(Run { scenario: name, system, round, result });
+            record(system, play.run(bench, system, &workload).await);
         }
     }
     Ok(())

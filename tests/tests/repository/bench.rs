@@ -139,6 +139,18 @@ fn a_queue_is_counted_after_a_kill() -> Result<()> {
 }
 
 #[test]
+fn the_internet_gets_mail_from_convoy_and_postfix() -> Result<()> {
+    let systems = systems("--only internet --system convoy,postfix --seconds 6")?;
+    for system in [&systems[0], &systems[1]] {
+        let figures = &system["runs"][0]["internet"];
+        let kinds = figures["kinds"].as_array().into_iter().flatten();
+        let messages: u64 = kinds.filter_map(|kind| kind["messages"].as_u64()).sum();
+        ensure!(figures["missing"].as_u64().is_some_and(|missing| missing < messages), "{system}");
+    }
+    Ok(())
+}
+
+#[test]
 fn nodes_on_other_machines_are_measured_and_removed() -> Result<()> {
     let (mut network, disk) = (Network::new()?, TempDir::new()?);
     network.grow(2)?;
