@@ -28,6 +28,8 @@ use self::days::Days;
 pub use self::library::Library;
 use self::plan::{Course, Plan};
 pub use self::scenarios::FOUND;
+use crate::bench::internet::{CAMPAIGN, Trial};
+use crate::bench::report::aligned;
 use crate::chaos::{self, Options, SCENARIOS, Scenario};
 use crate::cluster::WORKER_THREADS;
 use crate::node::program;
@@ -41,6 +43,10 @@ const NO_RDRAND: (&str, &str) = ("OPENSSL_ia32cap", "~0x4000000000000000");
 
 /// The name of the scenario that draws only [`Days`].
 const DAYS: &str = "days";
+/// The scenarios that deliver to the model of the Internet, with their numbers of nodes.
+const INTERNET: [(&str, u8); 2] = [("internet", 1), ("internet-3", 3)];
+/// All their mail must have arrived by this time.
+const INTERNET_TIME_LIMIT: Duration = Duration::from_secs(720);
 
 /// What determines a run, together with the programs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,7 +90,8 @@ fn scenarios() -> impl Iterator<Item = &'static Scenario> {
 /// The scenarios that a [`Job`] can name.
 #[must_use]
 pub fn scenario_names() -> Vec<&'static str> {
-    [DAYS].into_iter().chain(scenarios().map(|it| it.name)).collect()
+    let own = [DAYS].into_iter().chain(INTERNET.map(|it| it.0));
+    own.chain(scenarios().map(|it| it.name)).collect()
 }
 
 /// A command that makes `program` the first process of a simulation, on the CPU with this number.
@@ -122,9 +129,12 @@ impl Job {
     /// Fails if the scenario or one of those faults does not exist.
     pub fn plan(&self) -> Result<Plan> {
         let mut plan = Plan::draw(self.seed);
-        if self.scenario.as_deref() == Some(DAYS) {
+        let name = self.scenario.as_deref();
+        if name == Some(DAYS) {
             plan.course = Course::Days(Days::draw(&mut StdRng::seed_from_u64(self.seed.into())));
-        } else if let Some(name) = &self.scenario {
+        } else if let Some((_, nodes)) = INTERNET.into_iter().find(|it| Some(it.0) == name) {
+            plan.course = Course::Internet(nodes);
+        } else if let Some(name) = name {
             let found = scenarios().find(|it| it.name == name);
             plan.course = Course::Named(*found.context("no scenario has that name")?);
         }
@@ -198,6 +208,7 @@ impl Job {
                 play(Scenario::of_maintenance("simulation", "", tasks)).await?
             }
             Course::Named(scenario) => play(scenario).await?,
+            Course::Internet(nodes) => Box::pin(self.deliver(nodes)).await?,
             Course::Days(days) => {
                 Vec::from_iter(days.run().await.err().map(|it| format!("{it:#}")))
             }
@@ -208,6 +219,22 @@ impl Job {
         }
         let took = began.elapsed().saturating_sub(Duration::from_secs(world.skipped_s));
         Ok(RunResult { failures, took, world })
+    }
+
+    /// Delivers to the model of the Internet, logs the figures, and returns the failures.
+    async fn deliver(&self, nodes: u8) -> Result<Vec<String>> {
+        let trial = Trial {
+            seed: self.seed,
+            campaign: CAMPAIGN,
+            time_limit: INTERNET_TIME_LIMIT,
+            nodes: Some(nodes),
+            mtad: program("mtad"),
+            lines: String::new(),
+            directory: "internet".to_owned(),
+        };
+        let figures = trial.run_here().await?;
+        eprint!("{}", aligned(&figures.rows()));
+        Ok(figures.failures())
     }
 
     /// Has the chaos engine run a scenario, and returns the failures.

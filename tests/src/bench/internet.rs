@@ -41,7 +41,7 @@ use crate::simulation::control::{self, Packets, is_simulated};
 use crate::topology::Topology;
 
 /// The size of the benchmark's campaign.
-pub(super) const CAMPAIGN: u32 = 3000;
+pub const CAMPAIGN: u32 = 3000;
 /// A run of the benchmark ends after this time, even if mail is still queued.
 const TIME_LIMIT: Duration = Duration::from_secs(900);
 /// The number of sessions that submit the mail.

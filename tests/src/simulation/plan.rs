@@ -33,6 +33,8 @@ pub enum Course {
     Maintenance(Maintenance),
     /// Retries, expiry, warm-up and retention.
     Days(Days),
+    /// This many nodes deliver to the benchmark's model of the Internet.
+    Internet(u8),
     /// The steps of a named scenario.
     Named(Scenario),
 }
@@ -61,7 +63,7 @@ impl Plan {
         match &self.course {
             Course::Overlap(overlap) => overlap.numbers(),
             Course::Days(days) => days.incidents.iter().map(|it| it.number).collect(),
-            Course::Maintenance(_) | Course::Named(_) => Vec::new(),
+            Course::Maintenance(_) | Course::Internet(_) | Course::Named(_) => Vec::new(),
         }
     }
 
@@ -69,7 +71,7 @@ impl Plan {
         match &mut self.course {
             Course::Overlap(overlap) => overlap.leave_out(number),
             Course::Days(days) => days.incidents.retain(|it| it.number != number),
-            Course::Maintenance(_) | Course::Named(_) => {}
+            Course::Maintenance(_) | Course::Internet(_) | Course::Named(_) => {}
         }
     }
 }
@@ -84,6 +86,7 @@ impl fmt::Display for Plan {
                 write!(f, "{rate} messages/s, maintenance {:?}", plan.tasks)
             }
             Course::Days(days) => write!(f, "{days}"),
+            Course::Internet(nodes) => write!(f, "the Internet from {nodes} node(s)"),
             Course::Named(scenario) => write!(f, "{rate} messages/s, {}", scenario.name),
         }
     }

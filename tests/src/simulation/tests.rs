@@ -47,6 +47,16 @@ async fn ten_days_keep_the_promises_of_the_default_settings() {
 }
 
 #[tokio::test]
+async fn one_node_delivers_to_the_internet_nearly_as_soon_as_possible() {
+    passing(named(INTERNET[0].0), 0).await;
+}
+
+#[tokio::test]
+async fn three_nodes_deliver_to_the_internet_nearly_as_soon_as_possible() {
+    passing(named(INTERNET[1].0), 1).await;
+}
+
+#[tokio::test]
 async fn the_faults_that_searches_have_found_stay_fixed() {
     for scenario in FOUND {
         passing(named(scenario.name), 1).await;
