@@ -3,12 +3,12 @@
 //!
 //! Each connection counts its replies (`meter`), and each node reports the counts to the leader of
 //! the meta group (`driver`). The leader sums them and charges each throttled recipient to one
-//! `controller` (`coordinator`). The reply suggests which, and the `evidence` or the `suspects`
-//! can overrule it. Every node then applies the committed limits as cluster-wide limits, in
-//! addition to the configured ones.
+//! `controller` (`coordinator`). The reply suggests which, and the `evidence` can overrule it.
+//! Every node then applies the committed limits as cluster-wide limits, in addition to the
+//! configured ones.
 //!
-//! The evidence about domains and the baselines are not replicated, so a new leader gathers them
-//! again.
+//! The evidence about domains, the baselines and the pauses are not replicated, so a new leader
+//! gathers them again.
 
 mod baseline;
 mod controller;
@@ -137,7 +137,7 @@ impl Shaping {
         usize::try_from(per_period / HOUR.as_secs() / BATCH_DIVISOR).unwrap_or(usize::MAX).max(1)
     }
 
-    /// Whether `provider` throttles every attempt from `source`.
+    /// Whether `provider` has throttled every attempt from `source` for at least an interval.
     pub(crate) fn is_blocked(&self, provider: &str, source: IpAddr) -> bool {
         let phase = self.controllers().get(provider, source).and_then(|row| row.phase);
         matches!(phase, Some(Phase::BlockedSince(_)))

@@ -50,10 +50,6 @@ impl Stage {
     fn accepted(&self) -> f64 {
         per_hour(self.replies.passed, self.replies.elapsed)
     }
-
-    fn rate(&self) -> f64 {
-        self.controller.limits.per_hour.map_or(f64::MAX, |limit| limit as f64)
-    }
 }
 
 /// The share of throttled attempts that one controller has found not to depend on the rate.
@@ -68,6 +64,9 @@ pub(super) struct Baseline {
     stages: Vec<Stage>,
     /// The replies since the last of them.
     since_cut: Window,
+    /// Whether the last period was part of a pause. The next one shows only the room that the
+    /// provider's window has gained in the meantime.
+    follows_pause: bool,
 }
 
 /// The result of a control period.
@@ -87,7 +86,16 @@ impl Baseline {
     ) -> bool {
         let above = self.discount(*window);
         let may_wait = window.refused == 0 && window.elapsed < interval * UNCLEAR_INTERVALS;
-        controller.is_ready(&above, interval) && !(may_wait && self.is_unclear(window, &above))
+        let is_unclear = self.is_unclear(window, &above)
+            || (window.elapsed < interval && self.may_end_cuts(*controller, *window));
+        controller.is_ready(&above, interval) && !(may_wait && is_unclear && !above.has_stopped())
+    }
+
+    /// Whether a cut after `replies` would show that the cuts were futile. A few seconds cannot
+    /// show that, since the provider may count the mail of a whole minute.
+    fn may_end_cuts(&self, controller: Controller, replies: Window) -> bool {
+        let stage = Stage { controller, replies: self.since_cut.plus(replies) };
+        self.stages.len() >= FUTILE_CUTS && self.clone().on_cut(stage).is_some()
     }
 
     /// `above` is the window without the baseline.
@@ -107,8 +115,10 @@ impl Baseline {
         let controller = old.step(self.discount(window), at);
         self.refine(window, at.now_ms);
         let stage = Stage { controller: old, replies: take(&mut self.since_cut).plus(window) };
-        let futile = if controller.is_blocked() {
-            *self = Self::default();
+        let futile = if controller.pause.or(old.pause).is_some() {
+            *self = Self { follows_pause: true, ..Self::default() };
+            None
+        } else if take(&mut self.follows_pause) {
             None
         } else if controller.is_slower_than(&old) {
             self.on_cut(stage)
@@ -147,7 +157,7 @@ impl Baseline {
     fn on_no_cut(&mut self, stage: Stage) -> Option<(Controller, Window)> {
         let (last, replies) = (*self.stages.last()?, stage.replies);
         let is_small = replies.throttled_share() <= TOLERATED_SHARE;
-        if stage.rate() > last.accepted()
+        if stage.controller.rate() * ACCEPTED_MARGIN > last.accepted()
             && (is_small || stage.controller.limits.per_hour.is_none())
         {
             self.stages.clear();
@@ -168,7 +178,7 @@ impl Baseline {
             true => ((excess / (1.0 - share)).round() as u64).min(attempts),
             false => 0,
         };
-        Window { passed: attempts - throttled, throttled, ..window }
+        Window { passed: attempts - throttled, throttled, run: window.run.min(throttled), ..window }
     }
 
     fn refine(&mut self, window: Window, now_ms: u64) {
@@ -186,7 +196,7 @@ impl Baseline {
 
 /// Whether a cut has left the share as it was, although it was deep enough for a real limit.
 fn is_futile(before: &Stage, after: &Stage) -> bool {
-    after.rate() <= before.accepted() * ACCEPTED_MARGIN
+    after.controller.rate() <= before.accepted() * ACCEPTED_MARGIN
         && deviations(&after.replies, &before.replies).abs() <= SAME_DEVIATIONS
 }
 

@@ -6,6 +6,10 @@
 //! has accepted, and then probes upwards. The steps are small near the last cut, and grow while no
 //! throttling follows, so that a limit that has risen is found too. A limit rises only while it is
 //! in use, since an unused limit has not been tested.
+//!
+//! A provider that counts mail per minute or hour accepts everything and then nothing, so the rate
+//! before its refusals says little. The controller then pauses: it tries single recipients until
+//! they pass again, and resumes at the average rate of the whole cycle of sending and pausing.
 
 use std::time::Duration;
 
@@ -33,15 +37,27 @@ const CUT_TO: f64 = 0.9;
 const DEEPEST_CUT: f64 = 0.5;
 /// A rate limit is in use if the attempts reach this part of it.
 const IN_USE: f64 = 0.7;
+/// If probes have let this many times the limit pass, the rate rises from what has passed.
+const EXCEEDED_BY: f64 = 1.2;
 /// The increase of the rate, in percent, after each successive period without throttling. The last
 /// value repeats.
 const RATE_STEPS: &[u8] = &[1, 1, 1, 1, 2, 2, 3, 5, 8, 12, 15];
 /// The increase, in percent, while the provider's limit has been measured only under heavy
 /// pressure, or not at all.
 const SEARCH_STEP: u8 = 50;
-/// While a provider accepts nothing, one recipient is tried in this many intervals.
-const BLOCKED_PROBE_INTERVALS: u32 = 3;
-/// The average rate before and during a block is trusted if at least this many recipients passed.
+/// While a provider accepts nothing, the gap between two attempts is `1 / GAP_DIVISOR` of the time
+/// for which that has lasted, from `MIN_GAP` up to `MAX_GAP_INTERVALS`.
+const GAP_DIVISOR: u32 = 3;
+const MIN_GAP: Duration = Duration::from_secs(2);
+const MAX_GAP_INTERVALS: u32 = 3;
+/// Each pass in a pause multiplies the rate by this. One pass does not end the pause, because a
+/// sliding window may have had room for only one.
+const RESUME_FACTOR: f64 = 4.0;
+/// A period begins a new cycle if its rate is this many times the cycle's, and at least
+/// `MIN_SURGE_PASSED` recipients passed. The quiet time before a mailing says nothing.
+const SURGE_FACTOR: f64 = 2.0;
+const MIN_SURGE_PASSED: u64 = 10;
+/// The average rate before and during a block is trusted only if this many recipients passed.
 const MIN_CYCLE_PASSED: u64 = 100;
 /// The number of periods after a refused connection before another connection is tried.
 const CONNECTION_HOLD: u32 = 10;
@@ -56,14 +72,6 @@ pub(crate) struct ShapedLimits {
     pub(crate) connections: Option<u32>,
 }
 
-impl ShapedLimits {
-    /// Whether either limit is lower than that of `other`.
-    pub(crate) fn is_below(self, other: Self) -> bool {
-        self.per_hour.unwrap_or(u64::MAX) < other.per_hour.unwrap_or(u64::MAX)
-            || self.connections.unwrap_or(u32::MAX) < other.connections.unwrap_or(u32::MAX)
-    }
-}
-
 /// How the rate changes next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum RatePhase {
@@ -72,8 +80,23 @@ pub(crate) enum RatePhase {
     Searching,
     /// The rate is near the provider's limit. It has risen this many times since the last cut.
     Probing(u32),
-    /// The provider has accepted nothing since this time, in milliseconds since 1970.
+    /// The provider has accepted nothing since this time, in milliseconds since 1970, and that has
+    /// lasted at least an interval.
     Blocked(u64),
+}
+
+/// The time from when a provider stops accepting mail until sending resumes. Only the leader knows
+/// of a pause, so the rest of the cluster reacts only once it has become a block.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Pause {
+    /// When it began or a recipient last passed, in milliseconds since 1970.
+    pub(crate) since_ms: u64,
+    /// Whether the latest attempts have all passed.
+    pub(crate) is_passing: bool,
+    /// The limit on the rate before it.
+    pub(crate) per_hour: Option<u64>,
+    /// Whether there was such a limit, and the provider had accepted mail under it.
+    pub(crate) was_tested: bool,
 }
 
 /// What a controller has learned.
@@ -81,9 +104,10 @@ pub(crate) enum RatePhase {
 pub(crate) struct Controller {
     pub(crate) limits: ShapedLimits,
     pub(crate) phase: RatePhase,
+    pub(crate) pause: Option<Pause>,
     /// The periods since the last refused connection in which all connections were in use.
     pub(crate) full_periods: u32,
-    /// The recipients that have passed since the last block ended, and the time spent sending them.
+    /// The recipients that have passed in the current cycle, and its time without the pause.
     pub(crate) cycle_passed: u64,
     pub(crate) cycle_time: Duration,
 }
@@ -104,7 +128,11 @@ impl Controller {
     pub(crate) fn is_ready(&self, window: &Window, interval: Duration) -> bool {
         let (throttled, share) = (window.throttled, window.throttled_share());
         let is_trickle = throttled < MIN_THROTTLED && share > TOLERATED_SHARE;
-        let length = if throttled >= EARLY_THROTTLED && share > EARLY_SHARE {
+        // A run of throttling may yet turn out to be a pause, for which a cut is of no use.
+        let mixed = if window.passed > 0 { throttled - window.run } else { throttled };
+        let length = if window.has_stopped() || (self.pause.is_some() && window.attempts() > 0) {
+            Duration::ZERO
+        } else if mixed >= EARLY_THROTTLED && share > EARLY_SHARE {
             interval / EARLY_DIVISOR
         } else if self.limits.connections.is_some() && window.refused >= EARLY_REFUSED {
             interval / REFUSED_DIVISOR
@@ -122,6 +150,15 @@ impl Controller {
 
     pub(crate) fn is_slower_than(&self, other: &Self) -> bool {
         self.limits.per_hour.unwrap_or(u64::MAX) < other.limits.per_hour.unwrap_or(u64::MAX)
+    }
+
+    pub(crate) fn has_fewer_connections_than(&self, other: &Self) -> bool {
+        self.limits.connections.unwrap_or(u32::MAX) < other.limits.connections.unwrap_or(u32::MAX)
+    }
+
+    /// Whether the step from `old` has cut the rate. The growing gaps of a pause are no cuts.
+    pub(crate) fn is_cut_from(&self, old: &Self) -> bool {
+        old.pause.is_none() && (self.pause.is_some() || self.is_slower_than(old))
     }
 
     /// The limit on the rate, if the attempts of `window` came near it.
@@ -142,8 +179,12 @@ impl Controller {
         if self.limits.connections == Some(1) && window.peak_connections == 0 {
             window.throttled += std::mem::take(&mut window.refused);
         }
-        self.step_connections(&window, conditions.ceiling.connections);
-        if window.attempts() > 0 {
+        if self.pause.is_none() || window.refused > 0 {
+            self.step_connections(&window, conditions.ceiling.connections);
+        }
+        if let Some(pause) = self.pause {
+            self.step_pause(pause, &window, conditions);
+        } else if window.attempts() > 0 {
             self.step_rate(&window, conditions);
         }
         self
@@ -173,33 +214,32 @@ impl Controller {
         let used_limit = self.used_rate(window);
         let is_throttled = window.throttled_share() > TOLERATED_SHARE
             && (window.throttled >= MIN_THROTTLED || used_limit.is_some());
-        if let RatePhase::Blocked(since_ms) = self.phase {
-            if window.passed > 0 {
-                self.end_block(since_ms, conditions);
-            }
-            return;
+        let accepted = per_hour(window.passed, window.elapsed);
+        if window.passed >= MIN_SURGE_PASSED && accepted > self.average() * SURGE_FACTOR {
+            (self.cycle_passed, self.cycle_time) = (0, Duration::ZERO);
         }
         self.cycle_passed += window.passed;
         self.cycle_time += window.elapsed;
-        if is_throttled && window.passed == 0 {
-            self.phase = RatePhase::Blocked(conditions.now_ms);
-            self.set_rate(0.0, conditions);
+        if window.has_stopped() || (is_throttled && window.passed == 0) {
+            let (since_ms, per_hour) = (conditions.now_ms, self.limits.per_hour);
+            let was_tested =
+                per_hour.is_some() && (window.passed > 0 || self.phase != RatePhase::Searching);
+            self.pause = Some(Pause { since_ms, is_passing: false, per_hour, was_tested });
+            self.phase = RatePhase::Searching;
+            self.widen_gap(Duration::ZERO, conditions);
         } else if is_throttled {
             self.cut(window, attempted, conditions);
         } else if let Some(limit) = used_limit.filter(|_| window.throttled == 0) {
-            self.probe(limit, conditions);
+            self.probe(if accepted >= limit * EXCEEDED_BY { accepted } else { limit }, conditions);
         }
     }
 
     fn cut(&mut self, window: &Window, attempted: f64, conditions: &Conditions) {
         let accepted = per_hour(window.passed, window.elapsed);
-        let Some(limit) = self.limits.per_hour.map(|limit| limit as f64) else {
-            let is_heavy = accepted < attempted * DEEPEST_CUT;
-            self.phase = if is_heavy { RatePhase::Searching } else { RatePhase::Probing(0) };
-            return self.set_rate(accepted * CUT_TO, conditions);
-        };
-        self.phase = RatePhase::Probing(0);
-        self.set_rate((accepted.min(limit) * CUT_TO).max(limit * DEEPEST_CUT), conditions);
+        let is_heavy = accepted < attempted * DEEPEST_CUT;
+        self.phase = if is_heavy { RatePhase::Searching } else { RatePhase::Probing(0) };
+        let lowest = self.limits.per_hour.map_or(0.0, |limit| limit as f64 * DEEPEST_CUT);
+        self.set_rate((accepted.min(self.rate()) * CUT_TO).max(lowest), conditions);
     }
 
     fn probe(&mut self, limit: f64, conditions: &Conditions) {
@@ -214,19 +254,88 @@ impl Controller {
         self.set_rate((limit * (1.0 + f64::from(percent) / 100.0)).ceil(), conditions);
     }
 
-    /// Resumes at the average rate of the last cycle of sending and being blocked. If the provider
-    /// has a quota per hour or day, that is the quota.
-    fn end_block(&mut self, since_ms: u64, conditions: &Conditions) {
-        let blocked = Duration::from_millis(conditions.now_ms.saturating_sub(since_ms));
-        let has_average = self.cycle_passed >= MIN_CYCLE_PASSED;
-        let average = per_hour(self.cycle_passed, self.cycle_time + blocked);
-        self.phase = if has_average { RatePhase::Probing(0) } else { RatePhase::Searching };
-        (self.cycle_passed, self.cycle_time) = (0, Duration::ZERO);
-        self.set_rate((average * CUT_TO).max(per_hour(1, conditions.interval)), conditions);
+    fn step_pause(&mut self, pause: Pause, window: &Window, conditions: &Conditions) {
+        let lasted = Duration::from_millis(conditions.now_ms.saturating_sub(pause.since_ms));
+        if window.passed > 0 {
+            return self.on_pass(pause, lasted, window, conditions);
+        }
+        if window.throttled > 0 {
+            self.pause = Some(Pause { is_passing: false, ..pause });
+            self.widen_gap(lasted, conditions);
+        } else if pause.is_passing {
+            return self.resume(pause, conditions);
+        }
+        if lasted >= conditions.interval {
+            self.phase = RatePhase::Blocked(pause.since_ms);
+        }
+    }
+
+    /// Lowers the rate for a provider that has accepted nothing for `lasted`.
+    fn widen_gap(&mut self, lasted: Duration, conditions: &Conditions) {
+        let rate = per_hour(1, (lasted / GAP_DIVISOR).max(MIN_GAP));
+        self.set_rate(rate.min(self.rate()), conditions);
+    }
+
+    /// Raises the rate of a pause towards the average of the cycle, to which `lasted` is added.
+    fn on_pass(&mut self, pause: Pause, lasted: Duration, window: &Window, at: &Conditions) {
+        let gap = Duration::from_secs_f64(3600.0 / self.rate().max(1.0));
+        let is_widest = gap >= at.interval * MAX_GAP_INTERVALS;
+        if self.cycle_passed == 0 && window.throttled == 0 && !is_widest {
+            // The refusals began before any mail had passed, so they show no rate.
+            (self.limits.per_hour, self.pause) = (pause.per_hour, None);
+            (self.cycle_passed, self.cycle_time) = (window.passed, Duration::ZERO);
+            self.phase = RatePhase::Searching;
+            return;
+        }
+        if self.is_blocked() {
+            let has_average =
+                (pause.was_tested || is_widest) && self.cycle_passed >= MIN_CYCLE_PASSED;
+            self.phase = if has_average { RatePhase::Probing(0) } else { RatePhase::Searching };
+        }
+        // Time that has not widened the gap had no mail to try, and is left out.
+        self.cycle_time += if is_widest { lasted } else { lasted.min(gap * GAP_DIVISOR * 2) };
+        self.cycle_passed += window.passed;
+        self.shorten_cycle(at.interval);
+        let is_passing = window.throttled == 0;
+        self.pause = Some(Pause { since_ms: at.now_ms, is_passing, ..pause });
+        let rate = if is_passing { self.rate() * RESUME_FACTOR } else { self.rate() };
+        if rate >= self.average() { self.resume(pause, at) } else { self.set_rate(rate, at) }
+    }
+
+    /// Resumes at the average rate of the cycle, which is the provider's limit if it has a quota.
+    /// It may have had an outage instead, so the rate then rises in large steps, unless the limit
+    /// before the pause was similar.
+    fn resume(&mut self, pause: Pause, conditions: &Conditions) {
+        let (average, before) = (self.average(), pause.per_hour.map_or(f64::MAX, |it| it as f64));
+        if pause.was_tested && average >= before * DEEPEST_CUT {
+            self.phase = RatePhase::Probing(0);
+        }
+        self.pause = None;
+        // The next cycle builds on this one, in case the pause has ended too soon.
+        self.shorten_cycle(self.cycle_time / 2);
+        let lowest = per_hour(1, conditions.interval);
+        self.set_rate(average.min(before * CUT_TO).max(lowest), conditions);
+    }
+
+    /// Keeps the average of the cycle, with no more weight than that of `time`.
+    fn shorten_cycle(&mut self, time: Duration) {
+        if time < self.cycle_time {
+            let passed = self.cycle_passed as f64 * time.div_duration_f64(self.cycle_time);
+            (self.cycle_passed, self.cycle_time) = (passed.ceil() as u64, time);
+        }
+    }
+
+    fn average(&self) -> f64 {
+        per_hour(self.cycle_passed, self.cycle_time)
+    }
+
+    /// The limit in recipients per hour.
+    pub(crate) fn rate(&self) -> f64 {
+        self.limits.per_hour.map_or(f64::MAX, |limit| limit as f64)
     }
 
     fn set_rate(&mut self, rate: f64, conditions: &Conditions) {
-        let floor = per_hour(1, conditions.interval * BLOCKED_PROBE_INTERVALS);
+        let floor = per_hour(1, conditions.interval * MAX_GAP_INTERVALS);
         let ceiling = conditions.ceiling.per_hour.unwrap_or(u64::MAX);
         self.limits.per_hour = Some((rate.max(floor) as u64).min(ceiling).max(1));
     }

@@ -2,8 +2,8 @@
 //! its window is complete.
 //!
 //! It is a pure state machine on the leader of the meta group. Each decision starts from the
-//! replicated row. The open windows, the evidence about domains and the baselines are lost with the
-//! leader, and the next one gathers them again.
+//! replicated row. The open windows, the evidence about domains, the baselines and the pauses are
+//! lost with the leader, and the next one gathers them again.
 
 mod address;
 mod context;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use convoy_schema::shaping as proto;
 use convoy_schema::shaping::controller::Phase;
 
-use super::controller::{Controller, RatePhase, ShapedLimits};
+use super::controller::{Controller, Pause, RatePhase, ShapedLimits};
 
 pub(super) fn read_limits(limits: Option<proto::Limits>) -> ShapedLimits {
     let proto::Limits { per_hour, connections } = limits.unwrap_or_default();
@@ -19,6 +19,10 @@ pub(super) fn read(row: &proto::Controller) -> Controller {
             None => RatePhase::Searching,
             Some(Phase::Probes(steps)) => RatePhase::Probing(steps),
             Some(Phase::BlockedSince(at)) => RatePhase::Blocked(at),
+        },
+        pause: match row.phase {
+            Some(Phase::BlockedSince(since_ms)) => Some(Pause { since_ms, ..Pause::default() }),
+            Some(Phase::Probes(_)) | None => None,
         },
         full_periods: row.full_periods,
         cycle_passed: row.cycle_passed,

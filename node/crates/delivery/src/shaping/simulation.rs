@@ -4,6 +4,7 @@
 //! `make shaping` prints the tables of `docs/development/shaping.md`.
 
 mod held_out;
+mod windows;
 mod world;
 
 use self::world::Of::{Address, Author, Envelope, Recipient};

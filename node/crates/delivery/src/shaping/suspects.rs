@@ -1,12 +1,12 @@
 //! The suspects of a cut. If all the mail in sight had the same few domains, the provider may mean
-//! those and not the address. Destinations then send some other mail beyond the address's rate, and
-//! the replies to it decide.
+//! those and not the address. Destinations then send some other mail beyond the address's rate, so
+//! that the `evidence` has something to compare.
 
 use std::collections::BTreeSet;
 
 use convoy_schema::shaping::Suspects;
 
-use super::domains::{Domains, Subject};
+use super::domains::Domains;
 
 /// The most domains of one field that can be suspected together.
 const MAX_SUSPECTS: usize = 4;
@@ -58,21 +58,6 @@ pub(super) fn widen(
     (has_domains && suspects.tenants.len() <= MAX_TENANTS).then_some(suspects)
 }
 
-/// The fewest suspects that explain the throttling, given that the `passed` mail had none.
-pub(super) fn culprits(suspects: &Suspects, passed: &[&Domains]) -> Vec<Subject> {
-    let explanation = |(field, list): (usize, &Vec<String>)| {
-        let mut subjects = BTreeSet::new();
-        for tenant in tenants_of(suspects) {
-            subjects.extend(list.iter().map(|domain| Subject::new(field, domain.clone(), tenant)));
-        }
-        let has_passed = passed.iter().any(|domains| subjects.contains(&domains.0[field]));
-        (!subjects.is_empty() && !has_passed).then_some(subjects)
-    };
-    let explanations = lists(suspects).into_iter().enumerate().filter_map(explanation);
-    let fewest = explanations.min_by_key(BTreeSet::len).unwrap_or_default();
-    fewest.into_iter().filter(|subject| !subject.domain.is_empty()).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use convoy_schema::shaping::Flow;
@@ -102,30 +87,12 @@ mod tests {
     }
 
     #[test]
-    fn the_culprits_are_the_fewest_domains_that_the_passed_mail_lacks() {
-        for (refused, passed, expected) in [
-            (&["a/e/x"][..], "b/e/x", &["a"][..]),
-            (&["a/e/x"], "a/f/x", &["e"]),
-            (&["a/e/x"], "a/e/y", &["x"]),
-            (&["a/e/x"], "b/f/y", &["a"]),
-            (&["a/a/x", "b/b/x"], "c/c/y", &["x"]),
-            (&["a/a/x", "b/b/x"], "c/c/x", &["a", "b"]),
-            (&["a/e/x"], "a/e/x", &[]),
-        ] {
-            let found = culprits(&suspects(refused).unwrap(), &[&domains(passed)]);
-            let found: Vec<_> = found.iter().map(|subject| subject.domain.as_str()).collect();
-            assert_eq!(found, expected, "{refused:?} {passed}");
-        }
-    }
-
-    #[test]
-    fn a_tenant_is_the_culprit_even_if_another_has_the_same_domains() {
+    fn a_tenant_is_not_suspected_with_another_that_has_the_same_domains() {
         let of = |tenant: &str| {
             let (author, envelope, tenant) = ("e".into(), "e".into(), tenant.into());
             Domains::split_off(Flow { author, envelope, tenant, ..Flow::default() }).0
         };
         let known = widen(None, &[&of("loud")], "p").unwrap();
         assert!(covers(&known, &of("loud")) && !covers(&known, &of("quiet")));
-        assert_eq!(culprits(&known, &[&of("quiet")]), [Subject::new(0, "e".into(), "loud")]);
     }
 }

@@ -5,6 +5,10 @@ use std::time::Duration;
 /// Nodes report this many times in the shortest control period, but at least once a second.
 const REPORTS_PER_INTERVAL: u32 = 10;
 const MAX_REPORT_PERIOD: Duration = Duration::from_secs(1);
+/// A provider has stopped accepting mail if it throttles this many transactions in a row, and the
+/// earlier replies make that less likely than `RUN_CHANCE`.
+const MIN_RUN: u64 = 5;
+const RUN_CHANCE: f64 = 1e-4;
 
 /// The evidence for one decision of a controller, summed over all nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -14,6 +18,8 @@ pub(crate) struct Window {
     pub(crate) passed: u64,
     /// Recipients whose reply was throttling.
     pub(crate) throttled: u64,
+    /// Transactions that were throttled since the last report in which a recipient passed.
+    pub(crate) run: u64,
     /// Connections that the provider accepted.
     pub(crate) opened: u64,
     /// Connections that the provider refused because there were too many.
@@ -34,10 +40,18 @@ impl Window {
             elapsed: self.elapsed + next.elapsed,
             passed: self.passed + next.passed,
             throttled: self.throttled + next.throttled,
+            run: if next.passed > 0 { next.run } else { self.run + next.run },
             opened: self.opened + next.opened,
             refused: self.refused + next.refused,
             peak_connections: self.peak_connections.max(next.peak_connections),
         }
+    }
+
+    /// Whether the window ends in a run of throttling that its earlier share does not explain.
+    pub(crate) fn has_stopped(&self) -> bool {
+        let earlier = self.throttled.saturating_sub(self.run);
+        let share = (earlier + 1) as f64 / (earlier + self.passed + 2) as f64;
+        self.run >= MIN_RUN && share.powf(self.run as f64) < RUN_CHANCE
     }
 
     pub(crate) fn refused_share(&self) -> f64 {

@@ -169,6 +169,7 @@ fn run(kind: Kind, limit: f64, policy: &mut dyn Policy) -> Vec<Totals> {
             elapsed: Duration::from_secs(1),
             passed,
             throttled: attempts - passed,
+            run: if passed == 0 { attempts } else { 0 },
             // A connection carries 50 messages.
             opened: if second.is_multiple_of(10) { open.into() } else { 0 },
             refused,

@@ -22,7 +22,7 @@ fn the_rate_follows_the_evidence_up_to_the_configured_limit() {
         (None, 1000, 10, None, "a tolerated share"),
         (None, 100, 50, Some(5400), "just below what was accepted"),
         (Some(6000), 10, 90, Some(3000), "at most halved"),
-        (Some(6000), 0, 90, Some(20), "blocked"),
+        (Some(6000), 0, 90, Some(1800), "one attempt in two seconds"),
         (Some(3000), 50, 0, Some(3030), "in use"),
         (Some(6000), 100, 0, Some(6030), "the configured limit"),
         (Some(6000), 10, 0, Some(6000), "not in use"),
@@ -58,16 +58,64 @@ fn connections_are_cut_to_what_was_accepted_and_rise_only_while_in_use() {
     }
 }
 
+/// Steps through periods that each end at a second and have passed and throttled recipients.
+fn after(controller: Controller, periods: &[(u64, u64, u64)]) -> Controller {
+    let mut previous = 0;
+    periods.iter().fold(controller, |controller, &(second, passed, throttled)| {
+        let elapsed = Duration::from_secs(second - std::mem::replace(&mut previous, second));
+        let run = if passed == 0 { throttled } else { 0 };
+        let window = Window { elapsed, passed, throttled, run, ..Window::default() };
+        let ceiling = ShapedLimits::default();
+        controller.step(window, &Conditions { now_ms: second * 1000, ceiling, ..CONDITIONS })
+    })
+}
+
 #[test]
-fn after_a_block_the_rate_is_the_average_of_the_whole_cycle() {
-    let blocked = Controller {
-        phase: RatePhase::Blocked(600_000),
-        cycle_passed: 5000,
-        cycle_time: MINUTE * 10,
-        ..limited(Some(20), None)
-    };
-    let probe =
-        |passed| Window { elapsed: MINUTE, passed, throttled: 1 - passed, ..Window::default() };
-    assert_eq!(blocked.step(probe(0), &CONDITIONS), blocked);
-    assert_eq!(blocked.step(probe(1), &CONDITIONS), limited(Some(4500), None));
+fn the_gap_grows_with_the_refusals_which_are_a_block_only_after_an_interval() {
+    for (lasted_s, throttled, per_hour, is_blocked) in [
+        (3, 1, 1800, false),
+        (30, 1, 360, false),
+        (60, 1, 180, true),
+        (60, 0, 1800, true),
+        (3600, 1, 20, true),
+    ] {
+        let last = after(Controller::default(), &[(3, 0, 9), (3 + lasted_s, 0, throttled)]);
+        assert_eq!((last.limits.per_hour, last.is_blocked()), (Some(per_hour), is_blocked));
+    }
+}
+
+#[test]
+fn after_a_pause_the_rate_is_the_average_of_the_whole_cycle() {
+    let hour = [(600, 5000, 0), (603, 0, 9), (3400, 0, 1), (3597, 1, 0)];
+    let passes = [(3598, 1, 0), (3599, 1, 0), (3600, 1, 0)];
+    let minute = [(37, 300, 0), (40, 0, 9), (55, 0, 1), (59, 1, 0), (60, 1, 0), (61, 1, 0)];
+    let quiet = minute.map(|(second, passed, throttled)| (3600 + second, passed, throttled));
+    for (periods, expected, why) in [
+        ([&hour[..], &passes].concat(), 5000.0, "an hourly quota"),
+        (minute.into(), 18_000.0, "a quota per minute"),
+        ([&[(3600, 60, 0)], &quiet[..]].concat(), 18_000.0, "after a quiet hour"),
+        ([&minute[..3], &passes[2..], &[(3700, 0, 0)]].concat(), 15_400.0, "no mail to try"),
+    ] {
+        let last = after(Controller::default(), &periods);
+        assert!(last.pause.is_none() && !last.is_blocked(), "{why}: {last:?}");
+        assert!((last.rate() / expected - 1.0).abs() < 0.05, "{why}: {last:?}");
+    }
+}
+
+#[test]
+fn short_refusals_before_any_delivery_leave_the_limit_as_it_was() {
+    for limit in [None, Some(6000)] {
+        let last = after(limited(limit, None), &[(3, 0, 9), (5, 0, 1), (7, 1, 0)]);
+        assert_eq!((last.limits.per_hour, last.pause), (limit, None));
+    }
+}
+
+#[test]
+fn only_a_run_that_the_earlier_share_does_not_explain_ends_a_period_at_once() {
+    for (passed, throttled, run, expected) in
+        [(300, 5, 5, true), (300, 4, 4, false), (50, 55, 5, false), (300, 50, 1, false)]
+    {
+        let window = Window { passed, throttled, run, ..Window::default() };
+        assert_eq!(Controller::default().is_ready(&window, MINUTE), expected, "{window:?}");
+    }
 }

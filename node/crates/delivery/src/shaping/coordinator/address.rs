@@ -13,10 +13,10 @@ use convoy_state::erasure::Person;
 
 use super::context::{Arrival, Clock, Context, Decisions};
 use super::watched::{Stored, Verb, Watched};
-use crate::shaping::controller::{Controller, RatePhase};
+use crate::shaping::controller::Controller;
 use crate::shaping::domains::{Domains, Subject, acquittal};
 use crate::shaping::evidence::Evidence;
-use crate::shaping::window::{Window, per_hour};
+use crate::shaping::window::Window;
 use crate::shaping::{row, suspects};
 
 /// Maximum number of flows in a period.
@@ -34,10 +34,6 @@ const MIN_PART: f64 = 0.05;
 /// are, and their share is at least this part of its own.
 const SPREAD_THROTTLED: u64 = 2;
 const SPREAD_PART: f64 = 0.5;
-/// A measured rate limit is about its suspects if, with other mail added, a whole period passes at
-/// this many times the limit, and at least this many recipients of other mail.
-const EXCEEDED_BY: f64 = 1.2;
-const MIN_PROBES: u64 = 5;
 
 /// A cut of the rate that can be undone.
 struct Cut {
@@ -56,6 +52,8 @@ struct Breakdown {
     /// and however they are charged.
     narrow: Window,
     other: Window,
+    /// Whether a reply in `flows` has named the address.
+    names_address: bool,
 }
 
 impl Breakdown {
@@ -79,13 +77,6 @@ impl Breakdown {
         let parts = sums.into_iter().map(|(it, sum)| (it, sum as f64 / throttled.max(1) as f64));
         parts.filter(|(_, part)| *part >= MIN_PART).map(|(it, part)| (it.clone(), part)).collect()
     }
-}
-
-/// Domains that have been shown to be the cause of throttling.
-pub(super) struct Culprits {
-    pub(super) subjects: Vec<Subject>,
-    /// The row of the address, if they were its suspects.
-    pub(super) suspected_by: Option<proto::Controller>,
 }
 
 /// The state of one provider and source address.
@@ -151,7 +142,7 @@ impl Address {
         }
         let is_spread = other.throttled >= SPREAD_THROTTLED
             && other.throttled_share() >= narrow.throttled_share() * SPREAD_PART;
-        is_spread || self.watched.controller(self.row(context)).is_blocked()
+        is_spread || self.watched.controller(self.row(context)).pause.is_some()
     }
 
     /// Adds a sample whose counts and flows have only the throttling that is the address's.
@@ -164,13 +155,16 @@ impl Address {
     ) {
         let has_suspects = self.suspects(context).is_some();
         let Some(period) = self.watched.period_for(arrival) else { return };
-        period.add(sample, arrival);
+        let shared = flows.iter().map(|(_, it)| it.unexplained.saturating_sub(it.transactions));
+        let transactions = sample.throttled.saturating_sub(shared.sum());
+        period.add(sample, transactions, arrival);
         self.interval = period.interval;
         if period.window.throttled == 0 && !has_suspects {
             return;
         }
         let known = &mut self.breakdown.flows;
         for (domains, flow) in flows {
+            self.breakdown.names_address |= flow.of_address > 0 && flow.unexplained > 0;
             if known.len() < MAX_FLOWS || known.contains_key(&domains) {
                 let sum = known.entry(domains).or_default();
                 sum.passed += flow.passed;
@@ -180,35 +174,8 @@ impl Address {
     }
 
     /// The domains that the latest replies show to be the cause of the throttling.
-    pub(super) fn culprits(&mut self, context: Context<'_>, now: Instant) -> Option<Culprits> {
-        if let Some(subjects) = self.guilty_suspects(context, now) {
-            return Some(Culprits { subjects, suspected_by: self.row(context).cloned() });
-        }
-        let subjects = self.evidence.proven(now, self.interval);
-        (!subjects.is_empty()).then_some(Culprits { subjects, suspected_by: None })
-    }
-
-    /// The suspects that are the cause, if other mail has passed that a limit on the address would
-    /// have throttled.
-    fn guilty_suspects(&mut self, context: Context<'_>, now: Instant) -> Option<Vec<Subject>> {
-        let (known, row) = (self.suspects(context)?, self.row(context)?);
-        let is_other = |domains: &Domains| !suspects::covers(known, domains);
-        let (probes, controller) = (self.breakdown.sum(is_other), row::read(row));
-        let window = self.watched.window(now)?;
-        let limit = controller.limits.per_hour? as f64;
-        let is_exceeded = match controller.phase {
-            RatePhase::Blocked(_) => probes.passed > 0 && probes.passed == window.passed,
-            RatePhase::Probing(_) => {
-                probes.passed >= MIN_PROBES
-                    && window.elapsed >= self.interval
-                    && per_hour(window.passed, window.elapsed) >= limit * EXCEEDED_BY
-            }
-            RatePhase::Searching => false,
-        };
-        (is_exceeded && probes.throttled == 0).then_some(())?;
-        let mut passed = self.breakdown.domains(|counts| counts.passed > 0);
-        passed.retain(|domains| is_other(domains));
-        Some(suspects::culprits(known, &passed)).filter(|subjects| !subjects.is_empty())
+    pub(super) fn culprits(&mut self, now: Instant) -> Option<Vec<Subject>> {
+        Some(self.evidence.proven(now, self.interval)).filter(|subjects| !subjects.is_empty())
     }
 
     /// Subtracts what the address was charged for the mail of `culprits`, which `were_suspects` of
@@ -289,7 +256,7 @@ impl Address {
         let mut update = self.watched.step(Stored { row, name: &self.name(context) }, clock);
         if let Some(new) = update.as_mut().and_then(|update| update.controller.as_mut()) {
             (new.provider, new.source) = (context.provider.to_owned(), self.source.to_string());
-            if row::read(new).is_slower_than(&old) {
+            if self.watched.controller(Some(new)).is_cut_from(&old) {
                 self.note_cut(Cut { before: old, parts: self.breakdown.parts(window.throttled) });
                 out.scoped.extend(self.suspect(window, context));
             }
@@ -298,7 +265,8 @@ impl Address {
         out.addresses.extend(update);
     }
 
-    /// The `known` suspects and the mail that was throttled in this period.
+    /// The `known` suspects and the mail that was throttled in this period. There are none if the
+    /// provider has said that it means the address.
     fn widen(
         &self,
         known: Option<&Suspects>,
@@ -306,7 +274,8 @@ impl Address {
         context: Context<'_>,
     ) -> Option<Suspects> {
         // A reply that is in no flow came outside a transaction, and so was about the address.
-        (self.breakdown.sum(|_| true).throttled == window.throttled).then_some(())?;
+        let is_in_flows = self.breakdown.sum(|_| true).throttled == window.throttled;
+        (is_in_flows && !self.breakdown.names_address).then_some(())?;
         let refused = self.breakdown.domains(|counts| counts.throttled > 0);
         suspects::widen(known, &refused, context.provider)
     }

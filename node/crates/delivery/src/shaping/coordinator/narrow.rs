@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
-use convoy_schema::shaping::{self as proto, ScopedController, ScopedUpdate, Update};
+use convoy_schema::shaping::{self as proto, Flow, ScopedController, ScopedUpdate, Update};
 use convoy_state::erasure::Person;
 use convoy_state::meta::shaping::MAX_SCOPED_PER_PROVIDER;
 
@@ -13,7 +13,6 @@ use super::context::{Arrival, Clock, Context, Decisions};
 use super::watched::{Stored, Verb, Watched};
 use crate::shaping::controller::{Controller, MAX_INTERVALS};
 use crate::shaping::domains::{Subject, acquittal};
-use crate::shaping::row;
 
 /// Maximum number of watched domains, not counting those that are added because they have a row.
 const MAX_WATCHED: usize = MAX_SCOPED_PER_PROVIDER * 4;
@@ -52,11 +51,11 @@ impl Narrow {
         self.0.entry(subject.clone()).or_insert_with(new)
     }
 
-    /// Adds the passed and throttled recipients of a flow to one of its domains.
+    /// Adds a flow to one of its domains, with the throttled recipients that are charged to it.
     pub(super) fn add(
         &mut self,
         subject: &Subject,
-        (passed, throttled, reply): (u64, u64, &str),
+        (flow, throttled): (&Flow, u64),
         context: Context<'_>,
         arrival: Arrival,
     ) {
@@ -71,7 +70,7 @@ impl Narrow {
             domain.watched_until = arrival.now + arrival.interval * MAX_INTERVALS;
         }
         if let Some(period) = domain.watched.period_for(arrival) {
-            period.count(passed, throttled, reply);
+            period.count(flow.passed, throttled, flow.transactions, &flow.reply);
         }
     }
 
@@ -83,25 +82,6 @@ impl Narrow {
         let domain = self.watch(subject, now);
         domain.watched_until = now + interval * MAX_INTERVALS;
         !std::mem::replace(&mut domain.is_culprit, true)
-    }
-
-    /// Moves the block in the row of an address to the domain that has caused it.
-    pub(super) fn take_block(
-        &mut self,
-        subject: &Subject,
-        (block, interval): (&proto::Controller, Duration),
-        context: Context<'_>,
-        clock: Clock,
-    ) -> Option<ScopedUpdate> {
-        let row = row_of(subject, context);
-        let blocked = Controller::default().with_rate_of(row::read(block));
-        let evidence = format!("other mail has passed from {}", block.source);
-        let state = subject.row(context.provider, context.stored).map(ScopedController::state);
-        let stored = Stored { row: state, name: &name(&row) };
-        let watched = &mut self.0.get_mut(subject)?.watched;
-        let update =
-            watched.replace(stored, (blocked, Verb::Cut(&block.reply)), evidence, clock)?;
-        Some(scoped(ScopedController { expires_at: clock.expiry(interval), ..row }, update))
     }
 
     /// Removes the limit of a domain that was charged for the mail of `culprits`.

@@ -9,12 +9,11 @@ use convoy_schema::shaping::{Flow, Sample, Scope, ScopedController, ScopedUpdate
 use convoy_state::erasure::Person;
 use convoy_state::meta::shaping::note_adjustment;
 
-use super::address::{Address, Culprits};
+use super::address::Address;
 use super::context::{Arrival, Clock, Context, Decisions};
 use super::narrow::Narrow;
 use super::overruling::Overruling;
 use crate::shaping::domains::{Domains, Subject};
-use crate::shaping::row;
 use crate::shaping::shares::Shares;
 
 /// The state of one provider.
@@ -69,7 +68,7 @@ impl Provider {
     pub(super) fn decide(&mut self, context: Context<'_>, clock: Clock, out: &mut Decisions) {
         out.scoped.extend(self.store_message_limit(context, clock));
         let find = |(source, address): (&IpAddr, &mut Box<Address>)| {
-            Some((*source, address.culprits(context, clock.now)?))
+            Some((*source, address.culprits(clock.now)?))
         };
         let found: Vec<_> = self.addresses.iter_mut().filter_map(find).collect();
         for (source, culprits) in found {
@@ -85,11 +84,10 @@ impl Provider {
 
     /// Moves the limit of a domain that replies name to the part of its mail that gets them.
     fn overrule(&mut self, context: Context<'_>, clock: Clock, out: &mut Decisions) {
-        for (named, subjects) in self.overruling.decide(clock.now, self.interval) {
-            let culprits = Culprits { subjects, suspected_by: None };
+        for (named, culprits) in self.overruling.decide(clock.now, self.interval) {
             self.blame(None, &culprits, context, clock, out);
-            if culprits.subjects.iter().all(|subject| self.narrow.is_culprit(subject)) {
-                out.scoped.extend(self.narrow.acquit(&named, &culprits.subjects, context, clock));
+            if culprits.iter().all(|subject| self.narrow.is_culprit(subject)) {
+                out.scoped.extend(self.narrow.acquit(&named, &culprits, context, clock));
             }
         }
         self.overruling.retain(|subject| self.narrow.is_culprit(subject));
@@ -100,23 +98,20 @@ impl Provider {
     fn blame(
         &mut self,
         source: Option<IpAddr>,
-        Culprits { subjects, suspected_by }: &Culprits,
+        subjects: &[Subject],
         context: Context<'_>,
         clock: Clock,
         out: &mut Decisions,
     ) {
-        let block = suspected_by.as_ref().filter(|it| row::read(it).is_blocked());
+        let suspected_by =
+            source.filter(|it| context.stored.suspects(context.provider, *it).is_some());
         let mut is_new = suspected_by.is_some();
         for subject in subjects {
             is_new |= self.narrow.blame(subject, self.interval, clock.now);
-            if let Some(block) = block {
-                let block = (block, self.interval);
-                out.scoped.extend(self.narrow.take_block(subject, block, context, clock));
-            }
         }
         if is_new {
             for (other, address) in &mut self.addresses {
-                let were_suspects = Some(*other) == source && suspected_by.is_some();
+                let were_suspects = Some(*other) == suspected_by;
                 out.addresses.extend(address.acquit(subjects, were_suspects, context, clock));
             }
         }
@@ -175,7 +170,7 @@ fn charge(
         let charges = named.into_iter().chain(culprit.map(|it| (it, flow.unexplained)));
         let own = charges.filter(|(charged, _)| *charged == subject);
         let throttled: u64 = own.map(|(_, count)| count).sum();
-        narrow.add(subject, (flow.passed, throttled, &flow.reply), context, arrival);
+        narrow.add(subject, (flow, throttled), context, arrival);
     }
     culprit.is_some()
 }

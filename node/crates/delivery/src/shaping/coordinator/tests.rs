@@ -47,16 +47,15 @@ fn expired(stored: &Controllers, time: Timestamp) -> Vec<Update> {
 struct World {
     coordinator: Coordinator,
     stored: Controllers,
+    began: Instant,
     now: Instant,
 }
 
 impl World {
     fn new() -> Self {
-        Self {
-            coordinator: Coordinator::default(),
-            stored: Controllers::default(),
-            now: monotonic(),
-        }
+        let (coordinator, stored, now) =
+            (Coordinator::default(), Controllers::default(), monotonic());
+        Self { coordinator, stored, began: now, now }
     }
 
     /// Lets each node report these counts for `seconds`, and returns the recorded actions.
@@ -77,7 +76,11 @@ impl World {
                 let report = ReportRequest { node, elapsed_ms: 1000, samples: vec![sample] };
                 self.coordinator.report(report, &self.stored, self.now);
             }
-            let decisions = self.coordinator.decide(&self.stored, self.now, Timestamp(1));
+            let decisions = self.coordinator.decide(
+                &self.stored,
+                self.now,
+                Timestamp(1) + (self.now - self.began),
+            );
             actions.extend(store(&mut self.stored, decisions, Timestamp(0)));
         }
         actions
@@ -138,8 +141,27 @@ fn a_trickle_of_throttled_mail_adds_up_to_a_cut() {
         world.coordinator.report(report, &world.stored, world.now);
         actions.push(world.run(100, 0, 0).len());
     }
-    assert_eq!(actions, [0, 0, 1]);
+    assert_eq!(actions, [0, 0, 2], "the cut, and the block a period later");
     assert_eq!(shaping_text::state(&world.row()), "blocked");
+}
+
+#[test]
+fn the_cluster_learns_of_a_block_only_after_a_period_and_a_new_leader_ends_it() {
+    let mut world = World::new();
+    world.run(30, 10, 0);
+    let cut = "cut a.example from 192.0.2.1 at 1800/h: \
+               6 of 906 attempts throttled in 31.0 s: 451 slow down";
+    assert_eq!(world.run(1, 0, 2), [cut]);
+    assert_eq!(world.run(59, 0, 1), [""; 0]);
+    let row = world.row();
+    assert_eq!((shaping_text::state(&row), row.adjustments.len()), ("adapting", 1));
+    let block = "cut a.example from 192.0.2.1 at 180/h (blocked): \
+                 no attempt has passed for a whole period";
+    assert_eq!(world.run(1, 0, 1), [block]);
+    world.coordinator = Coordinator::default();
+    let resumed = world.run(5, 1, 0);
+    assert!(matches!(&resumed[..], [one] if one.starts_with("resume ")), "{resumed:?}");
+    assert_eq!(shaping_text::state(&world.row()), "adapting");
 }
 
 /// The connection limit after a period whose last ten seconds have `later` connections, and whose

@@ -12,21 +12,28 @@ use convoy_state::meta::shaping::note_adjustment;
 
 use super::context::{Arrival, Clock};
 use crate::shaping::baseline::{Baseline, Step};
-use crate::shaping::controller::{Conditions, Controller, ShapedLimits, TOLERATED_REFUSALS};
+use crate::shaping::controller::{
+    Conditions, Controller, Pause, RatePhase, ShapedLimits, TOLERATED_REFUSALS,
+};
 use crate::shaping::row;
-use crate::shaping::window::Window;
+use crate::shaping::window::{Window, report_period};
 
 /// The time in which a cut reaches all nodes and their leases. Replies in that time belong to the
 /// old limits, and would cause a second cut for the same reason.
 const CUT_DELAY: Duration = Duration::from_secs(2);
 /// A controller without reports for this long is no longer watched.
 const WATCH_TIME: Duration = Duration::from_secs(600);
+/// The part of `Watched::estimate` that a cut leaves, and the part below which the rate searches.
+const ESTIMATE_FADE: f64 = 0.75;
+const ESTIMATE_PART: f64 = 0.5;
 
 /// The open control period.
 pub(super) struct Period {
     started: Instant,
     pub(super) interval: Duration,
     pub(super) window: Window,
+    /// The time of the first report of throttling.
+    throttled_at: Option<Instant>,
     /// The configured limits, by virtual MTA.
     ceilings: BTreeMap<String, ShapedLimits>,
     /// The latest peak of connections by node and virtual MTA, and when it ceases to count.
@@ -43,6 +50,7 @@ impl Period {
             started,
             interval: Duration::MAX,
             window: Window::default(),
+            throttled_at: None,
             ceilings: BTreeMap::new(),
             connections: BTreeMap::new(),
             peak: 0,
@@ -51,18 +59,19 @@ impl Period {
         }
     }
 
-    /// Adds recipients. `reply` is the last one that throttled them.
-    pub(super) fn count(&mut self, passed: u64, throttled: u64, reply: &str) {
-        self.window.passed += passed;
-        self.window.throttled += throttled;
+    /// Adds the recipients of some `transactions`. `reply` is the last one that throttled them.
+    pub(super) fn count(&mut self, passed: u64, throttled: u64, transactions: u64, reply: &str) {
+        let run = if passed > 0 { 0 } else { throttled.min(transactions) };
+        self.window = self.window.plus(Window { passed, throttled, run, ..Window::default() });
         if throttled > 0 && !reply.is_empty() {
             reply.clone_into(&mut self.reply);
         }
     }
 
-    /// Adds the sample of a source address.
-    pub(super) fn add(&mut self, sample: Sample, Arrival { node, began, now, .. }: Arrival) {
-        self.count(sample.passed, sample.throttled, &sample.reply);
+    /// Adds the sample of a source address, which covers this many `transactions`.
+    pub(super) fn add(&mut self, sample: Sample, transactions: u64, arrival: Arrival) {
+        let Arrival { node, began, now, .. } = arrival;
+        self.count(sample.passed, sample.throttled, transactions, &sample.reply);
         self.window.opened += sample.opened;
         self.window.refused += sample.refused;
         self.ceilings.insert(sample.vmta.clone(), row::read_limits(sample.ceiling));
@@ -120,13 +129,17 @@ pub(super) struct Watched {
     counts_from: Instant,
     /// The controller while it has no limits, and so no row.
     unlimited: Controller,
+    /// The part of the controller that its row lacks.
+    pause: Option<Pause>,
     baseline: Baseline,
+    /// The highest rate that a cut or the end of a pause has set. It fades with each further cut.
+    estimate: f64,
 }
 
 impl Watched {
     pub(super) fn new(counts_from: Instant) -> Self {
         let (unlimited, baseline) = Default::default();
-        Self { period: None, counts_from, unlimited, baseline }
+        Self { period: None, counts_from, unlimited, pause: None, baseline, estimate: 0.0 }
     }
 
     /// The period to which a report belongs, unless it covers the time just after a cut.
@@ -144,20 +157,29 @@ impl Watched {
     }
 
     pub(super) fn controller(&self, row: Option<&proto::Controller>) -> Controller {
-        row.map_or(self.unlimited, row::read)
+        let Some(stored) = row.map(row::read) else { return self.unlimited };
+        Controller { pause: stored.limits.per_hour.and(self.pause).or(stored.pause), ..stored }
     }
 
     /// Extends the open period to `now`, and returns its window.
     pub(super) fn window(&mut self, now: Instant) -> Option<Window> {
         let period = self.period.as_mut()?;
         period.window.elapsed = now.saturating_duration_since(period.started);
+        if period.window.throttled > 0 {
+            period.throttled_at.get_or_insert(now);
+        }
         Some(period.window)
     }
 
-    /// Whether the period is complete, as of the last call of `window`.
+    /// Whether the period is complete, as of the last call of `window`. When throttling begins, it
+    /// takes one more report to show whether the provider still accepts some mail.
     pub(super) fn is_ready(&self, row: Option<&proto::Controller>) -> bool {
         self.period.as_ref().is_some_and(|period| {
-            self.baseline.is_ready(&self.controller(row), &period.window, period.interval)
+            let Period { started, interval, window, throttled_at, .. } = *period;
+            let next_report = throttled_at.map_or(started, |at| at + report_period(interval));
+            let is_settled = window.passed == 0 || started + window.elapsed >= next_report;
+            let is_ready = self.baseline.is_ready(&self.controller(row), &window, interval);
+            is_ready && (is_settled || window.has_stopped() || window.elapsed >= interval)
         })
     }
 
@@ -166,7 +188,7 @@ impl Watched {
         let old = self.controller(row);
         self.period.as_ref().is_some_and(|period| {
             let step = self.baseline.clone().step(old, period.window, &period.conditions(clock));
-            step.controller.is_slower_than(&old)
+            step.controller.is_cut_from(&old)
         })
     }
 
@@ -175,21 +197,44 @@ impl Watched {
         let period = self.period.take()?;
         self.counts_from = clock.now;
         if stored.row.is_some_and(|row| row.fixed_until > 0) {
+            self.pause = None;
             return None;
         }
         let old = self.controller(stored.row);
         let Step { controller: new, futile_at } =
             self.baseline.step(old, period.window, &period.conditions(clock));
-        let mut evidence = period.describe();
+        let (new, mut evidence) = (self.keep_searching(&old, new), period.describe());
         let verb = if let Some(share) = futile_at {
             evidence = format!("{:.0} % of the attempts are throttled at any rate", share * 100.0);
             Some(Verb::Restore)
-        } else if new.limits.is_below(old.limits) {
+        } else if new.is_cut_from(&old) || new.has_fewer_connections_than(&old) {
             Some(Verb::Cut(&period.reply))
+        } else if new.is_blocked() && !old.is_blocked() {
+            "no attempt has passed for a whole period".clone_into(&mut evidence);
+            Some(Verb::Block)
         } else {
-            (old.is_blocked() && !new.is_blocked()).then_some(Verb::Resume)
+            (old.pause.is_some() && new.pause.is_none()).then_some(Verb::Resume)
         };
+        if new.pause.is_some() && !new.is_blocked() {
+            // The pause must end or become a block even if no further report arrives.
+            let Period { interval, ceilings, .. } = period;
+            self.period = Some(Period { interval, ceilings, ..Period::new(clock.now) });
+        }
         self.change(stored, new, verb, evidence, clock)
+    }
+
+    /// Lets the rate rise in large steps while it is far below a recent estimate. A full
+    /// sliding window takes only a trickle for a while, and then all of its quota again.
+    fn keep_searching(&mut self, old: &Controller, new: Controller) -> Controller {
+        if new.is_cut_from(old) {
+            self.estimate *= ESTIMATE_FADE;
+        }
+        if new.is_cut_from(old) || (old.pause.is_some() && new.pause.is_none()) {
+            let set = new.limits.per_hour.filter(|_| new.pause.is_none());
+            self.estimate = self.estimate.max(set.unwrap_or(0) as f64);
+        }
+        let is_far_below = new.pause.is_none() && new.rate() < self.estimate * ESTIMATE_PART;
+        if is_far_below { Controller { phase: RatePhase::Searching, ..new } } else { new }
     }
 
     /// Drops the period and replaces the controller, for a reason that its own replies do not show.
@@ -216,6 +261,7 @@ impl Watched {
         clock: Clock,
     ) -> Option<Update> {
         let old = self.controller(stored.row);
+        self.pause = new.pause;
         let remove = new.limits == ShapedLimits::default();
         self.unlimited = if remove { new } else { Controller::default() };
         if new == old || (remove && stored.row.is_none()) {
@@ -235,7 +281,7 @@ impl Watched {
             reply.clone_into(&mut row.reply);
             update.evidence += &format!(": {reply}");
         }
-        if new.limits != old.limits {
+        if verb.is_some() || (new.limits != old.limits && new.pause.is_none()) {
             note_adjustment(&mut row, clock.time.0, evidence);
         }
         Some(Update { controller: Some(row), ..update })
@@ -254,7 +300,9 @@ impl Watched {
 pub(super) enum Verb<'a> {
     /// Because of this reply.
     Cut(&'a str),
-    /// After a block.
+    /// A pause has become a block.
+    Block,
+    /// After a pause.
     Resume,
     /// Earlier cuts are undone.
     Restore,
@@ -263,7 +311,7 @@ pub(super) enum Verb<'a> {
 impl Verb<'_> {
     const fn name(self) -> &'static str {
         match self {
-            Self::Cut(_) => "cut",
+            Self::Cut(_) | Self::Block => "cut",
             Self::Resume => "resume",
             Self::Restore => "restore",
         }

@@ -1,7 +1,7 @@
 //! The senders and the receiver of a simulation. The senders offer mail at constant rates, and what
 //! they cannot send at once is not made up for later.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -87,6 +87,10 @@ enum Shape {
     Bucket(f64),
     /// A quota that is renewed after this many seconds.
     Quota(f64),
+    /// A quota for any span of this many seconds.
+    Sliding(f64),
+    /// Everything is deferred from the first of these seconds until the second.
+    Outage(f64, f64),
     /// This share is deferred at any rate.
     Random(f64),
 }
@@ -94,7 +98,7 @@ enum Shape {
 #[derive(Clone, Copy, PartialEq)]
 enum Reply {
     Unexplained,
-    /// It says which domain it means.
+    /// It says which domain it means, or that it means the address.
     Named,
     /// The connection is closed, half of the times before a transaction.
     Silent,
@@ -134,6 +138,14 @@ impl Limit {
         Self { shape: Shape::Quota(seconds), ..self }
     }
 
+    pub(super) const fn sliding_s(self, seconds: f64) -> Self {
+        Self { shape: Shape::Sliding(seconds), ..self }
+    }
+
+    pub(super) const fn outage(from_s: f64, until_s: f64) -> Self {
+        Self { shape: Shape::Outage(from_s, until_s), ..Self::block(Of::Address) }
+    }
+
     pub(super) const fn named(self) -> Self {
         Self { reply: Reply::Named, ..self }
     }
@@ -162,12 +174,14 @@ pub(super) struct Scenario {
     culprits: &'static [&'static str],
     /// The recipients per second of the other mail that the receiver would accept.
     capacity: f64,
+    min_length: Duration,
 }
 
 impl Scenario {
     pub(super) fn new(name: &'static str, streams: Vec<Stream>, limits: Vec<Limit>) -> Self {
         let interval = Duration::from_secs(60);
-        Self { name, streams, limits, addresses: 1, interval, culprits: &[], capacity: f64::MAX }
+        let (capacity, min_length) = (f64::MAX, MIN_LENGTH);
+        Self { name, streams, limits, addresses: 1, interval, culprits: &[], capacity, min_length }
     }
 
     pub(super) fn addresses(self, addresses: u8) -> Self {
@@ -182,8 +196,12 @@ impl Scenario {
         Self { culprits, ..self }
     }
 
-    fn length(&self) -> Duration {
-        (self.interval * PERIODS).max(MIN_LENGTH)
+    pub(super) fn at_least_s(self, seconds: f64) -> Self {
+        Self { min_length: Duration::from_secs_f64(seconds), ..self }
+    }
+
+    pub(super) fn length(&self) -> Duration {
+        (self.interval * PERIODS).max(self.min_length)
     }
 
     pub(super) fn leaves(self, capacity: f64) -> Self {
@@ -203,13 +221,16 @@ impl Bucket {
 }
 
 #[derive(Default)]
-struct Totals {
+pub(super) struct Totals {
     /// The recipients of the other mail that were delivered, and that were offered.
     others: f64,
     offered: f64,
-    delivered: f64,
-    deferred: f64,
-    blamed: BTreeSet<String>,
+    /// The second of each delivery and of each deferral.
+    pub(super) delivered: Vec<f64>,
+    pub(super) deferred: Vec<f64>,
+    pub(super) blamed: BTreeSet<String>,
+    /// The log of automatic actions, each with its second.
+    pub(super) actions: Vec<(f64, String)>,
 }
 
 struct World<'a> {
@@ -222,14 +243,20 @@ struct World<'a> {
     /// The senders' limits by subject, and the receiver's by limit and address.
     allowances: HashMap<String, Bucket>,
     tokens: HashMap<(usize, u8), Bucket>,
+    /// The seconds of the deliveries that a sliding window still counts.
+    recent: HashMap<(usize, u8), VecDeque<f64>>,
     totals: Totals,
 }
 
+/// The next number from 0 to 1 of the sequence whose state is `seed`.
+pub(super) fn random(seed: &mut u64) -> f64 {
+    *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+    (*seed >> 11) as f64 / (1u64 << 53) as f64
+}
+
 impl World<'_> {
-    /// A number from 0 to 1.
     fn random(&mut self) -> f64 {
-        self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (self.random >> 11) as f64 / (1u64 << 53) as f64
+        random(&mut self.random)
     }
 
     /// The streams that offer a recipient in this tick, in random order.
@@ -301,6 +328,12 @@ impl World<'_> {
                     let (size, start) = (limit.per_s * seconds, second - second % seconds);
                     *bucket.refill(limit.per_s, size, start)
                 }
+                Shape::Sliding(seconds) => {
+                    let recent = self.recent.entry(key).or_default();
+                    recent.drain(..recent.partition_point(|at| *at <= second - seconds));
+                    limit.per_s * seconds - recent.len() as f64
+                }
+                Shape::Outage(from, until) => f64::from(!(from..until).contains(&second)),
                 Shape::Random(share) => f64::from(chance >= share),
             };
             if tokens < 1.0 {
@@ -310,6 +343,7 @@ impl World<'_> {
         }
         for key in used {
             self.tokens.entry(key).and_modify(|bucket| bucket.0 -= 1.0);
+            self.recent.entry(key).and_modify(|recent| recent.push_back(self.second));
         }
         None
     }
@@ -320,18 +354,18 @@ impl World<'_> {
         let recipient = stream.recipient.to_owned();
         let mut flow = Flow { author, envelope, recipient, transactions: 1, ..Flow::default() };
         if let Some(limit) = self.refusal(stream, address) {
-            self.totals.deferred += 1.0;
+            self.totals.deferred.push(self.second);
             flow.reply = "451 slow down".into();
             match (limit.reply, limit.of) {
                 (Reply::Named, Of::Author(_)) => flow.of_author = 1,
                 (Reply::Named, Of::Envelope(_)) => flow.of_envelope = 1,
                 (Reply::Named, Of::Recipient(_)) => flow.of_recipient = 1,
-                (Reply::Named, Of::Address) => return sample.throttled += 1,
+                (Reply::Named, Of::Address) => (flow.unexplained, flow.of_address) = (1, 1),
                 (Reply::Silent, _) if self.random() < 0.5 => return sample.throttled += 1,
                 (Reply::Silent | Reply::Unexplained, _) => flow.unexplained = 1,
             }
         } else {
-            self.totals.delivered += 1.0;
+            self.totals.delivered.push(self.second);
             self.totals.others += f64::from(!stream.is_throttled);
             flow.passed = 1;
         }
@@ -347,6 +381,7 @@ impl World<'_> {
         sum.transactions += 1;
         sum.passed += flow.passed;
         sum.unexplained += flow.unexplained;
+        sum.of_address += flow.of_address;
         sum.of_author += flow.of_author;
         sum.of_envelope += flow.of_envelope;
         sum.of_recipient += flow.of_recipient;
@@ -373,7 +408,7 @@ impl World<'_> {
     }
 }
 
-fn run(scenario: &Scenario) -> Totals {
+pub(super) fn run(scenario: &Scenario) -> Totals {
     let tick = report_period(scenario.interval);
     let mut world = World {
         scenario,
@@ -383,6 +418,7 @@ fn run(scenario: &Scenario) -> Totals {
         in_force: Controllers::default(),
         allowances: HashMap::new(),
         tokens: HashMap::new(),
+        recent: HashMap::new(),
         totals: Totals::default(),
     };
     let (mut coordinator, mut stored) = (Coordinator::default(), Controllers::default());
@@ -400,7 +436,8 @@ fn run(scenario: &Scenario) -> Totals {
         // A decision takes effect one tick later.
         world.in_force = stored.clone();
         let decisions = coordinator.decide(&stored, now, time);
-        store(&mut stored, decisions, time);
+        let actions = store(&mut stored, decisions, time);
+        world.totals.actions.extend(actions.into_iter().map(|action| (world.second, action)));
         let expired = expiry::expired(&stored, time);
         store(&mut stored, expired, time);
         let limited = stored.all_scoped().filter(|row| row.per_hour().is_some());
@@ -413,7 +450,8 @@ fn run(scenario: &Scenario) -> Totals {
 pub(super) fn check(scenarios: Vec<Scenario>) {
     let mut missed = Vec::new();
     for scenario in scenarios {
-        let Totals { others, offered, delivered, deferred, blamed } = run(&scenario);
+        let Totals { others, offered, delivered, deferred, blamed, .. } = run(&scenario);
+        let (delivered, deferred) = (delivered.len() as f64, deferred.len() as f64);
         let seconds = scenario.length().as_secs_f64();
         let possible = offered.min(scenario.capacity * seconds);
         let (kept, deferred) = (others / possible, deferred / (delivered + deferred));

@@ -62,29 +62,39 @@ fn a_reply_about_an_unnamed_sender_is_charged_to_the_domain_that_fares_worse() {
 }
 
 #[test]
-fn a_block_moves_to_its_suspect_when_other_mail_passes() {
-    let mut world = World::new();
-    let refused = Flow { unexplained: 10, ..mail("bad", "esp", 0) };
-    assert_eq!(world.send(6, &[refused]), ["cut a.example from 192.0.2.1 at 20/h (blocked)"]);
-    assert_eq!(world.suspects().unwrap(), ["bad"]);
-    let moved = [
-        "cut a.example for sender domain bad at 20/h (blocked)",
-        "restore a.example from 192.0.2.1 at unlimited",
-    ];
-    assert_eq!(world.send(1, &[mail("good", "esp", 1)]), moved);
-    world.expire(Timestamp(1));
-    assert_eq!((world.stored.all().count(), world.stored.all_scoped().count()), (0, 1));
+fn a_cut_moves_to_its_suspect_only_if_that_is_still_throttled_while_other_mail_passes() {
+    let refused = [Flow { unexplained: 10, ..mail("bad", "esp", 0) }];
+    for is_still_refused in [true, false] {
+        let mut world = World::new();
+        assert_eq!(world.send(6, &refused), ["cut a.example from 192.0.2.1 at 1800/h"]);
+        assert_eq!(world.suspects().unwrap(), ["bad"]);
+        world.send(1, &[mail("good", "esp", 10)]);
+        let own = if is_still_refused { refused[0].clone() } else { mail("bad", "esp", 10) };
+        world.send(20, &[own, mail("good", "esp", 10)]);
+        world.expire(Timestamp(1));
+        let limited: Vec<_> = world.stored.all_scoped().map(|row| row.subject.as_str()).collect();
+        assert_eq!(limited, ["bad"][..usize::from(is_still_refused)]);
+        assert_eq!(world.stored.all().count(), 0);
+    }
 }
 
 #[test]
-fn a_block_stays_with_the_address_when_other_mail_is_refused_too() {
+fn a_cut_stays_with_the_address_when_other_mail_is_refused_too() {
     let mut world = World::new();
     world.send(6, &[Flow { unexplained: 10, ..mail("bad", "bad", 0) }]);
     assert_eq!(world.send(1, &[Flow { unexplained: 1, ..mail("good", "good", 0) }]), [""; 0]);
     assert_eq!(world.suspects().unwrap(), ["bad", "good"]);
     // A reply outside a transaction is in no flow.
     world.repeat(1, &Sample { throttled: 1, ..Sample::default() });
-    assert_eq!((world.suspects(), shaping_text::state(&world.row())), (None, "blocked"));
+    assert_eq!((world.suspects(), world.row().limits.unwrap().per_hour), (None, Some(1800)));
+}
+
+#[test]
+fn a_reply_that_names_the_address_makes_no_suspects() {
+    let mut world = World::new();
+    let actions = world.send(6, &[naming_address(10, mail_to("busy", 0))]);
+    assert_eq!(actions, ["cut a.example from 192.0.2.1 at 1800/h"]);
+    assert_eq!(world.suspects(), None);
 }
 
 #[test]
