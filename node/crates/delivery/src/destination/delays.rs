@@ -158,8 +158,9 @@ struct Episode {
     for_signers: Duration,
     /// The same for [`WaitFor::Commits`].
     for_commits: Duration,
-    /// The same for [`WaitFor::MxLookup`].
+    /// The same for [`WaitFor::MxLookup`] and [`WaitFor::Slot`].
     for_lookup: Duration,
+    for_slot: Duration,
     /// The latest observation.
     last: (Timestamp, Option<WaitFor>),
 }
@@ -167,8 +168,9 @@ struct Episode {
 impl Episode {
     const fn new(now: Timestamp) -> Self {
         let (first, last) = (WaitFor::EarlierMail, (now, None));
-        let [for_signers, for_commits, for_lookup] = [Duration::ZERO; 3];
-        Self { since: now, reported: now, first, for_signers, for_commits, for_lookup, last }
+        let [for_signers, for_commits, for_lookup, for_slot] = [Duration::ZERO; 4];
+        let (since, reported) = (now, now);
+        Self { since, reported, first, for_signers, for_commits, for_lookup, for_slot, last }
     }
 
     /// Records what the mail waits for from now on, or that the episode has ended.
@@ -177,11 +179,12 @@ impl Episode {
             (at, Some(WaitFor::Signers)) => self.for_signers += now.since(at),
             (at, Some(WaitFor::Commits)) => self.for_commits += now.since(at),
             (at, Some(WaitFor::MxLookup)) => self.for_lookup += now.since(at),
+            (at, Some(WaitFor::Slot)) => self.for_slot += now.since(at),
             _ => {}
         }
         self.last = (now, limit);
-        // A queue looks its MX records up whenever it starts, whatever it then waits for.
-        let limit = limit.filter(|limit| *limit != WaitFor::MxLookup);
+        // A queue that starts looks up its MX records and takes a slot, whatever it then waits for.
+        let limit = limit.filter(|limit| !matches!(limit, WaitFor::MxLookup | WaitFor::Slot));
         self.first = limit.map_or(self.first, |limit| limit.min(self.first));
     }
 
@@ -193,6 +196,7 @@ impl Episode {
             true if self.for_commits > self.for_signers => WaitFor::Commits,
             true => WaitFor::Signers,
             false if self.for_lookup * 2 > now.since(self.reported) => WaitFor::MxLookup,
+            false if self.for_slot * 4 > now.since(self.reported) => self.first.min(WaitFor::Slot),
             false => self.first,
         };
         let report = (self.reported, main);
@@ -252,6 +256,15 @@ mod tests {
             wait.observe(Timestamp(13_000), None);
             assert_eq!(wait.take_report(Timestamp(13_000)).1, WaitFor::Greeting);
         }
+    }
+
+    #[test]
+    fn a_silent_server_is_not_blamed_on_the_moment_in_which_the_slot_was_taken() {
+        let mut wait = Episode::new(Timestamp(0));
+        wait.observe(Timestamp(0), Some(WaitFor::Slot));
+        wait.observe(Timestamp(5), Some(WaitFor::Greeting));
+        wait.observe(Timestamp(20_000), None);
+        assert_eq!(wait.take_report(Timestamp(20_000)).1, WaitFor::Greeting);
     }
 
     #[test]
