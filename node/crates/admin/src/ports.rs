@@ -302,6 +302,12 @@ pub trait DeliveryPort: Send + Sync + 'static {
     /// it are then on hold or belong to a paused job.
     fn is_on_hold(&self, queue: &QueueName) -> bool;
 
+    /// The learned limit of a server on connections, if the queue has just had to wait for it.
+    #[doc(hidden)]
+    fn server_limit(&self, _queue: &QueueName) -> Option<u64> {
+        None
+    }
+
     /// Whether a large message of the queue has recently waited in vain for memory.
     #[doc(hidden)]
     fn lacks_memory(&self, _queue: &QueueName) -> bool {

@@ -249,6 +249,14 @@ impl Delivery {
         self.shared.schedule.due_queues.lock().is_on_hold(queue)
     }
 
+    /// The learned limit of a server, if the queue has just had to wait for it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn server_limit(&self, queue: &QueueName) -> Option<u64> {
+        let last = self.shared.schedule.memory(queue, |it| it.server_limit);
+        last.filter(|(at, _)| at.elapsed().as_secs() < 5).map(|(_, limit)| limit)
+    }
+
     /// Whether a large message of the queue has waited in vain for memory in the last minute. A
     /// session that goes on waiting gives up more often than that.
     #[doc(hidden)]

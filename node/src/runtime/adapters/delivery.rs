@@ -115,6 +115,10 @@ impl DeliveryPort for DeliveryAdapter {
         self.delivery.is_on_hold(queue)
     }
 
+    fn server_limit(&self, queue: &QueueName) -> Option<u64> {
+        self.delivery.server_limit(queue)
+    }
+
     fn lacks_memory(&self, queue: &QueueName) -> bool {
         self.delivery.lacks_memory(queue)
     }

@@ -46,6 +46,8 @@ pub(crate) struct QueueMemory {
     pub(crate) stalls: Stalls,
     /// When a large message last waited in vain for `max-bytes-in-delivery`.
     pub(crate) starved_at: Option<Instant>,
+    /// When the learned limit of a server last refused the queue a connection, and that limit.
+    pub(crate) server_limit: Option<(Instant, u64)>,
     /// The nodes and hosts between which the queue may have connections open.
     open: Vec<((NodeId, SocketAddr), Weak<()>)>,
     /// When the queue last needed a connection while it had none.

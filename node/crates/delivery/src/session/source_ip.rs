@@ -383,8 +383,13 @@ fn admit(
     let (address, period) = (ends.source, session.shared.shaping.interval(&session.settings));
     let mut places = limits.connections(address);
     places.extend(of_host.connections(address));
-    places.extend(period.map(|period| session.shared.limits.of_server(ends, period)));
+    let of_server = period.map(|period| session.shared.limits.of_server(ends, period));
+    places.extend(of_server.clone());
     if !session.shared.limits.extend(&session.permit, &places) {
+        if let Some(full) = of_server.filter(|it| session.shared.limits.taken(&it.key) >= it.units)
+        {
+            session.memory(|it| it.server_limit = Some((monotonic(), full.units)));
+        }
         return Err(monotonic() + RETRY_DELAY);
     }
     // An address that has used up its shaped rate has no use for another connection.

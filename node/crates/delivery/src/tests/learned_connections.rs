@@ -68,6 +68,11 @@ async fn a_refused_extra_connection_leaves_the_working_ones_and_other_servers_al
         while sink.refused() == 0 || sink.arrivals() < most || other.arrivals() < 20 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
+        let name = |domain: &str| format!("{domain}/{{default}}").parse().unwrap();
+        assert_eq!(site.delivery.server_limit(&name("other.example")), None);
+        while site.delivery.server_limit(&name("d0.example")) != Some(most as u64) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
         gate.add_permits(200);
         site.queue.until_empty().await;
         assert_delivered_at_the_first_attempt(&site, 200);

@@ -185,6 +185,8 @@ impl<'a> Node<'a> {
         };
         if has_mail {
             all.extend(self.full_at.map(|most| reached(NODE_CONNECTION_LIMIT, most)));
+            let of_server = self.ports.delivery.server_limit(queue);
+            all.extend(of_server.map(|most| reached("the server's own limit of", most)));
             all.extend(self.ports.delivery.lacks_memory(queue).then(|| reached(MEMORY_LIMIT, 0)));
         }
         all
