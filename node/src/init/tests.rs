@@ -55,7 +55,7 @@ fn both_kinds_of_configuration_load_without_warnings_from_any_directory() {
     assert_eq!(config.signing_keys("news.example.com", "{default}")[0].key.bits(), 2048);
     assert!(config.learning.defaults.hard_bounces && config.circuit_breakers[0].pauses);
     let unlisted = config.queue("small.example", "{default}");
-    assert!(config.defers_limits_and_blocks(&unlisted) && unlisted.adaptive_shaping.is_none());
+    assert!(config.defers_limits_and_blocks(&unlisted) && unlisted.adaptive_shaping.is_some());
 
     let second = odd.join("../second ");
     initialize(&joining(&second, Timestamp(u64::from(u32::MAX) * 1000))).unwrap();
