@@ -125,9 +125,8 @@ pub(super) async fn run_transaction(
                     return TransactionEnd::BrokenOff(BatchEnd::Lost);
                 }
                 if !loaded.is_split {
-                    commits
-                        .drive_during(pin!(prefetch(session, link, batches, prepared.has_begun)))
-                        .await;
+                    let next = prefetch(session, link, batches, prepared.has_begun);
+                    commits.drive_during(pin!(next)).await;
                 }
                 let begin = InDoubtTransaction::begin(session, batch.term, loaded);
                 let begun = commits.drive_during(pin!(begin)).await;
