@@ -20,8 +20,8 @@ pub(crate) const EXAMPLES: &str = "Examples:
   mtactl wave confirm 3
   mtactl wave hold gmail.com --reply 'does not exist'
 
-With `hold-refusal-waves yes`, mail waits instead of bouncing while a provider refuses many
-recipients that it has recently accepted.";
+With `hold-failing-mail yes`, Convoy holds mail that has started to fail, although it works
+elsewhere or has worked before. These commands call such a hold a wave.";
 
 const LIST_EXAMPLES: &str = "Examples:
   mtactl wave list

@@ -46,7 +46,7 @@ use self::components::{Components, Controls, Tasks};
 use super::adapters::admin::{AccountingAdapter, IngressAdapter, RuntimeAdapter};
 use super::adapters::cluster::ClusterAdapter;
 use super::adapters::delivery::DeliveryAdapter;
-use super::adapters::dependencies::{LocalState, declare_outages};
+use super::adapters::dependencies::{LocalState, declare_hold, declare_outages};
 use super::adapters::health::{self, HealthAdapter};
 use super::cluster::admission::Admission;
 use super::cluster::bootstrap::{self, BootstrapAdapter, ClusterListenerState};
@@ -539,6 +539,7 @@ fn spawn_background_tasks(
     };
     vec![
         runtime.spawn(declare_outages(components.monitor.clone(), local)),
+        runtime.spawn(declare_hold(components.monitor.clone(), queue.me(), queue.cluster())),
         runtime.spawn(sampler::run(Arc::clone(&admin_ports.monitor), ingress, sending)),
         runtime.spawn(watch_actors(Arc::clone(&components.ingress))),
         runtime.spawn(components.ingress.watch_memory()),

@@ -344,3 +344,36 @@ async fn why_advises_to_wait_and_keeps_the_url_of_a_long_reply() -> Result<()> {
     }
     node.stop().await
 }
+
+/// A provider that calls the mail of the member `a` spam, in words that name no address.
+struct Distrustful;
+
+impl Observer for Distrustful {
+    fn arrived(&self, _: u32, message: &Received) -> (Duration, String) {
+        let is_spam = message.helo.starts_with('a');
+        (Duration::ZERO, if is_spam { "554 5.7.1 spam detected" } else { "250 ok" }.to_owned())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pool_mail_avoids_the_only_address_whose_mail_fails() -> Result<()> {
+    let (observer, directory) = (Some(Arc::new(Distrustful) as Arc<dyn Observer>), TempDir::new()?);
+    let sink = Sink::start(Behaviour { observer, ..Behaviour::new(Tls::NotOffered) }).await?;
+    let config = format!(
+        "smtp-listener 127.0.0.1:0\nhold-failing-mail yes\n{POOL}\
+         <acct-file acct.csv>\n records d, b\n</acct-file>\n\
+         <domain x.test>\n smtp-hosts [127.0.0.1]:{}\n</domain>\n",
+        sink.address.port()
+    );
+    let node = Node::start(directory.path(), &config).await?;
+    let rows = || convoy_tests::rows::read(directory.path(), "acct").unwrap_or_default();
+    for round in 1..=60 {
+        send_three(node.listeners[0], &format!("u{round}x"), "x.test").await?;
+        eventually("the results", async || (rows().len() >= 3 * round).then_some(())).await?;
+    }
+    let bounced = rows().iter().filter(|row| row["type"] == "b").count();
+    ensure!((15..=25).contains(&bounced), "{bounced} bounced: {}", node.log());
+    let waves = node.json(&["wave", "list"]).await?["wave"].take();
+    ensure!(waves[0]["source"] == "127.0.0.21" && waves[1].is_null(), "{waves}");
+    Ok(())
+}

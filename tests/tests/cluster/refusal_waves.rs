@@ -265,6 +265,24 @@ async fn a_refused_share_waits_and_expires_without_suppressions() -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_suppression_is_permanent_only_if_its_server_goes_on_to_accept_mail() -> Result<()> {
+    let site = Site::new().await?;
+    let node = site.start("hold-failing-mail yes\n").await?;
+    for (dead, count) in [("gone1@big.test", 20), ("gone2@big.test", 0)] {
+        node.submit(dead, "").await?;
+        node.row("b", dead).await?;
+        send(&node.listeners[..1], "good", &addresses("reader", count)).await?;
+        wait_for_rows(&node, "good", "d", count).await?;
+    }
+    eventually("only the first entry to be permanent", async || {
+        let list = node.mtactl(&["suppress", "export", "--tenant", "acme"]).await.ok()?;
+        let expires = |line: &str| line.rsplit(',').nth(1).is_some_and(|it| !it.is_empty());
+        list.lines().skip(1).map(expires).eq([false, true]).then_some(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_bad_list_bounces_at_once_beside_good_mail() -> Result<()> {
     let site = Site::new().await?;
     let node = site.start("").await?;

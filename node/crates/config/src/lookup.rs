@@ -56,6 +56,13 @@ impl Config {
         self.refusal_waves
     }
 
+    /// `hold-failing-mail`.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn holds_failing_mail(&self) -> bool {
+        self.holds_failing_mail
+    }
+
     /// The `<smtp-pattern-list>` of a queue with these settings.
     #[must_use]
     pub fn patterns_of(&self, settings: &DomainSettings) -> Option<&Arc<ReplyPatterns>> {

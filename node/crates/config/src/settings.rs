@@ -68,6 +68,7 @@ pub struct Config {
     pub retries_from_other_node: bool,
     /// `refusal-wave-max-duration`; `None` without `hold-refusal-waves`.
     pub(crate) refusal_waves: Option<std::time::Duration>,
+    pub(crate) holds_failing_mail: bool,
     /// `origin-domain`.
     #[doc(hidden)]
     pub origin_domain: Option<String>,

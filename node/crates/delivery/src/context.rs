@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use arc_swap::ArcSwap;
-use convoy_config::Config;
+use convoy_base::id::QueueName;
+use convoy_config::{Config, DomainSettings};
 use convoy_dns::Resolve;
 use convoy_dns::dnssec::Validate;
 use convoy_dns::mx_cache::MxCache;
+use convoy_schema::waves::WaveScope;
 use convoy_state::api::{DeliverySource, Suppressions, TrackInDoubt};
 use convoy_tls::mta_sts::StsPolicies;
 use convoy_tls::tlsrpt_event::TlsReports;
@@ -27,6 +29,7 @@ use crate::store::QueueStore;
 use crate::tls::OutboundTls;
 use crate::warm_up::HoldRequests;
 use crate::waves::Waves;
+use crate::waves::mail::route_of;
 
 /// The services that delivery needs from the rest of the node.
 pub struct DeliveryDeps {
@@ -109,5 +112,14 @@ impl SharedContext {
             observer,
             runtime,
         }
+    }
+}
+
+impl SharedContext {
+    /// The path of a queue's mail, as the holds see it.
+    pub(crate) fn path_scope(&self, queue: &QueueName, settings: &DomainSettings) -> WaveScope {
+        let (server, host) = self.schedule.memory(queue, |it| it.server.clone());
+        let (provider, route) = (queue.domain.clone(), route_of(settings));
+        WaveScope { provider, route, server, host, ..WaveScope::default() }
     }
 }

@@ -311,7 +311,8 @@ impl Destination {
     /// Hands the ready batches to sessions and opens a connection, as far as the limits allow.
     fn dispatch(&mut self, ctx: &mut Context<Self>) {
         let QueueContext { shared, name, .. } = &*self.queue;
-        if shared.store.in_flight.holds(name, |it| shared.routing.egress.is_about_to_move(it)) {
+        let is_moving = |source| shared.routing.egress.is_about_to_move(source);
+        if shared.store.in_flight.holds(name, is_moving) || shared.waves.is_leaving() {
             return self.refusals.add(WaitFor::Handover, Some(monotonic() + HANDOVER_POLL));
         }
         if let Some(lookup) = self.rollup.look_up(&self.queue, &self.lanes) {

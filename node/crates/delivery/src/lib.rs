@@ -480,6 +480,16 @@ impl Delivery {
         bulk::wave_mail::run(Arc::clone(&self.shared))
     }
 
+    /// Counts a bounce that has arrived by mail, and whose row suppresses its recipient.
+    #[doc(hidden)]
+    pub fn count_bounce(&self, row: &convoy_message::Record) {
+        let waves = &self.shared.waves;
+        if let Some(sum) = waves::mail::bounce_by_mail(row, &self.shared.config.load()) {
+            waves.tally.lock().add(sum);
+            waves.failures.notify_one();
+        }
+    }
+
     /// The gRPC service that counts refusals, for the cluster listener.
     #[doc(hidden)]
     #[must_use]

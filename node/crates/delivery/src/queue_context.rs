@@ -12,6 +12,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_config::settings::SourceHost;
 use convoy_config::{Config, DomainSettings};
+use convoy_schema::waves::WaveScope;
 use convoy_state::meta::queue_pattern::PauseMatcher;
 
 use self::reroute::{RerouteTarget, resolve_reroute};
@@ -73,6 +74,11 @@ impl QueueContext {
             in_backoff,
             mode_until,
         })
+    }
+
+    /// The path of the queue's mail, as the holds see it.
+    pub(crate) fn path_scope(&self) -> WaveScope {
+        self.shared.path_scope(&self.name, &self.settings)
     }
 
     pub(crate) const fn is_rerouted(&self) -> bool {

@@ -121,6 +121,7 @@ impl QueueStore {
             path,
             now: Timestamp::now(),
             learns: false,
+            needs_confirmation: false,
             keeps_history: self.source.keeps_history(),
             feeds_breakers: false,
             counts_deferrals: false,

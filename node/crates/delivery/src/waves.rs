@@ -1,18 +1,25 @@
-//! Waves of refusals: keeps the mail that a provider refuses by its own fault.
+//! Holds: stops sending mail that has started to fail, although it works elsewhere or has worked
+//! before. A *wave* is the stored row of one hold.
 //!
-//! Each node counts its attempts (`tally`). Before a session bounces a recipient whose previous
-//! mail was delivered, or whose reply is unknown, it asks the leader of the meta group (`judge`),
-//! whose `detector` sums the refusals of all nodes. The session waits for the answer, so the number
-//! of recipients that bounce before a wave begins does not depend on the rate.
+//! Each node sums its attempts (`tally`) for the leader of the meta group (`judge`). The leader's
+//! `detector` compares rates of failure, and holds the narrowest group that explains them: a node or
+//! source address (`origins`), or some senders' mail to some receivers (`rates`, `groups`). A session
+//! waits for the leader before it bounces a recipient, so the number that bounce before a hold
+//! begins does not depend on the rate.
 //!
-//! A wave is a row of the meta group, which decides each refusal (`ruling`). Held mail is due when
-//! the wave expires, so it needs no further action to leave. Every node advances the row by what it
-//! has seen (`progress`), and brings held mail forward (`crate::bulk::wave_mail`).
+//! The mail of a held node or address leaves elsewhere. Other held mail waits, and its row decides
+//! each further refusal (`ruling`). That mail is due when the wave expires, so it needs no further
+//! action to leave. Every node advances the row by what it has seen (`progress`), and brings probes
+//! and released mail forward (`crate::bulk::wave_mail`).
 
 mod detector;
+mod groups;
 pub(crate) mod judge;
 mod key;
+pub(crate) mod mail;
+pub(crate) mod origins;
 pub(crate) mod progress;
+pub(crate) mod rates;
 pub(crate) mod ruling;
 #[cfg(test)]
 mod simulation;
@@ -38,6 +45,8 @@ use self::tally::Tally;
 
 /// Timeout for a lookup in the history, a call to the leader and a change of a row.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a held node sends nothing, in case its partitions do not move.
+const HANDOVER: Duration = Duration::from_secs(15);
 /// Held mail comes due over this time, so that few rows of a queue have the same due time.
 pub(crate) const DUE_SPREAD: Duration = Duration::from_secs(60);
 
@@ -55,6 +64,8 @@ pub(crate) struct Waves {
     pub(crate) tally: Mutex<Tally>,
     /// Notified when the tally has something that changes a row.
     pub(crate) news: Notify,
+    /// Notified when the tally has failures for the leader.
+    pub(crate) failures: Notify,
     /// Used while this node leads the meta group. It stays locked until a new wave is stored.
     detector: tokio::sync::Mutex<Detector>,
     /// Whether the latest change of a row has failed.
@@ -63,13 +74,55 @@ pub(crate) struct Waves {
 
 impl Waves {
     pub(crate) fn new(cluster: watch::Receiver<Arc<Cluster>>) -> Self {
-        let (ports, tally, news, detector, is_failing) = Default::default();
-        Self { cluster, ports, tally, news, detector, is_failing }
+        let (ports, tally, news, failures, detector, is_failing) = Default::default();
+        Self { cluster, ports, tally, news, failures, detector, is_failing }
     }
 
     pub(crate) fn are_on(&self, config: &Config) -> bool {
         config.refusal_waves().is_some()
             && Feature::RefusalWaves.is_enabled_at(self.cluster.borrow().level)
+    }
+
+    /// Whether `hold-failing-mail` has its whole effect.
+    pub(crate) fn hold_all(&self, config: &Config) -> bool {
+        config.holds_failing_mail() && Feature::Holds.is_enabled_at(self.cluster.borrow().level)
+    }
+
+    /// Whether the leader has a use for this node's attempts.
+    pub(crate) fn counts(&self, config: &Config) -> bool {
+        let has_peers =
+            |it: &Cluster| it.members.len() > 1 && Feature::Holds.is_enabled_at(it.level);
+        self.are_on(config) || has_peers(&self.cluster.borrow())
+    }
+
+    /// This node; 0 while it is starting.
+    pub(crate) fn me(&self) -> u64 {
+        self.ports.get().map_or(0, |ports| ports.meta.me().0)
+    }
+
+    /// Whether this node has just been held, so that its mail waits for its partitions to move.
+    pub(crate) fn is_leaving(&self) -> bool {
+        let is_new = |wave: &Wave| {
+            let now = Timestamp::now();
+            wave.holds_node(self.me(), now.0) && now.since(Timestamp(wave.started_at)) < HANDOVER
+        };
+        self.rows().iter().any(|wave| wave.origin().is_some() && is_new(wave))
+    }
+
+    /// Sends the leader the attempts that wait, if it needs them. Successes alone matter only with
+    /// `hold-failing-mail` and during a trial.
+    pub(crate) async fn report(&self, config: &Config) {
+        let ((has_failures, has_successes), is_full) = {
+            let tally = self.tally.lock();
+            (tally.has_unreported(), tally.is_full())
+        };
+        let is_trial = |wave: &Wave| wave.is_trial && wave.state() == WaveState::Active;
+        let is_wanted = || is_full || self.hold_all(config) || self.rows().iter().any(is_trial);
+        if (has_failures || has_successes && is_wanted())
+            && let Err(error) = self.ask(config, Vec::new()).await
+        {
+            tracing::debug!("cannot report attempts to the leader: {error}");
+        }
     }
 
     /// The stored waves, oldest first.
@@ -110,6 +163,8 @@ impl Waves {
     /// Stores a changed row and logs the end of a wave. Returns whether the row was stored.
     pub(crate) async fn change(&self, wave: Wave) -> bool {
         let (id, state, scope) = (wave.id, wave.state(), wave.scope.clone().unwrap_or_default());
+        let of_origin =
+            wave.origin().map(|_| (wave.is_trial, format!("{}: {}", wave.evidence, wave.reply)));
         let stored = self.store(wave).await;
         if let Some(error) = first_failure(&self.is_failing, &stored) {
             tracing::warn!("cannot update wave {id} of refusals at {scope}, retrying: {error}");
@@ -118,6 +173,11 @@ impl Waves {
         if is_stored && state != WaveState::Active {
             let end = if state == WaveState::Expired { "expired" } else { "ended" };
             tracing::info!("wave {id} of refusals at {scope} has {end}");
+        } else if let Some((is_trial, why)) = of_origin.filter(|_| is_stored) {
+            match is_trial {
+                true => tracing::info!("mail to {scope} leaves elsewhere on trial: {why}"),
+                false => tracing::warn!("mail to {scope} is held, as it works elsewhere: {why}"),
+            }
         }
         is_stored
     }

@@ -14,7 +14,7 @@ use convoy_base::fair_share::Party;
 use convoy_base::id::MessageId;
 use convoy_config::settings::{Config, SourceSettings};
 use convoy_dns::mx_cache::MxCache;
-use convoy_message::Envelope;
+use convoy_message::{Envelope, Record};
 use convoy_smtp::reply::Reply;
 use convoy_smtp::server::{Conditions, Incoming};
 use convoy_state::api::{Handling, Inbox};
@@ -43,6 +43,9 @@ use crate::submission::warm_up::WarmUp;
 use crate::submission::{ConnectionInfo, Reception, pseudo_queues};
 use crate::tenants::{self, Demand, Reservation, Tenants};
 use crate::vmta::{FindDiverted, PoolRoundRobin, keep_throttled, reassign};
+
+/// Takes the row of a report by mail.
+pub(crate) type BounceCounter = Box<dyn Fn(&Record) + Send + Sync>;
 
 /// Timeouts for committing a message.
 #[derive(Clone, Copy, Debug)]
@@ -111,6 +114,7 @@ pub(crate) struct IngressContext {
     warm_up: Option<WarmUp>,
     diverted: Option<FindDiverted>,
     pub(crate) suppression: Option<SuppressionDeps>,
+    pub(crate) count_bounce: OnceLock<BounceCounter>,
     pub(crate) mx_cache: Option<Arc<MxCache>>,
     pub(crate) phase: watch::Receiver<Phase>,
     pub(crate) track_address: OnceLock<TrackAddress>,
@@ -199,6 +203,7 @@ impl IngressContext {
             round_robin: PoolRoundRobin::new(living),
             warm_up: warming_up.map(WarmUp::new),
             diverted,
+            count_bounce: OnceLock::new(),
             suppression,
             mx_cache,
             phase,
@@ -378,6 +383,10 @@ impl IngressContext {
     /// allow sending yet, it is moved to the pseudo-queue for scheduled mail.
     pub(crate) async fn finalize_queues(&self, config: &Config, submission: &mut Submission) {
         suppression::apply(self.suppression.as_ref(), config, submission).await;
+        if let Some(count) = self.count_bounce.get() {
+            let is_bounce = |row: &&Record| row.report.is_some() && row.learned.is_some();
+            submission.records.iter().filter(is_bounce).for_each(|row| count(row));
+        }
         if let Some(warm_up) = self.warm_up.as_ref().filter(|_| config.warms_up()) {
             Box::pin(warm_up.divert(config, submission)).await;
         }

@@ -288,6 +288,13 @@ impl Ingress {
         self.shared.filters.dependencies.get_or_init(|| dependencies);
     }
 
+    /// Calls `count` for each report by mail that suppresses its recipient. Only the first call has
+    /// an effect.
+    #[doc(hidden)]
+    pub fn count_bounces_with(&self, count: context::BounceCounter) {
+        self.shared.count_bounce.get_or_init(|| count);
+    }
+
     /// Has a content filter scan a test message.
     ///
     /// # Errors

@@ -11,8 +11,10 @@ pub const REFERENCE_FIELD: &str = "X-Convoy-Ref";
 const MAX_REASON_BYTES: usize = 200;
 /// The source of a bounce about the recipient's domain. The list shows it as `bounce`.
 pub const DOMAIN_BOUNCE: &str = "domain-bounce";
-/// How long the entry for such a bounce lasts. It repeats the answer of a name server, this node's
-/// or a relay's, which may be wrong or may change.
+/// The source of a bounce that needs a second observation. It is stored like [`DOMAIN_BOUNCE`].
+pub const UNCONFIRMED_BOUNCE: &str = "unconfirmed-bounce";
+/// How long the entry for either lasts. It repeats the answer of one server, which may be wrong or
+/// may change.
 pub const DOMAIN_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The ways in which addresses are added to a suppression list without an operator.
@@ -33,7 +35,7 @@ pub struct Learned {
     pub tenant: String,
     /// The recipient.
     pub address: String,
-    /// `bounce`, [`DOMAIN_BOUNCE`] or `complaint`.
+    /// `bounce`, [`DOMAIN_BOUNCE`], [`UNCONFIRMED_BOUNCE`] or `complaint`.
     pub source: String,
     /// One line that describes the event.
     pub reason: String,
@@ -44,6 +46,12 @@ impl Learned {
     #[must_use]
     pub fn bounce(tenant: &str, address: &str, diagnostic: &str) -> Box<Self> {
         Self::new(tenant, address, "bounce", diagnostic)
+    }
+
+    /// An entry for a hard bounce that expires unless it is confirmed.
+    #[must_use]
+    pub fn unconfirmed_bounce(tenant: &str, address: &str, diagnostic: &str) -> Box<Self> {
+        Self::new(tenant, address, UNCONFIRMED_BOUNCE, diagnostic)
     }
 
     /// An entry for a hard bounce that is about the domain.

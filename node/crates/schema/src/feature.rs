@@ -47,6 +47,8 @@ pub enum Feature {
     FormulaEscaping,
     /// The message history.
     History,
+    /// Holds on nodes, addresses, servers, routes, senders and jobs, and unconfirmed suppressions.
+    Holds,
     /// The tenants' shares of the history, by which the largest loses its events first.
     HistoryShares,
     /// The idempotency keys of submissions.
@@ -200,7 +202,8 @@ impl Feature {
             | Self::SkippedEvents
             | Self::SuppressionDomains
             | Self::TenantActions => 5,
-            Self::InconclusiveAttempts
+            Self::Holds
+            | Self::InconclusiveAttempts
             | Self::OperatorCopies
             | Self::OutcomeLimits
             | Self::Reasons => 6,

@@ -2,33 +2,74 @@
 
 use std::fmt;
 
-use crate::waves::{ReplyKind, Wave, WaveScope, WaveState};
+use crate::waves::{Fault, ReplyKind, Wave, WaveScope, WaveState};
+
+fn selects(own: &str, other: &str) -> bool {
+    own.is_empty() || own == other
+}
 
 impl WaveScope {
-    /// Whether the scope has the mail of `tenant` to `domain` in the queues of `provider`.
+    /// Whether the scope names `provider`, and has some mail of `tenant` to `domain` in its queues.
     #[must_use]
     pub fn contains(&self, provider: &str, domain: &str, tenant: &str) -> bool {
         self.provider == provider
-            && (self.domain.is_empty() || self.domain == domain)
+            && selects(&self.domain, domain)
             && self.tenant.as_ref().is_none_or(|own| own == tenant)
+    }
+
+    /// Whether the scope is a node or a source address.
+    #[must_use]
+    pub const fn is_origin(&self) -> bool {
+        self.node != 0 || !self.source.is_empty()
+    }
+
+    /// Whether the scope has `mail`, as far as its envelope tells.
+    #[must_use]
+    pub fn has_envelope(&self, mail: &Self) -> bool {
+        !self.is_origin()
+            && selects(&self.provider, &mail.provider)
+            && selects(&self.domain, &mail.domain)
+            && selects(&self.sender, &mail.sender)
+            && selects(&self.job, &mail.job)
+            && (self.tenant.is_none() || self.tenant == mail.tenant)
+    }
+
+    /// Whether the scope has mail that takes the path of `mail`.
+    #[must_use]
+    pub fn has_path(&self, mail: &Self) -> bool {
+        !self.is_origin()
+            && selects(&self.provider, &mail.provider)
+            && selects(&self.route, &mail.route)
+            && selects(&self.server, &mail.server)
+            && selects(&self.host, &mail.host)
     }
 }
 
 impl fmt::Display for WaveScope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if !self.domain.is_empty() && self.domain != self.provider {
-            write!(f, "{} at ", self.domain)?;
-        }
-        f.write_str(&self.provider)?;
-        match self.tenant.as_deref() {
-            None | Some("") => Ok(()),
-            Some(tenant) => write!(f, " for tenant {tenant}"),
-        }
+        let node = if self.node == 0 { String::new() } else { format!("n{}", self.node) };
+        let domain = if self.domain == self.provider { "" } else { &self.domain };
+        let parts = [
+            ("", domain),
+            (if domain.is_empty() { "" } else { "at " }, &self.provider),
+            ("server ", &self.server),
+            ("server ", &self.host),
+            ("through ", &self.route),
+            ("from ", &self.source),
+            (if self.source.is_empty() { "from " } else { "on " }, &node),
+            ("from ", &self.sender),
+            ("in job ", &self.job),
+            ("for tenant ", self.tenant.as_deref().unwrap_or_default()),
+        ];
+        let named = parts.iter().filter(|(_, name)| !name.is_empty());
+        let words: Vec<_> = named.map(|(label, name)| format!("{label}{name}")).collect();
+        let has_receiver = parts[..4].iter().any(|(_, name)| !name.is_empty());
+        write!(f, "{}{}", if has_receiver { "" } else { "all receivers " }, words.join(" "))
     }
 }
 
 impl Wave {
-    /// The domain part of the names of the wave's queues.
+    /// The domain part of the names of the wave's queues; empty if it may have any queue.
     #[must_use]
     pub fn provider(&self) -> &str {
         self.scope.as_ref().map_or("", |scope| &scope.provider)
@@ -38,6 +79,25 @@ impl Wave {
     #[must_use]
     pub fn covers(&self, provider: &str, domain: &str, tenant: &str) -> bool {
         self.scope.as_ref().is_some_and(|scope| scope.contains(provider, domain, tenant))
+    }
+
+    /// Whether `mail` is in the wave's scope.
+    #[must_use]
+    pub fn has_mail(&self, mail: &WaveScope) -> bool {
+        self.scope.as_ref().is_some_and(|scope| scope.has_envelope(mail) && scope.has_path(mail))
+    }
+
+    /// The scope, if it is a node or a source address.
+    #[must_use]
+    pub fn origin(&self) -> Option<&WaveScope> {
+        self.scope.as_ref().filter(|scope| scope.is_origin())
+    }
+
+    /// Whether this node as a whole is held at this time.
+    #[must_use]
+    pub fn holds_node(&self, node: u64, now_ms: u64) -> bool {
+        self.is_active(now_ms)
+            && self.origin().is_some_and(|it| it.node == node && it.source.is_empty())
     }
 
     /// Whether the wave holds mail at this time.
@@ -58,9 +118,13 @@ impl Wave {
         !self.is_manual() || reply.to_lowercase().contains(&self.text)
     }
 
-    /// Whether a reply is one of the wave's.
+    /// Whether a reply is one of the wave's. Each receiver has its own code for a sender's fault.
     #[must_use]
     pub fn has_reply(&self, kind: &ReplyKind, reply: &str) -> bool {
-        if self.is_manual() { self.has_text(reply) } else { self.kinds.contains(kind) }
+        let is_alike = |own: &ReplyKind| match self.fault() {
+            Fault::Sender => own.cause == kind.cause,
+            _ => own == kind,
+        };
+        if self.is_manual() { self.has_text(reply) } else { self.kinds.iter().any(is_alike) }
     }
 }

@@ -11,6 +11,10 @@ impl Wave {
     pub fn headline(&self) -> String {
         let (scope, ended) = (self.scope.clone().unwrap_or_default(), time(self.ended_at));
         let state = match self.state() {
+            WaveState::Active if self.is_trial => {
+                format!("on trial since {}", time(self.started_at))
+            }
+            _ if self.is_trial => format!("not confirmed by its trial, which ended at {ended}"),
             WaveState::Active => format!("active since {}", time(self.started_at)),
             WaveState::Recovered => format!("recovered at {ended}"),
             WaveState::Confirmed => format!("confirmed at {ended}"),
@@ -24,9 +28,13 @@ impl Wave {
     pub fn details(&self) -> Vec<String> {
         let label = if self.is_manual() { "replies that contain" } else { "reply" };
         let mut lines = vec![format!("{label}: {}", plain(&self.reply))];
-        if self.state() == WaveState::Active {
+        if self.state() == WaveState::Active && self.origin().is_some() {
+            lines.push(format!("the mail leaves elsewhere until {}", time(self.ends_at)));
+            lines.push(format!("to end that now: mtactl wave confirm {}", self.id));
+        } else if self.state() == WaveState::Active {
             lines.push(self.outlook());
-            let queues = shell_word(&plain(&format!("{}/*", self.provider())));
+            let provider = Some(self.provider()).filter(|it| !it.is_empty()).unwrap_or("*");
+            let queues = shell_word(&plain(&format!("{provider}/*")));
             lines.push(format!(
                 "if the provider has recovered: mtactl schedule {queues} --retry-recipients"
             ));
@@ -76,6 +84,13 @@ impl Wave {
             "provider": scope.provider,
             "domain": scope.domain,
             "tenant": scope.tenant,
+            "server": if scope.server.is_empty() { scope.host } else { scope.server },
+            "route": scope.route,
+            "sender": scope.sender,
+            "job": scope.job,
+            "node": (scope.node != 0).then(|| format!("n{}", scope.node)),
+            "source": scope.source,
+            "isTrial": self.is_trial,
             "isHold": self.is_manual(),
             "reply": self.reply,
             "evidence": self.evidence,

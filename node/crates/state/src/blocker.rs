@@ -17,7 +17,7 @@
 use convoy_base::clock::Timestamp;
 use convoy_message::{Envelope, Reason, Recipient, ScheduleState};
 use convoy_schema::objects::Pause;
-use convoy_schema::waves::Wave;
+use convoy_schema::waves::{Wave, WaveScope};
 
 use crate::meta::own_pauses::OwnMail;
 use crate::meta::queue_pattern::PauseMatcher;
@@ -224,15 +224,27 @@ impl Mail<'_> {
     /// The active wave for which the recipient was deferred.
     fn wave(&self) -> Option<&Wave> {
         let (last, reason) = (self.open.last.as_ref()?, self.open.reason?);
-        let (provider, domain) =
-            (&self.recipient.queue.domain, self.recipient.address.domain_key());
-        let tenant = self.envelope.tenant.as_deref().unwrap_or_default();
-        let mut own = self.waves.iter().filter(|wave| wave.covers(provider, &domain, tenant));
+        let mail = scope_of(self.envelope, self.recipient);
+        let has_mail = |it: &&Wave| it.scope.as_ref().is_some_and(|it| it.has_envelope(&mail));
+        let mut own = self.waves.iter().filter(has_mail);
         match reason {
             Reason::WaveUntried => own.max_by_key(|wave| wave.refuses_all),
             Reason::WaveHeld => own.find(|wave| !wave.is_manual() || wave.has_text(&last.reply)),
             _ => None,
         }
+    }
+}
+
+/// What the envelope of a recipient says about the holds that may have it.
+#[must_use]
+pub fn scope_of(envelope: &Envelope, recipient: &Recipient) -> WaveScope {
+    WaveScope {
+        provider: recipient.queue.domain.clone(),
+        domain: recipient.address.domain_key(),
+        tenant: Some(envelope.tenant.clone().unwrap_or_default()),
+        sender: envelope.sender.address().map(|it| it.domain_key()).unwrap_or_default(),
+        job: envelope.job.clone().unwrap_or_default(),
+        ..WaveScope::default()
     }
 }
 

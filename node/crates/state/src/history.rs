@@ -33,7 +33,7 @@ mod writer;
 pub use self::annotations::annotations;
 pub use self::deliveries::DeliveryLookup;
 pub(crate) use self::details::{event_type, is_processor_queue};
-pub use self::event::{NewEvents, header_message_id};
+pub use self::event::{NewEvents, header_message_id, without_type};
 pub(crate) use self::event::{is_late, kind_of, reported_message_id};
 pub use self::message_events::{EventQuery, EventsError, read_events};
 pub use self::reader::LAYOUT_KEY;

@@ -1,18 +1,21 @@
 //! Connects the monitor of dependencies to the components, and declares the outages that need no
-//! comparison: a missing sealing key, a refused configuration and low memory.
+//! comparison: a missing sealing key, a refused configuration, low memory and a hold on this node.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use convoy_base::id::QueueName;
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{NodeId, QueueName};
 use convoy_cluster::dependencies::{Components, Monitor};
 use convoy_config::{ActiveConfigVersion, Config};
 use convoy_delivery::Delivery;
 use convoy_ingress::Ingress;
 use convoy_schema::machine::Dependency;
 use convoy_schema::objects::{DkimKey, DkimKeyState};
+use convoy_schema::waves::Wave;
 use convoy_state::meta::directory::Directory;
+use convoy_state::meta::model::Cluster;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
@@ -66,6 +69,26 @@ pub(crate) async fn declare_outages(monitor: Monitor, state: LocalState) {
         let is_low = state.ingress.is_low_on_memory();
         monitor.declare(Dependency::Memory, is_low.then(|| "has too little memory".to_owned()));
         tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// Declares the hold on the node `me` for as long as it has one, until the task is dropped.
+pub(crate) async fn declare_hold(
+    monitor: Monitor,
+    me: NodeId,
+    mut cluster: watch::Receiver<Arc<Cluster>>,
+) {
+    loop {
+        let waves = Arc::clone(cluster.borrow_and_update().waves());
+        let hold = waves.iter().find(|wave| wave.holds_node(me.0, Timestamp::now().0));
+        monitor.declare(Dependency::Held, hold.map(|it| format!("is held by wave {}", it.id)));
+        let detail = |it: &Wave| {
+            format!("cannot deliver what other nodes can: {}: {}", it.evidence, it.reply)
+        };
+        monitor.declare(Dependency::Host, hold.filter(|it| !it.is_trial).map(detail));
+        if let Ok(Err(_)) = tokio::time::timeout(INTERVAL, cluster.changed()).await {
+            return;
+        }
     }
 }
 

@@ -242,6 +242,12 @@ fn connect_ingress(
     ingress.track_addresses(Arc::new(move |address| tunnels.use_inbound(address)));
     ingress.report_to(Arc::new(monitor.clone()));
     let (ingress, delivery) = (Arc::downgrade(ingress), Arc::downgrade(delivery));
+    if let Some(ingress) = ingress.upgrade() {
+        let delivery = delivery.clone();
+        ingress.count_bounces_with(Box::new(move |row| {
+            delivery.upgrade().inspect(|delivery| delivery.count_bounce(row));
+        }));
+    }
     monitor.set_components(Box::new(ComponentsAdapter { ingress: ingress.clone(), delivery }));
     queue.watch_memory(move || ingress.upgrade().is_some_and(|it| it.is_low_on_memory()));
 }

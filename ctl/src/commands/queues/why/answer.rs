@@ -11,7 +11,7 @@ use convoy_schema::backlog::QueueState;
 use convoy_schema::format::{history_event, pause, shell_word};
 use convoy_schema::idn;
 use convoy_schema::suggestion::mtactl;
-use convoy_schema::waves::Wave;
+use convoy_schema::waves::{Wave, WaveScope};
 use serde_json::{Value, json};
 
 use super::mail::Mail;
@@ -191,7 +191,16 @@ fn queued_lines(mail: &Mail, groups: &[Group<'_>]) -> Vec<String> {
 fn covers(wave: &Wave, row: &ListRow) -> bool {
     let provider = row.queue.split('/').next().unwrap_or_default();
     let domain = idn::to_ascii(row.rcpt.rsplit('@').next().unwrap_or_default());
-    wave.covers(provider, &domain, &row.tenant)
+    // A row does not show the sender, the route or the server.
+    wave.scope.as_ref().is_some_and(|own| {
+        let (provider, domain) = (provider.to_owned(), domain.to_string());
+        own.has_envelope(&WaveScope {
+            provider,
+            domain,
+            tenant: Some(row.tenant.clone()),
+            ..own.clone()
+        })
+    })
 }
 
 /// The number of recipients with each last event.

@@ -56,10 +56,13 @@ pub(crate) fn rows(ports: &Ports) -> Arc<Vec<Wave>> {
     Arc::clone(ports.meta.cluster().borrow().waves())
 }
 
-/// The active waves, the latest first.
+/// The active waves, the latest first. A trial has shown nothing yet, and a held node has a finding
+/// of its own, so those are left out.
 pub(crate) fn active(ports: &Ports) -> Vec<Wave> {
     let now_ms = Timestamp::now().as_millis();
-    rows(ports).iter().rev().filter(|wave| wave.is_active(now_ms)).cloned().collect()
+    let is_node = |it: &Wave| it.origin().is_some_and(|origin| origin.source.is_empty());
+    let is_shown = |it: &&Wave| it.is_active(now_ms) && !it.is_trial && !is_node(it);
+    rows(ports).iter().rev().filter(is_shown).cloned().collect()
 }
 
 /// A wave that has reached its end is expired, even if its row does not say so yet.
@@ -91,7 +94,7 @@ fn check_enabled(ports: &Ports, scope: Scope) -> Result<Duration, Status> {
     }
     check_feature(ports, Feature::RefusalWaves, "waves of refusals")?;
     ports.runtime.config().refusal_waves().ok_or_else(|| {
-        Status::failed_precondition("waves of refusals are off: set `hold-refusal-waves yes`")
+        Status::failed_precondition("waves of refusals are off: set `hold-failing-mail yes`")
     })
 }
 
@@ -124,6 +127,7 @@ fn concerns(wave: &Wave, named: &WaveScope) -> bool {
     wave.scope.as_ref().is_some_and(|own| {
         own.provider == named.provider
             && (own.domain.is_empty() || named.domain.is_empty() || own.domain == named.domain)
+            || !own.is_origin() && wave.domains.contains(&named.provider)
     })
 }
 
@@ -193,7 +197,7 @@ async fn scopes(ports: &Ports, name: &str) -> Result<Vec<WaveScope>, Status> {
     let providers: BTreeSet<_> = homes.map(|home| home.domain).collect();
     let scope = |provider: String| {
         let domain = if provider == name { String::new() } else { name.clone() };
-        WaveScope { provider, domain, tenant: None }
+        WaveScope { provider, domain, ..WaveScope::default() }
     };
     Ok(providers.into_iter().map(scope).collect())
 }
@@ -257,7 +261,7 @@ mod tests {
     #[tokio::test]
     async fn a_hold_that_cannot_work_is_refused_with_the_reason() {
         for (setting, level, provider, text, duration_ms, expected) in [
-            ("no", 5, "a.example", "x", 0, "hold-refusal-waves yes"),
+            ("no", 5, "a.example", "x", 0, "hold-failing-mail yes"),
             ("yes", 4, "a.example", "x", 0, "upgrade --finish"),
             ("yes", 5, "a.example/v", "x", 0, "name one provider"),
             ("yes", 5, "*", "x", 0, "name one provider"),
@@ -277,7 +281,10 @@ mod tests {
     async fn a_domain_selects_the_waves_of_its_rollup_but_not_those_of_other_domains() {
         let waves = ["", "firm.example", "other.example"].map(|domain| {
             let (provider, domain) = ("big.rollup".to_owned(), domain.to_owned());
-            Wave { scope: Some(WaveScope { provider, domain, tenant: None }), ..Wave::default() }
+            Wave {
+                scope: Some(WaveScope { provider, domain, ..WaveScope::default() }),
+                ..Wave::default()
+            }
         });
         for (name, expected) in [
             ("Firm.Example", [true, true, false]),

@@ -1,8 +1,9 @@
-//! Decides from the evidence about this node whether it is blamed, and until when. Performs no I/O.
+//! Decides whether this node has lost its uplink, a route or its resolver. Performs no I/O.
 //!
-//! A *miss* is a failure at something that another node has then delivered. The node gives up work
-//! after misses at several receivers without a delivery in between, and a second observation: its
-//! own check fails, or it misses again after that check. Weaker evidence only names the node.
+//! A *miss* is a failure at something that another node has then delivered. After misses at several
+//! receivers without a delivery in between, the node checks those receivers itself, and is blamed
+//! for as long as that check fails. A fault that only real mail meets is left to the holds of
+//! `convoy-delivery`, which compare rates.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -15,19 +16,11 @@ use super::path::Path;
 
 /// How long evidence is kept.
 const MEMORY: Duration = Duration::from_secs(10 * 60);
-/// How long a miss counts although the node has delivered since.
-const RECENT: Duration = Duration::from_secs(2 * 60);
 /// How long other leaders may take to report a delivery. Misses at one host within this time count
 /// once.
 const REPORT_DELAY: Duration = Duration::from_secs(2);
-/// How long a single receiver must have failed before the node is named.
-const LONG_RUN: Duration = Duration::from_secs(20);
-/// The number of misses that name a node, if they are intermittent or at a single receiver.
-const REPEATED: usize = 3;
-/// How long blame lasts if no check shows the fault. It doubles on each recurrence.
-const FIRST_HOLD: Duration = Duration::from_secs(2 * 60);
 /// How long any blame lasts at most. The checked hosts may have gone for all nodes.
-const HOLD_MAX: Duration = Duration::from_secs(60 * 60);
+const BLAME_MAX: Duration = Duration::from_secs(60 * 60);
 const EVIDENCE_MAX: usize = 64;
 const SCOPES_MAX: usize = 16;
 
@@ -46,22 +39,17 @@ pub(super) enum Scope {
 /// The result of the node's own check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Checked {
+    /// The receivers work, or the cause is a fault that is followed separately.
     Passed,
     Failed,
-    /// The cause is a fault that is followed separately.
-    Explained,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 enum State {
     #[default]
     Clear,
-    /// The check has passed, so the fault has ended or only real mail meets it.
-    Suspected { checked: Instant },
     /// Blamed until the check passes.
     Failing { since: Instant, checked: Instant },
-    /// Blamed although the check passes.
-    Held { until: Instant },
 }
 
 #[derive(Debug, Default)]
@@ -72,10 +60,8 @@ struct Record {
     /// The last delivery to each host, the newest first.
     deliveries: VecDeque<Evidence>,
     delivered: Option<Instant>,
-    /// When blame last ended.
+    /// When the check last passed, or blame ended.
     ended: Option<Instant>,
-    /// The length of the last hold.
-    hold: Duration,
 }
 
 /// One piece of evidence for each distinct receiver.
@@ -91,7 +77,7 @@ fn receivers<'a>(all: impl Iterator<Item = &'a Evidence>) -> Vec<&'a Evidence> {
 
 impl Record {
     const fn is_blamed(&self) -> bool {
-        matches!(self.state, State::Failing { .. } | State::Held { .. })
+        matches!(self.state, State::Failing { .. })
     }
 
     /// The misses since the last delivery and the last blame.
@@ -127,18 +113,10 @@ impl Record {
             self.misses.retain(|miss| now < miss.at + MEMORY);
         }
         let is_broad = receivers(self.run()).len() > 1;
-        match self.state {
-            State::Suspected { .. } if !is_broad => self.state = State::Clear,
-            State::Suspected { checked } if self.run().any(|miss| miss.at > checked) => {
-                let recurs = self.ended.is_some_and(|ended| now < ended + HOLD_MAX);
-                let doubled = if recurs { self.hold * 2 } else { Duration::ZERO };
-                self.hold = doubled.clamp(FIRST_HOLD, HOLD_MAX);
-                self.state = State::Held { until: now + self.hold };
-            }
-            State::Failing { since, .. } if !is_broad || since + HOLD_MAX <= now => self.end(now),
-            State::Held { until } if !is_broad || until <= now => self.end(now),
-            State::Clear | State::Suspected { .. } | State::Failing { .. } | State::Held { .. } => {
-            }
+        if let State::Failing { since, .. } = self.state
+            && (!is_broad || since + BLAME_MAX <= now)
+        {
+            self.end(now);
         }
     }
 
@@ -148,7 +126,6 @@ impl Record {
                 receivers(self.run().filter(|it| it.at + REPORT_DELAY <= now)).len() > 1
             }
             State::Failing { since, checked } => checked + check_interval(now - since) <= now,
-            State::Suspected { .. } | State::Held { .. } => false,
         }
     }
 
@@ -157,27 +134,6 @@ impl Record {
         let mut others = self.deliveries.iter();
         let other = others.find(|it| !self.run().any(|miss| miss.has_receiver_of(it)));
         receivers(self.run()).into_iter().take(2).chain(other).cloned().collect()
-    }
-
-    /// Whether the node has long missed at the receiver of `last`, with no delivery to it.
-    fn has_long_run(&self, last: &Evidence) -> bool {
-        let delivery = self.deliveries.iter().find(|it| it.has_receiver_of(last));
-        let since = delivery.map(|it| it.at).max(self.ended);
-        let is_in_run = |miss: &&Evidence| miss.has_receiver_of(last) && Some(miss.at) > since;
-        let times = || self.misses.iter().filter(is_in_run).map(|miss| miss.at);
-        times().count() >= REPEATED && times().max() >= times().min().map(|first| first + LONG_RUN)
-    }
-
-    /// Whether the node keeps missing at several receivers. They must be a third of those that it
-    /// delivers to, because a busy node always meets a few unreliable ones.
-    fn is_intermittent(&self, now: Instant) -> bool {
-        let recent = || self.misses.iter().filter(move |it| now < it.at + RECENT);
-        if recent().count() < REPEATED || recent().all(|miss| Some(miss.at) <= self.ended) {
-            return false;
-        }
-        let missed = receivers(recent()).len();
-        let served = receivers(self.deliveries.iter().filter(|it| now < it.at + RECENT)).len();
-        missed > 1 && missed * 3 >= served
     }
 
     fn works(&self, now: Instant) -> bool {
@@ -210,10 +166,9 @@ impl Blame {
         let Some(record) = self.0.get_mut(&scope).filter(|it| it.needs_check(now)) else { return };
         let since =
             if let State::Failing { since, .. } = record.state { Some(since) } else { None };
-        match (result, since) {
-            (Checked::Explained, _) | (Checked::Passed, Some(_)) => record.end(now),
-            (Checked::Passed, None) => record.state = State::Suspected { checked: now },
-            (Checked::Failed, _) => {
+        match result {
+            Checked::Passed => record.end(now),
+            Checked::Failed => {
                 record.state = State::Failing { since: since.unwrap_or(now), checked: now };
             }
         }
@@ -225,13 +180,10 @@ impl Blame {
     }
 
     fn outage(&self, scope: Scope, record: &Record, now: Instant) -> Option<Outage> {
-        let last @ Evidence { domain, source, error, .. } = record.misses.front()?;
-        let is_named = matches!(record.state, State::Suspected { .. })
-            || record.has_long_run(last)
-            || record.is_intermittent(now);
+        let Evidence { domain, source, error, .. } =
+            record.misses.front().filter(|_| record.is_blamed())?;
         let has_other_path = self.0.iter().any(|(at, it)| *at != Scope::Lookups && it.works(now));
         let dependency = match scope {
-            _ if !record.is_blamed() => is_named.then_some(Dependency::Host)?,
             Scope::Lookups => Dependency::Resolver,
             // Many nodes lack IPv6 and deliver nearly all mail.
             Scope::Connections(path) if path.is_ipv6 || has_other_path => Dependency::Route,
@@ -240,16 +192,13 @@ impl Blame {
         let (verb, subject, is_ipv6) = match scope {
             Scope::Lookups => ("resolve", "names of mail domains".to_owned(), false),
             Scope::Connections(path) => {
-                let is_failing = matches!(record.state, State::Failing { .. });
-                let verb = if is_failing { "connect to" } else { "deliver to" };
-                (verb, format!("mail servers on {path}"), path.is_ipv6)
+                ("connect to", format!("mail servers on {path}"), path.is_ipv6)
             }
         };
-        let some = if record.is_blamed() { "" } else { "some " };
         let source = source.filter(|_| scope != Scope::Lookups);
         let from = source.map(|source| format!(" from {source}")).unwrap_or_default();
         let error = error.as_deref()?;
-        let detail = format!("cannot {verb} {some}{subject}, such as for {domain}{from}: {error}");
+        let detail = format!("cannot {verb} {subject}, such as for {domain}{from}: {error}");
         Some(Outage { dependency: dependency.into(), subject, detail, is_own: true, is_ipv6 })
     }
 }

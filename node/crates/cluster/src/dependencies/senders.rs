@@ -9,7 +9,7 @@ use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::NodeId;
 use convoy_outbound::nodes::{DefaultSource, Lookups, NodePath, Nodes, Observation};
 use convoy_schema::machine::probe_client::ProbeClient;
-use convoy_schema::machine::{DeliveryEvidence, Dependency, ObserveRequest, Outage};
+use convoy_schema::machine::{DeliveryEvidence, ObserveRequest, Outage};
 use convoy_state::dependencies::Target;
 use futures_util::future::{BoxFuture, join_all};
 use tokio::time::{sleep, timeout};
@@ -142,7 +142,7 @@ impl Inner {
         {
             // The other node may have delivered from its cache, so the resolvers are compared.
             self.follow(Target::Resolver);
-            Checked::Explained
+            Checked::Passed
         } else {
             Checked::Failed
         };
@@ -158,7 +158,7 @@ impl Inner {
             if next != Some(one.dependency()) {
                 self.publish((one.dependency(), &one.subject), None);
             }
-            if next.is_none() && one.dependency() != Dependency::Host {
+            if next.is_none() {
                 self.announce_recovery();
             }
         }

@@ -19,7 +19,7 @@ use convoy_schema::floating::Sending;
 use convoy_state::meta::floating::{Assignment, Batch};
 
 pub use self::inputs::{Condition, Inputs, Node};
-use self::layout::{Layout, Policy};
+use self::layout::{Layout, Policy, Restriction};
 use self::stability::Stability;
 use self::trial::Pending;
 use super::sending::Records;
@@ -31,6 +31,8 @@ pub struct Planner {
     stability: Stability,
     pub(super) records: Records,
     pending: Pending,
+    /// The floating addresses that are held, each with the node that it must avoid.
+    pub(super) held: Vec<(IpAddr, NodeId)>,
 }
 
 impl Planner {
@@ -42,6 +44,7 @@ impl Planner {
             stability: Stability::default(),
             records: Records::default(),
             pending: Pending::default(),
+            held: Vec::new(),
         }
     }
 
@@ -77,7 +80,15 @@ impl Planner {
         if self.stability.expects_report(now) {
             return None;
         }
-        let restrictions = trial::restrictions(self.records.time_ms(now), inputs, &self.records);
+        let mut restrictions =
+            trial::restrictions(self.records.time_ms(now), inputs, &self.records);
+        for (address, node) in &self.held {
+            let Some(group) = inputs.config.group_of(*address) else { continue };
+            let own = restrictions.entry(group.name.to_string());
+            if let Restriction::Avoid(nodes) = own.or_insert(Restriction::Avoid(Vec::new())) {
+                nodes.push(*node);
+            }
+        }
         let layout = Layout::new(inputs, &Policy { restrictions, ..self.stability.policy(now) });
         let decisions: Vec<_> = layout.decisions().chain(batch::unconfigured(inputs)).collect();
         Some(batch::with_records(self.me, inputs, &decisions))

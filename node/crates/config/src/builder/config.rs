@@ -66,6 +66,7 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
         source_blocklists: blocklists::source_blocklists(&global, diagnostics),
         notify: notify::targets(&global, diagnostics),
         learning: learning::learning(&global, diagnostics),
+        holds_failing_mail: view(Scope::Global, &global).flag("hold-failing-mail"),
         refusal_waves: refusal_waves::max_duration(&global, diagnostics),
         esp: esp::esp(root, &global, diagnostics),
         circuit_breakers: circuit_breakers::rules(root, diagnostics),

@@ -16,7 +16,7 @@ pub(super) fn max_duration(global: &Settings, diagnostics: &mut Diagnostics) -> 
         let text = format!("{NAME} must be between 1s and 7d");
         diagnostics.push(Diagnostic::error(&setting.keyword, text));
     }
-    own.flag("hold-refusal-waves").then_some(duration)
+    (own.flag("hold-refusal-waves") || own.flag("hold-failing-mail")).then_some(duration)
 }
 
 #[cfg(test)]
@@ -29,6 +29,7 @@ mod tests {
             ("", None),
             ("refusal-wave-max-duration 1h\n", None),
             ("hold-refusal-waves yes\n", Some(12 * 3600)),
+            ("hold-failing-mail yes\n", Some(12 * 3600)),
             ("hold-refusal-waves yes\nrefusal-wave-max-duration 5s\n", Some(5)),
         ] {
             let found = Config::from_text(text).unwrap().refusal_waves();

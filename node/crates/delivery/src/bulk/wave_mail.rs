@@ -1,5 +1,5 @@
-//! Brings forward the mail that waves of refusals hold: one recipient for each retry, and all that
-//! no wave holds any longer.
+//! Brings forward the mail of the holds: one recipient for each probe, all that no wave holds any
+//! longer, and what a held node or address has had deferred.
 //!
 //! Both follow from the stored waves and the queue alone, so a new leader continues the work.
 
@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, Timestamp, monotonic};
-use convoy_base::id::{GroupId, Locator};
+use convoy_base::id::{GroupId, Locator, QueueName};
 use convoy_message::Reason;
-use convoy_schema::waves::{Wave, WaveState};
+use convoy_schema::waves::{Wave, WaveScope, WaveState};
+use convoy_state::blocker::scope_of;
 use convoy_state::model::{AttemptReport, Due, Excerpt, OpenRecipient, RecipientResult};
 use futures_util::{StreamExt as _, stream};
 use rand::seq::SliceRandom as _;
@@ -19,13 +20,19 @@ use tokio::time::{sleep, timeout};
 use super::pages::{Pages, messages};
 use crate::context::SharedContext;
 use crate::store::commit::commit_reports;
-use crate::waves::tally::SAMPLE_PERIOD;
+use crate::waves::mail::kind_of;
 use crate::waves::{DUE_SPREAD, hash, progress};
 
 const PERIOD: Duration = Duration::from_millis(250);
+/// How often successes are reported to the leader.
+const REPORT_PERIOD: Duration = Duration::from_secs(1);
+/// What a held node or address has had deferred is brought forward if it is due within this time.
+const DEFERRED_MAX: Duration = Duration::from_secs(3600);
+/// That waits this long for the partitions or the address to move.
+const MOVE: Duration = Duration::from_secs(8);
 /// The seconds after a change at which a provider's queues are scanned. The later scans find the
 /// mail whose results were being committed during the first.
-const SCANS_AFTER: [u64; 3] = [0, 3, 60];
+const SCANS_AFTER: [u64; 4] = [0, 3, 15, 60];
 /// How many messages are processed concurrently.
 const CONCURRENCY: usize = 32;
 /// A search for a recipient whose previous mail was delivered looks up this many of each page, in
@@ -41,7 +48,7 @@ pub(crate) async fn run(shared: Arc<SharedContext>) {
         () = shared.runtime.stopped() => {}
         () = advance(&shared) => {}
         () = retry(&shared) => {}
-        () = sample(&shared) => {}
+        () = report(&shared) => {}
         () = release(&shared) => {}
     }
 }
@@ -66,39 +73,74 @@ fn last_due(wave: &Wave) -> Timestamp {
     Timestamp(wave.ends_at) + DUE_SPREAD
 }
 
+async fn report(shared: &SharedContext) {
+    loop {
+        let _ = timeout(REPORT_PERIOD, shared.waves.failures.notified()).await;
+        shared.waves.report(&shared.config.load_full()).await;
+        shared.waves.confirm_suppressions().await;
+    }
+}
+
 async fn advance(shared: &SharedContext) {
     let waves = &shared.waves;
+    // The configuration with which each active wave was last seen.
+    let mut configs = HashMap::new();
     loop {
         let _ = timeout(PERIOD, waves.news.notified()).await;
         until_needed(shared).await;
         waves.advance().await;
         let meta = waves.ports.get().map(|ports| &ports.meta);
         let leads = meta.is_some_and(|meta| meta.leader(GroupId::META) == Some(meta.me()));
-        if leads && !waves.are_on(&shared.config.load_full()) {
-            let now = Timestamp::now();
-            for wave in waves.rows().iter().filter(|wave| wave.is_active(now.0)) {
-                waves.change(progress::ended(wave, WaveState::Recovered, now)).await;
-            }
+        let (config, now) = (shared.config.load_full(), Timestamp::now());
+        let before = std::mem::take(&mut configs);
+        for wave in waves.rows().iter().filter(|wave| leads && wave.is_active(now.0)) {
+            let old = before.get(&wave.id).filter(|old| !Arc::ptr_eq(old, &config));
+            let next = match wave.origin() {
+                // Only mail can show whether the change has repaired a node or address.
+                Some(_) => old.map(|_| progress::ended(wave, WaveState::Recovered, now)),
+                None if !waves.are_on(&config) => {
+                    Some(progress::ended(wave, WaveState::Recovered, now))
+                }
+                None => old.map(|_| Wave { next_retry_at: now.0, ..wave.clone() }),
+            };
+            let is_followed = match next {
+                Some(next) => waves.change(next).await,
+                None => true,
+            };
+            configs.insert(wave.id, Arc::clone(old.filter(|_| !is_followed).unwrap_or(&config)));
         }
     }
 }
 
+/// A recipient, with its message and the path of its queue.
+pub(crate) type Queued<'a> = (&'a WaveScope, &'a Excerpt, &'a OpenRecipient);
+
 /// Whether a recipient is in the scope of an active wave.
-pub(crate) fn covers(wave: &Wave, stored: &Excerpt, one: &OpenRecipient, now: Timestamp) -> bool {
-    let recipient = stored.recipient(one.recipient);
-    let tenant = stored.envelope.tenant.as_deref().unwrap_or_default();
+pub(crate) fn covers(wave: &Wave, (path, stored, one): Queued<'_>, now: Timestamp) -> bool {
+    let mail = || scope_of(&stored.envelope, stored.recipient(one.recipient));
     wave.is_active(now.0)
-        && wave.provider() == recipient.queue.domain
-        && wave.covers(&recipient.queue.domain, &recipient.address.domain_key(), tenant)
+        && wave.scope.as_ref().is_some_and(|it| it.has_path(path) && it.has_envelope(&mail()))
 }
 
 /// Whether a recipient waits for this wave.
-fn holds(wave: &Wave, stored: &Excerpt, one: &OpenRecipient, now: Timestamp) -> bool {
-    covers(wave, stored, one, now)
+fn holds(shared: &SharedContext, wave: &Wave, queued: Queued<'_>, now: Timestamp) -> bool {
+    let (path, stored, one) = queued;
+    let passes =
+        || shared.waves.tally.lock().passes(wave, kind_of(&stored.envelope, &path.provider));
+    covers(wave, queued, now)
         && match one.reason {
             Some(Reason::WaveHeld) => one.last.as_ref().is_some_and(|it| wave.has_text(&it.reply)),
-            reason => reason == Some(Reason::WaveUntried) && wave.refuses_all,
+            reason => reason == Some(Reason::WaveUntried) && wave.refuses_all && !passes(),
         }
+}
+
+/// Whether a recipient's only attempt has had the temporary failure of a held node or address.
+fn has_failed_like(wave: &Wave, one: &OpenRecipient) -> bool {
+    let Some(last) = one.last.as_ref().filter(|_| one.attempts == 1) else { return false };
+    let (code, status) = (last.reply.get(..3).unwrap_or("0"), last.status.to_string());
+    wave.origin().is_some()
+        && !one.reason.is_some_and(Reason::is_wave)
+        && wave.kinds.iter().any(|it| it.status == status && it.code.to_string() == code)
 }
 
 async fn retry(shared: &SharedContext) {
@@ -125,29 +167,28 @@ async fn retry(shared: &SharedContext) {
     }
 }
 
-/// Makes one refused recipient due, unless another node is first. Returns false if none is here.
+/// Makes one recipient due as a probe, unless another node is first. Returns false if none is here.
+/// Probes alternate between new mail, which comes first, and mail that is known to have failed.
 async fn retry_one(shared: &SharedContext, wave: &Wave, searched: Duration) -> bool {
-    // An address that may be dead must not undo the retries that were accepted.
-    let takes_any = wave.accepted_retries == 0 && searched >= YIELD_TIME;
-    let found = find(shared, wave, Reason::WaveHeld).await;
-    let Some(found) = found.filter(|it| it.was_delivered || takes_any) else { return false };
-    if shared.waves.change(progress::retrying(wave, Timestamp::now())).await {
-        make_due(shared, found.term, found.message, vec![found.recipient]).await;
-    }
-    true
-}
-
-/// Makes a postponed first attempt due now and then, since the provider may refuse only a part.
-async fn sample(shared: &SharedContext) {
-    loop {
-        tick(shared).await;
-        sleep(SAMPLE_PERIOD).await;
-        for wave in shared.waves.rows().iter().filter(|wave| wave.refuses_all) {
-            if let Some(found) = Box::pin(find(shared, wave, Reason::WaveUntried)).await {
-                make_due(shared, found.term, found.message, vec![found.recipient]).await;
-            }
+    let mut order = [Reason::WaveUntried, Reason::WaveHeld];
+    order.rotate_left(usize::from(wave.accepted_retries > 0 || wave.retries % 2 == 1));
+    for reason in order.into_iter().filter(|it| wave.refuses_all || *it == Reason::WaveHeld) {
+        // An address that may be dead must not undo the retries that were accepted.
+        let takes_any =
+            reason == Reason::WaveUntried || wave.accepted_retries == 0 && searched >= YIELD_TIME;
+        let Some(found) = find(shared, wave, reason).await else { continue };
+        if !found.was_delivered && !takes_any {
+            return false;
         }
+        if shared.waves.change(progress::retrying(wave, Timestamp::now())).await {
+            if reason == Reason::WaveUntried {
+                shared.waves.tally.lock().expect_probe(wave.id);
+            }
+            make_due(shared, found.term, found.message, vec![found.recipient]).await;
+        }
+        return true;
     }
+    false
 }
 
 struct Candidate {
@@ -163,17 +204,18 @@ async fn find(shared: &SharedContext, wave: &Wave, waits_as: Reason) -> Option<C
     // Only mail that expires during the wave, or was brought forward, is due before its end.
     let middle = end + DUE_SPREAD.mul_f64(rand::random());
     let ranges = [(middle, last_due(wave)), (end, middle), (Timestamp(wave.started_at), end)];
+    let scope = wave.scope.clone().unwrap_or_default();
     let scans: Vec<_> =
         ranges.iter().flat_map(|it| Scan::all(shared, wave.provider(), *it)).collect();
+    let scans = scans.into_iter().filter(|scan| scope.has_path(&scan.path));
     let (mut best, mut pages) = (None, 0);
     for mut scan in scans {
         while let Some(page) = scan.next(shared).await {
             let mut found = Vec::new();
             for stored in &page {
                 let all = stored.waiting.iter().filter(|one| one.reason == Some(waits_as));
-                found.extend(
-                    all.filter(|one| holds(wave, stored, one, now)).map(|one| (stored, one)),
-                );
+                let held = all.filter(|one| holds(shared, wave, (&scan.path, stored, one), now));
+                found.extend(held.map(|one| (stored, one)));
             }
             let Some(chosen) = choose(shared, scan.term, found).await else { continue };
             pages += 1;
@@ -193,7 +235,12 @@ async fn choose(
 ) -> Option<Candidate> {
     found.first()?;
     found.shuffle(&mut rand::rng());
-    found.sort_by_key(|(_, one)| one.attempts);
+    // Each job has the same chance, however much of its mail waits.
+    let mut turns = HashMap::<u64, u32>::new();
+    found.sort_by_cached_key(|(stored, one)| {
+        let turn = turns.entry(kind_of(&stored.envelope, "").sender).or_default();
+        (one.attempts, std::mem::replace(turn, *turn + 1))
+    });
     found.truncate(CANDIDATES);
     let addresses: Vec<String> =
         found.iter().map(|(it, one)| it.recipient(one.recipient).address.to_string()).collect();
@@ -211,8 +258,13 @@ async fn choose(
 async fn release(shared: &SharedContext) {
     // By provider: its state, the time of the last change, and the number of scans since then.
     let mut known = HashMap::<String, (u64, Instant, usize)>::new();
+    let mut config = shared.config.load_full();
     loop {
         tick(shared).await;
+        // Mail whose route has changed may have left its hold.
+        if !Arc::ptr_eq(&std::mem::replace(&mut config, shared.config.load_full()), &config) {
+            known.clear();
+        }
         let before = std::mem::take(&mut known);
         for (provider, (state, until)) in states(shared) {
             let same = before.get(&provider).filter(|(old, ..)| *old == state);
@@ -225,16 +277,24 @@ async fn release(shared: &SharedContext) {
     }
 }
 
-/// For each provider that may have mail to release: a hash that changes when there may be more,
-/// and the latest due time of that mail.
+/// For each provider that may have mail to release, or the empty name for all: a hash that changes
+/// when there may be more, and the latest due time of that mail.
 fn states(shared: &SharedContext) -> BTreeMap<String, (u64, Timestamp)> {
-    let (led, mut states) = (hash(shared.store.source.led()), BTreeMap::new());
-    for wave in shared.waves.rows().iter().filter(|it| may_have_mail(it) && !it.refuses_all) {
-        let postponed = shared.waves.tally.lock().postponed(wave.id);
+    let (led, mut states, now) =
+        (hash(shared.store.source.led()), BTreeMap::new(), Timestamp::now());
+    for wave in shared.waves.rows().iter().filter(|it| may_have_mail(it)) {
+        let latest = match wave.origin() {
+            Some(_) if !wave.is_active(now.0) || now < Timestamp(wave.started_at) + MOVE => {
+                continue;
+            }
+            Some(_) => Timestamp(wave.started_at) + DEFERRED_MAX,
+            None => last_due(wave),
+        };
+        let changes = shared.waves.tally.lock().changes(wave.id);
         let (state, until) =
             states.entry(wave.provider().to_owned()).or_insert((led, Timestamp(0)));
-        *state = hash((*state, wave.id, wave.ended_at, postponed));
-        *until = last_due(wave).max(*until);
+        *state = hash((*state, wave.id, wave.ended_at, wave.refuses_all, changes));
+        *until = latest.max(*until);
     }
     states
 }
@@ -247,9 +307,15 @@ async fn release_all(shared: &SharedContext, provider: &str, until: Timestamp) -
             let (rows, now, mut commits) = (shared.waves.rows(), Timestamp::now(), Vec::new());
             for stored in &page {
                 let is_free = |one: &&OpenRecipient| {
-                    matches!(one.reason, Some(Reason::WaveHeld | Reason::WaveUntried))
-                        && one.due > now
-                        && !rows.iter().any(|wave| holds(wave, stored, one, now))
+                    let is_held = |wave| holds(shared, wave, (&scan.path, stored, one), now);
+                    let is_moved = |it: &Wave| it.is_active(now.0) && has_failed_like(it, one);
+                    one.due > now
+                        && match one.reason {
+                            Some(Reason::WaveHeld | Reason::WaveUntried) => {
+                                !rows.iter().any(is_held)
+                            }
+                            _ => rows.iter().any(is_moved),
+                        }
                 };
                 let free: Vec<_> =
                     stored.waiting.iter().filter(is_free).map(|it| it.recipient).collect();
@@ -287,17 +353,24 @@ async fn make_due(shared: &SharedContext, term: u64, at: Locator, recipients: Ve
 /// Reads the messages of one queue and partition that are due within a range of time.
 struct Scan {
     term: u64,
+    path: Arc<WaveScope>,
     pages: Pages,
 }
 
 impl Scan {
-    /// The scans of a provider's queues in the partitions that this node leads, in random order.
+    /// The scans of a provider's queues, or of all, in the partitions that this node leads, in
+    /// random order.
     fn all(shared: &SharedContext, provider: &str, range: (Timestamp, Timestamp)) -> Vec<Self> {
-        let queues = shared.schedule.due_queues.lock().find(|queue| queue.domain == provider);
-        let mut all = Vec::new();
-        for (group, term) in shared.store.source.led() {
-            let pages = queues.iter().map(|queue| Pages::new(queue, group, range.0, range.1));
-            all.extend(pages.map(|pages| Self { term, pages }));
+        let is_wanted = |queue: &QueueName| provider.is_empty() || queue.domain == provider;
+        let queues = shared.schedule.due_queues.lock().find(is_wanted);
+        let (config, led, mut all) = (shared.config.load(), shared.store.source.led(), Vec::new());
+        for queue in &queues {
+            let path =
+                Arc::new(shared.path_scope(queue, &config.queue(&queue.domain, &queue.vmta)));
+            for (group, term) in &led {
+                let pages = Pages::new(queue, *group, range.0, range.1);
+                all.push(Self { term: *term, path: Arc::clone(&path), pages });
+            }
         }
         all.shuffle(&mut rand::rng());
         all

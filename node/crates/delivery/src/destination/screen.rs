@@ -12,7 +12,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
 use convoy_message::sender_domains::SenderDomains;
 use convoy_schema::pauses::PauseType;
-use convoy_schema::waves::Wave;
+use convoy_schema::waves::{Wave, WaveScope};
 use convoy_state::blocker::{Mail, QueueFacts, WaitFor, blocker};
 use convoy_state::lane::Lane;
 use convoy_state::meta::queue_pattern::PauseMatcher;
@@ -113,7 +113,8 @@ impl Screen {
                 !queue.is_rerouted()
                     || (limits.has_senders() && queue.reroute_targets != queue.permanent_targets)
             });
-        let stops = |wave: &Wave| wave.refuses_all && wave.provider() == provider;
+        let has_queue = |it: &WaveScope| it.has_path(&queue.path_scope());
+        let stops = |wave: &Wave| wave.refuses_all && wave.scope.as_ref().is_some_and(has_queue);
         let is_refused = queue.shared.waves.rows().iter().any(stops);
         let must_screen_again = match (&self.narrow, &limits) {
             _ if is_refused && !self.is_refused => true,

@@ -1,7 +1,6 @@
-//! Postpones first attempts while a wave of refusals shows that the provider accepts nothing.
+//! Postpones first attempts while a hold shows that they would be refused.
 
 use convoy_base::clock::Timestamp;
-use convoy_message::address::Address;
 use convoy_message::{Class, Origin, Reason, Status};
 use convoy_schema::waves::Wave;
 use convoy_state::model::{AttemptReport, Excerpt, OpenRecipient, RecipientResult};
@@ -11,7 +10,8 @@ use crate::bulk::wave_mail;
 use crate::messages::Batch;
 use crate::outcome::{classify, retry};
 use crate::queue_context::QueueContext;
-use crate::waves::{due_time, hash};
+use crate::waves::due_time;
+use crate::waves::mail::kind_of;
 
 /// Takes the recipients that must wait out of a batch and its message. All of them are due.
 pub(super) fn postpone(
@@ -24,14 +24,14 @@ pub(super) fn postpone(
     if end <= now || envelope.origin == Origin::Internal {
         return None;
     }
-    let sender = envelope.sender.address().map(Address::domain_key);
-    let kind =
-        hash((&queue.name.vmta, &envelope.tenant, &envelope.job, envelope.transactional, sender));
+    let (kind, path) = (kind_of(envelope, &queue.name.domain), queue.path_scope());
     let (rows, spread) = (waves.rows(), &mut None);
     let postpone = |one: &OpenRecipient| {
-        let stops = |wave: &&Wave| wave.refuses_all && wave_mail::covers(wave, stored, one, now);
+        let stops =
+            |wave: &&Wave| wave.refuses_all && wave_mail::covers(wave, (&path, stored, one), now);
         let wave = rows.iter().find(stops)?;
-        (!waves.tally.lock().admits(wave.id, kind, now)).then(|| {
+        let was_postponed = one.reason == Some(Reason::WaveUntried);
+        (!waves.tally.lock().admits(wave, (kind, was_postponed), now)).then(|| {
             let reason = Reason::WaveUntried;
             let outcome =
                 classify::local_outcome(Class::Deferred, Status(4, 3, 0), reason.to_string());

@@ -9,6 +9,7 @@ use convoy_config::{Config, DomainSettings};
 use convoy_message::address::Address;
 use convoy_message::outcome::Stage;
 use convoy_message::{Class, Outcome, Reason, Status, TlsInfo};
+use convoy_outbound::nodes::NodePath;
 use convoy_state::meta::directory::Directory;
 use convoy_state::model::{Excerpt, OpenRecipient};
 use convoy_tls::policy::PolicyInput;
@@ -25,6 +26,9 @@ pub(crate) struct DeliveryPath {
     pub(crate) source_ip: String,
     /// The server's IP address.
     pub(crate) destination_ip: String,
+    /// The server's name, and the nodes of the connection, once it is open.
+    pub(crate) host_name: String,
+    pub(crate) nodes: Option<NodePath>,
     /// The ESMTP extensions that the server offered, comma separated.
     pub(crate) esmtp: String,
     /// The TLS protocol and cipher, if the connection was encrypted.
@@ -66,6 +70,8 @@ pub(crate) struct Attempt<'a> {
     pub(crate) now: Timestamp,
     /// Whether `suppress-hard-bounces` applies to the outcomes.
     pub(crate) learns: bool,
+    /// Whether such a suppression expires unless it is confirmed.
+    pub(crate) needs_confirmation: bool,
     /// Whether the message history needs a record of every outcome.
     pub(crate) keeps_history: bool,
     /// Whether circuit breakers count the outcomes.

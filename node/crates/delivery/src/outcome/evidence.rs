@@ -61,7 +61,11 @@ pub(super) fn of(
     let learned = (learns && is_dead).then(|| {
         let is_of_domain =
             diagnostic.is_none_or(|it| is_domain_bounce(&it.text, it.stage, &it.echoes));
-        let entry = if is_of_domain { Learned::domain_bounce } else { Learned::bounce };
+        let entry = match is_of_domain {
+            true => Learned::domain_bounce,
+            false if attempt.needs_confirmation => Learned::unconfirmed_bounce,
+            false => Learned::bounce,
+        };
         let tenant = envelope.tenant.as_deref().unwrap_or_default();
         entry(tenant, &recipient.address.to_string(), verdict.text())
     });
@@ -152,6 +156,7 @@ mod tests {
             path: &DeliveryPath { dlv_type: "smtp", ..Default::default() },
             now,
             learns: false,
+            needs_confirmation: false,
             keeps_history: false,
             feeds_breakers: true,
             counts_deferrals,

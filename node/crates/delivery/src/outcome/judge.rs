@@ -497,6 +497,8 @@ impl Verdict {
             Cause::MailboxFull if !matches!(self.phase, Phase::Greeting | Phase::Hello) => {
                 Greylisting::No
             }
+            // These name something that waiting does not change.
+            Cause::Blocked | Cause::ReverseDns | Cause::Tls => Greylisting::No,
             _ if !has_usual_code => Greylisting::No,
             _ if matches!(status.1, 3..=5) => Greylisting::Possible,
             _ => Greylisting::Likely,

@@ -1,6 +1,7 @@
 //! Remembers on which node a queue or a message has just failed, so that its next attempt uses
 //! another. A forgotten entry costs one more failed attempt.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
@@ -14,6 +15,10 @@ use crate::route::nodes::NodePath;
 /// How long a node is avoided after its first failure. Each further one doubles the time.
 pub(super) const FIRST_WAIT: Duration = Duration::from_secs(10);
 const WAIT_MAX: Duration = Duration::from_secs(600);
+/// A node offers a server this many refused recipients from a second address, and then none for a
+/// while. Servers take more for an evasion of their policy.
+const SECOND_OFFERS: u32 = 2;
+const OFFER_PAUSE: Duration = Duration::from_secs(3600);
 
 /// A message, and the first recipient of its transaction.
 pub(crate) type TransactionKey = (MessageId, u16);
@@ -64,9 +69,25 @@ pub(crate) struct FailedNodes {
     pub(crate) messages: Mutex<BoundedMap<TransactionKey, FailedTransaction>>,
     /// Until when a node that has refused a tunnel, or has not answered, is left out.
     unavailable: Mutex<BoundedMap<NodeId, Instant>>,
+    /// How many refused recipients each server has got from a second address, and when the last.
+    second_offers: Mutex<BoundedMap<IpAddr, (u32, Instant)>>,
 }
 
 impl FailedNodes {
+    /// Whether `server` may get a recipient that it has refused from a second address.
+    pub(crate) fn may_offer_again(&self, server: IpAddr, now: Instant) -> bool {
+        let is_spent =
+            |(count, at): &(u32, Instant)| *count >= SECOND_OFFERS && now < *at + OFFER_PAUSE;
+        !self.second_offers.lock().get(&server).is_some_and(is_spent)
+    }
+
+    pub(crate) fn count_second_offer(&self, server: IpAddr, now: Instant) {
+        let mut all = self.second_offers.lock();
+        let earlier =
+            all.get(&server).filter(|(_, at)| now < *at + OFFER_PAUSE).map_or(0, |it| it.0);
+        all.insert(server, (earlier + 1, now));
+    }
+
     pub(crate) fn put_unavailable(&self, node: NodeId, now: Instant) {
         self.unavailable.lock().insert(node, now + FIRST_WAIT);
     }

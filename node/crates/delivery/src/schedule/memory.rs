@@ -44,6 +44,8 @@ pub(crate) struct QueueMemory {
     /// Until when one message of the blocked queue tries a second address, while the rest wait.
     pub(crate) second_address_until: Option<Instant>,
     pub(crate) stalls: Stalls,
+    /// The address and name of the last server that has answered while a hold was active.
+    pub(crate) server: (String, String),
     /// When a large message last waited in vain for `max-bytes-in-delivery`.
     pub(crate) starved_at: Option<Instant>,
     /// When the learned limit of a server last refused the queue a connection, and that limit.

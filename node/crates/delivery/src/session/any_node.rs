@@ -108,7 +108,7 @@ impl Opening<'_> {
                 if !may_change || self.is_extra(first) {
                     continue;
                 }
-                self.session.observe(self.purpose.domain, first.path(), Some("no answer"));
+                self.report(first.path(), "no answer");
             }
             let attempt = Box::pin(self.second_or_third(first, first.next()?));
             let (path, opened) = tokio::select! {
@@ -168,7 +168,12 @@ impl Opening<'_> {
             Err(OpenError::NoRoute { failure, .. }) => (None, failure.verdict.text()),
             Ok(_) | Err(_) => return,
         };
-        self.session.observe(self.purpose.domain, NodePath { host, ..path }, Some(error));
+        self.report(NodePath { host, ..path }, error);
+    }
+
+    fn report(self, path: NodePath, error: &str) {
+        self.session.observe(self.purpose.domain, path, Some(error));
+        self.session.count_unopened(Some(path), error, 1);
     }
 
     /// Whether the queue has other connections on the same path. The server may then be limiting
@@ -206,7 +211,7 @@ impl Opening<'_> {
         if path.is_extra {
             return None;
         }
-        session.observe(self.purpose.domain, first.path(), Some(failure.verdict.text()));
+        self.report(first.path(), failure.verdict.text());
         session.retry_when_addresses_change(first.path());
         let may_send = fault.allows_other_node(is_enabled);
         (may_send || bounces).then_some(may_send)

@@ -9,8 +9,10 @@ use actix::Recipient;
 use actix::prelude::SendError;
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::{NodeId, QueueName};
+use convoy_config::model::smtp_patterns::ActionDuration;
 use convoy_config::{Config, DomainSettings};
 use convoy_message::{Envelope, RequireTls};
+use convoy_schema::waves::{Attempts, Fault, WaveScope};
 use convoy_state::activity::EventKind;
 use convoy_state::lane::Lane;
 use convoy_state::meta::queue_pattern::PauseMatcher;
@@ -25,6 +27,10 @@ use crate::route::nodes::{NodePath, Observation};
 use crate::route::plan;
 use crate::route::pool_members::OtherNodes;
 use crate::tls::policy_lookup::PolicyLookup;
+use crate::waves;
+
+/// How long a queue disables an address at a time while its trial may end at any moment.
+const TRIAL_STEP: Duration = Duration::from_secs(30);
 
 /// The parameters with which a session is started.
 pub(crate) struct SessionContext {
@@ -50,6 +56,8 @@ pub(crate) struct SessionContext {
     pub(crate) permit: Arc<Permit>,
     /// Whether the queue has due mail that is not assigned to a session.
     pub(crate) has_backlog: watch::Receiver<bool>,
+    /// How many batches were ready when the session started.
+    pub(crate) ready: usize,
     /// A liveness token. The destination holds a weak reference to it, and so can tell when the
     /// session's task has ended.
     pub(crate) liveness: Arc<()>,
@@ -111,6 +119,44 @@ impl SessionContext {
         let domain = domain.unwrap_or(&self.queue.domain).to_owned();
         let is_from_dns = self.settings.smtp_hosts.is_empty() && !domain.starts_with('[');
         nodes.observe(Observation { domain, is_from_dns, path, error: error.map(str::to_owned) });
+    }
+
+    /// Keeps a failure to open a session for the holds. It counts for `weight` recipients, and
+    /// against the node of `path` or, without one, against this node as the leader.
+    pub(super) fn count_unopened(&self, path: Option<NodePath>, text: &str, weight: usize) {
+        let waves = &self.shared.waves;
+        if waves.counts(&self.config) {
+            let source = path.and_then(|it| it.source).map(|it| it.to_string()).unwrap_or_default();
+            let (node, leader) = path.map_or((0, waves.me()), |path| (path.node.0, 0));
+            let mail = WaveScope { node, source, ..self.path_scope() };
+            let failure = waves::mail::failure(mail, Fault::Connection, text, weight);
+            waves.tally.lock().add(Attempts { leader, ..failure });
+            waves.failures.notify_one();
+        }
+    }
+
+    /// Disables the queue's source addresses that are held on every node, as a block does.
+    pub(super) fn avoid_held_addresses(&self) {
+        let now = Timestamp::now();
+        for wave in self.shared.waves.rows().iter().filter(|wave| wave.is_active(now.0)) {
+            let held =
+                wave.origin().filter(|it| it.node == 0).and_then(|it| it.source.parse().ok());
+            if let Some(held) =
+                held.filter(|it| self.sources().iter().any(|own| own.address == *it))
+            {
+                let left = Timestamp(wave.ends_at).since(now);
+                let lasting =
+                    ActionDuration::For(if wave.is_trial { left.min(TRIAL_STEP) } else { left });
+                let reason = format!("held by wave {}: {}", wave.id, wave.reply);
+                let _has_no_culprit = self.shared.backoff.disable(
+                    &self.queue,
+                    &self.settings,
+                    (held, lasting),
+                    &reason,
+                    None,
+                );
+            }
+        }
     }
 
     /// Ends the queue's wait after a failure on `path` when a source address moves or recovers.

@@ -257,8 +257,11 @@ fn host_unavailable(
 ) -> SessionEnd {
     let path = Box::new((*link.path).clone());
     route::keep_source_if_greylisted(session, &failure, link.source);
-    let may_another =
-        session.is_disabled(link.local) && source_ip::has_enabled_source(session, link.host);
+    let is_elsewhere =
+        |path| session.config.retries_from_other_node && has_other_address(session, path);
+    let may_another = session.is_disabled(link.local)
+        && (source_ip::has_enabled_source(session, link.host)
+            || link.scope.node_path.is_some_and(is_elsewhere));
     SessionEnd::HostUnavailable { host: (!may_another).then_some(link.host), failure, path }
 }
 

@@ -247,6 +247,7 @@ impl<'a> HostAttempt<'a> {
         path.passes_dsn = driver.client.extensions().dsn && !self.session.settings.ignore_dsn;
         let node_path = self.sender.path_to(self.sources.origin(), self.candidate.address);
         let node_path = self.session.shared.routing.nodes().map(|_| node_path);
+        (path.nodes, path.host_name) = (node_path, self.candidate.host.clone());
         let protection = ConnectionSecurity {
             authenticated: matches!(
                 self.proof,

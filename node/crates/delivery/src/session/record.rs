@@ -5,7 +5,7 @@ mod early_retry;
 mod log;
 pub(super) mod pending;
 pub(super) mod stalls;
-mod waves;
+pub(super) mod waves;
 
 use std::ops::ControlFlow;
 use std::pin::pin;
@@ -262,7 +262,7 @@ pub(crate) async fn report(
         is_confirmed.then(|| Box::new(DeliveryPath { is_unconfirmed: false, ..path.clone() }));
     let path = confirmed.as_deref().unwrap_or(path);
     if path.dlv_type == "smtp" {
-        waves::apply(session, loaded, &mut verdicts).await;
+        waves::apply(waves::Sent { session, loaded, path }, &mut verdicts).await;
         early_retry::apply(session, loaded, path, &mut verdicts);
     }
     let attempts =
@@ -358,7 +358,8 @@ fn attempt<'a>(
     let feeds_breakers = store.feeds_breakers(&current, &stored.envelope);
     let counts_deferrals = feeds_breakers && store.counts_deferrals(&current);
     let attempt = store.attempt((&session.config, settings), (stored, body), path);
-    Attempt { learns, feeds_breakers, counts_deferrals, ..attempt }
+    let needs_confirmation = learns && session.shared.waves.hold_all(&current);
+    Attempt { learns, needs_confirmation, feeds_breakers, counts_deferrals, ..attempt }
 }
 
 async fn record(

@@ -1,6 +1,7 @@
 //! Stage 1, route: resolves a queue's hosts, and yields them in order, each with its TLS policy and
 //! a source address that is within its limits. If none works, it decides how the attempt failed.
 
+mod holds;
 mod late_hosts;
 mod rivals;
 
@@ -67,6 +68,7 @@ pub(super) struct Route<'a> {
 /// gets the preference that an earlier failure has left for the queue.
 pub(super) fn begin(session: &SessionContext, purpose: &mut Requirements<'_>) -> Arc<Transcript> {
     session.permit.forget_refusals();
+    session.avoid_held_addresses();
     if purpose.is_counted {
         purpose.preference = session.memory(|it| it.preference.take());
     }
@@ -302,6 +304,9 @@ pub(super) async fn fail(
         } else {
             failure.keep_waiting();
         }
+    }
+    if let Some((failure, path)) = why.parts().filter(|_| purpose.is_counted) {
+        Box::pin(holds::after_queue_failure(session, failure, path)).await;
     }
     transcript.write(LineKind::Connection, &format!("done {}", session.queue));
     watched::not_opened(session, transcript, &why);

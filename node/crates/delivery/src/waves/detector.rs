@@ -1,216 +1,270 @@
-//! Recognises a wave from the refusals of all nodes. The time is an argument.
+//! Decides from the attempts of all nodes what is to be held. The time is an argument.
 //!
-//! A refusal counts in four scopes: for its tenant or all, and for its domain or all. Each scope
-//! keeps a cumulative sum (CUSUM) that rises by [`WEIGHT`] for a refused recipient whose previous
-//! mail was delivered, and falls by one for a recipient that is not refused. It thus grows only
-//! while more than a ninth is refused. At 5 %, it reaches [`THRESHOLD`] less than once in ten
-//! billion recipients. Each scope also keeps the current run of unknown replies.
-//!
-//! A scope of all tenants or all domains needs evidence that holds without the largest of them.
+//! A failure is first compared across nodes and source addresses (`origins`), and otherwise across
+//! receivers and senders (`rates`). While its origin is held, it begins no other hold.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::waves::{
-    JudgeRequest, Refusal, ReplyKind, ScopeCount, Wave, WaveScope, WaveState,
-};
+use convoy_schema::objects::SuppressionKey;
+use convoy_schema::waves::{Attempts, Fault, Refusal, Wave, WaveScope, WaveState};
 
-use super::key::hash;
+use super::groups::Keys;
+use super::origins::{Origins, Sum, Trial};
+use super::progress::{ended, forgotten_at};
+use super::rates::{Failure, MEMORY, Rates, Suspect};
 use crate::bounded_map::BoundedMap;
 
-const WEIGHT: usize = 8;
-const THRESHOLD: usize = 16 * WEIGHT;
-/// The length at which a run of one unknown reply is a wave, if it has more than one message.
-const UNKNOWN_RUN: usize = 20;
-/// The refusals that must remain without the largest tenant, and without the largest domain.
-const INDEPENDENT: usize = 5;
-const EVIDENCE_MAX: usize = 128;
 const KINDS_MAX: usize = 8;
-/// A scope without a refusal for this long begins again. No older suppression is withdrawn.
-const MEMORY: Duration = Duration::from_secs(6 * 3600);
+const DOMAINS_MAX: usize = 500;
+/// A trial that has too little mail for a result ends after this time.
+const TRIAL: Duration = Duration::from_secs(600);
+/// After the mail of a trial has failed elsewhere too, its cause begins no other without a comparison.
+const TRIAL_PAUSE: Duration = Duration::from_secs(3600);
+/// How long an origin is held at first. That doubles each time that it fails again.
+const FIRST_HOLD: Duration = Duration::from_secs(300);
+/// A connection says something about its origin only if the receiver has accepted mail this recently.
+const RECENT: Duration = Duration::from_secs(24 * 3600);
+/// A node learns of a bounce by mail, and its suppression is dated, this much before it is counted.
+const COUNT_DELAY: Duration = Duration::from_secs(2);
 
-#[derive(Default)]
-pub(super) struct Detector(BoundedMap<WaveScope, Count>);
-
-#[derive(Default)]
-struct Count {
-    sum: usize,
-    /// The refusals in `sum`, and the other recipients since the first of them.
-    refused: VecDeque<Evidence>,
-    others: usize,
-    unknown: VecDeque<Evidence>,
-    updated_at: Timestamp,
+/// What the detector needs to know about the cluster.
+pub(super) struct Setting<'a> {
+    pub(super) waves: &'a [Wave],
+    pub(super) now: Timestamp,
+    /// The longest duration of a hold.
+    pub(super) duration: Duration,
+    /// `hold-refusal-waves`, and `hold-failing-mail` in a cluster whose level allows it.
+    pub(super) holds_waves: bool,
+    pub(super) holds_all: bool,
+    /// Whether the level allows a hold on a node, and whether another node could take its work.
+    pub(super) holds_origins: bool,
+    pub(super) has_other_node: bool,
+    pub(super) floats: &'a (dyn Fn(&str) -> bool + Sync),
 }
 
-#[derive(Clone)]
-struct Evidence {
-    recipient: u64,
-    message: u64,
-    tenant: u64,
-    domain: u64,
-    kind: ReplyKind,
-    since: u64,
+/// What is to be stored.
+pub(super) enum Found {
+    Row(Box<Wave>),
+    /// A hold on mail, which may depend on earlier deliveries.
+    Mail(Box<Suspect>),
+}
+
+#[derive(Default)]
+pub(super) struct Detector {
+    pub(super) rates: Rates,
+    origins: Origins,
+    trial: Option<Trial>,
+    /// For each recipient domain and provider, when it last accepted mail, and that mail.
+    accepted: BoundedMap<String, (Timestamp, Arc<WaveScope>), 50_000>,
+    /// The suppressions that have had their second observation, each with its time.
+    pub(super) confirmed: Vec<(Timestamp, SuppressionKey)>,
 }
 
 impl Detector {
-    /// Forgets the evidence for a wave that has been stored. In the wider scopes, the recipients
-    /// that were accepted beside it no longer count against the refusals of the other mail.
-    pub(super) fn forget(&mut self, scope: &WaveScope) {
-        let Some(Count { others, .. }) = self.0.remove(scope) else { return };
-        let of_all = |tenant: bool, domain: bool| WaveScope {
-            provider: scope.provider.clone(),
-            domain: if domain { String::new() } else { scope.domain.clone() },
-            tenant: scope.tenant.clone().filter(|_| !tenant),
-        };
-        for wider in HashSet::from([of_all(true, false), of_all(false, true), of_all(true, true)]) {
-            if let Some(count) = self.0.get_mut(&wider) {
-                count.sum = (count.sum + others).min(count.refused.len() * WEIGHT);
-            }
-        }
+    /// Whether this leader has seen a domain or provider accept mail.
+    pub(super) fn has_accepted(&self, name: &str, now: Timestamp) -> bool {
+        self.accepted.get(name).is_some_and(|(at, _)| now.since(*at) < RECENT)
     }
 
-    /// Counts a transaction. Returns the rows of the waves that it begins, resumes or extends.
-    pub(super) fn count(
-        &mut self,
-        request: &JudgeRequest,
-        waves: &[Wave],
-        now: Timestamp,
-        duration: Duration,
-    ) -> Vec<Wave> {
-        let (provider, tenant) = (&request.provider, &request.tenant);
-        let mut found: Vec<Wave> = Vec::new();
-        for counted in &request.counts {
-            let Some(scope) = &counted.scope else { continue };
-            let is_new = |it: &&Refusal| {
-                let holds = |wave: &Wave| {
-                    wave.covers(provider, &it.domain, tenant)
-                        && wave.is_active(now.0)
-                        && it.kind.as_ref().is_some_and(|kind| wave.kinds.contains(kind))
-                };
-                scope.contains(provider, &it.domain, tenant)
-                    && !waves.iter().chain(&found).any(holds)
-            };
-            let refusals: Vec<&Refusal> = request.refusals.iter().filter(is_new).collect();
-            let count = self.0.get_or_insert_with(scope.clone(), Count::default);
-            count.add(request, counted, &refusals, now);
-            let Some(last) = refusals.last() else { continue };
-            let Some(wave) = count.share(scope).or_else(|| count.run(scope)) else { continue };
-
-            let commonest = refusals.iter().find(|it| it.kind.as_ref() == wave.kinds.first());
-            let wave = Wave {
-                scope: Some(scope.clone()),
-                reply: commonest.unwrap_or(last).reply.clone(),
-                first_refused_at: wave.first_refused_at.max((now - MEMORY).0),
-                started_at: now.0,
-                ends_at: (now + duration).0,
-                ..wave
-            };
-            found.push(continued(wave, waves));
+    /// Counts a sum of attempts. At most one row changes for it.
+    pub(super) fn count(&mut self, attempts: Attempts, setting: &Setting<'_>) -> Option<Found> {
+        let Attempts { mail, leader, accepted, deferred, failures, message } = attempts;
+        let (mail, now) = (Arc::new(mail?), setting.now);
+        let mut found = None;
+        for refusal in failures {
+            let Some(failure) = self.failure(&mail, refusal, message, setting) else { continue };
+            let next = self.fail(&failure, leader, setting, found.is_none());
+            found = found.or(next);
+        }
+        // The refusals of held mail are no evidence, so its successes must not be any either.
+        let is_held = |it: &Wave| it.is_active(now.0) && !it.is_manual() && it.has_mail(&mail);
+        if accepted + deferred > 0 && setting.holds_waves && !setting.waves.iter().any(is_held) {
+            let keys = Keys::of(&visible(&mail, setting));
+            let confirmed = self.rates.accept(&keys, (accepted + deferred) as usize, accepted > 0);
+            self.confirmed.extend(confirmed.into_iter().map(|key| (now, key)));
+        }
+        if accepted > 0 {
+            for name in [&mail.domain, &mail.provider] {
+                self.accepted.insert(name.clone(), (now, Arc::clone(&mail)));
+            }
+            let sum = Sum::new((&mail, &Keys::of(&mail)), leader, (accepted as usize, None), now);
+            found = self.compare(sum, setting, false).or(found);
         }
         found
     }
-}
 
-impl Count {
-    fn add(
+    fn failure(
+        &self,
+        mail: &WaveScope,
+        refusal: Refusal,
+        message: u64,
+        setting: &Setting<'_>,
+    ) -> Option<Arc<Failure>> {
+        let mail = match refusal.fault() {
+            Fault::Connection if !self.has_accepted(&mail.provider, setting.now) => return None,
+            // The bounce does not say which way its mail has taken.
+            Fault::ByMail => {
+                let last = self.accepted.get(&mail.domain).map_or(mail, |(_, last)| last);
+                let (domain, tenant) = (mail.domain.clone(), mail.tenant.clone());
+                WaveScope { domain, tenant, node: 0, source: String::new(), ..last.clone() }
+            }
+            _ => mail.clone(),
+        };
+        Some(Arc::new(Failure { keys: Keys::of(&mail), mail, message, refusal }))
+    }
+
+    fn fail(
         &mut self,
-        request: &JudgeRequest,
-        counted: &ScopeCount,
-        refusals: &[&Refusal],
-        now: Timestamp,
-    ) {
-        if now.since(self.updated_at) > MEMORY {
-            *self = Self::default();
-        }
-        self.updated_at = now;
-        self.subtract(counted.before as usize);
-        for refusal in refusals {
-            let evidence = Evidence {
-                recipient: refusal.recipient,
-                message: request.message,
-                tenant: hash(&request.tenant),
-                domain: hash(&refusal.domain),
-                kind: refusal.kind.clone().unwrap_or_default(),
-                since: counted.refusing_since,
-            };
-            if refusal.is_unknown {
-                push(&mut self.unknown, evidence.clone());
+        failure: &Arc<Failure>,
+        leader: u64,
+        setting: &Setting<'_>,
+        may_hold: bool,
+    ) -> Option<Found> {
+        let Failure { mail, keys, message, refusal } = &**failure;
+        let sum = Sum::new((mail, keys), leader, (0, Some(Arc::clone(failure))), setting.now);
+        let of_origin = self.compare(sum, setting, may_hold);
+        let is_own = |wave: &&Wave| wave.has_mail(mail) && wave.fault == refusal.fault;
+        let mut own = setting.waves.iter().rev().filter(is_own).filter(|it| !it.is_manual());
+        // Sessions apply the rows to the refusals of a transaction. These two have no session.
+        if matches!(refusal.fault(), Fault::ByMail | Fault::Domain)
+            && let Some(wave) = own.find(|wave| wave.state() != WaveState::Recovered)
+            && setting.now.0 < forgotten_at(wave)
+        {
+            let mut next = Wave { accepted_retries: 0, ..wave.clone() };
+            if next.provider().is_empty()
+                && next.domains.len() < DOMAINS_MAX
+                && !next.domains.contains(&mail.domain)
+            {
+                next.domains.push(mail.domain.clone());
             }
-            if refusal.was_accepted && push(&mut self.refused, evidence) {
-                self.sum += WEIGHT;
+            let is_news = wave.is_active(setting.now.0) && next != *wave;
+            return is_news.then(|| Found::Row(Box::new(next)));
+        }
+        if !setting.holds_waves {
+            return of_origin;
+        }
+        let is_held = |wave: &Wave| {
+            let has_node = |it: &WaveScope| [mail.node, leader].contains(&it.node);
+            let has = |it: &WaveScope| it.source == mail.source || it.source.is_empty();
+            wave.is_active(setting.now.0)
+                && wave.origin().is_some_and(|it| has(it) && (it.node == 0 || has_node(it)))
+        };
+        let held = setting.waves.iter().find(|wave| is_held(wave));
+        if held.is_some_and(|wave| !wave.is_trial) {
+            return of_origin;
+        }
+        let mail = visible(mail, setting);
+        let failure = Arc::new(Failure {
+            keys: Keys::of(&mail),
+            mail,
+            message: *message,
+            refusal: refusal.clone(),
+        });
+        self.rates.fail(&failure, setting.now);
+        of_origin.or_else(|| {
+            let may_hold = may_hold && held.is_none();
+            let mut suspect =
+                may_hold.then(|| self.rates.suspect(&failure, setting.holds_all))??;
+            let mut wave = begin(suspect.wave, setting.duration, setting.now);
+            if !setting.holds_all {
+                // The row must be one of format 5.
+                wave = Wave { refuses_all: false, fault: 0, ..wave };
             }
-        }
-        self.subtract(counted.within as usize);
-        self.sum = self.sum.min(EVIDENCE_MAX * WEIGHT);
-    }
-
-    fn subtract(&mut self, recipients: usize) {
-        self.sum = self.sum.saturating_sub(recipients);
-        self.others += recipients;
-        if self.sum == 0 {
-            (self.refused, self.others) = Default::default();
-        }
-        if recipients > 0 {
-            self.unknown = VecDeque::new();
-        }
-    }
-
-    /// The wave, if a large share of recently accepted recipients is refused.
-    fn share(&self, scope: &WaveScope) -> Option<Wave> {
-        let all: Vec<&Evidence> = self.refused.iter().collect();
-        let needed = || (largest_part(scope, &all) + INDEPENDENT) * WEIGHT;
-        (self.sum >= THRESHOLD && self.sum >= needed()).then(|| {
-            let extent = match self.others {
-                0 => format!("{} recipients in a row", all.len()),
-                others => format!("{} of {} recipients", all.len(), all.len() + others),
-            };
-            wave_of(&all, format!("{extent} were refused whose previous mail was delivered"))
+            suspect.wave = continued(wave, setting.waves);
+            Some(Found::Mail(Box::new(suspect)))
         })
     }
 
-    /// The wave, if different messages get the same unknown reply.
-    fn run(&self, scope: &WaveScope) -> Option<Wave> {
-        let last = self.unknown.back()?;
-        let same: Vec<&Evidence> = self.unknown.iter().filter(|it| it.kind == last.kind).collect();
-        let is_wave = same.len() >= UNKNOWN_RUN
-            && same.len() >= largest_part(scope, &same) + INDEPENDENT
-            && same.iter().any(|it| it.message != last.message);
-        let text = "recipients of different messages in a row got the same unknown reply";
-        is_wave.then(|| wave_of(&same, format!("{} {text}", same.len())))
+    /// Advances the running trial by a sum, or begins one if the sum `may_begin` it.
+    fn compare(&mut self, sum: Sum, setting: &Setting<'_>, may_begin: bool) -> Option<Found> {
+        let Setting { waves, now, .. } = *setting;
+        let mut held = waves.iter().filter(|it| it.is_active(now.0) && it.origin().is_some());
+        let running = held.clone().find(|wave| wave.is_trial);
+        if let Some(wave) = running {
+            let Some(trial) = self.trial.as_mut().filter(|it| it.wave.scope == wave.scope) else {
+                // The evidence was with the previous leader.
+                return Some(Found::Row(Box::new(ended(wave, WaveState::Expired, now))));
+            };
+            let row = match trial.observe(&sum)? {
+                true => {
+                    self.rates.forget_where(|failure| trial.explains(failure));
+                    confirmed(wave, setting)
+                }
+                false => ended(wave, WaveState::Recovered, now),
+            };
+            return Some(Found::Row(Box::new(row)));
+        }
+        self.origins.push(sum);
+        if !may_begin || !setting.holds_origins {
+            return None;
+        }
+        let suspects = self.origins.suspects(|scope| last_hold(scope, setting).is_some());
+        let is_node_held = held.any(|it| it.origin().is_some_and(|it| it.source.is_empty()));
+        let trial = suspects.into_iter().find_map(|it| allowed(it, is_node_held, setting))?;
+        let wave = begin(Wave { is_trial: true, ..trial.wave.clone() }, TRIAL, now);
+        self.trial = Some(trial);
+        self.origins.clear();
+        Some(Found::Row(Box::new(wave)))
     }
 }
 
-/// Adds a refusal, unless its recipient is in the list. Returns whether it did.
-fn push(list: &mut VecDeque<Evidence>, evidence: Evidence) -> bool {
-    if list.iter().any(|it| it.recipient == evidence.recipient) {
-        return false;
-    }
-    if list.len() == EVIDENCE_MAX {
-        // The first refusal dates the wave.
-        list.remove(1);
-    }
-    list.push_back(evidence);
-    true
+/// The mail as `hold-refusal-waves` alone tells it apart.
+fn visible(mail: &WaveScope, setting: &Setting<'_>) -> WaveScope {
+    let WaveScope { provider, domain, tenant, node, .. } = mail.clone();
+    let released = WaveScope { provider, domain, tenant, node, ..WaveScope::default() };
+    if setting.holds_all { mail.clone() } else { released }
 }
 
-/// The most refusals that one tenant or one domain has, where `scope` has all of them.
-fn largest_part(scope: &WaveScope, all: &[&Evidence]) -> usize {
-    let tenants = all.iter().filter(|_| scope.tenant.is_none()).map(|it| (true, it.tenant));
-    let domains = all.iter().filter(|_| scope.domain.is_empty()).map(|it| (false, it.domain));
-    let mut parts = HashMap::<_, usize>::new();
-    tenants.chain(domains).for_each(|part| *parts.entry(part).or_default() += 1);
-    parts.into_values().max().unwrap_or_default()
+/// The trial as the settings and the earlier trials allow it. A hold on an address that is not
+/// floating has no node.
+fn allowed(mut trial: Trial, is_node_held: bool, setting: &Setting<'_>) -> Option<Trial> {
+    let Setting { waves, now, .. } = *setting;
+    let (fault, scope) = (trial.wave.fault(), trial.wave.scope.as_mut()?);
+    let cause = trial.wave.kinds.first().map(|kind| &kind.cause);
+    let has_failed = |it: &Wave| {
+        it.is_trial
+            && it.state() == WaveState::Recovered
+            && now.since(Timestamp(it.started_at)) < TRIAL_PAUSE
+            && it.kinds.first().map(|kind| &kind.cause) == cause
+            && it.origin().is_some_and(|it| it.source == scope.source)
+    };
+    let was_tried = waves.iter().any(has_failed);
+    let is_node = scope.source.is_empty();
+    let is_moved =
+        is_node || (setting.floats)(&scope.source) && !was_tried && setting.has_other_node;
+    if !is_moved {
+        scope.node = 0;
+    }
+    let is_held = waves.iter().any(|it| it.is_active(now.0) && it.origin() == Some(scope));
+    // Another node repeats these failures even without `hold-failing-mail`.
+    let is_repeated = matches!(fault, Fault::Connection | Fault::Other);
+    let is_allowed = match is_node {
+        true => setting.has_other_node && !is_node_held && (setting.holds_all || is_repeated),
+        false => setting.holds_all,
+    };
+    let has_evidence = trial.is_compared || is_moved && setting.holds_all && !was_tried;
+    (is_allowed && has_evidence && !is_held).then_some(trial)
 }
 
-fn wave_of(all: &[&Evidence], evidence: String) -> Wave {
-    let mut kinds: Vec<&ReplyKind> = all.iter().map(|it| &it.kind).collect();
-    kinds
-        .sort_by_cached_key(|kind| (all.iter().filter(|it| it.kind == **kind).count(), hash(kind)));
-    kinds.dedup();
-    let kinds = kinds.into_iter().rev().take(KINDS_MAX).cloned().collect();
-    let first_refused_at = all.iter().map(|it| it.since).min().unwrap_or_default();
-    Wave { kinds, evidence, first_refused_at, ..Wave::default() }
+/// The confirmed hold on an origin that has ended so recently that the origin is on probation.
+fn last_hold<'a>(scope: &WaveScope, setting: &Setting<'a>) -> Option<&'a Wave> {
+    let is_same = |it: &WaveScope| it.source == scope.source && [0, scope.node].contains(&it.node);
+    let last = setting.waves.iter().rfind(|it| !it.is_trial && it.origin().is_some_and(is_same));
+    last.filter(|wave| setting.now.0 < forgotten_at(wave))
+}
+
+fn confirmed(wave: &Wave, setting: &Setting<'_>) -> Wave {
+    let last = wave.origin().and_then(|scope| last_hold(scope, setting));
+    let doubled = last.map(|it| Timestamp(it.ends_at).since(Timestamp(it.started_at)) * 2);
+    let ends_at = (setting.now + doubled.unwrap_or(FIRST_HOLD).min(setting.duration)).0;
+    Wave { is_trial: false, ends_at, ..wave.clone() }
+}
+
+fn begin(wave: Wave, duration: Duration, now: Timestamp) -> Wave {
+    let first_refused_at = (Timestamp(wave.first_refused_at) - COUNT_DELAY).max(now - MEMORY).0;
+    Wave { first_refused_at, started_at: now.0, ends_at: (now + duration).0, ..wave }
 }
 
 /// Joins `new` to a wave of its scope that is active, or that has seemed to end just before. That
@@ -221,6 +275,7 @@ fn continued(new: Wave, waves: &[Wave]) -> Wave {
         let has_paused =
             old.state() == WaveState::Recovered && new.started_at < old.ended_at + shortly;
         old.scope == new.scope
+            && old.fault == new.fault
             && !old.is_manual()
             && new.started_at < old.ends_at
             && (old.state() == WaveState::Active || has_paused)
@@ -231,6 +286,7 @@ fn continued(new: Wave, waves: &[Wave]) -> Wave {
         state: WaveState::Active.into(),
         kinds: new.kinds.iter().chain(earlier).take(KINDS_MAX).cloned().collect(),
         reply: new.reply,
+        refuses_all: new.refuses_all || old.refuses_all,
         ended_at: 0,
         next_retry_at: 0,
         accepted_retries: 0,
@@ -238,3 +294,6 @@ fn continued(new: Wave, waves: &[Wave]) -> Wave {
         ..old.clone()
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,4 +1,4 @@
-//! The keys under which waves count recipients, messages and scopes.
+//! The keys under which the holds count recipients, messages and groups.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 

@@ -1,19 +1,13 @@
 //! Decides what the stored waves mean for one refused recipient.
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::waves::{Refusal, Wave, WaveState};
+use convoy_schema::waves::{Fault, Refusal, Wave, WaveScope, WaveState};
 
-/// The answers of a server in one transaction.
-pub(crate) struct Transaction<'a> {
-    pub(crate) provider: &'a str,
-    pub(crate) tenant: &'a str,
-    /// A hash of the message's id.
-    pub(crate) message: u64,
-    pub(crate) answers: Vec<Answer<'a>>,
-}
+use super::progress::{end_of, forgotten_at};
 
+/// A server's answer for one recipient.
 pub(crate) struct Answer<'a> {
-    pub(crate) domain: String,
+    pub(crate) mail: WaveScope,
     pub(crate) before: Before,
     pub(crate) reply: &'a str,
     pub(crate) is_delivered: bool,
@@ -46,74 +40,58 @@ pub(crate) enum Ruling<'a> {
     Bounce,
 }
 
-impl Transaction<'_> {
-    /// The waves in whose scope an answer is, newest first.
-    pub(crate) fn waves_of<'w>(
-        &self,
-        answer: &Answer<'_>,
-        waves: &'w [Wave],
-    ) -> impl Iterator<Item = &'w Wave> {
-        waves.iter().rev().filter(|wave| wave.covers(self.provider, &answer.domain, self.tenant))
+impl Answer<'_> {
+    /// The waves in whose scope the answer is, newest first.
+    pub(crate) fn waves<'w>(&self, waves: &'w [Wave]) -> impl Iterator<Item = &'w Wave> {
+        waves.iter().rev().filter(|wave| wave.has_mail(&self.mail))
     }
 
     /// The ruling for a refusal if it follows from the reply. Such a refusal is no new evidence.
-    pub(crate) fn settled<'w>(
-        &self,
-        answer: &Answer<'_>,
-        waves: &'w [Wave],
-        now: Timestamp,
-    ) -> Option<Ruling<'w>> {
-        let kind = answer.refusal.as_ref()?.kind.as_ref()?;
-        let has_reply = |wave: &Wave| wave.has_reply(kind, answer.reply);
-        let holds = |wave: &&Wave| wave.is_active(now.0) && has_reply(wave);
-        if let Some(wave) = self.waves_of(answer, waves).find(holds) {
+    pub(crate) fn settled<'w>(&self, waves: &'w [Wave], now: Timestamp) -> Option<Ruling<'w>> {
+        let Refusal { kind, fault, .. } = self.refusal.as_ref()?;
+        let kind = kind.as_ref()?;
+        let may_hold = |wave: &Wave| wave.is_manual() || *fault != Fault::Other as i32;
+        let has_reply = |wave: &Wave| may_hold(wave) && wave.has_reply(kind, self.reply);
+        if let Some(wave) = self.waves(waves).find(|it| it.is_active(now.0) && has_reply(it)) {
             return Some(Ruling::Hold(wave));
         }
-        let applies = |wave: &&Wave| match answer.before {
-            Before::Held => wave.has_text(answer.reply),
+        let applies = |wave: &&Wave| match self.before {
+            Before::Held => may_hold(wave) && wave.has_text(self.reply),
             _ => has_reply(wave) && now.0 < forgotten_at(wave),
         };
-        let wave = self.waves_of(answer, waves).filter(applies).max_by_key(|it| end_of(it))?;
+        let wave = self.waves(waves).filter(applies).max_by_key(|it| end_of(it))?;
         match wave.state() {
             WaveState::Confirmed => Some(Ruling::Bounce),
             WaveState::Recovered => None,
             WaveState::Active | WaveState::Expired => {
                 // A bad list that is sent after the wave bounces as usual.
-                let is_spared = answer.before != Before::Untried || answer.evidence().is_some();
+                let is_spared = self.before != Before::Untried || self.suggests_outage();
                 (is_spared && !wave.is_active(now.0)).then_some(Ruling::Expire)
             }
         }
     }
 
     /// The ruling for a refusal whose recipient has been looked up.
-    pub(crate) fn rule<'w>(
-        &self,
-        answer: &Answer<'_>,
-        waves: &'w [Wave],
-        now: Timestamp,
-    ) -> Ruling<'w> {
-        let was_accepted = answer.refusal.as_ref().is_some_and(|it| it.was_accepted);
-        let holds = |wave: &&Wave| was_accepted && wave.is_active(now.0) && !wave.is_manual();
+    pub(crate) fn rule<'w>(&self, waves: &'w [Wave], now: Timestamp) -> Ruling<'w> {
+        let was_accepted = self.refusal.as_ref().is_some_and(|it| it.was_accepted);
+        let holds = |wave: &&Wave| {
+            was_accepted && wave.is_active(now.0) && !wave.is_manual() && is_outage(wave.fault())
+        };
+        let may_resume = self.refusal.as_ref().is_some_and(|it| it.fault() != Fault::Other);
+        let is_rechecked = self.before == Before::Held && may_resume;
+        self.settled(waves, now)
+            .or_else(|| self.waves(waves).find(holds).map(Ruling::Hold))
+            .unwrap_or(if is_rechecked { Ruling::Recheck } else { Ruling::Bounce })
+    }
 
-        self.settled(answer, waves, now)
-            .or_else(|| self.waves_of(answer, waves).find(holds).map(Ruling::Hold))
-            .unwrap_or(if answer.before == Before::Held { Ruling::Recheck } else { Ruling::Bounce })
+    /// Whether the refusal suggests a fault of the receiver, and has not been counted already.
+    pub(crate) fn suggests_outage(&self) -> bool {
+        let suggests = |it: &Refusal| is_outage(it.fault()) && (it.was_accepted || it.is_unknown);
+        self.refusal.as_ref().is_some_and(suggests) && self.before != Before::Rechecked
     }
 }
 
-impl Answer<'_> {
-    /// The refusal, if it suggests a fault of the receiver and has not been counted already.
-    pub(crate) fn evidence(&self) -> Option<&Refusal> {
-        let refusal = self.refusal.as_ref().filter(|it| it.was_accepted || it.is_unknown);
-        refusal.filter(|_| self.before != Before::Rechecked)
-    }
-}
-
-const fn end_of(wave: &Wave) -> u64 {
-    if wave.ended_at == 0 { wave.ends_at } else { wave.ended_at }
-}
-
-/// When the replies of a confirmed or expired wave can begin another.
-const fn forgotten_at(wave: &Wave) -> u64 {
-    end_of(wave).saturating_add(wave.ends_at.saturating_sub(wave.started_at))
+/// Whether a refusal with this fault may be a receiver's outage.
+pub(crate) const fn is_outage(fault: Fault) -> bool {
+    matches!(fault, Fault::Receiver | Fault::Mailbox)
 }

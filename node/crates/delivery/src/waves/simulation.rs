@@ -1,16 +1,17 @@
 //! Runs the tallies of three nodes, the detector, the rulings and the course of waves against a
-//! simulated provider. The queue, the history and the suppression list are models.
+//! simulated provider, with `hold-refusal-waves`. The queue, the history and the suppression list are
+//! models.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::waves::{Refusal, ReplyKind, Wave, WaveState};
+use convoy_schema::waves::{Attempts, Fault, Refusal, ReplyKind, Wave, WaveScope, WaveState};
 
-use super::detector::Detector;
-use super::ruling::{Answer, Before, Ruling, Transaction};
-use super::tally::Tally;
+use super::detector::{Detector, Found, Setting};
+use super::ruling::{Answer, Before, Ruling};
+use super::tally::{MailKind, Tally};
 use super::{hash, progress};
 
 const PROVIDER: &str = "provider.example";
@@ -46,6 +47,11 @@ fn domain(recipient: u64) -> &'static str {
     if COMPANY.contains(&recipient) { "company.example" } else { PROVIDER }
 }
 
+fn mail_of(recipient: u64, tenant: &str) -> WaveScope {
+    let (provider, domain) = (PROVIDER.to_owned(), domain(recipient).to_owned());
+    WaveScope { provider, domain, tenant: Some(tenant.to_owned()), ..WaveScope::default() }
+}
+
 fn is_among(recipient: u64, per_mille: u64, seed: u64) -> bool {
     hash((recipient, seed)) % 1000 < per_mille
 }
@@ -62,39 +68,72 @@ impl World {
         }
     }
 
-    fn answer(&self, (recipient, _, before): Mail, provider: Provider<'_>) -> Answer<'static> {
+    fn answer(&self, (recipient, tenant, before): Mail, provider: Provider<'_>) -> Answer<'static> {
         let refusal = provider(recipient).map(|cause| Refusal {
             recipient,
-            domain: domain(recipient).into(),
             kind: Some(ReplyKind { code: 550, status: String::new(), cause: cause.into() }),
             reply: cause.into(),
             was_accepted: self.history.contains(&recipient),
             is_unknown: cause == "unknown",
+            fault: if cause == "unknown" { Fault::Receiver } else { Fault::Mailbox }.into(),
+            ..Refusal::default()
         });
-        let (domain, is_delivered) = (domain(recipient).into(), refusal.is_none());
-        Answer { domain, before, reply: "", is_delivered, refusal }
+        let (mail, is_delivered) = (mail_of(recipient, tenant), refusal.is_none());
+        Answer { mail, before, reply: "", is_delivered, refusal }
+    }
+
+    /// Has the leader count the answers, as a session does.
+    fn count(&mut self, node: usize, answers: &[Answer<'_>]) {
+        let (message, now) = (self.messages, self.now);
+        let sum = |it: &Answer<'_>| Attempts {
+            mail: Some(it.mail.clone()),
+            accepted: it.is_delivered.into(),
+            failures: Vec::from_iter(it.refusal.clone()),
+            message,
+            ..Attempts::default()
+        };
+        answers.iter().filter(|it| it.is_delivered).for_each(|it| self.nodes[node].add(sum(it)));
+        let is_open = |it: &&Answer<'_>| {
+            it.refusal.is_some()
+                && it.settled(&self.waves, now).is_none()
+                && it.before != Before::Rechecked
+        };
+        let open: Vec<_> = answers.iter().filter(is_open).map(sum).collect();
+        let earlier = if open.is_empty() { Vec::new() } else { self.nodes[node].take() };
+        for attempts in earlier.into_iter().chain(open) {
+            let setting = Setting {
+                waves: &self.waves,
+                now,
+                duration: DURATION,
+                holds_waves: true,
+                holds_all: false,
+                holds_origins: false,
+                has_other_node: true,
+                floats: &|_| false,
+            };
+            if let Some(Found::Mail(suspect)) = self.detector.count(attempts, &setting) {
+                self.detector.rates.forget(&suspect);
+                self.begin(suspect.wave);
+            }
+        }
     }
 
     fn send(&mut self, mut mail: Vec<Mail>, provider: Provider<'_>) {
         (self.messages, self.now) = (self.messages + 1, Timestamp(self.now.0 + 2));
         let (message, now, tenant) = (self.messages, self.now, mail[0].1);
         let node = usize::try_from(hash(message) % 3).unwrap();
+        let kind = MailKind { owner: hash(tenant), sender: hash(tenant), provider: 0 };
         self.untried.extend(mail.extract_if(.., |(n, _, before)| {
-            let stops = |it: &&Wave| it.refuses_all && it.covers(PROVIDER, domain(*n), tenant);
+            let stops = |it: &&Wave| it.refuses_all && it.has_mail(&mail_of(*n, tenant));
             let wave = self.waves.iter().find(stops).filter(|_| *before == Before::Untried);
-            wave.is_some_and(|it| !self.nodes[node].admits(it.id, hash(tenant), now))
+            wave.is_some_and(|it| !self.nodes[node].admits(it, (kind, false), now))
         }));
-        let answers = mail.iter().map(|one| self.answer(*one, provider)).collect();
-        let sent = Transaction { provider: PROVIDER, tenant, message, answers };
-        if let Some(request) = self.nodes[node].count(&sent, &self.waves, now) {
-            for wave in self.detector.count(&request, &self.waves, now, DURATION) {
-                self.begin(wave);
-            }
-        }
-        let has_news = self.nodes[node].note(&sent, &self.waves, 10 * MINUTE, now);
-        for (answer, (n, ..)) in sent.answers.iter().zip(mail) {
+        let answers: Vec<_> = mail.iter().map(|one| self.answer(*one, provider)).collect();
+        self.count(node, &answers);
+        let has_news = self.nodes[node].note((&answers, kind), &self.waves, 10 * MINUTE, now);
+        for (answer, (n, ..)) in answers.iter().zip(mail) {
             self.attempts += 1;
-            match answer.refusal.as_ref().map(|_| sent.rule(answer, &self.waves, now)) {
+            match answer.refusal.as_ref().map(|_| answer.rule(&self.waves, now)) {
                 None => {
                     self.delivered += 1;
                     self.history.insert(n);
@@ -115,9 +154,8 @@ impl World {
     }
 
     fn begin(&mut self, wave: Wave) {
-        self.detector.forget(wave.scope.as_ref().unwrap());
         self.suppressed.retain(|n, (tenant, at)| {
-            !wave.covers(PROVIDER, domain(*n), tenant) || at.0 < wave.first_refused_at
+            !wave.has_mail(&mail_of(*n, tenant)) || at.0 < wave.first_refused_at
         });
         match self.waves.iter_mut().find(|old| old.id == wave.id) {
             Some(old) => *old = wave,
@@ -141,7 +179,7 @@ impl World {
             self.advance();
             let (now, mut due) = (self.now, std::mem::take(&mut self.rechecked));
             for wave in self.waves.iter_mut().filter(|it| progress::is_retry_due(it, now)) {
-                let at = self.held.iter().position(|it| wave.covers(PROVIDER, domain(it.0), it.1));
+                let at = self.held.iter().position(|it| wave.has_mail(&mail_of(it.0, it.1)));
                 due.extend(at.and_then(|at| self.held.remove(at)));
                 *wave = match at {
                     Some(_) => progress::retrying(wave, now),
@@ -165,7 +203,7 @@ fn a_list_survives_an_outage_of_seven_hours() {
         (1000, "bad-mailbox", 1, 1),
         (1000, "unknown", 100, 8),
         (300, "bad-mailbox", 50, 1),
-        (300, "policy", 1, 8),
+        (300, "unknown", 1, 8),
     ] {
         let mut world = World::after(LIST);
         let broken = |n| is_among(n, share, 0).then_some(cause);
@@ -230,7 +268,7 @@ fn in_an_ordinary_month_only_a_closed_company_has_a_wave() {
         assert_eq!(world.bounced - bounced, if day == 20 { COMPANY.count() } else { 0 });
     }
     let [wave] = &world.waves[..] else { panic!("{:?}", world.waves) };
-    assert!(wave.state() == WaveState::Expired && !wave.covers(PROVIDER, PROVIDER, "a"));
+    assert!(wave.state() == WaveState::Expired && !wave.has_mail(&mail_of(0, "a")));
     assert!(!world.suppressed.keys().any(|n| COMPANY.contains(n)));
 }
 
@@ -270,7 +308,7 @@ fn a_wave_of_the_largest_tenant_widens_to_the_small_ones() {
     let tenants: Vec<_> = ["a"; 100].into_iter().chain(TENANTS).collect();
     for seed in 0..20 {
         let mut world = World::after(0..5000);
-        world.campaign(0..5000, 1, &tenants, &|n| is_among(n, 300, seed).then_some("policy"));
+        world.campaign(0..5000, 1, &tenants, &|n| is_among(n, 300, seed).then_some("bad-mailbox"));
         assert!(world.bounced <= 50, "seed {seed}: {} bounced", world.bounced);
         assert_eq!(world.suppressed.len(), 0, "seed {seed}");
     }

@@ -1,140 +1,130 @@
-//! What one node counts for waves: the recipients between its refusals, and the results within
-//! active waves. A scope is counted only from its first refusal on.
+//! What one node keeps for the holds: the attempts that the leader has yet to count, and the results
+//! within active waves.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::waves::{JudgeRequest, Refusal, ScopeCount, Wave, WaveScope};
+use convoy_schema::waves::{Attempts, Fault, Wave, WaveScope};
 
-use super::key::hash;
 use super::progress::Seen;
-use super::ruling::{Answer, Before, Ruling, Transaction};
+use super::ruling::{Answer, Before, Ruling};
 use crate::bounded_map::BoundedMap;
 
-/// A refusal before this many accepted recipients in a row is not part of a later wave.
-const CLEAN_RUN: u32 = 50;
-/// While first attempts wait, this many kinds of mail send one recipient each in a period.
-const SAMPLES_MAX: usize = 10;
-pub(crate) const SAMPLE_PERIOD: Duration = Duration::from_secs(60);
+/// The most sums that wait for the leader. Further ones are not counted.
+const UNREPORTED_MAX: usize = 5000;
+/// While first attempts wait, a tenant's marketing or transactional mail sends this many probes in a
+/// period, each of another kind of mail.
+const SAMPLES_MAX: usize = 5;
+/// The period is half the age of the wave, within these bounds.
+const PERIOD_MIN: Duration = Duration::from_secs(60);
+const PERIOD_MAX: Duration = Duration::from_secs(30 * 60);
 
 #[derive(Default)]
 pub(crate) struct Tally {
-    /// By the hash of the scope.
-    scopes: BoundedMap<u64, Count, 100_000>,
+    /// The accepted and the deferred recipients, by their mail.
+    accepted: HashMap<WaveScope, (u32, u32)>,
+    failed: Vec<Attempts>,
+    /// This node, once it has counted something.
+    me: u64,
     waves: BoundedMap<u64, InWave>,
 }
 
-#[derive(Default)]
-struct Count {
-    /// The recipients that were not refused since the last request, and since the last refusal.
-    unreported: u32,
-    run: u32,
-    refusing_since: Option<Timestamp>,
+/// Mail of which one message may tell how the rest fares, and whose turn its probe takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct MailKind {
+    pub(crate) owner: u64,
+    pub(crate) sender: u64,
+    pub(crate) provider: u64,
+}
+
+impl MailKind {
+    /// Receivers differ in what they demand of a sender.
+    const fn within(self, wave: &Wave) -> u64 {
+        if wave.fault == Fault::Sender as i32 { self.sender ^ self.provider } else { self.sender }
+    }
 }
 
 #[derive(Default)]
 struct InWave {
     seen: Seen,
-    samples: Vec<(u64, Timestamp)>,
-    /// How often first attempts were postponed.
-    postponed: u64,
-}
-
-/// The tenant and the domain of the scopes in which an answer counts. The widest sorts first.
-///
-/// The mail of an active wave counts only within that wave. Its refusals are no evidence, so its
-/// acceptances would hide the same fault in the other mail.
-fn scopes<'a>(
-    sent: &Transaction<'a>,
-    answer: &'a Answer<'_>,
-    waves: &[Wave],
-    now: Timestamp,
-) -> impl Iterator<Item = (Option<&'a str>, &'a str)> + use<'a> {
-    let wave = sent.waves_of(answer, waves).find(|it| it.is_active(now.0) && !it.is_manual());
-    let within = wave.and_then(|wave| wave.scope.as_ref());
-    let of_all_tenants = within.is_none_or(|it| it.tenant.is_none());
-    let of_all_domains = within.is_none_or(|it| it.domain.is_empty());
-    let (tenant, domain) = (Some(sent.tenant), answer.domain.as_str());
-    let all = [(None, ""), (None, domain), (tenant, ""), (tenant, domain)].into_iter();
-    all.filter(move |it| (of_all_tenants || it.0.is_some()) && (of_all_domains || !it.1.is_empty()))
-}
-
-/// A deferral counts once, or the dead addresses would form a run while a server greylists.
-fn is_counter_evidence(answer: &Answer<'_>) -> bool {
-    answer.is_delivered || answer.refusal.is_none() && answer.before == Before::Untried
+    /// By owner, the kinds that have sent a probe in this period.
+    samples: BoundedMap<u64, Vec<(u64, Timestamp)>>,
+    /// Whether each kind of mail was accepted the last time.
+    passes: BoundedMap<u64, bool>,
+    /// The postponed recipients that were made due as probes, and have not been screened yet.
+    probes: u32,
+    /// Rises whenever there may be more mail to release.
+    changes: u64,
 }
 
 impl Tally {
-    /// Counts a transaction whose refused recipients have been looked up. Returns the request for
-    /// the leader if the transaction has evidence of a wave.
-    pub(crate) fn count(
-        &mut self,
-        sent: &Transaction<'_>,
-        waves: &[Wave],
-        now: Timestamp,
-    ) -> Option<JudgeRequest> {
-        let Transaction { provider, tenant, message, .. } = *sent;
-        let mut within = HashMap::<u64, u32>::new();
-        for answer in &sent.answers {
-            for key in scopes(sent, answer, waves, now).map(|scope| hash((provider, scope))) {
-                if answer.refusal.is_some() {
-                    let count = self.scopes.get_or_insert_with(key, Count::default);
-                    count.refusing_since.get_or_insert(now);
-                    count.run = 0;
-                } else if is_counter_evidence(answer) {
-                    *within.entry(key).or_default() += 1;
-                    if let Some(count) = self.scopes.get_mut(&key) {
-                        count.unreported = count.unreported.saturating_add(1);
-                        count.run = count.run.saturating_add(1);
-                        count.refusing_since.take_if(|_| count.run >= CLEAN_RUN);
-                    }
-                }
-            }
+    /// Keeps a sum for the leader.
+    pub(crate) fn add(&mut self, sum: Attempts) {
+        if self.is_full() {
+            return;
         }
-        let open = sent
-            .answers
-            .iter()
-            .filter(|it| it.evidence().is_some() && sent.settled(it, waves, now).is_none());
-        let refusals: Vec<Refusal> = open.clone().filter_map(Answer::evidence).cloned().collect();
-        let all: BTreeSet<_> = open.flat_map(|it| scopes(sent, it, waves, now)).collect();
-        let report = |scope @ (tenant, domain): (Option<&str>, &str)| {
-            let key = hash((provider, scope));
-            let count = self.scopes.get_or_insert_with(key, Count::default);
-            let within = within.get(&key).copied().unwrap_or_default();
-            let (provider, domain) = (provider.to_owned(), domain.to_owned());
-            ScopeCount {
-                scope: Some(WaveScope { provider, domain, tenant: tenant.map(str::to_owned) }),
-                before: std::mem::take(&mut count.unreported).saturating_sub(within),
-                within,
-                refusing_since: count.refusing_since.unwrap_or(now).0,
+        match sum.mail {
+            Some(mail) if sum.failures.is_empty() => {
+                let (accepted, deferred) = self.accepted.entry(mail).or_default();
+                (*accepted, *deferred) = (*accepted + sum.accepted, *deferred + sum.deferred);
+                self.me = sum.leader;
             }
-        };
-        let counts = all.into_iter().map(report).collect();
-        (!refusals.is_empty()).then(|| {
-            let (provider, tenant) = (provider.to_owned(), tenant.to_owned());
-            JudgeRequest { provider, tenant, message, refusals, counts }
-        })
+            _ => self.failed.push(sum),
+        }
     }
 
-    /// Notes the results of a transaction for the active waves. `interval` is the queue's first
-    /// retry interval. Returns whether a wave's row may have to change.
+    pub(crate) fn is_full(&self) -> bool {
+        self.accepted.len() + self.failed.len() >= UNREPORTED_MAX
+    }
+
+    /// Whether there are failures, and whether there are successes.
+    pub(crate) fn has_unreported(&self) -> (bool, bool) {
+        (!self.failed.is_empty(), !self.accepted.is_empty())
+    }
+
+    /// Takes the sums that wait, the successes first.
+    pub(super) fn take(&mut self) -> Vec<Attempts> {
+        let sum = |(mail, (accepted, deferred))| Attempts {
+            deferred,
+            mail: Some(mail),
+            leader: self.me,
+            accepted,
+            ..Default::default()
+        };
+        let mut all: Vec<_> = std::mem::take(&mut self.accepted).into_iter().map(sum).collect();
+        all.append(&mut self.failed);
+        all
+    }
+
+    /// Notes the results of a transaction for the active waves. `interval` is the time until the
+    /// first probe. Returns whether a wave's row may have to change.
     pub(crate) fn note(
         &mut self,
-        sent: &Transaction<'_>,
+        (answers, kind): (&[Answer<'_>], MailKind),
         waves: &[Wave],
         interval: Duration,
         now: Timestamp,
     ) -> bool {
         let mut has_news = false;
-        for answer in &sent.answers {
-            for wave in sent.waves_of(answer, waves).filter(|wave| wave.is_active(now.0)) {
-                let seen = &mut self.in_wave(wave.id).seen;
+        for answer in answers {
+            for wave in answer.waves(waves).filter(|wave| wave.is_active(now.0)) {
+                let is_refused = answer.refusal.is_some()
+                    && matches!(answer.rule(std::slice::from_ref(wave), now), Ruling::Hold(_));
+                if !is_refused && !answer.is_delivered {
+                    continue;
+                }
+                let InWave { seen, passes, changes, .. } = self.in_wave(wave.id);
                 let is_retry = answer.before == Before::Held;
-                if answer.is_delivered {
-                    seen.accepted(is_retry);
-                } else if let Ruling::Hold(_) = sent.rule(answer, std::slice::from_ref(wave), now) {
-                    seen.refused(is_retry, interval);
+                if matches!(wave.fault(), Fault::ByMail | Fault::Domain) {
+                    seen.accepted_for_now(answer.before == Before::Postponed, interval);
+                } else if is_refused {
+                    let was_passing = passes.insert(kind.within(wave), false) == Some(true);
+                    seen.refused(is_retry, was_passing, interval);
+                } else {
+                    let before = passes.insert(kind.within(wave), true);
+                    *changes += u64::from(wave.refuses_all && before != Some(true));
+                    seen.accepted(is_retry, before);
                 }
                 has_news |= seen.changes(wave);
             }
@@ -142,20 +132,50 @@ impl Tally {
         has_news
     }
 
+    /// Notes that a queue of a held server has delivered to another one.
+    pub(crate) fn moved(&mut self, wave: u64) {
+        let InWave { seen, changes, .. } = self.in_wave(wave);
+        seen.accepted(true, None);
+        *changes += 1;
+    }
+
+    /// Whether a kind of mail is accepted although `wave` makes other first attempts wait.
+    pub(crate) fn passes(&self, wave: &Wave, kind: MailKind) -> bool {
+        self.waves.get(&wave.id).and_then(|it| it.passes.get(&kind.within(wave))) == Some(&true)
+    }
+
     /// Whether a first attempt is made although `wave` refuses all. The refusals may concern only
-    /// one sender, job or address, so each `kind` of mail is tried now and then.
-    pub(crate) fn admits(&mut self, wave: u64, kind: u64, now: Timestamp) -> bool {
-        let InWave { samples, postponed, .. } = self.in_wave(wave);
-        samples.retain(|(_, at)| now.since(*at) < SAMPLE_PERIOD);
-        let admits = samples.len() < SAMPLES_MAX && samples.iter().all(|(it, _)| *it != kind);
-        samples.extend(admits.then_some((kind, now)));
-        *postponed += u64::from(!admits);
+    /// one sender or job, so each kind of mail is tried now and then.
+    pub(crate) fn admits(
+        &mut self,
+        wave: &Wave,
+        (kind, was_postponed): (MailKind, bool),
+        now: Timestamp,
+    ) -> bool {
+        if self.passes(wave, kind) {
+            return true;
+        }
+        let InWave { samples, probes, .. } = self.in_wave(wave.id);
+        if was_postponed && *probes > 0 {
+            *probes -= 1;
+            return true;
+        }
+        let period = (now.since(Timestamp(wave.started_at)) / 2).clamp(PERIOD_MIN, PERIOD_MAX);
+        let (own, kind) = (samples.get_or_insert_with(kind.owner, Vec::new), kind.within(wave));
+        own.retain(|(_, at)| now.since(*at) < period);
+        let admits = own.len() < SAMPLES_MAX && own.iter().all(|(it, _)| *it != kind);
+        own.extend(admits.then_some((kind, now)));
         admits
     }
 
-    /// How often [`Self::admits`] has returned false.
-    pub(crate) fn postponed(&self, wave: u64) -> u64 {
-        self.waves.get(&wave).map_or(0, |it| it.postponed)
+    /// Lets the next postponed recipient of a wave pass [`Self::admits`].
+    pub(crate) fn expect_probe(&mut self, wave: u64) {
+        self.in_wave(wave).probes = 1;
+    }
+
+    /// A number that changes when more of a wave's mail may be free.
+    pub(crate) fn changes(&self, wave: u64) -> u64 {
+        self.waves.get(&wave).map_or(0, |it| it.changes)
     }
 
     pub(crate) fn take_seen(&mut self, wave: u64) -> Seen {

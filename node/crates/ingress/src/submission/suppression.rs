@@ -113,6 +113,8 @@ fn verify_report(cluster: &Cluster, config: &Config, records: &mut [Record]) {
                 Learned::complaint(&sent.tenant, &sent.address, &report.feedback_type)
             } else if is_about_domain(row) {
                 Learned::domain_bounce(&sent.tenant, &sent.address, &row.dsn_diag)
+            } else if config.holds_failing_mail() && Feature::Holds.is_enabled_at(cluster.level) {
+                Learned::unconfirmed_bounce(&sent.tenant, &sent.address, &row.dsn_diag)
             } else {
                 Learned::bounce(&sent.tenant, &sent.address, &row.dsn_diag)
             });

@@ -9,8 +9,10 @@ use convoy_schema::events::MessageEventPage;
 use convoy_schema::lookups::{
     OutcomesReply, OutcomesRequest, ReportReply, ReportRequest, StatisticsReply, StatisticsRequest,
 };
+use convoy_schema::objects::SuppressionKey;
 use convoy_schema::outcomes::Blocks;
 use convoy_schema::senders::{ListSendersReply, ListSendersRequest};
+use convoy_schema::waves::SumDeliveriesRequest;
 use futures_util::future::BoxFuture;
 
 use super::delivery::ReportError;
@@ -23,6 +25,19 @@ pub trait PastDeliveries: Send + Sync + 'static {
     ///
     /// All are false if the history is off or redacted. `None` if it cannot be read now.
     fn were_delivered(&self, addresses: Vec<String>) -> BoxFuture<'_, Option<Vec<bool>>>;
+
+    /// Those of `addresses` whose suppression for an earlier bounce has expired.
+    fn bounced_before(
+        &self,
+        _addresses: Vec<SuppressionKey>,
+    ) -> BoxFuture<'_, Vec<SuppressionKey>> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
+
+    /// The number of deliveries in the table of outcomes; `None` if it cannot be read now.
+    fn count(&self, _request: SumDeliveriesRequest) -> BoxFuture<'_, Option<u64>> {
+        Box::pin(std::future::ready(None))
+    }
 }
 
 /// Reads this node's replica of the history.

@@ -1,4 +1,4 @@
-//! Stores a wave of refusals from any node.
+//! Stores the row of a hold from any node.
 
 use convoy_schema::storage::command::Kind;
 use convoy_schema::waves::Wave;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
-use convoy_message::learning::{DOMAIN_BOUNCE, DOMAIN_LIFETIME, Learned};
+use convoy_message::learning::{DOMAIN_BOUNCE, DOMAIN_LIFETIME, Learned, UNCONFIRMED_BOUNCE};
 use convoy_message::signal::{Harm, ReportedCopy, Signal};
 use convoy_message::{Record, RecordType, ReportFields};
 use convoy_schema::objects::breaker_signal::{self, FirstAttempt};
@@ -121,7 +121,8 @@ pub(crate) fn flag_possible_duplicate(record: &[u8]) -> Vec<u8> {
 }
 
 fn entry(Learned { tenant, address, source, reason }: Learned, at: Timestamp) -> Suppression {
-    let expires_at = (source == DOMAIN_BOUNCE).then(|| (at + DOMAIN_LIFETIME).0);
+    let expires = [DOMAIN_BOUNCE, UNCONFIRMED_BOUNCE].contains(&source.as_str());
+    let expires_at = expires.then(|| (at + DOMAIN_LIFETIME).0);
     let source = if expires_at.is_some() { "bounce".to_owned() } else { source };
     let created_at = at.0;
     Suppression { tenant, address, source, reason, created_at, expires_at, ..Default::default() }

@@ -142,10 +142,12 @@ const fn fitness_without(dependency: Dependency, group: GroupId) -> Fitness {
             Fitness::Unable
         }
         Dependency::Uplink => Fitness::NoUplink,
+        Dependency::Held if group.is_partition() => Fitness::NoUplink,
         Dependency::Queue if group.is_partition() => Fitness::Partial,
         // Connections that fail for a route or a host are made through another node.
         Dependency::Route
         | Dependency::Host
+        | Dependency::Held
         | Dependency::Queue
         | Dependency::SmartHost
         | Dependency::Filter
@@ -156,8 +158,8 @@ const fn fitness_without(dependency: Dependency, group: GroupId) -> Fitness {
 }
 
 fn concerns_delivery(outage: &Outage) -> bool {
-    use Dependency::{Host, Resolver, Route, Uplink};
-    matches!(outage.dependency(), Uplink | Route | Host | Resolver)
+    use Dependency::{Held, Host, Resolver, Route, Uplink};
+    matches!(outage.dependency(), Uplink | Route | Host | Held | Resolver)
 }
 
 impl Judgement {
@@ -197,8 +199,8 @@ impl Judgement {
         });
         let mut nodes: Vec<NodeId> = serving.map(|(node, _)| node).collect();
         nodes.sort_by_key(|node| {
-            let is_total =
-                |it: &Outage| matches!(it.dependency(), Dependency::Uplink | Dependency::Resolver);
+            use Dependency::{Held, Resolver, Uplink};
+            let is_total = |it: &Outage| matches!(it.dependency(), Uplink | Resolver | Held);
             let has_faults = *node != me && self.outages(*node).any(concerns_delivery);
             (self.own_outages(*node).any(is_total), has_faults, node.0.wrapping_sub(me.0))
         });
@@ -315,7 +317,7 @@ impl Judgement {
     fn send_outages(&self, node: NodeId, is_ipv6: bool) -> impl Iterator<Item = &Outage> {
         self.own_outages(node).filter(move |one| match one.dependency() {
             Dependency::Route => one.is_ipv6 == is_ipv6,
-            other => other == Dependency::Uplink,
+            other => matches!(other, Dependency::Uplink | Dependency::Held),
         })
     }
 

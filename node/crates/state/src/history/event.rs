@@ -291,7 +291,8 @@ fn tls(protocol: &str, cipher: &str) -> String {
 }
 
 /// Removes the diagnostic type of RFC 3464 2.3.6.
-fn without_type(diagnostic: String) -> String {
+#[must_use]
+pub fn without_type(diagnostic: String) -> String {
     let text = ["smtp;", "x-pmta;"].iter().find_map(|prefix| diagnostic.strip_prefix(prefix));
     text.map(|text| text.trim_start().to_owned()).unwrap_or(diagnostic)
 }

@@ -291,6 +291,29 @@ pub struct Expired {
     pub next: Vec<u8>,
 }
 
+/// How long the entry of a bounce stays after its expiry, so that a second bounce can confirm it.
+const BOUNCE_KEPT: std::time::Duration = std::time::Duration::from_secs(90 * 24 * 3600);
+
+pub(crate) fn is_expiring_bounce(entry: &Suppression) -> bool {
+    entry.source == "bounce" && entry.expires_at.is_some()
+}
+
+fn remembers_bounce(value: &[u8], now: Timestamp) -> Result<bool, BadRow> {
+    let kept = unexpired(value, now - BOUNCE_KEPT)?;
+    Ok(kept.iter().any(|it| is_expiring_bounce(it) && has_expired(it, now)))
+}
+
+/// Whether an address has had an entry for a bounce that has expired.
+pub fn has_expired_bounce(
+    view: &dyn View,
+    of: &SuppressionKey,
+    now: Timestamp,
+) -> Result<bool, MachineError> {
+    let Ok(address) = normalise(&of.address) else { return Ok(false) };
+    let Some(row) = view.get(TABLE, &key(&of.tenant, &address))? else { return Ok(false) };
+    Ok(remembers_bounce(&row, now)?)
+}
+
 /// Reads `limit` rows of all lists, starting at the key `from`, and returns the expired entries.
 pub fn expired(
     view: &dyn View,
@@ -303,7 +326,7 @@ pub fn expired(
     let next = last.map(|row| [&row.key[..], &[0]].concat()).unwrap_or_default();
     let mut keys = Vec::new();
     for row in &rows {
-        if unexpired(&row.value, now)?.is_empty() {
+        if unexpired(&row.value, now)?.is_empty() && !remembers_bounce(&row.value, now)? {
             let (tenant, address) = names_of(row)?;
             keys.push(SuppressionKey { tenant: tenant.to_owned(), address: address.to_owned() });
         }

@@ -5,10 +5,17 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
+use convoy_schema::labels;
+use convoy_schema::lookups::{LabelFilter, OutcomesRequest};
+use convoy_schema::objects::SuppressionKey;
+use convoy_schema::outcomes::Label;
 use convoy_schema::waves::deliveries_client::DeliveriesClient;
 use convoy_schema::waves::deliveries_server::Deliveries;
-use convoy_schema::waves::{FindDeliveriesReply, FindDeliveriesRequest};
-use convoy_state::api::PastDeliveries;
+use convoy_schema::waves::{
+    FindDeliveriesReply, FindDeliveriesRequest, SumDeliveriesReply, SumDeliveriesRequest,
+};
+use convoy_state::api::{History as _, PastDeliveries};
+use convoy_state::meta::suppression::has_expired_bounce;
 use futures_util::future::BoxFuture;
 use tonic::{Request, Response, Status};
 
@@ -46,6 +53,23 @@ impl Queue {
         let answers = reply.ok()?.ok()?.into_inner().were_delivered;
         (answers.len() == count).then_some(answers)
     }
+
+    async fn count_here(&self, request: SumDeliveriesRequest) -> Option<u64> {
+        let SumDeliveriesRequest { since_ms, providers, tenant, sender } = request;
+        let filters = [
+            (Label::Outcome, vec![labels::DELIVERED.to_owned()]),
+            (Label::Provider, providers),
+            (Label::Tenant, Vec::from_iter(tenant)),
+            (Label::EnvelopeSender, Vec::from_iter(Some(sender).filter(|it| !it.is_empty()))),
+        ];
+        let filters = filters.into_iter().filter(|(_, values)| !values.is_empty());
+        let filters = filters.map(|(label, values)| LabelFilter { label: label.into(), values });
+        let bounds_ms = vec![since_ms, Timestamp::now().0];
+        let request =
+            OutcomesRequest { bounds_ms, filters: filters.collect(), ..Default::default() };
+        let periods = self.outcomes(request).await.ok()?.total.unwrap_or_default().periods;
+        Some(periods.iter().filter_map(|it| it.counts).map(|it| it.delivered).sum())
+    }
 }
 
 impl PastDeliveries for Queue {
@@ -63,6 +87,24 @@ impl PastDeliveries for Queue {
                 });
             }
             Some(answers)
+        })
+    }
+
+    fn bounced_before(&self, mut all: Vec<SuppressionKey>) -> BoxFuture<'_, Vec<SuppressionKey>> {
+        let reading = self.read_lists(move |view| {
+            all.retain(|key| has_expired_bounce(view, key, Timestamp::now()).unwrap_or(false));
+            Ok(all)
+        });
+        Box::pin(async move { reading.await.unwrap_or_default() })
+    }
+
+    fn count(&self, request: SumDeliveriesRequest) -> BoxFuture<'_, Option<u64>> {
+        Box::pin(async move {
+            if self.has_history_replica() {
+                return self.count_here(request).await;
+            }
+            let channel = self.peers.channel(self.leader_of(GroupId::ACCOUNTING)?).ok()?;
+            Some(DeliveriesClient::new(channel).sum(request).await.ok()?.into_inner().delivered)
         })
     }
 }
@@ -84,5 +126,15 @@ impl Deliveries for Queue {
             return Ok(Response::new(FindDeliveriesReply { were_delivered }));
         }
         Err(Status::unavailable("this node has no copy of the history"))
+    }
+
+    async fn sum(
+        &self,
+        request: Request<SumDeliveriesRequest>,
+    ) -> Result<Response<SumDeliveriesReply>, Status> {
+        let delivered = self.count_here(request.into_inner()).await;
+        let delivered =
+            delivered.ok_or_else(|| Status::unavailable("the reports are unreadable"))?;
+        Ok(Response::new(SumDeliveriesReply { delivered }))
     }
 }

@@ -32,7 +32,7 @@ const fn grade(dependency: Dependency) -> Option<(Kind, &'static str)> {
             "give all nodes the same sealing-key-file, and run `mtactl reload`",
         ),
         Dependency::Unspecified => (Kind::DependencyDown, "read the node's log"),
-        Dependency::Configuration | Dependency::Memory => return None,
+        Dependency::Configuration | Dependency::Memory | Dependency::Held => return None,
     })
 }
 
@@ -65,11 +65,11 @@ fn is_superseded(outage: &Outage, report: &MachineReport) -> bool {
 }
 
 fn consequence(node: NodeId, outage: &Outage, judgement: &Judgement) -> &'static str {
-    use Dependency::{Queue, Resolver, Route, SealingKey, SmartHost, Uplink};
+    use Dependency::{Host, Queue, Resolver, Route, SealingKey, SmartHost, Uplink};
     let gives_up = judgement.gives_up(node, GroupId::partition(0));
     match outage.dependency() {
         _ if judgement.running().len() < 2 => "",
-        Uplink | Resolver | SealingKey | Queue if outage.is_own && gives_up => {
+        Uplink | Resolver | SealingKey | Queue | Host if outage.is_own && gives_up => {
             "other nodes take over its leaderships"
         }
         // Nodes are not compared for these.

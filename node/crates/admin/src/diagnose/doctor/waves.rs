@@ -10,17 +10,19 @@ use super::findings::Check;
 const FINISH_UPGRADE: &str = "upgrade all nodes, then run `mtactl cluster upgrade --finish`";
 
 pub(super) fn judge(config: &Config, level: u32) -> Vec<DoctorFinding> {
-    let has_level = Feature::RefusalWaves.is_enabled_at(level);
-    if config.refusal_waves().is_none() {
+    let has_level = Feature::Holds.is_enabled_at(level);
+    if !config.holds_failing_mail() {
         let first = if has_level { String::new() } else { format!("{FINISH_UPGRADE}, and ") };
-        return vec![Check::Waves.warning(
-            "if a provider refuses valid addresses by mistake, all their mail bounces",
-            format!("{first}add `hold-refusal-waves yes`"),
-        )];
+        let detail = match config.refusal_waves() {
+            Some(_) => "a fault of one node, a shared server or a sender's DNS bounces good mail",
+            None => "if a provider refuses valid addresses by mistake, all their mail bounces",
+        };
+        return vec![Check::Waves.warning(detail, format!("{first}add `hold-failing-mail yes`"))];
     }
     let of_level = (!has_level).then(|| {
-        let needed = Feature::RefusalWaves.level();
-        let detail = format!("hold-refusal-waves has no effect below level {needed}");
+        let needed = Feature::Holds.level();
+        let detail =
+            format!("hold-failing-mail has only a part of its effect below level {needed}");
         Check::Waves.warning(detail, FINISH_UPGRADE)
     });
     of_level.into_iter().chain(history(config)).collect()
@@ -33,7 +35,7 @@ fn history(config: &Config) -> Option<DoctorFinding> {
         Some(None | Some(Privacy::SipHash(_) | Privacy::HmacSha256(_))) => return None,
     };
     let detail =
-        "earlier deliveries cannot be looked up, so only waves of unknown replies are held";
+        "earlier deliveries cannot be looked up, so a partial outage of a receiver is not held";
     Some(Check::Waves.warning(detail, fix))
 }
 
@@ -43,16 +45,17 @@ mod tests {
 
     #[test]
     fn each_obstacle_to_holding_waves_is_named() {
-        let on = Config::from_text("hold-refusal-waves yes\n").unwrap();
+        let on = Config::from_text("hold-failing-mail yes\n").unwrap();
         let (mut without_history, mut redacted) = (on.clone(), on.clone());
         without_history.history = None;
         redacted.history.as_mut().unwrap().privacy = Some(Privacy::Redacted("x".into()));
-        assert!(judge(&on, 5).is_empty());
+        assert!(judge(&on, 6).is_empty());
         for (config, level, fix) in [
-            (Config::from_text("").unwrap(), 5, "add `hold-refusal-waves yes`"),
-            (on, 4, "upgrade all nodes"),
-            (without_history, 5, "set `history yes`"),
-            (redacted, 5, "use a hash"),
+            (Config::from_text("").unwrap(), 6, "add `hold-failing-mail yes`"),
+            (Config::from_text("hold-refusal-waves yes\n").unwrap(), 6, "add `hold-failing-mail"),
+            (on, 5, "upgrade all nodes"),
+            (without_history, 6, "set `history yes`"),
+            (redacted, 6, "use a hash"),
         ] {
             let found = judge(&config, level);
             assert!(found.len() == 1 && found[0].fix.starts_with(fix), "{found:?}");

@@ -13,8 +13,9 @@ use convoy_base::retry::Retry;
 use convoy_schema::objects::{
     EntryFilter, SelectedEntry, SuppressionChange, SuppressionEdit, SuppressionKey,
 };
-use convoy_schema::waves::{ReplyKind, Wave, WaveState};
+use convoy_schema::waves::{Fault, ReplyKind, Wave, WaveState};
 use convoy_state::api::put_wave;
+use convoy_state::history::without_type;
 use convoy_state::meta::suppression::TenantOutcome;
 use tokio::time::Instant;
 use tonic::Status;
@@ -77,6 +78,7 @@ fn due<'a>(
     let (mut due, mut counted): (Vec<&Wave>, Vec<&Wave>) = all
         .iter()
         .filter(|wave| wave.state() != WaveState::Confirmed && !wave.kinds.is_empty())
+        .filter(|wave| !wave.is_trial && !matches!(wave.fault(), Fault::Connection | Fault::Other))
         .filter(|wave| known.get(&wave.id).is_none_or(|progress| progress.retry.is_due()))
         .partition(|wave| wave.withdrawn.is_none());
     let next_search = |id: u64| known.get(&id).map(|progress| progress.next_search);
@@ -92,7 +94,8 @@ fn due<'a>(
 /// from `now_ms` on stay, because an operator may confirm the wave during the search.
 async fn withdraw(ports: &Ports, wave: &Wave, now_ms: u64, count: &mut u64) -> Result<(), Status> {
     let scope = wave.scope.clone().unwrap_or_default();
-    let provider = scope.domain.is_empty().then_some(Provider(scope.provider));
+    let is_whole = scope.domain.is_empty() && !scope.provider.is_empty();
+    let provider = is_whole.then_some(Provider(scope.provider));
     let until_ms = if wave.ended_at == 0 { now_ms } else { wave.ended_at };
     let filter = EntryFilter { domain: scope.domain, ..bounces(wave.first_refused_at, until_ms) };
     let lists = scope.tenant.map_or_else(|| directory(ports).suppression_lists(), |one| vec![one]);
@@ -102,7 +105,8 @@ async fn withdraw(ports: &Ports, wave: &Wave, now_ms: u64, count: &mut u64) -> R
             let page =
                 ports.meta.select_suppressions(list.clone(), filter.clone(), after, PAGE_ENTRIES);
             let mut page = page.await.map_err(unreadable)?;
-            page.entries.retain(|entry| is_learned_from(entry, &wave.kinds));
+            page.entries
+                .retain(|entry| is_learned_from(entry, &wave.kinds) && has_domain(wave, entry));
             if let Some(provider) = &provider {
                 // The next search repeats the MX lookups that have failed.
                 provider.retain(ports, &mut page.entries).await;
@@ -157,11 +161,19 @@ fn removals(entries: Vec<SelectedEntry>) -> Vec<SuppressionEdit> {
     by_time.into_iter().map(edit).collect()
 }
 
+/// Whether an entry is for one of the domains of a wave that has no provider.
+fn has_domain(wave: &Wave, selected: &SelectedEntry) -> bool {
+    let domain = selected.entry.as_ref().and_then(|it| it.address.rsplit('@').next());
+    !wave.provider().is_empty() || wave.domains.iter().any(|it| Some(it.as_str()) == domain)
+}
+
 /// Whether a bounce's entry was learned from a reply with the code and status of one of the kinds.
 fn is_learned_from(selected: &SelectedEntry, kinds: &[ReplyKind]) -> bool {
     let Some(entry) = &selected.entry else { return false };
-    let mut words = entry.reason.split_whitespace();
-    let code = words.next().and_then(|word| word.parse::<u32>().ok());
+    // A bounce by mail has the type of its diagnostic first, and one for a domain has no code.
+    let reply = without_type(entry.reason.clone());
+    let mut words = reply.split_whitespace();
+    let code = words.next().and_then(|word| word.parse::<u32>().ok()).unwrap_or_default();
     let stated = words.next().and_then(permanent_status);
     let has_status = |kind: &ReplyKind| {
         let status = permanent_status(&kind.status).unwrap_or_default();
@@ -169,7 +181,7 @@ fn is_learned_from(selected: &SelectedEntry, kinds: &[ReplyKind]) -> bool {
         status == stated.unwrap_or_default() || (stated, kind.code, status) == (None, 553, (1, 1))
     };
     selected.import_id.is_empty()
-        && kinds.iter().any(|kind| Some(kind.code) == code && has_status(kind))
+        && kinds.iter().any(|kind| kind.code == code && (code == 0 || has_status(kind)))
 }
 
 /// The subject and detail of an enhanced status of class 5.

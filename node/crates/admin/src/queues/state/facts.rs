@@ -102,8 +102,10 @@ impl Circumstances {
     }
 
     /// The active waves of refusals of `provider`.
-    fn waves_of(&self, provider: &str) -> impl Iterator<Item = &Wave> {
-        self.waves.iter().filter(move |it| it.provider() == provider)
+    fn waves_of<'w>(&'w self, provider: &'w str) -> impl Iterator<Item = &'w Wave> {
+        let is_among = move |it: &Wave| it.domains.iter().any(|domain| domain == provider);
+        let of_mail = self.waves.iter().filter(|it| it.origin().is_none());
+        of_mail.filter(move |it| it.provider() == provider || is_among(it))
     }
 
     /// Whether `provider` is throttled, or has an active wave of refusals.

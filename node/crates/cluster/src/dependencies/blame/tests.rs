@@ -67,13 +67,9 @@ fn blame_ends_with_a_delivery_a_passing_check_or_an_hour() {
 }
 
 #[test]
-fn a_fault_that_no_check_shows_must_recur_and_is_held_ever_longer() {
+fn misses_blame_no_node_whose_check_passes() {
     let mut node = Node::new(Checked::Passed);
-    for hold in [120, 240, 480] {
-        assert_eq!(node.miss_two(), Some(Dependency::Host));
-        assert_eq!(node.attempt(1, 1, true), Some(Dependency::Uplink));
-        assert_eq!((node.wait(hold - 1), node.wait(1)), (Some(Dependency::Uplink), None));
-    }
+    assert!((0..20).all(|_| node.miss_two().is_none()));
 }
 
 #[test]
@@ -85,7 +81,7 @@ fn a_node_that_delivers_on_another_port_has_lost_only_a_route() {
 }
 
 #[test]
-fn one_receiver_moves_nothing_and_names_only_a_node_that_delivers_nothing_to_it() {
+fn one_receiver_blames_no_node() {
     for seed in 0..seeds(20) {
         let (mut random, mut node) = (StdRng::seed_from_u64(seed), Node::new(Checked::Failed));
         let mut attempt = |node: &mut Node, share: f64| {
@@ -98,25 +94,6 @@ fn one_receiver_moves_nothing_and_names_only_a_node_that_delivers_nothing_to_it(
             assert_eq!(node.attempt(1, 1, false), None, "seed {seed}");
             assert!((9..99).all(|it| node.attempt(it, it, false).is_none()), "seed {seed}");
         }
-        for _ in 0..30 {
-            assert_ne!(attempt(&mut node, 1.0), Some(Dependency::Uplink), "seed {seed}");
-        }
-        assert_eq!(node.attempt(9, 9, false), Some(Dependency::Host), "seed {seed}");
-    }
-}
-
-#[test]
-fn intermittent_misses_name_the_node_unless_most_receivers_have_none() {
-    for (pause, bystanders) in (0..6).flat_map(|pause| [(pause, 0), (pause, 20)]) {
-        let mut node = Node::new(Checked::Passed);
-        for receiver in 10..10 + bystanders {
-            node.attempt(receiver, receiver, false);
-        }
-        for (receiver, fails) in (1..=3).flat_map(|it| [(it, true), (it, false)]) {
-            node.attempt(receiver, receiver, fails);
-            node.wait(pause);
-        }
-        assert_eq!(node.wait(1), (bystanders == 0).then_some(Dependency::Host));
-        assert_eq!(node.wait(120), None);
+        assert!((0..30).all(|_| attempt(&mut node, 1.0).is_none()), "seed {seed}");
     }
 }

@@ -5,10 +5,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use convoy_base::clock::{Instant, monotonic};
+use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::{GroupId, NodeId};
 use convoy_base::retry::Retry;
 use convoy_config::{ActiveConfigVersion, Config};
+use convoy_schema::waves::Wave;
 use convoy_state::floating::{MoveError, Mover};
 use convoy_state::health::{Hindrance, Job, Judgement};
 use convoy_state::meta::floating::{Assignments, Batch};
@@ -113,8 +114,10 @@ impl Driver {
             let loaded = in_force.borrow().clone();
             let is_planner = self.is_planner(&loaded);
             let results = self.deps.meta.health().take_source_results();
+            let held = self.held_addresses();
             let batch = self.with_inputs(|planner, now, inputs, is_informed| {
                 planner.observe(now, inputs);
+                planner.held = held;
                 for result in results {
                     planner.records.note(inputs.config, result);
                 }
@@ -132,13 +135,24 @@ impl Driver {
         }
     }
 
+    /// The addresses whose mail fails on a node, with that node.
+    fn held_addresses(&self) -> Vec<(IpAddr, NodeId)> {
+        let (waves, now) =
+            (Arc::clone(self.deps.meta.cluster().borrow().waves()), Timestamp::now());
+        let held = waves.iter().filter(|wave| wave.is_active(now.0)).filter_map(Wave::origin);
+        let on_node = held.filter(|origin| origin.node != 0);
+        on_node.filter_map(|it| Some((it.source.parse().ok()?, NodeId(it.node)))).collect()
+    }
+
     /// Whether `address` has left `node` on trial, or that node cannot deliver what others can.
     #[must_use]
     pub fn has_failed_on(&self, address: IpAddr, node: NodeId) -> bool {
         let judgement = self.deps.meta.health().judgement(self.me.node);
+        let is_held = self.held_addresses().contains(&(address, node));
         let state = self.state.lock();
         let group = state.config.group_of(address);
-        group.is_some_and(|it| state.planner.records.has_left(monotonic(), &it.name, node))
+        is_held
+            || group.is_some_and(|it| state.planner.records.has_left(monotonic(), &it.name, node))
             || judgement.is_cut_off(node, address.is_ipv6())
     }
 

@@ -56,13 +56,25 @@ pub(super) const TABLE: &[Directive] = &[
              message never change the address. After a failure without a reply, another node is \
              tried regardless of this directive.",
         ),
+    Directive::new("hold-failing-mail", GLOBAL, BOOLEAN)
+        .default("no")
+        .since("convoy 0.6")
+        .example("hold-failing-mail yes")
+        .doc(
+            "When mail that works elsewhere, or has worked before, starts to fail, hold the \
+             narrowest group that explains it: a node, a source address, a server, a recipient \
+             domain, a route, a sender domain, or a tenant's or job's mail to one receiver. A \
+             suppression for a bounce expires after a week unless a second observation confirms \
+             it. This includes hold-refusal-waves.",
+        ),
     Directive::new("hold-refusal-waves", GLOBAL, BOOLEAN)
         .default("no")
         .since("convoy 0.5")
         .example("hold-refusal-waves yes")
         .doc(
-            "Keep mail queued instead of bouncing it while a provider refuses many recipients \
-             whose previous mail it has accepted, or refuses many with the same unknown reply. \
+            "The part of hold-failing-mail that concerns providers and recipient domains: keep \
+             mail queued while a provider calls many recipients dead whose previous mail it has \
+             accepted, or refuses many with the same unknown reply. \
              The suppressions from the first of these refusals are withdrawn. A 5xx reply to MAIL \
              in unknown words is deferred three times. Earlier deliveries are looked up in the \
              history.",
@@ -72,7 +84,7 @@ pub(super) const TABLE: &[Directive] = &[
         .since("convoy 0.5")
         .example("refusal-wave-max-duration 8h")
         .doc(
-            "How long hold-refusal-waves holds a wave, from 1s to 7d. Mail that is still refused \
+            "The longest duration of a hold, from 1s to 7d. Mail that is still refused \
              after this time bounces as expired, and its recipients are not suppressed.",
         ),
     Directive::new("cluster-election-timeout", GLOBAL, TIME)

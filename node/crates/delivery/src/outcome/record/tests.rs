@@ -30,6 +30,7 @@ fn rows(to: &[&str], verdict: &Verdict) -> Vec<Record> {
         path,
         now,
         learns: false,
+        needs_confirmation: false,
         keeps_history: false,
         feeds_breakers: true,
         counts_deferrals: false,

@@ -47,6 +47,7 @@ impl Case {
             path,
             now: *now,
             learns: false,
+            needs_confirmation: false,
             feeds_breakers: false,
             counts_deferrals: false,
             keeps_history: false,

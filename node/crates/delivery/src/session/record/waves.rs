@@ -1,128 +1,287 @@
-//! Applies waves of refusals to the verdicts of a transaction, before they are committed.
+//! Counts the verdicts of a transaction for the holds, and applies the holds to them before they are
+//! committed.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_config::model::reply_table::Cause;
-use convoy_message::address::Address;
+use convoy_config::model::reply_table::{Cause, Scope};
 use convoy_message::{Class, Origin, Reason, Status};
-use convoy_schema::waves::{Refusal, ReplyKind, Wave};
+use convoy_schema::waves::{Attempts, Fault, Refusal, ReplyKind, Wave, WaveScope};
 use convoy_smtp::client::Phase;
+use convoy_state::blocker::scope_of;
 use convoy_state::model::OpenRecipient;
 
-use crate::outcome::judge::Verdict;
+use crate::outcome::attempt::DeliveryPath;
+use crate::outcome::judge::{Effect, Greylisting, Verdict};
 use crate::outcome::retry::LIMITED_DEFERRALS;
 use crate::session::context::SessionContext;
 use crate::session::outgoing::LoadedBatch;
-use crate::waves::ruling::{Answer, Before, Ruling, Transaction};
+use crate::waves::mail::{kind_of, quoted, route_of};
+use crate::waves::origins::FAILURES;
+use crate::waves::progress::FIRST_PROBE;
+use crate::waves::ruling::{Answer, Before, Ruling, is_outage};
 use crate::waves::{due_time, hash};
 
-const QUOTED_BYTES: usize = 300;
+/// A transaction whose results are not committed yet.
+#[derive(Clone, Copy)]
+pub(crate) struct Sent<'a> {
+    pub(crate) session: &'a SessionContext,
+    pub(crate) loaded: &'a LoadedBatch,
+    pub(crate) path: &'a DeliveryPath,
+}
 
-/// Turns the bounces that belong to a wave into deferrals.
-pub(super) async fn apply(
-    session: &SessionContext,
-    loaded: &LoadedBatch,
-    verdicts: &mut [(usize, Verdict)],
-) {
+/// Counts the verdicts, and turns the bounces that belong to a wave into deferrals.
+pub(super) async fn apply(sent: Sent<'_>, verdicts: &mut [(usize, Verdict)]) {
+    let Sent { session, loaded, .. } = sent;
     let (waves, envelope) = (&session.shared.waves, &loaded.stored.envelope);
-    if envelope.origin == Origin::Internal || !waves.are_on(&session.shared.config.load()) {
+    let config = session.shared.config.load_full();
+    if envelope.origin == Origin::Internal || !waves.counts(&config) {
         return;
     }
-    let mut sent = Transaction {
-        provider: &session.queue.domain,
-        tenant: envelope.tenant.as_deref().unwrap_or_default(),
-        message: hash(envelope.id),
-        answers: verdicts.iter().map(|(i, verdict)| answer(loaded, *i, verdict)).collect(),
-    };
+    let mut answers: Vec<_> = verdicts.iter().map(|(i, it)| sent.answer(*i, it)).collect();
+    for ((i, verdict), answer) in verdicts.iter().zip(&answers).filter(|it| it.1.refusal.is_none())
+    {
+        sent.count(answer.mail.clone(), *i, verdict);
+    }
     let (mut rows, mut is_judged) = (waves.rows(), true);
-    if sent.answers.iter().any(|answer| answer.refusal.is_some()) {
-        let addresses = verdicts.iter().map(|(i, _)| loaded.address(*i)).collect();
-        (rows, is_judged) = Box::pin(look_up(session, &mut sent, addresses)).await;
-    } else {
-        waves.tally.lock().count(&sent, &rows, Timestamp::now());
+    if answers.iter().any(|answer| answer.refusal.is_some()) {
+        let positions = verdicts.iter().map(|(i, _)| *i).collect();
+        (rows, is_judged) = Box::pin(look_up(sent, &mut answers, positions)).await;
     }
-    let interval = session.settings.retry_after.first().copied().unwrap_or(Duration::ZERO);
     let now = Timestamp::now();
-    if !rows.is_empty() && waves.tally.lock().note(&sent, &rows, interval, now) {
-        waves.news.notify_one();
-    }
-    let rule = |it: &Answer<'_>| it.refusal.as_ref().map(|_| sent.rule(it, &rows, now));
-    let rulings: Vec<_> = sent.answers.iter().map(rule).collect();
-    let held = rulings
-        .iter()
-        .filter_map(|it| if let Some(Ruling::Hold(wave)) = it { Some(wave) } else { None });
-    let until = held.map(|wave| due_time(wave)).min();
-    for ((i, verdict), ruling) in verdicts.iter_mut().zip(rulings) {
-        let waiting = &loaded.waiting[*i];
-        let may_defer = waiting.limited_deferrals < LIMITED_DEFERRALS;
-        let is_unexplained = verdict.phase == Phase::Mail
-            && verdict.reading.cause == Cause::Unknown
-            && before(waiting) != Before::Held;
-        match ruling {
-            Some(Ruling::Hold(_)) => {
-                verdict.defer(Reason::WaveHeld);
-                verdict.due = until;
-            }
-            Some(Ruling::Recheck | Ruling::Bounce) if !is_judged && may_defer => {
-                verdict.defer(Reason::WaveUnjudged);
-            }
-            Some(Ruling::Recheck) => verdict.defer(Reason::WaveRecheck),
-            Some(Ruling::Expire) => {
-                verdict.outcome.status = Status(4, 4, 7);
-                verdict.explain(Reason::WaveExpired);
-            }
-            Some(Ruling::Bounce) if is_unexplained && may_defer => {
-                verdict.defer(Reason::UnknownSenderRefusal);
-            }
-            Some(Ruling::Bounce) | None => {}
+    if rows.iter().any(|wave| wave.is_active(now.0)) {
+        sent.note_server(&rows, answers.iter().any(|it| it.is_delivered));
+        session.avoid_held_addresses();
+        let interval = session.settings.retry_after.first().copied().unwrap_or(Duration::ZERO);
+        let interval = if waves.hold_all(&config) { interval.min(FIRST_PROBE) } else { interval };
+        let kind = kind_of(envelope, &session.queue.domain);
+        if waves.tally.lock().note((&answers, kind), &rows, interval, now) {
+            waves.news.notify_one();
         }
+    }
+    let rule = |it: &Answer<'_>| {
+        let fault = it.refusal.as_ref()?.fault();
+        Some((it.rule(&rows, now), is_judged || !is_outage(fault)))
+    };
+    let rulings: Vec<_> = answers.iter().map(rule).collect();
+    let held = rulings.iter().flatten();
+    let held = held.filter_map(|it| if let Ruling::Hold(wave) = it.0 { Some(wave) } else { None });
+    let until = held.map(due_time).min();
+    for ((i, verdict), ruling) in verdicts.iter_mut().zip(rulings) {
+        if let Some(ruling) = ruling {
+            amend(verdict, &loaded.waiting[*i], ruling, until);
+        }
+    }
+}
+
+fn amend(
+    verdict: &mut Verdict,
+    waiting: &OpenRecipient,
+    (ruling, is_judged): (Ruling<'_>, bool),
+    until: Option<Timestamp>,
+) {
+    let may_defer = waiting.limited_deferrals < LIMITED_DEFERRALS;
+    let is_unexplained = verdict.phase == Phase::Mail
+        && verdict.reading.cause == Cause::Unknown
+        && before(waiting) != Before::Held;
+    match ruling {
+        Ruling::Hold(_) => {
+            verdict.defer(Reason::WaveHeld);
+            verdict.due = until;
+        }
+        Ruling::Recheck | Ruling::Bounce if !is_judged && may_defer => {
+            verdict.defer(Reason::WaveUnjudged);
+        }
+        Ruling::Recheck => verdict.defer(Reason::WaveRecheck),
+        Ruling::Expire => {
+            verdict.outcome.status = Status(4, 4, 7);
+            verdict.explain(Reason::WaveExpired);
+        }
+        Ruling::Bounce if is_unexplained && may_defer => {
+            verdict.defer(Reason::UnknownSenderRefusal)
+        }
+        Ruling::Bounce => {}
     }
 }
 
 /// Looks up the refused recipients, and has the leader count them. Returns the waves, and false if
 /// the history or the leader has not answered.
 async fn look_up(
-    session: &SessionContext,
-    sent: &mut Transaction<'_>,
-    addresses: Vec<&Address>,
+    sent: Sent<'_>,
+    answers: &mut [Answer<'_>],
+    positions: Vec<usize>,
 ) -> (Arc<Vec<Wave>>, bool) {
-    let waves = &session.shared.waves;
-    let (rows, now) = (waves.rows(), Timestamp::now());
-    let is_open = |it: &Answer<'_>| it.refusal.is_some() && sent.settled(it, &rows, now).is_none();
-    let open: Vec<usize> = (0..addresses.len()).filter(|i| is_open(&sent.answers[*i])).collect();
-    if !open.is_empty() {
-        let addresses = open.iter().map(|i| addresses[*i].to_string()).collect();
+    let shared = &sent.session.shared;
+    let (waves, rows, now) = (&shared.waves, shared.waves.rows(), Timestamp::now());
+    let is_open = |it: &Answer<'_>| it.refusal.is_some() && it.settled(&rows, now).is_none();
+    let mut open: Vec<_> = answers.iter_mut().zip(positions).filter(|it| is_open(it.0)).collect();
+    let refusals = open.iter_mut().filter_map(|(it, i)| Some((it.refusal.as_mut()?, *i)));
+    let (refusals, addresses): (Vec<_>, Vec<_>) = refusals
+        .filter(|(refusal, _)| is_outage(refusal.fault()))
+        .map(|(refusal, i)| (refusal, sent.loaded.address(i).to_string()))
+        .unzip();
+    if !addresses.is_empty() {
         let Some(found) = waves.were_delivered(addresses).await else { return (rows, false) };
-        for (i, was_accepted) in open.into_iter().zip(found) {
-            if let Some(refusal) = &mut sent.answers[i].refusal {
-                refusal.was_accepted = was_accepted;
-            }
-        }
+        refusals.into_iter().zip(found).for_each(|(it, was)| it.was_accepted = was);
     }
-    let rows = waves.rows();
-    let Some(request) = waves.tally.lock().count(sent, &rows, now) else { return (rows, true) };
-    match waves.ask(&session.shared.config.load_full(), request).await {
+    let holds_all = waves.hold_all(&sent.session.config);
+    let is_verdict =
+        |it: &Answer<'_>| it.refusal.as_ref().is_some_and(|it| it.fault() == Fault::Other);
+    let is_new =
+        |it: &&Answer<'_>| it.before != Before::Rechecked && (holds_all || !is_verdict(it));
+    let sum = |it: &Answer<'_>| sent.sum(it.mail.clone(), 0, Vec::from_iter(it.refusal.clone()));
+    let sums: Vec<_> = open.iter().map(|it| &*it.0).filter(is_new).map(sum).collect();
+    if sums.is_empty() {
+        return (rows, true);
+    }
+    match waves.ask(&shared.config.load_full(), sums).await {
         Ok(active) => {
-            let known = rows.iter().filter(|wave| wave.provider() == sent.provider).cloned();
-            let known = known.filter(|wave| active.iter().all(|newer| newer.id != wave.id));
-            (Arc::new(known.chain(active.iter().cloned()).collect()), true)
+            let known = waves.rows();
+            let known = known.iter().filter(|wave| active.iter().all(|newer| newer.id != wave.id));
+            (Arc::new(known.chain(&active).cloned().collect()), true)
         }
         Err(error) => {
-            tracing::debug!("cannot count refusals at {}: {error}", sent.provider);
-            (waves.rows(), false)
+            tracing::debug!("cannot count refusals at {}: {error}", sent.session.queue.domain);
+            (waves.rows(), !open.iter().any(|(answer, _)| answer.suggests_outage()))
         }
     }
 }
 
-fn answer<'a>(loaded: &LoadedBatch, i: usize, verdict: &'a Verdict) -> Answer<'a> {
-    Answer {
-        domain: loaded.address(i).domain_key(),
-        before: before(&loaded.waiting[i]),
-        reply: &verdict.outcome.reply,
-        is_delivered: verdict.outcome.class == Class::Delivered,
-        refusal: refusal(loaded, i, verdict),
+impl Sent<'_> {
+    /// Counts the failure of a transaction that gives no recipient a result.
+    pub(crate) fn count_unrecorded(self, verdict: &Verdict) {
+        if self.session.shared.waves.counts(&self.session.config) {
+            self.count(self.mail(0), 0, verdict);
+        }
+    }
+
+    /// Keeps a result for the leader, which need not judge it before it is committed.
+    fn count(self, mail: WaveScope, i: usize, verdict: &Verdict) {
+        let waves = &self.session.shared.waves;
+        if verdict.outcome.class == Class::Delivered {
+            return waves.tally.lock().add(self.sum(mail, 1, Vec::new()));
+        }
+        // Otherwise the dead addresses would form a run while a server greylists the others.
+        if verdict.of_reply().is_some() && before(&self.loaded.waiting[i]) == Before::Untried {
+            waves
+                .tally
+                .lock()
+                .add(Attempts { deferred: 1, ..self.sum(mail.clone(), 0, Vec::new()) });
+        }
+        // These replies are the business of shaping and of the retry schedule.
+        let is_expected = verdict.throttle.is_some()
+            || verdict.is_excess
+            || verdict.greylisting() == Greylisting::Stated
+            || verdict.reading.cause == Cause::MailboxFull;
+        let may_move = waves.hold_all(&self.session.config)
+            || verdict.node_fault.is_some_and(|it| {
+                it.allows_other_node(self.session.config.retries_from_other_node)
+            });
+        if may_move && !is_expected && matches!(verdict.effect, Effect::Attempt | Effect::NextHost)
+        {
+            // A reply that stops the queue or its address is the last one for a while.
+            let actions = verdict.actions();
+            let stops = actions.course.is_some()
+                || actions.mode.is_some()
+                || actions.disable_source.is_some();
+            let weight = if stops { FAILURES.div_ceil(2) } else { 1 };
+            let failures = vec![self.failure(i, verdict, Fault::Other); weight];
+            waves.tally.lock().add(self.sum(mail, 0, failures));
+            waves.failures.notify_one();
+        }
+    }
+
+    /// Remembers the queue's server. A delivery to another one counts as a probe of a held server.
+    fn note_server(self, waves: &[Wave], has_delivered: bool) {
+        let (old, new) = (self.session.path_scope(), self.path_scope());
+        let is_left =
+            |scope: &WaveScope| has_delivered && scope.has_path(&old) && !scope.has_path(&new);
+        for wave in waves.iter().filter(|wave| wave.scope.as_ref().is_some_and(is_left)) {
+            self.session.shared.waves.tally.lock().moved(wave.id);
+        }
+        if !new.server.is_empty() {
+            self.session.memory(|it| it.server = (new.server, new.host));
+        }
+    }
+
+    fn mail(self, i: usize) -> WaveScope {
+        let stored = &self.loaded.stored;
+        let WaveScope { provider, server, host, route, node, source, .. } = self.path_scope();
+        let mail = scope_of(&stored.envelope, stored.recipient(self.loaded.waiting[i].recipient));
+        WaveScope { provider, server, host, route, node, source, ..mail }
+    }
+
+    fn path_scope(self) -> WaveScope {
+        let Self { session, path, .. } = self;
+        let source = path.nodes.and_then(|it| it.source).map(|it| it.to_string());
+        WaveScope {
+            provider: session.queue.domain.clone(),
+            server: path.destination_ip.clone(),
+            host: path.host_name.clone(),
+            route: route_of(&session.settings),
+            node: path.nodes.map_or(0, |it| it.node.0),
+            source: source.unwrap_or_default(),
+            ..WaveScope::default()
+        }
+    }
+
+    fn sum(self, mail: WaveScope, accepted: u32, failures: Vec<Refusal>) -> Attempts {
+        let (leader, message) =
+            (self.session.shared.waves.me(), hash(self.loaded.stored.envelope.id));
+        Attempts { mail: Some(mail), leader, accepted, deferred: 0, failures, message }
+    }
+
+    fn answer(self, i: usize, verdict: &Verdict) -> Answer<'_> {
+        Answer {
+            mail: self.mail(i),
+            before: before(&self.loaded.waiting[i]),
+            reply: &verdict.outcome.reply,
+            is_delivered: verdict.outcome.class == Class::Delivered,
+            refusal: self.refusal(i, verdict),
+        }
+    }
+
+    /// The refusal of a transaction, unless the operator's pattern has decided it or the message is
+    /// too large, which no wait can change.
+    fn refusal(self, i: usize, verdict: &Verdict) -> Option<Refusal> {
+        let (Verdict { outcome, reading, phase, .. }, session) = (verdict, self.session);
+        let is_plain =
+            verdict.is_permanent && *phase != Phase::Greeting && verdict.reason.is_none();
+        let is_too_large = matches!(outcome.status, Status(_, 3, 4) | Status(_, 2, 3));
+        let is_refusal = outcome.class == Class::Bounced && outcome.reply.starts_with('5');
+        let config =
+            (is_refusal && is_plain && !is_too_large).then(|| session.shared.config.load())?;
+        let holds_all =
+            session.shared.waves.are_on(&config).then(|| session.shared.waves.hold_all(&config))?;
+        let is_routed = !session.settings.smtp_hosts.is_empty() && *phase != Phase::End;
+        let fault = match (reading.cause, reading.scope) {
+            (Cause::BadMailbox, _) => Fault::Mailbox,
+            (Cause::Unknown, _) | (Cause::Policy, Some(Scope::RecipientDomain)) => Fault::Receiver,
+            (Cause::Policy, None) if is_routed && holds_all => Fault::Receiver,
+            (Cause::Authentication | Cause::InvalidSender, _) if holds_all => Fault::Sender,
+            _ => Fault::Other,
+        };
+        let envelope = &self.loaded.stored.envelope;
+        let learns = session.shared.store.learning(config.learning.defaults, envelope).hard_bounces;
+        let address =
+            (learns && holds_all && is_outage(fault)).then(|| self.loaded.address(i).to_string());
+        Some(Refusal { address: address.unwrap_or_default(), ..self.failure(i, verdict, fault) })
+    }
+
+    fn failure(self, i: usize, verdict: &Verdict, fault: Fault) -> Refusal {
+        let (address, cause) = (self.loaded.address(i), verdict.reading.cause);
+        let code =
+            verdict.outcome.reply.get(..3).and_then(|it| it.parse().ok()).unwrap_or_default();
+        let status = verdict.outcome.status.to_string();
+        Refusal {
+            recipient: hash(address.unquoted().to_lowercase()),
+            kind: Some(ReplyKind { code, status, cause: cause.name().to_owned() }),
+            reply: quoted(verdict.text(), address.local()),
+            is_unknown: cause == Cause::Unknown,
+            fault: fault.into(),
+            ..Refusal::default()
+        }
     }
 }
 
@@ -133,58 +292,5 @@ fn before(waiting: &OpenRecipient) -> Before {
         Some(Reason::WaveUntried) => Before::Postponed,
         _ if waiting.attempts == 0 => Before::Untried,
         _ => Before::Deferred,
-    }
-}
-
-/// The refusal of a transaction, unless the operator's pattern has decided it or the message is too
-/// large, which no wait can change.
-fn refusal(loaded: &LoadedBatch, i: usize, verdict: &Verdict) -> Option<Refusal> {
-    let (outcome, cause) = (&verdict.outcome, verdict.reading.cause);
-    let code = outcome.reply.get(..3)?.parse().ok().filter(|code| *code >= 500)?;
-    let is_plain =
-        verdict.is_permanent && verdict.phase != Phase::Greeting && verdict.reason.is_none();
-    let is_too_large = matches!(outcome.status, Status(_, 3, 4) | Status(_, 2, 3));
-    (outcome.class == Class::Bounced && is_plain && !is_too_large).then(|| {
-        let (address, status) = (loaded.address(i), outcome.status.to_string());
-        Refusal {
-            recipient: hash(address.unquoted().to_lowercase()),
-            domain: address.domain_key(),
-            kind: Some(ReplyKind { code, status, cause: cause.name().to_owned() }),
-            reply: quoted(&outcome.reply, address.local()),
-            was_accepted: false,
-            is_unknown: cause == Cause::Unknown,
-        }
-    })
-}
-
-/// The beginning of a reply, without addresses and without the recipient's local part.
-fn quoted(reply: &str, local: &str) -> String {
-    let local = local.trim_matches('"').to_lowercase();
-    let is_name = |word: &str| {
-        let word = word.to_lowercase();
-        let is_inner = |at: Option<char>| at.is_some_and(char::is_alphanumeric);
-        let is_whole = |(at, _): (usize, &str)| {
-            let (before, after) = (&word[..at], &word[at + local.len()..]);
-            !is_inner(before.chars().next_back()) && !is_inner(after.chars().next())
-        };
-        word.contains('@') || word.match_indices(&local).any(is_whole)
-    };
-    let words = reply.split_whitespace().take(QUOTED_BYTES / 2);
-    let words: Vec<_> = words.map(|word| if is_name(word) { "<address>" } else { word }).collect();
-    let text = words.join(" ");
-    text[..text.floor_char_boundary(QUOTED_BYTES)].to_owned()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_quoted_reply_names_no_recipient() {
-        for name in ["<Ann@a.example>:", "ann", "(ANN)", "'ann'...", "user=ann", "ann%40a.example"]
-        {
-            let reply = format!("550 5.1.1 {name} cannot be found");
-            assert_eq!(quoted(&reply, "ann"), "550 5.1.1 <address> cannot be found");
-        }
     }
 }

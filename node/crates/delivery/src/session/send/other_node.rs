@@ -24,6 +24,7 @@ use crate::schedule::failed_nodes::{FailedTransaction, TransactionKey};
 use crate::session::context::SessionContext;
 use crate::session::outgoing::LoadedBatch;
 use crate::session::record::EndedTransaction;
+use crate::session::record::waves::Sent;
 use crate::session::replies;
 use crate::smtp_connection::SmtpConnection;
 
@@ -96,6 +97,15 @@ pub(super) fn choose(
     };
     report_failure(session, ended, path, &verdict.outcome);
     let own = FailedTransaction { path, fault, is_permanent: verdict.is_permanent };
+    // With holds, rates find a node's fault, so even the offers that are accepted must be few.
+    let is_refusal = fault == NodeFault::Refusal && verdict.outcome.class == Class::Bounced;
+    let (server, counts_all) = (link.host.ip(), session.shared.waves.hold_all(&session.config));
+    if is_refusal && elsewhere.is_none() && !table.may_offer_again(server, monotonic()) {
+        return planned;
+    }
+    if is_refusal && elsewhere.is_none() == counts_all {
+        table.count_second_offer(server, monotonic());
+    }
     if let Some(first) = elsewhere {
         return after_second_failure(session, link, ended, (first, own, verdict), planned);
     }
@@ -122,6 +132,10 @@ pub(super) fn choose(
     if has_address {
         session.memory(|it| it.avoided.set(path, monotonic()));
         link.scope.is_single_use = true;
+    }
+    // A failure that is recorded is counted then.
+    if (is_repeated || !verdict.is_recorded()) && !loaded.waiting.is_empty() {
+        Sent { session, loaded, path: &link.path }.count_unrecorded(&verdict);
     }
     if is_repeated {
         let waits =

@@ -290,7 +290,8 @@ impl Case {
         self.note(Topic::Cause, format!("cause {cause} {}", record.reply_scope).trim_end());
         self.note(Topic::Category, format!("category {}", record.bounce_cat));
         if let Some(learned) = &record.learned {
-            self.note(Topic::Evidence, format!("suppresses as {}", learned.source));
+            let how = if learned.source == "bounce" { "as bounce" } else { "for a week" };
+            self.note(Topic::Evidence, format!("suppresses {how}"));
         }
         let counted = match record.signal {
             Some(Signal::Result(harm) | Signal::FirstResult(harm)) => match harm {

@@ -22,8 +22,8 @@ use crate::meta::directory::Directory;
 use crate::meta::model::{BadRow, Cluster};
 use crate::meta::suppression::row::{Entries, Item, Rules};
 use crate::meta::suppression::{
-    TABLE, TenantOutcome, domain, has_expired, hashed, is_learned, key, list_end, normalise,
-    shorten, stored, stored_entries,
+    TABLE, TenantOutcome, domain, has_expired, hashed, is_expiring_bounce, is_learned, key,
+    list_end, normalise, shorten, stored, stored_entries,
 };
 
 /// The key prefix of the lists that have had an entry. The value is the tenant's name.
@@ -82,7 +82,7 @@ pub(super) fn apply_edit(
     edit: SuppressionEdit,
     changes: &mut dyn Changes,
 ) -> Result<TenantOutcome, MachineError> {
-    let SuppressionEdit { change, import_id, remove_only, by_tenant } = edit;
+    let SuppressionEdit { change, import_id, remove_only, by_tenant, confirm } = edit;
     let SuppressionChange { add, remove, keep_stronger, .. } = change.unwrap_or_default();
     // A removal by filter skips protected entries.
     let whole_rows = if remove_only.is_none() { &remove[..] } else { &[] };
@@ -92,6 +92,9 @@ pub(super) fn apply_edit(
     let mut editor = Editor::new(cluster, at, keep_stronger, &add, changes)?;
     (editor.import_id, editor.remove_only) = (import_id, remove_only);
     editor.rules.is_tenant = by_tenant;
+    for key in confirm.iter().filter(|_| Feature::Holds.is_enabled_at(cluster.level)) {
+        editor.confirm(key)?;
+    }
     editor.run(add.into_iter(), &remove).map(TenantOutcome::Changed)
 }
 
@@ -272,6 +275,17 @@ impl<'a> Editor<'a> {
         Ok(is_changed)
     }
 
+    /// Makes the expiring entry of a bounce permanent, if the address still has one.
+    fn confirm(&mut self, of: &SuppressionKey) -> Result<(), MachineError> {
+        let Some(address) = row_name(&of.address, false) else { return Ok(()) };
+        let row = stored_entries(self.changes, &key(&of.tenant, &address), self.now)?;
+        let mut all = row.into_iter().flat_map(|it| it.active.into_iter().chain(it.covered));
+        let is_learned = |it: &Item| it.import_id.is_empty() && is_expiring_bounce(&it.entry);
+        let Some(Item { entry, .. }) = all.find(is_learned) else { return Ok(()) };
+        self.add(Suppression { tenant: of.tenant.clone(), address, expires_at: None, ..entry })?;
+        Ok(())
+    }
+
     fn rules_of(&self, tenant: &str) -> Rules {
         let protects = self.directory.tenant_options(tenant).protect_learned_entries;
         Rules { protects, ..self.rules }
@@ -343,7 +357,7 @@ mod tests {
     use super::*;
     use crate::api::SuppressionQuery;
     use crate::machine::Memory;
-    use crate::meta::suppression::{expired, find, page};
+    use crate::meta::suppression::{expired, find, has_expired_bounce, page};
 
     const ADDRESS: &str = "b@x.example";
 
@@ -372,6 +386,34 @@ mod tests {
             let query = SuppressionQuery { tenant: String::new(), transactional, addresses };
             find(state, &query, Timestamp(now)).unwrap().remove(0).unwrap_or_default().source
         })
+    }
+
+    #[test]
+    fn only_the_unexpired_entry_of_a_bounce_is_confirmed() {
+        let key = SuppressionKey { tenant: String::new(), address: ADDRESS.to_owned() };
+        for (source, level, proposed_at, expected) in [
+            ("bounce", 6, 5, "bounce"),
+            ("bounce", 6, 20, ""),
+            ("bounce", 5, 5, ""),
+            ("api", 6, 5, ""),
+        ] {
+            let mut state = imported(vec![entry(source, Some(10))]);
+            let edit = SuppressionEdit { confirm: vec![key.clone()], ..Default::default() };
+            let cluster = Cluster { level, ..Cluster::default() };
+            apply_edit(&cluster, EntryInfo { index: 2, proposed_at }, edit, &mut state).unwrap();
+            assert_eq!(stopped_by(&state, 100), [expected; 2], "{source} {level} {proposed_at}");
+        }
+    }
+
+    #[test]
+    fn the_expired_entry_of_a_bounce_is_remembered_for_a_while() {
+        let state = imported(vec![entry("bounce", Some(10))]);
+        let key = SuppressionKey { tenant: String::new(), address: ADDRESS.to_uppercase() };
+        let seen = |now| {
+            let is_swept = !expired(&state, &[], 10, Timestamp(now)).unwrap().keys.is_empty();
+            (has_expired_bounce(&state, &key, Timestamp(now)).unwrap(), is_swept)
+        };
+        assert_eq!([5, 100, 1 << 40].map(seen), [(false, false), (true, false), (false, true)]);
     }
 
     #[test]
@@ -421,9 +463,12 @@ mod tests {
         let (bounce, unsubscribe) = (entry("bounce", Some(10)), entry("unsubscribe", Some(20)));
         for add in [vec![bounce.clone(), unsubscribe.clone()], vec![unsubscribe, bounce]] {
             let state = imported(add);
-            for (now, sources, deleted) in
-                [(9, ["bounce", "bounce"], 0), (10, ["", "unsubscribe"], 0), (20, ["", ""], 1)]
-            {
+            for (now, sources, deleted) in [
+                (9, ["bounce", "bounce"], 0),
+                (10, ["", "unsubscribe"], 0),
+                (20, ["", ""], 0),
+                (1 << 40, ["", ""], 1),
+            ] {
                 assert_eq!(stopped_by(&state, now), sources, "at {now}");
                 assert_eq!(expired(&state, &[], 9, Timestamp(now)).unwrap().keys.len(), deleted);
             }

@@ -84,7 +84,8 @@ fn is_valid(wave: &Wave) -> bool {
     let Some(scope) = &wave.scope else { return false };
     let of_kinds = wave.kinds.iter().flat_map(|kind| [&kind.status, &kind.cause]);
     let mut names = of_kinds.chain([&scope.provider, &scope.domain]).chain(&scope.tenant);
-    names.all(|name| name.len() <= MAX_NAME_BYTES) && wave.text.len() <= MAX_TEXT_BYTES
+    let mut texts = [&wave.text, &scope.job, &scope.sender, &scope.route, &scope.host].into_iter();
+    names.all(|name| name.len() <= MAX_NAME_BYTES) && texts.all(|it| it.len() <= MAX_TEXT_BYTES)
 }
 
 fn tenant_of(wave: &Wave) -> Option<&str> {

@@ -12,7 +12,7 @@ use crate::meta::waves::KEPT_MS;
 
 fn wave(tenant: Option<&str>) -> Wave {
     let tenant = tenant.map(str::to_owned);
-    let scope = WaveScope { provider: "a.example".into(), domain: String::new(), tenant };
+    let scope = WaveScope { provider: "a.example".into(), tenant, ..WaveScope::default() };
     Wave { scope: Some(scope), ..Wave::default() }
 }
 

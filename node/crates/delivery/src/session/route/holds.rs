@@ -1,0 +1,57 @@
+//! Counts the failure of a whole queue for the holds. Such a failure stands for all the mail that
+//! waits behind it, since the queue makes no further attempt for a while.
+
+use convoy_base::clock::Timestamp;
+use convoy_message::{Reason, Status};
+use convoy_schema::waves::{Fault, Wave, WaveScope};
+
+use crate::outcome::attempt::DeliveryPath;
+use crate::outcome::judge::NodeFault;
+use crate::outcome::queue_failure::{FailureKind, QueueFailure};
+use crate::session::context::SessionContext;
+use crate::waves::mail;
+use crate::waves::origins::FAILURES;
+use crate::waves::rates::RUN;
+
+/// Counts the failure, and keeps the mail of a domain that is held from bouncing.
+pub(super) async fn after_queue_failure(
+    session: &SessionContext,
+    failure: &mut QueueFailure,
+    path: &DeliveryPath,
+) {
+    let (waves, verdict) = (&session.shared.waves, &failure.verdict);
+    if !waves.hold_all(&session.config) {
+        return;
+    }
+    if verdict.reason == Some(Reason::NoSuchDomain) && failure.bounces() && !session.is_rollup {
+        let scope = WaveScope { domain: session.queue.domain.clone(), ..session.path_scope() };
+        let sum = mail::failure(
+            scope.clone(),
+            Fault::Domain,
+            verdict.text(),
+            session.ready.clamp(1, RUN),
+        );
+        let holds = |wave: &Wave| {
+            wave.fault() == Fault::Domain
+                && wave.is_active(Timestamp::now().0)
+                && wave.has_mail(&scope)
+        };
+        let known = waves.ask(&session.config, vec![sum]).await;
+        if known.iter().flatten().chain(waves.rows().iter()).any(holds) {
+            failure.keep_waiting();
+            failure.kind = FailureKind::RetryDns;
+        }
+        return;
+    }
+    // An attempt through another node still has the leader's ports and certificate authorities.
+    let is_tls = matches!(verdict.outcome.status, Status(_, 7, _)) && verdict.of_reply().is_none();
+    let is_local = is_tls || path.is_unconfirmed && verdict.node_fault == Some(NodeFault::NoReply);
+    // The default address is lacking only if it is disabled, or if the node cannot bind to it.
+    let is_explained = failure.kind == FailureKind::NoSource
+        && (path.lacks_family
+            || !session.sources().is_empty()
+            || session.shared.backoff.has_disabled_sources());
+    if is_local && !path.is_extra && !is_explained {
+        session.count_unopened(None, verdict.text(), FAILURES.div_ceil(2));
+    }
+}

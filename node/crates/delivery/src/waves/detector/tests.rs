@@ -1,0 +1,232 @@
+//! Draws faults and healthy traffic for three nodes, and checks which group the detector holds.
+
+use convoy_base::testing::seeds;
+use convoy_schema::waves::ReplyKind;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+
+use super::*;
+use crate::waves::hash;
+
+const DOMAINS: u64 = 24;
+/// The domains below this number have the same server.
+const HOSTED: u64 = 12;
+
+/// Why an attempt fails, if it does.
+type Failing<'a> = &'a dyn Fn(&WaveScope, &mut StdRng) -> Option<Fault>;
+
+struct World {
+    random: StdRng,
+    now: Timestamp,
+    /// Whether each domain's mail leaves from one node, and the time between two messages.
+    has_affinity: bool,
+    gap: Duration,
+    /// The number of jobs of each sender.
+    jobs: u64,
+    detector: Detector,
+    waves: Vec<Wave>,
+    failures: usize,
+}
+
+impl World {
+    fn new(seed: u64) -> Self {
+        let mut world = Self {
+            random: StdRng::seed_from_u64(seed),
+            now: Timestamp(1 << 40),
+            has_affinity: seed.is_multiple_of(2),
+            gap: Duration::from_millis(if seed % 4 < 2 { 50 } else { 2000 }),
+            jobs: 1,
+            detector: Detector::default(),
+            waves: Vec::new(),
+            failures: 0,
+        };
+        world.run(200, &|_, _| None);
+        world
+    }
+
+    fn draw(&mut self) -> WaveScope {
+        let number = self.random.random_range(0..DOMAINS);
+        let is_free = |node: &u64| !self.waves.iter().any(|it| it.holds_node(*node, self.now.0));
+        let nodes: Vec<u64> = (1..=3).filter(is_free).collect();
+        let pick = if self.has_affinity { number } else { self.random.random() };
+        let pick_job = hash((self.now, "job"));
+        let (domain, server) = (format!("d{number}.example"), number.max(HOSTED - 1));
+        WaveScope {
+            provider: domain.clone(),
+            domain,
+            server: format!("192.0.2.{server}"),
+            host: format!("mx{server}.example"),
+            tenant: Some(String::new()),
+            sender: if self.random.random_bool(0.7) { "news.example" } else { "shop.example" }
+                .into(),
+            job: if self.jobs > 1 { (pick_job % self.jobs).to_string() } else { String::new() },
+            node: nodes[pick as usize % nodes.len()],
+            ..WaveScope::default()
+        }
+    }
+
+    fn run(&mut self, messages: usize, failing: Failing<'_>) {
+        for _ in 0..messages {
+            self.now = self.now + self.gap;
+            let mail = self.draw();
+            if self.waves.iter().any(|it| it.is_active(self.now.0) && it.has_mail(&mail)) {
+                continue;
+            }
+            let failure = failing(&mail, &mut self.random).map(|fault| Refusal {
+                recipient: self.random.random(),
+                kind: Some(ReplyKind {
+                    code: 550,
+                    cause: format!("{fault:?}"),
+                    ..Default::default()
+                }),
+                was_accepted: fault != Fault::Other && hash(self.now) % 100 < 95,
+                fault: fault.into(),
+                address: format!("u{}@{}", self.now.0, mail.domain),
+                ..Refusal::default()
+            });
+            self.failures += usize::from(failure.is_some());
+            let (leader, accepted, message) = (mail.node, failure.is_none().into(), self.now.0);
+            let failures = Vec::from_iter(failure);
+            self.count(Attempts {
+                mail: Some(mail),
+                leader,
+                accepted,
+                deferred: 0,
+                failures,
+                message,
+            });
+        }
+    }
+
+    fn count(&mut self, attempts: Attempts) {
+        let setting = Setting {
+            waves: &self.waves,
+            now: self.now,
+            duration: Duration::from_secs(12 * 3600),
+            holds_waves: true,
+            holds_all: true,
+            holds_origins: true,
+            has_other_node: true,
+            floats: &|_| false,
+        };
+        let wave = match self.detector.count(attempts, &setting) {
+            None => return,
+            Some(Found::Row(wave)) => *wave,
+            Some(Found::Mail(suspect)) => {
+                self.detector.rates.forget(&suspect);
+                suspect.wave
+            }
+        };
+        match self.waves.iter_mut().find(|old| old.id == wave.id) {
+            Some(old) => *old = wave,
+            None => self.waves.push(Wave { id: self.waves.len() as u64 + 1, ..wave }),
+        }
+    }
+
+    fn holds(&self) -> Vec<WaveScope> {
+        self.waves.iter().filter(|it| !it.is_trial).filter_map(|it| it.scope.clone()).collect()
+    }
+}
+
+const FAULTS: [Fault; 4] = [Fault::Receiver, Fault::Mailbox, Fault::Sender, Fault::Other];
+
+/// Requires `check` to hold for 95 of 100 seeds.
+fn nearly_always(check: impl Fn(u64) -> Result<(), String>) {
+    let count = seeds(200);
+    let missed: Vec<_> = (0..count).filter_map(|seed| Some((seed, check(seed).err()?))).collect();
+    assert!(missed.len() as u64 * 20 <= count, "{} of {count}: {missed:#?}", missed.len());
+}
+
+fn expect(world: &World, is_right: bool) -> Result<(), String> {
+    let holds: Vec<_> = world.holds().iter().map(ToString::to_string).collect();
+    is_right.then_some(()).ok_or_else(|| format!("{} failures, {holds:?}", world.failures))
+}
+
+#[test]
+fn a_failing_node_is_held_whatever_the_reply_says() {
+    nearly_always(|seed| {
+        let (mut world, fault) = (World::new(seed), FAULTS[seed as usize / 4 % 4]);
+        let is_strict = |mail: &WaveScope| seed % 32 < 16 || hash(&mail.domain).is_multiple_of(2);
+        world.jobs = if seed.is_multiple_of(3) { 10 } else { 1 };
+        let messages = if world.gap.as_secs() > 0 { 250 } else { 2000 };
+        world.run(messages, &|mail, _| (mail.node == 2 && is_strict(mail)).then_some(fault));
+        let is_named = world.holds().iter().all(|it| it.node == 2) && !world.holds().is_empty();
+        expect(&world, is_named && world.failures <= 25)
+    });
+}
+
+#[test]
+fn a_shared_server_is_held_without_other_servers() {
+    nearly_always(|seed| {
+        let (mut world, fault) = (World::new(seed), FAULTS[seed as usize / 4 % 2]);
+        world.run(1000, &|mail, _| (mail.server == "192.0.2.11").then_some(fault));
+        let is_narrow = world.holds().iter().all(|it| it.server == "192.0.2.11");
+        expect(&world, is_narrow && world.failures <= 50)
+    });
+}
+
+#[test]
+fn a_sender_that_fails_everywhere_is_held_without_other_senders() {
+    nearly_always(|seed| {
+        let (mut world, fault) =
+            (World::new(seed), [Fault::Sender, Fault::Receiver][seed as usize / 4 % 2]);
+        world.run(1000, &|mail, _| (mail.sender == "news.example").then_some(fault));
+        let is_narrow = world.holds().iter().all(|it| it.sender == "news.example");
+        expect(&world, is_narrow && world.failures <= 50)
+    });
+}
+
+#[test]
+fn ordinary_failures_hold_no_node_and_no_other_mail() {
+    let cases: [Failing<'_>; 4] = [
+        &|_, random| random.random_bool(0.03).then_some(Fault::Mailbox),
+        &|mail, _| ["d0.example", "d3.example"].contains(&&*mail.domain).then_some(Fault::Mailbox),
+        &|mail, _| (mail.sender == "news.example").then_some(Fault::Other),
+        &|mail, random| {
+            (hash(&mail.domain) % 3 == 0 && random.random_bool(0.25)).then_some(Fault::Other)
+        },
+    ];
+    nearly_always(|seed| {
+        let mut world = World::new(seed);
+        world.run(3000, cases[seed as usize / 4 % 4]);
+        let is_closed = |it: &WaveScope| ["d0.example", "d3.example"].contains(&&*it.domain);
+        expect(&world, world.holds().iter().all(|it| is_closed(it) && seed / 4 % 4 == 1))
+    });
+}
+
+#[test]
+fn only_a_refusal_among_deliveries_confirms_its_suppression() {
+    let mut world = World::new(0);
+    world.run(5000, &|_, random| random.random_bool(0.02).then_some(Fault::Mailbox));
+    let confirmed = std::mem::take(&mut world.detector.confirmed).len();
+    assert!(confirmed * 10 >= world.failures * 8, "{confirmed} of {}", world.failures);
+
+    // The outage is too short for a hold.
+    let mut world = World::new(0);
+    world.run(20, &|mail, _| (mail.server == "192.0.2.11").then_some(Fault::Mailbox));
+    world.run(2000, &|_, _| None);
+    assert!(world.failures >= 3 && world.detector.confirmed.is_empty());
+}
+
+#[test]
+fn dead_addresses_among_greylisted_ones_and_one_large_message_hold_nothing() {
+    let mut world = World::new(1);
+    let mail = world.draw();
+    let dead =
+        |recipient| Refusal { recipient, fault: Fault::Mailbox.into(), ..Refusal::default() };
+    for message in 0..100 {
+        let sum = Attempts {
+            mail: Some(WaveScope { node: 0, ..mail.clone() }),
+            message,
+            ..Attempts::default()
+        };
+        world.count(Attempts { deferred: 49, ..sum.clone() });
+        world.count(Attempts { failures: vec![dead(message)], ..sum });
+    }
+    for recipient in 0..19 {
+        let mail = WaveScope { node: 1, job: "one".to_owned(), ..world.draw() };
+        let failures = vec![dead(recipient)];
+        world.count(Attempts { mail: Some(mail), leader: 1, failures, ..Attempts::default() });
+    }
+    assert_eq!(world.waves.len(), 0, "{:?}", world.waves);
+}
