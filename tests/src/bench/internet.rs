@@ -99,7 +99,12 @@ impl Trial {
         zone.serve_at(SocketAddr::new(network.host(), 53)).await?;
         let servers = Servers::start(model).await?;
         let (sender, listeners) = match self.nodes {
-            Some(nodes) => Box::pin(self.start_convoy(nodes, network, &directory)).await?,
+            Some(nodes) => {
+                let starting = start_convoy(&self.mtad, nodes, network, &directory, &self.lines);
+                let cluster = Box::pin(starting).await?;
+                let listeners = cluster.listeners();
+                (Sender::Convoy(cluster), listeners)
+            }
             None => start_postfix(network, &directory).await?,
         };
         let (began, mut sessions) = (Instant::now(), JoinSet::new());
@@ -120,28 +125,28 @@ impl Trial {
         let log = servers.log();
         Ok(Figures::of(&servers.model, &log, began, queued))
     }
+}
 
-    async fn start_convoy(
-        &self,
-        nodes: u8,
-        network: Network,
-        directory: &Path,
-    ) -> Result<(Sender, Vec<SocketAddr>)> {
-        let (settings, host) = (init_settings(&self.mtad, directory).await?, network.host());
-        let shared = format!(
-            "{settings}name-server {host}\n\
-             smtp-server-tls-certificate {init}/tls-certificate.pem\n\
-             smtp-server-tls-key {init}/tls-key.pem\n\
-             <source {host}>\n require-auth no\n always-allow-relaying yes\n</source>\n{}\n",
-            self.lines,
-            init = directory.join("init").display(),
-        );
-        let (topology, program) = (Topology::Namespaces(network), Some(self.mtad.clone()));
-        let spec = ClusterSpec { topology, program, ..ClusterSpec::new(nodes, directory, shared) };
-        let cluster = Cluster::bootstrap(spec).await?;
-        let listeners = cluster.listeners();
-        Ok((Sender::Convoy(cluster), listeners))
-    }
+/// Starts nodes with the settings of `mtad init` and these further lines. The harness's address is
+/// their name server, and may relay.
+pub(crate) async fn start_convoy(
+    mtad: &Path,
+    nodes: u8,
+    network: Network,
+    directory: &Path,
+    lines: &str,
+) -> Result<Cluster> {
+    let (settings, host) = (init_settings(mtad, directory).await?, network.host());
+    let shared = format!(
+        "{settings}name-server {host}\n\
+         smtp-server-tls-certificate {init}/tls-certificate.pem\n\
+         smtp-server-tls-key {init}/tls-key.pem\n\
+         <source {host}>\n require-auth no\n always-allow-relaying yes\n</source>\n{lines}\n",
+        init = directory.join("init").display(),
+    );
+    let (topology, program) = (Topology::Namespaces(network), Some(mtad.to_owned()));
+    let spec = ClusterSpec { topology, program, ..ClusterSpec::new(nodes, directory, shared) };
+    Cluster::bootstrap(spec).await
 }
 
 /// Creates a network for this many nodes, on which they reach the addresses of the model.
