@@ -6,6 +6,7 @@
 
 pub(crate) mod control;
 pub mod days;
+pub mod holds;
 mod library;
 pub mod plan;
 mod scenarios;
@@ -25,6 +26,7 @@ use tokio::time::Instant;
 
 pub use self::control::World;
 use self::days::Days;
+use self::holds::Incident;
 pub use self::library::Library;
 use self::plan::{Course, Plan};
 pub use self::scenarios::FOUND;
@@ -43,6 +45,8 @@ const NO_RDRAND: (&str, &str) = ("OPENSSL_ia32cap", "~0x4000000000000000");
 
 /// The name of the scenario that draws only [`Days`].
 const DAYS: &str = "days";
+/// The name of the scenario that draws an [`Incident`].
+const HOLDS: &str = "holds";
 /// The scenarios that deliver to the model of the Internet, with their numbers of nodes.
 const INTERNET: [(&str, u8); 2] = [("internet", 1), ("internet-3", 3)];
 /// All their mail must have arrived by this time.
@@ -90,7 +94,7 @@ fn scenarios() -> impl Iterator<Item = &'static Scenario> {
 /// The scenarios that a [`Job`] can name.
 #[must_use]
 pub fn scenario_names() -> Vec<&'static str> {
-    let own = [DAYS].into_iter().chain(INTERNET.map(|it| it.0));
+    let own = [DAYS, HOLDS].into_iter().chain(INTERNET.map(|it| it.0));
     own.chain(scenarios().map(|it| it.name)).collect()
 }
 
@@ -132,6 +136,8 @@ impl Job {
         let name = self.scenario.as_deref();
         if name == Some(DAYS) {
             plan.course = Course::Days(Days::draw(&mut StdRng::seed_from_u64(self.seed.into())));
+        } else if name == Some(HOLDS) {
+            plan.course = Course::Holds(Incident::draw(self.seed));
         } else if let Some((_, nodes)) = INTERNET.into_iter().find(|it| Some(it.0) == name) {
             plan.course = Course::Internet(nodes);
         } else if let Some(name) = name {
@@ -209,6 +215,7 @@ impl Job {
             }
             Course::Named(scenario) => play(scenario).await?,
             Course::Internet(nodes) => Box::pin(self.deliver(nodes)).await?,
+            Course::Holds(incident) => Box::pin(incident.run()).await?,
             Course::Days(days) => {
                 Vec::from_iter(days.run().await.err().map(|it| format!("{it:#}")))
             }

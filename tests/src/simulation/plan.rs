@@ -11,6 +11,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 pub use self::overlap::{Fault, Overlap};
 use super::days::Days;
+use super::holds::Incident;
 use crate::chaos::{Maintenance, Scenario};
 
 /// A run.
@@ -35,6 +36,8 @@ pub enum Course {
     Days(Days),
     /// This many nodes deliver to the benchmark's model of the Internet.
     Internet(u8),
+    /// A group of mail starts to fail.
+    Holds(Incident),
     /// The steps of a named scenario.
     Named(Scenario),
 }
@@ -63,7 +66,9 @@ impl Plan {
         match &self.course {
             Course::Overlap(overlap) => overlap.numbers(),
             Course::Days(days) => days.incidents.iter().map(|it| it.number).collect(),
-            Course::Maintenance(_) | Course::Internet(_) | Course::Named(_) => Vec::new(),
+            Course::Maintenance(_) | Course::Internet(_) | Course::Holds(_) | Course::Named(_) => {
+                Vec::new()
+            }
         }
     }
 
@@ -71,7 +76,7 @@ impl Plan {
         match &mut self.course {
             Course::Overlap(overlap) => overlap.leave_out(number),
             Course::Days(days) => days.incidents.retain(|it| it.number != number),
-            Course::Maintenance(_) | Course::Internet(_) | Course::Named(_) => {}
+            Course::Maintenance(_) | Course::Internet(_) | Course::Holds(_) | Course::Named(_) => {}
         }
     }
 }
@@ -87,6 +92,7 @@ impl fmt::Display for Plan {
             }
             Course::Days(days) => write!(f, "{days}"),
             Course::Internet(nodes) => write!(f, "the Internet from {nodes} node(s)"),
+            Course::Holds(incident) => write!(f, "{incident}"),
             Course::Named(scenario) => write!(f, "{rate} messages/s, {}", scenario.name),
         }
     }

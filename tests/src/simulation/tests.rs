@@ -57,6 +57,16 @@ async fn three_nodes_deliver_to_the_internet_nearly_as_soon_as_possible() {
 }
 
 #[tokio::test]
+async fn failing_mail_is_held_and_other_mail_is_not() {
+    for (seed, group) in [(5, "Node"), (8, "Domain"), (15, "RejectedCampaign")] {
+        let job = Job { seed, ..named(HOLDS) };
+        let plan = job.plan().unwrap().to_string();
+        assert!(plan.contains(group), "{plan}");
+        passing(job, 0).await;
+    }
+}
+
+#[tokio::test]
 async fn the_faults_that_searches_have_found_stay_fixed() {
     for scenario in FOUND {
         passing(named(scenario.name), 1).await;
