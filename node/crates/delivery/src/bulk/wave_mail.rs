@@ -10,7 +10,7 @@ use std::time::Duration;
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::{GroupId, Locator, QueueName};
 use convoy_message::Reason;
-use convoy_schema::waves::{Wave, WaveScope, WaveState};
+use convoy_schema::waves::{ReplyKind, Wave, WaveScope, WaveState};
 use convoy_state::blocker::scope_of;
 use convoy_state::model::{AttemptReport, Due, Excerpt, OpenRecipient, RecipientResult};
 use futures_util::{StreamExt as _, stream};
@@ -138,9 +138,11 @@ fn holds(shared: &SharedContext, wave: &Wave, queued: Queued<'_>, now: Timestamp
 fn has_failed_like(wave: &Wave, one: &OpenRecipient) -> bool {
     let Some(last) = one.last.as_ref().filter(|_| one.attempts == 1) else { return false };
     let (code, status) = (last.reply.get(..3).unwrap_or("0"), last.status.to_string());
+    // A 5xx reply that was deferred has lost its status.
+    let has_status = |it: &ReplyKind| it.status == status || it.code >= 500;
     wave.origin().is_some()
         && !one.reason.is_some_and(Reason::is_wave)
-        && wave.kinds.iter().any(|it| it.status == status && it.code.to_string() == code)
+        && wave.kinds.iter().any(|it| has_status(it) && it.code.to_string() == code)
 }
 
 async fn retry(shared: &SharedContext) {
