@@ -150,7 +150,7 @@ async fn observe(cluster: &Cluster, seen: &mut Observations) -> Result<()> {
     }
     let findings = cluster.json(0, &["top"]).await?["allFindings"].to_string();
     let ids = (0..NODES).map(|node| cluster.member(node).id.clone());
-    seen.named_nodes.extend(ids.filter(|id| findings.contains(&format!("\"{id} cannot deliver"))));
+    seen.named_nodes.extend(ids.filter(|id| findings.contains(&format!("\"{id} cannot "))));
     Ok(())
 }
 

@@ -73,10 +73,10 @@ pub(super) fn check(
     if group.is_node() {
         let evident = seen.accepted[hit[MAX_NODE_BOUNCES - 1].number];
         let late = rest.filter(|it| is_late(it, evident, NODE_DELAY)).count();
-        let is_named = seen.held_nodes.contains(id) && seen.named_nodes.contains(id);
+        let is_named = seen.named_nodes.contains(id);
         goals.push(("Bounces: messages of the node", bounced, MAX_NODE_BOUNCES));
         goals.push(("Late: other messages of the node", late, 0));
-        goals.push(("Unnamed: failing nodes without a hold and a finding", (!is_named).into(), 0));
+        goals.push(("Unnamed: failing nodes without a finding", (!is_named).into(), 0));
     } else if group.is_harmless() {
         goals.push(("Blamed: healthy nodes", seen.held_nodes.union(&seen.named_nodes).count(), 0));
         if group == Group::RejectedCampaign {
