@@ -385,7 +385,7 @@ impl IngressContext {
         suppression::apply(self.suppression.as_ref(), config, submission).await;
         if let Some(count) = self.count_bounce.get() {
             let is_bounce = |row: &&Record| row.report.is_some() && row.learned.is_some();
-            submission.records.iter().filter(is_bounce).for_each(|row| count(row));
+            submission.records.iter().filter(is_bounce).for_each(count);
         }
         if let Some(warm_up) = self.warm_up.as_ref().filter(|_| config.warms_up()) {
             Box::pin(warm_up.divert(config, submission)).await;

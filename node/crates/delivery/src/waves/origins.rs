@@ -305,7 +305,7 @@ impl Origins {
         };
         let evidence = format!("{evidence} at {} receiver(s)", table.len());
         Some(Trial {
-            wave: describe(scope, &failures, evidence, failed().last()?.at),
+            wave: describe(scope, &failures, evidence, failed().next_back()?.at),
             is_compared,
             receivers: (!is_general).then(|| table.into_keys().collect()),
             comparison,
