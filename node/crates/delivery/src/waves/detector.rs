@@ -42,6 +42,8 @@ pub(super) struct Setting<'a> {
     pub(super) holds_origins: bool,
     pub(super) has_other_node: bool,
     pub(super) floats: &'a (dyn Fn(&str) -> bool + Sync),
+    /// Whether every virtual MTA that has a source address has another one too.
+    pub(super) has_spare: &'a (dyn Fn(&str) -> bool + Sync),
 }
 
 /// What is to be stored.
@@ -244,7 +246,9 @@ fn allowed(mut trial: Trial, is_node_held: bool, setting: &Setting<'_>) -> Optio
         true => setting.has_other_node && !is_node_held && (setting.holds_all || is_repeated),
         false => setting.holds_all,
     };
-    let has_evidence = trial.is_compared || is_moved && setting.holds_all && !was_tried;
+    // Connections are reused, so each receiver may have seen only one of a virtual MTA's addresses.
+    let leaves_elsewhere = is_moved || (setting.has_spare)(&scope.source);
+    let has_evidence = trial.is_compared || leaves_elsewhere && setting.holds_all && !was_tried;
     (is_allowed && has_evidence && !is_held).then_some(trial)
 }
 

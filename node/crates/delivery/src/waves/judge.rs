@@ -64,6 +64,11 @@ impl Waves {
         let floats = |source: &str| {
             source.parse().is_ok_and(|address| config.floating.group_of(address).is_some())
         };
+        let has_spare = |source: &str| {
+            let all = config.vmtas.keys().map(|vmta| config.source_hosts(vmta));
+            let own = all.filter(|hosts| hosts.iter().any(|it| source.parse() == Ok(it.address)));
+            own.map(<[_]>::len).min().is_some_and(|least| least > 1)
+        };
         let cluster = Arc::clone(&self.cluster.borrow());
         let repeated = self.bounced_before(&all).await;
         let mut detector = self.detector.lock().await;
@@ -78,6 +83,7 @@ impl Waves {
                 holds_origins: Feature::Holds.is_enabled_at(cluster.level),
                 has_other_node: cluster.members.len() > 1,
                 floats: &floats,
+                has_spare: &has_spare,
             };
             match detector.count(attempts, &setting) {
                 None => {}

@@ -110,6 +110,7 @@ impl World {
                 holds_origins: false,
                 has_other_node: true,
                 floats: &|_| false,
+                has_spare: &|_| false,
             };
             if let Some(Found::Mail(suspect)) = self.detector.count(attempts, &setting) {
                 self.detector.rates.forget(&suspect);

@@ -108,6 +108,7 @@ impl World {
             holds_origins: true,
             has_other_node: true,
             floats: &|_| false,
+            has_spare: &|_| true,
         };
         let wave = match self.detector.count(attempts, &setting) {
             None => return,
@@ -153,6 +154,28 @@ fn a_failing_node_is_held_whatever_the_reply_says() {
         let is_named = world.holds().iter().all(|it| it.node == 2) && !world.holds().is_empty();
         expect(&world, is_named && world.failures <= 25)
     });
+}
+
+#[test]
+fn an_address_is_tried_before_its_node_although_each_receiver_has_seen_only_one() {
+    let mut world = World::new(0);
+    for message in 0..100 {
+        let mail = world.draw();
+        let is_bad = hash(&mail.domain).is_multiple_of(2);
+        let source = if is_bad { "192.0.2.52" } else { "192.0.2.51" }.to_owned();
+        let refusal =
+            Refusal { recipient: message, fault: Fault::Other.into(), ..Refusal::default() };
+        world.count(Attempts {
+            mail: Some(WaveScope { node: 1, source, sender: "own.example".to_owned(), ..mail }),
+            leader: 1,
+            accepted: (!is_bad).into(),
+            failures: Vec::from_iter(is_bad.then_some(refusal)),
+            message,
+            ..Attempts::default()
+        });
+    }
+    let origins: Vec<_> = world.waves.iter().filter_map(Wave::origin).collect();
+    assert_eq!(origins, [&WaveScope { source: "192.0.2.52".to_owned(), ..WaveScope::default() }]);
 }
 
 #[test]
