@@ -170,7 +170,9 @@ fn after_second_failure(
         table.messages.lock().insert(key(loaded), first);
         return planned;
     }
+    // Later mail leaves from the usual address, as its retries will.
     session.memory(|it| it.avoided.clear());
+    link.scope.is_single_use = true;
     if second.is_permanent && !first.is_permanent {
         table.messages.lock().insert(key(loaded), second);
         defer_bounces(ended);
