@@ -134,14 +134,22 @@ fn holds(shared: &SharedContext, wave: &Wave, queued: Queued<'_>, now: Timestamp
         }
 }
 
-/// Whether a recipient's only attempt has had the temporary failure of a held node or address.
-fn has_failed_like(wave: &Wave, one: &OpenRecipient) -> bool {
-    let Some(last) = one.last.as_ref().filter(|_| one.attempts == 1) else { return false };
+/// Whether a recipient was deferred by the fault of a wave before that began, and can now succeed:
+/// the wave holds a node or address, or has recovered.
+fn has_failed_like(wave: &Wave, (path, _, one): Queued<'_>, now: Timestamp) -> bool {
+    let may_succeed = match &wave.scope {
+        Some(scope) if scope.is_origin() => wave.is_active(now.0) && one.attempts == 1,
+        Some(scope) if wave.state() == WaveState::Recovered => {
+            let is_older = one.first_attempt_at.is_some_and(|at| at.0 < wave.ended_at);
+            scope.has_path(path) && is_older && one.attempts <= 2
+        }
+        _ => false,
+    };
+    let Some(last) = one.last.as_ref().filter(|_| may_succeed) else { return false };
     let (code, status) = (last.reply.get(..3).unwrap_or("0"), last.status.to_string());
     // A 5xx reply that was deferred has lost its status.
     let has_status = |it: &ReplyKind| it.status == status || it.code >= 500;
-    wave.origin().is_some()
-        && !one.reason.is_some_and(Reason::is_wave)
+    !one.reason.is_some_and(Reason::is_wave)
         && wave.kinds.iter().any(|it| has_status(it) && it.code.to_string() == code)
 }
 
@@ -310,7 +318,7 @@ async fn release_all(shared: &SharedContext, provider: &str, until: Timestamp) -
             for stored in &page {
                 let is_free = |one: &&OpenRecipient| {
                     let is_held = |wave| holds(shared, wave, (&scan.path, stored, one), now);
-                    let is_moved = |it: &Wave| it.is_active(now.0) && has_failed_like(it, one);
+                    let is_moved = |wave| has_failed_like(wave, (&scan.path, stored, one), now);
                     one.due > now
                         && match one.reason {
                             Some(Reason::WaveHeld | Reason::WaveUntried) => {
