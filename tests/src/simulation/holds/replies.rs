@@ -36,7 +36,7 @@ impl Reply {
     /// A reply for this group. That of a fault is one for which the group may be held.
     pub(super) fn draw(rng: &mut StdRng, group: Group) -> Self {
         let fits = |it: &Self| match group {
-            Group::Node | Group::NodeAtHalf => !it.has_cause(&LIMITS),
+            Group::Node | Group::NodeAtHalf => !it.has_cause(&LIMITS) && !it.is_throttling(),
             Group::Server | Group::Domain | Group::Route => {
                 it.is_final() && it.has_cause(&["bad-mailbox", "unknown"])
             }
@@ -70,6 +70,14 @@ impl Reply {
     /// Whether it has a 5xx code, and its words do not ask for another attempt.
     pub(super) fn is_final(self) -> bool {
         self.text.starts_with('5') && !self.reading.ends_with("temporary")
+    }
+
+    /// Whether it asks for less mail although its cause is no limit.
+    fn is_throttling(self) -> bool {
+        let is_of_sender = self.reading.contains("scope=sender-domain");
+        !self.is_final()
+            && (self.has_cause(&["reputation", "listed"])
+                || is_of_sender && self.has_cause(&["authentication", "content"]))
     }
 
     /// Whether it blocks the source address.
