@@ -41,8 +41,9 @@ const CHANCE: f64 = 1e-3;
 const MANY_RECEIVERS: usize = 8;
 /// Nodes report their successes up to a second late, so earlier ones say nothing about a trial.
 const REPORT_DELAY: Duration = Duration::from_millis(1500);
-/// A receiver is the only one if no other has had mail for this long.
-const ONLY_RECEIVER: Duration = Duration::from_secs(300);
+/// A receiver is the only one if no other has had mail for this long, which covers the retries that
+/// follow a mailing.
+const ONLY_RECEIVER: Duration = Duration::from_secs(3 * 3600);
 const RESULTS_MAX: usize = 8192;
 
 /// The results of one sum of attempts.
