@@ -144,6 +144,21 @@ async fn mail_uses_remote_source_addresses_and_fails_over_or_waits() -> Result<(
     .await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_status_and_a_drain_name_the_virtual_mtas_that_need_a_node() -> Result<()> {
+    Network::available().map_err(anyhow::Error::msg)?;
+    let site = Site::start().await?;
+    let owner = &site.cluster.member(OWNER).id;
+    let line = format!("Without {owner}, the mail of virtual MTA(s) lonely, rare waits");
+    eventually("the status to name them", async || {
+        site.cluster.mtactl_any(&["cluster", "status"]).await.ok().filter(|it| it.contains(&line))
+    })
+    .await?;
+    let drained = site.cluster.mtactl(LEADER, &["cluster", "drain", owner]).await?;
+    ensure!(drained.contains(&line) && !drained.contains("spare"), "{drained}");
+    Ok(())
+}
+
 /// The leader dies after the final dot, before the reply comes back through the address's owner.
 async fn check_tunnelled_delivery_in_doubt(site: &mut Site) -> Result<()> {
     site.send(LEADER, "lonely", "user@first.example", "hello").await?;

@@ -36,7 +36,8 @@ const STATUS_EXAMPLES: &str = "Examples:
   mtactl --json cluster status
 
 `Can lose` lists the nodes and zones that could fail right now, disks included, without any mail
-being lost or delayed: without them, every Raft group still has a majority of in-sync voters.
+being lost: without them, every Raft group still has a majority of in-sync voters. The lines after
+it name the virtual MTAs whose mail would wait, because no other node has their source addresses.
 `Round trip` has the times that each node measures to the others. A warning names a node whose clock
 is wrong, whose disk is stalled or filling up, or that gives up its leaderships for another cause.
 It also names a floating address that has no owner, or that would not survive such a failure.";
@@ -47,7 +48,8 @@ const DRAIN_EXAMPLES: &str = "Examples:
 A drained node leads no Raft group, accepts no mail and gives up its floating addresses, but keeps
 its replicas. The command waits until the node is drained and the cluster can run without it. It
 fails if the cluster cannot, or if the node does not respond, in which case the node may carry on as
-before. `undrain` reverses it.";
+before. It warns of virtual MTAs whose source addresses are only on that node: their mail waits
+while the node is stopped. `undrain` reverses the drain.";
 
 const REMOVE_EXAMPLES: &str = "Examples:
   mtactl cluster remove n4
@@ -331,16 +333,19 @@ async fn drain(
 }
 
 async fn remove(mut client: Client, output: &Output, node: u64, yes: bool) -> CommandStatus {
+    let warning = safe_to_stop::sole_sender_warning(&fetch_status(&mut client).await?, node);
     let objections =
         set_member_state(&mut client, node, MemberStanding::MemberRemoving, yes).await?;
     if objections.is_empty() {
-        return Ok(output.answer(&CommandOutput::message(format!(
+        let message = format!(
             "The replicas of n{node} are moving to the other nodes; then it is removed: see \
              cluster status."
-        )))?);
+        );
+        return Ok(output.answer(&CommandOutput { text: warning, data: Value::Null, message })?);
     }
     let text: String = objections.iter().map(|o| format!("{}\n", plain(o))).collect();
-    let answer = CommandOutput::data(text, json!({"node": node, "objections": objections}));
+    let answer =
+        CommandOutput::data(text + &warning, json!({"node": node, "objections": objections}));
     Err(output.fail_with(&answer, "Nothing was done. To remove the node anyway, add --yes."))
 }
 
@@ -359,8 +364,9 @@ fn text(
         name => format!("Cluster {}", plain(name)),
     };
     let warnings = findings::as_warnings(&reply.all_findings) + &other_warnings(reply);
+    let sole: String = reply.sole_senders.iter().map(|it| plain(&it.text) + "\n").collect();
     format!(
-        "{name}, asked n{}\n\n{}\n{}\n{}{}{}\n{}\n{}\n{}{warnings}{}{}{}",
+        "{name}, asked n{}\n\n{}\n{}\n{}{}{}\n{}\n{}\n{}{sole}{warnings}{}{}{}",
         reply.me,
         members(reply),
         groups(&reply.groups),
@@ -547,6 +553,7 @@ fn data(reply: &ClusterStatusReply, machines: &ListMachinesReply) -> Value {
         "canLose": reply.can_lose,
         "canLoseAnyZone": reply.can_lose_any_zone,
         "canLoseZones": reply.can_lose_zones,
+        "soleSenders": safe_to_stop::sole_senders(reply, None),
         "machine": machines.iter().map(machines::data).collect::<Vec<_>>(),
         "warning": reply.warnings,
         "allFindings": findings::data(&reply.all_findings),

@@ -7,12 +7,14 @@ use std::time::Duration;
 use convoy_schema::admin::{
     ClusterMember, ClusterStatusReply, ClusterStatusRequest, MemberStanding,
 };
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::commands::CommandStatus;
 use crate::deadline::Deadline;
 use crate::error::Error;
+use crate::format::plain;
 use crate::output::{CommandOutput, Output};
 
 /// Interval between polls of the cluster status.
@@ -53,7 +55,7 @@ impl StopImpact {
 pub(crate) async fn wait_until_safe(
     client: &mut Client,
     output: &Output,
-    answer: CommandOutput,
+    mut answer: CommandOutput,
     node: Option<u64>,
     deadline: Deadline,
 ) -> CommandStatus {
@@ -62,7 +64,13 @@ pub(crate) async fn wait_until_safe(
         let reply = fetch_status(client).await?;
         let (now, node) = (Instant::now(), node.unwrap_or(reply.me));
         match StopImpact::of(&reply, node) {
-            StopImpact::Safe => return Ok(output.answer(&answer)?),
+            StopImpact::Safe => {
+                answer.text += &sole_sender_warning(&reply, node);
+                if answer.data.is_object() {
+                    answer.data["soleSenders"] = sole_senders(&reply, Some(node));
+                }
+                return Ok(output.answer(&answer)?);
+            }
             StopImpact::StallsUntilCaughtUp => last_catching_up = now,
             StopImpact::StallsUntilBack => {}
         }
@@ -80,6 +88,18 @@ pub(crate) async fn wait_until_safe(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Names the virtual MTAs whose source addresses are only on `node`.
+pub(super) fn sole_sender_warning(reply: &ClusterStatusReply, node: u64) -> String {
+    let own = reply.sole_senders.iter().find(|it| it.nodes == [node]);
+    own.map(|it| format!("warning: {}\n", plain(&it.text))).unwrap_or_default()
+}
+
+/// The nodes that virtual MTAs depend on, or only the entry of `node`.
+pub(super) fn sole_senders(reply: &ClusterStatusReply, node: Option<u64>) -> Value {
+    let all = reply.sole_senders.iter().filter(|it| node.is_none_or(|node| it.nodes == [node]));
+    all.map(|it| json!({"nodes": it.nodes, "vmtas": it.vmtas, "addresses": it.addresses})).collect()
 }
 
 /// Fetches the cluster status from the node.

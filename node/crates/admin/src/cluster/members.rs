@@ -2,6 +2,7 @@
 //! membership.
 
 mod groups;
+mod sole_senders;
 mod takeover;
 mod warnings;
 mod zones;
@@ -36,6 +37,7 @@ pub(crate) async fn status(ports: &Ports, scope: Scope) -> proto::ClusterStatusR
     reply.warn(warnings);
     if scope == Scope::Everywhere {
         reply.warn(addresses::findings(ports));
+        reply.sole_senders = sole_senders::find(&ports.runtime.config(), &reply);
         reply.all_findings.clone_from(&ports.monitor.findings.latest().all_findings);
     }
     reply

@@ -56,6 +56,9 @@ pub(super) fn members(html: &mut Html, reply: &proto::ClusterStatusReply) {
     facts.extend(has_zones.then(|| ("Zones that the cluster can lose", spare_zones(reply))));
     facts.push(("Replication factor", reply.replication_factor.to_string()));
     html.facts(&facts);
+    for sole in &reply.sole_senders {
+        html.paragraph(&sole.text);
+    }
     let head = ["node", "name", "address", "standing", "version"].map(Cell::text).into_iter();
     let head = head.chain(["leads", "replicas", "configuration"].map(Cell::number));
     let head = head.chain(has_zones.then(|| Cell::text("zone")));
