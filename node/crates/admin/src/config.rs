@@ -6,5 +6,6 @@ pub(crate) mod effects;
 pub mod floating;
 pub mod ineffective;
 pub(crate) mod push;
+pub mod references;
 pub mod shared_files;
 pub(crate) mod versions;

@@ -33,6 +33,7 @@ use futures_util::future::BoxFuture;
 use self::recent::Recent;
 use self::relevance::Relevance;
 use crate::cluster::{addresses, machines};
+use crate::objects::commit::directory;
 use crate::objects::signing_keys::sealing;
 use crate::ports::Ports;
 use crate::queues::state::{self, Circumstances};
@@ -160,6 +161,7 @@ fn shared_findings(ports: &Ports) -> Vec<proto::HealthFinding> {
         crate::external::backlogs(&crate::webhooks::posted_here(ports), Timestamp::now()),
         accounting::findings(ports),
         keys::findings(ports),
+        crate::config::references::findings(&directory(ports), &ports.runtime.config()),
         notifications::findings(ports),
     ];
     sources.into_iter().flat_map(|found| found.into_iter().take(REPORTED_MAX)).collect()

@@ -428,6 +428,19 @@ impl Config {
         self.rules.password_forms
     }
 
+    /// The name of each `<source>` that has a `default-tenant`, and that tenant.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn default_tenants(&self) -> Vec<(String, String)> {
+        let sources = &self.rules.sources;
+        let networks = sources.networks.iter().map(|(network, own)| (network.to_string(), own));
+        let all = networks.chain(sources.named.iter().map(|(name, own)| (name.clone(), own)));
+        let tenants = all.filter_map(|(name, own)| {
+            Some((name, own.all("default-tenant").last()?.text(0)?.to_ascii_lowercase()))
+        });
+        tenants.collect()
+    }
+
     /// Whether there is a `<source>` with this name, as opposed to one for a network.
     #[must_use]
     pub fn has_named_source(&self, name: &str) -> bool {

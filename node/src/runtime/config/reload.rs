@@ -7,8 +7,7 @@ use arc_swap::ArcSwap;
 use convoy_admin::config::floating::{
     USE_MEMBERS, member_conflicts, network_conflicts, unknown_preferences,
 };
-use convoy_admin::config::{ineffective, shared_files};
-use convoy_admin::objects::tenants::missing_filters;
+use convoy_admin::config::{ineffective, references, shared_files};
 use convoy_admin::ports::{Candidate, Refusal};
 use convoy_cluster::egress::Tunnels;
 use convoy_cluster::floating;
@@ -249,10 +248,10 @@ impl Reloader {
         conflicts.map(|text| general(proto::Severity::Error, text)).chain(unknown).collect()
     }
 
-    /// Warns of the content filters that tenants use and the configuration lacks.
+    /// Warns of what the tenants, users and keys need and the configuration lacks.
     fn tenant_warnings(&self, config: &Config) -> Vec<proto::Diagnostic> {
         let directory = self.queue.cluster().borrow().directory.clone();
-        let warnings = missing_filters(&directory, config).into_iter();
+        let warnings = references::warnings(&directory, config).into_iter();
         warnings.map(|text| general(proto::Severity::Warning, text)).collect()
     }
 

@@ -1,6 +1,5 @@
 //! The gRPC service for tenants.
 
-mod missing_filters;
 pub(crate) mod sender_domains;
 mod settings;
 mod warnings;
@@ -20,7 +19,6 @@ use convoy_state::meta::pause::supersedes;
 use convoy_state::partition::tenants::{PERIODS, Volume};
 use tonic::{Request, Status};
 
-pub use self::missing_filters::missing_filters;
 use self::warnings::warnings;
 use super::page::page;
 use super::usage::usage;
