@@ -125,7 +125,10 @@ fn tested(output: &Output, all: &[TargetStatus]) -> CommandStatus {
 }
 
 fn show(output: &Output, reply: &ShowReply) -> CommandStatus {
-    let mut answer = targets(&reply.targets, |_| "no failure is recorded");
+    let mut answer = targets(&reply.targets, |target| match target.hides_bounces {
+        true => "a bounce would go unnoticed, because the history has no recipients",
+        false => "no failure is recorded",
+    });
     if reply.targets.is_empty() {
         answer.text += "No notifications are sent: the configuration has no `notify` directive.\n";
     }

@@ -25,6 +25,7 @@ struct Site {
 impl Site {
     async fn start(lines: &str) -> Result<Self> {
         let behaviour = Behaviour::new(Tls::NotOffered).answering("planted", "451 4.2.0 later");
+        let behaviour = behaviour.answering("unknown", "550 5.1.1 no such user");
         let (sink, names) = (Sink::start(behaviour).await?, dns::serve(HashMap::new()).await?);
         let config = format!(
             "name-server {names}\nsmtp-listener 127.0.0.1:0\n{lines}\n<source 127.0.0.1>\n \
@@ -138,6 +139,65 @@ async fn a_failing_target_is_reported_without_its_secret_and_retried() -> Result
 }
 
 #[tokio::test]
+async fn mail_that_bounces_or_stays_queued_is_a_failure_until_a_delivery() -> Result<()> {
+    let site = Site::start("notify mail unknown@b.test 1s\nnotify mail ops@c.test 1s").await?;
+    let shows = async |text: &str| {
+        let shown = async || site.mtactl("notify show").await.ok().filter(|it| it.contains(text));
+        eventually(text, shown).await
+    };
+    site.mtactl("pause queue c.test/*").await?;
+    site.strand_mail().await?;
+    shows("has bounced: 550 5.1.1").await?;
+    shows("is still queued").await?;
+    site.mtactl("resume queue c.test/*").await?;
+    shows("(mail, c.test): no failure").await?;
+    let told = async || site.mail().contains("NotificationFailing 1 (mail, b.test)").then_some(());
+    eventually("the notification to the other target", told).await
+}
+
+#[tokio::test]
+async fn a_finding_ends_while_its_name_has_more_than_the_list_shows() -> Result<()> {
+    let chat = Endpoint::start(200).await?;
+    let site = Site::start(&format!("notify slack {} 1s", chat.url())).await?;
+    let section = |n: u32| format!("<virtual-mta v{n}>\n</virtual-mta>\n");
+    site.reload(&(10..65).map(section).collect::<String>()).await?;
+    for n in 10..65 {
+        site.node.submit("planted@a.test", &format!("x-virtual-mta: v{n}\n")).await?;
+    }
+    site.reload("").await?;
+    let arrives = async |text: &str| {
+        eventually(text, async || posted(&chat).contains(text).then_some(())).await
+    };
+    arrives("5 more, such as").await?;
+    site.reload(&section(10)).await?;
+    arrives("ENDED MailStranded v10").await?;
+    arrives("MailStranded v60, since").await?;
+    assert_eq!(posted(&chat).matches("ENDED").count(), 1);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_tenant_that_loses_its_virtual_mta_is_named_before_and_after() -> Result<()> {
+    let site = Site::start("").await?;
+    site.mtactl("tenant create bank --vmtas news").await?;
+    let harm = "all new mail of tenant bank is refused";
+    let text = format!("{}{}", base_config(site.directory.path()), site.config);
+    std::fs::write(site.directory.path().join("config"), text)?;
+    for (command, is_named) in [
+        ("reload --dry-run", true),
+        ("top", false),
+        ("reload", true),
+        ("top", true),
+        ("tenant update bank --vmtas none", false),
+        ("top", false),
+    ] {
+        let output = site.mtactl(command).await?;
+        ensure!(output.contains(harm) == is_named, "{command}: {output}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn only_the_webhook_of_a_paused_tenant_gets_a_pause_event() -> Result<()> {
     let site = Site::start("webhook-allow-network 127.0.0.1").await?;
     let (acme, beta) = (Endpoint::start(200).await?, Endpoint::start(200).await?);
@@ -158,6 +218,22 @@ async fn only_the_webhook_of_a_paused_tenant_gets_a_pause_event() -> Result<()> 
         assert_eq!(scopes, expected);
     }
     ensure!(beta.posts().len() == 1 && !posted(&acme).contains("planted"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn alertmanager_gets_the_password_that_no_output_shows() -> Result<()> {
+    let endpoint = Endpoint::start(200).await?;
+    let line = format!("notify alertmanager http://ann:s3cret%21@{}", endpoint.address);
+    let site = Site::start(&line).await?;
+    let test = site.mtactl("notify test").await?;
+    assert_eq!(endpoint.posts()[0].headers["authorization"], "Basic YW5uOnMzY3JldCE=");
+    let path = site.directory.path().join("support.txt");
+    site.mtactl(&format!("support-bundle {} --probe probe.example", path.display())).await?;
+    let check = site.mtactl("config check").await?;
+    for text in [test, check, site.node.log(), std::fs::read_to_string(path)?] {
+        ensure!(!text.contains("s3cret") && !text.contains("YW5uOnMzY3JldCE"), "{text}");
+    }
     Ok(())
 }
 

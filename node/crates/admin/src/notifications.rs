@@ -3,6 +3,7 @@
 //! Every node follows the findings for each target, and the meta group's leader sends. That group
 //! stores what each target has accepted, so the next leader continues there.
 
+mod mailbox;
 mod notifier;
 mod render;
 mod sender;
@@ -83,16 +84,19 @@ impl Summary for TestReply {
 
 fn status(target: &Target, error: String) -> TargetStatus {
     let is_mail = matches!(target.channel, Channel::Mail(_));
-    TargetStatus { name: target.name.clone(), error, is_mail }
+    TargetStatus { name: target.name.clone(), error, is_mail, hides_bounces: false }
 }
 
 pub(crate) fn show(ports: &Ports) -> ShowReply {
     let config = ports.runtime.config();
-    let targets = config.notify.iter().map(|to| status(to, notifier::stored(ports, to).error));
+    let targets = config.notify.iter().map(|to| {
+        let status = status(to, notifier::stored(ports, to).error);
+        TargetStatus { hides_bounces: status.is_mail && !mailbox::has_history(ports), ..status }
+    });
     ShowReply { targets: targets.collect(), silences: silences::active(ports) }
 }
 
-/// A finding for each target that does not accept its notifications.
+/// A finding for each target that its notifications do not reach.
 pub(crate) fn findings(ports: &Ports) -> Vec<HealthFinding> {
     let finding = |TargetStatus { name, error, .. }| {
         let evidence = format!("notifications to target {name} fail: {error}");

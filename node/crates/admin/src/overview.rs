@@ -96,10 +96,11 @@ pub(crate) async fn overview(ports: &Arc<Ports>, scope: Scope) -> proto::Overvie
         waves: waves::active(ports),
         ..health::assess(&status, &machines::silences(ports), &reports, addresses::findings(ports))
     };
-    reply.all_findings = all_findings(ports, &reply, &reports);
+    let [listed, unlisted] = all_findings(ports, &reply, &reports);
+    reply.all_findings = listed;
     reply.headline = health::headline(&status, &reply.nodes, &reply.all_findings);
     notifications::silences::mark(ports, &mut reply.all_findings);
-    ports.monitor.findings.publish(&reply);
+    ports.monitor.findings.publish(&reply, unlisted);
     reply
 }
 
@@ -108,7 +109,7 @@ fn all_findings(
     ports: &Ports,
     reply: &proto::OverviewReply,
     reports: &health::Reports,
-) -> Vec<proto::HealthFinding> {
+) -> [Vec<proto::HealthFinding>; 2] {
     let of_nodes = reports.values().flat_map(|report| &report.all_findings);
     // The health names only a few external findings, so they are taken from the nodes' lists.
     let is_external = |one: &proto::HealthFinding| one.area() == Some(Area::External);
@@ -131,7 +132,9 @@ fn all_findings(
     // Another call may have published a list since this node made its report.
     let own = ports.monitor.findings.starts();
     let starts = reports.values().flat_map(|report| &report.starts).chain(&own);
-    list::set_starts(&mut all, starts, Timestamp::now().as_millis());
+    for part in &mut all {
+        list::set_starts(part, starts.clone(), Timestamp::now().as_millis());
+    }
     all
 }
 
@@ -253,7 +256,7 @@ mod tests {
         *ports.monitor.dkim_faults.lock() = (0..53).map(fault).collect();
         let report = here(&ports).await;
         let reports = health::Reports::from([(1, report.clone()), (2, report.clone())]);
-        let all = all_findings(&ports, &report, &reports);
+        let [all, _] = all_findings(&ports, &report, &reports);
         for (findings, named, rest) in [(&report.findings, 3, "50 more DKIM"), (&all, 50, "3 more")]
         {
             let found: Vec<_> = findings.iter().filter(|it| it.is(Kind::DkimRecordWrong)).collect();

@@ -6,7 +6,7 @@ mod bootstrap;
 pub(crate) mod call_quota;
 mod certificates;
 pub(crate) mod dkim_faults;
-mod findings;
+pub(crate) mod findings;
 pub(crate) mod increases;
 pub(crate) mod listings;
 mod monitor;

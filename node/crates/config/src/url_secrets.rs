@@ -60,6 +60,12 @@ fn secrets(url: &str) -> Vec<Range<usize>> {
     let query = url.find('?').unwrap_or(url.len());
     let mut segments = url[..query].split('/');
     let authority = segments.next().unwrap_or_default();
+    // A bare `/` or `?` in a password makes its beginning look like a port.
+    let port = authority.rsplit_once(':').map_or("", |(_, port)| port);
+    let is_password = !port.contains(['@', ']']) && port.contains(|c: char| !c.is_ascii_digit());
+    if is_password && url.contains('@') {
+        return std::iter::once(0..url.len()).collect();
+    }
     let mut found: Vec<_> = authority.rfind('@').map(|at| 0..at).into_iter().collect();
     let mut start = authority.len() + 1;
     for segment in segments {
@@ -91,6 +97,8 @@ mod tests {
             ("x https://a.example/in?token=abc y", "x https://a.example/in?******** y"),
             ("\"HTTP://ann:pw@a.example?é\"", "\"HTTP://********@a.example?********\""),
             ("https://a.example/T01/aB3dE6gH9jK2mN5pQ8sT/x", "https://a.example/T01/********/x"),
+            ("http://ann:p/w@a.example:9093 1m", "http://******** 1m"),
+            ("http://a.example:9093/a@b", ""),
             ("https://a.example/delivery-events-receiver?", ""),
             ("reply /try again?/ mode=backoff", ""),
         ] {

@@ -152,6 +152,24 @@ impl HttpPoster {
         self.post_signed(to, post, &[]).await
     }
 
+    /// Like [`Self::post`], with an optional value for `Authorization`.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::post`].
+    #[doc(hidden)]
+    pub async fn post_authorized(
+        &self,
+        to: &Endpoint,
+        post: Post,
+        authorization: Option<String>,
+    ) -> Result<Reply, String> {
+        let mut ready = prepare(to, post).await?;
+        ready.authorize(authorization)?;
+        let received = Box::pin(self.exchange(to, ready, REPLY_LIMITS)).await;
+        received.map(reply).map_err(|error| error.to_string())
+    }
+
     /// Like [`Self::post`], with a Standard Webhooks signature for each of `secrets`.
     ///
     /// # Errors
@@ -219,13 +237,9 @@ impl HttpPoster {
         (secret, authorization): (WebhookSecret, Option<String>),
         permits: Option<&(dyn Fn(IpAddr) -> bool + Sync)>,
     ) -> Result<Reply, PostError> {
-        let PreparedPost(mut request) =
-            prepare_signed(to, post, &[secret]).await.map_err(PostError::Unsent)?;
-        if let Some(value) = authorization {
-            let value = HeaderValue::try_from(value)
-                .map_err(|error| PostError::Unsent(error.to_string()))?;
-            request.headers_mut().insert(AUTHORIZATION, value);
-        }
+        let mut ready = prepare_signed(to, post, &[secret]).await.map_err(PostError::Unsent)?;
+        ready.authorize(authorization).map_err(PostError::Unsent)?;
+        let PreparedPost(request) = ready;
         let unconnected = |error| PostError::Unsent(connect_error(to, error));
         let named_by = if permits.is_some() { NamedBy::ThirdParty } else { NamedBy::Operator };
         let found = resolve(&*self.dns, &to.url.host, named_by).await;
@@ -340,6 +354,14 @@ fn connect_error(to: &Endpoint, error: ConnectError) -> String {
 }
 
 impl PreparedPost {
+    fn authorize(&mut self, authorization: Option<String>) -> Result<(), String> {
+        if let Some(value) = authorization {
+            let value = HeaderValue::try_from(value).map_err(|error| error.to_string())?;
+            self.0.headers_mut().insert(AUTHORIZATION, value);
+        }
+        Ok(())
+    }
+
     /// Adds the headers of a signature. They replace extra headers of the same name.
     async fn sign(&mut self, post: Post, secrets: Vec<WebhookSecret>) -> Result<(), String> {
         let signing = move || signature::headers(&post.key, &post.body, &secrets, Timestamp::now());

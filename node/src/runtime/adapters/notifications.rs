@@ -30,7 +30,12 @@ const fn unavailable(text: String) -> Failure {
 }
 
 impl Transport for NotificationAdapter {
-    fn post(&self, url: WebUrl, body: String) -> BoxFuture<'_, Result<(), Failure>> {
+    fn post(
+        &self,
+        url: WebUrl,
+        authorization: Option<String>,
+        body: String,
+    ) -> BoxFuture<'_, Result<(), Failure>> {
         let to = Endpoint {
             url,
             extra_headers: None,
@@ -42,7 +47,8 @@ impl Transport for NotificationAdapter {
         let key = MessageId::generate().to_string();
         let post = Post { media_type: "application/json", key, body: body.into() };
         Box::pin(async move {
-            let reply = self.posting.post(&to, post).await.map_err(unavailable)?;
+            let posting = self.posting.post_authorized(&to, post, authorization);
+            let reply = posting.await.map_err(unavailable)?;
             classify(reply.status, reply.phrase, reply.retry_after).map(drop)
         })
     }
@@ -52,14 +58,15 @@ impl Transport for NotificationAdapter {
         to: &str,
         subject: &str,
         lines: &[String],
-    ) -> BoxFuture<'_, Result<(), Failure>> {
+    ) -> BoxFuture<'_, Result<MessageId, Failure>> {
         let config = self.config.load_full();
         let mails = operator_mails(&config, &[to.to_owned()], subject, lines, Timestamp::now());
         Box::pin(async move {
-            for mail in mails {
-                self.inbox.enqueue(mail).await.map_err(|error| unavailable(error.to_string()))?;
-            }
-            Ok(())
+            let invalid = || unavailable("the address is invalid".to_owned());
+            let mail = mails.into_iter().next().ok_or_else(invalid)?;
+            let id = mail.envelope.id;
+            self.inbox.enqueue(mail).await.map_err(|error| unavailable(error.to_string()))?;
+            Ok(id)
         })
     }
 }

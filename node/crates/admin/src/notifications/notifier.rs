@@ -19,6 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
+use super::mailbox::Mailbox;
 use super::sender::Sender;
 use super::silences;
 use super::tracker::{Notification, Tracker, is_about_quorum};
@@ -30,7 +31,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const TAKEOVER_WAIT: Duration = Duration::from_secs(5);
 /// A stalled disk blocks the record of a notification, and must not block the next notification.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often Alertmanager gets the ongoing findings again. It forgets them when it restarts.
+/// How often Alertmanager gets the ongoing findings and the recent ends again. It forgets them when
+/// it restarts.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 const BACKOFF: Backoff = Backoff { first: INTERVAL, longest: Duration::from_secs(60) };
 
@@ -100,6 +102,7 @@ struct Notifier {
     sender: Sender,
     target: Target,
     tracker: Tracker,
+    mailbox: Mailbox,
     state: TargetState,
     failures: u32,
     retry_at: Instant,
@@ -112,6 +115,7 @@ impl Notifier {
             sender: sender.clone(),
             target: target.clone(),
             tracker: Tracker::new(target.delay),
+            mailbox: Mailbox::default(),
             state: TargetState::default(),
             failures: 0,
             retry_at: monotonic(),
@@ -136,20 +140,38 @@ impl Notifier {
             if overview.nodes.is_empty() {
                 continue;
             }
-            let mut due = self.observe_cluster(&overview);
-            if leads_since.is_none_or(|since| now < since + TAKEOVER_WAIT) {
+            let mut due = self.observe_cluster();
+            let Some(since) = leads_since.filter(|since| *since + TAKEOVER_WAIT <= now) else {
                 continue;
-            }
+            };
             if self.needs_confirmation(due.as_ref()) {
-                let fresh = renew(&ports).await;
-                due = self.observe_cluster(&fresh);
+                renew(&ports).await;
+                due = self.observe_cluster();
             }
             if is_leader(&ports) {
+                let known = self.state.announced.clone();
                 self.send(due).await;
+                // A check can be slow, and must not delay the record of a notification.
+                if self.state.announced == known {
+                    self.check_mail(since).await;
+                }
                 if self.state != replicated {
                     self.save().await;
                 }
             }
+        }
+    }
+
+    /// Records why queued notifications do not arrive, or that they do again.
+    async fn check_mail(&mut self, leads_since: Instant) {
+        let checking = self.mailbox.check(&self.sender.ports, &self.target, leads_since);
+        if self.failures == 0
+            && let Some(error) = Box::pin(checking).await
+        {
+            if self.state.error.is_empty() && !error.is_empty() {
+                warn!("notifications do not reach target {}: {error}", self.target.name);
+            }
+            self.state.error = error;
         }
     }
 
@@ -158,9 +180,10 @@ impl Notifier {
         self.retry_at <= monotonic() && due.is_some_and(|due| !due.begun.is_empty())
     }
 
-    fn observe_cluster(&mut self, overview: &OverviewReply) -> Option<Notification> {
-        let wanted = overview.all_findings.iter().filter(|it| self.wants(it)).cloned().collect();
-        self.observe(wanted, &overview.missing)
+    fn observe_cluster(&mut self) -> Option<Notification> {
+        let (mut wanted, missing) = self.sender.ports.monitor.findings.all();
+        wanted.retain(|it| self.wants(it));
+        self.observe(wanted, &missing)
     }
 
     /// A target is not notified of its own failure, nor of what [`Self::without_quorum`] sends.
@@ -201,17 +224,20 @@ impl Notifier {
         let (now, name) = (monotonic(), &self.target.name);
         let Some(due) = due.filter(|_| self.retry_at <= now) else { return };
         let is_refresh = matches!(self.target.channel, Channel::Alertmanager(_))
-            && !due.ongoing.is_empty()
+            && !(due.ongoing.is_empty() && due.ended_earlier.is_empty())
             && self.refresh_at <= now;
         if due.has_changes() || is_refresh {
-            if let Err(failure) = self.sender.send(&self.target, &due).await {
-                if self.failures == 0 {
-                    warn!("cannot notify target {name}, will retry: {}", failure.text);
+            match self.sender.send(&self.target, &due).await {
+                Ok(mail) => mail.into_iter().for_each(|id| self.mailbox.expect(id)),
+                Err(failure) => {
+                    if self.failures == 0 {
+                        warn!("cannot notify target {name}, will retry: {}", failure.text);
+                    }
+                    self.failures = self.failures.saturating_add(1);
+                    self.retry_at = monotonic() + BACKOFF.pause(self.failures, failure.retry_after);
+                    self.state.error = failure.text;
+                    return;
                 }
-                self.failures = self.failures.saturating_add(1);
-                self.retry_at = monotonic() + BACKOFF.pause(self.failures, failure.retry_after);
-                self.state.error = failure.text;
-                return;
             }
             self.refresh_at = now + REFRESH_INTERVAL;
         }
@@ -219,8 +245,10 @@ impl Notifier {
             info!("notified target {name}: {} begun, {} ended", due.begun.len(), due.ended.len());
             self.state.announced = due.announced();
         }
-        self.failures = 0;
-        self.state.error.clear();
+        // That mail is queued does not end its failure to arrive.
+        if std::mem::take(&mut self.failures) > 0 || is_http(&self.target) {
+            self.state.error.clear();
+        }
     }
 
     async fn save(&self) {

@@ -19,7 +19,7 @@ const MAX_TEXT_BYTES: usize = 600;
 const MAX_CHAT_BYTES: usize = 15_000;
 
 /// A text as it may leave the cluster: one short line, without mail addresses or chat mentions.
-fn public(text: &str) -> String {
+pub(super) fn public(text: &str) -> String {
     let words = text.split(' ').map(|word| if word.contains('@') { "***" } else { word });
     let text = plain(&words.collect::<Vec<_>>().join(" "));
     text[..text.floor_char_boundary(MAX_TEXT_BYTES)].to_owned()
@@ -126,7 +126,8 @@ pub(super) fn alerts(
     };
     let firing = notification.begun.iter().chain(&notification.ongoing);
     let ended = notification.ended.iter().map(|finding| alert(finding, ended_at));
-    firing.map(|finding| alert(finding, now + ALERT_LIFETIME)).chain(ended).collect()
+    let earlier = notification.ended_earlier.iter().map(|(it, age)| alert(it, ended_at - *age));
+    firing.map(|finding| alert(finding, now + ALERT_LIFETIME)).chain(ended).chain(earlier).collect()
 }
 
 #[cfg(test)]
@@ -172,6 +173,16 @@ mod tests {
                 assert!(!form.contains("`id`"), "{form}");
             }
         }
+    }
+
+    #[test]
+    fn a_repeated_end_is_the_same_alert_with_the_same_times() {
+        let (finding, at) = (Kind::NodeDown.of("n2", "x").since(1000), Timestamp(90_000));
+        let first = Notification { ended: vec![finding.clone()], ..Notification::default() };
+        let age = Duration::from_secs(60);
+        let again = Notification { ended_earlier: vec![(finding, age)], ..Notification::default() };
+        assert_eq!(alerts("c", &again, at + age, at + age), alerts("c", &first, at, at));
+        assert!(lines(&again).is_empty());
     }
 
     #[test]

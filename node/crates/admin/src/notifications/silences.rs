@@ -91,8 +91,8 @@ pub(crate) async fn set(
         return Err(Status::resource_exhausted("too many silences: see `mtactl notify show`"));
     };
     applied_here(ports, ObjectsAwaitRequest { index }).await?;
-    let overview = ports.monitor.findings.latest();
-    let matches = overview.all_findings.iter().filter(|it| covers(&silence, it)).count() as u64;
+    let (all, _) = ports.monitor.findings.all();
+    let matches = all.iter().filter(|it| covers(&silence, it)).count() as u64;
     Ok(SetSilenceReply { silence: Some(silence), changed: changes > 0, matches })
 }
 

@@ -5,7 +5,7 @@
 //! notification, and one that keeps returning causes one.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
@@ -13,10 +13,12 @@ use convoy_schema::admin::{HealthFinding, HealthLevel};
 use convoy_schema::finding::Kind;
 use convoy_schema::notifications::Announced;
 
+use crate::ports::findings::NAMED_MAX;
+
 /// The longest time for which a change waits for others to join its notification.
 const MAX_GROUP_WAIT: Duration = Duration::from_secs(30);
-/// Further findings wait until some of these have ended.
-const MAX_ANNOUNCED: usize = 500;
+/// How long Alertmanager expects its clients to repeat the end of an alert.
+const END_REPEATED_FOR: Duration = Duration::from_secs(300);
 
 /// Whether the finding is about groups that cannot commit. The meta group may be one of them.
 pub(super) fn is_about_quorum(finding: &HealthFinding) -> bool {
@@ -31,6 +33,8 @@ pub(super) struct Notification {
     /// The findings that were announced earlier and have not ended.
     pub(super) ongoing: Vec<HealthFinding>,
     pub(super) ended: Vec<HealthFinding>,
+    /// The ends that the target has recently accepted, each with the time since then.
+    pub(super) ended_earlier: Vec<(HealthFinding, Duration)>,
 }
 
 impl Notification {
@@ -52,7 +56,7 @@ impl Notification {
 
 #[derive(Clone, Copy, Default, PartialEq)]
 enum Presence {
-    /// The list may lack the finding only because it is shortened, or a node does not answer.
+    /// The list may lack the finding only because a node does not answer.
     #[default]
     Unknown,
     SeenAt(Instant),
@@ -67,6 +71,8 @@ struct Episode {
     /// The finding as it was last seen, and the nodes that were missing then.
     finding: HealthFinding,
     missing: Vec<String>,
+    /// What the target knew at the last step.
+    known: Option<Announced>,
 }
 
 /// The episodes of the findings for one target.
@@ -76,11 +82,13 @@ pub(super) struct Tracker {
     episodes: BTreeMap<(String, String), Episode>,
     /// Since when there has been a change that the target does not know.
     changed_at: Option<Instant>,
+    /// The ends that the target has recently accepted from any node, and when.
+    closed: Vec<(HealthFinding, Instant)>,
 }
 
 impl Tracker {
     pub(super) const fn new(delay: Duration) -> Self {
-        Self { delay, episodes: BTreeMap::new(), changed_at: None }
+        Self { delay, episodes: BTreeMap::new(), changed_at: None, closed: Vec::new() }
     }
 
     /// Takes the current findings, which lack those of the `missing` nodes. Returns what to send to
@@ -96,7 +104,14 @@ impl Tracker {
             self.episodes.entry((known.name.clone(), known.subject.clone())).or_default();
         }
         self.observe(now, findings, missing);
-        let notification = self.compare(announced);
+        let mut notification = self.compare(now, announced);
+        let firing = || notification.ongoing.iter().chain(&notification.begun);
+        self.closed.retain(|(old, at)| {
+            now < *at + END_REPEATED_FOR
+                && !firing().any(|it| it.name == old.name && it.subject == old.subject)
+        });
+        notification.ended_earlier =
+            self.closed.iter().map(|(finding, at)| (finding.clone(), now - *at)).collect();
         self.changed_at = notification.has_changes().then_some(self.changed_at.unwrap_or(now));
         let wait = MAX_GROUP_WAIT.min(self.delay / 4);
         // A finding that keeps returning may never be present for the whole wait at a time.
@@ -108,9 +123,6 @@ impl Tracker {
     }
 
     fn observe(&mut self, now: Instant, findings: Vec<HealthFinding>, missing: &[String]) {
-        // An entry without a subject stands for those of its name that the list leaves out.
-        let summaries = findings.iter().filter(|finding| finding.subject.is_empty());
-        let shortened: Vec<_> = summaries.map(|finding| finding.name.clone()).collect();
         for finding in findings {
             let key = (finding.name.clone(), finding.subject.clone());
             let episode = self.episodes.entry(key).or_default();
@@ -120,9 +132,8 @@ impl Tracker {
             episode.presence = Presence::SeenAt(now);
             (episode.finding, episode.missing) = (finding, missing.to_vec());
         }
-        for ((name, _), episode) in &mut self.episodes {
-            let is_visible = !shortened.contains(name)
-                && missing.iter().all(|node| episode.missing.contains(node));
+        for episode in self.episodes.values_mut() {
+            let is_visible = missing.iter().all(|node| episode.missing.contains(node));
             episode.presence = match episode.presence {
                 Presence::SeenAt(at) if at == now => continue,
                 Presence::SeenAt(_) | Presence::Unknown if is_visible => Presence::AbsentSince(now),
@@ -134,11 +145,16 @@ impl Tracker {
     }
 
     /// Compares the episodes with what the target knows, and forgets those that are finished.
-    fn compare(&mut self, announced: &[Announced]) -> Notification {
+    fn compare(&mut self, now: Instant, announced: &[Announced]) -> Notification {
         let mut next = Notification::default();
         self.episodes.retain(|(name, subject), episode| {
             let has_ended = episode.presence == Presence::Ended;
             let known = announced.iter().find(|it| it.name == *name && it.subject == *subject);
+            if let Some(last) = std::mem::replace(&mut episode.known, known.cloned())
+                && known.is_none()
+            {
+                self.closed.push((as_announced(&episode.finding, &last), now));
+            }
             if let Some(known) = known {
                 let list = if has_ended { &mut next.ended } else { &mut next.ongoing };
                 list.push(as_announced(&episode.finding, known));
@@ -151,9 +167,24 @@ impl Tracker {
             known.is_some() || !has_ended
         });
         next.begun.sort_by_key(|finding| Reverse((finding.level, finding.recipients)));
-        next.begun.truncate(MAX_ANNOUNCED.saturating_sub(next.ongoing.len()));
+        limit_each_name(&mut next);
         next
     }
+}
+
+/// Lets a finding wait while the target knows [`NAMED_MAX`] others of its name. The entry without a
+/// subject, which counts the rest, never waits.
+fn limit_each_name(next: &mut Notification) {
+    let mut counts = HashMap::<String, usize>::new();
+    let mut has_room = |finding: &HealthFinding| {
+        let count = counts.entry(finding.name.clone()).or_default();
+        *count += usize::from(!finding.subject.is_empty());
+        finding.subject.is_empty() || *count <= NAMED_MAX
+    };
+    for finding in &next.ongoing {
+        has_room(finding);
+    }
+    next.begun.retain(has_room);
 }
 
 /// A finding with the identity under which the target knows it. This node may never have seen it.
@@ -224,6 +255,50 @@ mod tests {
     fn a_fault_that_returns_for_less_than_the_wait_for_others_is_announced_once() {
         let script = ("a ".repeat(20) + &". ".repeat(20)).repeat(20);
         assert_eq!(play_with(Duration::from_secs(120), &script), "+a");
+    }
+
+    /// A target without a delay that accepts every notification.
+    struct Target(Tracker, Instant, Vec<Announced>);
+
+    impl Target {
+        fn new() -> Self {
+            Self(Tracker::new(Duration::ZERO), monotonic(), Vec::new())
+        }
+
+        fn after(&mut self, seconds: u64, findings: &[HealthFinding]) -> Notification {
+            self.1 += Duration::from_secs(seconds);
+            let due = self.0.step(self.1, findings.to_vec(), &[], &self.2).unwrap();
+            self.2 = due.announced();
+            due
+        }
+    }
+
+    #[test]
+    fn many_findings_withhold_neither_another_name_nor_an_end() {
+        let mut all: Vec<_> = (100..700).map(|n| Kind::MailStranded.of(n, "")).collect();
+        all.push(Kind::MailStranded.of("", "550 more"));
+        let mut target = Target::new();
+        assert_eq!(target.after(1, &all).begun.len(), NAMED_MAX + 1);
+        all[0] = Kind::NodeDown.of("n2", "");
+        let subjects =
+            |all: &[HealthFinding]| all.iter().map(|it| &*it.subject).collect::<String>();
+        assert_eq!(subjects(&target.after(1, &all).begun), "n2");
+        let next = target.after(1, &all);
+        assert_eq!([subjects(&next.ended), subjects(&next.begun)], ["100", "150"]);
+    }
+
+    #[test]
+    fn an_end_is_repeated_for_five_minutes_unless_the_finding_returns() {
+        let (mut target, both) = (Target::new(), ["n1", "n2"].map(|it| Kind::NodeDown.of(it, "")));
+        target.after(1, &both);
+        target.after(1, &[]);
+        assert_eq!(target.after(1, &[]).ended.len(), 2);
+        for (seconds, present, repeated) in
+            [(1, 0, "n1n2"), (60, 1, "n2"), (239, 1, "n2"), (1, 1, "")]
+        {
+            let ends = target.after(seconds, &both[..present]).ended_earlier;
+            assert_eq!(ends.iter().map(|(it, _)| &*it.subject).collect::<String>(), repeated);
+        }
     }
 
     #[test]

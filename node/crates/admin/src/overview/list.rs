@@ -10,8 +10,8 @@ use convoy_schema::admin::{FindingStart, HealthFinding, HealthLevel};
 use convoy_schema::finding::Area;
 use convoy_schema::format::plain;
 
-/// The most findings of one name that have an entry of their own.
-const NAMED_MAX: usize = 50;
+use crate::ports::findings::NAMED_MAX;
+
 /// The name of the findings of a node that sends no names.
 const UNNAMED: &str = "Unnamed";
 
@@ -58,8 +58,10 @@ fn with_step(one: HealthFinding) -> HealthFinding {
     one.with_step(&step)
 }
 
-/// Replaces the findings of a name beyond [`NAMED_MAX`] by one that counts them.
-pub(super) fn shorten(all: Vec<HealthFinding>) -> Vec<HealthFinding> {
+/// Replaces the findings of a name beyond [`NAMED_MAX`] by one that counts them. Returns the list,
+/// and the findings that it has lost.
+pub(super) fn shorten(all: Vec<HealthFinding>) -> [Vec<HealthFinding>; 2] {
+    let mut unlisted = Vec::new();
     let mut counts = HashMap::<String, (usize, usize)>::new();
     for one in &all {
         counts.entry(one.name.clone()).or_default().0 += 1;
@@ -67,6 +69,9 @@ pub(super) fn shorten(all: Vec<HealthFinding>) -> Vec<HealthFinding> {
     let keep = |one: HealthFinding| {
         let (total, seen) = counts.get_mut(&one.name)?;
         *seen += 1;
+        if *seen > NAMED_MAX {
+            unlisted.push(one.clone());
+        }
         if *seen != NAMED_MAX + 1 {
             return (*seen <= NAMED_MAX).then_some(one);
         }
@@ -74,7 +79,8 @@ pub(super) fn shorten(all: Vec<HealthFinding>) -> Vec<HealthFinding> {
         let (subject, statement) = Default::default();
         Some(with_step(HealthFinding { subject, statement, evidence, ..one }))
     };
-    all.into_iter().filter_map(keep).collect()
+    let listed = all.into_iter().filter_map(keep).collect();
+    [listed, unlisted]
 }
 
 /// Gives each finding the earliest start that is known of it.
@@ -125,7 +131,8 @@ mod tests {
     fn many_findings_of_one_name_displace_no_other() {
         let many = (0..70).map(|n| Kind::SourceListed.of(n, "x"));
         let filters = ["a", "b"].map(|name| Kind::OptionalFilterDown.of("n1", name));
-        let all = shorten(merge(many.chain(filters)));
+        let [all, unlisted] = shorten(merge(many.chain(filters)));
+        assert_eq!(unlisted.len(), 20);
         let last: Vec<_> = all[NAMED_MAX..].iter().map(|it| it.evidence.as_str()).collect();
         assert_eq!(last, ["20 more, such as: x", "a; b"]);
     }

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::serial::Mutex;
-use convoy_schema::admin::{FindingStart, OverviewReply};
+use convoy_schema::admin::{FindingStart, HealthFinding, OverviewReply};
 
+/// The most findings of one name that have an entry of their own in a list, or at a target.
+pub(crate) const NAMED_MAX: usize = 50;
 /// The findings of an older overview, as on a node that was suspended, may have ended in between.
 const MAX_AGE: Duration = Duration::from_secs(60);
 
@@ -15,6 +17,7 @@ const MAX_AGE: Duration = Duration::from_secs(60);
 struct Latest {
     made_at: Option<Instant>,
     overview: Arc<OverviewReply>,
+    unlisted: Vec<HealthFinding>,
     /// By name and subject: the start, and the nodes that were missing when it was last seen.
     starts: BTreeMap<(String, String), (u64, Vec<String>)>,
 }
@@ -31,18 +34,26 @@ pub(crate) struct Findings(Mutex<Latest>);
 
 impl Findings {
     /// A finding that vanishes together with a node's report keeps its start until that is back.
-    pub(crate) fn publish(&self, overview: &OverviewReply) {
+    pub(crate) fn publish(&self, overview: &OverviewReply, unlisted: Vec<HealthFinding>) {
         let mut latest = self.0.lock();
         let is_recent = latest.age() <= MAX_AGE;
         latest.starts.retain(|_, (_, missing)| {
             is_recent && overview.missing.iter().any(|node| !missing.contains(node))
         });
-        for one in &overview.all_findings {
+        for one in overview.all_findings.iter().chain(&unlisted) {
             let key = (one.name.clone(), one.subject.clone());
             latest.starts.insert(key, (one.since_ms, overview.missing.clone()));
         }
         latest.made_at = Some(monotonic());
-        latest.overview = Arc::new(overview.clone());
+        (latest.overview, latest.unlisted) = (Arc::new(overview.clone()), unlisted);
+    }
+
+    /// The findings of the latest overview, with those that its list only counts, and the nodes
+    /// whose findings are missing.
+    pub(crate) fn all(&self) -> (Vec<HealthFinding>, Vec<String>) {
+        let latest = self.0.lock();
+        let all = latest.overview.all_findings.iter().chain(&latest.unlisted);
+        (all.cloned().collect(), latest.overview.missing.clone())
     }
 
     /// The latest overview. It is empty until one has been published.
@@ -81,13 +92,14 @@ mod tests {
         for (present, missing, expected) in
             [("n1 n2", "", "n1 n2"), ("n1", "n2", "n1 n2"), ("", "n2", "n2"), ("", "", "")]
         {
-            findings.publish(&OverviewReply {
+            let overview = OverviewReply {
                 all_findings: Vec::from_iter(
                     present.split_whitespace().map(|node| Kind::DiskFilling.of(node, "")),
                 ),
                 missing: missing.split_whitespace().map(str::to_owned).collect(),
                 ..OverviewReply::default()
-            });
+            };
+            findings.publish(&overview, Vec::new());
             let known: Vec<_> = findings.starts().into_iter().map(|it| it.subject).collect();
             assert_eq!(known.join(" "), expected);
         }

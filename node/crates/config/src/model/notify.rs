@@ -14,6 +14,20 @@ pub struct Target {
     pub channel: Channel,
     /// How long a finding must last, and how long it must be absent in order to end.
     pub delay: Duration,
+    /// The user name and password of the URL.
+    #[doc(hidden)]
+    pub authorization: Option<Authorization>,
+}
+
+/// The value of the HTTP header `Authorization`.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Authorization(pub String);
+
+/// Never prints the password.
+impl std::fmt::Debug for Authorization {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Authorization")
+    }
 }
 
 /// The form and the address of notifications.

@@ -16,6 +16,7 @@ pub(super) const TABLE: &[Directive] = &[Directive::new("notify", GLOBAL, TARGET
     .doc(
         "Send a notification when a finding has lasted for TIME, and another when it has been \
          absent for as long. TIME is 2m by default, and at most 1d. TARGET is a mail address, the \
-         URL of an incoming webhook of Slack or Mattermost, or the URL of Alertmanager. There can \
-         be 8 targets. Check them with mtactl notify test.",
+         URL of an incoming webhook of Slack or Mattermost, or the URL of Alertmanager, which may \
+         have USER:PASSWORD@ before the host. There can be 8 targets. Check them with mtactl \
+         notify test.",
     )];
