@@ -1,4 +1,7 @@
 //! The `report` command, which counts the outcomes of mail in a range of time.
+//!
+//! All forms read the table of outcomes, so they have the same range. Only an older cluster answers
+//! a simple question with `Lookups.Report`.
 
 mod options;
 mod outcomes;
@@ -7,15 +10,16 @@ mod simple;
 use std::time::Duration;
 
 use convoy_presentation::outcome_report::Plan;
-use convoy_presentation::report::{Question, all_outcomes_note};
-use convoy_schema::lookups::Dimension;
+use convoy_presentation::report::{Answer, all_outcomes_note};
+use convoy_schema::lookups::OutcomesReply;
 use convoy_schema::lookups::lookups_client::LookupsClient;
 use serde_json::Value;
+use tonic::Code;
 
 pub(crate) use self::options::{EXAMPLES, Report};
 use crate::client::Connection;
 use crate::commands::CommandStatus;
-use crate::error::Error;
+use crate::error::{Error, may_lack_call};
 use crate::format::plain;
 use crate::moment::millis_ago;
 use crate::output::{CommandOutput, Output};
@@ -32,51 +36,63 @@ pub(crate) async fn run(
     if is_csv && output.is_machine_readable() {
         return Err(Error::Local("--csv cannot be used with --json, --xml or --dom".to_owned()));
     }
-    let client = LookupsClient::new(connection.clone()).max_decoding_message_size(MAX_REPLY_BYTES);
+    let mut client =
+        LookupsClient::new(connection.clone()).max_decoding_message_size(MAX_REPLY_BYTES);
     let (mut question, now_ms) = (options.question(), millis_ago(Duration::ZERO));
-    if let Some(question) = question.as_released(now_ms) {
-        return show_simple(client, output, &question, is_csv).await;
+    let (released, is_text) =
+        (question.as_released(now_ms), !is_csv && !output.is_machine_readable());
+    let Some(released) = released else {
+        if !is_text && question.by.is_empty() {
+            question.by.push("provider".to_owned());
+        }
+        let plan = question.with_usual_rows(now_ms).plan(now_ms).map_err(Error::Local)?;
+        let plan = plan.with_checked_names().with_queued();
+        let plan = if is_text { plan.with_supplement() } else { plan };
+        let reply = client.outcomes(plan.request.clone()).await?.into_inner();
+        return show_outcomes(client, output, (&plan, &reply), is_csv).await;
+    };
+    if let Ok(plan) = question.with_usual_rows(now_ms).plan(now_ms) {
+        let plan = plan.with_checked_names().with_supplement();
+        let plan = if is_text { plan.with_queued() } else { plan };
+        match client.outcomes(plan.request.clone()).await {
+            Ok(reply) if is_text => {
+                return show_outcomes(client, output, (&plan, reply.get_ref()), false).await;
+            }
+            Ok(reply) => {
+                if let Some(answer) = plan.simple(reply.into_inner()) {
+                    output.notes(all_outcomes_note(&answer, "--time-zone UTC"));
+                    return show_simple(output, &answer, true, is_csv);
+                }
+            }
+            Err(status) if may_lack_call(&status) || status.code() == Code::FailedPrecondition => {}
+            Err(status) => return Err(status.into()),
+        }
     }
-    if question.by.is_empty() {
-        question.by.push("provider".to_owned());
-    }
-    let plan = question.plan(now_ms).map_err(Error::Local)?.with_checked_names().with_queued();
-    show_outcomes(client, output, &plan, is_csv).await
+    let request = released.request().map_err(Error::Local)?;
+    let reply = client.report(request.clone()).await?.into_inner();
+    let answer = released.answer(&request, &reply).map_err(Error::Local)?;
+    show_simple(output, &answer, request.name.is_empty() || !reply.rows.is_empty(), is_csv)
 }
 
-async fn show_simple(
-    mut client: LookupsClient<Connection>,
-    output: &Output,
-    question: &Question,
-    is_csv: bool,
-) -> CommandStatus {
-    let request = question.request().map_err(Error::Local)?;
-    let reply = client.report(request.clone()).await?.into_inner();
-    let answer = question.answer(&request, &reply).map_err(Error::Local)?;
-    if is_csv || request.by() == Dimension::Tenant {
-        output.notes(all_outcomes_note(&reply, "--time-zone UTC"));
-    }
+fn show_simple(output: &Output, answer: &Answer, has_rows: bool, is_csv: bool) -> CommandStatus {
     if is_csv {
         output.notes(answer.notes.iter().cloned());
         return Ok(output.raw(&answer.csv())?);
     }
-    let has_rows = request.name.is_empty() || !reply.rows.is_empty();
-    let tables = has_rows.then(|| simple::tables(&answer, &reply));
-    print(output, &answer.notes, tables, simple::data(&answer, &reply))
+    print(output, &answer.notes, has_rows.then(|| simple::tables(answer)), simple::data(answer))
 }
 
 async fn show_outcomes(
     mut client: LookupsClient<Connection>,
     output: &Output,
-    plan: &Plan,
+    (plan, reply): (&Plan, &OutcomesReply),
     is_csv: bool,
 ) -> CommandStatus {
-    let reply = client.outcomes(plan.request.clone()).await?.into_inner();
     let previous = match &plan.previous {
         Some(request) => Some(client.outcomes(request.clone()).await?.into_inner()),
         None => None,
     };
-    let answer = plan.answer(&reply, previous.as_ref());
+    let answer = plan.answer(reply, previous.as_ref());
     if is_csv {
         output.notes(answer.notes.iter().cloned());
         return Ok(output.raw(&plan.csv(&answer))?);
@@ -85,8 +101,12 @@ async fn show_outcomes(
     if output.is_machine_readable() {
         return print(output, &answer.notes, None, outcomes::data(plan, &answer));
     }
-    let table = (!answer.lines.is_empty()).then(|| outcomes::table(plan, &answer));
-    print(output, &answer.notes, table, Value::Null)
+    let causes = reply.supplement.as_ref().map(|it| simple::causes(&it.causes)).unwrap_or_default();
+    let has_events = |it: &OutcomesReply| it.total.iter().any(|sum| !sum.periods.is_empty());
+    let has_rows =
+        has_events(reply) || previous.iter().any(has_events) || answer.total.queued > Some(0);
+    let tables = has_rows.then(|| outcomes::table(plan, &answer) + &causes);
+    print(output, &answer.notes, tables, Value::Null)
 }
 
 /// There are no `tables` if nothing matches: zeros under a mistyped name would look like a result.

@@ -183,6 +183,9 @@ async fn a_report_has_the_queued_mail_of_tenants_and_helps_with_mistyped_names()
         ("report --provider inbox --tenant beta", "A report by provider lists the names."),
         ("report --tenant acne --by source", "Did you mean acme?"),
         ("report --cause rates", "choose from unknown, greylisting"),
+        ("report --cause greylisted", "did you mean greylisting?"),
+        ("report --by tenant", "100.0%"),
+        ("report --time-zone UTC", "top cause"),
         ("report --category spam", "choose from bad-configuration, bad-connection"),
         ("report --category virus-related", "No mail matches"),
     ] {
@@ -190,5 +193,9 @@ async fn a_report_has_the_queued_mail_of_tenants_and_helps_with_mistyped_names()
         let said = format!("{:?}", node.mtactl(&words).await);
         ensure!(said.contains(expected), "{line}: {said}");
     }
+    let plain = node.json(&["report", "--since", "7d"]).await?;
+    let zoned = node.json(&["report", "--since", "7d", "--time-zone", "UTC"]).await?;
+    ensure!(plain["total"]["since"] == zoned["total"]["since"], "{plain} {zoned}");
+    ensure!(plain["total"]["queued"] == 2 && plain["cause"][0]["count"] == 2, "{plain}");
     node.stop().await
 }

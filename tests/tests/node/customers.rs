@@ -317,7 +317,7 @@ async fn check_report(site: &Site, tenant_key: &str) -> Result<()> {
     })
     .await?;
     let unknown = site.node.mtactl(&["report", "--tenant", "acne"]).await?;
-    ensure!(unknown.contains("No tenant named acne") && !unknown.contains("total"), "{unknown}");
+    ensure!(unknown.contains("Did you mean acme?") && !unknown.contains("total"), "{unknown}");
     let csv = site.node.mtactl(&["report", "--by", "tenant", "--csv"]).await?;
     ensure!(csv.contains("name,tenant,since,") && csv.contains("\nloud,,"), "{csv}");
     let report = site.rest(&site.admin, "GET /report", Value::Null, 200).await?;

@@ -25,15 +25,10 @@ const WHILE_SUSPENDED: [&str; 5] =
 const CALLS: &str = include_str!("../../../node/crates/admin/src/calls.rs");
 /// Has the tested table of each route's scopes and call.
 const ROUTES: &str = include_str!("../../../node/crates/rest/src/tests/routes.rs");
-/// The calls with a cost that this table lacks. `/jobs` and `/report` make the first two for a
-/// tenant, and `sparkpost_app.py` floods the third. The last two only complete a found message.
-const INDIRECT: [&str; 5] = [
-    "Jobs.list",
-    "Lookups.outcomes",
-    "Suppressions.import",
-    "Lookups.delays",
-    "Deferrals.read_replies",
-];
+/// The calls with a cost that this table lacks. `/jobs` makes the first for a tenant, and
+/// `sparkpost_app.py` floods the second. The last two only complete a found message.
+const INDIRECT: [&str; 4] =
+    ["Jobs.list", "Suppressions.import", "Lookups.delays", "Deferrals.read_replies"];
 
 /// `METHOD PATH`, and a body or null. A string is the text of the body.
 type Request = (String, Value);

@@ -26,17 +26,17 @@ pub(crate) const EXAMPLES: &str = "Examples:
 Mail must match all filters. Repeat a filter to select several values. Minutes are kept for 6 hours,
 hours for 15 days, and days as long as report-retention says.
 
-A simple report on providers, source addresses, tenants or jobs has six outcomes, the queued
-recipients and the top causes. Add --time-zone UTC to get all outcomes instead.
-
 Columns:
-  deferred   failed attempts at a receiver; one recipient can have several, and a failed
-             connection counts once
-  postponed  retries that Convoy deferred without asking a receiver, as for a missing DKIM key
-  remote     bounces that came back by mail
-  success    deliveries as a percentage of deliveries plus bounces, without queued recipients
-  queued     recipients that are in the queue now
-  previous   the count to its left in the previous period";
+  deferred    failed attempts at a receiver; one recipient can have several, and a failed
+              connection counts once
+  postponed   retries that Convoy deferred without asking a receiver, as for a missing DKIM key
+  remote      bounces that came back by mail
+  defer%      deferred, of all attempts: delivered, deferred and bounced
+  bounce%     bounced, of delivered and bounced
+  complaint%  complaints, of delivered
+  queued      recipients that are in the queue now
+  previous    the count to its left in the previous period
+  change      how many percentage points the rate to its left has risen since that period";
 
 const DEFAULT_MAX_ITEMS: u32 = 100;
 
@@ -53,8 +53,8 @@ pub(crate) struct Report {
     /// Time zone of dates and periods: Europe/Berlin, +05:45, local; by default UTC
     #[arg(long, value_name = "ZONE", allow_hyphen_values = true, value_parser = NonEmpty::new())]
     time_zone: Option<String>,
-    /// What a row stands for; separate several with commas. By default a provider, or in a simple
-    /// report on one name, an hour or a day
+    /// What a row stands for; separate several with commas. By default a provider, or in a report
+    /// on one provider, address, tenant or job, an hour or a day
     #[arg(long, value_name = "WHAT", value_delimiter = ',', value_parser = OneOf::new(groupings()))]
     by: Vec<String>,
     /// Only this domain or rollup; a domain also selects the rollup that it belongs to
@@ -98,7 +98,7 @@ pub(crate) struct Report {
     /// Only failures with this whole reply, as --by reply shows it
     #[arg(long, value_name = "TEXT", value_parser = NonEmpty::new())]
     reply: Vec<String>,
-    /// Add the counts of the previous period, such as last week's up to the same day and time
+    /// Compare with the previous period, such as last week up to the same day and time
     #[arg(long)]
     compare: bool,
     /// Add the median and the 95th and 99th percentile of the time from acceptance to delivery

@@ -24,6 +24,8 @@ const COUNTS: [(&str, &str); OUTCOMES.len()] = [
 ];
 /// The first counts have a column even if they are 0.
 const USUAL_COUNTS: usize = 4;
+/// Beside the changes of the rates, only the first counts are compared, so that a line stays short.
+const VOLUME_COUNTS: usize = 2;
 
 pub(super) fn table(plan: &Plan, answer: &Answer) -> String {
     let total = Line { cells: vec!["total".to_owned()], ..answer.total.clone() };
@@ -43,11 +45,19 @@ pub(super) fn table(plan: &Plan, answer: &Answer) -> String {
     };
     for at in (0..COUNTS.len()).filter(is_shown) {
         table = table.right(COUNTS[at].0, |line| numbers(&line.counts)[at]);
-        if total.previous.is_some() {
+        if total.previous.is_some() && (at < VOLUME_COUNTS || plan.rates().is_empty()) {
             table = table.right("previous", |line| previous(line)[at]);
         }
     }
-    if plan.request.with_queued {
+    for rate in plan.rates() {
+        table = table.right(rate.heading(), |line| rate.text(&line.counts));
+        if total.previous.is_some() {
+            let change =
+                |line: &Line| rate.change(&line.counts, &line.previous.unwrap_or_default());
+            table = table.right("change", change);
+        }
+    }
+    if plan.request.with_queued || total.queued > Some(0) {
         let queued = |line: &Line| line.queued.map_or_else(|| "-".to_owned(), |it| it.to_string());
         table = table.right("queued", queued);
     }
@@ -113,6 +123,30 @@ mod tests {
     use convoy_schema::lookups::{LabelValue, OutcomeGroup, OutcomesReply, PeriodSum};
 
     use super::*;
+
+    #[test]
+    fn a_comparison_has_the_rates_and_their_changes() {
+        let reply = |delivered, deferred, bounced, complaints| {
+            let counts = Counts { delivered, deferred, bounced, complaints, ..Counts::default() };
+            let group = OutcomeGroup {
+                values: vec![LabelValue { name: Some("y.test".into()) }],
+                is_former_tenant: false,
+                periods: vec![PeriodSum { counts: Some(counts), ..PeriodSum::default() }],
+            };
+            OutcomesReply { groups: vec![group.clone()], total: Some(group), ..Default::default() }
+        };
+        let question = Question { compare: true, ..Question::default() };
+        let plan = question.with_usual_rows(1 << 40).plan(1 << 40).unwrap();
+        let answer = plan.answer(&reply(900, 3000, 100, 0), Some(&reply(1000, 250, 0, 3)));
+        let text = table(&plan, &answer);
+        let lines = text.lines().map(|line| Vec::from_iter(line.split_whitespace()).join(" "));
+        let expected = [
+            "provider accepted previous delivered previous deferred bounced complaints \
+             defer% change bounce% change complaint% change",
+            "y.test 0 0 900 1000 3000 100 0 75.0% +55.0 10.0% +10.0 0.00% -0.30",
+        ];
+        assert_eq!(Vec::from_iter(lines.take(2)), expected);
+    }
 
     #[test]
     fn a_table_has_the_outcomes_that_were_asked_for_and_the_reply_last() {

@@ -1,8 +1,8 @@
-//! The output of a simple report, which `Lookups.Report` answers.
+//! The output of a simple report. Only an older cluster needs its table.
 
+use convoy_presentation::outcome_report::Rate;
 use convoy_presentation::report::{Answer, Line, OTHERS, utc};
-use convoy_schema::format::percent;
-use convoy_schema::lookups::{CauseCount, Outcome, ReportReply};
+use convoy_schema::lookups::{CauseCount, Counts, Outcome};
 use serde_json::{Value, json};
 
 use crate::format::or_dash;
@@ -11,24 +11,24 @@ use crate::table::{Align, Columns, Table};
 /// The most causes in the text. The other formats have all.
 const SHOWN_CAUSES: usize = 5;
 
-pub(super) fn tables(answer: &Answer, reply: &ReportReply) -> String {
-    table(answer) + &causes(&reply.causes)
+pub(super) fn tables(answer: &Answer) -> String {
+    table(answer) + &causes(&answer.causes)
 }
 
-pub(super) fn data(answer: &Answer, reply: &ReportReply) -> Value {
+pub(super) fn data(answer: &Answer) -> Value {
     json!({
         "title": "report",
         "by": answer.by,
         "row": answer.lines.iter().map(line_data).collect::<Vec<_>>(),
         "total": line_data(&answer.total),
-        "cause": reply.causes.iter().map(cause_data).collect::<Vec<_>>(),
+        "cause": answer.causes.iter().map(cause_data).collect::<Vec<_>>(),
         "note": answer.notes,
     })
 }
 
 fn table(answer: &Answer) -> String {
-    let headings =
-        ["delivered", "deferred", "bounced", "remote", "complaints", "success", "queued"];
+    let counts = ["delivered", "deferred", "bounced", "remote", "complaints"];
+    let headings = counts.into_iter().chain(Rate::ALL.map(Rate::heading)).chain(["queued"]);
     let mut columns = vec![(answer.by, Align::Left)];
     columns.extend(headings.map(|heading| (heading, Align::Right)));
     let has_postponed = answer.total.figures.postponed > 0;
@@ -43,10 +43,9 @@ fn table(answer: &Answer) -> String {
     for (name, line) in lines.chain([("total".to_owned(), &answer.total)]) {
         let mut cells = vec![name];
         cells.extend(line.counts().map(|count| count.to_string()));
-        cells.push(match line.figures.delivered + line.figures.bounced {
-            0 => "-".to_owned(),
-            finished => percent(line.figures.delivered, finished) + "%",
-        });
+        let [delivered, deferred, bounced, _, complaints] = line.counts();
+        let counts = Counts { delivered, deferred, bounced, complaints, ..Counts::default() };
+        cells.extend(Rate::ALL.map(|rate| rate.text(&counts)));
         cells.push(line.queued.map_or_else(|| "-".to_owned(), |count| count.to_string()));
         cells.extend(has_postponed.then(|| line.figures.postponed.to_string()));
         table.cells(&cells);
@@ -62,7 +61,7 @@ fn outcome(cause: &CauseCount) -> &'static str {
     }
 }
 
-fn causes(all: &[CauseCount]) -> String {
+pub(super) fn causes(all: &[CauseCount]) -> String {
     if all.is_empty() {
         return String::new();
     }

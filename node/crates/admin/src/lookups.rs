@@ -5,6 +5,7 @@ pub(crate) mod message;
 pub(crate) mod outcomes;
 pub(crate) mod report;
 pub(crate) mod search;
+mod supplement;
 mod unmatched;
 
 use std::sync::Arc;

@@ -7,9 +7,12 @@ mod answer;
 mod calendar;
 mod notes;
 mod question;
+mod rates;
+mod simple;
 
 pub use self::answer::{Answer, COUNT_NAMES, Line};
 pub use self::question::{Plan, Question, check_time, groupings};
+pub use self::rates::Rate;
 
 #[cfg(test)]
 mod tests;

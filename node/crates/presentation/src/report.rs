@@ -3,13 +3,15 @@
 
 use convoy_schema::csv_cell;
 use convoy_schema::lookups::{
-    Dimension, Figures, ReportReply, ReportRequest, ReportRow, ReportSpan, ReportStep, Subject,
+    CauseCount, Dimension, Figures, ReportReply, ReportRequest, ReportRow, ReportSpan, ReportStep,
+    Subject,
 };
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 const DAY_MS: u64 = 86_400_000;
 pub(crate) const IN_FUTURE: &str = "the range begins in the future";
+pub(crate) const LACKS_QUEUES: &str = "The queued recipients of some nodes are missing.";
 const CSV_COLUMNS: &str =
     "name,tenant,since,until,delivered,deferred,bounced,remote_bounces,complaints,queued,postponed";
 
@@ -54,6 +56,8 @@ pub struct Answer {
     pub by: &'static str,
     pub lines: Vec<Line>,
     pub total: Line,
+    /// The most frequent first.
+    pub causes: Vec<CauseCount>,
     /// See [`notes`].
     pub notes: Vec<String>,
 }
@@ -145,7 +149,8 @@ impl Question {
             notes.push(format!("Warning: {}.", reply.warning));
         }
         let queued = reply.queued.filter(|_| has_own_queues(request));
-        Ok(Answer { by, lines, total: Line { queued, ..line(reply.total.as_ref()) }, notes })
+        let total = Line { queued, ..line(reply.total.as_ref()) };
+        Ok(Answer { by, lines, total, causes: reply.causes.clone(), notes })
     }
 }
 
@@ -238,15 +243,16 @@ pub fn notes(request: &ReportRequest, reply: &ReportReply) -> Result<Vec<String>
         None => notes.push("Recipients that are still queued are in no percentage.".into()),
     }
     if reply.lacks_queues {
-        notes.push("The queued recipients of some nodes are missing.".into());
+        notes.push(LACKS_QUEUES.into());
     }
     Ok(notes)
 }
 
-/// Names the `option` that adds the outcomes which a simple report lacks, if the cluster has them.
+/// Names the `option` that adds the outcomes which a simple report lacks. Over time, the option
+/// would also change the default grouping.
 #[must_use]
-pub fn all_outcomes_note(reply: &ReportReply, option: &str) -> Option<String> {
-    (reply.kept_days > 0)
+pub fn all_outcomes_note(answer: &Answer, option: &str) -> Option<String> {
+    (!["hour", "day"].contains(&answer.by))
         .then(|| format!("Add {option} for the accepted, suppressed and deleted recipients."))
 }
 
@@ -378,13 +384,6 @@ mod tests {
         assert!(unknown.notes[1].starts_with("No provider named gmail.com"));
         question.by = Some(Rows::Subjects(Dimension::Job));
         assert!(question.request().is_err());
-    }
-
-    #[test]
-    fn all_outcomes_are_offered_only_if_the_table_exists() {
-        assert_eq!(all_outcomes_note(&reply("a"), "time_zone=UTC"), None);
-        let note = all_outcomes_note(&ReportReply { kept_days: 1, ..reply("a") }, "time_zone=UTC");
-        assert!(note.unwrap().starts_with("Add time_zone=UTC for the accepted"));
     }
 
     #[test]

@@ -12,6 +12,7 @@ use tonic::{Request, Response, Status};
 
 use super::report::{names, without_root};
 use super::search::{in_time, within};
+use super::supplement;
 use super::unmatched::{self, Resolved};
 use crate::accounting::outcomes;
 use crate::ports::Ports;
@@ -46,6 +47,9 @@ pub(crate) async fn read(ports: &Ports, request: Request<OutcomesRequest>) -> Re
     }
     if request.with_queued && request.by == [i32::from(Label::Tenant)] {
         Box::pin(add_queued(ports, &mut reply)).await;
+    }
+    if request.with_supplement {
+        Box::pin(supplement::add(ports, scope, &request, &mut reply)).await?;
     }
     Ok(Response::new(reply))
 }

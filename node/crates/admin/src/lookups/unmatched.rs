@@ -84,8 +84,11 @@ fn check_word(ports: &Ports, label: Label, value: &str) -> Result<(), Status> {
     if words.contains(&value) {
         return Ok(());
     }
+    let words: Vec<String> = words.into_iter().map(str::to_owned).collect();
+    let near = similar_values(label, value, &words).into_iter().next();
+    let hint = near.map(|near| format!("; did you mean {near}?")).unwrap_or_default();
     let (name, words) = (labels::name(label), words.join(", "));
-    Err(refused(format!("{name} cannot be {value:?}: choose from {words}")))
+    Err(refused(format!("{name} cannot be {value:?}: choose from {words}{hint}")))
 }
 
 /// The known values that contain `value`, and then those that are spelled similarly.

@@ -40,7 +40,7 @@ pub struct Line {
     pub previous: Option<Counts>,
     /// The 50th, 95th and 99th percentile of the time to delivery.
     pub times_ms: Option<[u64; 3]>,
-    /// The tenant's recipients that are queued now; see [`Plan::with_queued`].
+    /// The recipients that are queued now; see [`Plan::with_queued`] and [`Plan::with_supplement`].
     pub queued: Option<u64>,
 }
 
@@ -135,11 +135,12 @@ impl Plan {
         let totals = [Some(reply), previous].map(|it| periods(it.and_then(|it| it.total.as_ref())));
         let [since_ms, until_ms] = [bounds.first(), bounds.last()].map(|it| *it.unwrap_or(&0));
         let names = self.labels.iter().copied().map(labels::name);
+        let queued = reply.supplement.as_ref().and_then(|it| it.queued);
         Answer {
             by: self.unit.map(Unit::name).into_iter().chain(names).collect(),
             labels: self.labels.clone(),
             lines,
-            total: figures(totals, since_ms, until_ms),
+            total: Line { queued, ..figures(totals, since_ms, until_ms) },
             notes,
         }
     }

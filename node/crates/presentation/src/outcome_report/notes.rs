@@ -5,7 +5,7 @@ use convoy_schema::lookups::{OutcomesReply, OutcomesRequest};
 
 use super::calendar::{MINUTE_MS, Unit};
 use super::question::Plan;
-use crate::report::{OTHERS, former_note, name_advice, uncounted_note};
+use crate::report::{LACKS_QUEUES, OTHERS, former_note, name_advice, uncounted_note};
 
 const MINUTE: &str = "%Y-%m-%d %H:%M";
 const MINUTE_AND_ZONE: &str = "%Y-%m-%d %H:%M %:Q";
@@ -45,6 +45,9 @@ impl Plan {
             let mut earlier = self.coverage(request, reply);
             earlier.retain(|note| !notes.contains(note));
             notes.extend(earlier.iter().map(|note| format!("Previous period: {note}")));
+        }
+        if reply.supplement.as_ref().is_some_and(|it| it.lacks_queues) {
+            notes.push(LACKS_QUEUES.to_owned());
         }
         if !reply.warning.is_empty() {
             notes.push(format!("Warning: {}.", reply.warning));

@@ -14,6 +14,9 @@ const MAX_PERIODS: usize = 2000;
 /// when a node reads it. An end in the past would be rounded, and could lose the newest events.
 const OPEN_END_MS: u64 = 60 * MINUTE_MS;
 
+/// The labels that a simple report can have.
+const SIMPLE: [Label; 4] = [Label::Provider, Label::Source, Label::Tenant, Label::Job];
+
 /// What a user asks for. An empty text is not given.
 #[derive(Clone, Debug, Default)]
 pub struct Question {
@@ -64,7 +67,7 @@ pub fn check_time(text: &str) -> Result<(), String> {
 
 impl Question {
     /// The same question for `Lookups.Report`, if release 0.4 accepted it. Such a question keeps
-    /// its output, and needs no table of outcomes.
+    /// its keys in CSV and JSON, and needs no table of outcomes.
     #[must_use]
     pub fn as_released(&self, now_ms: u64) -> Option<report::Question> {
         if self.compare || self.times || !self.time_zone.is_empty() || self.filters.len() > 1 {
@@ -82,8 +85,7 @@ impl Question {
         };
         let mut question = report::Question { by, max_items: self.max_items, ..Default::default() };
         if let Some(filter) = self.filters.first() {
-            let known = [Label::Provider, Label::Source, Label::Tenant, Label::Job];
-            let at = known.iter().position(|label| *label == filter.label())?;
+            let at = SIMPLE.iter().position(|label| *label == filter.label())?;
             let [name] = &filter.values[..] else { return None };
             question.names[at] = Some(name.clone());
         }
@@ -95,6 +97,21 @@ impl Question {
             question.until_ms = utc.end(utc.moment(&self.until, now_ms)?).max(1);
         }
         question.request().is_ok().then_some(question)
+    }
+
+    /// Without a grouping, shows a single name over time, and anything else by provider.
+    #[must_use]
+    pub fn with_usual_rows(mut self, now_ms: u64) -> Self {
+        let is_name = |it: &LabelFilter| it.values.len() == 1 && SIMPLE.contains(&it.label());
+        let is_over_time =
+            matches!(&self.filters[..], [only] if is_name(only)) && !self.compare && !self.times;
+        let since = Calendar::new(&self.time_zone).and_then(|it| it.period(&self.since, now_ms));
+        let is_old = since.is_ok_and(|it| it.start_ms + Unit::Day.length_ms() + MINUTE_MS < now_ms);
+        let unit = if is_old { Unit::Day } else { Unit::Hour };
+        if self.by.is_empty() {
+            self.by.push(if is_over_time { unit.name() } else { "provider" }.to_owned());
+        }
+        self
     }
 
     /// The requests that answer the question.
@@ -244,6 +261,13 @@ impl Plan {
             && self.unit.is_none()
             && self.request.bounds_ms.last() > Some(&self.now_ms)
             && self.request.filters.iter().all(|filter| filter.label() == Label::Tenant);
+        self
+    }
+
+    /// Also asks for the causes of failures, and for the queued recipients of providers.
+    #[must_use]
+    pub const fn with_supplement(mut self) -> Self {
+        self.request.with_supplement = true;
         self
     }
 

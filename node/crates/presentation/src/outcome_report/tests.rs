@@ -215,3 +215,56 @@ fn a_comparison_has_each_note_once() {
         assert_eq!(notes.matches(part).count(), 1, "{notes}");
     }
 }
+
+#[test]
+fn a_time_zone_changes_neither_the_rows_nor_the_range() {
+    for (words, by) in [
+        ("since=7d", "provider"),
+        ("job=j", "hour"),
+        ("since=24h tenant=a", "hour"),
+        ("since=yesterday provider=a", "day"),
+        ("since=7d provider=a compare", "provider"),
+        ("since=7d vmta=a", "provider"),
+    ] {
+        let [plain, zoned] = [words.to_owned(), format!("{words} zone=UTC")]
+            .map(|words| question(&words).with_usual_rows(NOW_MS));
+        assert_eq!([plain.by.join(","), zoned.by.join(",")], [by; 2], "{words}");
+        assert_eq!(plain.plan(NOW_MS).unwrap().request, zoned.plan(NOW_MS).unwrap().request);
+    }
+}
+
+#[test]
+fn a_rate_is_left_out_if_one_of_its_counts_lacks_a_label() {
+    for (words, count) in
+        [("by=day,source job=j", 3), ("by=vmta", 2), ("outcome=deferred", 0), ("by=reply", 0)]
+    {
+        assert_eq!(plan(words).rates(), &Rate::ALL[..count], "{words}");
+    }
+    assert_eq!(Rate::ALL.map(|rate| rate.text(&Counts::default())), ["-"; 3]);
+}
+
+#[test]
+fn a_simple_report_keeps_its_columns_and_its_empty_periods() {
+    let group = |job: &str, counts| OutcomeGroup {
+        values: [job, "shop"].map(|it| LabelValue { name: Some(it.into()) }).into(),
+        is_former_tenant: true,
+        periods: vec![PeriodSum { counts: Some(counts), ..PeriodSum::default() }],
+    };
+    let groups = vec![
+        group("sent", Counts { delivered: 3, ..Counts::default() }),
+        group("waiting", Counts { accepted: 3, ..Counts::default() }),
+    ];
+    let supplement = Some(convoy_schema::lookups::Supplement::default());
+    let empty = OutcomesReply { supplement, ..OutcomesReply::default() };
+    let rows = |words, reply| {
+        let csv = plan(words).simple(reply).unwrap().csv();
+        Vec::from_iter(csv.lines().skip(1).map(str::to_owned))
+    };
+    assert_eq!(
+        rows("since=today by=job", OutcomesReply { groups, ..empty.clone() }),
+        ["sent,shop (former),2026-03-31T00:00:00Z,2026-03-31T12:00:00Z,3,0,0,0,0,,0"]
+    );
+    let hours = rows("since=90m by=hour", empty);
+    assert!(hours[0].starts_with("2026-03-31 10:00,,2026-03-31T10:30:00Z,"), "{hours:?}");
+    assert!(plan("by=job").simple(OutcomesReply::default()).is_none());
+}

@@ -10,7 +10,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
 use convoy_admin::calls::Lookups;
 use convoy_base::clock::Timestamp;
-use convoy_presentation::outcome_report::{Answer, Line, Question};
+use convoy_presentation::outcome_report::{Answer, Line, Plan, Question};
 use convoy_presentation::report;
 use convoy_schema::labels;
 use convoy_schema::lookups::{CauseCount, LabelFilter, Outcome, OutcomesReply, OutcomesRequest};
@@ -36,8 +36,8 @@ const MAX_NOTE_CHARS: usize = 300;
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .routes(calling_for(TenantScope::Read, Lookups::report, routes!(get_report)))
-        .routes(calling_for(TenantScope::Read, Lookups::report, routes!(get_report_csv)))
+        .routes(calling_for(TenantScope::Read, Lookups::outcomes, routes!(get_report)))
+        .routes(calling_for(TenantScope::Read, Lookups::outcomes, routes!(get_report_csv)))
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -274,8 +274,9 @@ async fn render(
     let mut question = query.question(caller.tenant_for(owner.tenant)?, usual);
     let now_ms = Timestamp::now().as_millis();
     // A simple report has the queued recipients of all tenants.
-    if let Some(question) = question.as_released(now_ms).filter(|_| caller.tenant.is_none()) {
-        return simple(&caller, &question, is_csv).await;
+    if let Some(released) = question.as_released(now_ms).filter(|_| caller.tenant.is_none()) {
+        let plan = question.with_usual_rows(now_ms).plan(now_ms).ok();
+        return Box::pin(simple(&caller, plan, &released, is_csv)).await;
     }
     if question.by.is_empty() {
         question.by.push("provider".to_owned());
@@ -324,19 +325,34 @@ async fn read(caller: &Caller, request: &OutcomesRequest) -> Result<OutcomesRepl
     Ok(reply)
 }
 
-async fn simple(caller: &Caller, question: &report::Question, is_csv: bool) -> Result<Response> {
-    let request = question.request().map_err(Error::invalid)?;
-    let reply = caller.call(Lookups::report, request.clone()).await?;
-    let mut answer = question.answer(&request, &reply).map_err(Error::invalid)?;
+/// Reads the same figures as any other report, unless the cluster is too old for that.
+async fn simple(
+    caller: &Caller,
+    plan: Option<Plan>,
+    question: &report::Question,
+    is_csv: bool,
+) -> Result<Response> {
+    let mut found = None;
+    if let Some(plan) = plan.map(|plan| plan.with_checked_names().with_supplement()) {
+        found = read(caller, &plan.request).await.ok().and_then(|reply| plan.simple(reply));
+    }
+    let answer = if let Some(mut answer) = found {
+        let note = report::all_outcomes_note(&answer, "time_zone=UTC");
+        answer.notes.extend(note.filter(|_| is_csv));
+        answer
+    } else {
+        let request = question.request().map_err(Error::invalid)?;
+        let reply = caller.call(Lookups::report, request.clone()).await?;
+        question.answer(&request, &reply).map_err(Error::invalid)?
+    };
     if is_csv {
-        answer.notes.extend(report::all_outcomes_note(&reply, "time_zone=UTC"));
         return Ok(csv(answer.csv(), &answer.notes));
     }
     let report = OutcomeReport {
         by: answer.by.to_owned(),
         items: each(answer.lines),
         sum: answer.total.into(),
-        causes: each(reply.causes),
+        causes: each(answer.causes),
         notes: answer.notes,
     };
     Ok(Json(report).into_response())

@@ -247,8 +247,11 @@ fake! { Lookups in lookups:
     message(MessageLookup) -> FoundMessage = FoundMessage::default();
     statistics(StatisticsRequest) -> StatisticsReply = statistics();
     report(ReportRequest) -> ReportReply = ReportReply::default();
-    outcomes(OutcomesRequest) -> OutcomesReply =
-        OutcomesReply { warning: "n2 is slow".into(), ..OutcomesReply::default() };
+    outcomes(OutcomesRequest) -> OutcomesReply = OutcomesReply {
+        warning: "n2 is slow".into(),
+        supplement: Some(convoy_schema::lookups::Supplement::default()),
+        ..OutcomesReply::default()
+    };
     delays(delays::DelaysRequest) -> delays::DelaysReply = delays::DelaysReply::default();
 }
 

@@ -64,8 +64,8 @@ monitor | Deferrals.show | provider: "d", max_items: 5 | GET /deferrals?provider
 monitor+read | Lookups.message | id: "m" | GET /messages/m
 operator+read | Lookups.search | rcpt: "r", sender: "s", message_id: "m", job: "j" | GET /history?recipient=r&sender=s&message_id=m&job_id=j
 monitor+read | Lookups.statistics | by: BounceCategory | GET /statistics?by=bounce_category
-monitor+read | Lookups.report | by: Job | GET /report?by=job
-monitor+read | Lookups.report | by: Job | GET /report.csv?by=job
+monitor+read | Lookups.outcomes | by: [Job, Tenant] | GET /report?by=job
+monitor+read | Lookups.outcomes | by: [Job, Tenant] | GET /report.csv?by=job
 monitor+read | Jobs.list_scheduled | tenant: "a", max_items: 3 | GET /mail/scheduled?tenant=a&page_size=2
 admin+dkim | Tenants.add_sender_domain | tenant: "a", domain: "d" | POST /sender-domains {"tenant":"a","domain":"d"}
 monitor+read | Jobs.show | tenant: "a", job_id: "j" | GET /mail?tenant=a&job_id=j
