@@ -103,7 +103,7 @@ async fn learn_and_fix(site: &Site) -> Result<()> {
     site.send("good.example", "slow@y.example", 10).await?;
     site.wait_for("show shaping x.example --sender bad.example", "bad.example").await?;
     site.wait_for("show shaping y.example", "127.0.0.1").await?;
-    ensure!(site.mtactl("set shaping x.example --msg-rate 1/h").await.is_err(), "no address");
+    ensure!(site.mtactl("set shaping x.* --msg-rate 1/h").await.is_err(), "no address");
     for command in ["x.example --sender BAD.example --msg-rate 1/h", "y.example --msg-rate 2/h"] {
         ensure!(site.json(&format!("set shaping {command}")).await?["changed"] == 1, "{command}");
     }

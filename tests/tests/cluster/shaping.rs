@@ -130,6 +130,23 @@ async fn greylisting_and_full_mailboxes_set_no_limit_and_refused_connections_do(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_limit_can_be_set_before_any_throttling_and_ends_with_its_time() -> Result<()> {
+    let (directory, (provider, sink)) =
+        (TempDir::new()?, Provider::start(1e6, 100, Tls::NotOffered).await?);
+    let config = format!("smtp-listener 127.0.0.1:0\n{}", config(&sink, ""));
+    let node = Node::start(directory.path(), &config).await?;
+    let fix = |time| ["set", "shaping", "x.example", "--msg-rate", "1/h", "--for", time];
+    ensure!(node.json(&fix("2h")).await?["changed"] == 1);
+    send(node.listeners[0], "user", 20).await?;
+    sleep(INTERVAL).await;
+    ensure!(provider.state().delivered <= 1);
+    node.mtactl(&fix("1s")).await?;
+    eventually("all mail", async || (provider.state().delivered == 20).then_some(())).await?;
+    ensure!(node.json(&["show", "shaping"]).await?["total"] == 0);
+    node.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_block_is_probed_with_single_recipients_and_a_reset_takes_effect_at_once() -> Result<()> {
     let (directory, (provider, sink)) =
         (TempDir::new()?, Provider::start(0.0, 100, Tls::NotOffered).await?);
@@ -143,7 +160,6 @@ async fn a_block_is_probed_with_single_recipients_and_a_reset_takes_effect_at_on
     })
     .await?;
     node.mtactl(&["set", "shaping", "x.example", "--msg-rate", "1/h"]).await?;
-    ensure!(node.mtactl(&["set", "shaping", "y.example", "--msg-rate", "1/h"]).await.is_err());
     provider.state().rate = 1e6;
     send(node.listeners[0], "second", 50).await?;
     sleep(INTERVAL * 2).await;

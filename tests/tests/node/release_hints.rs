@@ -189,7 +189,9 @@ async fn the_hint_for_each_wait_that_a_provider_has_caused_releases_the_mail() -
         site.reply(Some(reply));
         site.send(&domain, from, 10).await?;
         let fix = format!("mtactl set shaping {domain} {option} --msg-rate 1/h");
-        eventually("a controller", async || site.shell(&fix).await.ok()).await?;
+        let show = format!("mtactl show shaping {domain} {option} | grep -q {domain}");
+        eventually("a controller", async || site.shell(&show).await.ok()).await?;
+        site.shell(&fix).await?;
         site.reply(None);
         site.send(&domain, from, 30).await?;
         ensure!(site.group(&domain, "retry").await?["command"] == "");

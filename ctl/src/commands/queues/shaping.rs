@@ -32,9 +32,9 @@ pub(crate) const EXAMPLES: &str = "Examples:
   mtactl reset shaping gmail.com
 
 A source address, a sender domain or a recipient domain gets a controller when a provider first
-throttles it in a queue with `adaptive-shaping yes`. A domain also selects the rollup that it
-belongs to. Unless an option selects controllers, `set shaping` changes those of all source
-addresses, and `reset shaping` removes all of the provider's.";
+throttles it in a queue with `adaptive-shaping yes`, or from `set shaping`. A domain also selects
+the rollup that it belongs to. Unless an option selects controllers, `set shaping` limits each
+source address, and `reset shaping` removes all of the provider's controllers.";
 
 /// The number of controllers of each scope that `why` shows for a queue.
 const MAX_EXPLAINED: u32 = 10;
@@ -205,6 +205,8 @@ pub(crate) async fn set(
         }
         reply => reply?,
     };
+    // A mistyped domain gets a controller too.
+    output.check_names_if(true);
     print_change(output, reply.get_ref().changed, "Fixed the limits of")
 }
 

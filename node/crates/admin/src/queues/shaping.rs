@@ -1,6 +1,7 @@
 //! The calls that show, fix and reset the controllers of adaptive shaping. Their state is
 //! replicated, so no other node is asked.
 
+mod creation;
 mod selector;
 
 use std::cmp::Reverse;
@@ -18,7 +19,7 @@ use convoy_schema::shaping::{
 };
 use convoy_schema::shaping_text::UNTIL_RESET;
 use convoy_state::meta::model::{Change, ChangeOutcome};
-use convoy_state::meta::shaping::{Controllers, MAX_UPDATES, note_adjustment};
+use convoy_state::meta::shaping::{Controllers, MAX_UPDATES, is_preset, note_adjustment};
 use tonic::Status;
 
 use self::selector::Selector;
@@ -144,21 +145,22 @@ pub(crate) async fn fix_selected(
         duration_ms @ ..=MAX_DURATION_MS => now + duration_ms,
         _ => return Err(refused("limits can be fixed for at most 365d, or until a reset")),
     };
-    let provider = filter.provider.clone();
-    let selector = Selector::for_change(ports, filter).await?;
-    if selector.select(&controllers(ports), &ports.runtime.config()).is_empty() {
-        let hint = match scope == ControllerScope::SourceAddress {
-            true => {
-                "To limit a provider that has not throttled, configure source-ip-max-msg-rate or \
-                 source-ip-max-smtp-out"
-            }
-            false => "A domain has a controller only after the provider has throttled it",
-        };
-        let text =
-            format!("no controller matches at {provider}: see `mtactl show shaping`. {hint}");
-        return Err(Status::not_found(text));
+    let selector = Selector::for_change(ports, filter.clone()).await?;
+    let is_empty = |all: &Controllers| selector.select(all, &ports.runtime.config()).is_empty();
+    let has_none = is_empty(&controllers(ports));
+    let has_limits = wanted != Limits::default();
+    let blank = match has_none || (has_limits && scope == ControllerScope::SourceAddress) {
+        true => Box::pin(creation::blank_controllers(ports, &filter)).await,
+        false => Controllers::default(),
+    };
+    if has_none && is_empty(&blank) {
+        return Err(Status::not_found(format!(
+            "no controller matches at {}: see `mtactl show shaping`. To create one, name a single \
+             domain that has `adaptive-shaping yes`, and if necessary its --source",
+            filter.provider
+        )));
     }
-    change(ports, &selector, |old| {
+    change(ports, &selector, &blank, |old| {
         let current = old.limits.unwrap_or_default();
         let limits = Some(Limits {
             per_hour: wanted.per_hour.or(current.per_hour),
@@ -167,7 +169,8 @@ pub(crate) async fn fix_selected(
         if (limits, fixed_until) == (old.limits, old.fixed_until) {
             return None;
         }
-        let phase = Some(Phase::Probes(0));
+        let is_created = old.revision == 0 || is_preset(old);
+        let phase = (!is_created).then_some(Phase::Probes(0));
         let mut new = Controller { limits, fixed_until, phase, ..old.clone() };
         note_adjustment(&mut new, now, format!("fixed by {author}"));
         Some(Edit::Replace(Box::new(new)))
@@ -180,20 +183,21 @@ pub(crate) async fn reset_selected(
     filter: ControllerFilter,
 ) -> Result<ChangeReply, Status> {
     let selector = Selector::for_change(ports, filter).await?;
-    change(ports, &selector, |_| Some(Edit::Remove)).await
+    change(ports, &selector, &Controllers::default(), |_| Some(Edit::Remove)).await
 }
 
-/// Commits the edit of each selected controller. `edit` returns `None` if there is nothing left to
-/// change.
+/// Commits the edit of each selected controller, which is taken from `blank` if it is not stored.
+/// `edit` returns `None` if there is nothing left to change.
 async fn change(
     ports: &Ports,
     selector: &Selector,
+    blank: &Controllers,
     edit: impl Fn(&Controller) -> Option<Edit> + Send + Sync,
 ) -> Result<ChangeReply, Status> {
     let applied = |outcome| if let ChangeOutcome::Number(count) = outcome { count } else { 0 };
     let mut changed = 0;
     for _ in 0..ATTEMPTS {
-        let (addresses, scoped) = updates(ports, selector, &edit);
+        let (addresses, scoped) = updates(ports, selector, blank, &edit);
         let wanted = changed + (addresses.len() + scoped.len()) as u64;
         for batch in addresses.chunks(MAX_UPDATES) {
             changed += applied(commit::commit(ports, Change::shape(batch.to_vec())).await?);
@@ -213,10 +217,13 @@ async fn change(
 fn updates(
     ports: &Ports,
     selector: &Selector,
+    blank: &Controllers,
     edit: &impl Fn(&Controller) -> Option<Edit>,
 ) -> (Vec<Update>, Vec<ScopedUpdate>) {
     let (all, mut addresses, mut others) = (controllers(ports), Vec::new(), Vec::new());
-    for row in selector.select(&all, &ports.runtime.config()) {
+    let config = ports.runtime.config();
+    let missing = selector.select(blank, &config).into_iter().filter(|row| !row.is_in(&all));
+    for row in selector.select(&all, &config).into_iter().chain(missing) {
         let (controller, remove) = match edit(row.state) {
             Some(Edit::Replace(new)) => (Some(*new), false),
             Some(Edit::Remove) => (Some(row.state.clone()), true),

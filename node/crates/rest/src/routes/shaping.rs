@@ -163,7 +163,7 @@ async fn list_controllers(
     }))
 }
 
-/// Fix the limits of controllers that exist
+/// Fix the limits of controllers, and create those that a provider lacks
 #[utoipa::path(
     post,
     path = "/shaping/fix",

@@ -167,6 +167,12 @@ impl Controllers {
     }
 }
 
+/// Whether an operator has created a controller with fixed limits, so that it has learned nothing.
+#[must_use]
+pub const fn is_preset(controller: &Controller) -> bool {
+    controller.fixed_until > 0 && controller.phase.is_none()
+}
+
 /// Adds the controller's current limits to its list of adjustments.
 pub fn note_adjustment(controller: &mut Controller, at: u64, evidence: String) {
     let excess = (controller.adjustments.len() + 1).saturating_sub(MAX_ADJUSTMENTS);

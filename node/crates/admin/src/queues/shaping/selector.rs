@@ -36,6 +36,14 @@ impl Row<'_> {
         self.state.source.parse().ok()
     }
 
+    /// Whether `all` has a controller for the same provider and subject.
+    pub(super) fn is_in(&self, all: &Controllers) -> bool {
+        match self.scoped {
+            Some(row) => all.scoped(&self.state.provider, row.scope(), &row.key()).is_some(),
+            None => self.source().is_some_and(|it| all.get(&self.state.provider, it).is_some()),
+        }
+    }
+
     pub(super) fn listed(&self, all: &Controllers) -> ListedController {
         let of_connection = self.scoped.filter(|_| self.scope == ControllerScope::Connection);
         ListedController {

@@ -140,8 +140,7 @@ async fn only_the_limits_that_a_controller_has_can_be_fixed() {
     for (scope, subject, connections, expected) in [
         (Connection, "", None, Code::InvalidArgument),
         (SenderDomain, "a.example", Some(2), Code::InvalidArgument),
-        (SenderDomain, "b.example", None, Code::NotFound),
-        (Unspecified, "192.0.2.3", Some(2), Code::NotFound),
+        (SenderDomain, "b*.example", None, Code::NotFound),
     ] {
         let request = FixControllersRequest {
             filter: Some(filter("p.example", scope, subject)),
@@ -150,6 +149,24 @@ async fn only_the_limits_that_a_controller_has_can_be_fixed() {
         };
         let refusal = fix_selected(&sample_ports(), request, "ann").await.unwrap_err();
         assert_eq!(refusal.code(), expected, "{scope:?} {subject}");
+    }
+}
+
+#[tokio::test]
+async fn a_provider_without_controllers_gets_them_under_the_name_of_its_queues() {
+    for (provider, scope, subject, expected) in [
+        ("New.example.", SourceAddress, "", "new.example 192.0.2.2"),
+        ("firm.example", SourceAddress, "::1", "big.rollup 192.0.2.2, big.rollup ::1"),
+        ("firm.example/*", SenderDomain, "Bücher.example", "big.rollup xn--bcher-kva.example"),
+        ("*.example", SourceAddress, "", ""),
+        ("gmail", SourceAddress, "", ""),
+    ] {
+        let filter = filter(provider, scope, subject);
+        let blank = creation::blank_controllers(&sample_ports(), &filter).await;
+        let addresses = blank.all().map(|(source, it)| format!("{} {source}", it.provider));
+        let domains =
+            blank.all_scoped().map(|it| format!("{} {}", it.state().provider, it.subject));
+        assert_eq!(Vec::from_iter(addresses.chain(domains)).join(", "), expected, "{provider}");
     }
 }
 

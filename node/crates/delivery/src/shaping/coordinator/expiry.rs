@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_schema::shaping::{self as proto, Scope, ScopedController, ScopedUpdate, Update};
-use convoy_state::meta::shaping::{Controllers, note_adjustment};
+use convoy_state::meta::shaping::{Controllers, is_preset, note_adjustment};
 
 use super::context::Decisions;
 use super::narrow;
@@ -29,6 +29,7 @@ fn address(row: &proto::Controller, time: Timestamp) -> Option<Update> {
         0 if time.since(Timestamp(row.updated_at)) >= RETENTION => {
             (true, "forget", "no mail for seven days")
         }
+        until if until <= time.0 && is_preset(row) => (true, "forget", OVERRIDE_EXPIRED),
         until if (1..=time.0).contains(&until) => (false, "adapt", OVERRIDE_EXPIRED),
         _ => return None,
     };
@@ -50,6 +51,7 @@ fn scoped(row: &ScopedController, stored: &Controllers, time: Timestamp) -> Opti
         0 if time.0 < row.expires_at => return None,
         0 if row.scope() == Scope::Connection => (true, "forget", "the limit is tested again"),
         0 => (true, "forget", "the limit has not been needed"),
+        until if until <= time.0 && is_preset(row.state()) => (true, "forget", OVERRIDE_EXPIRED),
         until if until <= time.0 => (false, "adapt", OVERRIDE_EXPIRED),
         _ => return None,
     };

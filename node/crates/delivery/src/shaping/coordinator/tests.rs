@@ -118,7 +118,11 @@ fn one_cut_follows_from_the_sum_of_all_nodes_and_a_new_leader_continues() {
 fn fixed_limits_stay_until_they_expire_and_unused_controllers_are_removed() {
     let mut world = World::new();
     world.run(5, 10, 5);
-    let fixed = proto::Controller { fixed_until: 5000, ..world.row() };
+    let preset = proto::Controller { fixed_until: 5000, phase: None, ..world.row() };
+    world.stored.insert(SOURCE.into(), preset.clone());
+    assert_eq!(expired(&world.stored, Timestamp(4999)), []);
+    assert!(expired(&world.stored, Timestamp(5000))[0].remove);
+    let fixed = proto::Controller { phase: Some(proto::controller::Phase::Probes(0)), ..preset };
     world.stored.insert(SOURCE.into(), fixed.clone());
     assert_eq!(world.run(100, 1, 20), [""; 0]);
     assert_eq!((world.row(), expired(&world.stored, Timestamp(4999))), (fixed, vec![]));

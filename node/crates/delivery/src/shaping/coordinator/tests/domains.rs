@@ -166,6 +166,7 @@ fn a_domain_loses_its_controller_when_the_limit_is_not_needed_unless_it_is_fixed
     assert_eq!(world.expire(Timestamp(0) + HOUR), [removed]);
 
     fixed.state_mut().fixed_until = (Timestamp(0) + HOUR * 2).0;
+    fixed.state_mut().phase = Some(proto::controller::Phase::Probes(0));
     world.stored.insert_scoped(fixed);
     assert_eq!(world.send(100, &[Flow { of_recipient: 9, ..mail("good", "good", 1) }]), [""; 0]);
     assert_eq!(world.expire(Timestamp(0) + HOUR), [""; 0]);
