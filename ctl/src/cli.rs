@@ -178,6 +178,9 @@ pub(crate) enum Command {
     /// Watch the health of the cluster, its traffic and the providers in trouble
     #[command(after_help = crate::commands::top::EXAMPLES)]
     Top,
+    /// List the current problems of the cluster and its mail, the most harmful first
+    #[command(after_help = crate::findings::EXAMPLES)]
+    Findings,
     /// Show queues, domains, virtual MTAs, jobs, settings or a message
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl show topqueues\n  mtactl show queues --help")]

@@ -25,6 +25,7 @@ use crate::commands::{
     suppress, tenant, tls, top, wave, webhook,
 };
 use crate::error::Error;
+use crate::findings;
 use crate::output::Output;
 
 /// Runs the command given on the command line.
@@ -83,6 +84,7 @@ async fn run_connected(
     let client = admin_client(connection.clone());
     match command {
         Command::Status => status::status(client, output).await,
+        Command::Findings => findings::list(client, output).await,
         Command::Show(what) => run_show(&connection, output, what).await,
         Command::Report(options) => report::run(&connection, output, *options).await,
         Command::Why(options) => why::why(&connection, output, options).await,

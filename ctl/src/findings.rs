@@ -4,8 +4,26 @@ use convoy_schema::admin::{HealthFinding, OverviewReply, OverviewRequest};
 use serde_json::{Value, json};
 
 use crate::client::Client;
-use crate::error::may_lack_call;
+use crate::error::{Error, may_lack_call};
 use crate::format::{plain, time_zoned};
+use crate::output::{CommandOutput, Output};
+
+pub(crate) const EXAMPLES: &str = "Examples:
+  mtactl findings
+  mtactl --json findings
+
+`mtactl notify silence` takes the name and the subject in brackets. For an exit code that depends
+on the findings, use `mtactl cluster status --check`.";
+
+/// The `findings` command.
+pub(crate) async fn list(mut client: Client, output: &Output) -> Result<(), Error> {
+    let reply = client.overview(OverviewRequest {}).await?.into_inner();
+    let all = of(&reply);
+    let lines: Vec<String> = all.iter().map(|one| line(one) + "\n").collect();
+    let text =
+        if all.is_empty() { "There are no findings.\n".to_owned() } else { lines.join("\n") };
+    Ok(output.answer(&CommandOutput::data(text, json!({"allFindings": data(all)})))?)
+}
 
 /// The current list. An older node has none.
 pub(crate) async fn fetch(mut client: Client) -> Result<Vec<HealthFinding>, tonic::Status> {

@@ -6,9 +6,10 @@ use clap::error::{ContextKind, ContextValue};
 use clap::{ArgMatches, CommandFactory};
 
 /// The commands that the first screen describes one by one.
-const EVERYDAY: [(&str, &str); 10] = [
+const EVERYDAY: [(&str, &str); 11] = [
     ("status", "Show traffic, connections and queues"),
     ("top", "Watch health, traffic and the providers in trouble, live"),
+    ("findings", "List the current problems, the most harmful first, each with a next step"),
     ("why", "Explain why mail is waiting, and what to do about it"),
     ("report", "Count the mail that was delivered, deferred and bounced"),
     ("history", "Show what happened to the mail of a recipient, sender, message, job or tenant"),
@@ -38,7 +39,7 @@ const TASKS: &[(&str, &[&str])] = &[
 
 /// The layout of the first screen. It leaves out the notes, which `help basics` prints.
 pub(super) fn template() -> String {
-    let everyday = EVERYDAY.map(|(name, text)| format!("  {name:<9}{text}\n")).concat();
+    let everyday = EVERYDAY.map(|(name, text)| format!("  {name:<10}{text}\n")).concat();
     let row = |(task, names): &(&str, &[&str])| format!("  {task:<29}{}\n", names.join(", "));
     let tasks: String = TASKS.iter().map(row).collect();
     format!(

@@ -112,7 +112,11 @@ async fn check_dead_node(cluster: &Cluster) -> Result<()> {
     let status = cluster.mtactl(0, &["cluster", "status"]).await?;
     ensure!(status.contains(&format!("\nwarning: {said}")), "{status}");
     ensure!(status.contains("[critical: NodeDown n3, since"), "{status}");
-    for text in [status, cluster.mtactl(0, &["top"]).await?, String::from_utf8(check.stdout)?] {
+    let findings = cluster.mtactl(0, &["findings"]).await?;
+    ensure!(findings.starts_with("critical: "), "{findings}");
+    for text in
+        [status, findings, cluster.mtactl(0, &["top"]).await?, String::from_utf8(check.stdout)?]
+    {
         ensure!(text.contains(&said) && text.matches(step).count() == 1, "{text}");
         ensure!(!text.contains("replace"), "{text}");
     }
