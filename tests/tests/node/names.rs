@@ -1,7 +1,7 @@
 //! Tests that `mtactl` says when a name matches nothing, and suggests the nearest one.
 
 use anyhow::{Result, ensure};
-use convoy_tests::node::{Node, program};
+use convoy_tests::node::{Node, eventually, program};
 use tempfile::TempDir;
 use tokio::process::Command;
 
@@ -71,5 +71,24 @@ async fn a_name_that_matches_nothing_is_reported_and_keeps_the_exit_code() -> Re
         let about_names = said.split("Still queued:").next();
         assert_eq!((exit, about_names), (Some(0), Some("")), "{line}");
     }
+    node.stop().await
+}
+
+#[tokio::test]
+async fn the_pause_of_a_bare_domain_names_a_virtual_mta_that_still_sends() -> Result<()> {
+    let directory = TempDir::new()?;
+    let node = Node::start(directory.path(), CONFIG).await?;
+    node.submit("bob@shop.example", "").await?;
+    eventually("the delivery", async || {
+        let is_counted = node.mtactl(&["show", "rates"]).await.ok()?.contains("shop.example");
+        is_counted.then_some(())
+    })
+    .await?;
+    let hint = "still send mail, such as shop.example/news: mtactl pause queue 'shop.example/*'";
+    let (_, said) = run(&node, "pause queue shop.example").await?;
+    ensure!(said.contains(hint), "{said}");
+    node.mtactl(&["pause", "queue", "*/news"]).await?;
+    let (_, said) = run(&node, "pause queue shop.example").await?;
+    ensure!(!said.contains("still send"), "{said}");
     node.stop().await
 }

@@ -5,10 +5,11 @@ pub(crate) mod options;
 use std::io::{self, IsTerminal as _, Write as _};
 
 use convoy_schema::admin::{
-    JobRequest, PauseRequest, PausesRequest, QueueRequest, QueueRow, QueuesRequest, ScheduleReply,
-    ScheduleRequest, SetQueueModeRequest, Sort, SwitchReply, TenantRequest,
+    JobRequest, PauseRequest, PausesRequest, QueueRequest, QueuesRequest, RatesBy, RatesRequest,
+    ScheduleReply, ScheduleRequest, SetQueueModeRequest, Sort, SwitchReply, TenantRequest,
 };
 use convoy_schema::format::{caveats, shell_word};
+use convoy_schema::idn::matches_address;
 use convoy_schema::jobs::PauseJobRequest;
 use convoy_schema::jobs::jobs_client::JobsClient;
 use convoy_schema::objects::{GetRequest, PauseTarget};
@@ -25,6 +26,9 @@ use crate::error::Error;
 use crate::format::{duration, plain};
 use crate::missing;
 use crate::output::{CommandOutput, Output};
+
+/// The most queues that are examined for a hint.
+const MAX_OTHERS: u32 = 100;
 
 pub(crate) async fn pause(connection: &Connection, output: &Output, what: Pause) -> CommandStatus {
     let (mut client, mut job_tenant) = (admin_client(connection.clone()), None);
@@ -53,7 +57,8 @@ pub(crate) async fn pause(connection: &Connection, output: &Output, what: Pause)
     print_result(output, &reply, &said, "")?;
     if target == PauseTarget::Queue {
         let others = QueuesRequest { running: true, ..QueuesRequest::default() };
-        suggest_other_vmtas(&mut client, &name, "pause queue", "are not paused", others).await;
+        suggest_other_vmtas((&mut client, output), &name, "pause queue", "still send mail", others)
+            .await;
     }
     Ok(())
 }
@@ -146,7 +151,14 @@ pub(crate) async fn resume(
     let reply = client.resume_queue(QueueRequest { pattern: pattern.clone() }).await?.into_inner();
     print_result(output, &reply, &confirmation("Queue(s) resumed.", &pattern), "resume queue")?;
     let others = QueuesRequest { paused: true, ..QueuesRequest::default() };
-    suggest_other_vmtas(&mut client, &pattern, "resume queue", "are still paused", others).await;
+    suggest_other_vmtas(
+        (&mut client, output),
+        &pattern,
+        "resume queue",
+        "are still paused",
+        others,
+    )
+    .await;
     Ok(())
 }
 
@@ -194,7 +206,7 @@ pub(crate) async fn set(connection: &Connection, output: &Output, what: Set) -> 
         Mode::Backoff => ("set queue --mode=backoff", "are in normal mode", Mode::Normal),
     };
     let others = QueuesRequest { mode: mode(other).into(), ..QueuesRequest::default() };
-    suggest_other_vmtas(&mut client, &pattern, command, state, others).await;
+    suggest_other_vmtas((&mut client, output), &pattern, command, state, others).await;
     Ok(())
 }
 
@@ -207,37 +219,49 @@ pub(crate) fn confirmation(said: &str, pattern: &str) -> String {
     }
 }
 
-/// On a terminal, prints a hint about the domain's queues on other virtual MTAs. The command missed
-/// them if `pattern` is a bare domain, which selects only the `{default}` queue. `others` is the
-/// request that finds these queues, and `state` describes them in the hint.
+/// Prints a hint about the domain's queues on other virtual MTAs. The command missed them if
+/// `pattern` is a bare domain, which selects only the `{default}` queue. `others` is the request
+/// that finds these queues, and `state` describes them in the hint.
 pub(crate) async fn suggest_other_vmtas(
-    client: &mut Client,
+    (client, output): (&mut Client, &Output),
     pattern: &str,
     command: &str,
     state: &str,
     others: QueuesRequest,
 ) {
-    if pattern.contains('/') || !io::stderr().is_terminal() {
+    let is_script = output.is_pmta() || output.is_machine_readable();
+    if pattern.contains('/') || (is_script && !io::stderr().is_terminal()) {
         return;
     }
-    let request = QueuesRequest {
-        pattern: format!("{pattern}/*"),
-        sort: Sort::Recipients.into(),
-        max_items: 2,
-        ..others
-    };
+    let (all, is_pause) = (format!("{pattern}/*"), others.running);
+    let sort = Sort::Recipients.into();
+    let request = QueuesRequest { pattern: all.clone(), sort, max_items: MAX_OTHERS, ..others };
     // The command has already succeeded, so errors in producing the hint are ignored.
     let Ok((rows, _)) = queues::fetch_queues(client, request).await else { return };
-    if let Some(hint) = hint(pattern, command, state, &rows) {
+    let mut names: Vec<String> = rows.into_iter().map(|row| row.name).collect();
+    if is_pause {
+        // A queue whose mail flows is empty most of the time.
+        let by = RatesBy::Queue.into();
+        let recent = client.rates(RatesRequest { pattern: all, by, max_items: MAX_OTHERS }).await;
+        names.extend(recent.into_iter().flat_map(|it| it.into_inner().rates).map(|it| it.name));
+        let Ok(pauses) = client.pauses(PausesRequest {}).await else { return };
+        let pauses = pauses.into_inner().pauses;
+        for pause in pauses.iter().filter(|pause| pause.target() == PauseTarget::Queue) {
+            let own = |name: &str| Some(format!("{pattern}/{}", name.rsplit_once('/')?.1));
+            let is_paused = |name: &str| matches_address(&pause.name, name);
+            names.retain(|name| !is_paused(name) && own(name).is_some_and(|it| !is_paused(&it)));
+        }
+    }
+    if let Some(hint) = hint(pattern, command, state, &names) {
         let _closed = writeln!(io::stderr(), "{hint}");
     }
 }
 
-fn hint(pattern: &str, command: &str, state: &str, rows: &[QueueRow]) -> Option<String> {
-    let other = rows.iter().find(|row| !row.name.ends_with("/{default}"))?;
+fn hint(pattern: &str, command: &str, state: &str, queues: &[String]) -> Option<String> {
+    let other = queues.iter().find(|name| !name.ends_with("/{default}") && !name.contains('*'))?;
     Some(format!(
         "Other queues of {pattern} {state}, such as {}: {}",
-        plain(&other.name),
+        plain(other),
         mtactl(&format!("{command} %"), &[&format!("{pattern}/*")])
     ))
 }
@@ -296,7 +320,8 @@ pub(crate) async fn schedule(
     output.change(answer, &reply.missing)?;
     let command = schedule_command(retry_recipients);
     let others = QueuesRequest::default();
-    suggest_other_vmtas(&mut client, &pattern, command, "were not scheduled", others).await;
+    suggest_other_vmtas((&mut client, output), &pattern, command, "were not scheduled", others)
+        .await;
     Ok(())
 }
 
@@ -340,8 +365,7 @@ mod tests {
             confirmation("Queue(s) resumed.", "a.com"),
             "Queue(s) resumed. A domain alone means its queue a.com/{default}."
         );
-        let row = |name: &str| QueueRow { name: name.into(), ..QueueRow::default() };
-        let rows = [row("a.com/{default}"), row("a.com/news")];
+        let rows = ["a.com/{default}", "a.com/news"].map(String::from);
         assert_eq!(hint("a.com", "resume queue", "are still paused", &rows[..1]), None);
         assert_eq!(
             hint("a.com", "resume queue", "are still paused", &rows).as_deref(),
@@ -354,7 +378,7 @@ mod tests {
 
     #[test]
     fn hints_keep_the_options_of_the_command() {
-        let rows = [QueueRow { name: "a.com/news".into(), ..QueueRow::default() }];
+        let rows = ["a.com/news".to_owned()];
         let hint = hint("a.com", schedule_command(true), "were not scheduled", &rows).unwrap();
         assert!(hint.ends_with(": mtactl schedule --retry-recipients 'a.com/*'"), "{hint}");
     }

@@ -36,7 +36,8 @@ pub(crate) async fn disable(mut client: Client, output: &Output, what: Disable) 
     let reply = client.disable_source(request).await?.into_inner();
     output.check_names_if(true);
     print_result(output, &reply, &confirmation("Source disabled.", &pattern), &enable_command(ip))?;
-    suggest_other_queues(&mut client, &pattern, &disable_command(ip, reenable_after)).await;
+    suggest_other_queues((&mut client, output), &pattern, &disable_command(ip, reenable_after))
+        .await;
     Ok(())
 }
 
@@ -48,14 +49,13 @@ pub(crate) async fn enable(mut client: Client, output: &Output, what: Enable) ->
     let request = EnableSourceRequest { source: ip.to_string(), pattern: pattern.clone() };
     let reply = client.enable_source(request).await?.into_inner();
     print_result(output, &reply, &confirmation("Source enabled.", &pattern), &enable_command(ip))?;
-    suggest_other_queues(&mut client, &pattern, &enable_command(ip)).await;
+    suggest_other_queues((&mut client, output), &pattern, &enable_command(ip)).await;
     Ok(())
 }
 
-/// On a terminal, suggests commands for the domain's queues that `pattern` did not cover.
-async fn suggest_other_queues(client: &mut Client, pattern: &str, command: &str) {
-    suggest_other_vmtas(client, pattern, command, "were not affected", QueuesRequest::default())
-        .await;
+/// Suggests commands for the domain's queues that `pattern` did not cover.
+async fn suggest_other_queues(to: (&mut Client, &Output), pattern: &str, command: &str) {
+    suggest_other_vmtas(to, pattern, command, "were not affected", QueuesRequest::default()).await;
 }
 
 /// Rebuilds the `disable source` command with its options, for use in a hint about other queues.
