@@ -20,6 +20,7 @@ const COLOURS: [Color; 4] = [Color::Cyan, Color::Green, Color::Yellow, Color::Re
 const LABEL_WIDTH: u16 = 30;
 /// The number of bar heights that one row can show.
 const LEVELS_PER_ROW: u64 = 8;
+const MINUTE_MS: u64 = 60_000;
 
 /// How many of `rows` the charts can fill, as they all have the same height.
 pub(super) const fn usable_rows(rows: usize) -> usize {
@@ -32,7 +33,11 @@ pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, state: &State) {
     let span = span_name(state.span);
     let text = match &state.traffic {
         Some(Ok(traffic)) => {
-            let heading = format!("last {span:<4} {:>9} {:>9} 1 {span} ago", "total", "peak/min");
+            let peak = match traffic.step_ms / MINUTE_MS {
+                0 | 1 => "peak/min".to_owned(),
+                minutes => format!("peak/{minutes}min"),
+            };
+            let heading = format!("last {span:<4} {:>9} {peak:>9} 1 {span} ago", "total");
             let rest = usize::from(area.width).saturating_sub(heading.len());
             frame.render_widget(Line::from(format!("{heading}{:>rest$}", " now")).bold(), title);
             let areas: [Rect; 4] = body.layout(&Layout::vertical([Constraint::Fill(1); 4]));
@@ -52,13 +57,19 @@ fn chart(frame: &mut Frame<'_>, area: Rect, traffic: &TrafficReply, series: Seri
     let columns = Layout::horizontal([Constraint::Length(LABEL_WIDTH), Constraint::Fill(1)]);
     let ([label, bars], (name, count)) = (area.layout(&columns), series);
     let total: u64 = traffic.steps.iter().map(count).sum();
-    let highest = traffic.steps.iter().map(count).max().unwrap_or(0);
-    let peak = highest.saturating_mul(60_000).div_ceil(traffic.step_ms.max(1));
+    let peak = peak(traffic, count);
     let text = Line::from(format!("{name:<9} {total:>9} {peak:>9}")).fg(colour);
     frame.render_widget(text, label.rows().next_back().unwrap_or_default());
     let levels = u64::from(bars.height) * LEVELS_PER_ROW;
     let heights = heights(&traffic.steps, count, usize::from(bars.width), levels);
     frame.render_widget(Sparkline::default().data(heights).max(levels).fg(colour), bars);
+}
+
+/// The highest count within a minute, or within one step if that is longer.
+fn peak(traffic: &TrafficReply, count: fn(&TrafficStep) -> u64) -> u64 {
+    let steps = usize::try_from(MINUTE_MS / traffic.step_ms.max(1)).unwrap_or(1);
+    let windows = traffic.steps.windows(steps.min(traffic.steps.len()).max(1));
+    windows.map(|window| window.iter().map(count).sum::<u64>()).max().unwrap_or(0)
 }
 
 /// The height of each column, from the mean of its steps. The highest column gets all `levels`, and
@@ -83,6 +94,20 @@ fn heights(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_peak_is_a_count_of_recipients_and_no_extrapolation() {
+        for (step_ms, counts, expected) in [
+            (10_000, &[][..], 0),
+            (10_000, &[300], 300),
+            (10_000, &[5, 0, 0, 0, 0, 300, 7, 0], 307),
+            (300_000, &[300, 20], 300),
+        ] {
+            let step = |&accepted| TrafficStep { accepted, ..TrafficStep::default() };
+            let traffic = TrafficReply { step_ms, steps: counts.iter().map(step).collect() };
+            assert_eq!(peak(&traffic, |step| step.accepted), expected, "{counts:?}");
+        }
+    }
 
     #[test]
     fn steps_are_spread_over_the_columns_and_small_counts_stay_visible() {
