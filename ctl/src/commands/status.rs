@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::CommandStatus;
 use crate::client::Client;
-use crate::format::plain;
+use crate::format::{age, plain};
 use crate::missing;
 use crate::output::{CommandOutput, Output};
 use crate::table::Columns;
@@ -29,10 +29,23 @@ pub(crate) async fn status(mut client: Client, output: &Output) -> CommandStatus
     let replicas = accounting.map(|answer| answer.into_inner().replicas).unwrap_or_default();
     let (text, data) = match output.is_pmta() {
         true => (powermta::status_block(&reply) + &details(&reply), powermta::status(&reply)),
-        false => (text(&reply), tree::status(&reply)),
+        false => (text(&reply) + &traffic_note(&reply), tree::status(&reply)),
     };
     let text = text + &accounting_errors(&replicas, &reply.missing);
     Ok(output.answer(&CommandOutput::data(text, data))?)
+}
+
+/// Says since when traffic is counted, because a node's counters begin at zero when it starts.
+fn traffic_note(reply: &StatusReply) -> String {
+    let up = |it: &StatusReply| it.time_now_ms.saturating_sub(it.started_ms) / 1000;
+    let start = match reply.nodes.iter().min_by_key(|node| up(node)) {
+        Some(last) => format!("each node started (n{} {} ago)", last.node, age(up(last))),
+        None => format!("the node started {} ago", age(up(reply))),
+    };
+    format!(
+        "\nTraffic counts only the mail since {start}, or since `reset counters`.\n\
+         `mtactl report` has totals that survive restarts.\n"
+    )
 }
 
 /// A line for each node that cannot write accounting rows, except nodes already listed as missing.
@@ -173,6 +186,15 @@ mod tests {
         assert!(text.contains(expected), "{text}");
         assert!(text.contains("     Status    running    Started  2023-11-1"), "{text}");
         assert!(text.ends_with("Uptime   1  1:01:01\n"), "{text}");
+    }
+
+    #[test]
+    fn the_note_on_traffic_names_the_latest_restart() {
+        let started_ms = reply().time_now_ms - 40_000;
+        let restarted = StatusReply { node: 2, started_ms, ..reply() };
+        assert!(traffic_note(&restarted).contains("since the node started 40s ago"));
+        let sum = StatusReply { nodes: vec![reply(), restarted], ..reply() };
+        assert!(traffic_note(&sum).contains("since each node started (n2 40s ago)"));
     }
 
     #[test]
