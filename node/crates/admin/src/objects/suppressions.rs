@@ -35,6 +35,8 @@ use crate::rpc::reply::{Reply, off_thread, refused, reply};
 
 /// The maximum number of entries in a request or a page.
 pub const MAX_ENTRIES: usize = 10_000;
+/// The tenant for which an operator's check searches the global list and that of every tenant.
+pub const ALL_LISTS: &str = "*";
 const DEFAULT_PAGE_SIZE: usize = 100;
 /// The size of a request that holds [`MAX_ENTRIES`] entries of the maximum size.
 const MAX_REQUEST_BYTES: usize = 10 << 20;
@@ -137,14 +139,27 @@ impl Service {
         request: Request<CheckSuppressionRequest>,
     ) -> Reply<CheckSuppressionReply> {
         // A tenant's application may check every address before it sends.
-        if request.extensions().get::<FromTenant>().is_none() {
+        let is_operator = Author::of(&request) == Author::Operator;
+        if is_operator {
             access_log::search(&self.ports, "suppress check", &request).await;
         }
         let CheckSuppressionRequest { tenant, address } = request.into_inner();
+        if is_operator && tenant == ALL_LISTS {
+            return reply(self.check_all(normalise(&address).map_err(refused)?)).await;
+        }
         check_tenant(&self.ports, &tenant)?;
         let found = self.ports.meta.suppressions_of(tenant, normalise(&address).map_err(refused)?);
         reply(async { Ok(CheckSuppressionReply { entries: found.await.map_err(unreadable)? }) })
             .await
+    }
+
+    async fn check_all(&self, address: String) -> Result<CheckSuppressionReply, Status> {
+        let mut entries = Vec::new();
+        for list in directory(&self.ports).suppression_lists() {
+            let found = self.ports.meta.suppressions_of(list.clone(), address.clone()).await;
+            entries.extend(found.map_err(unreadable)?.into_iter().filter(|it| it.tenant == list));
+        }
+        Ok(CheckSuppressionReply { entries })
     }
 
     pub(crate) async fn list(

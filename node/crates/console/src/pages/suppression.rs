@@ -2,6 +2,7 @@
 
 use askama::Template;
 use convoy_admin::calls::Suppressions;
+use convoy_admin::objects::suppressions::ALL_LISTS;
 use convoy_schema::objects::{
     CheckSuppressionRequest, ListSuppressionsRequest, Suppression, SuppressionPage,
 };
@@ -19,7 +20,7 @@ const PAGE_SIZE: u32 = 100;
 #[template(path = "suppression.html")]
 struct ListPage {
     frame: Frame,
-    /// Empty for the global list.
+    /// Empty for the global list. An address is then searched on every list.
     tenant: String,
     address: String,
     list: Loaded<SuppressionPage>,
@@ -44,6 +45,7 @@ async fn load(context: &Context, tenant: String, address: String) -> Loaded<Supp
             ListSuppressionsRequest { tenant, page_token, page_size, ..Default::default() };
         return Ok(context.read(Suppressions::list, request).await?);
     }
+    let tenant = if tenant.is_empty() { ALL_LISTS.to_owned() } else { tenant };
     let reply =
         context.read(Suppressions::check, CheckSuppressionRequest { tenant, address }).await?;
     Ok(SuppressionPage { entries: reply.entries, next_page_token: String::new() })

@@ -163,6 +163,20 @@ async fn an_import_keeps_an_existing_entry() {
 }
 
 #[tokio::test]
+async fn only_an_operator_searches_all_lists() {
+    let (service, _) = start().await;
+    service.add(request(vec![of("ann@example.com")])).await.unwrap();
+    let check = || {
+        let (tenant, address) = (ALL_LISTS.to_owned(), "Ann@example.com".to_owned());
+        Request::new(CheckSuppressionRequest { tenant, address })
+    };
+    assert_eq!(service.check(check()).await.unwrap().into_inner().entries.len(), 1);
+    let mut of_tenant = check();
+    of_tenant.extensions_mut().insert(FromTenant("shop".to_owned()));
+    assert_eq!(service.check(of_tenant).await.unwrap_err().code(), Code::NotFound);
+}
+
+#[tokio::test]
 async fn a_large_request_is_split_and_a_larger_one_refused() {
     let (service, group) = start().await;
     let long = |n| Suppression { reason: "é".repeat(400), ..of(&format!("{n}@example.com")) };
