@@ -11,11 +11,17 @@ pub(crate) struct Chart {
     /// The start of each step, and the end. Steps without a length are not drawn.
     bounds_ms: Vec<u64>,
     series: Vec<Value>,
+    is_percent: bool,
 }
 
 impl Chart {
     pub(crate) const fn new(bounds_ms: Vec<u64>) -> Self {
-        Self { bounds_ms, series: Vec::new() }
+        Self { bounds_ms, series: Vec::new(), is_percent: false }
+    }
+
+    /// A chart whose values cannot be added up over time.
+    pub(crate) const fn of_percentages(bounds_ms: Vec<u64>) -> Self {
+        Self { bounds_ms, series: Vec::new(), is_percent: true }
     }
 
     /// Adds a series with a count for each step. The style sheet has a colour for `key`.
@@ -34,7 +40,13 @@ impl Chart {
     pub(crate) fn json(mut self, is_stacked: bool, time: impl Fn(u64) -> String) -> String {
         self.bounds_ms.dedup();
         let bounds: Vec<String> = self.bounds_ms.into_iter().map(time).collect();
-        json!({"isStacked": is_stacked, "bounds": bounds, "series": self.series}).to_string()
+        let chart = json!({
+            "isStacked": is_stacked,
+            "isPercent": self.is_percent,
+            "bounds": bounds,
+            "series": self.series,
+        });
+        chart.to_string()
     }
 }
 

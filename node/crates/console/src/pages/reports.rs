@@ -1,6 +1,7 @@
 //! Reports: the outcomes of mail with any filters and grouping, as a chart and as tables.
 
 mod counters;
+mod rates;
 pub(super) mod selection;
 pub(super) mod table;
 mod view;

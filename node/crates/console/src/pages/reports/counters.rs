@@ -93,7 +93,9 @@ pub(super) async fn load(
         warnings,
         title: view::title(selection, if reply.step_ms < 86_400_000 { "hour" } else { "day" }),
         chart: chart.ok_or_else(|| refusal.into()),
-        notes,
+        rates: Vec::new(),
+        remarks: notes,
+        notes: Vec::new(),
         groups: layout.table(&lines, |_| None),
         causes: None,
     })

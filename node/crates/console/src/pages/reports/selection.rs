@@ -102,7 +102,7 @@ impl Selection {
     /// Whether a row of this grouping has both the deliveries and the failures of its mail.
     pub(super) fn keeps_outcomes_together(&self, by: &[Label]) -> bool {
         let mut used = self.filters.iter().map(|it| &it.0).chain(by);
-        !used.any(|label| *label == Label::Outcome || OF_FAILURES.contains(label))
+        !used.any(|it| matches!(it, Label::Outcome | Label::Attempted) || OF_FAILURES.contains(it))
     }
 
     /// The one outcome in the chart. `None` stands for all that the filters select.

@@ -9,6 +9,7 @@ use convoy_schema::lookups::{Counts, Outcome, OutcomeGroup};
 use convoy_schema::outcomes::Label;
 use convoy_state::statistics::reports::description;
 
+use super::rates::RATES;
 use super::selection::Selection;
 use crate::figures::Figure as _;
 
@@ -51,6 +52,8 @@ pub(in crate::pages) struct Cell {
     /// Its share, and the figure of the previous period.
     pub(in crate::pages) remarks: Vec<String>,
     pub(in crate::pages) is_zero: bool,
+    /// Whether its share, which is the first remark, is a rate that is too high.
+    pub(in crate::pages) is_high: bool,
 }
 
 /// What the rows of a table have in common.
@@ -109,20 +112,32 @@ impl Layout<'_> {
         };
         let has_shares = self.selection.keeps_outcomes_together(self.by);
         let finished = line.counts.delivered + line.counts.bounced;
+        // A failed connection has no tenant, job or sender, and so is in a row without deliveries.
+        let is_remainder = line.counts.delivered == 0
+            && line.values.first().is_some_and(|it| it.as_deref() == Some(""));
         let count = |at: usize| {
             let (outcome, value) = (OUTCOMES[at], labels::numbers(&line.counts)[at]);
             let has_share = has_shares
                 && value.min(finished) > 0
                 && ![ACCEPTED, DEFERRED, POSTPONED, SUPPRESSED, DELETED].contains(&outcome);
-            let share = has_share.then(|| format!("{}%", format::percent(value, finished)));
-            let before =
-                line.previous.map(|it| format!("was {}", labels::numbers(&it)[at].grouped()));
+            let rate = RATES.iter().find(|rate| has_shares && rate.outcome == outcome);
+            let share = match rate {
+                Some(rate) => rate.text(&line.counts).filter(|_| value > 0),
+                None => has_share.then(|| format!("{}%", format::percent(value, finished))),
+            };
+            let before = line.previous.map(|it| {
+                let count = labels::numbers(&it)[at];
+                let share = rate.and_then(|rate| rate.text(&it)).filter(|_| count > 0);
+                let share = share.map(|text| format!(" ({text})")).unwrap_or_default();
+                format!("was {}{share}", count.grouped())
+            });
             Cell {
                 label: HEADINGS[at],
                 text: value.grouped(),
                 url: search(outcome, "").filter(|_| value > 0).unwrap_or_default(),
                 remarks: share.into_iter().chain(before).collect(),
                 is_zero: !occurs(line, at),
+                is_high: !is_remainder && rate.is_some_and(|rate| rate.is_high(&line.counts)),
             }
         };
         let time = |at: usize| {
@@ -135,6 +150,7 @@ impl Layout<'_> {
                 url: url.unwrap_or_default(),
                 remarks: Vec::new(),
                 is_zero: ms.is_none(),
+                is_high: false,
             }
         };
         let counts = (0..OUTCOMES.len()).filter(|at| occurs(self.total, *at)).map(count);
@@ -244,7 +260,7 @@ mod tests {
 
         let texts: Vec<_> = rows[0].cells.iter().map(|cell| cell.text.as_str()).collect();
         assert_eq!(texts, ["4", "3", "1", "250ms", "1.5s", "90s"]);
-        assert_eq!(rows[0].cells[2].remarks, ["25.0%", "was 1"]);
+        assert_eq!(rows[0].cells[2].remarks, ["25.0%", "was 1 (25.0%)"]);
         assert_eq!((rows[1].name.as_str(), omitted), ("a&b / No tenant", 1));
         for (url, expected) in [
             (&rows[0].cells[3].url, "messages?outcome=delivered&slower=200&from=5&until=9"),

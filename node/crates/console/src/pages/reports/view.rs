@@ -14,6 +14,7 @@ use convoy_schema::lookups::{
 use convoy_schema::outcomes::Label;
 use tonic::Status;
 
+use super::rates::{RATES, Rate, RateChart};
 use super::selection::Selection;
 use super::table::{self, HEADINGS, Layout, OTHERS, Table};
 use crate::chart::{self, Chart, TIME_FORMAT};
@@ -35,7 +36,10 @@ pub(super) struct Report {
     pub(super) title: String,
     /// As JSON, unless it is empty.
     pub(super) chart: Loaded<Option<String>>,
-    /// What the report covers.
+    pub(super) rates: Vec<RateChart>,
+    /// What the report covers, and what it lacks.
+    pub(super) remarks: Vec<String>,
+    /// How its range was rounded, and other details that the page shows only on request.
     pub(super) notes: Vec<String>,
     pub(super) groups: Table,
     pub(super) causes: Option<Table>,
@@ -50,10 +54,11 @@ pub(super) async fn load(context: &Context, selection: &Selection) -> Result<Rep
     let plan = question.plan(now_ms).map_err(Status::invalid_argument)?.with_checked_names();
     let since_ms = plan.request.bounds_ms.first().copied().unwrap_or_default();
     let unit = own_unit.unwrap_or_else(|| unit_for(now_ms.saturating_sub(since_ms)));
-    let (replies, timed, chart, causes, queued) = tokio::join!(
+    let (replies, timed, chart, rates, causes, queued) = tokio::join!(
         Box::pin(read(context, &plan)),
         Box::pin(load_times(context, Question { max_items, ..selection.question() }, now_ms)),
         Box::pin(load_chart(context, chart_question(selection, since_ms, unit), now_ms)),
+        Box::pin(load_rates(context, over_time(selection, since_ms, unit), now_ms)),
         Box::pin(load_causes(context, selection, plan.request.clone())),
         Box::pin(queued_note(context, selection, now_ms)),
     );
@@ -61,6 +66,7 @@ pub(super) async fn load(context: &Context, selection: &Selection) -> Result<Rep
     let warning = Some(std::mem::take(&mut reply.warning)).filter(|text| !text.is_empty());
     let mut warnings = Vec::from_iter(warning.map(|it| Notice::warning(format!("Warning: {it}."))));
     let causes = causes.map_err(|status| warnings.push(status.into())).ok();
+    let rates = rates.map_err(|status| warnings.push(status.into())).unwrap_or_default();
     let mut answer = plan.answer(&reply, previous.as_ref());
     match timed {
         Ok(Some(timed)) => add_times(&mut answer, &timed, &plan),
@@ -76,9 +82,48 @@ pub(super) async fn load(context: &Context, selection: &Selection) -> Result<Rep
     let layout = Layout { selection, by: &answer.labels, total: &answer.total, max_rows };
     let time = |line: &Line| own_unit.map(|_| line.cells.first().cloned().unwrap_or_default());
     let groups = layout.table(&answer.lines, time);
-    answer.notes.extend(queued);
+    let [since, until] =
+        [answer.total.since_ms, answer.total.until_ms].map(|ms| plan.time(ms, TIME_FORMAT));
+    let zone = plan.time(answer.total.until_ms, "%:Q");
+    let (mut remarks, notes) = match is_incomplete(&reply) {
+        true => (answer.notes, Vec::new()),
+        false => (vec![format!("Counted from {since} to {until} {zone}.")], answer.notes),
+    };
+    remarks.extend(queued);
     let (title, chart) = (title(selection, unit), chart.map_err(Notice::from));
-    Ok(Report { warnings, title, chart, notes: answer.notes, groups, causes })
+    Ok(Report { warnings, title, chart, rates, remarks, notes, groups, causes })
+}
+
+/// Whether events are missing from a reply, or a filter matches nothing. Its notes then say so.
+fn is_incomplete(reply: &OutcomesReply) -> bool {
+    !reply.unmatched.is_empty()
+        || reply.uncounted_until_ms > 0
+        || reply.undecided > 0
+        || (reply.starts_late && reply.kept_days > 0)
+}
+
+/// The chart of each rate. There is none if the labels set the failures apart.
+async fn load_rates(
+    context: &Context,
+    question: Question,
+    now_ms: u64,
+) -> Result<Vec<RateChart>, Status> {
+    // Only the total is used, but without the grouping it would have another range than the table.
+    let question = Question { max_items: 1, ..question };
+    let plan = question.plan(now_ms).map_err(Status::invalid_argument)?;
+    if plan.rates().is_empty() {
+        return Ok(Vec::new());
+    }
+    let reply = context.read(Lookups::outcomes, plan.request.clone()).await?;
+    let steps = chart::steps(&reply, reply.total.as_ref());
+    let steps: Vec<_> = steps.into_iter().map(labels::counts).collect();
+    let total = table::line_of(&reply.total.unwrap_or_default(), &[]).counts;
+    let chart = |rate: &Rate| {
+        let json = rate.chart(&reply.bounds_ms, &steps).json(true, |ms| plan.time(ms, TIME_FORMAT));
+        let (title, is_high) = (rate.title, rate.is_high(&total));
+        Some(RateChart { title, overall: rate.text(&total)?, is_high, json })
+    };
+    Ok(RATES.iter().filter(|it| plan.rates().contains(&it.kind)).filter_map(chart).collect())
 }
 
 /// The times to delivery, if they are wanted. They are kept in longer steps and with less detail
@@ -140,16 +185,21 @@ async fn read(
     Ok((reply, Some(context.read(Lookups::outcomes, request).await?)))
 }
 
-fn chart_question(selection: &Selection, since_ms: u64, unit: &str) -> Question {
+fn over_time(selection: &Selection, since_ms: u64, unit: &str) -> Question {
     let mut question = selection.question();
     question.by.retain(|name| name != unit);
     question.by.push(unit.to_owned());
-    question.filters.extend(selection.charted().map(|it| labels::filter(Label::Outcome, &[it])));
     // The default start depends on the unit.
     if question.since.is_empty() && unit == "day" {
         question.since = report::utc(since_ms, "%Y-%m-%dT%H:%M:%SZ");
     }
-    Question { compare: true, times: false, max_items: MAX_SERIES, ..question }
+    Question { compare: false, times: false, ..question }
+}
+
+fn chart_question(selection: &Selection, since_ms: u64, unit: &str) -> Question {
+    let mut question = over_time(selection, since_ms, unit);
+    question.filters.extend(selection.charted().map(|it| labels::filter(Label::Outcome, &[it])));
+    Question { compare: true, max_items: MAX_SERIES, ..question }
 }
 
 async fn load_chart(
