@@ -2,7 +2,7 @@
 //!
 //! Each node describes itself and a bounded number of its providers. The node that was asked merges
 //! these reports with `cluster status` and the table of outcomes. It then asks the nodes that have
-//! answered for a census of one queue of each provider. Nodes are asked concurrently, and the call
+//! answered for a census of those providers' queues. Nodes are asked concurrently, and the call
 //! needs no quorum.
 
 mod accounting;
@@ -17,6 +17,7 @@ mod receivers;
 mod recent;
 mod relevance;
 mod sending;
+mod stuck;
 mod survey;
 mod trouble;
 
@@ -27,7 +28,7 @@ use std::time::Duration;
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_message::attempt_stats::RECENT_WINDOW;
 use convoy_schema::admin as proto;
-use convoy_schema::finding::{Area, highest};
+use convoy_schema::finding::{Area, Kind, highest};
 use futures_util::future::BoxFuture;
 
 use self::recent::Recent;
@@ -98,13 +99,14 @@ pub(crate) async fn overview(ports: &Arc<Ports>, scope: Scope) -> proto::Overvie
     };
     let [listed, unlisted] = all_findings(ports, &reply, &reports);
     reply.all_findings = listed;
-    reply.headline = health::headline(&status, &reply.nodes, &reply.all_findings);
     notifications::silences::mark(ports, &mut reply.all_findings);
+    reply.all_findings.sort_by_key(|one| one.silenced_until_ms > 0);
+    reply.headline = health::headline(&status, &reply.nodes, &reply.all_findings);
     ports.monitor.findings.publish(&reply, unlisted);
     reply
 }
 
-/// The findings about health in `reply`, and the advisory ones.
+/// The findings about health in `reply`, and the advisory ones: the list, and what it only counts.
 fn all_findings(
     ports: &Ports,
     reply: &proto::OverviewReply,
@@ -123,7 +125,8 @@ fn all_findings(
     found.retain(|one| !is_external(one) && !texts.contains(&one.text));
     found.extend(external);
     found.extend(of_nodes.filter(|one| one.is_advisory).cloned());
-    found.extend(receiver_findings(ports, reply));
+    list::join_outages(&mut found);
+    add_receiver_findings(ports, reply, &mut found, &listed_providers(ports, reports));
     found.extend(keys::different_keys(reports));
     // Several nodes report one listing, which must be weighed once.
     let mut found = list::merge(found);
@@ -138,17 +141,34 @@ fn all_findings(
     all
 }
 
-fn receiver_findings(ports: &Ports, reply: &proto::OverviewReply) -> Vec<proto::HealthFinding> {
+/// The providers that have a finding in the latest list of any node.
+fn listed_providers(ports: &Ports, reports: &health::Reports) -> HashSet<String> {
+    let (own, name) = (ports.monitor.findings.starts(), Kind::ProviderInTrouble.of("", "").name);
+    let all = reports.values().flat_map(|report| &report.starts).chain(&own);
+    all.filter(|it| it.name == name).map(|it| it.subject.clone()).collect()
+}
+
+fn add_receiver_findings(
+    ports: &Ports,
+    reply: &proto::OverviewReply,
+    found: &mut Vec<proto::HealthFinding>,
+    listed: &HashSet<String>,
+) {
     let (config, waves) = (ports.runtime.config(), waves::rows(ports));
     let relevance = Relevance::new(&config, &waves, Timestamp::now());
     let current = reply
         .providers
         .iter()
         .map(|one| relevance.current(one, |queue| sending::is_stranded(ports, &config, queue)));
-    let (providers, controllers) = (current.collect::<Vec<_>>(), shaping::controllers(ports));
-    receivers::findings(&providers, &reply.waves, &controllers, &|at, ip| {
-        relevance.is_in_use(at, ip)
-    })
+    let setting = receivers::Setting {
+        config: &config,
+        waves: &reply.waves,
+        controllers: &shaping::controllers(ports),
+        is_in_use: &|at, ip| relevance.is_in_use(at, ip),
+        is_listed: &|name| listed.contains(name),
+        now_ms: Timestamp::now().as_millis(),
+    };
+    receivers::add(found, &current.collect::<Vec<_>>(), &setting);
 }
 
 /// This node's advisory findings. Other nodes may report the same ones.
@@ -157,6 +177,7 @@ fn shared_findings(ports: &Ports) -> Vec<proto::HealthFinding> {
     let sources = [
         of_listings,
         sending::stranded(ports),
+        crate::config::references::findings(&directory(ports), &ports.runtime.config()),
         sending::paused_by_breakers(ports),
         sending::reported_by_breakers(ports),
         pauses::forgotten(ports.queue.as_ref(), &pause::list::all(ports), Timestamp::now()),
@@ -164,7 +185,6 @@ fn shared_findings(ports: &Ports) -> Vec<proto::HealthFinding> {
         crate::external::backlogs(&crate::webhooks::posted_here(ports), Timestamp::now()),
         accounting::findings(ports),
         keys::findings(ports),
-        crate::config::references::findings(&directory(ports), &ports.runtime.config()),
         notifications::findings(ports),
     ];
     sources.into_iter().flat_map(|found| found.into_iter().take(REPORTED_MAX)).collect()
@@ -185,10 +205,12 @@ async fn judged_providers(
 ) -> Vec<proto::ProviderOverview> {
     let (rows, around) =
         (reports.values().flat_map(|one| &one.providers), Circumstances::new(ports));
-    let merged = providers::merge(rows, recent, |provider| around.is_delayed(provider));
-    let with_mail = merged.iter().filter(|provider| provider.queued_recipients > 0);
-    let queues = with_mail.map(|provider| provider.queue.clone()).collect();
+    let listed = listed_providers(ports, reports);
+    let is_delayed = |provider: &str| around.is_delayed(provider) || listed.contains(provider);
+    let mut merged = providers::merge(rows, recent, is_delayed);
+    let queues = stuck::queues(&merged);
     let states = state::of_names(ports, |node| reports.contains_key(&node.0), queues).await;
+    stuck::mark(ports, &mut merged, &states, &|provider| listed.contains(provider)).await;
     providers::judge(merged, &states)
 }
 
@@ -236,7 +258,6 @@ async fn here(ports: &Arc<Ports>) -> proto::OverviewReply {
 #[cfg(test)]
 mod tests {
     use convoy_config::Config;
-    use convoy_schema::finding::Kind;
 
     use super::*;
     use crate::ports::dkim_faults::DkimFault;

@@ -47,7 +47,7 @@ kinds! {
     Sending {
         Warning: SourceListed, SourceBlocked, ProviderInTrouble, RefusalWave, BreakerTripped,
             MailStranded, SenderUnusual, PauseForgotten, SignaturesMissing, OutcomeUnknown,
-            ResultNotRecorded, SubmissionRefused;
+            ResultNotRecorded, MailFailing, SubmissionRefused;
     }
     Operations {
         Critical: AccountingBlocked, CertificateExpired;
@@ -178,7 +178,7 @@ mod tests {
             OptionalFilterDown DependencyDown AddressWithoutFailover AddressMoving \
             PreferredNodeUnknown WebhookFailing DkimRecordWrong SourceListed SourceBlocked \
             ProviderInTrouble RefusalWave BreakerTripped MailStranded SenderUnusual \
-            PauseForgotten SignaturesMissing OutcomeUnknown ResultNotRecorded \
+            PauseForgotten SignaturesMissing OutcomeUnknown ResultNotRecorded MailFailing \
             SubmissionRefused \
             AccountingBehind PipeFailing CertificateExpiring CertificateFaulty CertificateRefused \
             AcmeFailing SealingKeyNeeded SealingKeysDiffer BlocklistUnanswered NotificationFailing \

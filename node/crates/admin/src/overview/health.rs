@@ -12,7 +12,7 @@ use convoy_schema::admin::{
     ClusterGroup, ClusterMember, ClusterStatusReply, HealthFinding, HealthLevel, MemberStanding,
     NodeOverview, OverviewReply,
 };
-use convoy_schema::finding::{Kind, highest};
+use convoy_schema::finding::{Area, Kind, highest};
 use convoy_schema::machine::Silence;
 
 use super::node::UP;
@@ -166,7 +166,7 @@ fn names(nodes: impl Iterator<Item = u64>) -> String {
     nodes.map(|node| format!("n{node}")).collect::<Vec<_>>().join(" ")
 }
 
-/// `findings` must have the most harmful first.
+/// `findings` must have the most harmful first, and the silenced ones last.
 pub(super) fn headline(
     status: &ClusterStatusReply,
     nodes: &[NodeOverview],
@@ -177,7 +177,16 @@ pub(super) fn headline(
     let down = || nodes.iter().filter(|one| one.state == DOWN).map(|one| one.id);
     let verb = if down().count() == 1 { "is" } else { "are" };
     let which = format!("{} of {all} nodes {verb} down ({})", down().count(), names(down()));
+    // The nodes that are down explain the faults of replication and of floating addresses.
+    let is_effect = |it: &HealthFinding| {
+        it.level() == HealthLevel::Critical
+            && matches!(it.area(), Some(Area::Cluster | Area::Node | Area::Address))
+    };
     match (down().count(), findings.first()) {
+        (_, Some(first)) if first.silenced_until_ms > 0 => {
+            format!("All findings are silenced, such as: {}.", first.summary())
+        }
+        (1.., Some(first)) if !is_effect(first) => format!("Needs attention: {}.", first.summary()),
         (1.., _) if has_lost_quorum(status) => format!("Quorum is lost: {which}."),
         (1.., _) if has_unowned => format!("{which}, and a floating address has no owner."),
         (1.., _) => format!("{which}."),

@@ -4,10 +4,10 @@
 //! their latest lists, and the earliest one counts.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use convoy_schema::admin::{FindingStart, HealthFinding, HealthLevel};
-use convoy_schema::finding::Area;
+use convoy_schema::finding::{Area, Kind};
 use convoy_schema::format::plain;
 
 use crate::ports::findings::NAMED_MAX;
@@ -39,10 +39,28 @@ pub(super) fn merge(found: impl IntoIterator<Item = HealthFinding>) -> Vec<Healt
     all.into_iter().map(with_step).collect()
 }
 
-/// A critical fault of the cluster puts all mail at risk.
-fn harm(one: &HealthFinding) -> (bool, u64, i32, bool, bool) {
-    let (is_outage, area) = (!one.is_advisory && one.level() == HealthLevel::Critical, one.area());
-    (is_outage, one.recipients, one.level, area == Some(Area::Sending), area != Some(Area::Link))
+/// Makes one finding of the whole cluster if several nodes cannot use the same kind of service. It
+/// stays the same finding when another node joins them.
+pub(super) fn join_outages(all: &mut [HealthFinding]) {
+    for kind in [Kind::UplinkDown, Kind::ResolverDown, Kind::SmartHostDown, Kind::FilterDown] {
+        let nodes: BTreeSet<_> =
+            all.iter().filter(|it| it.is(kind)).map(|it| &it.subject).collect();
+        if nodes.len() > 1 {
+            all.iter_mut().filter(|it| it.is(kind)).for_each(|it| it.subject.clear());
+        }
+    }
+}
+
+/// A critical fault of the cluster puts all mail at risk. So does one that will soon be critical,
+/// whereas the other nodes take over from one that is down.
+fn harm(one: &HealthFinding) -> (u8, u64, i32, bool, bool) {
+    let risk = match !one.is_advisory && one.level() == HealthLevel::Critical {
+        true if one.is(Kind::NodeDown) => 1,
+        true => 3,
+        false => 2 * u8::from(one.is_urgent),
+    };
+    let area = one.area();
+    (risk, one.recipients, one.level, area == Some(Area::Sending), area != Some(Area::Link))
 }
 
 fn with_step(one: HealthFinding) -> HealthFinding {
@@ -110,7 +128,9 @@ mod tests {
     #[test]
     fn the_most_harmful_finding_is_first_in_any_order() {
         let mut found = [
-            Kind::NoMajority.of("a", ""),
+            Kind::NoMajority.of("0", ""),
+            HealthFinding { is_urgent: true, ..Kind::DiskFilling.of("1", "") },
+            Kind::NodeDown.of("a", ""),
             Kind::MailStranded.of("b", "").harming(6),
             Kind::MailStranded.of("b", "").harming(6),
             Kind::ProviderInTrouble.of("c", "").harming(10),
@@ -122,7 +142,7 @@ mod tests {
         for _ in 0..found.len() {
             found.rotate_left(1);
             let all = merge(found.clone());
-            assert_eq!(all.iter().map(|it| it.subject.as_str()).collect::<String>(), "abcdefg");
+            assert_eq!(all.iter().map(|it| it.subject.as_str()).collect::<String>(), "01abcdefg");
             assert!(all.iter().all(|it| it.next_step.contains("mtactl")));
         }
     }
@@ -135,6 +155,14 @@ mod tests {
         assert_eq!(unlisted.len(), 20);
         let last: Vec<_> = all[NAMED_MAX..].iter().map(|it| it.evidence.as_str()).collect();
         assert_eq!(last, ["20 more, such as: x", "a; b"]);
+    }
+
+    #[test]
+    fn a_resolver_that_no_node_can_use_is_one_finding() {
+        let mut all = ["n2", "n1"].map(|node| Kind::ResolverDown.of(node, node));
+        join_outages(&mut all);
+        let [one] = &merge(all)[..] else { panic!("there are two") };
+        assert_eq!((one.subject.as_str(), one.evidence.as_str()), ("", "n2; n1"));
     }
 
     #[test]

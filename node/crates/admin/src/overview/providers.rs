@@ -17,8 +17,8 @@ const PROVIDERS_MAX: usize = 50;
 const SOURCES_MAX: usize = 64;
 
 /// Sums the nodes' rows by provider, and judges each provider from its sums. Those with mail for
-/// which `is_delayed` holds are kept like those in trouble, because [`judge`] may find that they
-/// are.
+/// which `is_delayed` holds, or without deliveries, are kept like those in trouble, because
+/// [`judge`] may find that they are.
 pub(super) fn merge<'a>(
     rows: impl Iterator<Item = &'a ProviderOverview>,
     recent: &Recent,
@@ -31,7 +31,8 @@ pub(super) fn merge<'a>(
     let all: Vec<_> = by_name.values().map(|rows| sum(rows, recent)).collect();
     let chosen = choose(all, PROVIDERS_MAX, |one| {
         let (is_in_trouble, volume) = rank(one);
-        (is_in_trouble || (one.queued_recipients > 0 && is_delayed(&one.name)), volume)
+        let is_idle = one.delivered == 0 && one.queued_recipients >= trouble::MIN_OUTCOMES;
+        (is_in_trouble || is_idle || (one.queued_recipients > 0 && is_delayed(&one.name)), volume)
     });
     shortlist(chosen, PROVIDERS_MAX)
 }
@@ -42,13 +43,11 @@ pub(super) fn judge(
     states: &[QueueState],
 ) -> Vec<ProviderOverview> {
     for provider in &mut all {
-        let Some(state) = states.iter().find(|state| state.queue == provider.queue) else {
-            continue;
-        };
+        let state = states.iter().find(|state| state.queue == provider.queue);
         let mut conditions = trouble::conditions(provider);
-        conditions.extend(state.trouble());
+        conditions.extend(state.into_iter().flat_map(QueueState::trouble));
         trouble::set(provider, &conditions);
-        if provider.last_error.is_empty() {
+        if let Some(state) = state.filter(|_| provider.last_error.is_empty()) {
             provider.last_error.clone_from(&state.last_error);
         }
     }
@@ -77,6 +76,9 @@ fn sum(rows: &[&ProviderOverview], recent: &Recent) -> ProviderOverview {
         sources: sum_sources(rows.iter().flat_map(|row| &row.sources)),
         ..ProviderOverview::default()
     };
+    let queues = rows.iter().flat_map(|row| row.other_queues.iter().chain([&row.queue]));
+    let others: BTreeSet<_> = queues.filter(|it| **it != provider.queue).cloned().collect();
+    provider.other_queues = others.into_iter().collect();
     let conditions = rows.iter().flat_map(|row| trouble::conditions(row)).collect();
     recent.apply(&mut provider, &conditions);
     trouble::set(&mut provider, &conditions);

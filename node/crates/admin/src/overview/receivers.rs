@@ -1,44 +1,98 @@
 //! The findings about how receivers treat the cluster's mail. Performs no I/O.
 //!
-//! They quote no reply, because a reply can name a recipient.
+//! One cause has one finding. A provider has none if a node's outage, a wave or a source address
+//! explains its trouble, or if other providers give the same reason that concerns the sender.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use convoy_config::Config;
+use convoy_config::model::reply_table::{Cause, Echoes, is_negative};
 use convoy_schema::admin::{HealthFinding, ProviderOverview};
 use convoy_schema::backlog::Trouble;
 use convoy_schema::finding::Kind;
 use convoy_schema::format::shell_word;
+use convoy_schema::labels::{BOUNCED, DEFERRED};
 use convoy_schema::shaping::controller::Phase;
 use convoy_schema::waves::Wave;
 use convoy_state::meta::shaping::Controllers;
 
 use super::trouble;
+use crate::rpc::redaction::Redact as _;
 
-/// Every large mailing has some dead domains. A provider's trouble is therefore a finding only if
-/// it harms this share of the recent mail, or this many recipients.
-const MIN_PERCENT: u64 = 1;
-const MIN_RECIPIENTS: u64 = 1000;
-/// The most providers that the finding about an address names.
+/// The most providers that a finding names.
 const NAMED_MAX: usize = 3;
+const QUOTED_BYTES: usize = 300;
+/// A circuit breaker explains the bounces of this time after it has tripped.
+const BREAKER_MS: u64 = 15 * 60_000;
 
-/// Tells whether mail to a provider can still leave from an address.
-type InUse<'a> = &'a dyn Fn(&ProviderOverview, IpAddr) -> bool;
+/// What the providers are judged against.
+pub(super) struct Setting<'a> {
+    pub(super) config: &'a Config,
+    pub(super) waves: &'a [Wave],
+    pub(super) controllers: &'a Controllers,
+    /// Tells whether mail to a provider can still leave from an address.
+    pub(super) is_in_use: &'a dyn Fn(&ProviderOverview, IpAddr) -> bool,
+    /// Tells whether a provider has a finding now. Other mail does not end that.
+    pub(super) is_listed: &'a dyn Fn(&str) -> bool,
+    pub(super) now_ms: u64,
+}
 
-pub(super) fn findings(
+impl Setting<'_> {
+    /// The cause that the provider's reply gives, if that is a fault of the mail or of its list.
+    fn senders_fault(&self, provider: &ProviderOverview) -> Option<(Cause, &'static str)> {
+        let cause = self.config.read_reply(&provider.last_error, &Echoes::default()).cause;
+        let words = match cause {
+            Cause::BadMailbox => "its recipients do not exist",
+            Cause::Content => "of its content",
+            Cause::InvalidSender => "of its sender's address",
+            Cause::Authentication => "of SPF, DKIM or DMARC",
+            Cause::ReverseDns => "of a source address's reverse DNS",
+            _ => return None,
+        };
+        Some((cause, words))
+    }
+}
+
+/// Adds the findings about receivers to the `others`.
+pub(super) fn add(
+    others: &mut Vec<HealthFinding>,
     providers: &[ProviderOverview],
-    waves: &[Wave],
-    controllers: &Controllers,
-    is_in_use: InUse<'_>,
-) -> Vec<HealthFinding> {
-    let volume: u64 = providers.iter().map(|one| harmed(one) + one.delivered).sum();
-    let least = (volume * MIN_PERCENT / 100).clamp(1, MIN_RECIPIENTS);
-    let large = providers.iter().filter(|one| harmed(one) >= least);
-    let of_waves = waves.iter().map(|one| wave(one, providers));
-    of_waves
-        .chain(sources(providers, controllers, is_in_use, least))
-        .chain(large.filter_map(provider))
-        .collect()
+    at: &Setting<'_>,
+) {
+    let least = trouble::least_harm(providers.iter().map(|it| volume(it) + it.delivered).sum());
+    let (mut of_sources, mut by_cause) =
+        (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
+    for one in providers {
+        let unusable = unusable_sources(one, volume(one) + one.delivered >= least, at);
+        let is_by_source = is_explained_by(one, &unusable);
+        for (address, state) in unusable {
+            of_sources.entry(address).or_default().push((state, one));
+        }
+        let harmed = harmed(one, least, at);
+        let is_outage = |it: &&mut HealthFinding| {
+            [Kind::UplinkDown, Kind::ResolverDown, Kind::SmartHostDown].iter().any(|k| it.is(*k))
+        };
+        match others.iter_mut().find(is_outage).filter(|_| !is_negative(&one.last_error)) {
+            Some(outage) => outage.recipients += harmed,
+            None if harmed == 0 || is_by_source => {}
+            None => by_cause.entry(at.senders_fault(one)).or_default().push((one, harmed)),
+        }
+    }
+    let is_new_trip =
+        |it: &HealthFinding| it.is(Kind::BreakerTripped) && at.now_ms < it.since_ms + BREAKER_MS;
+    let has_tripped = others.iter().any(is_new_trip);
+    others.extend(at.waves.iter().map(|one| wave(one, providers)));
+    let held = || at.waves.iter().filter_map(Wave::origin);
+    of_sources.retain(|address, _| held().all(|it| it.source != *address));
+    others.extend(of_sources.into_iter().map(|(address, places)| source(&address, &places)));
+    for (cause, mut all) in by_cause {
+        all.retain(|(it, _)| !(has_tripped && cause.is_some()) || it.is_stuck);
+        match cause.filter(|_| all.len() > 1) {
+            Some(cause) => others.push(common_cause(cause, &all)),
+            None => others.extend(all.iter().map(|(one, harmed)| provider(one, *harmed))),
+        }
+    }
 }
 
 /// A listing puts all mail from its address at risk, so it counts the recent attempts from there.
@@ -55,26 +109,61 @@ pub(super) fn weigh_listings<'a>(
     }
 }
 
-const fn harmed(provider: &ProviderOverview) -> u64 {
+const fn volume(provider: &ProviderOverview) -> u64 {
     provider.queued_recipients + provider.bounced
+}
+
+/// The recipients that the provider's trouble harms, or 0 if they are too few for a finding. A
+/// pause is the operator's decision, and a wave has a finding of its own.
+fn harmed(provider: &ProviderOverview, least: u64, at: &Setting<'_>) -> u64 {
+    let mut conditions = trouble::conditions(provider);
+    conditions.remove(&Trouble::Paused);
+    if conditions.remove(&Trouble::Wave) && conditions.is_empty() {
+        return 0;
+    }
+    let is_counted = provider.stuck_recipients.is_some();
+    conditions.retain(|it| !is_counted || ![Trouble::Unreachable, Trouble::NoSource].contains(it));
+    let waits =
+        !conditions.is_empty() || !is_counted && trouble::has_high_share(provider, DEFERRED);
+    let stuck = provider.stuck_recipients.filter(|_| provider.is_stuck).unwrap_or(0);
+    let is_many = waits && provider.queued_recipients >= trouble::MIN_OUTCOMES;
+    let harmed = if is_many { provider.queued_recipients } else { stuck }
+        + if trouble::has_high_share(provider, BOUNCED) { provider.bounced } else { 0 };
+    if provider.is_stuck || harmed >= least || (at.is_listed)(&provider.name) { harmed } else { 0 }
 }
 
 fn why(provider: &ProviderOverview) -> String {
     format!("run `mtactl why {}`", shell_word(&provider.name))
 }
 
-/// A pause is the operator's decision, and a wave has a finding of its own.
-fn provider(provider: &ProviderOverview) -> Option<HealthFinding> {
-    let ProviderOverview { name, trouble: text, queued_recipients, .. } = provider;
-    let mut conditions = trouble::conditions(provider);
-    conditions.remove(&Trouble::Paused);
-    let is_wave = conditions.remove(&Trouble::Wave);
-    if conditions.is_empty() && (is_wave || !trouble::has_bad_outcomes(provider)) {
-        return None;
-    }
+/// A reply or error for the details. A finding goes to people who may not see recipients.
+fn quote(text: &str) -> String {
+    let mut masked = text.to_owned();
+    masked.redact();
+    masked.truncate(masked.floor_char_boundary(QUOTED_BYTES));
+    let what = if is_negative(text) { "reply" } else { "error" };
+    if text.is_empty() { masked } else { format!("{what}: {masked}") }
+}
+
+/// The first names, and the number of the others.
+fn list(names: impl ExactSizeIterator<Item = String>) -> String {
+    let more = (names.len() > NAMED_MAX).then(|| format!("and {} more", names.len() - NAMED_MAX));
+    names.take(NAMED_MAX).chain(more).collect::<Vec<_>>().join(", ")
+}
+
+fn provider(provider: &ProviderOverview, harmed: u64) -> HealthFinding {
+    let ProviderOverview { name, trouble: text, queued_recipients, last_error, .. } = provider;
     let finding = Kind::ProviderInTrouble.of(name, format!("mail to {name} is in trouble: {text}"));
     let finding = finding.with_details(&format!("{queued_recipients} recipient(s) queued"));
-    Some(finding.harming(harmed(provider)).with_step(&why(provider)))
+    finding.with_details(&quote(last_error)).harming(harmed).with_step(&why(provider))
+}
+
+fn common_cause((cause, words): (Cause, &str), all: &[(&ProviderOverview, u64)]) -> HealthFinding {
+    let statement = format!("mail fails at {} providers because {words}", all.len());
+    let names = list(all.iter().map(|(it, _)| it.name.clone()));
+    let finding = Kind::MailFailing.of(cause.name(), statement).with_details(&names);
+    let finding = finding.with_details(&quote(&all[0].0.last_error));
+    finding.harming(all.iter().map(|it| it.1).sum()).with_step("run `mtactl report --by job`")
 }
 
 fn wave(wave: &Wave, providers: &[ProviderOverview]) -> HealthFinding {
@@ -83,118 +172,60 @@ fn wave(wave: &Wave, providers: &[ProviderOverview]) -> HealthFinding {
     let statement = format!("refusal wave {} holds mail to {scope}", wave.id);
     let finding =
         Kind::RefusalWave.of(scope, statement).with_details(&wave.evidence).since(wave.started_at);
+    let finding = finding.with_details(&quote(&wave.reply));
     finding
         .harming(provider.map_or(0, |one| one.queued_recipients))
         .with_step("run `mtactl wave list`")
 }
 
-/// One finding for each address that cannot send to some providers.
-fn sources(
-    providers: &[ProviderOverview],
-    controllers: &Controllers,
-    is_in_use: InUse<'_>,
-    least_volume: u64,
-) -> Vec<HealthFinding> {
-    let mut by_address = BTreeMap::<String, Vec<(&str, &ProviderOverview)>>::new();
-    for provider in providers {
-        let is_large = harmed(provider) + provider.delivered >= least_volume;
-        for (address, state) in unusable_sources(provider, is_large, controllers, is_in_use) {
-            by_address.entry(address).or_default().push((state, provider));
-        }
-    }
-    let finding = |(address, places): (String, Vec<(&str, &ProviderOverview)>)| {
-        let named = places.iter().take(NAMED_MAX).map(|(state, at)| format!("{state} {}", at.name));
-        let more =
-            (places.len() > NAMED_MAX).then(|| format!("and {} more", places.len() - NAMED_MAX));
-        let states = named.chain(more).collect::<Vec<_>>().join(", ");
-        let shares = places.iter().map(|(_, at)| harmed(at) / at.sources.len().max(1) as u64);
-        let finding =
-            Kind::SourceBlocked.of(&address, format!("source address {address} is {states}"));
-        finding.harming(shares.sum()).with_step(&why(places[0].1))
-    };
-    by_address.into_iter().map(finding).collect()
+/// Why an address cannot send to a provider: the words that go before its name, and its reply.
+type Unusable<'a> = (&'static str, &'a str);
+
+fn source(address: &str, places: &[(Unusable<'_>, &ProviderOverview)]) -> HealthFinding {
+    let states = list(places.iter().map(|((state, _), at)| format!("{state} {}", at.name)));
+    let shares = places.iter().map(|(_, at)| volume(at) / at.sources.len().max(1) as u64);
+    let reply = places.iter().map(|((_, reply), _)| *reply).find(|it| is_negative(it));
+    let finding = Kind::SourceBlocked.of(address, format!("source address {address} is {states}"));
+    let finding = finding.with_details(&quote(reply.unwrap_or_default()));
+    finding.harming(shares.sum()).with_step(&why(places[0].1))
 }
 
-/// The addresses that cannot send to a provider, each with the words that go before its name.
-/// At a small provider, greylisting or a few unknown users can be all that an address has met.
-fn unusable_sources(
-    provider: &ProviderOverview,
+/// Whether the unusable addresses have most of the provider's failures.
+fn is_explained_by(provider: &ProviderOverview, unusable: &BTreeMap<String, Unusable<'_>>) -> bool {
+    let failures = |is_unusable: bool| {
+        let all =
+            provider.sources.iter().filter(|it| unusable.contains_key(&it.address) == is_unusable);
+        all.map(|it| it.deferred + it.bounced).sum::<u64>()
+    };
+    let is_cut_off = |it: &Trouble| matches!(it, Trouble::Blocked | Trouble::NoSource);
+    let is_cut_off = trouble::conditions(provider).iter().any(is_cut_off);
+    !unusable.is_empty() && failures(true) + u64::from(is_cut_off) > failures(false)
+}
+
+/// The addresses that cannot send to a provider. At a small provider, greylisting or a few unknown
+/// users can be all that an address has met.
+fn unusable_sources<'a>(
+    provider: &'a ProviderOverview,
     is_large: bool,
-    controllers: &Controllers,
-    is_in_use: InUse<'_>,
-) -> BTreeMap<String, &'static str> {
+    at: &Setting<'a>,
+) -> BTreeMap<String, Unusable<'a>> {
     let (mut states, conditions) = (BTreeMap::new(), trouble::conditions(provider));
+    let is_dead_list = at.senders_fault(provider).is_some_and(|it| it.0 == Cause::BadMailbox);
     for source in &provider.sources {
         if source.is_disabled {
-            states.insert(source.address.clone(), "disabled for");
-        } else if is_large && trouble::is_refused(provider, &conditions, source) {
-            states.insert(source.address.clone(), "failing at");
+            states.insert(source.address.clone(), ("disabled for", &*provider.last_error));
+        } else if is_large && !is_dead_list && trouble::is_refused(provider, &conditions, source) {
+            states.insert(source.address.clone(), ("failing at", &*provider.last_error));
         }
     }
-    for (address, controller) in controllers.of(&provider.name) {
-        if matches!(controller.phase, Some(Phase::BlockedSince(_))) && is_in_use(provider, address)
-        {
-            states.insert(address.to_string(), "blocked by");
+    for (address, controller) in at.controllers.of(&provider.name) {
+        let is_blocked = matches!(controller.phase, Some(Phase::BlockedSince(_)));
+        if is_blocked && (at.is_in_use)(provider, address) {
+            states.insert(address.to_string(), ("blocked by", &*controller.reply));
         }
     }
     states
 }
 
 #[cfg(test)]
-mod tests {
-    use convoy_schema::admin::SourceOutcomes;
-
-    use super::*;
-
-    #[test]
-    fn pauses_waves_and_small_dead_domains_are_not_blamed_on_a_provider_or_address() {
-        for (condition, queued_recipients, deferred, expected) in [
-            (Trouble::Unreachable, 500, 0, "ProviderInTrouble"),
-            (Trouble::Unreachable, 5, 0, ""),
-            (Trouble::Paused, 500, 0, ""),
-            (Trouble::Backoff, 500, 9, "SourceBlocked ProviderInTrouble"),
-            (Trouble::Wave, 500, 9, ""),
-        ] {
-            let sources = vec![
-                SourceOutcomes { delivered: 1, ..SourceOutcomes::default() },
-                SourceOutcomes { deferred, ..SourceOutcomes::default() },
-            ];
-            let mut one = ProviderOverview { queued_recipients, sources, ..Default::default() };
-            trouble::set(&mut one, &[condition].into());
-            assert_eq!(one.trouble.contains("failing"), expected.contains("Source"));
-            let healthy = ProviderOverview { delivered: 9000, ..Default::default() };
-            let found = findings(&[one, healthy], &[], &Controllers::default(), &|_, _| true);
-            let names: Vec<_> = found.into_iter().map(|it| it.name).collect();
-            assert_eq!(names.join(" "), expected, "{condition:?}");
-        }
-    }
-
-    #[test]
-    fn a_few_failures_at_a_small_provider_are_not_blamed_on_an_address() {
-        for (delivered, expected) in [(1, None), (500, Some("SourceBlocked"))] {
-            let sources = vec![
-                SourceOutcomes { delivered, ..SourceOutcomes::default() },
-                SourceOutcomes { deferred: 3, ..SourceOutcomes::default() },
-            ];
-            let one = ProviderOverview { delivered, deferred: 3, sources, ..Default::default() };
-            let healthy = ProviderOverview { delivered: 9000, ..Default::default() };
-            let found = findings(&[one, healthy], &[], &Controllers::default(), &|_, _| true);
-            assert_eq!(found.first().map(|it| it.name.as_str()), expected);
-        }
-    }
-
-    #[test]
-    fn a_listing_harms_the_recent_recipients_of_its_address() {
-        let source = SourceOutcomes {
-            address: "::1".into(),
-            delivered: 5,
-            bounced: 1,
-            ..Default::default()
-        };
-        let one = ProviderOverview { sources: vec![source], ..Default::default() };
-        let mut all = ["::1", "::11"]
-            .map(|it| HealthFinding { source: it.into(), ..Kind::SourceListed.of("", "") });
-        weigh_listings(&mut all, [&one, &one].into_iter());
-        assert_eq!(all.map(|it| it.recipients), [12, 0]);
-    }
-}
+mod tests;

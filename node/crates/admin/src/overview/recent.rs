@@ -15,7 +15,7 @@ use crate::accounting::outcomes::{Attempts, collected_attempts};
 use crate::ports::Ports;
 
 /// How long the overview waits for the table before it uses the nodes' own counts.
-const TIMEOUT: Duration = Duration::from_millis(500);
+pub(super) const TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub(super) struct Recent {

@@ -54,13 +54,14 @@ impl<'a> Relevance<'a> {
         let is_in_use = |text: &str| text.parse().is_ok_and(|ip| self.is_in_use(provider, ip));
         one.sources.retain(|it| it.delivered > 0 || it.is_disabled || is_in_use(&it.address));
         if self.has_recovered(provider) {
-            (one.deferred, one.bounced) = (0, 0);
+            (one.deferred, one.bounced, one.is_stuck) = (0, 0, false);
             one.sources.retain(|it| it.delivered > 0 || it.is_disabled);
         }
         if is_stranded(&queue_of(provider)) {
             let effects =
                 [Trouble::Unreachable, Trouble::NoSource, Trouble::Stalled, Trouble::Expiring];
             conditions.retain(|it| !effects.contains(it));
+            one.is_stuck = false;
         }
         trouble::set(&mut one, &conditions);
         one

@@ -133,11 +133,12 @@ impl<'a> Examiner<'a> {
     /// Whether the provider of these queues may be in trouble, and its volume.
     fn rank(&self, queues: &[Queue<'_>]) -> (bool, u64) {
         let Outcomes { delivered, deferred, bounced } = self.outcomes(queues);
+        let recipients: u64 = queues.iter().map(|queue| queue.recipients).sum();
         let is_suspect = queues.iter().any(Queue::is_unavailable)
             || self.restricted.contains(&queues[0].name.domain)
             || self.around.is_delayed(&queues[0].name.domain)
+            || delivered == 0 && recipients >= trouble::MIN_OUTCOMES
             || trouble::high_shares(delivered, deferred, bounced).next().is_some();
-        let recipients: u64 = queues.iter().map(|queue| queue.recipients).sum();
         (is_suspect, recipients + delivered + deferred + bounced)
     }
 
@@ -165,14 +166,16 @@ impl<'a> Examiner<'a> {
         let conditions: Vec<_> = examined.iter().map(|queue| self.conditions(queue)).collect();
         let worst = examined[conditions.iter().position(|all| !all.is_empty()).unwrap_or(0)];
         let Outcomes { delivered, deferred, bounced } = self.outcomes(queues);
+        let others = examined.iter().filter(|it| it.recipients > 0 && it.name != worst.name);
         let mut provider = ProviderOverview {
             name: worst.name.domain.clone(),
             queued_recipients: queues.iter().map(|queue| queue.recipients).sum(),
             delivered,
             deferred,
             bounced,
-            last_error: self.last_error(queues, worst),
+            last_error: self.last_error(queues, &examined),
             queue: worst.name.to_string(),
+            other_queues: others.map(|it| it.name.to_string()).collect(),
             sources: self.sources(&examined),
             ..ProviderOverview::default()
         };
@@ -182,19 +185,25 @@ impl<'a> Examiner<'a> {
 
     /// The trouble that needs no census, and can therefore be found for many queues.
     fn conditions(&self, queue: &Queue<'_>) -> Vec<Trouble> {
+        let lacks_sources = self.modes.lacks_sources(queue.name);
         let all = [
-            (queue.is_unavailable(), Trouble::Unreachable),
+            (queue.is_unavailable() && !lacks_sources, Trouble::Unreachable),
+            (queue.is_unavailable() && lacks_sources, Trouble::NoSource),
             (self.modes.backoff(queue.name).is_some(), Trouble::Backoff),
             (self.pauses.paused_by(queue.name).is_some(), Trouble::Paused),
         ];
         all.into_iter().filter_map(|(holds, condition)| holds.then_some(condition)).collect()
     }
 
-    /// The latest failure of any of the queues, or the reply that put `worst` into back-off mode.
-    fn last_error(&self, queues: &[Queue<'_>], worst: &Queue<'_>) -> String {
-        let cause = self.modes.backoff(worst.name).and_then(|backoff| backoff.into_reply());
-        let errors = queues.iter().filter_map(|queue| queue.failure?.last_error.as_ref());
-        errors.chain(&cause).max().map(|(_, text)| text.clone()).unwrap_or_default()
+    /// The latest failure of any of the queues, or a reply that has restricted one of the `examined`.
+    /// Convoy's own text about a queue without addresses would hide that reply, and is left out.
+    fn last_error(&self, queues: &[Queue<'_>], examined: &[&Queue<'_>]) -> String {
+        let causes: Vec<_> = examined.iter().flat_map(|it| self.modes.causes(it.name)).collect();
+        let failed = queues.iter().filter_map(|it| Some((it.failure?.last_error.as_ref()?, it)));
+        let errors =
+            failed.filter(|(_, it)| causes.is_empty() || !self.modes.lacks_sources(it.name));
+        let latest = errors.map(|(error, _)| error).chain(&causes).max();
+        latest.map(|(_, text)| text.clone()).unwrap_or_default()
     }
 
     /// The addresses that have recent outcomes with the provider, or are disabled for it.

@@ -4,16 +4,26 @@ use std::collections::BTreeSet;
 
 use convoy_schema::admin::{ProviderOverview, SourceOutcomes};
 use convoy_schema::backlog::Trouble;
+use convoy_schema::labels::{BOUNCED, DEFERRED};
 
 /// Below this many outcomes, the shares of deferrals and bounces say too little.
-const MIN_OUTCOMES: u64 = 20;
+pub(super) const MIN_OUTCOMES: u64 = 20;
 /// The share of deferrals, in percent, from which a provider is in trouble.
-const DEFERRED_PERCENT: u64 = 25;
+pub(super) const DEFERRED_PERCENT: u64 = 25;
 /// The share of bounces, in percent, from which a provider is in trouble.
 const BOUNCED_PERCENT: u64 = 10;
 /// A source address that has delivered nothing is taken to be refused after this many failures. The
 /// number is low, because a queue waits after each refused connection.
 const MIN_SOURCE_FAILURES: u64 = 3;
+/// Every large mailing has some dead domains. A provider's trouble is therefore a finding only if
+/// it harms this share of the mail, or this many recipients.
+const MIN_PERCENT: u64 = 1;
+pub(super) const MIN_RECIPIENTS: u64 = 1000;
+
+/// The recipients that a provider's trouble must harm among this many.
+pub(super) fn least_harm(volume: u64) -> u64 {
+    (volume * MIN_PERCENT / 100).clamp(1, MIN_RECIPIENTS)
+}
 
 /// The trouble of the provider's queues.
 pub(super) fn conditions(provider: &ProviderOverview) -> BTreeSet<Trouble> {
@@ -29,16 +39,15 @@ pub(super) fn set(provider: &mut ProviderOverview, conditions: &BTreeSet<Trouble
 fn describe(provider: &ProviderOverview, conditions: &BTreeSet<Trouble>) -> String {
     let named = conditions.iter().map(|one| one.text().to_owned());
     let shares = high_shares_of(provider).map(|(percent, outcome)| format!("{percent}% {outcome}"));
+    let is_explained = has_high_share(provider, DEFERRED) || !conditions.is_empty();
+    let shares = shares.chain((provider.is_stuck && !is_explained).then(|| "deferred".to_owned()));
     let refused = sources(provider, |source| is_refused(provider, conditions, source), "failing");
     let disabled = sources(provider, |source| source.is_disabled, "disabled");
     named.chain(shares).chain(refused).chain(disabled).collect::<Vec<_>>().join(", ")
 }
 
-/// Whether the provider is in trouble for another reason than the conditions of its queues.
-pub(super) fn has_bad_outcomes(provider: &ProviderOverview) -> bool {
-    let conditions = conditions(provider);
-    high_shares_of(provider).next().is_some()
-        || provider.sources.iter().any(|it| it.is_disabled || is_refused(provider, &conditions, it))
+pub(super) fn has_high_share(provider: &ProviderOverview, outcome: &str) -> bool {
+    high_shares_of(provider).any(|it| it.1 == outcome)
 }
 
 /// Whether an address fails while others deliver. During a wave of refusals, that depends only on
@@ -48,7 +57,8 @@ pub(super) fn is_refused(
     conditions: &BTreeSet<Trouble>,
     source: &SourceOutcomes,
 ) -> bool {
-    source.deferred + source.bounced >= MIN_SOURCE_FAILURES
+    let is_greylisted = provider.stuck_recipients == Some(0) && provider.inconclusive == 0;
+    source.bounced + if is_greylisted { 0 } else { source.deferred } >= MIN_SOURCE_FAILURES
         && source.delivered == 0
         && !source.is_disabled
         && !conditions.contains(&Trouble::Wave)
@@ -57,12 +67,14 @@ pub(super) fn is_refused(
 
 /// The [`high_shares`] of a provider's results. While mail is delivered, inconclusive attempts are
 /// left out, because healthy mail has them too: at a dead MX host beside a working one, or at a
-/// limit on recipients.
+/// limit on recipients. No deferral counts if no mail is stuck.
 pub(super) fn high_shares_of(
     it: &ProviderOverview,
 ) -> impl Iterator<Item = (u64, &'static str)> + use<> {
     let harmless = if it.delivered > 0 { it.inconclusive } else { 0 };
+    let is_flowing = it.stuck_recipients == Some(0);
     high_shares(it.delivered, it.deferred.saturating_sub(harmless), it.bounced)
+        .filter(move |(_, outcome)| !is_flowing || *outcome != DEFERRED)
 }
 
 /// The shares of deferrals and bounces that are too high, in percent and with their names.
@@ -72,7 +84,7 @@ pub(super) fn high_shares(
     bounced: u64,
 ) -> impl Iterator<Item = (u64, &'static str)> {
     let all = delivered + deferred + bounced;
-    let shares = [(deferred, DEFERRED_PERCENT, "deferred"), (bounced, BOUNCED_PERCENT, "bounced")];
+    let shares = [(deferred, DEFERRED_PERCENT, DEFERRED), (bounced, BOUNCED_PERCENT, BOUNCED)];
     let is_high = move |count: u64, limit: u64| all >= MIN_OUTCOMES && count * 100 >= all * limit;
     let high = shares.into_iter().filter(move |(count, limit, _)| is_high(*count, *limit));
     high.map(move |(count, _, name)| (count * 100 / all, name))
@@ -118,7 +130,6 @@ mod tests {
             let (deferred, inconclusive) = (30, 30);
             let one = ProviderOverview { delivered, deferred, inconclusive, ..Default::default() };
             assert_eq!(describe(&one, &BTreeSet::new()), expected);
-            assert_eq!(has_bad_outcomes(&one), !expected.is_empty());
         }
     }
 

@@ -10,6 +10,7 @@ mod derive;
 mod facts;
 mod limit;
 mod release;
+pub(crate) mod stuck;
 mod wording;
 
 use convoy_base::id::{NodeId, QueueName};
@@ -17,7 +18,7 @@ use convoy_schema::admin as proto;
 use convoy_schema::backlog::queue_states_client::QueueStatesClient;
 use convoy_schema::backlog::{CensusRequest, QueueCensus, QueueState};
 
-use self::census::MAX_QUEUES;
+pub(crate) use self::census::MAX_QUEUES;
 pub(crate) use self::facts::Circumstances;
 use crate::ports::Ports;
 use crate::rpc::fan_out;

@@ -144,8 +144,9 @@ redacted! {
     admin::Timeline: message_id, sender, rcpt, events;
     backlog::ListWavesReply: waves;
     backlog::ListedQueue: row, state;
-    backlog::QueueState: waiting, last_error, waves;
+    backlog::QueueState: waiting, last_error, waves, stuck;
     backlog::QueueStatesReply: queues;
+    backlog::Stuck: reply;
     backlog::Waiting: text;
     controllers::ListControllersReply: controllers;
     controllers::ListedController: controller;

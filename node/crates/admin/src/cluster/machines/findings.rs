@@ -195,7 +195,9 @@ fn impairment(report: &MachineReport, cause: Cause) -> Option<&Impairment> {
 }
 
 fn space(node: NodeId, disk: Disk) -> Option<HealthFinding> {
-    Some(Kind::DiskFilling.of(node, format!("the disk of {node} {}", disk::shortage(&disk)?)))
+    let statement = format!("the disk of {node} {}", disk::shortage(&disk)?);
+    let is_urgent = disk.usable_bytes == 0 || disk.full_in_s.is_some_and(|left_s| left_s <= 3600);
+    Some(HealthFinding { is_urgent, ..Kind::DiskFilling.of(node, statement) })
 }
 
 /// Rounds to the smallest unit that [`age`] shows, so that a measured 8.99999 days are `9d0h`.

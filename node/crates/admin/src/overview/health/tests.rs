@@ -82,6 +82,19 @@ fn the_level_and_headline_name_the_worst_problem() {
 }
 
 #[test]
+fn a_silenced_finding_is_the_headline_only_if_there_is_no_other() {
+    let nodes = judge("uux", 0, &[]).nodes;
+    let down = HealthFinding { silenced_until_ms: 1, ..Kind::NodeDown.of("n3", "n3 is down") };
+    let all = [Kind::WebhookFailing.of("crm", "a webhook fails"), down];
+    for (from, expected) in [
+        (0, "Needs attention: a webhook fails."),
+        (1, "All findings are silenced, such as: n3 is down."),
+    ] {
+        assert_eq!(headline(&ClusterStatusReply::default(), &nodes, &all[from..]), expected);
+    }
+}
+
+#[test]
 fn nodes_without_figures_are_missing_and_never_healthy() {
     let found = judge("uox", 0, &[]);
     let rows = found.nodes.iter().map(|one| (one.state.as_str(), one.level(), one.led_partitions));

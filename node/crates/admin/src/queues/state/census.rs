@@ -12,7 +12,7 @@ use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_message::{Envelope, Outcomes};
 use convoy_schema::admin::QueueRow;
-use convoy_schema::backlog::{Cause, CensusRequest, LimitInUse, QueueCensus, Waiting};
+use convoy_schema::backlog::{Cause, CensusRequest, LimitInUse, QueueCensus, Stuck, Waiting};
 use convoy_schema::waves::Wave;
 use convoy_state::blocker::{Mail, QueueFacts, blocker};
 use convoy_state::meta::queue_pattern::{PauseMatcher, matches};
@@ -22,11 +22,12 @@ use tokio::time::{Instant, timeout_at};
 
 use super::cause::{self, earlier, group, merge};
 use super::limit::{MEMORY_LIMIT, NODE_CONNECTION_LIMIT};
+use super::stuck;
 use crate::ports::{LimitUsage, Ports, samples};
 use crate::queues::{limits, waves};
 
 /// Maximum number of queues in one census. The protocol documents this number.
-pub(super) const MAX_QUEUES: usize = 200;
+pub(crate) const MAX_QUEUES: usize = 200;
 /// The size of each sample, and the time for all of them. Both times are below
 /// [`crate::rpc::fan_out::DEADLINE`].
 const THOROUGH: (SampleSize, Duration) =
@@ -94,11 +95,12 @@ impl<'a> Node<'a> {
 
     /// What a sample says about the recipients that are not held; `None` if it has none of them.
     fn tally(&self, queue: &QueueName, sample: &[Sampled], now: Timestamp) -> Option<QueueCensus> {
-        let bounce_after = self.config.queue(&queue.domain, &queue.vmta).bounce_after;
-        let mut tally = Tally::new(&self.pauses, &self.waves, bounce_after, now);
+        let settings = self.config.queue(&queue.domain, &queue.vmta);
+        let mut tally = Tally::new(&self.pauses, &self.waves, settings.bounce_after, now);
         tally.without_vmta = self.config.strands(queue).then_some(&*self.config);
         sample.iter().for_each(|sampled| tally.add(queue, sampled));
-        let mut census = tally.census()?;
+        let stuck = stuck::among(&tally.deferred, &self.config, &settings);
+        let mut census = QueueCensus { stuck: Some(stuck), ..tally.census()? };
         if census.is_estimate {
             limit_pauses(&mut census.waiting, |group| self.most_paused(group));
         }
@@ -202,6 +204,7 @@ struct Tally<'a> {
     /// The configuration, if it lacks the queue's virtual MTA.
     without_vmta: Option<&'a Config>,
     groups: Vec<(Waiting, f64)>,
+    deferred: Vec<stuck::Deferred>,
     untried: f64,
     expiries: BTreeMap<u64, f64>,
     /// The figures that are not sums.
@@ -215,7 +218,7 @@ impl<'a> Tally<'a> {
         bounce_after: Duration,
         now: Timestamp,
     ) -> Self {
-        let (groups, untried, expiries, rest) = Default::default();
+        let (groups, deferred, untried, expiries, rest) = Default::default();
         Self {
             pauses,
             waves,
@@ -223,6 +226,7 @@ impl<'a> Tally<'a> {
             now,
             without_vmta: None,
             groups,
+            deferred,
             untried,
             expiries,
             rest,
@@ -275,6 +279,10 @@ impl<'a> Tally<'a> {
             _ => return,
         }
         let received = envelope.received_at;
+        if let Some(last) = &open.last {
+            let waited_s = now.since(open.first_attempt_at.unwrap_or(received)).as_secs();
+            self.deferred.push(stuck::Deferred { reply: last.reply.clone(), waited_s, weight });
+        }
         let end = match &envelope.schedule {
             Some(schedule) => schedule.end(),
             None => received + self.bounce_after + clock::skipped_since(received),
@@ -317,7 +325,8 @@ fn resized(sampled: QueueCensus, recipients: u64) -> QueueCensus {
     }
     let expiries = sampled.expiries.into_iter().map(|(left_s, count)| (left_s, scaled(count)));
     let untried = sampled.untried.map(|count| scaled(count).min(recipients));
-    QueueCensus { waiting, untried, expiries: expiries.collect(), ..sampled }
+    let stuck = sampled.stuck.map(|it| Stuck { recipients: scaled(it.recipients), ..it });
+    QueueCensus { waiting, untried, expiries: expiries.collect(), stuck, ..sampled }
 }
 
 /// Rounds up by at most an eighth, so that few distinct values remain.
@@ -358,6 +367,7 @@ pub(super) fn add(sum: &mut QueueCensus, part: QueueCensus) {
     sum.is_estimate |= part.is_estimate;
     sum.untried = sum.untried.into_iter().chain(part.untried).reduce(|one, other| one + other);
     sum.oldest_s = sum.oldest_s.max(part.oldest_s);
+    sum.stuck = sum.stuck.take().into_iter().chain(part.stuck).reduce(stuck::sum);
     sum.overdue_s = sum.overdue_s.max(part.overdue_s);
     sum.last_retry_s = sum.last_retry_s.max(part.last_retry_s);
     sum.retry_ms = earlier(sum.retry_ms, part.retry_ms);

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use convoy_base::clock::Timestamp;
 use convoy_message::attempt_stats::RECENT_WINDOW;
-use convoy_schema::backlog::{Cause, Limit, LimitKind, QueueCensus, QueueState, Trouble, Waiting};
+use convoy_schema::backlog::{
+    Cause, Limit, LimitKind, QueueCensus, QueueState, Stuck, Trouble, Waiting,
+};
 use convoy_state::blocker::{QueueFacts, WaitFor, blocker};
 
 use super::cause::{self, group, merge};
@@ -52,6 +54,7 @@ pub(super) fn state(census: &QueueCensus, facts: &Facts) -> QueueState {
         state.expiring = too_late.map(|(_, recipients)| recipients).sum();
     }
     state.trouble = trouble(&state, census, facts, backlog).into_iter().map(Into::into).collect();
+    state.stuck = stuck(&state, census);
     let limit = state.limit.as_ref();
     // A slow rate binds also while it allows the few due recipients to be sent.
     let is_delayed = due > census.connections
@@ -110,6 +113,20 @@ fn stopped(state: &QueueState) -> u64 {
     state.recipients_with(Cause::Unreachable) + state.recipients_with(Cause::NoSource)
 }
 
+/// Adds the mail that waits with its whole queue, also while the next connection is being tried.
+fn stuck(state: &QueueState, census: &QueueCensus) -> Option<Stuck> {
+    let is_paced = state.limit.as_ref().is_some_and(|it| it.kind() != LimitKind::Connections);
+    let is_idle =
+        !is_paced && census.recently_delivered == 0 && census.overdue_s >= RECENT_WINDOW.as_secs();
+    let due = stopped(state) + if is_idle { state.recipients_with(Cause::Sending) } else { 0 };
+    let waiting = due + state.recipients_with(Cause::Retry) + state.recipients_with(Cause::Sending);
+    let deferred = census.stuck.clone()?;
+    // The sample does not know of a pause of the whole queue.
+    let recipients = deferred.recipients.max(due).min(waiting);
+    let waited_s = if due > deferred.recipients { census.overdue_s } else { deferred.waited_s };
+    Some(Stuck { recipients, waited_s, ..deferred })
+}
+
 fn drain_s(state: &QueueState, census: &QueueCensus, facts: &Facts, demand: Demand) -> Option<u64> {
     // It is unknown when the provider will accept the mail of a wave.
     if state.recipients_with(Cause::Wave) > 0 {
@@ -157,6 +174,8 @@ fn trouble(state: &QueueState, census: &QueueCensus, facts: &Facts, backlog: u64
     let is_blocked = !facts.sources.is_empty() && facts.sources.iter().all(|it| it.is_blocked);
     let waits_for = |what| queue_facts(census, facts).waits().any(|it| it == what);
     let is_cut_off = is_blocked || waits_for(WaitFor::Hosts) || waits_for(WaitFor::Source);
+    let is_unreachable =
+        waits_for(WaitFor::Hosts) && !waits_for(WaitFor::Source) && facts.reroute.is_none();
     let kind = state.limit.as_ref().map(Limit::kind);
     let shaped = state.limit.as_ref().filter(|_| kind == Some(LimitKind::Shaping));
     let shaped_s = shaped.and_then(|limit| limit.per_hour).map(|rate| seconds(backlog, rate));
@@ -171,7 +190,7 @@ fn trouble(state: &QueueState, census: &QueueCensus, facts: &Facts, backlog: u64
         && !matches!(kind, Some(LimitKind::Rate | LimitKind::ConnectRate));
     let all = [
         (has_mail && is_blocked, Trouble::Blocked),
-        (has_mail && waits_for(WaitFor::Hosts) && facts.reroute.is_none(), Trouble::Unreachable),
+        (has_mail && is_unreachable, Trouble::Unreachable),
         (has_mail && waits_for(WaitFor::Source), Trouble::NoSource),
         (state.recipients_with(Cause::Wave) > 0, Trouble::Wave),
         (state.expiring > 0, Trouble::Expiring),

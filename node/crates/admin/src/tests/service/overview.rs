@@ -22,7 +22,7 @@ fn waiting(error: &str) -> Activity {
 #[tokio::test]
 async fn providers_are_summed_over_the_nodes() {
     let (mut one, two) = two(2).await;
-    let outcomes = Outcomes { delivered: 5, deferred: 5, bounced: 0 };
+    let outcomes = Outcomes { delivered: 5, deferred: 5, bounced: 5 };
     for node in [&one, &two] {
         *node.delivery.lately.lock() = vec![("yahoo.com/vm1".parse().unwrap(), outcomes)];
         *node.delivery.by_source.lock() =
@@ -31,7 +31,7 @@ async fn providers_are_summed_over_the_nodes() {
     two.activity("gmail.com", waiting("421 busy"));
     two.activity("empty.example", waiting("421 long ago"));
     let reply = overview(&mut one).await;
-    let expected = [("yahoo.com", "50% deferred"), ("gmail.com", "hosts unavailable")];
+    let expected = [("yahoo.com", "33% bounced"), ("gmail.com", "hosts unavailable")];
     assert_eq!((troubles(&reply), reply.queued_recipients), (expected.to_vec(), 12));
     let [yahoo, gmail] = &reply.providers[..] else { panic!("{reply:?}") };
     assert_eq!((yahoo.queue.as_str(), yahoo.queued_recipients), ("yahoo.com/vm1", 8));
