@@ -33,6 +33,24 @@ async function aQueueIsPausedAndResumed() {
   await shows(page, "#result.critical", "is not a queue pattern");
 }
 
+async function aFindingLeadsToItsCauseAndIsSilenced() {
+  await request("mtactl", "disable", "source", "127.0.0.11", "busy.test/*");
+  const monitor = await logIn("max", url("findings"));
+  await monitor.getByText("SourceBlocked 127.0.0.11").waitFor();
+  assert.equal(await monitor.locator("main button").count(), 0);
+  const page = await asOperator("findings");
+  await follow(page, "button", "Silence SourceBlocked 127.0.0.11 for 1 hour");
+  await shows(page, "#result", "Silenced SourceBlocked 127.0.0.11 for 1h.");
+  await shows(page, "#silences", "127.0.0.11 API key olga");
+  await isLogged(/^notify silence SourceBlocked --subject 127.0.0.11 --for 3600s/);
+  await screenshot(page, "silenced");
+  await follow(page, "button", "End silence SourceBlocked");
+  assert.equal(await page.locator("#silences").count(), 0);
+  await page.locator("main a[href$='sources?find=127.0.0.11']").click();
+  await page.getByText("Disabled for busy.test/*").waitFor();
+  await request("mtactl", "enable", "source", "127.0.0.11", "busy.test/*");
+}
+
 async function obstaclesAreRemovedFromTheDiagnosis() {
   const page = await asOperator("queue?name=slow.test%2Fv1");
   await follow(page, "button", "Enable slow.test/*");
@@ -68,6 +86,9 @@ async function anAddressIsSuppressedAndRemoved() {
   await page.getByLabel("Address to suppress").fill("left@good.test");
   await follow(page, "button", "Suppress");
   await isLogged(/^suppress add .*left@good.test/, "--suppressions");
+  await page.goto(url("suppression?address=left@good.test"));
+  await shows(page, "table", "Global", "acme");
+  await page.goto(url("suppression?tenant=acme"));
   await follow(page, "link", "Remove left@good.test");
   await shows(page, "main", "from the list of acme?", "stays on the global list");
   await screenshot(page, "removal");
@@ -102,6 +123,7 @@ async function aKeyIsRevokedOnlyByAnAdministrator() {
 
 module.exports = {
   aQueueIsPausedAndResumed,
+  aFindingLeadsToItsCauseAndIsSilenced,
   obstaclesAreRemovedFromTheDiagnosis,
   aDeletionRemovesTheMailThatItCounted,
   aTenantIsSuspendedAndResumed,

@@ -25,6 +25,8 @@ async function shortcutsOpenPagesAndSearch() {
   await shows(page, "dialog[open]", "Keyboard shortcuts", "Providers");
   await screenshot(page, "keys");
   await page.keyboard.press("Escape");
+  await navigate(page, "gd");
+  await shows(page, "h1", "Floating addresses");
   await navigate(page, "gm");
   await navigate(page, "/gone10@good.test\n");
   await shows(page, ".timeline", "Bounced", "550 5.1.1 no such user");

@@ -13,6 +13,7 @@ const EVIL_ADDRESS = `"evil${hostileWord}"@busy.test`;
 /** @type {Record<string, string[]>} The path of each page, and texts that it must show. */
 const PAGES = {
   overview: ["", "Providers in trouble", "busy.test", "slow.test", "Top senders"],
+  findings: ["findings", "Current problems", "no notify directive"],
   day: ["?span=day", "in the last day"],
   providers: ["providers", "127.0.0.11", "127.0.0.12", "good.test", "100% 28 attempts", "25%"],
   queues: ["queues", "busy.test/v1", "slow.test/v1", "In back-off"],
@@ -25,7 +26,7 @@ const PAGES = {
   delivered: ["messages?job=spring&outcome=delivered", "Delivered", "good.test"],
   outcome: ["messages?outcome=deferred", "Deferred", "busy.test"],
   jobs: ["jobs", "spring", hostileWord, "15 delivered"],
-  reports: ["reports", "good.test", "busy.test"],
+  reports: ["reports", "good.test", "busy.test", "Deferral rate", "100.0% high"],
   month: ["reports?by=job&span=month", "spring", hostileWord],
   compared: ["reports?by=hour,reply&compare=true&provider=busy.test", "Deferred by hour", "was 0"],
   sources: ["sources", "127.0.0.11", "good.test", "Blocked", "Disabled for", "Listings unknown"],
@@ -35,6 +36,7 @@ const PAGES = {
   nodes: ["nodes", "n1", "n2", "n3", "left for new mail"],
   tenants: ["tenants", "acme", "Active", "100 messages per second"],
   suppression: ["suppression", "left@good.test", hostile],
+  lookup: ["suppression?address=ann@good.test", "ann@good.test is on none of these lists"],
   webhooks: ["webhooks", "There are no webhooks"],
   pauses: ["pauses", `old${hostileWord}`, hostile],
   addresses: ["addresses", "no floating-address", "No move is recorded"],
@@ -69,6 +71,7 @@ async function checkLooks(page, name) {
     await page.emulateMedia({ colorScheme });
     assert.equal(await isDark(page), colorScheme === "dark", name);
     assert.deepEqual(await page.evaluate(overflowing), [], `${name} at ${width} px`);
+    assert.deepEqual(await page.evaluate(brokenWords), [], `${name} at ${width} px`);
     await screenshot(page, `${name}-${look}`);
     const isAudited = look === "phone" || (look === "dark" && AUDITED_IN_DARK.includes(name));
     if (isAudited) assert.deepEqual(await violations(page), [], `${name}, ${look}`);
@@ -94,6 +97,32 @@ async function overflowing() {
   return boxes.filter((box) => box.scrollWidth > box.clientWidth).map((box) => box.className);
 }
 
+/** Runs in the browser: the words and addresses that fit on a line, but are on two. */
+function brokenWords() {
+  const [texts, range] = [document.createTreeWalker(document.body, 4), document.createRange()];
+  const broken = [];
+  for (let text = texts.nextNode(); text; text = texts.nextNode()) {
+    for (const word of text.textContent?.matchAll(/(?<=^|\s)[\w.@]{2,28}(?=[\s,:;]|$)/g) ?? []) {
+      range.setStart(text, word.index);
+      range.setEnd(text, word.index + word[0].length);
+      const lines = new Set([...range.getClientRects()].map((part) => Math.round(part.top)));
+      if (lines.size > 1) broken.push(word[0]);
+    }
+  }
+  return broken;
+}
+
+async function ratesAreChartedAndNotesAreFolded() {
+  const page = await asOperator("reports?provider=busy.test");
+  await shows(page, ".rates", "Deferral rate 100.0% high", "High: 25% or more");
+  assert.equal(await page.locator(".rates canvas").count(), 1);
+  assert(!(await page.locator("#notes ul").isVisible()));
+  await page.getByText("About these figures").click();
+  await shows(page, "#notes", "a share of all attempts");
+  await page.goto(url("reports?provider=god.test"));
+  await shows(page, "main", "Nothing here is counted under the provider god.test");
+}
+
 async function theChartsCountTheMailOfAllNodes() {
   const page = await asOperator("");
   // The table of outcomes does not count the DSNs of the three bounces.
@@ -114,10 +143,10 @@ async function theChartsCountTheMailOfAllNodes() {
 
 async function aRowAddsAFilterThatTheUrlKeeps() {
   const page = await asOperator("reports?since=7d");
-  await shows(page, ".keys", "good.test");
+  await shows(page, "#series + figure", "good.test");
   await follow(page, "link", "busy.test");
   await follow(page, "link", "Deferred");
-  await shows(page, ".keys", "127.0.0.11");
+  await shows(page, "#series + figure", "127.0.0.11");
   await page.getByText("Range, grouping and filters").click();
   await page.getByLabel("Add a filter on").selectOption("job");
   await page.getByLabel("With the value").fill(hostileWord);
@@ -182,6 +211,7 @@ async function theChosenThemeOutlastsThePage() {
 module.exports = {
   theChartsCountTheMailOfAllNodes,
   aRowAddsAFilterThatTheUrlKeeps,
+  ratesAreChartedAndNotesAreFolded,
   everyPageShowsItsDataAsText,
   aQueueGroupsRepliesAndLeadsToASubject,
   aRepeatedReplyIsShownOnce,

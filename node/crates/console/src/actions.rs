@@ -4,12 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use convoy_admin::calls::{Admin, Controllers, Credentials, Jobs, Senders, Suppressions, Tenants};
+use convoy_admin::calls::{
+    Admin, Controllers, Credentials, Jobs, Notifications, Senders, Suppressions, Tenants,
+};
 use convoy_base::clock::Timestamp;
 use convoy_schema::admin::{self, Missing, SwitchReply};
 use convoy_schema::controllers::{ControllerFilter, ControllerScope, ResetControllersRequest};
 use convoy_schema::format::{caveats, deletion};
 use convoy_schema::jobs::PauseJobRequest;
+use convoy_schema::notifications::SetSilenceRequest;
 use convoy_schema::objects::{self, PauseTarget};
 use convoy_schema::pauses::stops_user;
 use convoy_schema::senders::PauseUserRequest;
@@ -52,6 +55,7 @@ pub(crate) fn find(path: &str) -> Option<Action> {
         "disable-diversion" => |context| set_diversion(context, false).boxed(),
         "reset-shaping" => |context| reset_shaping(context).boxed(),
         "delete" | "delete-user-mail" => |context| delete(context).boxed(),
+        "silence" => |context| silence(context).boxed(),
         "suspend" => |context| suspend(context).boxed(),
         "suppress" => |context| suppress(context).boxed(),
         "unsuppress" => |context| unsuppress(context).boxed(),
@@ -119,9 +123,13 @@ fn target(context: &Context) -> Result<PauseTarget, Status> {
     target.ok_or_else(|| Status::invalid_argument("the form names no queue, job or tenant"))
 }
 
+fn duration_ms(context: &Context) -> Result<u64, Status> {
+    let ms = context.parameters.number("minutes").map(|minutes| minutes.saturating_mul(60_000));
+    ms.ok_or_else(|| Status::invalid_argument("the form has no duration"))
+}
+
 async fn pause(context: &Context) -> Outcome {
-    let minutes = context.parameters.number("minutes");
-    let minutes = minutes.ok_or_else(|| Status::invalid_argument("the form has no duration"))?;
+    let duration_ms = duration_ms(context)?;
     if context.parameters.get("target") == USER_TARGET {
         return pause_user(context).await;
     }
@@ -129,7 +137,7 @@ async fn pause(context: &Context) -> Outcome {
         target: target(context)?.into(),
         name: context.text("name"),
         reason: context.text("reason"),
-        duration_ms: minutes.saturating_mul(60_000),
+        duration_ms,
     };
     Ok(switched(format!("Paused {}.", request.name), &context.change(Admin::pause, request).await?))
 }
@@ -274,6 +282,20 @@ async fn delete(context: &Context) -> Outcome {
         done = page?;
     }
     Ok(result(deletion(&done, sends_dsn), unreached(&done.missing)))
+}
+
+/// Silences a finding, or ends its silence if the duration is 0.
+async fn silence(context: &Context) -> Outcome {
+    let (name, duration_ms) = (context.text("name"), duration_ms(context)?);
+    let subject = context.parameters.exact("subject").unwrap_or_default().to_owned();
+    let what =
+        if subject.is_empty() { format!("every {name}") } else { format!("{name} {subject}") };
+    let done = match duration_ms {
+        0 => format!("Ended the silence of {what}."),
+        _ => format!("Silenced {what} for {}.", duration_ms.period()),
+    };
+    let request = SetSilenceRequest { name, subject, duration_ms };
+    Ok(if_changed(done, context.change(Notifications::set_silence, request).await?.changed))
 }
 
 async fn suspend(context: &Context) -> Outcome {

@@ -8,6 +8,7 @@ mod access;
 mod actions;
 mod assets;
 mod calls;
+mod causes;
 mod chart;
 mod console;
 mod context;

@@ -6,6 +6,7 @@ pub(crate) mod certificates;
 pub(crate) mod configuration;
 pub(crate) mod confirm;
 pub(crate) mod credentials;
+pub(crate) mod findings;
 pub(crate) mod health;
 pub(crate) mod jobs;
 pub(crate) mod message;

@@ -5,8 +5,8 @@ use hyper::StatusCode;
 
 use crate::context::Context;
 use crate::pages::{
-    action_log, addresses, certificates, configuration, confirm, credentials, health, jobs,
-    message, messages, nodes, overview, pauses, providers, queue, queues, reports, senders,
+    action_log, addresses, certificates, configuration, confirm, credentials, findings, health,
+    jobs, message, messages, nodes, overview, pauses, providers, queue, queues, reports, senders,
     sources, suppression, tenants, tls, webhooks,
 };
 use crate::response::{self, Response};
@@ -16,6 +16,7 @@ pub(crate) async fn get(path: &str, context: &Context) -> Response {
     let page = match path {
         "" => overview::page(context).boxed(),
         "health" => health::fragment(context).boxed(),
+        "findings" => findings::page(context).boxed(),
         "providers" => providers::page(context).boxed(),
         "queues" => queues::page(context).boxed(),
         "queue" => queue::page(context).boxed(),

@@ -34,7 +34,7 @@ pub(crate) async fn page(context: &Context) -> Response {
         ranges.sort_by_key(|range| (range.node != 0, range.problem.is_empty()));
     }
     let moves = recent_moves(context).await;
-    response::html(&AddressesPage { frame: Frame::new(context, "addresses"), ranges, moves })
+    response::html(&AddressesPage { frame: Frame::new(context, "nodes"), ranges, moves })
 }
 
 /// The automatic moves and the operators' commands, newest first.

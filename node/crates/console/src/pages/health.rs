@@ -3,7 +3,7 @@
 use askama::Template;
 use convoy_admin::calls::Admin;
 use convoy_schema::admin::{HealthFinding, HealthLevel, OverviewReply, OverviewRequest};
-use convoy_schema::finding::{Area, highest};
+use convoy_schema::finding::Area;
 
 use crate::context::Context;
 use crate::notice::{Loaded, Notice};
@@ -20,9 +20,24 @@ pub(crate) async fn fragment(context: &Context) -> Response {
     response::html(&Health { overview })
 }
 
-/// The level that the console shows, for which the advisory findings count too.
+/// The level that the console shows. Advisory findings count too, unless they are silenced.
 pub(super) fn level(overview: &OverviewReply) -> HealthLevel {
-    overview.level().max(highest(&overview.all_findings))
+    overview.level().max(unsilenced_level(overview))
+}
+
+/// The level of the banner.
+fn unsilenced_level(overview: &OverviewReply) -> HealthLevel {
+    let unsilenced = overview.all_findings.iter().filter(|it| it.silenced_until_ms == 0);
+    unsilenced.map(HealthFinding::level).max().unwrap_or_default()
+}
+
+/// The CSS class of a finding.
+pub(super) fn finding_tone(finding: &HealthFinding) -> &'static str {
+    if finding.silenced_until_ms > 0 { "neutral" } else { finding.severity() }
+}
+
+pub(super) fn is_of_sending(finding: &HealthFinding) -> bool {
+    finding.area() == Some(Area::Sending)
 }
 
 /// The CSS class of a level.
@@ -62,7 +77,26 @@ pub(super) const fn label(level: HealthLevel) -> &'static str {
 
 #[cfg(test)]
 mod tests {
+    use convoy_schema::finding::Kind;
+
     use super::*;
+
+    #[test]
+    fn a_silence_ends_the_banner_but_hides_no_outage() {
+        let silenced = |kind: Kind| HealthFinding { silenced_until_ms: 1, ..kind.of("", "") };
+        let [ok, warning, critical] =
+            [HealthLevel::Ok, HealthLevel::Warning, HealthLevel::Critical];
+        for (health, finding, expected) in [
+            (ok, Kind::SourceListed.of("", ""), (warning, warning)),
+            (ok, silenced(Kind::SourceListed), (ok, ok)),
+            (critical, silenced(Kind::NodeDown), (critical, ok)),
+        ] {
+            let all_findings = vec![finding];
+            let overview =
+                OverviewReply { level: health.into(), all_findings, ..Default::default() };
+            assert_eq!((level(&overview), unsilenced_level(&overview)), expected);
+        }
+    }
 
     #[test]
     fn only_whole_commands_are_marked() {

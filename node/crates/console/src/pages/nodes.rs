@@ -1,9 +1,10 @@
-//! The nodes: their state, what to do about one that is down, and what fills each disk.
+//! The nodes: their state, their load, what fills each disk, and the findings about each.
 
 use askama::Template;
 use convoy_admin::calls::{Admin, Machines};
-use convoy_presentation::absence::Absence;
-use convoy_schema::admin::{ClusterMember, ClusterStatusRequest, NodeOverview, OverviewRequest};
+use convoy_schema::admin::{
+    ClusterMember, ClusterStatusRequest, HealthFinding, NodeOverview, OverviewRequest,
+};
 use convoy_schema::format::age;
 use convoy_schema::machine::{Disk, ListMachinesRequest, Machine};
 
@@ -13,7 +14,7 @@ use crate::figures::Figure as _;
 use crate::frame::{Frame, MENU};
 use crate::notice::Loaded;
 use crate::response::{self, Response};
-use crate::{assets, links};
+use crate::{assets, causes, links};
 
 const MAX_CONTENTS: usize = 4;
 
@@ -29,7 +30,7 @@ struct Node {
     /// Whether `overview` has complete figures.
     has_figures: bool,
     member: ClusterMember,
-    absence: Option<Absence>,
+    findings: Vec<HealthFinding>,
     /// Empty if the node has sent no report.
     machine: Machine,
 }
@@ -62,13 +63,12 @@ async fn load(context: &Context) -> Loaded<Vec<Node>> {
     let node = |own: &NodeOverview| {
         let member = status.members.iter().find(|member| member.node == own.id);
         let machine = machines.machines.iter().find(|machine| machine.node == own.id);
-        // The overview does not take one late answer for an outage.
-        let absent = member.filter(|_| matches!(own.state.as_str(), "down" | "starting"));
+        let findings = overview.all_findings.iter().filter(|it| causes::is_of_node(it, own.id));
         Node {
             overview: own.clone(),
             has_figures: !overview.missing.contains(&own.name),
             member: member.cloned().unwrap_or_default(),
-            absence: absent.and_then(|member| Absence::of(member, &status, &machines.silences)),
+            findings: findings.cloned().collect(),
             machine: machine.cloned().unwrap_or_default(),
         }
     };

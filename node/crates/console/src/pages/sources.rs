@@ -5,17 +5,21 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use askama::Template;
-use convoy_admin::calls::{Admin, Lookups};
+use convoy_admin::calls::{Admin, Controllers, Lookups};
 use convoy_base::clock::Timestamp;
 use convoy_presentation::outcome_report::{Answer, Line, Question};
 use convoy_schema::admin::{
     CheckSourcesRequest, CheckedSource, DisabledSource, DisabledSourcesReply,
-    DisabledSourcesRequest, SourceListing, WarmUpRow, WarmUpsRequest,
+    DisabledSourcesRequest, HealthFinding, OverviewRequest, SourceListing, WarmUpRow,
+    WarmUpsRequest,
 };
+use convoy_schema::controllers::{ListControllersRequest, ListedController};
+use convoy_schema::finding::Kind;
 use convoy_schema::labels;
 use convoy_schema::lookups::Counts;
 use convoy_schema::objects::Diversion;
 use convoy_schema::outcomes::Label;
+use convoy_schema::shaping::controller::Phase;
 use tonic::Status;
 
 use super::reports::SPANS;
@@ -27,7 +31,7 @@ use crate::frame::{Frame, MENU};
 use crate::links::Choice;
 use crate::notice::Notice;
 use crate::response::{self, Response};
-use crate::{assets, links};
+use crate::{assets, causes, links};
 
 const PAGE_SIZE: usize = 20;
 /// The most providers, blocks, diversions and warm-ups that are shown for one address.
@@ -55,6 +59,8 @@ struct Facts<'a> {
     vmtas: BTreeSet<&'a str>,
     listings: &'a [SourceListing],
     blocks: Vec<&'a DisabledSource>,
+    controllers: Vec<&'a ListedController>,
+    findings: Vec<&'a HealthFinding>,
     total: Option<&'a Line>,
 }
 
@@ -65,6 +71,7 @@ struct Source {
     /// The report on it.
     url: String,
     listing: Badge,
+    is_blocked: bool,
     states: Vec<State>,
     /// `None` if the outcomes could not be read.
     table: Option<Table>,
@@ -82,24 +89,26 @@ pub(crate) async fn page(context: &Context) -> Response {
     let skipped: usize = context.parameters.get("skip").parse().unwrap_or_default();
     let all = Selection::default().with("since", since);
     let request = CheckSourcesRequest { without_lookups: true, ..CheckSourcesRequest::default() };
-    let (configured, disabled, warm_ups, totals) = tokio::join!(
+    let (configured, disabled, warm_ups, shaping, overview, totals) = tokio::join!(
         context.read(Admin::check_sources, request),
         context.read(Admin::disabled_sources, DisabledSourcesRequest::default()),
         context.read(Admin::warm_ups, WarmUpsRequest::default()),
+        context.read(Controllers::list, ListControllersRequest::default()),
+        context.read(Admin::overview, OverviewRequest {}),
         Box::pin(ask(context, all.with("by", "source").question())),
     );
     let mut warnings = Vec::new();
     let configured = or_warn(configured, &mut warnings).unwrap_or_default().sources;
     let disabled = or_warn(disabled, &mut warnings).unwrap_or_default();
     let warm_ups = or_warn(warm_ups, &mut warnings).unwrap_or_default().rows;
+    let shaping = or_warn(shaping, &mut warnings).unwrap_or_default().controllers;
+    let findings = or_warn(overview, &mut warnings).unwrap_or_default().all_findings;
     let totals = or_warn(totals, &mut warnings);
 
-    let mut found = gather(
-        &configured,
-        &disabled,
-        totals.as_ref().map(|it| it.lines.as_slice()).unwrap_or_default(),
-    );
+    let lines = totals.as_ref().map(|it| it.lines.as_slice()).unwrap_or_default();
+    let mut found = gather(&configured, &disabled, &shaping, &findings, lines);
     found.retain(|(address, facts)| address.contains(wanted) || facts.vmtas.contains(wanted));
+    found.sort_by_key(|(address, _)| *address != wanted);
     let end = skipped.saturating_add(PAGE_SIZE);
     let shown = found.get(skipped..end.min(found.len())).unwrap_or_default();
     let mut details = None;
@@ -117,6 +126,7 @@ pub(crate) async fn page(context: &Context) -> Response {
             names: Vec::from_iter(facts.vmtas.iter().copied()).join(", "),
             url: own.url(),
             listing: facts.listing(),
+            is_blocked: facts.is_blocked(),
             states: facts.states(&disabled.diversions, &warm_ups),
             table: details.as_mut().map(|it| facts.table(address, &own, &mut it.lines)),
         });
@@ -151,6 +161,8 @@ async fn ask(context: &Context, question: Question) -> Result<Answer, Status> {
 fn gather<'a>(
     configured: &'a [CheckedSource],
     disabled: &'a DisabledSourcesReply,
+    shaping: &'a [ListedController],
+    findings: &'a [HealthFinding],
     totals: &'a [Line],
 ) -> Vec<(&'a str, Facts<'a>)> {
     let mut all = BTreeMap::<&str, Facts<'_>>::new();
@@ -169,10 +181,16 @@ fn gather<'a>(
             all.entry(address).or_default().total = Some(line);
         }
     }
+    for controller in shaping.iter().filter(|it| it.is_of_address()) {
+        all.entry(&controller.subject).and_modify(|facts| facts.controllers.push(controller));
+    }
+    for finding in findings.iter().filter(|it| !causes::source(it).is_empty()) {
+        all.entry(causes::source(finding)).or_default().findings.push(finding);
+    }
     let mut all = Vec::from_iter(all);
     all.sort_by_key(|(_, facts)| {
         let events = facts.total.map(|line| labels::numbers(&line.counts).iter().sum::<u64>());
-        Reverse((facts.is_listed() || !facts.blocks.is_empty(), events))
+        Reverse((facts.is_listed() || facts.is_blocked(), events))
     });
     all
 }
@@ -180,6 +198,13 @@ fn gather<'a>(
 impl Facts<'_> {
     fn is_listed(&self) -> bool {
         self.listings.iter().any(|it| it.is_listed)
+            || self.findings.iter().any(|it| it.is(Kind::SourceListed))
+    }
+
+    fn is_blocked(&self) -> bool {
+        !self.blocks.is_empty()
+            || self.controllers.iter().any(|it| is_block(it))
+            || self.findings.iter().any(|it| it.is(Kind::SourceBlocked))
     }
 
     fn listing(&self) -> Badge {
@@ -188,7 +213,7 @@ impl Facts<'_> {
         } else if self.listings.is_empty() || self.listings.iter().any(|it| it.has_failed) {
             ("neutral", "Listings unknown")
         } else {
-            ("ok", "Not listed")
+            ("neutral", "Not listed")
         }
     }
 
@@ -211,8 +236,17 @@ impl Facts<'_> {
             let (sent, limit) = (sent.grouped(), limit.of("recipient"));
             (format!("{domain}/{vmta}: day {day}, {sent} of {limit} today"), "")
         });
-        let mut states = first_few(("critical", "Listed"), listed);
-        states.extend(first_few(("critical", "Blocked"), blocks));
+        let shaped = |blocked: bool| {
+            self.controllers.iter().filter(move |it| is_block(it) == blocked).map(|it| {
+                let (state, summary) = (it.state(), it.summary());
+                (format!("At {}, adaptive shaping {summary}", state.provider), state.reply.as_str())
+            })
+        };
+        let found = self.findings.iter().map(|it| (it.evidence.clone(), ""));
+        let mut states = first_few(("warning", "Finding"), found);
+        states.extend(first_few(("critical", "Listed"), listed));
+        states.extend(first_few(("critical", "Blocked"), blocks.chain(shaped(true))));
+        states.extend(first_few(("warning", "Limited"), shaped(false)));
         states.extend(first_few(("warning", "Diversion"), diverted));
         states.extend(first_few(("info", "Warm-up"), warming));
         states
@@ -230,6 +264,10 @@ impl Facts<'_> {
     }
 }
 
+fn is_block(controller: &ListedController) -> bool {
+    matches!(controller.state().phase, Some(Phase::BlockedSince(_)))
+}
+
 /// The first of some texts with their evidence, and the number of the rest.
 fn first_few<'a>(badge: Badge, mut all: impl Iterator<Item = (String, &'a str)>) -> Vec<State> {
     let state = |(text, evidence): (String, &str)| State { badge, text, evidence: evidence.into() };
@@ -241,7 +279,33 @@ fn first_few<'a>(badge: Badge, mut all: impl Iterator<Item = (String, &'a str)>)
 
 #[cfg(test)]
 mod tests {
+    use convoy_schema::controllers::ControllerScope;
+    use convoy_schema::shaping::Controller;
+
     use super::*;
+
+    #[test]
+    fn a_block_by_a_provider_is_shown_and_comes_first() {
+        let configured = ["a", "b", "c", "d"]
+            .map(|address| CheckedSource { address: address.into(), ..CheckedSource::default() });
+        let shaping = [("b", None), ("c", Some(Phase::BlockedSince(1)))].map(|(address, phase)| {
+            ListedController {
+                scope: ControllerScope::SourceAddress.into(),
+                subject: address.into(),
+                controller: Some(Controller { phase, ..Controller::default() }),
+                ..ListedController::default()
+            }
+        });
+        let findings = [Kind::SourceBlocked.of("d", ""), Kind::MailStranded.of("a", "")];
+        let disabled = DisabledSourcesReply::default();
+        let found = gather(&configured, &disabled, &shaping, &findings, &[]);
+        let shown = found.iter().map(|(name, it)| {
+            let badges: String = it.states(&[], &[]).iter().map(|state| state.badge.1).collect();
+            format!("{name}: {}; {badges}", it.is_blocked())
+        });
+        let expected = ["c: true; Blocked", "d: true; Finding", "a: false; ", "b: false; Limited"];
+        assert_eq!(Vec::from_iter(shown), expected);
+    }
 
     #[test]
     fn an_address_has_only_its_own_states_and_trouble_comes_first() {
@@ -258,7 +322,7 @@ mod tests {
         let totals =
             ["b", ""].map(|it| table::line(vec![Some(it.into())], labels::counts([1; 10]), &[]));
         let warm_ups = vec![WarmUpRow { vmta: "a".into(), ..WarmUpRow::default() }; MAX_EACH + 3];
-        let found = gather(&configured, &disabled, &totals);
+        let found = gather(&configured, &disabled, &[], &[], &totals);
         let shown =
             found.iter().map(|(name, it)| (*name, it.listing().1, it.states(&[], &warm_ups).len()));
         let expected = [

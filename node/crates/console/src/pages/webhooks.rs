@@ -1,7 +1,9 @@
 //! The webhooks for message events, with their backlogs and recent attempts.
 
 use askama::Template;
-use convoy_admin::calls::Webhooks;
+use convoy_admin::calls::{Admin, Webhooks};
+use convoy_schema::admin::{HealthFinding, OverviewRequest};
+use convoy_schema::finding::Kind;
 use convoy_schema::objects::ListRequest;
 use convoy_schema::webhooks::{Webhook, WebhookAttempt, WebhookStatus};
 
@@ -18,6 +20,8 @@ const PAGE_SIZE: u32 = 25;
 #[template(path = "webhooks.html")]
 struct WebhooksPage {
     frame: Frame,
+    /// These include the webhooks of accounting, which have no row.
+    failures: Vec<HealthFinding>,
     /// The rows, and the link to the next page.
     webhooks: Loaded<(Vec<Row>, Option<String>)>,
 }
@@ -28,8 +32,11 @@ struct Row {
 }
 
 pub(crate) async fn page(context: &Context) -> Response {
-    let webhooks = load(context).await;
-    response::html(&WebhooksPage { frame: Frame::new(context, "webhooks"), webhooks })
+    let (webhooks, overview) =
+        tokio::join!(load(context), context.read(Admin::overview, OverviewRequest {}));
+    let mut failures = overview.unwrap_or_default().all_findings;
+    failures.retain(|finding| finding.is(Kind::WebhookFailing));
+    response::html(&WebhooksPage { frame: Frame::new(context, "webhooks"), failures, webhooks })
 }
 
 async fn load(context: &Context) -> Loaded<(Vec<Row>, Option<String>)> {
