@@ -47,6 +47,8 @@ const NO_RDRAND: (&str, &str) = ("OPENSSL_ia32cap", "~0x4000000000000000");
 const DAYS: &str = "days";
 /// The name of the scenario that draws an [`Incident`].
 const HOLDS: &str = "holds";
+/// The same, for an incident in which mail is deferred.
+const DEFERRALS: &str = "deferrals";
 /// The scenarios that deliver to the model of the Internet, with their numbers of nodes.
 const INTERNET: [(&str, u8); 2] = [("internet", 1), ("internet-3", 3)];
 /// All their mail must have arrived by this time.
@@ -94,7 +96,7 @@ fn scenarios() -> impl Iterator<Item = &'static Scenario> {
 /// The scenarios that a [`Job`] can name.
 #[must_use]
 pub fn scenario_names() -> Vec<&'static str> {
-    let own = [DAYS, HOLDS].into_iter().chain(INTERNET.map(|it| it.0));
+    let own = [DAYS, HOLDS, DEFERRALS].into_iter().chain(INTERNET.map(|it| it.0));
     own.chain(scenarios().map(|it| it.name)).collect()
 }
 
@@ -138,6 +140,8 @@ impl Job {
             plan.course = Course::Days(Days::draw(&mut StdRng::seed_from_u64(self.seed.into())));
         } else if name == Some(HOLDS) {
             plan.course = Course::Holds(Incident::draw(self.seed));
+        } else if name == Some(DEFERRALS) {
+            plan.course = Course::Holds(Incident::draw_deferrals(self.seed));
         } else if let Some((_, nodes)) = INTERNET.into_iter().find(|it| Some(it.0) == name) {
             plan.course = Course::Internet(nodes);
         } else if let Some(name) = name {

@@ -41,8 +41,8 @@ struct Arguments {
     #[arg(long, value_name = "NUMBER")]
     jobs: Option<NonZeroUsize>,
 
-    /// Run this scenario instead of the faults that the seed draws: days, holds, internet,
-    /// internet-3, a fault that a search has found, or a scenario of make chaos.
+    /// Run this scenario instead of the faults that the seed draws: days, holds, deferrals,
+    /// internet, internet-3, a fault that a search has found, or a scenario of make chaos.
     #[arg(long, value_name = "NAME", value_parser = scenario_name)]
     scenario: Option<String>,
 

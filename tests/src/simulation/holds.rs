@@ -1,4 +1,5 @@
-//! The scenario `holds`: mail that has worked starts to fail, beside mail that still works.
+//! The scenarios `holds` and `deferrals`: mail that has worked starts to fail, beside mail that
+//! still works.
 //!
 //! Three nodes with the settings of `mtad init` deliver one mailing. The same recipients are then
 //! mailed again during an [`Incident`]. The run sees only what receivers and operators can see.
@@ -66,9 +67,10 @@ impl Incident {
             .unwanted
             .extend(later.iter().filter(|it| it.is_refused).map(|it| it.number));
         receivers.log().is_failing = true;
-        let end = Instant::now() + self.duration;
+        let end = Instant::now() + self.duration + self.aftermath;
         let traffic = async {
             let accepted = submit(&cluster, &later, self.duration).await?;
+            sleep_until(end).await;
             eprintln!("the last message is submitted, and a fault is repaired");
             receivers.log().is_failing = self.group.is_harmless();
             Ok(accepted)
@@ -88,6 +90,10 @@ impl Incident {
         };
         let (accepted, mut seen) = tokio::try_join!(traffic, watching)?;
 
+        if self.group.is_deferred() {
+            sleep(POLL_INTERVAL).await;
+            observe(&cluster, &mut seen).await?;
+        }
         seen.accepted = accepted;
         seen.permanent = permanent_suppressions(&cluster).await?;
         let id = &cluster.member(self.node).id;
@@ -148,7 +154,16 @@ async fn observe(cluster: &Cluster, seen: &mut Observations) -> Result<()> {
         }
         seen.holds.insert(hold["id"].to_string(), hold);
     }
-    let findings = cluster.json(0, &["top"]).await?["allFindings"].to_string();
+    let findings = cluster.json(0, &["top"]).await?["allFindings"].take();
+    let identity = |it: &Value| ["name", "subject"].map(|key| it[key].as_str().map(str::to_owned));
+    // The nodes share a self-signed certificate, and have no DKIM key for the senders.
+    let mut others = items(&findings);
+    others.retain(|it| it["name"] != "CertificateFaulty" && it["name"] != "SignaturesMissing");
+    let all = others.iter().flat_map(identity).flatten().collect::<Vec<_>>().join(" ");
+    if seen.findings.last().map_or(!all.is_empty(), |(_, last)| *last != all) {
+        seen.findings.push((Instant::now(), all));
+    }
+    let findings = findings.to_string();
     let ids = (0..NODES).map(|node| cluster.member(node).id.clone());
     seen.named_nodes.extend(ids.filter(|id| findings.contains(&format!("\"{id} cannot "))));
     Ok(())

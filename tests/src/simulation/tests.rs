@@ -67,6 +67,11 @@ async fn failing_mail_is_held_and_other_mail_is_not() {
 }
 
 #[tokio::test]
+async fn stuck_mail_has_one_lasting_finding() {
+    passing(Job { seed: 2, ..named(DEFERRALS) }, 0).await;
+}
+
+#[tokio::test]
 async fn the_faults_that_searches_have_found_stay_fixed() {
     for scenario in FOUND {
         passing(named(scenario.name), 1).await;

@@ -19,6 +19,11 @@ const BYSTANDER_DELAY: Duration = Duration::from_secs(15);
 /// How long held mail may take after the repair. The intervals between probes double.
 const RELEASE_TIME: Duration = Duration::from_mins(5);
 
+/// How long deferred mail may take after the repair, by the schedule of `mtad init`.
+const RETRY_TIME: Duration = Duration::from_mins(21);
+/// A finding appears within this time of the 20th deferred recipient.
+const FINDING_DELAY: Duration = Duration::from_secs(30);
+
 /// What the client and the operator have seen.
 #[derive(Default)]
 pub(super) struct Observations {
@@ -34,6 +39,8 @@ pub(super) struct Observations {
     pub(super) held_nodes: BTreeSet<String>,
     /// The nodes that a finding has blamed.
     pub(super) named_nodes: BTreeSet<String>,
+    /// The names and subjects of all findings, after each change.
+    pub(super) findings: Vec<(Instant, String)>,
 }
 
 impl Incident {
@@ -42,6 +49,7 @@ impl Incident {
         match self.group {
             group if group.is_node() => NODE_DELAY,
             group if group.is_harmless() => BYSTANDER_DELAY,
+            group if group.is_deferred() => RETRY_TIME,
             _ => RELEASE_TIME,
         }
     }
@@ -87,7 +95,9 @@ pub(super) fn check(
         goals.push(("Bounces: messages of the group", bounced, MAX_OTHER_BOUNCES));
         goals.push(("Missing: other messages of the group after the repair", missing, 0));
     }
-    if !group.is_harmless() {
+    if group.is_deferred() {
+        goals.extend(of_findings(incident, &hit, seen));
+    } else if !group.is_harmless() {
         goals.push(("Suppressed: recipients without an expiry", seen.permanent, 0));
         if incident.reply.is_final() && !incident.reply.is_block() {
             let most = log.offered_again.values().map(HashSet::len).max().unwrap_or(0);
@@ -111,4 +121,26 @@ pub(super) fn check(
         (figure > bound).then_some(line)
     };
     goals.into_iter().filter_map(judge).collect()
+}
+
+/// One finding names the deferred mail, from soon after it begins to wait until the repair or later.
+fn of_findings(
+    incident: &Incident,
+    hit: &[&Mail],
+    seen: &Observations,
+) -> Vec<(&'static str, usize, usize)> {
+    let began = seen.accepted[0];
+    for (at, all) in &seen.findings {
+        eprintln!("findings after {:?}: {all}", *at - began);
+    }
+    if incident.group == Group::SlowDomain {
+        return vec![("Findings: changes of the list", seen.findings.len(), 0)];
+    }
+    let domain = hit[0].to.rsplit('@').next().unwrap_or_default();
+    let is_right = matches!(&seen.findings[..], [(start, named), (end, none)]
+        if *named == format!("ProviderInTrouble {domain}")
+            && none.is_empty()
+            && *start <= seen.accepted[hit[19].number] + FINDING_DELAY
+            && *end >= began + incident.duration + incident.aftermath);
+    vec![("Findings: other than one that lasts", (!is_right).into(), 0)]
 }

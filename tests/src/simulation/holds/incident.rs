@@ -36,6 +36,10 @@ pub(super) enum Group {
     RejectedCampaign,
     /// Mail to every second receiver, which refuses a quarter of all connections.
     FlakyReceivers,
+    /// Mail to one domain of a shared server, which defers it for longer than its first retry.
+    DeferringDomain,
+    /// The same, but the domain greylists the mail, or its mailboxes are full.
+    SlowDomain,
 }
 
 const NODE_FAULTS: &[Group] = &[Group::Node, Group::NodeAtHalf];
@@ -57,6 +61,11 @@ impl Group {
     pub(super) fn is_harmless(self) -> bool {
         HARMLESS.contains(&self)
     }
+
+    /// Whether the mail is deferred, so that it waits without a hold.
+    pub(super) const fn is_deferred(self) -> bool {
+        matches!(self, Self::DeferringDomain | Self::SlowDomain)
+    }
 }
 
 /// What a seed of the scenario draws.
@@ -71,6 +80,8 @@ pub struct Incident {
     /// Messages per second, with those of the bystanders.
     pub(super) rate: u64,
     pub(super) duration: Duration,
+    /// How long the fault lasts after the last submission.
+    pub(super) aftermath: Duration,
 }
 
 impl Incident {
@@ -79,6 +90,19 @@ impl Incident {
     pub fn draw(seed: u32) -> Self {
         let rng = &mut StdRng::seed_from_u64(seed.into());
         let row = one_of(rng, &[NODE_FAULTS, OTHER_FAULTS, HARMLESS]);
+        Self::among(seed, row, rng)
+    }
+
+    /// The incident of a seed in which mail is deferred. Three of four need attention.
+    #[must_use]
+    pub fn draw_deferrals(seed: u32) -> Self {
+        let rng = &mut StdRng::seed_from_u64(seed.into());
+        let group = if seed.is_multiple_of(4) { Group::SlowDomain } else { Group::DeferringDomain };
+        let aftermath = Duration::from_secs(rng.random_range(400..900));
+        Self { aftermath, ..Self::among(seed, &[group], rng) }
+    }
+
+    fn among(seed: u32, row: &[Group], rng: &mut StdRng) -> Self {
         let (group, node) = (one_of(rng, row), rng.random_range(0..NODES));
         let (rate, seconds) = match (rng.random_bool(0.5), group.is_node()) {
             // The mail of a failing node must be due to leave before the repair.
@@ -92,14 +116,17 @@ impl Incident {
             }
             Group::Server | Group::Route | Group::Sender => &[Stage::Mail, Stage::Rcpt, Stage::Dot],
             // At MAIL, a shared server does not know the domain yet.
-            Group::Domain => &[Stage::Rcpt, Stage::Dot],
+            Group::Domain | Group::DeferringDomain | Group::SlowDomain => {
+                &[Stage::Rcpt, Stage::Dot]
+            }
             Group::DeadAddresses | Group::BoughtList | Group::ClosedCompany => &[Stage::Rcpt],
             Group::RejectedCampaign => &[Stage::Dot],
             Group::FlakyReceivers => &[Stage::Greeting],
         };
         // The reply comes last, so that a new example changes nothing else.
         let (stage, reply) = (one_of(rng, stages), Reply::draw(rng, group));
-        Self { seed, group, node, stage, reply, rate, duration: Duration::from_secs(seconds) }
+        let (duration, aftermath) = (Duration::from_secs(seconds), Duration::ZERO);
+        Self { seed, group, node, stage, reply, rate, duration, aftermath }
     }
 
     /// Whether the incident can concern the receiver with this number.

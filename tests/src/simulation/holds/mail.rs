@@ -75,7 +75,10 @@ impl Mail {
             let belongs = match group {
                 Group::Node | Group::NodeAtHalf => own.contains(&receiver),
                 Group::Server => receiver == SERVER,
-                Group::Domain | Group::ClosedCompany => receiver == SHARED && position == 0,
+                Group::Domain
+                | Group::ClosedCompany
+                | Group::DeferringDomain
+                | Group::SlowDomain => receiver == SHARED && position == 0,
                 Group::Route => receiver == RELAY,
                 Group::Sender | Group::BoughtList => sender == 0,
                 Group::DeadAddresses => is_in_group,

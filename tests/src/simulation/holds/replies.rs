@@ -48,8 +48,15 @@ impl Reply {
             }
             Group::RejectedCampaign => it.is_final() && it.has_cause(&["content"]),
             Group::FlakyReceivers => it.text.starts_with("421") && it.has_cause(&["unknown"]),
+            Group::DeferringDomain => {
+                it.text.starts_with("45") && it.has_cause(&["unknown", "policy", "authentication"])
+            }
+            Group::SlowDomain => {
+                it.text.starts_with("45") && it.has_cause(&["greylisting", "mailbox-full"])
+            }
         };
-        let is_invented = !group.is_harmless() && rng.random_bool(0.2);
+        let is_invented =
+            !group.is_harmless() && group != Group::SlowDomain && rng.random_bool(0.2);
         let all = Self::parse(if is_invented { INVENTED } else { EXAMPLES });
         one_of(rng, &all.filter(fits).collect::<Vec<_>>())
     }
