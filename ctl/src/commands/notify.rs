@@ -19,7 +19,7 @@ pub(crate) const EXAMPLES: &str = "Examples:
   mtactl notify test
   mtactl notify silence NodeDown --subject n2 --for 2h
 
-The directive `notify` names the targets, and `mtactl cluster status` lists the findings.";
+The directive `notify` names the targets, and `mtactl findings` lists the findings.";
 
 const SILENCE_EXAMPLES: &str = "Examples:
   mtactl notify silence NodeDown --subject n2 --for 2h
