@@ -154,3 +154,23 @@ async fn an_erased_address_leaves_three_spools_and_stays_suppressed() -> Result<
     let gone = eventually("no file to have it", async || holders().is_empty().then_some(()));
     gone.await.with_context(|| format!("it is in {:?}", holders()))
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_erasure_is_finished_although_a_leader_changes_meanwhile() -> Result<()> {
+    let directory = TempDir::new()?;
+    let spec = ClusterSpec::steady(3, directory.path(), "queue-partitions 1\n".to_owned());
+    let cluster = Cluster::bootstrap(spec).await?;
+    cluster.wait_redundant().await?;
+    for round in 0..6 {
+        let next = &cluster.member((cluster.wait_leader("p0").await? + 1) % 3).id;
+        let erase = async {
+            tokio::time::sleep(Duration::from_millis(10 * round)).await;
+            cluster.mtactl(0, &["erase", PERSON]).await
+        };
+        let transfer = ["cluster", "transfer", "p0", next];
+        // A busy node may decline the leadership.
+        let (erased, _transferred) = tokio::join!(erase, cluster.mtactl(1, &transfer));
+        erased?;
+    }
+    Ok(())
+}

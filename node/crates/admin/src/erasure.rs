@@ -30,6 +30,9 @@ use crate::rpc::reply::{Reply, refused};
 
 /// How long another node may take for a step. It reads every queued body.
 const STEP_DEADLINE: Duration = Duration::from_secs(6 * 3600);
+/// How long a group is given to make its new leader known, and how often a step is then repeated.
+const ELECTION_TIME: Duration = Duration::from_secs(2);
+const MAX_REPETITIONS: u32 = 3;
 const MAX_ADDRESSES: usize = 10_000;
 /// How long a node keeps an indexed list for the next step of its erasure.
 const KEEP_LIST: Duration = Duration::from_secs(30);
@@ -156,8 +159,12 @@ impl Service {
         result
     }
 
-    /// Runs a step on all nodes, and returns what it has found to be the tenant's.
-    async fn step(&self, person: &Arc<Person>, step: ErasureStep, reply: &mut EraseReply) -> Owned {
+    /// Runs a step on all nodes once. Returns their results, and the nodes that have not answered.
+    async fn attempt(
+        &self,
+        person: &Arc<Person>,
+        step: ErasureStep,
+    ) -> (Vec<(NodeId, StepResult)>, Vec<Missing>) {
         let ErasureStep { partitions, find_recipients, dry_run } = step;
         let request = Some(EraseRequest { subject: Some(person.subject().clone()), dry_run });
         let call = move |connection: Connection| {
@@ -171,10 +178,46 @@ impl Service {
         let others = fan_out::call_service(&self.ports, Scope::Everywhere, STEP_DEADLINE, call);
         // A node that does not answer leaves a group unfinished only if no other node leads it.
         let (own, (mut results, missing)) = tokio::join!(own, Box::pin(others));
-        if partitions && !missing.is_empty() {
+        results.insert(0, (self.ports.meta.me(), own));
+        (results, missing)
+    }
+
+    /// Runs a step on all nodes, and returns what it has found to be the tenant's. Leaders move in
+    /// a healthy cluster too, so the step is repeated if an unfinished group has a new one.
+    async fn step(&self, person: &Arc<Person>, step: ErasureStep, reply: &mut EraseReply) -> Owned {
+        let (meta, mut repetitions) = (&self.ports.meta, 0..MAX_REPETITIONS);
+        let (results, missing) = loop {
+            let groups = Vec::from_iter(meta.cluster().borrow().placement.keys().copied());
+            let leaders = Vec::from_iter(groups.into_iter().map(|it| (it, meta.leader(it))));
+            let (results, missing) = Box::pin(self.attempt(person, step)).await;
+            let left = unfinished(&results);
+            if left.is_empty() || repetitions.next().is_none() {
+                break (results, missing);
+            }
+            tokio::time::sleep(ELECTION_TIME).await;
+            // A node that has just been elected does not begin the group's work.
+            let has_skipped = |node: NodeId, group: &GroupId| {
+                results.iter().any(|(it, of)| *it == node && !of.causes.contains_key(&group.0))
+            };
+            let has_moved = |(group, old): &(GroupId, Option<NodeId>)| {
+                let is_new = |it: NodeId| Some(it) != *old || has_skipped(it, group);
+                left.contains(&group.0) && meta.leader(*group).is_some_and(is_new)
+            };
+            if !leaders.iter().any(has_moved) {
+                break (results, missing);
+            }
+            // The next attempt counts again whatever this one has not removed.
+            for found in results.into_iter().filter_map(|it| it.1.findings) {
+                let kept_ids = Vec::new();
+                let removed = Findings { kept_messages: 0, kept_settings: 0, kept_ids, ..found };
+                if !step.dry_run {
+                    erasure::add(reply.findings.get_or_insert_default(), removed);
+                }
+            }
+        };
+        if step.partitions && !missing.is_empty() {
             reply.out_of_reach.push(SILENT_NODE.to_owned());
         }
-        results.insert(0, (self.ports.meta.me(), own));
         let mut found = Owned::default();
         for (_, result) in &results {
             let recipients = result.recipients.iter().cloned().collect();
@@ -262,11 +305,16 @@ impl Service {
     }
 }
 
-/// Adds the nodes' results of one step. A group is finished if any node has finished it.
-fn add_step(reply: &mut EraseReply, results: Vec<(NodeId, StepResult)>, missing: &[Missing]) {
+/// The groups that no node has finished.
+fn unfinished(results: &[(NodeId, StepResult)]) -> BTreeSet<u32> {
     let mut left: BTreeSet<u32> = results.iter().flat_map(|(_, it)| &it.left).copied().collect();
     left.retain(|group| results.iter().all(|(_, it)| it.left.contains(group)));
-    for number in left {
+    left
+}
+
+/// Adds the nodes' results of one step.
+fn add_step(reply: &mut EraseReply, results: Vec<(NodeId, StepResult)>, missing: &[Missing]) {
+    for number in unfinished(&results) {
         let group = GroupId(number);
         let cause = results.iter().find_map(|(node, it)| Some((node, it.causes.get(&number)?)));
         push_once(&mut reply.unfinished, group.to_string());
