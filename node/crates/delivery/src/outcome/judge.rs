@@ -505,6 +505,14 @@ impl Verdict {
         }
     }
 
+    /// Whether only its code makes the reply look like greylisting.
+    pub(crate) fn is_vague_deferral(&self) -> bool {
+        let is_throttling = self.throttle.is_some() || self.reading.throttling().is_some();
+        self.node_fault == Some(NodeFault::Throttling)
+            && self.greylisting() == Greylisting::Likely
+            && !is_throttling
+    }
+
     /// Whether the reply is a 421, or a 4xx reply to MAIL, that does not say whose mail it means.
     pub(crate) fn is_unexplained_deferral(&self) -> bool {
         let reply = &self.outcome.reply;

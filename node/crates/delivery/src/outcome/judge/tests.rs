@@ -234,3 +234,18 @@ fn the_status_of_a_vague_deferral_decides_whether_another_node_is_asked() {
         assert_eq!((verdict.outcome.class, verdict.throttle), (Class::Deferred, None));
     }
 }
+
+#[test]
+fn a_greeting_is_a_vague_deferral_only_if_its_words_are_not_recognised() {
+    for (code, text, expected) in [
+        (451, "The ferry has not sailed", true),
+        (450, "Greylisted, please try again later", false),
+        (451, "Too many connections from your address", false),
+        (554, "The ferry has not sailed", false),
+    ] {
+        let enhanced = Some(Enhanced(if code < 500 { 4 } else { 5 }, 0, 0));
+        let reply = RemoteReply { code, enhanced, lines: vec![text.to_owned()] };
+        let verdict = of_connection("", &Failure::Greeting(reply));
+        assert_eq!(verdict.is_vague_deferral(), expected, "{verdict:?}");
+    }
+}

@@ -53,5 +53,8 @@ pub(super) async fn after_queue_failure(
             || session.shared.backoff.has_disabled_sources());
     if is_local && !path.is_extra && !is_explained {
         session.count_unopened(None, verdict.text(), FAILURES.div_ceil(2));
+    } else if verdict.is_vague_deferral() {
+        // No second node is tried, since this may be greylisting. So it takes twice the evidence.
+        session.count_unopened(None, verdict.text(), FAILURES.div_ceil(4));
     }
 }
