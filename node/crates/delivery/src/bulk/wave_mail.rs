@@ -141,7 +141,10 @@ fn has_failed_like(wave: &Wave, (path, _, one): Queued<'_>, now: Timestamp) -> b
         Some(scope) if scope.is_origin() => wave.is_active(now.0) && one.attempts == 1,
         Some(scope) if wave.state() == WaveState::Recovered => {
             let is_older = one.first_attempt_at.is_some_and(|at| at.0 < wave.ended_at);
-            scope.has_path(path) && is_older && one.attempts <= 2
+            // A queue remembers its server only if it has sent while a wave was active.
+            let is_of_server = !(scope.server.is_empty() && scope.host.is_empty());
+            let has_path = scope.has_path(path) || is_of_server && path.server.is_empty();
+            has_path && is_older && one.attempts <= 2
         }
         _ => false,
     };
