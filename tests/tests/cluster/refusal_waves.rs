@@ -21,7 +21,7 @@ const READERS: usize = 300;
 const MAX_BOUNCED: usize = 50;
 const USER_UNKNOWN: &str = "550 5.1.1 user unknown";
 
-/// A receiver that refuses a fixed share of the addresses `readerN`, and the sender `odd`.
+/// A receiver that refuses a fixed share of the addresses `readerN`, and two senders.
 #[derive(Default)]
 struct Provider {
     refused_tenths: AtomicUsize,
@@ -32,6 +32,9 @@ struct Provider {
 
 impl Observer for Provider {
     fn sender(&self, argument: &str) -> Option<String> {
+        if argument.starts_with("<unwanted@") {
+            return Some("550 lorem ipsum dolor".to_owned());
+        }
         argument.starts_with("<odd@").then(|| {
             // Four other deferrals come first, and one between the refusals.
             match self.sender_refusals.fetch_add(1, Ordering::SeqCst) {
@@ -343,4 +346,19 @@ async fn an_unknown_refusal_of_the_sender_is_deferred_three_times() -> Result<()
     assert_eq!(site.provider.sender_refusals.load(Ordering::SeqCst), 5 + 4);
     node.submit("gone@big.test", "").await?;
     wait_for_list(&node, "acme", &["gone@big.test"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_few_unknown_refusals_of_the_sender_are_offered_again() -> Result<()> {
+    let site = Site::new().await?;
+    let node = site.start("hold-failing-mail yes\n").await?;
+    let mut client = Client::connect(node.listeners[0]).await?;
+    client.ehlo().await?;
+    for to in addresses("ann", 6) {
+        client.message("unwanted@shop.test", &[&to], "x-job: odd\nSubject: x\n\nhello").await?;
+    }
+    wait_for_rows(&node, "odd", "b", 6).await?;
+    let deferred = recorded(&node.directory, "odd", "t", "");
+    ensure!((1..=2).contains(&deferred.len()), "{deferred:?}");
+    Ok(())
 }

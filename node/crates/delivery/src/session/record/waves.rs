@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use convoy_base::clock::Timestamp;
+use convoy_base::clock::{Timestamp, monotonic};
 use convoy_config::model::reply_table::{Cause, Scope};
 use convoy_message::{Class, Origin, Reason, Status};
 use convoy_schema::waves::{Attempts, Fault, Refusal, ReplyKind, Wave, WaveScope};
@@ -70,12 +70,13 @@ pub(super) async fn apply(sent: Sent<'_>, verdicts: &mut [(usize, Verdict)]) {
     let until = held.map(due_time).min();
     for ((i, verdict), ruling) in verdicts.iter_mut().zip(rulings) {
         if let Some(ruling) = ruling {
-            amend(verdict, &loaded.waiting[*i], ruling, until);
+            amend(sent, verdict, &loaded.waiting[*i], ruling, until);
         }
     }
 }
 
 fn amend(
+    sent: Sent<'_>,
     verdict: &mut Verdict,
     waiting: &OpenRecipient,
     (ruling, is_judged): (Ruling<'_>, bool),
@@ -98,7 +99,7 @@ fn amend(
             verdict.outcome.status = Status(4, 4, 7);
             verdict.explain(Reason::WaveExpired);
         }
-        Ruling::Bounce if is_unexplained && may_defer => {
+        Ruling::Bounce if is_unexplained && may_defer && sent.may_probe(waiting) => {
             verdict.defer(Reason::UnknownSenderRefusal)
         }
         Ruling::Bounce => {}
@@ -154,6 +155,20 @@ impl Sent<'_> {
         if self.session.shared.waves.counts(&self.session.config) {
             self.count(self.mail(0), 0, verdict);
         }
+    }
+
+    /// Whether a refused recipient may be offered again outside a hold, which may be from another
+    /// address. With `hold-failing-mail`, only a few of each server are.
+    fn may_probe(self, waiting: &OpenRecipient) -> bool {
+        let Self { session, path, .. } = self;
+        let is_new = session.shared.waves.hold_all(&session.config) && waiting.attempts == 0;
+        let Some(server) = path.destination_ip.parse().ok().filter(|_| is_new) else { return true };
+        let table = &session.shared.schedule.failed_nodes;
+        let may_offer = table.may_offer_again(server, monotonic());
+        if may_offer {
+            table.count_second_offer(server, monotonic());
+        }
+        may_offer
     }
 
     /// Keeps a result for the leader, which need not judge it before it is committed.
