@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
+use convoy_config::model::reply_table::is_negative;
 use convoy_schema::admin::ProviderOverview;
 use convoy_schema::backlog::{QueueState, Stuck};
 use convoy_schema::labels;
@@ -73,7 +74,10 @@ async fn mark_one(
     }
     let here = delivered(ports, Some(&one.name), found.waited_s.min(PROVIDER_WINDOW_S)).await;
     one.is_stuck = is_much(&found, here.unwrap_or(one.delivered));
-    if one.is_stuck && !found.reply.is_empty() && trouble::high_shares_of(one).next().is_none() {
+    // An outage of our own does not take over a finding that the receiver's replies have caused.
+    let is_outage = volume.is_none() && !is_negative(&one.last_error);
+    let has_no_reply = is_outage || trouble::high_shares_of(one).next().is_none();
+    if one.is_stuck && !found.reply.is_empty() && has_no_reply {
         one.last_error = found.reply;
     }
 }
