@@ -24,13 +24,21 @@ impl Rate {
         ["defer%", "bounce%", "complaint%"][self as usize]
     }
 
-    fn percent(self, it: &Counts) -> Option<f64> {
+    /// The part and the whole.
+    #[must_use]
+    pub const fn terms(self, it: &Counts) -> (u64, u64) {
         let finished = it.delivered + it.bounced;
-        let (part, whole) = match self {
+        match self {
             Self::Deferrals => (it.deferred, finished + it.deferred),
             Self::Bounces => (it.bounced, finished),
             Self::Complaints => (it.complaints, it.delivered),
-        };
+        }
+    }
+
+    /// The percentage, unless there was no such mail.
+    #[must_use]
+    pub fn percent(self, counts: &Counts) -> Option<f64> {
+        let (part, whole) = self.terms(counts);
         (whole > 0).then(|| part as f64 * 100.0 / whole as f64)
     }
 

@@ -17,8 +17,6 @@ pub(super) struct Rate {
     pub(super) title: &'static str,
     /// The share from which it is too high.
     per_mille: u64,
-    /// The part and the whole.
-    terms: fn(&Counts) -> (u64, u64),
 }
 
 pub(super) const RATES: [Rate; 3] = [
@@ -27,21 +25,18 @@ pub(super) const RATES: [Rate; 3] = [
         outcome: DEFERRED,
         title: "Deferral rate",
         per_mille: 250,
-        terms: |it| (it.deferred, it.delivered + it.deferred + it.bounced),
     },
     Rate {
         kind: outcome_report::Rate::Bounces,
         outcome: BOUNCED,
         title: "Bounce rate",
         per_mille: 50,
-        terms: |it| (it.bounced, it.delivered + it.bounced),
     },
     Rate {
         kind: outcome_report::Rate::Complaints,
         outcome: COMPLAINT,
         title: "Complaint rate",
         per_mille: 3,
-        terms: |it| (it.complaints, it.delivered),
     },
 ];
 
@@ -54,25 +49,22 @@ pub(super) struct RateChart {
 }
 
 impl Rate {
-    fn percent(&self, counts: &Counts) -> Option<f64> {
-        let (part, whole) = (self.terms)(counts);
-        (whole > 0).then(|| part as f64 * 100.0 / whole as f64)
-    }
-
     /// The rate with its sign, unless there is no such mail.
     pub(super) fn text(&self, counts: &Counts) -> Option<String> {
-        self.percent(counts).map(|_| self.kind.text(counts))
+        self.kind.percent(counts).map(|_| self.kind.text(counts))
     }
 
     pub(super) fn is_high(&self, counts: &Counts) -> bool {
-        let (part, whole) = (self.terms)(counts);
+        let (part, whole) = self.kind.terms(counts);
         part >= MIN_PART && whole >= MIN_WHOLE && part * 1000 >= whole * self.per_mille
     }
 
     /// The steps in which the rate is too high are a series of their own.
     pub(super) fn chart(&self, bounds_ms: &[u64], steps: &[Counts]) -> Chart {
         let series = |is_high: bool| {
-            steps.iter().map(move |it| self.percent(it).filter(|_| self.is_high(it) == is_high))
+            steps
+                .iter()
+                .map(move |it| self.kind.percent(it).filter(|_| self.is_high(it) == is_high))
         };
         let mut chart = Chart::of_percentages(bounds_ms.to_vec());
         chart.add("Rate", "0", series(false));
