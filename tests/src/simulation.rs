@@ -124,7 +124,9 @@ fn isolated(
 /// Gives the first process of a simulation its temporary directory.
 async fn prepare() -> Result<()> {
     ensure!(control::is_simulated() && std::process::id() == 1, "this process is not isolated");
-    programs::run("mount", &["-n", "-t", "tmpfs", "simulation", DIRECTORY]).await.map(drop)
+    // The nodes tell each other their free space, so it must not follow the machine's memory.
+    let arguments = ["-n", "-t", "tmpfs", "-o", "size=8g", "simulation", DIRECTORY];
+    programs::run("mount", &arguments).await.map(drop)
 }
 
 impl Job {
