@@ -13,7 +13,7 @@ use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, QueueName};
 use convoy_config::{Config, DomainSettings};
-use convoy_message::{Class, Status};
+use convoy_message::{Class, Reason, Status};
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::model::{
     AttemptReport, BatchDelay, BodyFault, Due, Excerpt, OpenRecipient, RecipientResult,
@@ -385,7 +385,12 @@ pub(crate) fn move_report<'a>(
     next: impl Fn(&OpenRecipient) -> (QueueName, Timestamp),
 ) -> AttemptReport {
     let result = |waiting: &OpenRecipient| {
-        let (queue, next_due) = next(waiting);
+        let (queue, mut next_due) = next(waiting);
+        // A hold on a provider releases only the mail in that provider's queues.
+        let is_held = matches!(waiting.reason, Some(Reason::WaveHeld | Reason::WaveUntried));
+        if is_held && queue.domain != from.domain {
+            next_due = next_due.min(Timestamp::now());
+        }
         let moved = || format!("moved from {from} to {queue}");
         let untried = || classify::local_outcome(Class::Deferred, Status(4, 0, 0), moved());
         let result = waiting.rescheduled(next_due, untried);
@@ -413,4 +418,25 @@ fn bounces<'a>(
     let mut verdict = verdict.clone();
     verdict.effect = Effect::NoAttempt;
     results::reports(attempt, open.map(|waiting| (waiting, verdict.clone())), 0.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn held_mail_is_due_at_once_when_it_moves_to_another_provider() {
+        let (from, later) = ("a.example/v".parse().unwrap(), Timestamp(u64::MAX));
+        for (reason, to, is_due) in [
+            (Some(Reason::WaveHeld), "big.rollup/v", true),
+            (Some(Reason::WaveUntried), "big.rollup/v", true),
+            (Some(Reason::WaveHeld), "a.example/w", false),
+            (None, "big.rollup/v", false),
+        ] {
+            let waiting = OpenRecipient { reason, ..OpenRecipient::new(0, later, 0) };
+            let at = Locator { group: GroupId::partition(0), index: 1, slot: 0 };
+            let report = move_report(&from, at, [&waiting], |it| (to.parse().unwrap(), it.due));
+            assert_eq!(report.results[0].next_due < later, is_due, "{reason:?} {to}");
+        }
+    }
 }
