@@ -178,17 +178,19 @@ impl Sent<'_> {
             return waves.tally.lock().add(self.sum(mail, 1, Vec::new()));
         }
         // Otherwise the dead addresses would form a run while a server greylists the others.
-        if verdict.of_reply().is_some() && before(&self.loaded.waiting[i]) == Before::Untried {
+        let is_first = before(&self.loaded.waiting[i]) == Before::Untried;
+        if verdict.of_reply().is_some() && is_first {
             waves
                 .tally
                 .lock()
                 .add(Attempts { deferred: 1, ..self.sum(mail.clone(), 0, Vec::new()) });
         }
-        // These replies are the business of shaping and of the retry schedule.
+        // These replies are the business of shaping and of the retry schedule. After a mailing, the
+        // retries of full mailboxes can be all that a healthy node sends.
         let is_expected = verdict.throttle.is_some()
             || verdict.is_excess
             || verdict.greylisting() == Greylisting::Stated
-            || verdict.reading.cause == Cause::MailboxFull;
+            || verdict.reading.cause == Cause::MailboxFull && !is_first;
         let may_move = waves.hold_all(&self.session.config)
             || verdict.node_fault.is_some_and(|it| {
                 it.allows_other_node(self.session.config.retries_from_other_node)
