@@ -58,11 +58,13 @@ pub(super) fn is_refused(
     source: &SourceOutcomes,
 ) -> bool {
     let is_greylisted = provider.stuck_recipients == Some(0) && provider.inconclusive == 0;
-    source.bounced + if is_greylisted { 0 } else { source.deferred } >= MIN_SOURCE_FAILURES
+    let failures = |it: &SourceOutcomes| it.bounced + if is_greylisted { 0 } else { it.deferred };
+    // When all addresses start to fail, their last deliveries leave the window at different times.
+    failures(source) >= MIN_SOURCE_FAILURES
         && source.delivered == 0
         && !source.is_disabled
         && !conditions.contains(&Trouble::Wave)
-        && provider.sources.iter().any(|other| other.delivered > 0)
+        && provider.sources.iter().any(|other| other.delivered > failures(other))
 }
 
 /// The [`high_shares`] of a provider's results. While mail is delivered, inconclusive attempts are
@@ -140,6 +142,7 @@ mod tests {
             (&[(9, 0, false), (0, 3, false)], "source ::2 failing"),
             (&[(9, 0, false), (1, 3, false)], ""),
             (&[(0, 3, false), (0, 3, false)], ""),
+            (&[(9, 90, false), (0, 90, false)], ""),
             (&[(9, 0, false), (0, 3, true)], "source ::2 disabled"),
             (&[(0, 0, true), (0, 0, true)], "2 sources disabled"),
         ] {
