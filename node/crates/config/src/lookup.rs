@@ -28,7 +28,7 @@ use crate::model::rewriting::RewriteList;
 use crate::model::rollups::is_rollup;
 use crate::model::smtp_patterns::ReplyPatterns;
 use crate::settings::{
-    Config, DomainSettings, ServerTls, SigningKey, SmtpUser, SourceHost, SourceSettings, VirtualMta,
+    Config, DomainSettings, ServerTls, SigningKey, SmtpUser, SourceHost, SourceSettings,
 };
 use crate::syntax::idn;
 use crate::syntax::network::literal_address;
@@ -178,13 +178,7 @@ impl Config {
     /// of their mail to it.
     #[must_use]
     pub fn warmer_than(&self, cold: &str) -> Vec<&String> {
-        if !self.warms_up() {
-            return Vec::new();
-        }
-        let warms = |vmta: &&VirtualMta| vmta.cold.iter().any(|name| name == cold);
-        let mut names: Vec<_> = self.vmtas.values().filter(warms).map(|vmta| &vmta.name).collect();
-        names.sort_unstable();
-        names
+        self.vmta_index.by_cold.get(cold).into_iter().flatten().collect()
     }
 
     /// The source settings for pickup files. No network section applies to them.
@@ -489,6 +483,8 @@ impl Config {
         if self.rollups.is_empty() || is_rollup(domain) || literal_address(domain).is_some() {
             return false;
         }
+        // The global sections decide for most virtual MTAs, whose settings need not be built.
+        let vmta = if self.vmta_index.with_own_routes.contains(vmta) { vmta } else { "" };
         let settings = self.queue(domain, vmta);
         !settings.disable_mx_rollup
             && settings.smtp_hosts.is_empty()

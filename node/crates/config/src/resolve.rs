@@ -3,3 +3,4 @@
 pub(crate) mod domain_precedence;
 pub(crate) mod layers;
 pub(crate) mod rules;
+pub(crate) mod vmta_index;

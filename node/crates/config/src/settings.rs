@@ -141,6 +141,7 @@ pub struct Config {
     pub warnings_without_replicated_keys: Vec<Diagnostic>,
     /// The tables behind the lookup methods.
     pub(crate) rules: Rules,
+    pub(crate) vmta_index: crate::resolve::vmta_index::VmtaIndex,
 }
 
 /// A file that a directive names. Validating the configuration does not read it.

@@ -23,6 +23,7 @@ use crate::position::Text;
 use crate::resolve::domain_precedence::DomainTable;
 use crate::resolve::layers::Settings;
 use crate::resolve::rules::{DomainLevels, Rules, SourceTable};
+use crate::resolve::vmta_index::VmtaIndex;
 use crate::schema::directive::{Kind, Scope};
 use crate::schema::record_fields;
 use crate::settings::{AcctFile, CipherReference, Config, FieldItem, FileReference, SmtpUser};
@@ -97,9 +98,11 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
         warnings: Vec::new(),
         warnings_without_replicated_keys: Vec::new(),
         rules,
+        vmta_index: VmtaIndex::default(),
     };
     included_headers::add(root, &global, &mut config, diagnostics);
     cold_vmta::add(root, &mut config, diagnostics);
+    config.vmta_index = VmtaIndex::new(&config);
     config
 }
 

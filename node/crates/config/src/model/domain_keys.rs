@@ -1,9 +1,9 @@
 //! DKIM key selection by domain, from `domain-key` directives at the top level, in virtual MTAs,
 //! and in lists that a message can select.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use convoy_mailauth::dkim::Key;
 
@@ -59,6 +59,8 @@ pub struct DomainKeys {
     pub(crate) vmtas: HashMap<String, KeyTable>,
     /// `<domain-key-list>`.
     pub(crate) lists: HashMap<String, KeyTable>,
+    /// The names in `vmtas`, by the patterns of their keys.
+    owners: OnceLock<HashMap<DomainPattern, Vec<String>>>,
 }
 
 impl DomainKeys {
@@ -69,6 +71,23 @@ impl DomainKeys {
     pub fn fitting<'a>(&'a self, vmta: &str, domain: &str) -> Vec<KeyMatch<'a>> {
         let tables: Vec<_> = self.vmtas.get(vmta).into_iter().chain([&self.global]).collect();
         fitting(&tables, domain)
+    }
+
+    /// The virtual MTAs that have a key for `domain` besides the global ones.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn owners(&self, domain: &str) -> BTreeSet<&String> {
+        let owners = self.owners.get_or_init(|| {
+            let mut owners: HashMap<_, Vec<_>> = HashMap::new();
+            for (vmta, table) in &self.vmtas {
+                for pattern in table.by_pattern.keys() {
+                    owners.entry(pattern.clone()).or_default().push(vmta.clone());
+                }
+            }
+            owners
+        });
+        let domain = idn::a_labels(domain);
+        patterns_for(&domain).filter_map(|(pattern, _)| owners.get(&pattern)).flatten().collect()
     }
 
     /// The keys in a `<domain-key-list>` that match `domain`. Empty if there is no such list.

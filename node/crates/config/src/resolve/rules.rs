@@ -21,9 +21,10 @@ use crate::model::reply_table::ReplyTable;
 use crate::schema::directive::Scope;
 use crate::syntax::network::{DomainPattern, domain_to_ascii, network_contains};
 
-/// The maximum number of cached combinations of `<domain>` sections, and likewise of `<source>`
-/// sections.
+/// The maximum number of cached combinations of `<source>` sections.
 const MAX_CACHED: usize = 4_096;
+/// The same for `<domain>` sections, which thousands of virtual MTAs may each have for themselves.
+const MAX_CACHED_QUEUES: usize = 65_536;
 
 /// The tables behind the lookup methods of `Config`.
 #[derive(Clone)]
@@ -82,8 +83,8 @@ pub(crate) struct DomainLevels {
     cache: Arc<Mutex<HashMap<CacheKey, Arc<DomainSettings>>>>,
 }
 
-/// The key of the `<domain>` settings cache: the virtual MTA's name (only if it or its pool has
-/// `<domain>` sections), and the indices of the matching sections at each level.
+/// The key of the `<domain>` settings cache: the name of the virtual MTA, or else of its pool, if
+/// one of its sections matches, and the indices of the matching sections at each level.
 type CacheKey = (Option<String>, [Vec<u32>; 3]);
 
 impl DomainLevels {
@@ -153,9 +154,10 @@ impl DomainLevels {
     ) -> Arc<DomainSettings> {
         let domain = domain_to_ascii(domain).unwrap_or_else(|| domain.to_lowercase());
         let tables = self.tables(vmta);
-        let own = tables[0].is_some() || tables[1].is_some();
         let matched = tables.map(|t| t.map(|t| t.matching(&domain)).unwrap_or_default());
-        let key = (own.then(|| vmta.to_owned()), matched);
+        let pool = || self.pool_of.get(vmta).filter(|_| !matched[1].is_empty()).cloned();
+        let owner = if matched[0].is_empty() { pool() } else { Some(vmta.to_owned()) };
+        let key = (owner, matched);
         if let Some(known) = self.cache.lock().get(&key) {
             return known.clone();
         }
@@ -164,7 +166,7 @@ impl DomainLevels {
         });
         let settings = Arc::new(build(&View::new(Scope::Domain, layers.collect())));
         let mut cache = self.cache.lock();
-        if cache.len() >= MAX_CACHED {
+        if cache.len() >= MAX_CACHED_QUEUES {
             cache.clear();
         }
         cache.insert(key, settings.clone());
