@@ -3,6 +3,7 @@
 mod next_hops;
 mod removed;
 mod replies;
+mod vmtas;
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
