@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use convoy_base::id::{DEFAULT_VMTA, QueueName};
 use convoy_base::serial::Mutex;
-use convoy_config::settings::{BY_SOURCE_IP, Config, SourceSettings};
+use convoy_config::settings::{BY_SOURCE_IP, Config, SourceHost, SourceSettings};
 use convoy_message::sender_domains::SenderDomains;
 use convoy_message::{Envelope, RecordType};
 use convoy_smtp::reply::Reply;
@@ -105,28 +105,14 @@ fn fallback(config: &Config) -> Selection {
 
 /// Finds a virtual MTA or pool by exact name, or else case-insensitively.
 pub(crate) fn find(config: &Config, name: &str) -> Option<VmtaChoice> {
-    fn named<'a, T>(map: &'a HashMap<String, T>, name: &str) -> Option<&'a str> {
-        match map.get_key_value(name) {
-            Some((key, _)) => Some(key),
-            None => map.keys().map(String::as_str).find(|key| key.eq_ignore_ascii_case(name)),
-        }
-    }
-    match named(&config.vmtas, name) {
-        Some(vmta) => Some(VmtaChoice::One(vmta.to_owned())),
-        None => named(&config.pools, name).map(|pool| VmtaChoice::Pool(pool.to_owned())),
-    }
+    let vmta = config.find_vmta(name).map(|vmta| VmtaChoice::One(vmta.name.clone()));
+    vmta.or_else(|| config.find_pool(name).map(|pool| VmtaChoice::Pool(pool.name.clone())))
 }
 
 fn by_address(config: &Config, local: IpAddr) -> Option<VmtaChoice> {
-    let mut matching: Vec<&str> = config
-        .vmtas
-        .values()
-        .filter(|vmta| vmta.source_hosts.iter().any(|host| host.of_nodes().contains(&local)))
-        .map(|vmta| vmta.name.as_str())
-        .collect();
-    // The map is unordered, so sort to make the choice for an address deterministic.
-    matching.sort_unstable();
-    matching.first().map(|name| VmtaChoice::One((*name).to_owned()))
+    let uses = |host: &SourceHost| host.of_nodes().contains(&local);
+    let first = config.vmtas_at(local).find(|vmta| vmta.source_hosts.iter().any(uses))?;
+    Some(VmtaChoice::One(first.name.clone()))
 }
 
 /// Moves recipients, given by index, to other queues. Receipt rows are updated to match, except
@@ -193,18 +179,17 @@ impl PoolRoundRobin {
         if members.is_empty() {
             return DEFAULT_VMTA.to_owned();
         }
-        let able: Vec<&String> =
-            members.iter().filter(|name| self.can_send(config, name)).collect();
-        let able = if able.is_empty() { members.iter().collect() } else { able };
         let mut next = self.next.lock();
         // Drop the entries of pools that a reload has removed, which would otherwise leak.
         if next.len() > config.pools.len() {
             next.retain(|name, _| config.pools.contains_key(name));
         }
         let turn = next.entry(pool.to_owned()).or_default();
-        let member = able[*turn % able.len()].clone();
-        *turn = turn.wrapping_add(1);
-        member
+        let mut order = (*turn..*turn + members.len()).map(|at| at % members.len());
+        let able = order.find(|at| self.can_send(config, &members[*at]));
+        let chosen = able.unwrap_or(*turn % members.len());
+        *turn = chosen + 1;
+        members[chosen].clone()
     }
 
     /// Whether a virtual MTA has a usable source address. A virtual MTA without configured

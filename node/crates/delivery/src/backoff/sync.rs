@@ -111,8 +111,7 @@ pub(crate) fn one_queue(
         subject.queues.split_once('/').filter(|_| !subject.queues.contains('*'))?;
     // Subjects are stored in lower case, so recover the configured spelling of the virtual MTA's
     // name.
-    let known = config.vmtas.keys().find(|name| name.eq_ignore_ascii_case(vmta));
-    let vmta = known.map_or(vmta, String::as_str).to_owned();
+    let vmta = config.find_vmta(vmta).map_or(vmta, |known| &known.name).to_owned();
     let settings = config.queue(domain, &vmta);
     Some((QueueName { domain: domain.to_owned(), vmta }, settings))
 }

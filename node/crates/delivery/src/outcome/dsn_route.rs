@@ -28,12 +28,10 @@ pub(super) fn choose<'a>(
 
 /// The virtual MTA called `name`, or the members of the pool. As at submission, case is ignored.
 fn routes_of<'a>(config: &'a Config, name: &str) -> Vec<Route<'a>> {
-    let similar = || config.vmtas.values().find(|vmta| vmta.name.eq_ignore_ascii_case(name));
-    if let Some(vmta) = config.vmtas.get(name).or_else(similar) {
+    if let Some(vmta) = config.find_vmta(name) {
         return vec![(vmta.name.as_str(), None)];
     }
-    let similar = || config.pools.values().find(|pool| pool.name.eq_ignore_ascii_case(name));
-    let Some(pool) = config.pools.get(name).or_else(similar) else { return Vec::new() };
+    let Some(pool) = config.find_pool(name) else { return Vec::new() };
     pool.members.iter().map(|member| (member.as_str(), Some(pool.name.as_str()))).collect()
 }
 

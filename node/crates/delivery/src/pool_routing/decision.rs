@@ -5,6 +5,7 @@
 //! blocked, the diversion stays stopped until no member is blocked. The substitute is the first
 //! suitable member, so repeated blocks do not walk through the pool either.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashSet};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -61,8 +62,8 @@ pub(super) fn changes<'a>(
 fn candidates<'a>(routes: Routes<'a>) -> BTreeSet<(&'a str, &'a str)> {
     let mut found = BTreeSet::new();
     for pool in routes.config.pools.values().filter(|pool| pool.routes_around_blocks) {
-        let addresses: HashSet<IpAddr> =
-            pool.members.iter().flat_map(|member| routes.addresses(member)).collect();
+        let addresses = pool.members.iter().flat_map(|member| routes.addresses(member));
+        let addresses: LazyCell<HashSet<IpAddr>, _> = LazyCell::new(|| addresses.collect());
         for (target, setting) in routes.throttles.all() {
             if setting.holds
                 && target.source.is_some_and(|source| addresses.contains(&source))

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use convoy_base::clock::Timestamp;
-use convoy_base::id::GroupId;
+use convoy_base::id::{DEFAULT_VMTA, GroupId};
 use convoy_config::Config;
 use convoy_schema::objects::{SuppressionChange, SuppressionEdit, SuppressionKey};
 use convoy_schema::waves::refusals_client::RefusalsClient;
@@ -65,8 +65,10 @@ impl Waves {
             source.parse().is_ok_and(|address| config.floating.group_of(address).is_some())
         };
         let has_spare = |source: &str| {
-            let all = config.vmtas.keys().map(|vmta| config.source_hosts(vmta));
-            let own = all.filter(|hosts| hosts.iter().any(|it| source.parse() == Ok(it.address)));
+            let Ok(address) = source.parse() else { return false };
+            let vmtas = config.vmtas_at(address).map(|vmta| &*vmta.name).chain([DEFAULT_VMTA]);
+            let all = vmtas.map(|vmta| config.source_hosts(vmta));
+            let own = all.filter(|hosts| hosts.iter().any(|it| it.address == address));
             own.map(<[_]>::len).min().is_some_and(|least| least > 1)
         };
         let cluster = Arc::clone(&self.cluster.borrow());

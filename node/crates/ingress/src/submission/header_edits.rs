@@ -85,11 +85,6 @@ impl Reception<'_> {
 
     /// Whether the client has greeted with a name that this node uses for its own deliveries.
     fn is_from_itself(&self, incoming: &Incoming) -> bool {
-        let vmtas = || self.config.vmtas.values();
-        let hosts = vmtas().flat_map(|vmta| &vmta.source_hosts).map(|host| &host.host_name);
-        let names = hosts.chain(vmtas().map(|vmta| &vmta.host_name)).flatten();
-        let mut names = names.chain([&self.config.server.host_name]);
-        self.channel == SubmitChannel::Smtp
-            && names.any(|name| name.eq_ignore_ascii_case(&incoming.greeting.name))
+        self.channel == SubmitChannel::Smtp && self.config.greets_as(&incoming.greeting.name)
     }
 }
