@@ -49,7 +49,7 @@ use tokio::task::JoinHandle;
 
 use self::address_map::AddressMap;
 use self::admission::Admission;
-pub(crate) use self::local_addresses::configured as source_addresses;
+pub(crate) use self::local_addresses::is_source_address;
 pub use self::local_addresses::{AddressCheck, BindCheck, NetlinkCheck, present};
 use self::local_addresses::{LocalConnections, Scan};
 use self::relay::ByteCounters;
@@ -57,6 +57,8 @@ use self::tunnel::{ClientCounters, Owner};
 
 /// Maximum number of tunnels that other nodes may have through this one.
 const TUNNELS_MAX: usize = 2048;
+/// Maximum number of addresses that a scan logs as new, and as gone.
+const LOGGED_MAX: usize = 100;
 /// Minimum interval between scans for local source addresses.
 const MIN_SCAN_INTERVAL: Duration = Duration::from_millis(50);
 /// How often nodes with source addresses are probed. When this node accepts mail, it picks a member
@@ -386,12 +388,9 @@ impl Shared {
 
     /// Counts hung connections as failures of their configured source addresses.
     fn note_hung(&self, hung: &BTreeSet<(SocketAddr, SocketAddr)>) {
-        if hung.is_empty() {
-            return;
-        }
-        let configured = source_addresses(&self.config.load());
+        let config = self.config.load();
         let paths: BTreeSet<_> = hung.iter().map(|(local, server)| (local.ip(), *server)).collect();
-        for (source, server) in paths.iter().filter(|it| configured.contains(&it.0)) {
+        for (source, server) in paths.iter().filter(|it| is_source_address(&config, it.0)) {
             self.health.note_source(self.me, *source, *server, Some("an open connection hangs"));
         }
     }
@@ -495,13 +494,17 @@ impl Shared {
 /// Logs the addresses that have come and gone. A single node is expected to have all of them, so it
 /// mentions only those that were missing.
 fn log_changes(before: &Scan, now: &Scan, is_alone: bool) {
-    for address in now.present.difference(&before.present) {
-        if !is_alone || before.absent.contains(address) {
-            tracing::info!("source address {address} exists on this node");
-        }
+    let is_notable = |address: &&IpAddr| !is_alone || before.absent.contains(address);
+    let mut come = now.present.difference(&before.present).filter(is_notable);
+    for address in come.by_ref().take(LOGGED_MAX) {
+        tracing::info!("source address {address} exists on this node");
     }
-    for address in before.present.intersection(&now.absent) {
+    let mut gone = before.present.intersection(&now.absent);
+    for address in gone.by_ref().take(LOGGED_MAX) {
         tracing::warn!("source address {address} no longer exists on this node");
+    }
+    if let (come @ 1.., gone) | (come, gone @ 1..) = (come.count(), gone.count()) {
+        tracing::info!("{come} more source addresses exist on this node, and {gone} no longer do");
     }
 }
 

@@ -82,10 +82,10 @@ impl Describer {
     /// Builds the description that this node publishes to the cluster.
     fn description(&self) -> NodeDescription {
         let config = self.config.load();
-        let known = self.queue.cluster().borrow().members.get(&self.queue.me()).cloned();
+        let (cluster, me) = (self.queue.cluster(), self.queue.me());
+        let known = || cluster.borrow().members.get(&me).map(|member| member.address.clone());
         // If the listener was removed from the configuration, keep the previous address.
-        let address = config.server.reached_at().or_else(|| known.map(|member| member.address));
-        let address = address.unwrap_or_default();
+        let address = config.server.reached_at().or_else(known).unwrap_or_default();
         let in_force = self.in_force.borrow().clone();
         let trusted = self.credentials.loaded();
         NodeDescription {

@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use super::state::{Diagnosis, Inner, Monitor};
-use crate::egress::source_addresses;
+use crate::egress::is_source_address;
 
 /// The number of other nodes that are asked, one after the other, until one succeeds.
 const WITNESSES_MAX: usize = 2;
@@ -113,7 +113,7 @@ impl Inner {
         let config = self.deps.config.load_full();
         let may_move = source.is_some_and(|it| config.floating.addresses.contains_key(&it));
         let stays = !may_move || self.is_alone();
-        let source = source.filter(|it| stays && source_addresses(&config).contains(it));
+        let source = source.filter(|it| stays && is_source_address(&config, *it));
         let result = timeout(limit, Box::pin(connection::check(host, source, limit))).await;
         result.unwrap_or_else(|_| Err("no answer".to_owned()))
     }

@@ -223,12 +223,16 @@ impl AddressMap {
 
     pub(super) fn set_cluster(&self, cluster: Arc<Cluster>) {
         self.update(|inputs| {
+            if addresses_of(&inputs.cluster).eq(addresses_of(&cluster)) {
+                return false;
+            }
             inputs.suspect_earlier_owners(&cluster, self.me);
             inputs.cluster = cluster;
             inputs.remember();
             if !inputs.suspects.is_empty() {
                 self.node_down.notify_one();
             }
+            true
         });
     }
 
@@ -237,7 +241,7 @@ impl AddressMap {
     }
 
     pub(super) fn set_scan(&self, scan: Scan) {
-        self.update(|inputs| inputs.scan = scan);
+        self.update(|inputs| std::mem::replace(&mut inputs.scan, scan) != inputs.scan);
     }
 
     /// Applies the live view, and ends the tunnels through nodes that have lost their address.
@@ -246,6 +250,7 @@ impl AddressMap {
         self.update(|inputs| {
             inputs.floating = Arc::clone(&new);
             inputs.remember();
+            old != new
         });
         self.tunnels.lock().signal(|(node, source)| {
             has_lost(*node, old.get(source).copied(), *new.get(source)?)
@@ -256,23 +261,25 @@ impl AddressMap {
     /// Marks a node as down.
     pub(super) fn mark_down(&self, node: NodeId) {
         self.update(|inputs| {
-            inputs.suspects.remove(&node);
-            if inputs.cluster.members.contains_key(&node) && inputs.down.insert(node) {
+            let is_new = inputs.cluster.members.contains_key(&node) && inputs.down.insert(node);
+            if is_new {
                 tracing::warn!(
                     "{node} does not respond, its source addresses are temporarily not used"
                 );
                 self.node_down.notify_one();
             }
+            inputs.suspects.remove(&node) || is_new
         });
     }
 
     /// Marks a node as up again.
     pub(super) fn mark_up(&self, node: NodeId) {
         self.update(|inputs| {
-            inputs.suspects.remove(&node);
-            if inputs.down.remove(&node) {
+            let was_down = inputs.down.remove(&node);
+            if was_down {
                 tracing::info!("{node} responds again, its source addresses are back in use");
             }
+            inputs.suspects.remove(&node) || was_down
         });
     }
 
@@ -290,9 +297,12 @@ impl AddressMap {
         inputs.down.union(&inputs.suspects).copied().collect()
     }
 
-    fn update(&self, change: impl FnOnce(&mut Inputs)) {
+    /// Rebuilds the table, which takes time for each address, if `change` returns true.
+    fn update(&self, change: impl FnOnce(&mut Inputs) -> bool) {
         let mut inputs = self.inputs.lock();
-        change(&mut inputs);
+        if !change(&mut inputs) {
+            return;
+        }
         let new = Arc::new(inputs.table(self.me));
         let old = self.table.swap(Arc::clone(&new));
         drop(inputs);
@@ -300,6 +310,13 @@ impl AddressMap {
             self.announce();
         }
     }
+}
+
+/// All that the table takes from the cluster's state.
+fn addresses_of(
+    cluster: &Cluster,
+) -> impl Iterator<Item = (NodeId, MemberLifecycle, &BTreeSet<IpAddr>)> {
+    cluster.members.iter().map(|(node, it)| (*node, it.standing, &it.egress_addresses))
 }
 
 /// Whether any address has appeared on a node. It may have seemed usable before, through a node

@@ -172,9 +172,14 @@ fn departure(address: IpAddr) -> String {
     format!("the address {address} has left its node")
 }
 
-/// All addresses named by `smtp-source-host`, except those that are only used to connect to a
-/// proxy: any node can use a proxy.
-pub(crate) fn configured(config: &Config) -> BTreeSet<IpAddr> {
+/// Whether `smtp-source-host` names the address, other than as that of a proxy, which any node can
+/// use.
+pub(crate) fn is_source_address(config: &Config, address: IpAddr) -> bool {
+    config.source_hosts_at(address).any(|host| host.way.is_none())
+}
+
+/// All addresses for which [`is_source_address`] holds.
+fn configured(config: &Config) -> BTreeSet<IpAddr> {
     let of_vmtas = config.vmtas.values().flat_map(|vmta| &vmta.source_hosts);
     let all = of_vmtas.chain(&config.server.source_hosts);
     all.filter(|host| host.way.is_none()).map(|host| host.address).collect()

@@ -101,7 +101,7 @@ fn admit(
     let source = route.source;
     // A leader that cannot reach a server itself may use this node's default address.
     let is_fixed = !source.is_unspecified();
-    if is_fixed && !local_addresses::configured(&shared.config.load()).contains(&source) {
+    if is_fixed && !local_addresses::is_source_address(&shared.config.load(), source) {
         let phrase = format!("no virtual MTA there has the source address {source}");
         return Err(Rejection(Reason::Source, phrase));
     }

@@ -23,7 +23,7 @@ use super::super::plan::{self, Condition, Inputs, Node, Planner};
 use super::super::protocol::SILENCE;
 use super::super::reports::Report;
 use super::{Driver, State, log};
-use crate::egress::source_addresses;
+use crate::egress::is_source_address;
 
 /// The interval between the planner's passes.
 const PLAN_INTERVAL: Duration = Duration::from_millis(250);
@@ -78,9 +78,8 @@ fn hindered(config: &Config, judgement: &Judgement, node: NodeId) -> BTreeMap<Ip
     if accept.is_none() && ipv4.is_none() && ipv6.is_none() {
         return BTreeMap::new();
     }
-    let sources = source_addresses(config);
     let worst = |address: &IpAddr| {
-        let is_source = sources.contains(address);
+        let is_source = is_source_address(config, *address);
         let mut listened = config.listeners.iter().map(|listener| listener.address.ip());
         let has_clients = !is_source || listened.any(|on| on == *address || on.is_unspecified());
         let send = if address.is_ipv4() { &ipv4 } else { &ipv6 };
