@@ -32,6 +32,13 @@ use crate::rpc::reply::refused;
 /// Handles `cluster status`.
 pub(crate) async fn status(ports: &Ports, scope: Scope) -> proto::ClusterStatusReply {
     let mut reply = replication_status(ports, scope).await;
+    let cluster = ports.cluster.cluster();
+    for member in &mut reply.members {
+        let known = cluster.members.get(&NodeId(member.node)).into_iter();
+        member
+            .egress_addresses
+            .extend(known.flat_map(|it| &it.egress_addresses).map(ToString::to_string));
+    }
     let reachable = reply.members.iter().filter(|member| member.reachable);
     let warnings = machines::warnings(ports, reachable.map(|member| NodeId(member.node)));
     reply.warn(warnings);
@@ -44,7 +51,7 @@ pub(crate) async fn status(ports: &Ports, scope: Scope) -> proto::ClusterStatusR
 }
 
 /// The cluster status without the warnings about machines and floating addresses, for the calls
-/// that grade those themselves.
+/// that grade those themselves. It also lacks the members' source addresses.
 pub(crate) async fn replication_status(ports: &Ports, scope: Scope) -> proto::ClusterStatusReply {
     let me = ports.cluster.me();
     if scope == Scope::Here {
@@ -156,7 +163,7 @@ fn members(
             unreachable: gone.map(|gone| gone.reason.clone()).unwrap_or_default(),
             configuration_version: member.configuration_version,
             configuration_refused: member.configuration_refused.clone(),
-            egress_addresses: member.egress_addresses.iter().map(ToString::to_string).collect(),
+            egress_addresses: Vec::new(),
             replaces: member.replaces.map_or(0, |node| node.0),
             leads: count(&|(_, of)| leader(of) == Some(*node)),
             leaving: member.leaving,

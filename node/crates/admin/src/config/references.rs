@@ -55,12 +55,11 @@ fn needs(directory: &Directory, config: &Config, counts: fn(&Tenant) -> bool) ->
     let mut add = |what, name: &str, who: &str| {
         all.entry((what, name.to_owned())).or_default().insert(who.to_owned());
     };
-    let names = config.vmtas.keys().chain(config.pools.keys());
-    let routes: BTreeSet<_> = names.map(|name| name.to_ascii_lowercase()).collect();
+    let exists = |name: &str| config.find_vmta(name).is_some() || config.find_pool(name).is_some();
     let tenants = directory.page::<Tenant>(None, "", usize::MAX);
     for tenant in tenants.iter().map(|entry| &entry.value).filter(|tenant| counts(tenant)) {
         let Tenant { name, vmtas, content_filters, .. } = tenant;
-        let is_lost = |it: &&String| !is_none(vmtas) && !routes.contains(&it.to_ascii_lowercase());
+        let is_lost = |it: &&String| !is_none(vmtas) && !exists(it);
         match vmtas.iter().filter(is_lost).collect::<Vec<_>>().as_slice() {
             lost @ [first, ..] if lost.len() == vmtas.len() => add(Missing::LastVmta, first, name),
             lost => lost.iter().for_each(|vmta| add(Missing::FurtherVmta, vmta, name)),

@@ -48,7 +48,8 @@ pub async fn run(ports: Arc<Ports>) {
 /// Lists limit their queries, so not every change of the configuration starts a check.
 fn asks_for_other_checks(old: &Config, new: &Config) -> bool {
     old.source_blocklists != new.source_blocklists
-        || !sources(old, "").keys().eq(sources(new, "").keys())
+        || !(new.source_blocklists.zones.is_empty()
+            || sources(old, "").keys().eq(sources(new, "").keys()))
 }
 
 /// Checks every address in every list, and logs what has changed.

@@ -1,7 +1,6 @@
 //! Removes from a provider's recent failures those that are repaired or are not the provider's, so
 //! that they raise no finding. Performs no I/O.
 
-use std::collections::HashSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -21,18 +20,14 @@ const ROUNDING: Duration = Duration::from_secs(60);
 /// The present state, against which recent failures are judged.
 pub(super) struct Relevance<'a> {
     config: &'a Config,
-    addresses: HashSet<IpAddr>,
     /// Including those that have ended.
     waves: &'a [Wave],
     now: Timestamp,
 }
 
 impl<'a> Relevance<'a> {
-    pub(super) fn new(config: &'a Config, waves: &'a [Wave], now: Timestamp) -> Self {
-        let hosts = config.vmtas.values().flat_map(|vmta| vmta.source_hosts.iter());
-        let addresses =
-            hosts.chain(config.server.source_hosts.iter()).map(|it| it.address).collect();
-        Self { config, addresses, waves, now }
+    pub(super) const fn new(config: &'a Config, waves: &'a [Wave], now: Timestamp) -> Self {
+        Self { config, waves, now }
     }
 
     /// Whether the address is configured, or the system may choose it for the provider's queue.
@@ -40,7 +35,7 @@ impl<'a> Relevance<'a> {
         let queue = queue_of(provider);
         let hosts = self.config.source_hosts(&queue.vmta);
         let system_chooses = hosts.iter().all(|it| it.address.is_ipv4() != address.is_ipv4());
-        self.addresses.contains(&address)
+        self.config.source_hosts_at(address).next().is_some()
             || (system_chooses && self.config.vmtas.contains_key(&queue.vmta))
     }
 

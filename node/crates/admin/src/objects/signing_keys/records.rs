@@ -15,6 +15,7 @@ use convoy_message::address::{check_domain, domain_key};
 use convoy_schema::objects::{DkimKey, DkimKeyState};
 use convoy_state::meta::directory::Directory;
 use futures_util::future::join_all;
+use tokio::task::spawn_blocking;
 
 use super::names::record_name;
 use super::verify::{self, Lookup};
@@ -22,9 +23,11 @@ use crate::objects::commit;
 use crate::ports::Ports;
 use crate::ports::dkim_faults::DkimFault;
 
-/// The pause between steps, and the most records that a step looks up.
+/// The pause between steps, and the most records that a step looks up. A step visits every key, so
+/// both grow by these amounts for each further `KEYS_PER_STEP`.
 const STEP_INTERVAL: Duration = Duration::from_secs(1);
 const LOOKUPS_PER_STEP: usize = 10;
+const KEYS_PER_STEP: usize = 2000;
 /// The least time between two lookups of a record.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a key counts as in use after its last signature.
@@ -39,7 +42,7 @@ type KeyId = (String, String);
 pub(super) async fn run(ports: &Ports) {
     let mut records = Records::default();
     loop {
-        tokio::time::sleep(STEP_INTERVAL).await;
+        tokio::time::sleep(STEP_INTERVAL.mul_f64(records.scale() as f64)).await;
         Box::pin(records.step(ports, monotonic())).await;
     }
 }
@@ -166,13 +169,18 @@ pub(super) struct Records {
 }
 
 impl Records {
+    fn scale(&self) -> usize {
+        1 + self.watched.len() / KEYS_PER_STEP
+    }
+
     /// Looks up the records that have waited longest, and publishes the faults.
     pub(super) async fn step(&mut self, ports: &Ports, now: Instant) {
-        self.follow_keys(ports, now);
+        self.follow_keys(ports, now).await;
+        let most = LOOKUPS_PER_STEP * self.scale();
         let mut due: Vec<&mut Watched> = self.watched.values_mut().collect();
         due.retain(|one| one.looked_up_at.is_none_or(|at| at + LOOKUP_INTERVAL <= now));
         due.sort_by_key(|one| one.looked_up_at);
-        due.truncate(LOOKUPS_PER_STEP);
+        due.truncate(most);
         let lookups: Vec<_> = due.iter().map(|one| verify::look_up(ports, &one.key)).collect();
         let answers = join_all(lookups).await;
         for (one, found) in due.into_iter().zip(&answers) {
@@ -185,11 +193,12 @@ impl Records {
     }
 
     /// Adds the keys that have come into use, and forgets those that are no longer used.
-    fn follow_keys(&mut self, ports: &Ports, now: Instant) {
+    async fn follow_keys(&mut self, ports: &Ports, now: Instant) {
         let (config, directory) = (ports.runtime.config(), commit::directory(ports));
         let Self { configured, watched } = self;
-        if !configured.config.as_ref().is_some_and(|known| Arc::ptr_eq(known, &config)) {
-            *configured = Configured::new(config);
+        let is_same = configured.config.as_ref().is_some_and(|known| Arc::ptr_eq(known, &config));
+        if !is_same {
+            *configured = spawn_blocking(|| Configured::new(config)).await.unwrap_or_default();
             for id in &configured.named {
                 let new = || Watched::new(id, Origin::Named, String::new());
                 watched.entry(id.clone()).or_insert_with(new).origin = Origin::Named;
@@ -197,8 +206,13 @@ impl Records {
         }
         watched.retain(|id, one| {
             one.signed_at = one.signed_at.filter(|at| now < *at + IN_USE);
-            let origin = configured.origin(&directory, id).map(|(origin, _)| origin);
-            origin == Some(one.origin) && (one.origin == Origin::Named || one.signed_at.is_some())
+            let origin = || configured.origin(&directory, id).map(|(origin, _)| origin);
+            match one.origin {
+                Origin::Named => is_same || configured.named.contains(id),
+                Origin::Pattern | Origin::Replicated => {
+                    one.signed_at.is_some() && origin() == Some(one.origin)
+                }
+            }
         });
         for id in ports.delivery.take_used_keys() {
             if let Some(known) = watched.get_mut(&id) {
