@@ -93,21 +93,22 @@ fn summary(reply: &DoctorReply) -> String {
 }
 
 fn text(reply: &DoctorReply) -> String {
-    let mut text = String::new();
-    for finding in &reply.findings {
-        let DoctorFinding { check, detail, fix, nodes, .. } = finding;
-        // Nodes are named only if the finding does not apply to all that ran the checks.
-        let is_of_some = *nodes != reply.nodes && nodes.iter().all(|n| reply.nodes.contains(n));
-        let names = nodes.iter().filter(|_| is_of_some).map(|node| format!("n{node}"));
-        let names = names.collect::<Vec<_>>().join(" ");
-        let place = if names.is_empty() { names } else { format!("[{names}] ") };
-        let status = status_name(finding.status());
-        text += &(plain(&format!("{status:<12} {check:<12} {place}{detail}")) + "\n");
-        if !fix.is_empty() {
-            text += &format!("{:26}fix: {}\n", "", plain(fix));
-        }
-    }
-    text
+    let kind = |one: &DoctorFinding| format!("{}, {}", one.check, status_name(one.status()));
+    let all =
+        findings::folded(&reply.findings, kind, |one| entry(reply, one), "mtactl --json doctor");
+    all.into_iter().map(|entry| entry + "\n").collect()
+}
+
+fn entry(reply: &DoctorReply, finding: &DoctorFinding) -> String {
+    let DoctorFinding { check, detail, fix, nodes, .. } = finding;
+    // Nodes are named only if the finding does not apply to all that ran the checks.
+    let is_of_some = *nodes != reply.nodes && nodes.iter().all(|n| reply.nodes.contains(n));
+    let names = nodes.iter().filter(|_| is_of_some).map(|node| format!("n{node}"));
+    let names = names.collect::<Vec<_>>().join(" ");
+    let place = if names.is_empty() { names } else { format!("[{names}] ") };
+    let status = status_name(finding.status());
+    let line = plain(&format!("{status:<12} {check:<12} {place}{detail}"));
+    if fix.is_empty() { line } else { format!("{line}\n{:26}fix: {}", "", plain(fix)) }
 }
 
 fn data(reply: &DoctorReply) -> Value {

@@ -130,7 +130,7 @@ pub(crate) struct Domains {
 #[derive(Args, Debug)]
 pub(crate) struct Sorted {
     /// Maximum number of rows to show; 0 shows all. The default is 20 for queues and domains, and
-    /// all for virtual MTAs and jobs
+    /// all for jobs and virtual MTAs, but 100 virtual MTAs on a terminal
     #[arg(long, value_name = "N")]
     pub(crate) maxitems: Option<u32>,
     /// Sort order of the rows

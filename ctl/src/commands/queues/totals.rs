@@ -1,6 +1,8 @@
 //! The `show domains`, `show topdomains`, `show vmtas` and `show jobs` commands, which show totals
 //! over queues.
 
+use std::io::IsTerminal as _;
+
 use convoy_presentation::powermta::tables;
 use convoy_presentation::tree;
 use convoy_schema::admin::{
@@ -17,6 +19,9 @@ use crate::format::kbytes;
 use crate::missing;
 use crate::output::{CommandOutput, Output};
 use crate::table::Columns;
+
+/// Number of virtual MTAs shown on a terminal without `--maxitems`.
+const VMTAS_ON_TERMINAL: u32 = 100;
 
 pub(crate) async fn domains(
     mut client: Client,
@@ -66,9 +71,11 @@ fn render_domains(rows: &[DomainRow], end: &ListEnd) -> CommandOutput {
 
 pub(crate) async fn vmtas(mut client: Client, output: &Output, options: Sorted) -> CommandStatus {
     use vmta_item::Item;
+    // Scripts rely on getting all rows.
+    let is_read = std::io::stdout().is_terminal() && !output.is_machine_readable();
     let request = VmtasRequest {
         sort: sort(options.sort, None).into(),
-        max_items: options.maxitems.unwrap_or(0),
+        max_items: options.maxitems.unwrap_or(if is_read { VMTAS_ON_TERMINAL } else { 0 }),
     };
     let mut items = client.vmtas(request).await?.into_inner();
     let mut rows = Vec::new();

@@ -56,7 +56,7 @@ fn sums(traffic: &TrafficReply) -> [(&'static str, u64); 4] {
 
 fn text(reply: &OverviewReply, traffic: &[Traffic]) -> String {
     let mut health = vec![tables::headline(reply)];
-    health.extend(findings::of(reply).iter().map(findings::line));
+    health.extend(findings::lines(findings::of(reply), findings::line));
     health.extend(tables::waves(reply));
     let mut nodes = tables::nodes(&reply.nodes, &reply.missing);
     nodes.push(tables::totals(reply));
