@@ -23,6 +23,7 @@ mod spf;
 mod tenants;
 mod waves;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
@@ -93,8 +94,11 @@ async fn check_node(call: &Call<'_>) -> Vec<DoctorFinding> {
     machine::add_findings(&mut found, machines::own_findings(ports));
     let in_use = ports.certificates.certificates();
     found.extend(certificates::judge(config, &in_use, Timestamp::now()));
-    found.extend(reply_patterns::judge(config).into_iter().chain(settings::judge(config)));
-    found.extend(delays::judge(config));
+    found.extend(settings::judge(config));
+    // These resolve the settings of every virtual MTA.
+    let all = Arc::clone(config);
+    let judge = move || [reply_patterns::judge(&all), delays::judge(&all)].concat();
+    found.extend(tokio::task::spawn_blocking(judge).await.unwrap_or_default());
     let directory = ports.meta.cluster().borrow().directory.clone();
     found.extend(tenants::judge(config, &directory));
     found.extend(waves::judge(config, ports.meta.cluster().borrow().level));

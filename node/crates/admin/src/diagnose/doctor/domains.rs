@@ -68,13 +68,26 @@ pub(super) fn select(call: &Call<'_>) -> (Vec<Domain>, Vec<DoctorFinding>) {
 fn signing_domains(Call { ports, config, vmtas, .. }: &Call<'_>) -> BTreeSet<String> {
     let patterns: BTreeSet<_> = config.domain_keys.all().map(|key| key.domains.as_str()).collect();
     let names = patterns.into_iter().map(|pattern| pattern.trim_start_matches("[*.]"));
-    let has_key =
-        |name: &String| vmtas.iter().any(|vmta| !config.domain_keys.fitting(vmta, name).is_empty());
+    let has_key = |name: &String| {
+        distinct(config, vmtas, name).any(|vmta| !config.domain_keys.fitting(vmta, name).is_empty())
+    };
     let configured = names.filter_map(|name| domain(name).ok()).filter(has_key);
     let replicated = commit::directory(ports).page::<DkimKey>(None, "", KEYS_READ_MAX);
     let replicated = replicated.iter().filter(|key| key.value.state() != DkimKeyState::Retired);
     let replicated = replicated.map(|key| key.value.domain.clone());
     configured.take(DOMAINS_MAX + 1).chain(replicated).collect()
+}
+
+/// Those of the sorted `vmtas` that have their own key for a domain, and one of the others, which
+/// all have the same keys for it.
+fn distinct<'a>(
+    config: &'a Config,
+    vmtas: &'a [String],
+    domain: &str,
+) -> impl Iterator<Item = &'a String> + use<'a> {
+    let owners = config.domain_keys.owners(domain);
+    let other = vmtas.iter().find(|vmta| !owners.contains(vmta));
+    owners.into_iter().filter(|vmta| vmtas.binary_search(vmta).is_ok()).chain(other)
 }
 
 pub(super) async fn check_spf(
@@ -193,9 +206,8 @@ fn keys(
     domain: &str,
 ) -> (Vec<Key>, Vec<DoctorFinding>) {
     let (mut configured, mut findings) = (BTreeMap::new(), Vec::new());
-    for (n, key) in
-        vmtas.iter().flat_map(|it| config.signing_keys(domain, it).into_iter().enumerate())
-    {
+    let keys_of = |vmta: &String| config.signing_keys(domain, vmta).into_iter().enumerate();
+    for (n, key) in distinct(config, vmtas, domain).flat_map(keys_of) {
         let name = format!("{}._domainkey.{}", key.selector, key.domain);
         configured.entry((name, key.file.clone())).or_insert((key, false)).1 |= n == 0;
     }
@@ -243,8 +255,9 @@ fn are_keys_unused(
     (sender, recipient): (&str, &str),
     has_replicated: bool,
 ) -> bool {
-    let has_key =
-        |vmta: &&String| has_replicated || !config.domain_keys.fitting(vmta, sender).is_empty();
+    let is_for_all = has_replicated || !config.domain_keys.fitting("", sender).is_empty();
+    let owners = config.domain_keys.owners(sender);
+    let has_key = |vmta: &&String| is_for_all || owners.contains(vmta);
     let may_sign = |vmta: &String| {
         config.queue(recipient, vmta).signatures.iter().any(|one| one.sign != Sign::Never)
     };

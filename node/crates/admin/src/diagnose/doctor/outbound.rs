@@ -22,6 +22,8 @@ use crate::text_codec::probe_problem;
 
 /// Maximum number of sources that a node checks.
 const SOURCES_MAX: usize = 64;
+/// The search for addresses that no node has ends when it has found this many.
+const MISSING_MAX: usize = 1000;
 /// Number of sources that are probed concurrently.
 const CONCURRENT_PROBES: usize = 16;
 /// Maximum number of hosts that are tried per source and address family.
@@ -65,7 +67,7 @@ struct Replies {
 pub(super) async fn check(call: &Call<'_>) -> (Vec<Source>, Vec<DoctorFinding>) {
     let (mut origins, mut findings) = origins(call);
     if origins.len() > SOURCES_MAX {
-        let detail = format!("only {SOURCES_MAX} of {} sources were checked", origins.len());
+        let detail = format!("only the first {SOURCES_MAX} sources were checked");
         findings.push(Check::Port25.not_checked(detail, "check the others with --vmta"));
         origins.truncate(SOURCES_MAX);
     }
@@ -76,12 +78,27 @@ pub(super) async fn check(call: &Call<'_>) -> (Vec<Source>, Vec<DoctorFinding>) 
     (sources.into_iter().flatten().collect(), findings)
 }
 
-/// The distinct origins on this node, and a finding for each address that no node has.
+/// The distinct origins on this node, up to a few more than are checked, and a finding for each
+/// address that no node has.
 fn origins(
     Call { ports, config, vmtas, probed, .. }: &Call<'_>,
 ) -> (Vec<Origin>, Vec<DoctorFinding>) {
     let (mut origins, mut findings, mut known) = (Vec::new(), Vec::new(), HashSet::new());
+    let place = |host: &SourceHost| match host.way {
+        None => ports.delivery.locate(host.address),
+        Some(_) => SourcePlace::Here,
+    };
     for vmta in vmtas.iter().filter_map(|name| config.vmtas.get(name)) {
+        // Resolving the settings of thousands of virtual MTAs would take seconds.
+        let matters = |host| match place(host) {
+            SourcePlace::Here => origins.len() <= SOURCES_MAX,
+            SourcePlace::Nowhere => findings.len() < MISSING_MAX,
+            SourcePlace::OtherNode => false,
+        };
+        let is_default = vmta.source_hosts.is_empty() && origins.len() <= SOURCES_MAX;
+        if !is_default && !vmta.source_hosts.iter().any(matters) {
+            continue;
+        }
         let settings = config.queue(&routed_by(config, &probed[0], &vmta.name), &vmta.name);
         // The mail of such a queue leaves through another virtual MTA.
         if settings.reroute_to.as_ref().is_some_and(|to| config.vmtas.contains_key(to))
@@ -100,12 +117,8 @@ fn origins(
             if !known.insert((address, helo.clone(), route, is_smtp)) {
                 continue;
             }
-            let place = match host {
-                Some(SourceHost { address, way: None, .. }) => ports.delivery.locate(*address),
-                Some(_) | None => SourcePlace::Here,
-            };
             let (vmta, is_relayed) = (vmta.name.clone(), !settings.smtp_hosts.is_empty());
-            match (place, address) {
+            match (host.map_or(SourcePlace::Here, place), address) {
                 (SourcePlace::Here, _) => origins.push(Origin { vmta, address, helo, is_relayed }),
                 (SourcePlace::Nowhere, Some(address)) => findings.push(Check::Port25.error(
                     format!("the source address {address} exists on no node that is up"),
