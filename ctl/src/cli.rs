@@ -320,7 +320,7 @@ pub(crate) enum Command {
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl reset counters")]
     Reset(Reset),
-    /// Show the accounting status, or search and summarise accounting files
+    /// Show the accounting status, or search, summarise and replay accounting files
     #[command(subcommand, infer_subcommands = true)]
     #[command(
         after_help = "Examples:\n  mtactl acct status\n  mtactl acct find --rcpt ann@yahoo.com \

@@ -5,7 +5,7 @@ use convoy_schema::admin::MessageContentRequest;
 use crate::cli::{Cli, Command, Rotate, Show, Test, shell};
 use crate::client::{Client, Connection, Target, admin_client, open};
 use crate::commands::acct::options::Acct;
-use crate::commands::acct::{find, stats};
+use crate::commands::acct::{find, replay, stats};
 use crate::commands::cluster::members::{self, Members};
 use crate::commands::cluster::{Cluster, audit};
 use crate::commands::config::options::Config;
@@ -107,6 +107,7 @@ async fn run_connected(
         Command::Rotate(Rotate::Acct { file }) => acct::rotate(client, output, file).await,
         Command::Rotate(Rotate::Log) => control::rotate_log(client, output).await,
         Command::Acct(Acct::Status) => acct::status(client, output).await,
+        Command::Acct(Acct::Replay(options)) => replay::replay(connection, output, options).await,
         Command::Events(options) => events::events(client, output, options).await,
         Command::Trace(options) => diagnose::trace(client, output, options).await,
         Command::Resolve(options) if options.reply.is_some() => {

@@ -25,6 +25,7 @@ mod missing;
 mod moment;
 mod new_file;
 mod output;
+mod progress;
 mod table;
 mod text_codec;
 mod unmatched;

@@ -4,6 +4,7 @@ mod contents;
 pub(super) mod csv_reader;
 pub(crate) mod find;
 pub(crate) mod options;
+pub(crate) mod replay;
 pub(crate) mod stats;
 
 use convoy_schema::admin::{

@@ -3,7 +3,6 @@
 mod entry;
 mod export;
 pub(super) mod import;
-mod progress;
 mod reader;
 mod removal;
 mod selection;

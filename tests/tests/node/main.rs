@@ -52,6 +52,7 @@ mod queue_state;
 mod receiving_programs;
 mod recipient_access;
 mod release_hints;
+mod replay;
 mod replies;
 mod request_memory;
 mod rest_api;

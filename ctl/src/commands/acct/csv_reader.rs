@@ -79,6 +79,17 @@ pub(crate) fn read(
     Ok(gaps)
 }
 
+/// Like [`read`], but also passes the rows that do not match the filter.
+pub(crate) fn read_all(
+    which: &RowFilter,
+    groups_by_date: bool,
+    take: impl FnMut(&Row<'_>) -> Result<bool, Error>,
+) -> Result<Skipped, Error> {
+    let (files, date_order) = (which.files.clone(), which.date_order);
+    let needs_dates = groups_by_date || which.since.is_some() || which.until.is_some();
+    read(&RowFilter { files, date_order, ..RowFilter::default() }, needs_dates, take)
+}
+
 fn open(path: &Path) -> io::Result<Box<dyn Read>> {
     if path == Path::new("-") {
         return Ok(Box::new(io::stdin()));

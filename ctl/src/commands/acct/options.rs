@@ -39,6 +39,14 @@ one of them.
 --by reply is the same as --by answer. SMTP replies that differ only in addresses and ids are
 counted together, with * for those parts.";
 
+const REPLAY_EXAMPLES: &str = "Examples:
+  mtactl acct replay /var/log/pmta/acct-*.csv
+  mtactl acct replay --vmta customer1 --since 7d --maxitems 20 acct-*.csv
+
+The node judges the reply of each bounce and deferral with its running configuration, as delivery
+would. Nothing is sent or changed. The output shows what would differ from the files, and the
+replies that Convoy does not know. It names no recipient. The files are read as by `acct stats`.";
+
 /// Subcommands of `acct`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Acct {
@@ -51,6 +59,19 @@ pub(crate) enum Acct {
     /// Count deliveries, bounces and complaints in accounting files, by domain or another column
     #[command(after_help = STATS_EXAMPLES)]
     Stats(Stats),
+    /// Show what Convoy would do differently with the bounces and deferrals in accounting files
+    #[command(after_help = REPLAY_EXAMPLES)]
+    Replay(Replay),
+}
+
+/// Options of `acct replay`.
+#[derive(Args, Debug)]
+pub(crate) struct Replay {
+    #[command(flatten)]
+    pub(crate) which: RowFilter,
+    /// Maximum number of replies to show for each difference, and of unknown replies; 0 shows all
+    #[arg(long, value_name = "N", default_value_t = 5)]
+    pub(crate) maxitems: usize,
 }
 
 /// Options of `acct find`.

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::contents::{Absent, COUNTED};
 use super::csv_reader::{self, Column, Row, Skipped};
-use super::options::{GroupBy, RowFilter, Stats};
+use super::options::{GroupBy, Stats};
 use crate::commands::CommandStatus;
 use crate::error::Error;
 use crate::moment::second;
@@ -207,13 +207,7 @@ fn count(options: &Stats) -> Result<(CommandOutput, Skipped, Vec<String>), Error
     let by_date = options.by.iter().any(|by| column(*by) == Column::Logged);
     let which = &options.which;
     let mut absent = Absent::new(which);
-    let all = RowFilter {
-        files: which.files.clone(),
-        date_order: which.date_order,
-        ..RowFilter::default()
-    };
-    let needs_dates = by_date || which.since.is_some() || which.until.is_some();
-    let gaps = csv_reader::read(&all, needs_dates, |row| {
+    let gaps = csv_reader::read_all(which, by_date, |row| {
         absent.observe(row);
         if csv_reader::matches_filter(which, row) {
             counted.count(row);
@@ -370,6 +364,7 @@ fn data(name: &str, tally: &StatsCounters) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::acct::options::RowFilter;
     use crate::output::{to_json, to_text};
 
     const FILE: &str = "\

@@ -19,7 +19,7 @@ pub(crate) async fn explain(
 ) -> CommandStatus {
     let (domain, vmta) = split_queue(&options.queue);
     let (reply, echoes) = (options.reply.clone().unwrap_or_default(), options.echo.clone());
-    let request = ExplainReplyRequest { domain, vmta, reply, echoes };
+    let request = ExplainReplyRequest { domain, vmta, reply, echoes, ..Default::default() };
     match DeferralsClient::new(connection).explain_reply(request).await {
         Ok(reply) => Ok(output.answer(&present(reply.get_ref()))?),
         Err(status) if is_unknown_call(&status) => {
@@ -30,8 +30,9 @@ pub(crate) async fn explain(
 }
 
 fn present(explanation: &ReplyExplanation) -> CommandOutput {
-    let ReplyExplanation { queue, cause, scope, temporary, entry, masked, pattern, actions } =
-        explanation;
+    let ReplyExplanation {
+        queue, cause, scope, temporary, entry, masked, pattern, actions, ..
+    } = explanation;
     let kind = if *temporary { "temporary" } else { "permanent" };
     let origin = if masked.is_empty() { "configured" } else { "built in" };
     let source = if entry.is_empty() { "none".to_owned() } else { format!("{entry} ({origin})") };

@@ -8,13 +8,13 @@ use serde_json::json;
 
 use super::entry;
 use super::entry::{counted, list_name};
-use super::progress::Progress;
 use super::transfer::{Download, MAX_ENTRIES};
 use crate::commands::CommandStatus;
 use crate::error::Error;
 use crate::format::plain;
 use crate::new_file::NewFile;
 use crate::output::{CommandOutput, Output};
+use crate::progress::Progress;
 
 /// Prints up to `maxitems` entries, or all if that is 0. In text, each page is a table.
 pub(super) async fn list(mut download: Download, output: &Output, maxitems: u64) -> CommandStatus {

@@ -12,7 +12,6 @@ use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
 
 use super::entry::{counted, list_name, stored};
-use super::progress::{Progress, TERMINAL_INTERVAL};
 use super::reader::rows::Wanted;
 use super::reader::{ListReader, Notes, Stops};
 use super::sorter::{RUN_BYTES, Sorter};
@@ -21,6 +20,7 @@ use crate::commands::CommandStatus;
 use crate::error::Error;
 use crate::format::plain;
 use crate::output::{CommandOutput, Output};
+use crate::progress::{Progress, TERMINAL_INTERVAL};
 
 pub(super) async fn import(
     mut upload: Upload,

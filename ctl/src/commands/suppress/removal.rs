@@ -9,12 +9,12 @@ use serde_json::json;
 use tonic::{Code, Status};
 
 use super::entry::list_name;
-use super::progress::Progress;
 use super::transfer::check_domain_level;
 use crate::client::Connection;
 use crate::commands::CommandStatus;
 use crate::error::Error;
 use crate::output::{CommandOutput, Output};
+use crate::progress::Progress;
 
 /// The options of a removal, besides those that it shares with `list`.
 #[derive(Args, Debug)]

@@ -277,6 +277,8 @@ services! {
             => deferrals::read_replies(ports, request);
         Monitor: explain_reply(ExplainReplyRequest) -> ReplyExplanation
             = replies::explain(ports, request);
+        Monitor: explain_replies(ExplainRepliesRequest) -> ExplainRepliesReply
+            = replies::explain_all(ports, request.replies);
         Node: count(CountRequest) -> CountReply
             = deferrals::count(ports, &request).map(|rows| Ok(CountReply { rows: rows? }));
     }

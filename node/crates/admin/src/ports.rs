@@ -31,7 +31,7 @@ use convoy_message::address::Address;
 use convoy_message::attempt_stats::LabelledAttempts;
 use convoy_message::{Attempts, Outcome, Outcomes, RecentTlsStats, TlsStats};
 use convoy_schema::admin as proto;
-use convoy_schema::deferrals::{self, CauseCount};
+use convoy_schema::deferrals::{self, CauseCount, ExplainReplyRequest, ReplyExplanation};
 use convoy_state::activity::Activity;
 use convoy_state::api::{AuditPartitions, Inspect, Meta, Peers, ReportError, Withdrawal};
 use convoy_state::damage::Damage;
@@ -420,6 +420,11 @@ pub trait DeliveryPort: Send + Sync + 'static {
     /// through `queue-to` or because of their MX hosts. If DNS is unavailable, the result is based
     /// only on what is known without a lookup.
     fn home(&self, queue: QueueName) -> BoxFuture<'_, QueueName>;
+
+    /// What would follow from these replies in the queues that they name. This blocks.
+    fn explain_replies(&self, _replies: &[ExplainReplyRequest]) -> Vec<ReplyExplanation> {
+        Vec::new()
+    }
 
     /// Reroutes these recipients to the virtual MTAs in `to`, round-robin. Recipients in flight are
     /// skipped. Returns how many were rerouted.

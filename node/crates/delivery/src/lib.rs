@@ -56,6 +56,7 @@ use convoy_config::Config;
 use convoy_dns::mx_route::Candidate;
 use convoy_message::{Envelope, RecentTlsStats, TlsStats};
 use convoy_schema::admin::WatchEvent;
+use convoy_schema::deferrals::{ExplainReplyRequest, ReplyExplanation};
 use convoy_schema::shaping::shaping_server::ShapingServer;
 use convoy_schema::waves::refusals_server::RefusalsServer;
 use convoy_state::activity::Activity;
@@ -198,6 +199,14 @@ impl Delivery {
     /// fails unexpectedly.
     pub async fn preview_message(&self, message: Composed, queue: &QueueName) -> Option<Preview> {
         session::preview(&self.shared, message, queue).await
+    }
+
+    /// What would follow from these replies in the queues that they name. This blocks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn explain_replies(&self, replies: &[ExplainReplyRequest]) -> Vec<ReplyExplanation> {
+        let cluster = Arc::clone(&self.shared.store.metadata.borrow());
+        outcome::explain::all(&self.shared.config.load_full(), &cluster, replies)
     }
 
     /// The number of recipients that the replicated suppression lists have bounced since startup.

@@ -7,6 +7,7 @@ pub(crate) mod damaged_body;
 mod dsn_route;
 pub(crate) mod dsns;
 mod evidence;
+pub(crate) mod explain;
 pub(crate) mod in_flight;
 pub(crate) mod judge;
 pub(crate) mod queue_failure;

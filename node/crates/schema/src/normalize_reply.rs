@@ -9,7 +9,8 @@ use std::net::IpAddr;
 
 use self::names::Names;
 
-const MAX_BYTES: usize = 200;
+/// The length at which [`normalize_reply`] cuts a reply short.
+pub const MAX_BYTES: usize = 200;
 /// A word that mixes letters and digits and has at least this length is masked: it is probably an
 /// id, or the name of one host in a large pool.
 const MIN_ID_WORD_LEN: usize = 10;
@@ -22,6 +23,17 @@ const MIN_ID_HEX_DIGITS: usize = 8;
 /// equivalent replies become equal. The result has at most 200 bytes and no control character.
 #[must_use]
 pub fn normalize_reply(reply: &str, rcpt: &str) -> String {
+    normalize(reply, rcpt, MAX_BYTES)
+}
+
+/// Like [`normalize_reply`], but keeps the whole reply, and masks the recipient's domain too.
+#[must_use]
+pub fn normalize_whole_reply(reply: &str, rcpt: &str) -> String {
+    let domain = rcpt.rsplit_once('@').map_or("", |(_, domain)| domain);
+    normalize(&mark(reply, domain), rcpt, usize::MAX)
+}
+
+fn normalize(reply: &str, rcpt: &str, max_bytes: usize) -> String {
     let mailbox = rcpt.rsplit_once('@').map_or(rcpt, |(mailbox, _)| mailbox).trim_matches('"');
     let reply = reply.strip_prefix("smtp;").unwrap_or(reply).replace("%40", "@");
     let mut reply = mark(&reply.replace(char::is_control, " "), mailbox);
@@ -33,11 +45,11 @@ pub fn normalize_reply(reply: &str, rcpt: &str) -> String {
         let word = piece.trim_end_matches(|c: char| !is_word_char(c) || ".:-".contains(c));
         gist.push_str(if is_variable(word, mailbox) || names.occur_in(word) { "*" } else { word });
         gist.push_str(&piece[word.len()..]);
-        if gist.len() >= MAX_BYTES {
+        if gist.len() >= max_bytes {
             break;
         }
     }
-    gist.truncate(gist.floor_char_boundary(MAX_BYTES));
+    gist.truncate(gist.floor_char_boundary(max_bytes));
     gist
 }
 
@@ -184,6 +196,14 @@ mod tests {
         check("annlee", "Ann Lee");
         check("juergen.weiss", "JÜRGEN Weiß");
         check("иван.петров", "Иван Петров");
+    }
+
+    #[test]
+    fn a_whole_reply_keeps_its_end_and_loses_the_domain() {
+        let words = "no ".repeat(MAX_BYTES);
+        let reply = format!("550 {words}<ann@lee.example> at Lee.Example, ann");
+        let expected = format!("550 {words}<*> at *, *");
+        assert_eq!(normalize_whole_reply(&reply, "ann@lee.example"), expected);
     }
 
     #[test]

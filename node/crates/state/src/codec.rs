@@ -32,7 +32,7 @@ pub use self::ids::{
 };
 pub use self::priority::read_given_priority;
 pub(crate) use self::priority::read_priority;
-pub use self::reason::complete_reason;
+pub use self::reason::{complete_reason, without_reason};
 pub(crate) use self::record::flag_possible_duplicate;
 pub use self::record::{encode_record, read_record, record};
 use crate::lane::Lane;

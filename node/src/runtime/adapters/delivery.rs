@@ -21,7 +21,7 @@ use convoy_dns::mx_route::Candidate;
 use convoy_message::attempt_stats::LabelledAttempts;
 use convoy_message::{Attempts, Outcome, Outcomes, RecentTlsStats, TlsStats};
 use convoy_schema::admin as proto;
-use convoy_schema::deferrals::{self, CauseCount};
+use convoy_schema::deferrals::{self, CauseCount, ExplainReplyRequest, ReplyExplanation};
 use convoy_state::activity::Activity;
 use convoy_state::api::{ReportError, Withdrawal};
 use convoy_state::erasure::Person;
@@ -216,6 +216,10 @@ impl DeliveryPort for DeliveryAdapter {
         queue: &'a QueueName,
     ) -> BoxFuture<'a, Option<Preview>> {
         self.delivery.preview_message(message, queue).boxed()
+    }
+
+    fn explain_replies(&self, replies: &[ExplainReplyRequest]) -> Vec<ReplyExplanation> {
+        self.delivery.explain_replies(replies)
     }
 
     fn broken_tls(&self) -> Vec<BrokenHost> {

@@ -19,12 +19,14 @@ pub(crate) enum Column {
     Tenant,
     Pool,
     DestinationIp,
+    Server,
+    OriginalRcpt,
     /// The `X-job` header, which holds the job in FBL complaints and other reports about a message.
     JobHeader,
 }
 
 /// Column names as in header lines, in the order of [`Column`].
-pub(super) const NAMES: [&str; 17] = [
+pub(super) const NAMES: [&str; 19] = [
     "type",
     "timeLogged",
     "timeQueued",
@@ -41,6 +43,8 @@ pub(super) const NAMES: [&str; 17] = [
     "tenant",
     "vmtaPool",
     "dlvDestinationIp",
+    "dsnMta",
+    "orcpt",
     "header_X-job",
 ];
 

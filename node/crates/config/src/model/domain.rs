@@ -40,7 +40,7 @@ pub enum Interruption {
 }
 
 /// Effective `<domain>` settings of one queue (`domain/vmta`).
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct DomainSettings {
     pub delivery_type: DeliveryType,
     /// `macro-variables-preserve-case`.

@@ -30,7 +30,7 @@ pub(super) fn of(
     if is_excluded || recipient.is_archive || !(attempt.feeds_breakers || attempt.learns) {
         return (None, None);
     }
-    let Outcome { class, status, reply, mta, .. } = &verdict.outcome;
+    let Outcome { class, mta, .. } = &verdict.outcome;
     // Local rejections have a reply too, but no host.
     let is_remote = attempt.path.dlv_type == "smtp" && !mta.is_empty();
     let is_first = attempt.counts_deferrals && is_first_attempt(waiting);
@@ -43,12 +43,8 @@ pub(super) fn of(
         (Class::Deferred, Some(_)) if is_remote && is_first => {
             Signal::FirstDeferral { is_harm: is_about_the_mail(verdict) }
         }
-        (Class::Bounced, Some(Diagnostic { text, stage, echoes }))
-            if is_remote && reply.starts_with('5') && status.0 == 5 =>
-        {
-            // Jobs share the address that a customer of the provider blocks.
-            let harm = verdict.reading.harm(text, *stage, echoes);
-            result(harm.filter(|_| !verdict.is_by_customer))
+        (_, Some(diagnostic)) if is_remote && is_rejection(verdict) => {
+            result(harm(verdict, diagnostic))
         }
         _ => return (None, None),
     };
@@ -70,6 +66,19 @@ pub(super) fn of(
         entry(tenant, &recipient.address.to_string(), verdict.text())
     });
     (attempt.feeds_breakers.then_some(signal), learned)
+}
+
+/// Whether a 5xx reply to this message has bounced the recipient.
+pub(super) fn is_rejection(verdict: &Verdict) -> bool {
+    let Outcome { class, status, reply, .. } = &verdict.outcome;
+    let is_own = verdict.reason != Some(Reason::QueueBounced);
+    is_own && *class == Class::Bounced && reply.starts_with('5') && status.0 == 5
+}
+
+/// The harm that a rejection shows. Jobs share the address that a customer of the provider blocks.
+pub(super) fn harm(verdict: &Verdict, diagnostic: &Diagnostic) -> Option<Harm> {
+    let Diagnostic { text, stage, echoes } = diagnostic;
+    verdict.reading.harm(text, *stage, echoes).filter(|_| !verdict.is_by_customer)
 }
 
 /// Whether a bounce without a reply is due to a DNS answer for the recipient's own domain.

@@ -155,7 +155,11 @@ fn set_routing_status(record: &mut Record, path: &DeliveryPath, verdict: &Verdic
 /// If there is no reply, the patterns are first matched against the status alone, as in PowerMTA,
 /// because pattern lists written for PowerMTA expect words like `refused` to come from servers. The
 /// locally generated reason is included only if no pattern matches the bare status.
-fn category<'a>(config: &'a Config, verdict: &Verdict, diagnostic: Option<&Diagnostic>) -> &'a str {
+pub(super) fn category<'a>(
+    config: &'a Config,
+    verdict: &Verdict,
+    diagnostic: Option<&Diagnostic>,
+) -> &'a str {
     if let Some(Diagnostic { text, stage, echoes }) = diagnostic {
         return config.category(text, verdict.reading, *stage, echoes);
     }

@@ -33,6 +33,20 @@ pub struct RemoteReply {
 }
 
 impl RemoteReply {
+    /// Reads a reply from a log, in which its lines are joined. Each line may still have its code.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn from_log(text: &str) -> Option<Self> {
+        let mut text = text.replace(['\r', '\n'], " ");
+        let (code, is_one_line, _) = split(text.as_bytes())?;
+        if !is_one_line {
+            text = text.replace(&format!(" {code}-"), "\n").replace(&format!(" {code} "), "\n");
+        }
+        let lines = split(text.as_bytes())?.2.split(|byte| *byte == b'\n');
+        let lines: Vec<_> = lines.map(|line| sanitize(line, KEPT_LINE_BYTES)).collect();
+        Some(Self { code, enhanced: enhanced(code, &lines[0]), lines })
+    }
+
     /// Whether the code is `2xx`.
     #[must_use]
     pub const fn is_positive(&self) -> bool {

@@ -53,6 +53,20 @@ pub(crate) fn of_older_row(Outcome { reason: text, .. }: &Outcome) -> Option<Rea
         .or(is_damaged.then_some(Reason::BodyDamaged))
 }
 
+/// The reply in an accounting row's `dsnDiag`, without the reason that Convoy has appended.
+#[must_use]
+pub fn without_reason(reply: &str) -> &str {
+    use Reason::*;
+    let Some((before, note)) = reply.rsplit_once(" (") else { return reply };
+    let disabled = HasDisabled(std::net::Ipv4Addr::UNSPECIFIED.into());
+    let general = [Pattern, Temporary, MayPass, OneNodeRefused, SecondAddressRefused, disabled];
+    let of_route = [TlsNotOffered, TlsSwitchedOff, NoCredentials, RelayDenied, AccountRefused];
+    // Servers write `no such domain` too.
+    let stored = STORED.iter().map(|it| it.0).filter(|it| *it != NoSuchDomain);
+    let mut all = stored.chain(general).chain(of_route).chain([LoginRetired]);
+    if all.any(|it| note.contains(it.sentence())) { before } else { reply }
+}
+
 /// Fills in the reason of a bounce that has none, for an entry of the accounting log in `format`.
 /// Below level 6, older replicas go by the diagnostic alone, so this one must too.
 pub fn complete_reason(record: &mut Record, format: u32) {
@@ -73,6 +87,15 @@ mod tests {
 
     use super::*;
     use crate::testing::outcome;
+
+    #[test]
+    fn only_an_appended_reason_is_removed_from_a_reply() {
+        let reply = "550 gone (no such domain)";
+        assert_eq!(without_reason(reply), reply);
+        for reason in [Reason::Temporary, Reason::WaveHeld, Reason::HasDisabled([1; 4].into())] {
+            assert_eq!(without_reason(&format!("{reply} ({reason})")), reply);
+        }
+    }
 
     #[test]
     fn stored_reasons_are_read_back_and_others_are_left_out() {
