@@ -18,6 +18,7 @@ pub mod invariants;
 pub mod isolation;
 pub mod load;
 pub mod machine;
+pub mod many_virtual_mtas;
 pub mod middlebox;
 pub mod milter;
 pub mod network;
