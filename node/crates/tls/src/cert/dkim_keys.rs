@@ -1,26 +1,33 @@
 //! Loads the DKIM private keys that `domain-key` names. They are read with the configuration and
 //! stay in use as long as it does, even if the files change.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
-use convoy_config::model::domain_keys::{DomainKey, SigningKeys};
+use convoy_base::serial::Mutex;
+use convoy_config::model::domain_keys::{DomainKey, InlineKey, SigningKeys};
 use convoy_config::{Config, Diagnostic, Severity};
 use convoy_mailauth::dkim::{Algorithm, Key};
+use sha2::{Digest as _, Sha256};
 
-use super::key::dkim;
-use crate::cert::error::{KeyError, TlsError};
+use super::key::{dkim, mode_warning};
+use crate::cert::error::{KeyError, TlsError, read_as_it_is};
 
 /// RSA keys with fewer bits cause a warning (RFC 8301 3.2).
 const RECOMMENDED_RSA_BITS: usize = 2048;
 /// Maximum number of errors, so that a problem is not repeated for thousands of keys.
 const ERRORS_MAX: usize = 100;
 
+/// The keys that any configuration in this process holds, by a hash of their text and password.
+/// Validating an RSA key costs many times more than reading it.
+static PARSED: Mutex<BTreeMap<[u8; 32], Weak<Key>>> = Mutex::new(BTreeMap::new());
+
 /// Reads each key file once. Any error rejects the configuration, because mail would otherwise go
 /// out unsigned.
 #[must_use]
 pub fn load(config: &Config) -> (SigningKeys, Vec<Diagnostic>) {
+    PARSED.lock().retain(|_, key| key.strong_count() > 0);
     let mut lines: Vec<&DomainKey> = config.domain_keys.all().collect();
     lines.sort_by(|a, b| a.position.cmp(&b.position));
     let mut seen: HashSet<&Path> = HashSet::new();
@@ -35,7 +42,7 @@ pub fn load(config: &Config) -> (SigningKeys, Vec<Diagnostic>) {
                     key.algorithm() == Algorithm::RsaSha256 && key.bits() < RECOMMENDED_RSA_BITS;
                 short.note(line, is_short.then(|| format!("the RSA key has {} bits", key.bits())));
                 world_readable.note(line, warning);
-                keys.insert(line.file.path.clone(), Arc::new(key));
+                keys.insert(line.file.path.clone(), key);
             }
             Err(error) => errors.push(load_error(line, &error)),
         }
@@ -50,10 +57,33 @@ pub fn load(config: &Config) -> (SigningKeys, Vec<Diagnostic>) {
 }
 
 /// Also returns a warning if the permissions of the key's file are too wide.
-fn load_key(line: &DomainKey) -> Result<(Key, Option<String>), TlsError> {
-    let Some(inline) = &line.inline else { return dkim::load_dkim_key(&line.file) };
-    let failed = |fault| TlsError::Key { path: line.file.path.clone(), fault };
-    Ok((dkim::parse_inline_dkim_key(&inline.0).map_err(failed)?, None))
+fn load_key(line: &DomainKey) -> Result<(Arc<Key>, Option<String>), TlsError> {
+    let (path, password) = (&line.file.path, line.file.password.as_deref());
+    let failed = |fault| TlsError::Key { path: path.clone(), fault };
+    if let Some(InlineKey(text)) = &line.inline {
+        let key =
+            parsed_once(["inline", ""], text.as_bytes(), || dkim::parse_inline_dkim_key(text));
+        return Ok((key.map_err(failed)?, None));
+    }
+    let (text, how) = (read_as_it_is(path)?, password.map_or(["file", ""], |it| ["password", it]));
+    let key = parsed_once(how, &text, || dkim::parse_dkim_key(&text, password));
+    Ok((key.map_err(failed)?, mode_warning(path)))
+}
+
+/// Calls `parse` unless a key that is in use came from the same `text` in the same way.
+fn parsed_once(
+    how: [&str; 2],
+    text: &[u8],
+    parse: impl FnOnce() -> Result<Key, KeyError>,
+) -> Result<Arc<Key>, KeyError> {
+    let hash = Sha256::new().chain_update(Sha256::digest(text));
+    let hash: [u8; 32] = hash.chain_update(how[0]).chain_update(how[1]).finalize().into();
+    if let Some(known) = PARSED.lock().get(&hash).and_then(Weak::upgrade) {
+        return Ok(known);
+    }
+    let key = Arc::new(parse()?);
+    PARSED.lock().insert(hash, Arc::downgrade(&key));
+    Ok(key)
 }
 
 fn load_error(line: &DomainKey, error: &TlsError) -> Diagnostic {
@@ -132,6 +162,25 @@ mod tests {
             said[0].contains("damaged private key") && !said[0].contains(&text[..20]),
             "{said:?}"
         );
+    }
+
+    #[test]
+    fn a_key_in_use_is_parsed_again_only_if_its_file_has_changed() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let load = || {
+            let (mut keys, _) = loaded(&format!("domain-key s, *, {}\n", file.path().display()));
+            keys.remove(file.path()).unwrap()
+        };
+        let write_new_key = || {
+            let key = Key::generate(Algorithm::Ed25519Sha256, 256).unwrap();
+            std::fs::write(file.path(), &*key.to_pkcs8().unwrap()).unwrap();
+            key.public()
+        };
+        write_new_key();
+        let first = load();
+        assert!(Arc::ptr_eq(&first, &load()));
+        let replaced = write_new_key();
+        assert_eq!(load().public(), replaced);
     }
 
     #[test]

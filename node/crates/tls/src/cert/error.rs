@@ -75,6 +75,12 @@ const FILE_MAX_BYTES: u64 = 8 << 20;
 /// Reads a whole file, up to [`FILE_MAX_BYTES`], and repairs its PEM framing. The content may be a
 /// private key.
 pub(crate) fn read(path: &Path) -> Result<zeroize::Zeroizing<Vec<u8>>, TlsError> {
+    let content = read_as_it_is(path)?;
+    Ok(convoy_config::text::repaired_pem(&content).unwrap_or(content))
+}
+
+/// Like [`read`], without the repair of PEM.
+pub(crate) fn read_as_it_is(path: &Path) -> Result<zeroize::Zeroizing<Vec<u8>>, TlsError> {
     use std::io::Read as _;
     let failed = |source| TlsError::Read { path: path.to_owned(), source };
     let file = std::fs::File::open(path).map_err(failed)?;
@@ -86,7 +92,7 @@ pub(crate) fn read(path: &Path) -> Result<zeroize::Zeroizing<Vec<u8>>, TlsError>
     let capacity = usize::try_from(size).unwrap_or_default() + 1;
     let mut content = zeroize::Zeroizing::new(Vec::with_capacity(capacity));
     file.take(FILE_MAX_BYTES).read_to_end(&mut content).map_err(failed)?;
-    Ok(convoy_config::text::repaired_pem(&content).unwrap_or(content))
+    Ok(content)
 }
 
 /// An error in a certificate or key file.

@@ -97,7 +97,7 @@ fn find_in_key_files<'a>(
 }
 
 /// Warns if the permissions of a private key file are wider than 0640.
-fn mode_warning(path: &Path) -> Option<String> {
+pub(super) fn mode_warning(path: &Path) -> Option<String> {
     let mode = std::fs::metadata(path).ok()?.permissions().mode() & 0o777;
     let advice = "the private key can be read by others";
     (mode & !0o640 != 0)
