@@ -232,6 +232,16 @@ impl Config {
         self.rules.domains.representatives()
     }
 
+    /// Like [`Self::representative_queues`], for the settings of TLS and of HTTP delivery only.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn representative_tls_queues(&self) -> Vec<(String, String)> {
+        self.rules.domains.representatives_for(|name| {
+            ["tls", "certificate", "http-delivery"].iter().any(|word| name.contains(word))
+                || matches!(name, "type" | "smtp-hosts" | "default-smtp-port")
+        })
+    }
+
     /// The FBL (ARF) report fields that accounting files need, without the `arf_` prefix.
     #[must_use]
     pub fn accounting_report_fields(&self) -> &[String] {

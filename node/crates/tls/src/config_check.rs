@@ -50,7 +50,7 @@ pub fn check_with(config: &Config, now: Timestamp, check_headers: CheckHeaders) 
         }
     }
     let (mut clients, mut endpoints) = (HashSet::<ClientTls>::new(), Vec::<Endpoint>::new());
-    for (domain, vmta) in config.representative_queues() {
+    for (domain, vmta) in config.representative_tls_queues() {
         let settings = config.queue(&domain, &vmta);
         if settings.may_use_tls() && clients.insert(settings.tls.clone()) {
             check.client(&settings.tls, &domain, &vmta);

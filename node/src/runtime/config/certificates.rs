@@ -269,7 +269,7 @@ impl CertificateWatcher {
 /// used.
 fn client_and_user_certificates(config: &Config, now: Timestamp) -> Vec<(String, CertInfo)> {
     let mut clients: BTreeMap<&Path, (CertificateFile, Vec<String>)> = BTreeMap::new();
-    let queues: Vec<_> = config.representative_queues();
+    let queues: Vec<_> = config.representative_tls_queues();
     let settings: Vec<_> = queues.iter().map(|(d, v)| (d, v, config.queue(d, v))).collect();
     for (domain, vmta, settings) in &settings {
         if let Some(file) = settings.tls.certificate.as_ref().filter(|_| settings.use_starttls) {

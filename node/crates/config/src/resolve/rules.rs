@@ -125,13 +125,23 @@ impl DomainLevels {
 
     /// Sample queues (domain, virtual MTA) that together cover every `<domain>` section.
     pub(crate) fn representatives(&self) -> Vec<(String, String)> {
+        self.representatives_for(|_| true)
+    }
+
+    /// Leaves out the virtual MTAs whose own and whose pool's sections set no directive that
+    /// `matters`. In these directives, their queues are like those of the default virtual MTA.
+    pub(crate) fn representatives_for(&self, matters: fn(&str) -> bool) -> Vec<(String, String)> {
+        let sets_any = |table: &&DomainTable| {
+            table.sections().flat_map(|(_, it)| it.lines()).any(|line| matters(line.row.name))
+        };
+        let differs = |vmta: &&str| self.tables(vmta)[..2].iter().flatten().any(sets_any);
         let shown = |table: Option<&DomainTable>| -> Vec<String> {
             table.map(|t| t.patterns().map(representative).collect()).unwrap_or_default()
         };
         let default = convoy_base::id::DEFAULT_VMTA;
         let vmtas = self.vmtas.keys().chain(self.pool_of.keys()).map(String::as_str);
         let mut queues: Vec<_> = std::iter::once(default)
-            .chain(vmtas)
+            .chain(vmtas.filter(differs))
             .flat_map(|vmta| {
                 let [own, pool, global] = self.tables(vmta);
                 let global = if vmta == default { shown(global) } else { Vec::new() };

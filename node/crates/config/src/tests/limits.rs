@@ -79,3 +79,23 @@ fn endless_files_are_refused() {
         "cannot be read: larger than 64 MiB"
     );
 }
+
+#[test]
+fn only_virtual_mtas_with_their_own_tls_settings_are_sampled_for_tls() {
+    let vmta = |name: &str, line: &str| {
+        format!("<virtual-mta {name}>\n<domain *>\n{line}\n</domain>\n</virtual-mta>\n")
+    };
+    let text = [
+        vmta("plain", "max-smtp-out 3"),
+        vmta("own", "smtp-client-certificate /c"),
+        vmta("member", "max-smtp-out 3"),
+        "<virtual-mta-pool p>\nvirtual-mta member\n<domain *>\nsmtp-tls-ca-file /ca\n</domain>\n\
+         </virtual-mta-pool>\n"
+            .to_owned(),
+    ];
+    let queues = Config::from_text(&text.concat()).unwrap().representative_tls_queues();
+    assert_eq!(
+        Vec::from_iter(queues.iter().map(|it| it.1.as_str())),
+        ["member", "own", "{default}"]
+    );
+}

@@ -57,7 +57,7 @@ fn files(config: &Config) -> BTreeSet<PathBuf> {
     }
     // Only the web monitor's CA file is needed, since it uses the listeners' certificates.
     files.extend(config.server.web.tls.iter().filter_map(|tls| tls.ca_file.clone()));
-    for (domain, vmta) in config.representative_queues() {
+    for (domain, vmta) in config.representative_tls_queues() {
         let tls = &config.queue(&domain, &vmta).tls;
         files.extend(tls.certificate.iter().map(|file| file.path.clone()));
         files.extend(tls.ca_file.clone());
