@@ -53,8 +53,8 @@ const LOCAL_KEY: &str = "convoy-local";
 
 /// Keep-alive timeout: a node that is silent for this long is considered dead.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Maximum size of a reply. Listing the limits of many queues exceeds tonic's default.
-const MAX_REPLY_BYTES: usize = 64 << 20;
+/// Maximum size of a reply. The largest is that of `config show`.
+const MAX_REPLY_BYTES: usize = convoy_schema::MAX_CONFIG_MESSAGE_BYTES;
 /// Timeout for the TCP connection and the TLS handshake together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 

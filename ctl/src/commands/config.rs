@@ -136,7 +136,7 @@ fn source(file: Option<PathBuf>) -> Result<What, Error> {
     let mut bytes = Vec::new();
     std::io::stdin().take(LARGEST + 1).read_to_end(&mut bytes).map_err(local)?;
     if bytes.len() as u64 > LARGEST {
-        return Err(Error::Local(format!("standard input is larger than {LARGEST} bytes")));
+        return Err(Error::Local(format!("standard input is larger than {} MiB", LARGEST >> 20)));
     }
     Ok(What::Text(bundle::decoded(&file, &bytes)?))
 }

@@ -19,6 +19,7 @@ mod events;
 mod floating;
 mod full_disks;
 mod history;
+mod large_configuration;
 mod load_balancer;
 mod lost_spool;
 mod machines;

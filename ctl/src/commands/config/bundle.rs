@@ -2,6 +2,7 @@
 //! Only the node can parse the configuration language, so it reports which included files are
 //! needed.
 
+use std::collections::HashSet;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
@@ -10,13 +11,16 @@ use convoy_schema::admin::{ConfigBundle, ConfigFile};
 use crate::error::Error;
 
 /// Maximum total size of all files, in bytes.
-pub(crate) const LARGEST: u64 = 2 * 1024 * 1024;
+pub(crate) const LARGEST: u64 = 48 << 20;
+const MAX_FILES: usize = 50_000;
 
 /// Collects the files of a configuration bundle.
 pub(crate) struct BundleBuilder {
     /// Directory of the main file.
     root: PathBuf,
     bundle: ConfigBundle,
+    /// The names of the files that have been looked for.
+    names: HashSet<String>,
     remaining_bytes: u64,
 }
 
@@ -27,12 +31,14 @@ impl BundleBuilder {
             Some(parent) if parent != Path::new("") => parent.to_owned(),
             Some(_) | None => PathBuf::from("."),
         };
-        let mut gathered = Self { root, bundle: ConfigBundle::default(), remaining_bytes: LARGEST };
+        let (bundle, names) = Default::default();
+        let mut gathered = Self { root, bundle, names, remaining_bytes: LARGEST };
         let name = match file.file_name() {
             Some(name) if file != Path::new("-") => name.to_string_lossy().into_owned(),
             Some(_) | None => "stdin".to_owned(),
         };
         let text = gathered.text(file)?.ok_or_else(|| not_found(file))?;
+        gathered.names.insert(name.clone());
         gathered.bundle.files.push(ConfigFile { name, text });
         Ok(gathered)
     }
@@ -59,17 +65,22 @@ impl BundleBuilder {
     }
 
     fn file(&mut self, name: String) -> Result<(), Error> {
-        if self.bundle.files.iter().any(|file| file.name == name) {
+        if !self.names.insert(name.clone()) {
             return Ok(());
         }
         let path = self.root.join(&name);
         if let Some(text) = self.text(&path)? {
             self.bundle.files.push(ConfigFile { name, text });
         }
+        if self.bundle.files.len() > MAX_FILES {
+            let said = format!("with this file, the configuration has more than {MAX_FILES} files");
+            return Err(Error::file(&path, &said));
+        }
         Ok(())
     }
 
-    /// Names of the files that match a glob pattern, relative to the main file's directory.
+    /// Names of the files that match a glob pattern. They are absolute if the pattern is, and
+    /// otherwise relative to the main file's directory.
     fn matching(&self, pattern: &str) -> Result<Vec<String>, Error> {
         let wrong = |error: &dyn std::fmt::Display| Error::Local(format!("{pattern}: {error}"));
         let root = glob::Pattern::escape(&self.root.to_string_lossy());
@@ -79,7 +90,8 @@ impl BundleBuilder {
         for path in found {
             let path = path.map_err(|error| wrong(&error))?;
             if path.is_file() {
-                let name = path.strip_prefix(&self.root).unwrap_or(&path);
+                let name = path.strip_prefix(&self.root).ok().filter(|_| !pattern.starts_with('/'));
+                let name = name.unwrap_or(&path);
                 names.push(name.to_string_lossy().into_owned());
             }
         }
@@ -102,7 +114,8 @@ impl BundleBuilder {
         }
         self.remaining_bytes =
             self.remaining_bytes.checked_sub(bytes.len() as u64).ok_or_else(|| {
-                local(&format!("with this file, the configuration is larger than {LARGEST} bytes"))
+                let most = LARGEST >> 20;
+                local(&format!("with this file, the configuration is larger than {most} MiB"))
             })?;
         decoded(path, &bytes).map(Some)
     }
@@ -154,6 +167,8 @@ mod tests {
         assert_eq!(names, ["main.conf", "a.conf", "d[1]/x.conf"]);
         assert_eq!(bundle.files[2].text, "d[1]/x.conf");
         assert_eq!(bundle.asked, missing);
+        let absolute = gathered.matching(&format!("{}/a.*", root.display())).unwrap();
+        assert_eq!(absolute, [root.join("a.conf").display().to_string()]);
         assert!(BundleBuilder::begin(&root.join("none.conf")).is_err());
         std::fs::remove_dir_all(&root).unwrap();
     }

@@ -5,6 +5,7 @@ mod diff;
 pub(crate) mod effects;
 pub mod floating;
 pub mod ineffective;
+pub(crate) mod parts;
 pub(crate) mod push;
 pub mod references;
 pub mod shared_files;

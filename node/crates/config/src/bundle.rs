@@ -3,23 +3,25 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use crate::diagnostic::Diagnostics;
 use crate::source::{Files, normalized};
 use crate::syntax::parser;
 
 /// The maximum total size of the files in a bundle.
-pub(crate) const MAX_BUNDLE_BYTES: usize = 2 * 1024 * 1024;
+pub(crate) const MAX_BUNDLE_BYTES: usize = 48 << 20;
 /// A bundle has at most this many files.
-const MAX_BUNDLE_FILES: usize = 1_000;
+const MAX_BUNDLE_FILES: usize = 50_000;
 
 /// The name and text of the main file, followed by those of the included files. Names are relative
 /// to the main file's directory, or absolute if they were included by an absolute path.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Bundle {
-    files: Vec<(String, String)>,
+    files: Arc<Vec<(String, String)>>,
 }
 
 /// Prints only the file names, because the contents may include passwords.
@@ -36,7 +38,7 @@ pub enum BundleError {
     #[error("the configuration contains no files")]
     Empty,
     /// The files exceed the total size limit.
-    #[error("the files are larger than 2 MiB in total")]
+    #[error("the files are larger than {} MiB in total", MAX_BUNDLE_BYTES >> 20)]
     TooLarge,
     /// The number of files exceeds the limit.
     #[error("there are more than {MAX_BUNDLE_FILES} files")]
@@ -72,7 +74,7 @@ impl Bundle {
                 return Err(BundleError::Twice(name.clone()));
             }
         }
-        Ok(Self { files })
+        Ok(Self { files: Arc::new(files) })
     }
 
     /// Name and text of each file.
@@ -84,7 +86,7 @@ impl Bundle {
     /// Consumes the bundle and returns the name and text of each file.
     #[must_use]
     pub fn into_files(self) -> Vec<(String, String)> {
-        self.files
+        Arc::unwrap_or_clone(self.files)
     }
 
     /// Whether the files contain only comments and whitespace.
@@ -104,8 +106,9 @@ impl Bundle {
         let files = BundleFiles::new(self, Path::new(""));
         let mut ignored = Diagnostics::default();
         parser::parse(&files.main(), &files, &mut ignored);
-        let missing = files.missing.into_inner();
-        missing.into_iter().filter(|name| !asked.contains(name)).collect()
+        let mut missing = files.missing.into_inner();
+        asked.iter().for_each(|name| _ = missing.remove(name));
+        missing.into_iter().collect()
     }
 }
 
@@ -165,7 +168,12 @@ impl Files for BundleFiles<'_> {
         let parsed = glob::Pattern::new(text).map_err(|e| wrong(e.msg))?;
         self.record_missing(&pattern);
         let options = glob::MatchOptions { require_literal_separator: true, ..Default::default() };
-        let matching = self.texts.keys().filter(|name| parsed.matches_path_with(name, options));
+        // Each customer may have a pattern, so only the names below its literal start are tried.
+        let is_literal = |part: &&OsStr| !part.to_string_lossy().contains(['*', '?', '[']);
+        let start: PathBuf = pattern.iter().take_while(is_literal).collect();
+        let names = self.texts.range(start.clone()..).map(|(name, _)| name);
+        let below = names.take_while(|name| name.starts_with(&start));
+        let matching = below.filter(|name| parsed.matches_path_with(name, options));
         let mut found: Vec<_> = matching.map(|name| self.below.join(name)).collect();
         found.sort();
         Ok(found)
@@ -203,6 +211,22 @@ mod tests {
         assert!(all.missing(&["d/*.conf".into()]).is_empty());
         let without = bundle(&[main, ("d/x.conf", "")]);
         assert_eq!(without.missing(&["d/*.conf".into(), "a.conf".into()]), Vec::<String>::new());
+    }
+
+    #[test]
+    fn a_pattern_matches_only_within_its_directories() {
+        let names = ["m", "d-x/a", "d/a", "d/e/a", "d/f/a", "d0/a", "/d/a"];
+        let all = bundle(&names.map(|name| (name, "")));
+        let files = BundleFiles::new(&all, Path::new(""));
+        for (pattern, expected) in [
+            ("d/*", &["d/a"][..]),
+            ("d/*/a", &["d/e/a", "d/f/a"]),
+            ("d?/a", &["d0/a"]),
+            ("/d/[a]", &["/d/a"]),
+        ] {
+            let found = files.glob(Path::new(pattern)).unwrap();
+            assert_eq!(found, Vec::from_iter(expected.iter().map(PathBuf::from)), "{pattern}");
+        }
     }
 
     #[test]

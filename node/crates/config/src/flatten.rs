@@ -156,8 +156,10 @@ mod tests {
 
     #[test]
     fn flattening_fails_for_oversized_or_recursive_bundles() {
-        let large = "#".repeat(1 << 20);
-        assert_eq!(bundle(&[("main", "include a\ninclude a\n"), ("a", &large)]).flattened(), None);
+        let large = bundle(&[("main", "include a\n"), ("a", "# a comment\n")]);
+        let files = BundleFiles::new(&large, Path::new(""));
+        let text = "#".repeat(MAX_BUNDLE_BYTES - NAME_BYTES - 20);
+        assert_eq!(Flattener { files: &files, text }.file(&files.main(), 0), None);
         assert_eq!(bundle(&[("main", "include a\n"), ("a", "include main\n")]).flattened(), None);
     }
 }

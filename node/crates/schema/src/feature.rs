@@ -61,6 +61,8 @@ pub enum Feature {
     JobForms,
     /// The priorities of messages, and the lanes of a queue.
     Lanes,
+    /// A shared configuration of more than 2 MiB or 1,000 files, which is stored in parts.
+    LargeConfigurations,
     /// The webhook format `listmonk`.
     Listmonk,
     /// The options of tenants and users, and the scopes `read` and `webhooks` of API keys.
@@ -204,6 +206,7 @@ impl Feature {
             | Self::TenantActions => 5,
             Self::Holds
             | Self::InconclusiveAttempts
+            | Self::LargeConfigurations
             | Self::OperatorCopies
             | Self::OutcomeLimits
             | Self::Reasons => 6,
@@ -238,6 +241,7 @@ pub fn level_of_meta_command(command: &Kind) -> Option<u32> {
         Kind::ChangeOptions(_) | Kind::SuppressAsTenant(_) => Feature::ObjectOptions,
         Kind::ChangeNotifications(_) => Feature::Notifications,
         Kind::ChangeWebhooks(_) => Feature::Webhooks,
+        Kind::ConfigureInParts(_) => Feature::LargeConfigurations,
         Kind::EditSuppressions(_) => Feature::SuppressionUndo,
         Kind::Erase(command) => Feature::of_erasure(command.subject.as_ref()),
         Kind::HoldWarmUp(_) => Feature::WarmUpHolds,

@@ -29,6 +29,9 @@ mod wave_text;
 
 pub use convoy_proto::*;
 
+/// The maximum size of a message with the shared configuration. Some have two copies of it.
+pub const MAX_CONFIG_MESSAGE_BYTES: usize = 128 << 20;
+
 /// The encoded `FileDescriptorSet` of all packages, for gRPC reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 

@@ -5,6 +5,7 @@ pub mod actions;
 pub mod apply;
 pub mod breakers;
 mod change;
+pub mod config_parts;
 pub mod directory;
 pub mod diversions;
 pub mod floating;

@@ -331,14 +331,16 @@ impl RuntimePort for RuntimeAdapter {
     fn check(&self, source: CheckSource) -> BoxFuture<'_, Result<Vec<proto::Diagnostic>, Refusal>> {
         let running = self.reloader.path.clone();
         async move {
-            let shared = versions::active(&*self.queue)?;
+            let shared = versions::active(&*self.queue).await?;
             let checked = check::on_blocking_thread(move || match source {
                 CheckSource::Running => check::read(&running, shared.as_ref()),
                 CheckSource::File(path) => check::read(&path, shared.as_ref()),
                 CheckSource::Text(text) => check::read_text(&text, shared.as_ref()),
             })
             .await?;
-            Ok(self.reloader.findings(&checked).await)
+            let findings = self.reloader.findings(&checked).await;
+            tokio::task::spawn_blocking(move || drop(checked));
+            Ok(findings)
         }
         .boxed()
     }

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use convoy_admin::config::floating::{
@@ -9,6 +10,7 @@ use convoy_admin::config::floating::{
 };
 use convoy_admin::config::{ineffective, references, shared_files};
 use convoy_admin::ports::{Candidate, Refusal};
+use convoy_base::clock::monotonic;
 use convoy_cluster::egress::Tunnels;
 use convoy_cluster::floating;
 use convoy_config::{ActiveConfigVersion, Bundle, Config, Diagnostic, SystemFiles};
@@ -28,6 +30,10 @@ use super::versions;
 use crate::runtime::log::{Log, LogSettings};
 use crate::runtime::open_files;
 use crate::runtime::resolvers::Resolvers;
+
+/// How long and how often [`retire`] checks whether a configuration is still in use.
+const RETIRE_WITHIN: Duration = Duration::from_secs(600);
+const RETIRE_POLL: Duration = Duration::from_secs(1);
 
 /// Loads a new configuration and applies it to the components that must be notified of it.
 pub(crate) struct Reloader {
@@ -80,7 +86,7 @@ impl Reloader {
         let (path, is_reload) = (self.path.clone(), pushed.is_none());
         let shared = match pushed {
             Some(bundle) => Some(Shared { bundle, version: None }),
-            None => versions::active(&*self.queue)?,
+            None => versions::active(&*self.queue).await?,
         };
         let checked =
             check::on_blocking_thread(move || check::read(&path, shared.as_ref())).await?;
@@ -95,7 +101,7 @@ impl Reloader {
 
     /// Warns of the files on this node that differ from their copies in the shared configuration.
     async fn edited_shared_files(&self) -> Result<Vec<proto::Diagnostic>, Refusal> {
-        let Some(shared) = versions::active(&*self.queue)? else { return Ok(Vec::new()) };
+        let Some(shared) = versions::active(&*self.queue).await? else { return Ok(Vec::new()) };
         let path = self.path.clone();
         let compare = move || shared_files::edited(&shared.bundle, &path, &SystemFiles);
         let warning = |file: String| {
@@ -139,7 +145,7 @@ impl Reloader {
     async fn reload_locked(&self) -> Result<Vec<proto::Diagnostic>, Refusal> {
         // The system's files are no part of the configuration, and apply even if that is refused.
         let of_files = self.resolvers.reload().await;
-        let shared = versions::active(&*self.queue)?;
+        let shared = versions::active(&*self.queue).await?;
         let version = shared.as_ref().and_then(|shared| shared.version).unwrap_or(0);
         let path = self.path.clone();
         let checking = move || {
@@ -188,7 +194,9 @@ impl Reloader {
         self.tunnels.config_changed();
         self.delivery.config_changed();
         self.certificates.read(files);
-        self.certificates.loaded(&self.config.load());
+        let (certificates, config) = (Arc::clone(&self.certificates), self.config.load_full());
+        check::on_blocking_thread(move || certificates.loaded(&config)).await?;
+        tokio::spawn(retire(old));
         self.in_force.send_replace(ActiveConfigVersion {
             version,
             tried: version,
@@ -267,6 +275,16 @@ impl Reloader {
             is_new_version
         });
     }
+}
+
+/// Drops a replaced configuration on a blocking thread once the sessions have released it, because
+/// freeing a large one would hold up an async worker.
+async fn retire(old: Arc<Config>) {
+    let deadline = monotonic() + RETIRE_WITHIN;
+    while Arc::strong_count(&old) > 1 && monotonic() < deadline {
+        tokio::time::sleep(RETIRE_POLL).await;
+    }
+    tokio::task::spawn_blocking(move || drop(old));
 }
 
 fn log_all(diagnostics: &[Diagnostic]) {

@@ -83,9 +83,9 @@ pub(crate) async fn newest_usable(
 }
 
 /// The active version of the shared configuration, if there is one.
-pub(crate) fn active(meta: &dyn Meta) -> Result<Option<Shared>, Refusal> {
-    let active = meta.cluster().borrow().configuration.clone();
-    active.map(shared).transpose()
+pub(crate) async fn active(meta: &dyn Meta) -> Result<Option<Shared>, Refusal> {
+    let active = meta.active_configuration().await;
+    check::on_blocking_thread(move || active.map(shared).transpose()).await?
 }
 
 fn shared(configuration: Configuration) -> Result<Shared, Refusal> {

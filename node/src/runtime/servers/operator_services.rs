@@ -10,7 +10,9 @@ use convoy_admin::objects::suppressions;
 use convoy_console::Console;
 use convoy_ingress::{FieldCounter, Ingress};
 use convoy_rest::Api;
+use convoy_schema::MAX_CONFIG_MESSAGE_BYTES;
 use convoy_schema::addresses::addresses_server::AddressesServer;
+use convoy_schema::admin::admin_server::AdminServer;
 use convoy_schema::backlog::queue_states_server::QueueStatesServer;
 use convoy_schema::controllers::controllers_server::ControllersServer;
 use convoy_schema::deferrals::deferrals_server::DeferralsServer;
@@ -33,10 +35,13 @@ use tokio::runtime::Handle;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Request;
+use tonic::service::interceptor::InterceptedService;
 use tonic::service::{LayerExt as _, Routes, RoutesBuilder};
 use tonic_health::pb::health_server::HealthServer;
 use tonic_reflection::server::Builder;
+use tower::layer::layer_fn;
 use tower::util::MapRequestLayer;
+use tower::{ServiceExt as _, service_fn};
 use tracing::error;
 
 use super::grpc_health::{NodeHealth, PUBLIC};
@@ -48,6 +53,9 @@ pub(super) const STANDARD: [&str; 3] = [
     "grpc.reflection.v1.ServerReflection",
     "grpc.reflection.v1alpha.ServerReflection",
 ];
+
+/// The calls of `Admin` whose requests may exceed gRPC's usual 4 MiB.
+const CONFIG_CALLS: [&str; 4] = ["/ConfigCheck", "/ConfigDiff", "/ConfigPush", "/ConfigVerify"];
 
 /// A node's one instance of each service, so that a service's limits hold for all listeners
 /// together.
@@ -75,7 +83,7 @@ impl OperatorServices {
         let suppressions = Arc::new(suppressions::Service::new(ports()));
         let backups = Arc::new(backup::Service::new(ports(), queue.clone(), queue.clone()));
         let (mut grpc, lists) = (Routes::builder(), MapRequestLayer::new(limit_entries));
-        grpc.add_service(admin::server(commands.clone()))
+        add_admin(&mut grpc, &commands)
             .add_service(backup::server(Arc::clone(&backups)))
             .add_service(MachinesServer::new(commands.clone()))
             .add_service(AddressesServer::new(commands.clone()))
@@ -144,6 +152,21 @@ impl OperatorServices {
             }))
         }));
     }
+}
+
+/// Adds the service `Admin`. Tonic has one size limit for each server, so there are two.
+fn add_admin<'a>(grpc: &'a mut RoutesBuilder, commands: &admin::Service) -> &'a mut RoutesBuilder {
+    let large =
+        AdminServer::new(commands.clone()).max_decoding_message_size(MAX_CONFIG_MESSAGE_BYTES);
+    let large = InterceptedService::new(large, admin::check_api as admin::CheckApi);
+    let by_size = layer_fn(|usual| {
+        let servers = [usual, large.clone()];
+        service_fn(move |request: Request<Body>| {
+            let has_files = CONFIG_CALLS.iter().any(|it| request.uri().path().ends_with(it));
+            servers[usize::from(has_files)].clone().oneshot(request)
+        })
+    });
+    grpc.add_service(by_size.named_layer(admin::server(commands.clone())))
 }
 
 /// Refuses a request with far too many entries before they are decoded.

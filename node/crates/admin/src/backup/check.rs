@@ -4,17 +4,17 @@
 //! that a file is unchanged, not that a node wrote it.
 
 use convoy_base::DAYS_MAX;
-use convoy_config::Bundle;
 use convoy_schema::backup::Backup;
 use convoy_schema::storage as proto;
 use convoy_state::meta::model::throttle::read as read_word;
-use convoy_state::meta::model::{BrokenHost, Configuration, OperatorCertRecord, ReplicationFactor};
+use convoy_state::meta::model::{BrokenHost, OperatorCertRecord, ReplicationFactor};
 use convoy_state::meta::queue_pattern::QueuePattern;
 use prost::Message;
 
+use super::history::Parts;
 use super::{controllers, objects, webhooks};
 
-/// The largest single item: a configuration of 2 MiB, with its names and its comment.
+/// The largest single item: a configuration of 2 MiB in one row, with its names and its comment.
 pub(super) const ITEM_BYTES: usize = (2 << 20) + (64 << 10);
 /// The largest pause with its note. All of them are stored in one row.
 const PAUSE_BYTES: usize = 2048;
@@ -26,9 +26,10 @@ pub(super) fn check(backup: &Backup) -> Result<(), String> {
         return Err(format!("a replication factor of {voters} is not supported"));
     }
     let is_pattern = |pattern: &str| QueuePattern::parse(pattern).is_ok();
+    each("part of a configuration", &backup.configuration_parts, |_| true)?;
+    let parts = Parts::of(backup);
     each("configuration", &backup.configurations, |row| {
-        (1..u64::from(u32::MAX)).contains(&row.version)
-            && Bundle::new(Configuration::from(row.clone()).files).is_ok()
+        (1..u64::from(u32::MAX)).contains(&row.version) && parts.bundle(row).is_some()
     })?;
     each("paused queue", &backup.paused_queues, |pattern| is_pattern(pattern))?;
     each("paused job", &backup.paused_jobs, |_| true)?;

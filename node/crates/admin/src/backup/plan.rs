@@ -100,7 +100,7 @@ impl RestorePlan {
     /// Plans the restore of the validated backup `saved` onto the state `current` at time `now`.
     #[must_use]
     pub fn new(saved: &Backup, current: &Backup, now: Timestamp) -> Self {
-        let versions = Versions::new(&saved.configurations, &current.configurations);
+        let versions = Versions::new(saved, &current.configurations);
         let counts = Counts::from([(Kind::Configurations, versions.count())]);
         let mut plan = Self { versions, counts, ..Self::default() };
         plan.pauses(Kind::PausedQueues, PauseKind::PausedQueues, (saved, current), now);

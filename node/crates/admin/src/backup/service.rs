@@ -15,7 +15,7 @@ use convoy_schema::pauses::PauseType;
 use convoy_schema::sections::MAX_MAIL_BYTES;
 use convoy_state::api::{Export, Inbox};
 use convoy_state::format::Feature;
-use convoy_state::meta::model::{ChangeOutcome, Configuration, ReplicationFactor};
+use convoy_state::meta::model::{ChangeOutcome, ReplicationFactor};
 use tonic::{Code, Request, Response, Status};
 
 use super as backup;
@@ -25,8 +25,8 @@ use super::{
 };
 use crate::actions;
 use crate::cluster::bootstrap;
-use crate::config::push;
 use crate::config::push::is_valid;
+use crate::config::{parts, push};
 use crate::objects::signing_keys::sealing;
 use crate::ports::Ports;
 use crate::rpc::caller;
@@ -119,7 +119,10 @@ impl Service {
         locked.keys().for_each(|key| _ = enabled.remove(&format!("{} {key}", objects::DKIM_KEY)));
         self.check_levels(&saved, &plan)?;
         let mut reply = proto::RestoreReply { made_at: saved.made_at, ..Default::default() };
-        reply.configuration = self.verify(&plan.versions, skip_unreachable).await?;
+        let (active, plan) = off_thread(move || (plan.versions.active(), plan)).await?;
+        if let Some((version, bundle)) = &active {
+            reply.configuration = Some(self.verify(*version, bundle, skip_unreachable).await?);
+        }
         if reply.configuration.as_ref().is_some_and(|c| c.outcome() != ConfigOutcome::Acceptable) {
             return Ok(reply);
         }
@@ -151,7 +154,8 @@ impl Service {
             self.queue.shape_scoped(batch).await.map_err(not_recorded)?;
         }
         if !before_lists {
-            self.add_versions(&plan.versions, reply.configuration.as_mut()).await?;
+            let pushed = reply.configuration.as_mut().zip(active.map(|(_, bundle)| bundle));
+            self.add_versions(&plan.versions, pushed).await?;
         }
         if let Some(factor) = plan.replication_factor.filter(|_| !before_lists) {
             reply.replication_factor_refused = self.set_factor(factor).await?.unwrap_or_default();
@@ -178,6 +182,9 @@ impl Service {
         }
         if plan.options.iter().flatten().any(|row| row.has_return_path()) {
             self.check_level(Feature::ReturnPaths, "a restore of return-path domains")?;
+        }
+        if !saved.configuration_manifests.is_empty() {
+            self.check_level(Feature::LargeConfigurations, "a restore of a large configuration")?;
         }
         if saved.has_outcomes {
             self.check_level(Feature::OutcomeTable, "a restore of report data")?;
@@ -229,40 +236,39 @@ impl Service {
         )))
     }
 
-    /// Asks every member to check the configuration that would become active, if there is one.
+    /// Asks every member to check the configuration that would become active.
     async fn verify(
         &self,
-        versions: &Versions,
+        version: u64,
+        bundle: &Bundle,
         skip_unreachable: bool,
-    ) -> Result<Option<ConfigPushReply>, Status> {
-        let Some(active) = versions.active() else { return Ok(None) };
-        let bundle = Bundle::new(Configuration::from(active.clone()).files).map_err(refused)?;
+    ) -> Result<ConfigPushReply, Status> {
         let cluster = self.queue.cluster().borrow().clone();
-        push::check_level(&cluster, &bundle)?;
-        let members = push::verify_everywhere(&self.ports, &cluster, &bundle, false).await;
+        push::check_level(&cluster, bundle)?;
+        let members = push::verify_everywhere(&self.ports, &cluster, bundle, false).await;
         let outcome = verdict(&members, skip_unreachable).into();
-        Ok(Some(ConfigPushReply { outcome, version: active.version, members, missing: Vec::new() }))
+        Ok(ConfigPushReply { outcome, version, members, missing: Vec::new() })
     }
 
     /// Activates the saved configuration, notes the result in `pushed`, and adds the history.
     async fn add_versions(
         &self,
         versions: &Versions,
-        pushed: Option<&mut ConfigPushReply>,
+        pushed: Option<(&mut ConfigPushReply, Bundle)>,
     ) -> Result<(), Status> {
-        if let Some((activation, pushed)) = versions.activation().zip(pushed) {
-            if self.queue.change(activation).await.map_err(not_recorded)? == ChangeOutcome::Refused
-            {
+        if let Some(((change, its_parts), (pushed, bundle))) = versions.activation().zip(pushed) {
+            let outcome = parts::propose(&*self.queue, change, its_parts).await;
+            if outcome.map_err(not_recorded)? == ChangeOutcome::Refused {
                 return Err(Status::aborted(
                     "the active configuration changed during the restore. The items restored so \
                      far are kept; repeat the command",
                 ));
             }
             pushed.set_outcome(ConfigOutcome::Pushed);
-            push::await_everywhere(&self.ports, pushed.version, &mut pushed.members).await;
+            push::await_everywhere(&self.ports, pushed.version, &bundle, &mut pushed.members).await;
         }
-        for change in versions.history() {
-            self.queue.change(change).await.map_err(not_recorded)?;
+        for (change, its_parts) in versions.history() {
+            parts::propose(&*self.queue, change, its_parts).await.map_err(not_recorded)?;
         }
         Ok(())
     }

@@ -15,7 +15,8 @@ use convoy_state::command::{Draft, entry};
 use convoy_state::format::Feature;
 use convoy_state::machine::Memory;
 use convoy_state::machine::{CommandResult, CommittedEntry, StateMachine as _, Table, View as _};
-use convoy_state::meta::apply::{MetaMachine, MetaView, export};
+use convoy_state::meta::apply::{MetaMachine, MetaView, configuration, export};
+use convoy_state::meta::config_parts::{Part, split};
 use convoy_state::meta::directory::{self, Object as _};
 use convoy_state::meta::model::tls::day_start;
 use convoy_state::meta::model::{Change, Configuration, Serial};
@@ -69,6 +70,15 @@ impl Meta {
         self.propose(Draft::cluster(change))
     }
 
+    fn add_version(&mut self, change: Change, parts: &[Part]) -> CommandResult {
+        if parts.is_empty() {
+            return self.change(&change);
+        }
+        let (hashes, parts) = parts.iter().cloned().map(|it| (it.hash, it.content)).unzip();
+        let command = proto::ConfigureInParts { parts, change: Some(change.0), hashes };
+        self.propose(Draft::meta(Command::ConfigureInParts(command), self.level).unwrap())
+    }
+
     fn push(&mut self, text: &str) {
         let pushed = Configuration::from(version(0, text));
         self.change(&Change::configure(self.active().0, &pushed));
@@ -76,7 +86,9 @@ impl Meta {
 
     fn active(&self) -> (u64, String) {
         let active = self.view.cluster.borrow().configuration.clone();
-        active.map(|active| (active.version, active.files[0].1.clone())).unwrap_or_default()
+        let version = active.map_or(0, |active| active.version);
+        let active = configuration::read(&self.state, version).unwrap();
+        (version, active.map(|active| active.files[0].1.clone()).unwrap_or_default())
     }
 
     fn export(&self) -> Backup {
@@ -98,7 +110,10 @@ impl Meta {
     fn restore(&mut self, saved: &Backup) -> usize {
         let plan = self.plan(saved);
         plan.switches.iter().for_each(|switch| _ = self.propose(Draft::switch(switch)));
-        plan.changes.iter().chain(&plan.versions.activation()).for_each(|c| _ = self.change(c));
+        plan.changes.iter().for_each(|change| _ = self.change(change));
+        if let Some((change, parts)) = plan.versions.activation() {
+            self.add_version(change, parts);
+        }
         for options in plan.options {
             let change = OptionsChange { objects: None, options };
             self.propose(Draft::meta(Command::ChangeOptions(change), self.level).unwrap());
@@ -116,8 +131,8 @@ impl Meta {
             self.change(&Change::set_replication_factor(factor));
         }
         let active = self.active();
-        for change in plan.versions.history() {
-            assert_eq!(self.change(&change), CommandResult::Done);
+        for (change, parts) in plan.versions.history() {
+            assert_ne!(self.add_version(change, parts), CommandResult::Refused);
             assert_eq!(self.active(), active, "an old version must never become active");
         }
         let again = self.plan(saved);
@@ -183,13 +198,42 @@ fn every_kind_is_restored_and_a_second_restore_changes_nothing() {
 }
 
 #[test]
+fn large_versions_keep_their_parts_under_new_numbers() {
+    let [mut old, mut new] = [(); 2].map(|()| Meta::at(Feature::LargeConfigurations.level()));
+    for (expected, text) in (0..).zip(["a", "b"]) {
+        let head = Configuration { comment: text.into(), ..Configuration::default() };
+        old.add_version(
+            Change::configure(expected, &head),
+            &split(vec![("c".into(), text.into())]),
+        );
+    }
+    let saved = old.export();
+    new.push("own");
+    assert_eq!(new.restore(&saved), 2);
+    let earlier = configuration::read(&new.state, 2).unwrap().unwrap();
+    assert_eq!((earlier.files[0].1.as_str(), new.active()), ("a", (3, "b".into())));
+
+    let defects: [fn(&mut Backup); 3] = [
+        |backup| _ = backup.configuration_parts.pop(),
+        |backup| _ = backup.configuration_manifests.pop(),
+        |backup| backup.configurations[0] = version(1, "files beside the parts"),
+    ];
+    for defect in defects {
+        let mut damaged = saved.clone();
+        defect(&mut damaged);
+        let error = decode(&encode(&damaged).unwrap()).unwrap_err();
+        assert!(error.to_string().contains("malformed"), "{error}");
+    }
+}
+
+#[test]
 fn restored_versions_are_numbered_after_the_existing_ones() {
     let configurations = vec![version(1, "a"), version(2, "b"), version(3, "c")];
     let saved = Backup { configurations, ..Backup::default() };
     let mut meta = Meta::new();
     meta.push("own");
     // A restore that was interrupted after the activation.
-    let activation = meta.plan(&saved).versions.activation().unwrap();
+    let activation = meta.plan(&saved).versions.activation().unwrap().0;
     assert_eq!(meta.change(&activation), CommandResult::Done);
     assert_eq!(meta.change(&activation), CommandResult::Refused);
     assert_eq!(meta.restore(&saved), 2);

@@ -7,9 +7,13 @@ use tonic::Status;
 use crate::rpc::reply::{off_thread, refused};
 
 /// Converts the files of a request to a bundle.
-pub(crate) fn bundle(bundle: Option<proto::ConfigBundle>) -> Result<Bundle, Status> {
-    let files = bundle.unwrap_or_default().files;
-    Bundle::new(files.into_iter().map(|file| (file.name, file.text)).collect()).map_err(refused)
+pub(crate) async fn bundle(files: Vec<proto::ConfigFile>) -> Result<Bundle, Status> {
+    of_files(files.into_iter().map(|file| (file.name, file.text)).collect()).await
+}
+
+/// Makes a bundle of the names and texts of files.
+pub(crate) async fn of_files(files: Vec<(String, String)>) -> Result<Bundle, Status> {
+    off_thread(move || Bundle::new(files)).await?.map_err(refused)
 }
 
 /// The includes that a bundle refers to but does not contain.

@@ -1,6 +1,6 @@
 //! Unified diff of two bundles of configuration files.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use convoy_config::without_secrets;
@@ -18,8 +18,8 @@ pub(crate) struct Side {
 }
 
 impl Side {
-    fn text(&self, name: &str) -> Option<&str> {
-        self.files.iter().find(|(known, _)| known == name).map(|(_, text)| text.as_str())
+    fn texts(&self) -> HashMap<&str, &str> {
+        self.files.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect()
     }
 
     /// Pairs up the file names of the two sides. The main files are paired even if their names
@@ -39,9 +39,9 @@ impl Side {
 /// Returns the unified diff, which is empty if the sides are equal. A changed secret counts as a
 /// difference, but its value is masked unless `secrets` is true.
 pub(crate) fn unified(old: &Side, new: &Side, secrets: bool) -> String {
-    let mut text = String::new();
+    let (mut text, old_texts, new_texts) = (String::new(), old.texts(), new.texts());
     for (was, is) in old.names(new) {
-        let (before, after) = (old.text(&was), new.text(&is));
+        let (before, after) = (old_texts.get(&*was).copied(), new_texts.get(&*is).copied());
         if before == after {
             continue;
         }

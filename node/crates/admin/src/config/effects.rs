@@ -45,10 +45,9 @@ pub(crate) async fn of(
     let removed = removed(ports, &new, &stranded, deadline).await;
     let absent_sources = if is_preview { absent_sources(ports, &new) } else { Vec::new() };
     let old = ports.runtime.config();
-    let (changes, is_incomplete) = match is_preview {
-        true => off_thread(move || settings::changes(&old, &new, &others)).await.ok()?,
-        false => (Vec::new(), false),
-    };
+    // A large configuration also takes too long to drop on an async worker.
+    let compare = move || is_preview.then(|| settings::changes(&old, &new, &others));
+    let (changes, is_incomplete) = off_thread(compare).await.ok()?.unwrap_or_default();
     Some(ConfigEffects { recipients, changes, is_incomplete, removed, absent_sources })
 }
 

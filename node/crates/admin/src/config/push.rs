@@ -1,11 +1,10 @@
 //! Two-phase configuration rollout for `config push` and `config rollback`. Every member first
-//! checks the configuration together with its local file. It is then committed as one log entry,
+//! checks the configuration together with its local file. One log entry then activates it,
 //! but only if no other version became active meanwhile.
 //!
 //! Each member switches when it applies the entry. A node that cannot use a version keeps its
 //! configuration and reports the error.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::{Timestamp, monotonic};
@@ -13,17 +12,19 @@ use convoy_base::id::NodeId;
 use convoy_config::diagnostic::has_masked_secret;
 use convoy_config::settings::floating::is_floating_address;
 use convoy_config::{Bundle, has_inline_key};
+use convoy_schema::MAX_CONFIG_MESSAGE_BYTES;
 use convoy_schema::admin as proto;
 use convoy_schema::admin::admin_client::AdminClient;
 use convoy_state::api::ReportError;
 use convoy_state::format::Feature;
+use convoy_state::meta::config_parts::{self, MAX_WHOLE};
 use convoy_state::meta::model::{Change, ChangeOutcome, Cluster, Configuration, MemberLifecycle};
 use futures_util::future::join_all;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use super::bundles::{bundle, missing};
-use super::{effects, versions};
+use super::bundles::{bundle, missing, of_files};
+use super::{effects, parts, versions};
 use crate::ports::{Candidate, Ports};
 use crate::rpc::reply::off_thread;
 use crate::text_codec::is_node_local;
@@ -32,6 +33,8 @@ use crate::text_codec::is_node_local;
 const VERIFY_DEADLINE: Duration = Duration::from_secs(10);
 /// Timeout for the members to apply and activate a version.
 const ACTIVATE_DEADLINE: Duration = Duration::from_secs(20);
+/// The size of the files that adds a second to these two timeouts.
+const BYTES_PER_SECOND: usize = 50 << 10;
 /// Additional time for another node's reply to arrive.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(2);
 /// How long a proposal is retried, every `PROPOSE_RETRY_INTERVAL`, while there is no leader.
@@ -55,29 +58,17 @@ pub(crate) async fn push(
     request: proto::ConfigPushRequest,
     author: String,
 ) -> Result<proto::ConfigPushReply, Status> {
-    let asked = request.bundle.as_ref().map(|b| b.asked.clone()).unwrap_or_default();
-    let bundle = bundle(request.bundle)?;
-    if bundle.is_blank() {
-        return Err(Status::invalid_argument(
-            "nothing was changed: the configuration is empty, so no client could send mail. If \
-             it comes from standard input, check that the input is passed on (kubectl exec needs \
-             -i)",
-        ));
-    }
-    let is_masked = |(_, text): &&(String, String)| text.lines().any(has_masked_secret);
-    if let Some((name, _)) = bundle.files().iter().find(is_masked) {
-        return Err(Status::invalid_argument(format!(
-            "nothing was changed: {name} has ******** instead of a secret. `mtactl config show \
-             --secrets` prints a configuration that can be pushed"
-        )));
-    }
+    let proto::ConfigBundle { files, asked } = request.bundle.unwrap_or_default();
+    let bundle = bundle(files).await?;
+    let bundle = off_thread(move || check_text(&bundle).map(|()| bundle)).await??;
     let missing = missing(&bundle, asked).await?;
     if !missing.is_empty() {
         return Ok(proto::ConfigPushReply { missing, ..Default::default() });
     }
     let (bundle, warning) =
         if request.shared_part { shared_part(bundle).await? } else { (bundle, None) };
-    let replaced = request.shared_part.then(|| other_file_warning(ports, &bundle)).flatten();
+    let replaced =
+        if request.shared_part { other_file_warning(ports, &bundle).await } else { None };
     let plan = PushPlan {
         bundle: bundle.clone(),
         author,
@@ -98,6 +89,25 @@ pub(crate) async fn push(
         own.diagnostics.extend(warning.into_iter().chain(replaced.filter(|_| replaces)));
     }
     Ok(reply)
+}
+
+/// Refuses a configuration that is empty or has a masked secret.
+fn check_text(bundle: &Bundle) -> Result<(), Status> {
+    if bundle.is_blank() {
+        return Err(Status::invalid_argument(
+            "nothing was changed: the configuration is empty, so no client could send mail. If \
+             it comes from standard input, check that the input is passed on (kubectl exec needs \
+             -i)",
+        ));
+    }
+    let is_masked = |(_, text): &&(String, String)| text.lines().any(has_masked_secret);
+    if let Some((name, _)) = bundle.files().iter().find(is_masked) {
+        return Err(Status::invalid_argument(format!(
+            "nothing was changed: {name} has ******** instead of a secret. `mtactl config show \
+             --secrets` prints a configuration that can be pushed"
+        )));
+    }
+    Ok(())
 }
 
 /// One error in place of those for several node-local lines. A node's complete file has many such
@@ -129,7 +139,7 @@ pub(crate) async fn rollback(
         comment => comment,
     };
     let plan = PushPlan {
-        bundle: Bundle::new(old.files).map_err(crate::rpc::reply::refused)?,
+        bundle: of_files(old.files).await?,
         author,
         comment,
         dry_run: request.dry_run,
@@ -157,9 +167,8 @@ async fn shared_part(bundle: Bundle) -> Result<(Bundle, Option<proto::Diagnostic
 }
 
 /// Warns if the active version came from another file, whose changes a node's own file may lack.
-fn other_file_warning(ports: &Ports, bundle: &Bundle) -> Option<proto::Diagnostic> {
-    let cluster = ports.meta.cluster().borrow().clone();
-    let Configuration { version, files, .. } = cluster.configuration.as_ref()?;
+async fn other_file_warning(ports: &Ports, bundle: &Bundle) -> Option<proto::Diagnostic> {
+    let Configuration { version, files, .. } = ports.meta.active_configuration().await?;
     let (active, _) = files.first().filter(|(name, _)| *name != bundle.files()[0].0)?;
     Some(proto::Diagnostic {
         severity: proto::Severity::Warning.into(),
@@ -171,21 +180,27 @@ fn other_file_warning(ports: &Ports, bundle: &Bundle) -> Option<proto::Diagnosti
     })
 }
 
-/// Refuses what the cluster level does not allow: a private key, which older nodes would show to
-/// monitors, and floating addresses, which no node would get.
+/// Refuses what the cluster level does not allow: a size that older nodes cannot store, a private
+/// key, which they would show to monitors, and floating addresses, which no node would get.
 pub(crate) fn check_level(cluster: &Cluster, bundle: &Bundle) -> Result<(), Status> {
+    let refuse = |feature: Feature, name: &str, what: &str, scope: &str| {
+        Err(Status::failed_precondition(format!(
+            "nothing was changed: {name} has {what}, which needs cluster level {}{scope}; \
+             `mtactl cluster upgrade --finish` raises the level",
+            feature.level()
+        )))
+    };
+    let large = Feature::LargeConfigurations;
+    if !large.is_enabled_at(cluster.level) && config_parts::are_needed(bundle.files()) {
+        let what = format!("more than {} MiB or {} files", MAX_WHOLE.0 >> 20, MAX_WHOLE.1);
+        return refuse(large, "the configuration", &what, "");
+    }
     let check = |feature: Feature, needs_it: fn(&str) -> bool, what: &str, scope: &str| {
-        let has_line = |(_, text): &&(String, String)| text.lines().any(needs_it);
-        match bundle.files().iter().find(has_line) {
-            Some((name, _)) if !feature.is_enabled_at(cluster.level) => {
-                Err(Status::failed_precondition(format!(
-                    "nothing was changed: {name} has {what}, which needs cluster level {}{scope}; \
-                     `mtactl cluster upgrade --finish` raises the level",
-                    feature.level()
-                )))
-            }
-            _ => Ok(()),
-        }
+        let has_line = |(_, text): &&(String, String)| {
+            !feature.is_enabled_at(cluster.level) && text.lines().any(needs_it)
+        };
+        let found = bundle.files().iter().find(has_line);
+        found.map_or(Ok(()), |(name, _)| refuse(feature, name, what, scope))
     };
     let key = "a key in domain-key-inline";
     check(Feature::InlineDomainKeys, has_inline_key, key, " even in a comment")?;
@@ -197,8 +212,7 @@ pub(crate) async fn verify(
     ports: &Ports,
     request: proto::ConfigVerifyRequest,
 ) -> Result<proto::ConfigVerifyReply, Status> {
-    let given = proto::ConfigBundle { files: request.files, asked: Vec::new() };
-    let shared = bundle(Some(given))?;
+    let shared = bundle(request.files).await?;
     let Candidate { diagnostics, config } = ports.runtime.candidate(Some(shared)).await?;
     let effects = effects::of(ports, config, request.is_preview).await;
     Ok(proto::ConfigVerifyReply { diagnostics, effects })
@@ -209,7 +223,9 @@ pub(crate) async fn wait(
     ports: &Ports,
     request: proto::ConfigAwaitRequest,
 ) -> proto::ConfigAwaitReply {
-    let limit = Duration::from_millis(request.wait_ms.into()).min(ACTIVATE_DEADLINE);
+    let longest =
+        ACTIVATE_DEADLINE + Duration::from_secs((Bundle::MAX_BYTES / BYTES_PER_SECOND) as u64);
+    let limit = Duration::from_millis(request.wait_ms.into()).min(longest);
     let mut in_force = ports.runtime.in_force();
     let tried = in_force.wait_for(|state| state.tried >= request.version);
     // After a timeout, the current state is reported all the same.
@@ -230,8 +246,8 @@ async fn execute(ports: &Ports, plan: PushPlan) -> Result<proto::ConfigPushReply
     let active = cluster.configuration.as_ref().map_or(0, |c| c.version);
     let mut members = verify_everywhere(ports, &cluster, &plan.bundle, plan.dry_run).await;
     let silent = members.iter().any(|member| !member.unreachable.is_empty());
-    let same =
-        cluster.configuration.as_ref().is_some_and(|c| c.files.as_slice() == plan.bundle.files());
+    let same = (ports.meta.active_configuration().await)
+        .is_some_and(|c| c.version == active && c.files.as_slice() == plan.bundle.files());
     let refused = if members.iter().any(|member| !is_valid(&member.diagnostics)) {
         Some(Outcome::Rejected)
     } else if silent && !plan.skip_unreachable {
@@ -252,13 +268,13 @@ async fn execute(ports: &Ports, plan: PushPlan) -> Result<proto::ConfigPushReply
     if let Some(outcome) = refused {
         return Ok(reply(outcome, active, members));
     }
-    match propose(ports, active, plan).await? {
+    match propose(ports, active, &plan).await? {
         None => {
             let now = ports.meta.cluster().borrow().configuration.as_ref().map_or(0, |c| c.version);
             Ok(reply(Outcome::Overtaken, now, members))
         }
         Some(version) => {
-            await_everywhere(ports, version, &mut members).await;
+            await_everywhere(ports, version, &plan.bundle, &mut members).await;
             Ok(reply(Outcome::Pushed, version, members))
         }
     }
@@ -267,18 +283,25 @@ async fn execute(ports: &Ports, plan: PushPlan) -> Result<proto::ConfigPushReply
 /// Commits the configuration and returns its version, or `None` if another version became active
 /// first. The proposal is retried during a leader election. It applies only while `expected` is the
 /// active version, so a retry cannot take effect a second time.
-async fn propose(ports: &Ports, expected: u64, plan: PushPlan) -> Result<Option<u64>, Status> {
+async fn propose(ports: &Ports, expected: u64, plan: &PushPlan) -> Result<Option<u64>, Status> {
+    let bundle = plan.bundle.clone();
+    let (files, parts) = off_thread(move || match bundle.into_files() {
+        large if config_parts::are_needed(&large) => (Vec::new(), config_parts::split(large)),
+        whole => (whole, Vec::new()),
+    })
+    .await?;
     let configuration = Configuration {
         version: expected + 1,
         pushed_at: Timestamp::now(),
-        author: plan.author,
-        comment: plan.comment,
-        files: plan.bundle.into_files(),
+        author: plan.author.clone(),
+        comment: plan.comment.clone(),
+        files,
     };
     let deadline = monotonic() + ports.peers.failover_timeout(PROPOSE_DEADLINE);
     let mut answer_lost = false;
     loop {
-        match ports.meta.change(Change::configure(expected, &configuration)).await {
+        let change = Change::configure(expected, &configuration);
+        match parts::propose(&*ports.meta, change, &parts).await {
             Ok(ChangeOutcome::Number(version)) => {
                 tracing::info!(
                     "configuration, version {version}, pushed by {}",
@@ -287,7 +310,8 @@ async fn propose(ports: &Ports, expected: u64, plan: PushPlan) -> Result<Option<
                 return Ok(Some(version));
             }
             Ok(ChangeOutcome::Refused | ChangeOutcome::Done) if answer_lost => {
-                return Ok(committed_earlier(ports, configuration).await);
+                let files = plan.bundle.files().to_vec();
+                return Ok(committed_earlier(ports, Configuration { files, ..configuration }).await);
             }
             Ok(ChangeOutcome::Refused | ChangeOutcome::Done) => return Ok(None),
             Err(ReportError::Stopping) => return Err(Status::unavailable("mtad is stopping")),
@@ -326,13 +350,12 @@ pub(crate) async fn verify_everywhere(
     is_preview: bool,
 ) -> Vec<proto::ConfigMember> {
     let me = ports.meta.me();
-    let files: Arc<Vec<_>> = Arc::new(bundle.files().to_vec());
     let others = cluster
         .members
         .iter()
         .filter(|(node, member)| **node != me && member.standing != MemberLifecycle::Removing)
         .map(|(node, _)| (*node, cluster.shown_name(*node).to_owned()))
-        .map(|(node, name)| verify_there(ports, node, name, Arc::clone(&files), is_preview));
+        .map(|(node, name)| verify_there(ports, node, name, bundle, is_preview));
     let (mut here, others) =
         tokio::join!(verify_here(ports, me, bundle.clone(), is_preview), join_all(others));
     if cluster.members.len() > 1 {
@@ -363,7 +386,7 @@ async fn verify_there(
     ports: &Ports,
     node: NodeId,
     name: String,
-    files: Arc<Vec<(String, String)>>,
+    bundle: &Bundle,
     is_preview: bool,
 ) -> proto::ConfigMember {
     let mut member = proto::ConfigMember { node: node.0, name, ..Default::default() };
@@ -372,23 +395,30 @@ async fn verify_there(
         text: text.clone(),
     };
     let request =
-        proto::ConfigVerifyRequest { files: files.iter().map(file).collect(), is_preview };
+        proto::ConfigVerifyRequest { files: bundle.files().iter().map(file).collect(), is_preview };
     let asked = async move |mut client: AdminClient<Channel>| client.config_verify(request).await;
-    match call_peer(ports, node, VERIFY_DEADLINE, asked).await {
+    match call_peer(ports, node, VERIFY_DEADLINE + extra_time(bundle), asked).await {
         Ok(reply) => (member.diagnostics, member.effects) = (reply.diagnostics, reply.effects),
         Err(reason) => member.unreachable = reason,
     }
     member
 }
 
+/// The time that a member may need for a bundle because of its size.
+fn extra_time(bundle: &Bundle) -> Duration {
+    let bytes: usize = bundle.files().iter().map(|(_, text)| text.len()).sum();
+    Duration::from_secs((bytes / BYTES_PER_SECOND) as u64)
+}
+
 /// Waits until each reachable member has tried the version, and records which version it runs.
 pub(crate) async fn await_everywhere(
     ports: &Ports,
     version: u64,
+    bundle: &Bundle,
     members: &mut [proto::ConfigMember],
 ) {
-    let me = ports.meta.me().0;
-    let wait_ms = u32::try_from(ACTIVATE_DEADLINE.as_millis()).unwrap_or(u32::MAX);
+    let (me, limit) = (ports.meta.me().0, ACTIVATE_DEADLINE + extra_time(bundle));
+    let wait_ms = u32::try_from(limit.as_millis()).unwrap_or(u32::MAX);
     let request = proto::ConfigAwaitRequest { version, wait_ms };
     let answers = members.iter().map(|member| async move {
         if !member.unreachable.is_empty() {
@@ -399,7 +429,7 @@ pub(crate) async fn await_everywhere(
         }
         let asked =
             async move |mut client: AdminClient<Channel>| client.config_await(request).await;
-        call_peer(ports, NodeId(member.node), ACTIVATE_DEADLINE + ANSWER_DEADLINE, asked).await
+        call_peer(ports, NodeId(member.node), limit + ANSWER_DEADLINE, asked).await
     });
     let answers = join_all(answers).await;
     for (member, answer) in members.iter_mut().zip(answers) {
@@ -413,14 +443,16 @@ pub(crate) async fn await_everywhere(
     }
 }
 
-/// Calls the admin service of another node, with a timeout.
+/// Calls the admin service of another node, with a timeout. The call takes the bulk connection, so
+/// that its files do not delay heartbeats.
 async fn call_peer<T>(
     ports: &Ports,
     node: NodeId,
     deadline: Duration,
     call: impl AsyncFnOnce(AdminClient<Channel>) -> Result<tonic::Response<T>, Status>,
 ) -> Result<T, String> {
-    let client = AdminClient::new(ports.peers.channel(node)?);
+    let client = AdminClient::new(ports.peers.bulk(node)?)
+        .max_decoding_message_size(MAX_CONFIG_MESSAGE_BYTES);
     match tokio::time::timeout(deadline, call(client)).await {
         Ok(Ok(reply)) => Ok(reply.into_inner()),
         Ok(Err(status)) => Err(status.message().to_owned()),

@@ -1,5 +1,6 @@
 //! Compares files on this machine with the shared configuration, which holds copies of its files.
 
+use std::collections::HashSet;
 use std::io;
 use std::path::Path;
 
@@ -15,7 +16,7 @@ use convoy_config::{Bundle, BundleError, Files, text};
 /// Returns the reason for which a push would be refused.
 pub fn check_push(main: &Path, files: &dyn Files) -> Result<(), String> {
     let root = main.parent().unwrap_or(main);
-    let mut gathered = Gathered { root, files, texts: Vec::new(), bytes: 0 };
+    let mut gathered = Gathered { root, files, texts: Vec::new(), names: HashSet::new(), bytes: 0 };
     gathered.add(Path::new(main.file_name().unwrap_or_default()));
     if gathered.texts.is_empty() {
         return Ok(());
@@ -68,6 +69,7 @@ struct Gathered<'a> {
     root: &'a Path,
     files: &'a dyn Files,
     texts: Vec<(String, String)>,
+    names: HashSet<String>,
     /// The size of the files before decoding.
     bytes: usize,
 }
@@ -76,7 +78,7 @@ impl Gathered<'_> {
     fn add(&mut self, path: &Path) {
         let name = path.to_string_lossy();
         if self.bytes <= Bundle::MAX_BYTES
-            && self.texts.iter().all(|(known, _)| *known != name)
+            && self.names.insert(name.to_string())
             && let Ok((text, bytes)) = read(&self.root.join(path), self.files)
         {
             self.bytes += bytes;
@@ -108,7 +110,8 @@ impl Gathered<'_> {
         let literal = |c: char| if "*?[]".contains(c) { format!("[{c}]") } else { c.to_string() };
         let root: String = self.root.to_string_lossy().chars().map(literal).collect();
         for path in self.files.glob(&Path::new(&root).join(name)).unwrap_or_default() {
-            self.add(path.strip_prefix(self.root).unwrap_or(&path));
+            let relative = path.strip_prefix(self.root).ok().filter(|_| !name.starts_with('/'));
+            self.add(relative.unwrap_or(&path));
         }
     }
 }
@@ -132,14 +135,15 @@ mod tests {
         write("cluster.conf", "# nothing\n");
         assert!(check().unwrap_err().contains("empty"));
         write("cluster.conf", MAIN);
-        write("gone", &"ann@example.com\n".repeat(140_000));
-        assert!(check().unwrap_err().contains("2 MiB"));
         write("gone", "ann@example.com\n");
         fs::create_dir(dir.path().join("d")).unwrap();
-        (0..998).for_each(|n| write(&format!("d/{n}.conf"), ""));
         assert_eq!(check(), Ok(()));
-        write("d/last.conf", "");
-        assert!(check().unwrap_err().contains("1000 files"));
+        write("d/0.conf", &"#".repeat(1 << 20));
+        for n in 1..48 {
+            fs::hard_link(dir.path().join("d/0.conf"), dir.path().join(format!("d/{n}.conf")))
+                .unwrap();
+        }
+        assert!(check().unwrap_err().contains("48 MiB"));
     }
 
     #[test]

@@ -19,7 +19,8 @@ pub(crate) async fn configuration(ports: &Ports, version: u64) -> Result<Configu
             "no configuration has been pushed: the node uses only its local file",
         ));
     };
-    if version == 0 || version == active.version {
+    let version = if version == 0 { active.version } else { version };
+    if version == active.version && !active.files.is_empty() {
         return Ok(active.clone());
     }
     ports.meta.configuration(version).await.ok_or_else(|| {
@@ -43,12 +44,15 @@ pub(crate) async fn show(
         author: configuration.author,
         comment: configuration.comment,
     };
-    let shown = |(name, text): (String, String)| {
+    let shown = move |(name, text): (String, String)| {
         (name, if request.secrets { text } else { diff::mask_secrets(&text) })
     };
-    let files: Vec<_> = configuration.files.into_iter().map(shown).collect();
-    let several = Bundle::new(files.clone()).ok().filter(|bundle| bundle.files().len() > 1);
-    let flattened = off_thread(move || several?.flattened()).await?;
+    let (files, flattened) = off_thread(move || {
+        let files: Vec<_> = configuration.files.into_iter().map(shown).collect();
+        let several = Bundle::new(files.clone()).ok().filter(|bundle| bundle.files().len() > 1);
+        (files, several.and_then(|bundle| bundle.flattened()))
+    })
+    .await?;
     Ok(proto::ConfigShowReply {
         active: version.version == active,
         version: Some(version),
@@ -116,9 +120,8 @@ async fn side(
     use proto::config_side::What;
     match side.and_then(|side| side.what) {
         Some(What::Bundle(given)) => {
-            let asked = given.asked.clone();
-            let bundle = bundle(Some(given))?;
-            let missing = missing(&bundle, asked).await?;
+            let bundle = bundle(given.files).await?;
+            let missing = missing(&bundle, given.asked).await?;
             Ok((Side { label: "new".to_owned(), files: bundle.into_files() }, missing))
         }
         Some(What::Version(version)) => version_side(ports, version).await,

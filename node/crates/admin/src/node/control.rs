@@ -52,7 +52,7 @@ pub(crate) async fn reload(ports: &Ports, scope: Scope) -> Result<proto::ReloadR
         Ok(peer.reload(proto::ReloadRequest {}).await?.into_inner())
     });
     let (own, (others, missing)) = tokio::join!(reload_here(ports), others);
-    Ok(with_others(ports, own?, others, missing))
+    Ok(with_others(ports, own?, others, missing).await)
 }
 
 /// What a reload would do on all nodes in `scope`. It is part of `config check`, so that an older
@@ -68,10 +68,10 @@ async fn preview_reload(ports: &Ports, scope: Scope) -> Result<proto::ReloadRepl
     let Candidate { diagnostics, config } = own?;
     let (applied, effects) = (is_valid(&diagnostics), effects::of(ports, config, true).await);
     let own = proto::ReloadReply { applied, diagnostics, effects, ..Default::default() };
-    Ok(with_others(ports, own, others, missing))
+    Ok(with_others(ports, own, others, missing).await)
 }
 
-fn with_others(
+async fn with_others(
     ports: &Ports,
     own: proto::ReloadReply,
     others: Vec<(NodeId, proto::ReloadReply)>,
@@ -84,11 +84,9 @@ fn with_others(
         effects: reply.effects,
     };
     let others = others.into_iter().map(other).collect();
-    let cluster = ports.meta.cluster().borrow().clone();
-    let shared = cluster.configuration.as_ref();
-    let shared_version = shared.map_or(0, |shared| shared.version);
-    let files = shared.into_iter().flat_map(|shared| &shared.files);
-    let shared_files = files.map(|(name, _)| name.clone()).collect();
+    let shared = ports.meta.active_configuration().await.unwrap_or_default();
+    let shared_version = shared.version;
+    let shared_files = shared.files.into_iter().map(|(name, _)| name).collect();
     proto::ReloadReply { others, missing, shared_version, shared_files, ..own }
 }
 

@@ -44,7 +44,7 @@ pub(crate) async fn collect(
         section(me, "recent log", Ok(log(ports))),
     ];
     if !request.omits_shared {
-        sections.extend(shared_config(ports));
+        sections.extend(shared_config(ports).await);
     }
     sections.extend(replies.into_iter().flat_map(|(_, reply)| reply.sections));
     sections.sort_by_key(|section| section.node);
@@ -65,12 +65,18 @@ fn section(node: u64, title: &str, text: Result<String, String>) -> SupportSecti
 }
 
 /// The active version of the shared configuration, if one has been pushed.
-fn shared_config(ports: &Ports) -> Option<SupportSection> {
-    let cluster = ports.meta.cluster().borrow().clone();
-    let active = cluster.configuration.as_ref()?;
-    let text: String =
-        active.files.iter().map(|(name, text)| config_text::file(name, text)).collect();
-    Some(section(0, &format!("shared configuration, version {}", active.version), Ok(text)))
+async fn shared_config(ports: &Ports) -> Option<SupportSection> {
+    let active = ports.meta.active_configuration().await?;
+    let title = format!("shared configuration, version {}", active.version);
+    let redact = move || {
+        let (mut files, mut text) = (active.files.iter(), String::new());
+        while let Some((name, content)) = files.next().filter(|_| text.len() <= MAX_SECTION_BYTES) {
+            text += &config_text::file(name, content);
+        }
+        text
+    };
+    let text = tokio::task::spawn_blocking(redact).await;
+    Some(section(0, &title, text.map_err(|error| error.to_string())))
 }
 
 async fn own_config(ports: &Ports) -> Result<String, String> {

@@ -305,6 +305,28 @@ async fn an_inline_key_needs_level_2() {
 }
 
 #[tokio::test]
+async fn more_than_2_mib_or_1000_files_need_level_6() {
+    let names = Vec::from_iter((0..1001).map(|n| n.to_string()));
+    let many = Vec::from_iter(names.iter().map(|name| (name.as_str(), "postmaster a@b.example\n")));
+    let long = format!("postmaster a@b.example\n{}", format!("#{:1023}\n", "").repeat(2048));
+    let preview = |files| proto::ConfigPushRequest {
+        bundle: Some(bundle(files)),
+        dry_run: true,
+        ..Default::default()
+    };
+    let (mut nodes, long) = (Nodes::start(&[1, 2, 3]).await, [("c.conf", long.as_str())]);
+    nodes.board.edit(|cluster| cluster.level = 5);
+    assert_eq!(nodes.push(preview(&many[..1000])).await.outcome(), Outcome::Acceptable);
+    for files in [&many[..], &long] {
+        let refusal = nodes.client.config_push(preview(files)).await.unwrap_err();
+        let expected = "2 MiB or 1000 files, which needs cluster level 6; `mtactl cluster upgrade";
+        assert!(refusal.message().contains(expected), "{refusal}");
+    }
+    nodes.board.edit(|cluster| cluster.level = 6);
+    assert_eq!(nodes.push(preview(&many)).await.outcome(), Outcome::Acceptable);
+}
+
+#[tokio::test]
 async fn a_shared_part_names_omitted_settings_and_equals_its_file() {
     let file = "host-name mx1.example\nspool /s\nname-server 127.0.0.1\nhttps-ca-file /ca.pem\n\
                 postmaster a@b.example\n";

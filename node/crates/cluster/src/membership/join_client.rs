@@ -300,7 +300,7 @@ async fn client(stream: TlsStream<TcpStream>) -> Result<JoinClient<Channel>, Sta
         .connect_with_connector(connector)
         .await
         .map_err(|error| Status::unavailable(error.to_string()))?;
-    Ok(JoinClient::new(channel))
+    Ok(JoinClient::new(channel).max_decoding_message_size(convoy_schema::MAX_CONFIG_MESSAGE_BYTES))
 }
 
 async fn connect(address: &str, fingerprint: [u8; 32]) -> io::Result<TlsStream<TcpStream>> {

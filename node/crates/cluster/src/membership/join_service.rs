@@ -67,7 +67,7 @@ impl Join for JoinService {
         if expires_at.is_none_or(|at| at <= now) {
             return Err(Status::unauthenticated(rejection_reason(expires_at, now)));
         }
-        let active = cluster.configuration.clone().unwrap_or_default();
+        let active = self.meta.active_configuration().await.unwrap_or_default();
         let files = active.files.into_iter().map(|(name, text)| ConfigurationFile { name, text });
         Ok(Response::new(proto::PreviewReply { version: active.version, files: files.collect() }))
     }

@@ -1,7 +1,9 @@
 //! Cluster metadata and the control of Raft groups.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
 use convoy_schema::admin::{ActionsReply, ActionsRequest};
@@ -55,6 +57,26 @@ pub trait Meta: Send + Sync + 'static {
 
     /// Reads a version of the shared configuration, including its files.
     fn configuration(&self, version: u64) -> BoxFuture<'_, Option<Configuration>>;
+
+    /// Reads the active version. It lacks its files only if the store cannot be read.
+    #[doc(hidden)]
+    fn active_configuration(&self) -> BoxFuture<'_, Option<Configuration>> {
+        let active = self.cluster().borrow().configuration.clone();
+        Box::pin(async move {
+            match active? {
+                large if large.files.is_empty() => {
+                    self.configuration(large.version).await.or(Some(large))
+                }
+                whole => Some(whole),
+            }
+        })
+    }
+
+    /// The sizes of the stored parts of large configurations, by hash. The default knows none.
+    #[doc(hidden)]
+    fn configuration_parts(&self) -> BoxFuture<'_, BTreeMap<Bytes, u64>> {
+        Box::pin(std::future::ready(BTreeMap::new()))
+    }
 
     /// Returns the TLS report counters in order of day and domain, starting at the given pair; at
     /// most `limit` rows. The default implementation returns none.

@@ -130,7 +130,7 @@ impl MetaMachine {
             Kind::Place(place) => placement::place(cluster, place, changes),
             Kind::Reached(place) => placement::reached(cluster, place, changes),
             Kind::SetReplicationFactor(set) => placement::set_factor(cluster, set.voters, changes),
-            Kind::Configure(configure) => configuration::push(cluster, configure, changes),
+            Kind::Configure(new) => configuration::push(cluster, new, Vec::new(), changes)?,
             Kind::RaiseLevel(raise) => level::raise(cluster, self.formats, raise.level, changes)?,
             Kind::NextAuthority(next) => ca_rotation::announce(cluster, next, changes),
             Kind::SwitchAuthority(_) => ca_rotation::switch(cluster, at, changes),
@@ -250,6 +250,7 @@ impl StateMachine for MetaMachine {
                 Ok(self.change_notifications(at, change, changes))
             }
             Some(Kind::AddTenantAction(new)) => self.add_tenant_action(at, new, changes),
+            Some(Kind::ConfigureInParts(command)) => self.configure_in_parts(at, command, changes),
             Some(Kind::PutWave(wave)) => self.put_wave(at, wave, changes),
             Some(Kind::Erase(command)) => self.erase(at, &command, changes),
             Some(_) | None => {

@@ -4,19 +4,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use convoy_base::id::{GroupId, NodeId};
 use convoy_schema::admin::{ActionsReply, ActionsRequest};
 use convoy_schema::objects::{
     EntryFilter, SelectedEntries, Suppression, SuppressionEdit, SuppressionPage,
 };
-use convoy_schema::storage as proto;
 use convoy_schema::storage::command::Kind;
 use convoy_state::api::{ListsUnreadable, Meta, Peers, RaftGroups, ReportError};
 use convoy_state::command::Draft;
 use convoy_state::floating::FloatingAddresses;
 use convoy_state::health::MachineHealth;
 use convoy_state::machine::{CommandResult, MachineError, Row, Table};
-use convoy_state::meta::apply::{keys, warm_up};
+use convoy_state::meta::apply::{configuration, keys, warm_up};
 use convoy_state::meta::floating::AppliedAssignments;
 use convoy_state::meta::model::tls::TlsDay;
 use convoy_state::meta::model::warm_up::{Hold, WarmUp};
@@ -114,14 +114,11 @@ impl Meta for Queue {
     }
 
     fn configuration(&self, version: u64) -> BoxFuture<'_, Option<Configuration>> {
-        Box::pin(self.read(GroupId::META, move |state| {
-            let Some(row) = state.row(Table::State, &keys::version_row(version))? else {
-                return Ok(None);
-            };
-            let row = proto::Configuration::decode(row.as_slice())
-                .map_err(|e| MachineError::Inconsistent(e.to_string()))?;
-            Ok(Some(row.into()))
-        }))
+        Box::pin(self.read(GroupId::META, move |state| configuration::read(state.view(), version)))
+    }
+
+    fn configuration_parts(&self) -> BoxFuture<'_, BTreeMap<Bytes, u64>> {
+        Box::pin(self.read(GroupId::META, |state| configuration::part_sizes(state.view())))
     }
 
     fn tls_days(&self, from: (u32, String), limit: usize) -> BoxFuture<'_, Vec<TlsDay>> {

@@ -2,6 +2,7 @@
 //! known to be safe: no comments, unknown lines, patterns, commands or free text.
 
 use std::cell::RefCell;
+use std::collections::HashSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -26,9 +27,7 @@ impl Files for Recorder {
 
     fn check_included(&self, path: &Path) -> io::Result<()> {
         SystemFiles.check_included(path)?;
-        if !self.0.borrow().iter().any(|known| known == path) {
-            self.0.borrow_mut().push(path.to_owned());
-        }
+        self.0.borrow_mut().push(path.to_owned());
         Ok(())
     }
 
@@ -50,7 +49,8 @@ pub(super) fn read(main: &Path) -> io::Result<String> {
         let decoded = convoy_config::text::read_file(path, MAX_FILE_BYTES as u64)?;
         Ok(file(&path.to_string_lossy(), &decoded.text))
     };
-    recorder.0.into_inner().iter().map(shown).collect()
+    let (paths, mut seen) = (recorder.0.into_inner(), HashSet::new());
+    paths.iter().filter(|path| seen.insert(*path)).map(shown).collect()
 }
 
 /// Redacts a file. The lines keep their numbers, to which warnings refer.

@@ -35,6 +35,12 @@ pub fn export(state: Vec<Row>) -> Result<Backup, MachineError> {
                 backup.recipient_secrets = value.chunks(32).map(|it| it.to_vec().into()).collect();
             }
             key if key.starts_with(keys::VERSIONS) => backup.configurations.push(decode(value)?),
+            key if key.starts_with(keys::MANIFESTS) => {
+                backup.configuration_manifests.push(decode(value)?);
+            }
+            key if key.starts_with(keys::PARTS) => {
+                backup.configuration_parts.push(row.value.into())
+            }
             key if key.starts_with(keys::THROTTLES) => backup.restraints.push(decode(value)?),
             key if key.starts_with(keys::WARM_UPS) => backup.warm_ups.push(decode(value)?),
             key if key.starts_with(keys::STS) => backup.sts_policies.push(decode(value)?),

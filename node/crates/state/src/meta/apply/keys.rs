@@ -31,6 +31,10 @@ pub(super) const TOKENS: &[u8] = b"cluster/token/";
 pub(super) const PLACEMENTS: &[u8] = b"cluster/place/";
 /// The key prefix of configuration versions.
 pub(super) const VERSIONS: &[u8] = b"cluster/version/";
+/// The key prefixes of the manifests of large versions, of their parts, and of the parts' sizes.
+pub(super) const MANIFESTS: &[u8] = b"cluster/manifest/";
+pub(super) const PARTS: &[u8] = b"cluster/part/";
+pub(super) const PART_SIZES: &[u8] = b"cluster/part-size/";
 /// The key prefix of hosts with broken TLS.
 pub(super) const BROKEN: &[u8] = b"cluster/broken/";
 
@@ -150,9 +154,13 @@ pub(super) fn place(group: GroupId) -> Vec<u8> {
     [PLACEMENTS, &group.0.to_be_bytes()].concat()
 }
 
-/// The key of a configuration version, whose row includes the files.
-pub fn version_row(version: u64) -> Vec<u8> {
+/// The key of a configuration version, whose row includes the files unless it has a manifest.
+pub(super) fn version_row(version: u64) -> Vec<u8> {
     [VERSIONS, &version.to_be_bytes()].concat()
+}
+
+pub(super) fn manifest(version: u64) -> Vec<u8> {
+    [MANIFESTS, &version.to_be_bytes()].concat()
 }
 
 pub(super) fn ticket(from: u64) -> Vec<u8> {

@@ -15,7 +15,8 @@ pub(super) fn apply(
     changes: &mut dyn Changes,
 ) -> Result<CommandResult, MachineError> {
     if let Some(row) = restore.configuration
-        && !configuration::restore(cluster, restore.expected_version, row, changes)
+        && configuration::add(cluster, restore.expected_version, row, Vec::new(), changes)?
+            == CommandResult::Refused
     {
         return Ok(CommandResult::Refused);
     }

@@ -1,4 +1,5 @@
 mod breakers;
+mod config_parts;
 mod floating;
 mod levels;
 mod notifications;

@@ -42,7 +42,8 @@ pub struct Cluster {
     pub placement: BTreeMap<GroupId, Placement>,
     /// How many voters each group should have.
     pub replication_factor: ReplicationFactor,
-    /// The configuration that all nodes share, if one was pushed.
+    /// The configuration that all nodes share, if one was pushed. One of more than 2 MiB or 1,000
+    /// files has no files here: `Meta::configuration` reads them.
     pub configuration: Option<Configuration>,
     /// The versions of the shared configuration, oldest first and without their files; the last one
     /// is active.

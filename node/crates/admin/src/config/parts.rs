@@ -1,0 +1,32 @@
+//! Proposes a version of the shared configuration. The parts of a large one go ahead of it in
+//! entries of their own, because a large entry would delay heartbeats.
+
+use convoy_schema::storage::ConfigureInParts;
+use convoy_schema::storage::command::Kind;
+use convoy_state::api::{Meta, ReportError};
+use convoy_state::codec::entry_size::runs;
+use convoy_state::meta::config_parts::Part;
+use convoy_state::meta::model::{Change, ChangeOutcome};
+
+/// Proposes the `parts` that the cluster lacks, and then `change`. Without parts, the change has
+/// the files itself.
+pub(crate) async fn propose(
+    meta: &dyn Meta,
+    change: Change,
+    parts: &[Part],
+) -> Result<ChangeOutcome, ReportError> {
+    if parts.is_empty() {
+        return meta.change(change).await;
+    }
+    let stored = meta.configuration_parts().await;
+    let new = parts.iter().filter(|part| !stored.contains_key(&part.hash));
+    let new = new.map(|part| part.content.clone()).collect();
+    for parts in runs(new, usize::MAX, bytes::Bytes::len) {
+        let command = ConfigureInParts { parts, ..ConfigureInParts::default() };
+        meta.propose_command(Kind::ConfigureInParts(command)).await?;
+    }
+    let hashes = parts.iter().map(|part| part.hash.clone()).collect();
+    let command = ConfigureInParts { parts: Vec::new(), change: Some(change.0), hashes };
+    let (result, _) = meta.propose_command(Kind::ConfigureInParts(command)).await?;
+    Ok(result.map_or(ChangeOutcome::Refused, Into::into))
+}
