@@ -39,7 +39,7 @@ const MAX_INTERVAL: Duration = Duration::from_secs(365 * 24 * 3600);
 pub(super) struct Coordinator {
     providers: HashMap<String, Provider>,
     /// The number of addresses of all providers.
-    watched: usize,
+    pub(super) watched: usize,
 }
 
 impl Coordinator {

@@ -28,6 +28,8 @@ use crate::runtime::Runtime;
 
 /// How often the leader looks for complete windows while it has any.
 const DECISION_PERIOD: Duration = Duration::from_millis(100);
+/// Each look visits all watched addresses, so the period is at least this long for each of them.
+const PERIOD_PER_ADDRESS: Duration = Duration::from_micros(500);
 /// How often it looks for expired overrides and controllers.
 const EXPIRY_PERIOD: Duration = Duration::from_secs(1);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -92,7 +94,9 @@ async fn decide(shaping: &Shaping, meta: &dyn Meta) {
     let mut expiry_at = monotonic();
     loop {
         let is_idle = shaping.coordinator.lock().is_empty();
-        sleep(if is_idle { EXPIRY_PERIOD } else { DECISION_PERIOD }).await;
+        let period = PERIOD_PER_ADDRESS.mul_f64(shaping.coordinator.lock().watched as f64);
+        sleep(if is_idle { EXPIRY_PERIOD } else { period.clamp(DECISION_PERIOD, EXPIRY_PERIOD) })
+            .await;
         if meta.leader(GroupId::META) != Some(meta.me()) {
             *shaping.coordinator.lock() = Coordinator::default();
             continue;
