@@ -41,4 +41,5 @@ mod tenant_keys;
 pub mod testbed;
 pub mod traffic;
 pub mod usage;
+mod virtual_mtas;
 pub mod wire;

@@ -66,6 +66,8 @@ pub struct Workload {
     pub reads_serial_parts: bool,
     /// The number of tenants whose outcomes are generated for reports.
     pub tenants: u32,
+    /// The number of virtual MTAs that random mail uses round-robin; 0 for only the default one.
+    pub virtual_mtas: u32,
 }
 
 /// What the messages of a workload contain.

@@ -107,6 +107,10 @@ const GOALS: &[(&str, &[Row])] = &[
         &[("% of the rate without tenants", Convoy, Absolute(Metric::BaselineRate), AtLeast(90.0))],
     ),
     (
+        "vmtas-2000",
+        &[("CPU, % of one virtual MTA", Convoy, Absolute(Metric::SpreadCpu), AtMost(130.0))],
+    ),
+    (
         "suppression",
         &[
             ("import of 10 million, s", Convoy3, Absolute(Metric::LoadTime), AtMost(180.0)),

@@ -1,11 +1,14 @@
 //! Benchmark messages that are cheap to verify: recipients are numbered, and the last line of each
 //! message lists the recipients that it is for.
 
+use std::borrow::Cow;
 use std::io::Write as _;
 use std::ops::Range;
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
+
+use crate::many_virtual_mtas;
 
 /// Characters per body line, as in a base64 attachment.
 const WIDTH: usize = 76;
@@ -28,6 +31,8 @@ pub struct MessageGenerator {
     scatters: bool,
     /// Further header fields, each with its line ending.
     fields: &'static str,
+    /// The number of customers whose virtual MTAs and domains the messages use round-robin.
+    virtual_mtas: u32,
 }
 
 impl MessageGenerator {
@@ -50,6 +55,7 @@ impl MessageGenerator {
             seed,
             scatters: false,
             fields: "",
+            virtual_mtas: 0,
         }
     }
 
@@ -63,6 +69,18 @@ impl MessageGenerator {
     #[must_use]
     pub fn with_fields(self, fields: &'static str) -> Self {
         Self { fields, ..self }
+    }
+
+    /// Sends the messages as this many customers of [`many_virtual_mtas`], unless that is 0.
+    #[must_use]
+    pub fn with_virtual_mtas(self, virtual_mtas: u32) -> Self {
+        Self { virtual_mtas, ..self }
+    }
+
+    /// The domain of the sender of the message whose first recipient is `first`.
+    fn sender_domain(&self, first: u32) -> Cow<'static, str> {
+        let customer = first.checked_rem(self.virtual_mtas);
+        customer.map_or("client.example".into(), |it| many_virtual_mtas::domain(it).into())
     }
 
     /// The number of recipient domains.
@@ -87,7 +105,8 @@ impl MessageGenerator {
     /// do.
     pub fn envelope(&self, to: Range<u32>, out: &mut Vec<u8>) {
         let (size, domain) = (self.size(to.start), self.domain(&to));
-        let _infallible = write!(out, "MAIL FROM:<bench@client.example> SIZE={size}\r\n");
+        let sender = self.sender_domain(to.start);
+        let _infallible = write!(out, "MAIL FROM:<bench@{sender}> SIZE={size}\r\n");
         for number in to {
             let domain = if self.scatters { number % self.domains } else { domain };
             let _infallible = write!(out, "RCPT TO:<m{number}@d{domain}.bench.example>\r\n");
@@ -102,9 +121,14 @@ impl MessageGenerator {
         let Range { start, end } = to;
         out.clear();
         out.extend_from_slice(self.fields.as_bytes());
+        if let Some(customer) = start.checked_rem(self.virtual_mtas) {
+            let _infallible =
+                write!(out, "x-virtual-mta: {}\r\n", many_virtual_mtas::name(customer));
+        }
+        let sender = self.sender_domain(start);
         let _infallible = write!(
             out,
-            "From: bench@client.example\r\nTo: m{start}@d{domain}.bench.example\r\n\
+            "From: bench@{sender}\r\nTo: m{start}@d{domain}.bench.example\r\n\
              Date: Thu, 01 Jan 2026 00:00:00 +0000\r\nSubject: message {start}\r\n\
              Message-ID: <{start}@client.example>\r\n\r\n"
         );

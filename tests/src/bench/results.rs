@@ -82,6 +82,10 @@ pub enum Metric {
     DomainsRate,
     /// CPU time per message as a percentage of that with a single recipient domain.
     DomainsCpu,
+    /// CPU time per outbound connection.
+    ConnectionCpu,
+    /// CPU time per message without connections, as a percentage of that with one virtual MTA.
+    SpreadCpu,
     /// CPU time per recipient of one message to many domains.
     RecipientCpu,
     /// That CPU time as a percentage of the one for messages with a quarter of the recipients.
@@ -275,6 +279,8 @@ impl Metric {
         Self::Deferred,
         Self::DomainsRate,
         Self::DomainsCpu,
+        Self::ConnectionCpu,
+        Self::SpreadCpu,
         Self::RecipientCpu,
         Self::FanOutCpu,
         Self::LimitUsed,
@@ -357,6 +363,8 @@ impl Metric {
             Self::Deferred => ("put_off", "deferred", 0),
             Self::DomainsRate => ("percent_of_one_domain", "% of one domain", 0),
             Self::DomainsCpu => ("cpu_percent_of_one_domain", "its CPU %", 0),
+            Self::ConnectionCpu => ("cpu_us_per_connection", "CPU us/connection", 0),
+            Self::SpreadCpu => ("cpu_percent_of_one_vmta", "CPU % of one vmta", 0),
             Self::RecipientCpu => ("cpu_us_per_recipient", "CPU us/recipient", 0),
             Self::FanOutCpu => ("cpu_percent_of_smaller", "% of smaller messages", 0),
             Self::LimitUsed => ("limit_used_percent", "% of the rate limit", 1),

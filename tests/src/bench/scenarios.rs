@@ -25,6 +25,7 @@ use super::source::Amount;
 use super::systems::System;
 use super::target::Behaviour;
 use super::testbed::{Bench, Testbed};
+use super::virtual_mtas::spread;
 use crate::receiver::ReceiverPolicy;
 
 /// A workload and the systems that are compared under it.
@@ -61,6 +62,8 @@ pub enum Method {
     Features,
     /// Maximum throughput, alternating with a single-domain baseline.
     Domains,
+    /// Mail spread over many virtual MTAs, compared with mail through one.
+    VirtualMtas,
     /// Maximum throughput with a delay between the nodes, alternating with none.
     Distance,
     /// Maximum throughput to a distant provider, with and without the settings that limit it.
@@ -125,6 +128,7 @@ impl Method {
             | Self::FanOut
             | Self::RateLimit
             | Self::Tenants
+            | Self::VirtualMtas
             | Self::Suppression
             | Self::Priority
             | Self::NoisyTenant
@@ -150,6 +154,7 @@ impl Method {
             Self::FanOut => fan_out(stage, workload).await,
             Self::RateLimit => rate_limit(stage, workload).await,
             Self::Tenants => tenants(stage, workload).await,
+            Self::VirtualMtas => Box::pin(spread(stage, workload)).await,
             Self::Suppression => suppression(stage, workload).await,
             Self::Priority => priority(stage, workload).await,
             Self::NoisyTenant => noisy_tenant(stage, workload).await,
@@ -219,6 +224,7 @@ fn default_workload() -> Workload {
         has_features: false,
         reads_serial_parts: false,
         tenants: 0,
+        virtual_mtas: 0,
     }
 }
 
@@ -297,6 +303,7 @@ pub fn scenarios() -> Vec<Scenario> {
         client_scenarios,
         target_scenarios,
         object_scenarios,
+        virtual_mta_scenarios,
         noise_scenarios,
         history_scenarios,
         report_scenarios,
@@ -519,6 +526,20 @@ fn object_scenarios() -> Vec<Scenario> {
             ..Scenario::new("priority", "single messages behind a million newsletters", newsletter)
         }
         .on_request(),
+    ]
+}
+
+fn virtual_mta_scenarios() -> Vec<Scenario> {
+    let one = |name, about, virtual_mtas| {
+        let amount = Amount::Messages(20_000);
+        let workload =
+            Workload { virtual_mtas, amount, is_as_installed: true, ..default_workload() };
+        let scenario = Scenario::new(name, about, workload);
+        Scenario { method: Method::VirtualMtas, systems: CONVOY, ..scenario }.on_request()
+    };
+    vec![
+        one("vmtas-2000", "signed mail through 2,000 virtual MTAs in rotation", 2000),
+        one("vmtas-20000", "signed mail through 20,000 virtual MTAs in rotation", 20_000),
     ]
 }
 

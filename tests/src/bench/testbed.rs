@@ -19,7 +19,7 @@ use super::serial::NodeTimes;
 use super::source::{Amount, Generator, Load, send};
 use super::systems::{Running, System, SystemSetup};
 use super::target::Target;
-use super::{features, tenant_keys};
+use super::{features, tenant_keys, virtual_mtas};
 use crate::certificates::{TestCa, client_config};
 use crate::cluster::fresh_directory;
 use crate::endpoint::Endpoint;
@@ -138,14 +138,7 @@ impl Bench {
         let target = Target::start(host, &counters, tls, behaviour, campaign.clone()).await?;
         let hops = if workload.receivers == Receivers::EachWithRsa { workload.domains } else { 0 };
         let directory = fresh_directory(&self.directory.join(directory).display().to_string())?;
-        let mut lines = [vec![workload.lines.to_owned()], self.lines.clone()].concat();
-        // A node looks up its DKIM keys, and must not ask a real name server.
-        if campaign.is_some() {
-            lines.push(tenant_keys::publish(host).await?);
-        }
-        if workload.has_tenant_keys {
-            lines.push(tenant_keys::write_sealing_key(&directory)?);
-        }
+        let mut lines = self.lines(workload, &directory).await?;
         let init_settings = self.init_settings(system, workload, &directory).await?;
         let webhook = if workload.has_features { Some(Endpoint::start(200).await?) } else { None };
         let noisy = workload.has_noisy_tenant.then(Endpoints::open).transpose()?;
@@ -195,6 +188,22 @@ impl Bench {
             std::fs::remove_dir_all(stage.directory)?;
         }
         Ok(sample)
+    }
+
+    /// The lines that a workload adds to Convoy's configuration.
+    async fn lines(&self, workload: &Workload, directory: &Path) -> Result<Vec<String>> {
+        let mut lines = [vec![workload.lines.to_owned()], self.lines.clone()].concat();
+        // A node looks up its DKIM keys, and must not ask a real name server.
+        if matches!(workload.content, Content::Campaign(_)) || workload.virtual_mtas > 0 {
+            lines.push(tenant_keys::publish(self.address()).await?);
+        }
+        if workload.has_tenant_keys {
+            lines.push(tenant_keys::write_sealing_key(directory)?);
+        }
+        if workload.virtual_mtas > 0 {
+            lines.push(virtual_mtas::lines(directory, workload.virtual_mtas)?);
+        }
+        Ok(lines)
     }
 
     /// The settings of `mtad init`, if the system needs them.
@@ -290,20 +299,23 @@ impl Testbed<'_> {
         if let Some(campaign) = &self.campaign {
             return Generator::Campaign(Arc::clone(campaign));
         }
-        let random = MessageGenerator::new(&workload.sizes, workload.domains, self.bench.seed);
+        let random = MessageGenerator::new(&workload.sizes, workload.domains, self.bench.seed)
+            .with_virtual_mtas(workload.virtual_mtas);
         let scatters = workload.content == Content::Scattered;
         Generator::Random(Arc::new(if scatters { random.scattered() } else { random }))
     }
 
-    /// Sends unmeasured warm-up mail. Random mail goes at least once to each domain; a campaign
-    /// keeps meeting new domains, as it does in production.
+    /// Sends unmeasured warm-up mail. Random mail goes at least once to each domain and through
+    /// each virtual MTA; a campaign keeps meeting new domains, as it does in production.
     ///
     /// # Errors
     ///
     /// Fails if not all of it is delivered.
     pub async fn warm_up(&self, load: &Load) -> Result<()> {
         let amount = Amount::Messages(match &load.generator {
-            Generator::Random(random) => WARM_UP.max(random.domains()),
+            Generator::Random(random) => {
+                WARM_UP.max(random.domains()).max(self.workload.virtual_mtas)
+            }
             Generator::Campaign(_) => WARM_UP,
         });
         let load = Load { amount, rate: None, recipients: 1, ..load.clone() };

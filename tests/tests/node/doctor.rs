@@ -12,6 +12,7 @@ use convoy_tests::certificates::TestCa;
 use convoy_tests::cluster::{Cluster, ClusterSpec};
 use convoy_tests::dkim::DkimKeys;
 use convoy_tests::dns::{self, Entry};
+use convoy_tests::many_virtual_mtas;
 use convoy_tests::node::{Node, eventually, program};
 use convoy_tests::programs::free_port;
 use convoy_tests::sink::{Behaviour, Sink, Tls};
@@ -117,6 +118,25 @@ fn certificate(name: &str, age_days: u32) -> Result<String> {
     let start = now - day * age_days;
     (parameters.not_before, parameters.not_after) = (start, start + day * 90);
     Ok(parameters.self_signed(&key)?.pem() + &key.serialize_pem())
+}
+
+#[tokio::test]
+async fn doctor_stays_short_with_many_virtual_mtas_and_finds_the_key_of_any() -> Result<()> {
+    let site = Site::new().await?;
+    let at = site.directory.path();
+    let _node = site.start(&many_virtual_mtas::write(at, 120)?).await?;
+    let (code, output) = mtactl(at, "doctor").await?;
+    assert!(code == 1 && output.lines().count() < 120);
+    assert!(output.contains("more (dkim, error): see `mtactl --json doctor`"));
+    assert!(output.contains("only the first 64 sources were checked"));
+
+    let wanted = "error: publish s1._domainkey.customer99.example TXT";
+    for options in ["--domain customer99.example", "--vmta customer99"] {
+        let found = findings(&json(at, &format!("doctor {options}")).await?.1, "dkim");
+        let of_customers: Vec<_> = found.iter().filter(|it| it.contains("customer")).collect();
+        assert!(matches!(of_customers[..], [one] if one.starts_with(wanted)), "{found:?}");
+    }
+    Ok(())
 }
 
 #[tokio::test]
