@@ -437,7 +437,9 @@ impl Shared {
                         return;
                     }
                     let now = Arc::clone(&cluster.borrow_and_update());
-                    self.address_map.set_cluster(now);
+                    // With many addresses, this would delay the Raft heartbeats.
+                    let map = Arc::clone(&self.address_map);
+                    let _stopping = self.runtime.spawn_blocking(move || map.set_cluster(now)).await;
                 }
                 Ok(()) = views.changed() => self.apply_view(&mut views),
             }
