@@ -177,6 +177,7 @@ fn erased(reply: &convoy_schema::erasure::EraseReply) -> String {
 fn pushed(reply: &admin::ConfigPushReply) -> String {
     match reply.outcome() {
         ConfigOutcome::Pushed => format!("version {} is active", reply.version),
+        _ if !reply.missing.is_empty() => "asked the client for further files".to_owned(),
         other => format!("no version was activated: {}", other.as_str_name().to_lowercase()),
     }
 }
