@@ -99,7 +99,11 @@ impl Comparison {
         let was_hard = bounced && HARD_CATEGORIES.contains(&&*category);
         let has_category = !category.is_empty() && case.logged != Logged::Expired;
         let outcome = |bounces| if bounces { "bounced" } else { "deferred" };
-        let hard = if was_hard { "hard bounce" } else { "no hard bounce" };
+        let hard = match was_hard {
+            true => "hard bounce",
+            false if bounced && category.is_empty() => "not recorded",
+            false => "no hard bounce",
+        };
         let listed = if found.suppresses { "suppressed" } else { "not suppressed" };
         let slowing = found.actions.iter().skip(1).filter(|it| *it != "mode=normal");
         let slowing = slowing.map(String::as_str).collect::<Vec<_>>().join(", ");
@@ -181,12 +185,20 @@ impl Comparison {
 pub(super) fn masked(reply: &str, [rcpt, original_rcpt]: [&str; 2], has_short_ids: bool) -> String {
     let original_rcpt = original_rcpt.rsplit(';').next().unwrap_or_default();
     let reply = normalize_whole_reply(&normalize_whole_reply(reply, rcpt), original_rcpt);
+    let reply = without_name(&without_name(&reply, rcpt), original_rcpt);
     let reply = normalize_whole_reply(&reply.replace(['=', '%'], "@"), "");
     let reply = if has_short_ids { without_codes(&reply) } else { reply };
     let mut chars: Vec<char> = reply.chars().collect();
     chars.dedup_by(|one, before| *one == '*' && *before == '*');
     let reply = String::from_iter(chars);
     reply[..reply.floor_char_boundary(MAX_BYTES)].to_owned()
+}
+
+/// Masks each word that contains the local part, unless that is short enough to do so by chance.
+fn without_name(reply: &str, address: &str) -> String {
+    let name = address.rsplit_once('@').map_or("", |it| it.0).to_lowercase();
+    let has_name = |word: &str| name.len() > 4 && word.to_lowercase().contains(&name);
+    Vec::from_iter(reply.split(' ').map(|word| if has_name(word) { "*" } else { word })).join(" ")
 }
 
 /// Masks each word that has a digit and is longer than the code of a reply.
@@ -225,6 +237,7 @@ mod tests {
         for name in [
             "<Zelda@quux.example>",
             "zelda",
+            "/homezelda/Maildir",
             "b-zelda=quux.example@b.example",
             "b-7-zelda=quux.example",
             "b-yorick=other.example",
