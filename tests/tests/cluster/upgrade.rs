@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use convoy_state::format::FORMAT;
-use convoy_tests::cluster::Cluster;
+use convoy_tests::cluster::{Cluster, STEADY_LEADERS};
 use convoy_tests::history::SubmitResult;
 use convoy_tests::invariants::{Tolerance, check_invariants};
 use convoy_tests::load::{Load, Pace, Source};
@@ -101,7 +101,8 @@ async fn start(directory: &TempDir) -> Result<(TestRun, Source)> {
     let topology = Topology::loopback();
     let mut setting =
         RunSpec::new(3, topology, directory.path().to_owned(), vec![clear, encrypted]);
-    setting.extra_config = "queue-partitions 3\n".to_owned();
+    // An unplanned election can duplicate a message, and this test allows no duplicate.
+    setting.extra_config = format!("queue-partitions 3\n{STEADY_LEADERS}");
     let test_run = TestRun::start(setting).await?;
     let load = Load {
         connections: 6,
