@@ -31,12 +31,13 @@ const SOURCE: &str = "<source 127.0.0.0/8>\n always-allow-relaying yes\n process
     <virtual-mta v1>\n smtp-source-host 127.0.0.11 out1.example\n</virtual-mta>\n\
     <virtual-mta v2>\n smtp-source-host 127.0.0.12 out2.example\n</virtual-mta>\n";
 
+/// The pages show exact numbers of attempts, and a refusal on a shared connection is repeated.
 fn shared_config(sink: &Sink) -> String {
     format!(
         "{SOURCE}{STEADY_LEADERS}http-access 127.0.0.2 monitor\nhttp-redirect-to-https no\n\
          <smtp-pattern-list busy>\n reply /not now/ mode=backoff\n</smtp-pattern-list>\n\
          <domain *>\n smtp-hosts [127.0.0.1]:{}\n use-starttls yes\n smtp-pattern-list busy\n \
-         retry-after 1h\n</domain>\n",
+         retry-after 1h\n share-connections no\n</domain>\n",
         sink.address.port()
     )
 }

@@ -16,7 +16,8 @@ fn config(sink: &Sink) -> String {
         "queue-partitions 3\nhealth-listener 127.0.0.1:0\n\
          reply-cause /we dislike you/ reputation scope=sender-domain\n\
          <source 127.0.0.0/8>\n always-allow-relaying yes\n process-x-job yes\n</source>\n\
-         <domain *>\n smtp-hosts [127.0.0.1]:{}\n retry-after 1h\n domain-affinity no\n</domain>\n\
+         <domain *>\n smtp-hosts [127.0.0.1]:{}\n retry-after 1h\n domain-affinity no\n \
+         share-connections no\n</domain>\n\
          <domain a.test>\n queue-to shared.test\n</domain>\n",
         sink.address.port()
     )
