@@ -175,7 +175,7 @@ pub(crate) enum Command {
     /// Show traffic, connections and queues
     #[command(after_help = "Examples:\n  mtactl status\n  mtactl --local status")]
     Status,
-    /// Watch the health of the cluster, its traffic and the providers in trouble
+    /// Watch the health of the cluster, its traffic and the providers with delivery problems
     #[command(after_help = crate::commands::top::EXAMPLES)]
     Top,
     /// List the current problems of the cluster and its mail, the most harmful first
@@ -192,10 +192,10 @@ pub(crate) enum Command {
     /// List queued recipients, or hold, release or retry them
     #[command(after_help = recipients::options::LIST_EXAMPLES)]
     List(List),
-    /// Delete queued recipients, writing an accounting row for each
+    /// Delete queued recipients, writing an accounting record for each
     #[command(after_help = recipients::options::DELETE_EXAMPLES)]
     Delete(Delete),
-    /// Erase a person's address from the queue, the history, the events and the action log
+    /// Erase a person's address from the queue, the history, the event stream and the action log
     #[command(after_help = crate::commands::erase::EXAMPLES)]
     Erase(crate::commands::erase::Erase),
     /// Move queued mail to another virtual MTA
@@ -248,7 +248,7 @@ pub(crate) enum Command {
     /// Count deliveries, deferrals, bounces and complaints, by provider, tenant, day and more
     #[command(after_help = crate::commands::report::EXAMPLES)]
     Report(Box<crate::commands::report::Report>),
-    /// Print deliveries, bounces and other mail events as JSON lines
+    /// Print the event stream: records of deliveries, bounces and more, as JSON lines
     #[command(after_help = crate::commands::events::EXAMPLES)]
     Events(crate::commands::events::Events),
     /// Show the SMTP transcript of a queue's next connection
@@ -286,7 +286,7 @@ pub(crate) enum Command {
     /// Create, list or revoke API keys
     #[command(subcommand, infer_subcommands = true, after_help = api_key::EXAMPLES)]
     Apikey(api_key::Command),
-    /// Create, test or list the webhooks that get the events of mail
+    /// Create, test or list the webhooks that get records of what happens to mail
     #[command(subcommand, infer_subcommands = true, after_help = webhook::EXAMPLES)]
     Webhook(webhook::Command),
     /// List the waves of refusals whose mail waits, confirm one, or hold a reply

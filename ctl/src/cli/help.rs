@@ -8,7 +8,7 @@ use clap::{ArgMatches, CommandFactory};
 /// The commands that the first screen describes one by one.
 const EVERYDAY: [(&str, &str); 11] = [
     ("status", "Show traffic, connections and queues"),
-    ("top", "Watch health, traffic and the providers in trouble, live"),
+    ("top", "Watch health, traffic and the providers with delivery problems, live"),
     ("findings", "List the current problems, the most harmful first, each with a next step"),
     ("why", "Explain why mail is waiting, and what to do about it"),
     ("report", "Count the mail that was delivered, deferred and bounced"),

@@ -27,7 +27,7 @@ pub(crate) const EXAMPLES: &str = "Examples:
   mtactl erase ann@example.com bob@example.com
   mtactl erase --file people.csv
 
-Deletes the person's queued mail, and replaces the address in the history, the events and the
+Deletes the person's queued mail, and replaces the address in the history, the event stream and the
 action log. Suppression entries stay in force. Mail to others is never deleted or edited.";
 
 /// Options of `erase`.

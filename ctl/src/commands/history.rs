@@ -59,7 +59,7 @@ pub(crate) struct History {
     /// Mail that this SMTP user has submitted
     #[arg(long, group = "search", value_name = "NAME", value_parser = NonEmpty::new())]
     user: Option<String>,
-    /// Only recipients with an event since this time: 1h, 2026-01-31, '2026-01-31 14:30'
+    /// Only recipients with a record since this time: 1h, 2026-01-31, '2026-01-31 14:30'
     #[arg(long, value_name = "TIME", value_parser = Since::parse)]
     since: Option<Since>,
     /// Maximum number of recipients to show; 0 shows all

@@ -33,7 +33,7 @@ const CREATE_EXAMPLES: &str = "Examples:
   mtactl webhook create all --url https://events.example.com/mail
   mtactl webhook create shop --tenant acme --url https://acme.example/in --events bounce,delay
 
-The signing secret is printed once. The webhook gets the events that happen from now on.";
+The signing secret is printed once. The webhook gets the records that are written from now on.";
 
 const UPDATE_EXAMPLES: &str = "Examples:
   mtactl webhook update shop --tenant acme --url https://acme.example/new
@@ -57,13 +57,13 @@ pub(crate) enum Command {
         #[arg(long, value_name = "NAME")]
         tenant: Option<String>,
     },
-    /// Show a webhook, its backlog, its latest error and its skipped events
+    /// Show a webhook, its backlog, its latest error and its skipped records
     #[command(after_help = "Examples:\n  mtactl webhook show shop --tenant acme")]
     Show(Named),
-    /// Post a signed batch without events, and fail unless the endpoint accepts it
+    /// Post a signed batch without records, and fail unless the endpoint accepts it
     #[command(after_help = "Examples:\n  mtactl webhook test shop --tenant acme")]
     Test(Named),
-    /// Post the skipped events again now, instead of at their next automatic retry
+    /// Post the skipped records again now, instead of at their next automatic retry
     #[command(after_help = "Examples:\n  mtactl webhook retry shop --tenant acme")]
     Retry(Named),
     /// Delete a webhook and its backlog
@@ -76,7 +76,7 @@ pub(crate) enum Command {
 pub(crate) struct Named {
     /// Name of the webhook, unique within its tenant
     name: String,
-    /// Tenant whose events the webhook gets; without it, a global webhook that gets all events
+    /// Tenant whose records the webhook gets; without it, a global webhook that gets all records
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     tenant: Option<String>,
 }
@@ -94,17 +94,17 @@ pub(crate) struct Versioned {
 /// The options that `create` and `update` share.
 #[derive(Args, Debug)]
 struct Settings {
-    /// Types of event, separated by commas: injection, delivery, delay, bounce, out_of_band,
+    /// Types of record, separated by commas: injection, delivery, delay, bounce, out_of_band,
     /// spam_complaint, list_unsubscribe, policy_rejection, pause; or all, as for a new webhook
     #[arg(long, value_name = "TYPES", value_delimiter = ',')]
     events: Option<Vec<String>>,
-    /// Format of the events; convoy for a new webhook
+    /// Format of the records; convoy for a new webhook
     #[arg(long, value_parser = ["convoy", "sparkpost", "listmonk"])]
     format: Option<String>,
     /// Read USER:PASSWORD for basic authentication from this file; - is standard input
     #[arg(long, value_name = "FILE")]
     basic_auth_file: Option<PathBuf>,
-    /// Post nothing; events wait in the backlog
+    /// Post nothing; records wait in the backlog
     #[arg(long)]
     disable: bool,
 }

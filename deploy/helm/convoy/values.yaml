@@ -114,7 +114,7 @@ externalService:
   # The networks of a load balancer that sends the PROXY protocol. Other peers are then refused.
   trustedProxies: []
 
-# The HTTP API for submitting mail, as the service NAME-api. It needs tls.secretName, with the key and
+# The submission API, as the service NAME-api. It needs tls.secretName, with the key and
 # the certificate chain together in the entry tls-combined.pem.
 httpApi:
   enabled: false

@@ -13,9 +13,9 @@ const FIND_EXAMPLES: &str = "Examples:
   mtactl acct find --vmta customer1 --csv acct-*.csv > customer1.csv
   zcat old/*.csv.gz | mtactl acct find --job spring -
 
-A row must match all the given conditions; * matches any sequence of characters. The files are read
-locally, without contacting a node. `mtactl acct status` shows where they are. Damaged rows and
-unreadable files are skipped and counted at the end; the exit code is then 1.";
+A record must match all the given conditions; * matches any sequence of characters. The files are
+read locally, without contacting a node. `mtactl acct status` shows where they are. Damaged records
+and unreadable files are skipped and counted at the end; the exit code is then 1.";
 
 const STATS_EXAMPLES: &str = "Examples:
   mtactl acct stats /var/log/convoy/acct-*.csv
@@ -50,10 +50,10 @@ replies that Convoy does not know. It names no recipient. The files are read as 
 /// Subcommands of `acct`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Acct {
-    /// Show the files being written and the rows waiting for the collector
+    /// Show the files being written and the records waiting for the collector
     #[command(after_help = "Examples:\n  mtactl acct status")]
     Status,
-    /// Find rows in accounting files
+    /// Find records in accounting files
     #[command(after_help = FIND_EXAMPLES)]
     Find(Find),
     /// Count deliveries, bounces and complaints in accounting files, by domain or another column
@@ -79,10 +79,10 @@ pub(crate) struct Replay {
 pub(crate) struct Find {
     #[command(flatten)]
     pub(crate) which: RowFilter,
-    /// Maximum number of rows to show; 0 shows all. The default is 100, or all with --csv
+    /// Maximum number of records to show; 0 shows all. The default is 100, or all with --csv
     #[arg(long, value_name = "N")]
     pub(crate) maxitems: Option<u64>,
-    /// Print whole rows as they are in the files, with their header line
+    /// Print whole records as they are in the files, with their header line
     #[arg(long)]
     pub(crate) csv: bool,
 }
@@ -95,7 +95,7 @@ pub(crate) struct Stats {
     /// Column to group by; separate several with commas to group by their combination
     #[arg(long, value_name = "WHAT", value_delimiter = ',', default_value = "domain")]
     pub(crate) by: Vec<GroupBy>,
-    /// Maximum number of lines to show, those with the most rows or the newest; 0 shows all
+    /// Maximum number of lines to show, those with the most records or the newest; 0 shows all
     #[arg(long, value_name = "N", default_value_t = 20)]
     pub(crate) maxitems: usize,
 }
@@ -129,13 +129,14 @@ pub(crate) struct RowFilter {
     /// Only this bounce category
     #[arg(long, value_name = "NAME")]
     pub(crate) category: Option<String>,
-    /// Only rows whose SMTP reply contains this text: spam
+    /// Only records whose SMTP reply contains this text: spam
     #[arg(long = "reply", alias = "match", value_name = "TEXT", value_parser = substring_pattern)]
     pub(crate) answer: Option<String>,
-    /// Only rows logged at or after this time: 1h (an hour ago), 2026-01-31, '2026-01-31 14:30'
+    /// Only records logged at or after this time: 1h (an hour ago), 2026-01-31, '2026-01-31 14:30'
     #[arg(long, value_name = "TIME", value_parser = moment)]
     pub(crate) since: Option<Moment>,
-    /// Only rows logged at or before this time; a date or an hour includes that whole day or hour
+    /// Only records logged at or before this time; a date or an hour includes that whole day or
+    /// hour
     #[arg(long, value_name = "TIME", value_parser = moment)]
     pub(crate) until: Option<Moment>,
     /// How to read dates such as 3/4/2026 in the files; by default, inferred from other dates

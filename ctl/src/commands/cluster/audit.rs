@@ -30,10 +30,10 @@ pub(crate) const EXAMPLES: &str = "Examples:
 All replicas of each partition are read at the same Raft log index, while mail keeps flowing. The
 audit checks that:
   - accepted = delivered + bounced + deleted + queued, also for each tenant
-  - the counters agree with the stored rows
+  - the counters agree with the stored mail
   - a recipient is in its queue exactly when it is unfinished and not paused
   - all message bodies exist
-  - accounting rows made = acknowledged + waiting
+  - accounting records made = acknowledged + waiting
   - the replicas are identical
 
 The exit code is 1 if a check fails, or if a node has a damaged file that is not yet repaired.

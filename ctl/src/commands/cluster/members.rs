@@ -134,7 +134,7 @@ pub(crate) enum Members {
         /// The number of replicas of each message: 3 or 5
         factor: Option<u32>,
     },
-    /// Show the format versions (levels) that the members can read, or finish an upgrade
+    /// Show the formats that the members can read, or finish an upgrade
     #[command(after_help = upgrade::EXAMPLES)]
     Upgrade {
         /// Switch the cluster to writing the newest format; this cannot be undone

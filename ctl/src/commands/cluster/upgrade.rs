@@ -15,11 +15,11 @@ pub(crate) const EXAMPLES: &str = "Examples:
   mtactl cluster upgrade --finish --dry-run
   mtactl --json cluster upgrade --finish
 
-Each node can read a range of storage and network formats. The cluster writes one of them, called
-its level. Upgraded nodes keep writing the old format until the upgrade is finished; until then,
-any node can be downgraded again. --finish raises the level to the newest format that any member
-reads, provided that all members read it. After that, versions that cannot read this format cannot
-rejoin. --finish fails while a member is too old or unreachable.";
+Each node can read a range of storage and network formats. The cluster writes one of them, which
+the output calls its level. Upgraded nodes keep writing the old format until the upgrade is
+finished; until then, any node can be downgraded again. --finish moves the cluster to the newest
+format that any member reads, provided that all members read it. After that, versions that cannot
+read this format cannot rejoin. --finish fails while a member is too old or unreachable.";
 
 /// Shows the members' versions and formats. With `finish`, raises the cluster's level (its format
 /// version).

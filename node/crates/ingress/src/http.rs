@@ -1,4 +1,4 @@
-//! The transmissions API (`<transmissions-api>`): mail submission over HTTP/1.1 with TLS.
+//! The submission API (`<transmissions-api>`): mail submission over HTTP/1.1 with TLS.
 //!
 //! This module handles the connection and authorisation. A request then takes the same path as a
 //! message received over SMTP: status `200` gives the same guarantee as reply `250`, and duplicate

@@ -17,7 +17,7 @@ static COUNTS: [[AtomicU64; FailureKind::ALL.len()]; Protocol::ALL.len()] =
 pub enum Protocol {
     /// SMTP AUTH.
     Smtp,
-    /// The transmissions API, the REST API or gRPC submission.
+    /// The submission API, the REST API or gRPC submission.
     Api,
     /// The web monitor.
     Monitor,

@@ -126,7 +126,7 @@ pub(crate) struct Delete {
     /// Send the sender a failure DSN for each deleted message and queue
     #[arg(long)]
     pub(crate) dsn: bool,
-    /// Do not write accounting rows
+    /// Do not write accounting records
     #[arg(long)]
     pub(crate) no_accounting: bool,
     /// Only count what would be deleted, by queue

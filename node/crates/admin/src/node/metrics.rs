@@ -278,18 +278,18 @@ fn attempts(page: &mut MetricsWriter, attempts: &Attempts) {
 /// Exports accounting metrics. There is one webhook series per configured webhook, and only on the
 /// collector.
 fn accounting(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
-    let about = "Accounting rows that the collector has not received yet; the last count while the \
-         store does not answer.";
+    let about = "Accounting records that the collector has not received yet; the last count while \
+         the store does not answer.";
     page.one("convoy_accounting_rows_waiting", "gauge", about, figures.waiting_rows);
     page.family(
         "convoy_accounting_lag_seconds",
         "gauge",
-        "How long the oldest accounting row of the partitions that this node leads has waited for \
-         the collector.",
+        "How long the oldest accounting record of the partitions that this node leads has waited \
+         for the collector.",
         unlabelled(figures.machine.latency.map(|latency| latency.accounting_us as f64 / 1e6)),
     );
-    let about = "1 while accounting rows cannot reach the collector, or accounting files cannot be \
-         written.";
+    let about = "1 while accounting records cannot reach the collector, or accounting files cannot \
+         be written.";
     page.one("convoy_accounting_failing", "gauge", about, u8::from(figures.accounting_fails));
     let all = |value: fn(&proto::AcctWebhook) -> u64| {
         figures.webhooks.iter().map(move |(file, known)| (label("file", file), value(known)))

@@ -86,8 +86,8 @@ fn replication() -> String {
         head(
             calls,
             "Calls that this node has received on its cluster listener from nodes. Each request on \
-             a stream of log entries or accounting rows counts as one. The names of the calls may \
-             change between releases.",
+             a stream of log entries or accounting records counts as one. The names of the calls \
+             may change between releases.",
         ),
         counters::peer_calls().into_iter().map(of_call).collect(),
         head(bytes, "Bytes exchanged with other nodes, without the overhead of TLS and TCP."),

@@ -16,7 +16,7 @@ const PROCESS_MAX: u32 = 1024;
 /// A category of descriptor use that grows with the number of clients or the mail volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Consumer {
-    /// A client of an SMTP listener or of the transmissions API.
+    /// A client of an SMTP listener or of the submission API.
     Inbound,
     /// A delivery session.
     Outbound,

@@ -6,8 +6,8 @@ use crate::model::api::{Api, ApiListener};
 use crate::settings::{CertificateFile, ServerTls, TlsVersions};
 use crate::syntax::network::parse_listen;
 
-/// Collects all settings of the HTTP API. A listener may be nested in `<transmissions-api>` or
-/// appear at the top level.
+/// Collects all settings of the submission API. A listener may be nested in `<transmissions-api>`
+/// or appear at the top level.
 pub(super) fn api(root: &Checked, global: &Settings, diagnostics: &mut Diagnostics) -> Api {
     let all = || sections(root, Scope::TransmissionsApi);
     let settings = Settings::new(all().flat_map(|section| section.settings.iter().cloned()));

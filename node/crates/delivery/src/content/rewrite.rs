@@ -79,8 +79,8 @@ pub(crate) fn rewrite_headers(
     if !is_kept("Received") {
         last.push_str(&hops::field(headers.count("Received"), &settings.remove_headers));
     }
-    // A removed field is replaced if the message's source adds a missing one. The HTTP API and
-    // Convoy's own messages always have both fields.
+    // A removed field is replaced if the message's source adds a missing one. The submission API
+    // and Convoy's own messages always have both fields.
     let source = || config.source_of(&envelope.origin);
     if !is_kept("Message-Id") && source().is_none_or(|it| it.add_message_id_header) {
         last.push_str(&format!("Message-Id: <{}@{}>\r\n", envelope.id, config.server.host_name));

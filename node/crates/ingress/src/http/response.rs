@@ -1,4 +1,4 @@
-//! Responses of the transmissions API, in the format of SparkPost's API.
+//! Responses of the submission API, in the format of SparkPost's API.
 
 use bytes::{Bytes, BytesMut};
 use convoy_base::id::MessageId;

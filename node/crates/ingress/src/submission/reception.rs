@@ -18,7 +18,7 @@ use crate::vmta::PoolRoundRobin;
 pub(crate) enum SubmitChannel {
     /// An SMTP connection.
     Smtp,
-    /// The HTTP transmissions API.
+    /// The submission API.
     Api,
     /// A file in the pickup directory.
     Pickup,

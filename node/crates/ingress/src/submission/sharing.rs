@@ -20,7 +20,7 @@ const COMPARED_BYTES: usize = 64;
 pub(crate) enum Submitter<'a> {
     /// An SMTP user, authenticated by password or certificate, at any address.
     User(&'a str),
-    /// The holder of a key of the transmissions API.
+    /// The holder of a key of the submission API.
     ApiKey(&'a [u8]),
     /// An SMTP client that has not authenticated, and the name of its `<source>`.
     Anonymous { source: &'a str, client: IpAddr },

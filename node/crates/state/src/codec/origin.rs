@@ -1,4 +1,4 @@
-//! Protobuf encoding of a message's origin (SMTP, HTTP API or pickup directory).
+//! Protobuf encoding of a message's origin (SMTP, submission API or pickup directory).
 
 use std::net::{IpAddr, Ipv4Addr};
 

@@ -13,7 +13,7 @@ pub(super) fn write(page: &mut MetricsWriter, states: &[QueueState]) {
     page.family(
         "convoy_provider_queue_trouble",
         "gauge",
-        "1 for each reason why one of the largest queues is in trouble in the whole cluster.",
+        "1 for each kind of delivery problem that one of the largest queues has, cluster-wide.",
         states.iter().flat_map(|state| {
             state.trouble().map(move |trouble| (with(state, "reason", trouble.name()), 1))
         }),

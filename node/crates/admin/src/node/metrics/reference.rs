@@ -111,10 +111,10 @@ const LABEL_NOTES: [&str; 8] = [
      for `other`. It covers the next 1,000 recipients that are due in each partition, and no held \
      ones. A scrape reads the ages that are more than 30 seconds old again, and starts no further \
      read after 100 ms.",
-    "Trouble, waiting and expiring recipients and the time to drain come from the [state of a \
-     queue](../explanation/queue-state.md). A node exports them for the 50 largest of its queues \
-     that have a series of their own, and derives them again after 10 seconds. They cover the \
-     whole cluster, so combine the nodes with `max`.",
+    "Delivery problems, waiting and expiring recipients and the time to drain come from the [state \
+     of a queue](../explanation/queue-state.md). A node exports them for the 50 largest of its \
+     queues that have a series of their own, and derives them again after 10 seconds. They cover \
+     the whole cluster, so combine the nodes with `max`.",
     "The metrics `convoy_shaping_*` name 50 providers: first those with blocked controllers, then \
      those with the most controllers.",
     "A gauge's series is absent while it has neither queued mail nor a connection.",

@@ -34,13 +34,13 @@ pub(super) fn write(page: &mut MetricsWriter, all: &[Arc<StoredWebhook>], now: T
         let which = "the collector names 50 enabled ones: global, then those furthest behind.";
         page.family(name, kind, &format!("{about}; {which}"), series);
     };
-    let about = "Events in the backlog of a webhook";
+    let about = "Records in the backlog of a webhook";
     family("convoy_event_webhook_waiting_events", "gauge", about, &|status| status.waiting);
-    let about = "Age of the oldest event in the backlog of a webhook";
+    let about = "Age of the oldest record in the backlog of a webhook";
     family("convoy_event_webhook_oldest_seconds", "gauge", about, &age);
-    let about = "Events that the endpoint of a webhook has accepted";
+    let about = "Records that the endpoint of a webhook has accepted";
     family("convoy_event_webhook_posted_events_total", "counter", about, &|status| status.posted);
-    let about = "Events dropped from the backlog of a webhook";
+    let about = "Records dropped from the backlog of a webhook";
     family("convoy_event_webhook_dropped_events_total", "counter", about, &|status| status.dropped);
 }
 

@@ -20,17 +20,17 @@ pub(super) const TABLE: &[Directive] = &[
         .default("no")
         .since("5.0")
         .example("log-requests no")
-        .doc("Log each request to the HTTP submission interface and its response."),
+        .doc("Log each request to the submission API and its response."),
     Directive::new("log-data", API, BOOLEAN)
         .default("no")
         .since("5.0")
         .example("log-data no")
-        .doc("Log the data that the HTTP submission interface receives and sends."),
+        .doc("Log the data that the submission API receives and sends."),
     Directive::new("log-tls", API, BOOLEAN)
         .default("no")
         .since("5.0")
         .example("log-tls no")
-        .doc("Log TLS handshakes of the HTTP submission interface."),
+        .doc("Log TLS handshakes of the submission API."),
 ];
 
 /// TLS of a listener.

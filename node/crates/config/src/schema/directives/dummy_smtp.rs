@@ -64,7 +64,7 @@ pub(super) const TABLE: &[Directive] = &[
     Directive::new("dummy-smtp-update-stats", GLOBAL, BOOLEAN)
         .default("yes")
         .example("dummy-smtp-update-stats yes")
-        .doc("Include the mail that the dummy service accepts in the statistics of received mail."),
+        .doc("Include the mail that the dummy service accepts in the counts of received mail."),
     Directive::new("dummy-smtp-blacklist", GLOBAL, FILE)
         .overridable()
         .example("dummy-smtp-blacklist /etc/convoy/refused")

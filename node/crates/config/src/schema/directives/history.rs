@@ -18,7 +18,7 @@ pub(super) const TABLE: &[Directive] = &[
         .since("convoy 0.2")
         .example("history-max-age 30d")
         .doc(
-            "How long the history keeps an event, at least 1s. An event may stay a sixteenth of \
+            "How long the history keeps a record, at least 1s. A record may stay a sixteenth of \
              this time longer, plus the length of any outage of the cluster.",
         ),
     Directive::new("history-max-size", GLOBAL, SIZE)
@@ -26,7 +26,7 @@ pub(super) const TABLE: &[Directive] = &[
         .example("history-max-size 20G")
         .doc(
             "The size of the history before compression, at least 1M. Beyond it, the oldest \
-             events are removed. Each replica of the accounting group has a copy in its spool. \
+             records are removed. Each replica of the accounting group has a copy in its spool. \
              The default is 4G, or a tenth of the size of the spool's file system if that is less.",
         ),
     Directive::new("report-retention", GLOBAL, TIME)

@@ -63,7 +63,7 @@ pub(super) const GLOBAL_LINES: &[Directive] = &[
         .example("total-max-smtp-in 500")
         .doc(
             "Maximum number of concurrent inbound connections on one node, over all its SMTP and \
-             HTTP submission listeners. When it is reached, the tenant or unauthenticated address \
+             submission API listeners. When it is reached, the tenant or unauthenticated address \
              with most connections gives one up to a new client that has fewer. Other new clients \
              get a 421 reply and are disconnected.",
         ),

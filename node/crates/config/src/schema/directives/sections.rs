@@ -188,15 +188,15 @@ pub const SECTIONS: &[Section] = &[
         scope: Scope::TransmissionsApi,
         support: Support::Active,
         since: "5.0",
-        doc: "Settings of the HTTP interface for submitting mail. The settings of <source \
-             {transmissions-api}> apply to mail submitted this way.",
+        doc: "Settings of the submission API, which accepts mail over HTTP. The settings of \
+             <source {transmissions-api}> apply to mail submitted this way.",
         example: "<transmissions-api>",
     },
     Section {
         scope: Scope::TransmissionsApiListener,
         support: Support::Active,
         since: "5.0",
-        doc: "Address and port of the HTTP interface for submitting mail. It always uses TLS.",
+        doc: "Address and port of the submission API. It always uses TLS.",
         example: "<transmissions-api-listener 10.0.0.1:8443>",
     },
     Section {

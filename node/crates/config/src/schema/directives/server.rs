@@ -48,7 +48,7 @@ pub(super) const IDENTITY: &[Directive] = &[
             "Address that receives mail for the bare recipient \"postmaster\" (without a domain). \
              If several addresses are listed, the first address receives the mail. The default is \
              postmaster@HOST, where HOST is the server's host name. PowerMTA also mails its own \
-             alerts to all listed addresses, whereas Convoy writes its alerts to the log.",
+             warnings to all listed addresses, whereas Convoy writes its warnings to the log.",
         ),
     Directive::new("smtp-source-host", &[Scope::Global, Scope::VirtualMta], SOURCE_HOST)
         .overridable()

@@ -29,7 +29,7 @@ pub(super) const TABLE: &[Directive] = &[
         .since("convoy 0.3")
         .example("webhook-max-backlog 100000")
         .doc(
-            "The most events that may wait for one endpoint of mtactl webhook. Beyond it, the \
+            "The most records that may wait for one endpoint of mtactl webhook. Beyond it, the \
              oldest are dropped and counted.",
         ),
     Directive::new("webhook-max-backlog-age", GLOBAL, TIME)
@@ -37,8 +37,8 @@ pub(super) const TABLE: &[Directive] = &[
         .since("convoy 0.3")
         .example("webhook-max-backlog-age 8h")
         .doc(
-            "How long an event may wait for an endpoint of mtactl webhook, at least 1s. A batch is \
-             dropped and counted when all of its events are older. Events wait in the message \
+            "How long a record may wait for an endpoint of mtactl webhook, at least 1s. A batch is \
+             dropped and counted when all of its records are older. Records wait in the message \
              history, so history-max-age and history-max-size limit the backlog too.",
         ),
 ];

@@ -11,7 +11,7 @@ use super::{FIELDS, FieldName, find};
 #[rustfmt::skip]
 const MEANINGS: &[(&str, &str)] = &[
     ("type", "The short name of the record type. It is always the first column."),
-    ("timeLogged", "When the event happened."),
+    ("timeLogged", "The time of the delivery, bounce or whatever else the record describes."),
     ("timeQueued", "When the message was received."),
     ("timeFirstAttempt", "When delivery to the recipient was first attempted. Requires \
         `track-time-first-attempt`."),
@@ -30,7 +30,7 @@ const MEANINGS: &[(&str, &str)] = &[
     ("bounceCat", "The bounce category, as chosen by the bounce category patterns."),
     ("srcType", "`smtp` for mail received by SMTP, and `api` for all other mail."),
     ("srcMta", "The client that submitted the message or report, as `NAME (ADDRESS)`. The name is \
-        the one from `EHLO`, or `http` for the HTTP API."),
+        the one from `EHLO`, or `http` for the submission API."),
     ("dlvType", "The delivery method: `smtp`, `discard`, `file`, `pipe` or `http-delivery`."),
     ("dlvSourceIp", "The source address of the connection. Without a connection, the intended \
         address, or `0.0.0.0` if the system would choose it. In `f` records, the source address \
@@ -120,7 +120,7 @@ fn record_types(page: &mut Page) {
     page.heading(2, "Record types");
     page.paragraph("The directive `records` selects the types of a file, by short or long name.");
     let row = |kind: RecordType| [code(kind.short()), code(kind.long()), event(kind).to_owned()];
-    page.table(["Type", "Long name", "Event"], RecordType::ALL.map(row));
+    page.table(["Type", "Long name", "Meaning"], RecordType::ALL.map(row));
 }
 
 fn fields(page: &mut Page, defaults: &[(RecordType, Vec<String>)]) {
