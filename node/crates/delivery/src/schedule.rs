@@ -1,5 +1,7 @@
-//! When each queue is tried next, and what it has learned from its earlier attempts. These tables
-//! outlive the scheduler, and the destination, which stops while its queue waits.
+//! When each queue is tried next, and what it has learned from its earlier attempts.
+//!
+//! These tables are kept outside the actors, because a queue's actor stops while the queue waits,
+//! and the scheduler can be restarted.
 
 pub(crate) mod due_queues;
 pub(crate) mod failed_nodes;

@@ -1,14 +1,19 @@
-//! Adaptive shaping: finds the rate and the number of connections that a provider accepts from a
-//! source address, and the rates that it accepts from a sender domain or for a recipient domain.
+//! Adaptive shaping: learns from a provider's replies how fast it accepts mail, since providers do
+//! not publish their limits.
+//!
+//! A *controller* adjusts the limits for one provider and one source address (rate and
+//! connections), sender domain or recipient domain (rate only).
 //!
 //! Each connection counts its replies (`meter`), and each node reports the counts to the leader of
-//! the meta group (`driver`). The leader sums them and charges each throttled recipient to one
-//! `controller` (`coordinator`). The reply suggests which, and the `evidence` can overrule it.
-//! Every node then applies the committed limits as cluster-wide limits, in addition to the
-//! configured ones.
+//! the meta group (`driver`). The leader sums them, and attributes each throttled recipient to one
+//! `controller` (`coordinator`), so that only the mail that the provider objects to is slowed. The
+//! reply's text suggests which controller that is, but a comparison of the domains' deferrals
+//! (`evidence`) can overrule it. Every node then applies the committed limits as cluster-wide
+//! limits, in addition to the configured ones.
 //!
-//! The evidence about domains, the baselines and the pauses are not replicated, so a new leader
-//! gathers them again.
+//! The limits are replicated, but not the observations behind them: the comparisons of domains,
+//! each provider's normal share of deferrals (`baseline`), and the controllers' pauses. A new
+//! leader gathers those again.
 
 mod baseline;
 mod controller;

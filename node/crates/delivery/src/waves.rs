@@ -1,16 +1,20 @@
-//! Holds: stops sending mail that has started to fail, although it works elsewhere or has worked
-//! before. A *wave* is the stored row of one hold.
+//! Holds: pauses mail that has begun to fail although it works elsewhere or has worked before.
 //!
-//! Each node sums its attempts (`tally`) for the leader of the meta group (`judge`). The leader's
-//! `detector` compares rates of failure, and holds the narrowest group that explains them: a node or
-//! source address (`origins`), or some senders' mail to some receivers (`rates`, `groups`). A session
-//! waits for the leader before it bounces a recipient, so the number that bounce before a hold
-//! begins does not depend on the rate.
+//! A receiver's outage or a broken node can produce permanent refusals of valid addresses. Bouncing
+//! that mail cannot be undone, whereas holding it by mistake only delays it. The replicated state
+//! of one hold is called a *wave*, as in a wave of refusals.
 //!
-//! The mail of a held node or address leaves elsewhere. Other held mail waits, and its row decides
-//! each further refusal (`ruling`). That mail is due when the wave expires, so it needs no further
-//! action to leave. Every node advances the row by what it has seen (`progress`), and brings probes
-//! and released mail forward (`crate::bulk::wave_mail`).
+//! Each node counts its attempts (`tally`) and sends the counts to the leader of the meta group
+//! (`judge`). The leader's `detector` compares failure rates, and holds as little mail as explains
+//! them: that of one node or source address (`origins`), or that of some senders to some receivers
+//! (`rates`, `groups`). A session waits for the leader's answer before it bounces a recipient, so a
+//! faster mailing does not bounce more recipients before the hold begins.
+//!
+//! The mail of a held node or address is sent from another one. Other held mail waits, and `ruling`
+//! decides whether each further refusal bounces or waits too. Waiting mail is scheduled for the
+//! time at which the wave expires, so it leaves even if nothing releases it. Every node updates the
+//! wave with its own results (`progress`), and reschedules test deliveries and released mail so
+//! that they are sent at once (`crate::bulk::wave_mail`).
 
 mod detector;
 mod groups;

@@ -1,9 +1,11 @@
-//! Remembers which source address each message has disabled, so that it disables no second one.
+//! Remembers which source address each message has caused to be disabled, so that one message
+//! cannot disable a second address.
 //!
 //! A reply that seems to block the address may be caused by the message, which would then get the
-//! same reply from every address. Three records cover each other's gaps: this node's memory, the
-//! replicated reason of the disabled address (after a failover or restart), and the reason of the
-//! message's last deferral (once that address has been enabled again).
+//! same reply from every address and disable them all. The fact is looked up in three places, since
+//! none is always available: this node's memory, the replicated reason of the disabled address
+//! (after a failover or restart), and the reason of the message's last deferral (once that address
+//! has been enabled again).
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,4 +1,5 @@
-//! Brings postponed mail forward when its narrow limit has been removed or has risen a lot.
+//! Makes mail due earlier that was postponed under an adaptive limit for its sender or recipient
+//! domain, once that limit has been removed or has risen a lot.
 //!
 //! Recipients that wait for a retry are left alone. Nothing is lost if this is interrupted, because
 //! postponed mail comes due by itself.

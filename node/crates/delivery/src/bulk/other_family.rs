@@ -1,5 +1,8 @@
-//! Moves mail whose next hop has only the address family that its virtual MTA lacks: to another
-//! member of its pool, or from a cold virtual MTA to one that warms it up. Other mail stays.
+//! Moves mail to another virtual MTA if its own has only IPv4 addresses and the next hop only IPv6,
+//! or the reverse.
+//!
+//! Mail that was submitted to a pool moves to another member of the pool. Mail at a virtual MTA
+//! that is being warmed up moves to one that warms it up. All other mail stays in its queue.
 
 use std::collections::HashMap;
 

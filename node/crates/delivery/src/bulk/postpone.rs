@@ -1,5 +1,8 @@
-//! Commits what a destination has decided for mail that it screens and does not send: the mail is
-//! postponed or moved without an attempt, or bounces because it has expired.
+//! Commits the changes for mail that a queue has read but must not send now (see
+//! `destination::screen`).
+//!
+//! Without a delivery attempt, the mail gets a later due time, moves to another queue, or bounces
+//! because it has expired.
 
 use std::sync::Arc;
 use std::time::Duration;

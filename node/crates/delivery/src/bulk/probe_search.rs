@@ -1,7 +1,8 @@
-//! Searches a queue for mail that the suspects of its throttled addresses do not cover.
+//! Searches a queue for mail that can test why a provider throttles a source address.
 //!
-//! If all throttled mail had the same sender or recipient domain, only other mail can show whether
-//! the provider means that domain or the address. Such mail may stand behind a long backlog.
+//! If all throttled mail had the same sender or recipient domain, only mail of other domains can
+//! show whether the provider limits that domain or the address. Such mail may be far back in a long
+//! queue. `destination::probes` sends what this search finds.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

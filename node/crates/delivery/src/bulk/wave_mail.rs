@@ -1,7 +1,11 @@
-//! Brings forward the mail of the holds: one recipient for each probe, all that no wave holds any
-//! longer, and what a held node or address has had deferred.
+//! Makes mail that waits for a hold (a wave, see `crate::waves`) due at once when it should be
+//! tried.
 //!
-//! Both follow from the stored waves and the queue alone, so a new leader continues the work.
+//! Held mail is scheduled for the time at which its hold expires. This task reschedules three kinds
+//! of it: a single recipient as a probe of whether the receiver has recovered, all mail whose hold
+//! has ended early, and mail that was deferred on a node or source address that is now held.
+//!
+//! The work follows from the stored holds and the queue alone, so a new leader can continue it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

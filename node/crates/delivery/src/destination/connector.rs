@@ -1,8 +1,8 @@
-//! Decides when a queue opens another connection, and gets it the permit.
+//! Decides when a queue opens another connection, and obtains permission for it from the limits.
 //!
-//! A connection passes three gates in this order: the queue's own holds and rates, the node's
-//! [pacer](crate::content::pacing), and the limits on concurrent connections. The queue asks for
-//! one connection at a time.
+//! A new connection must pass three checks in this order: the queue's own waiting times and
+//! connection rate, the node's [pacer](crate::content::pacing), and the limits on concurrent
+//! connections. The queue asks for one connection at a time.
 
 use std::pin::pin;
 use std::sync::Arc;

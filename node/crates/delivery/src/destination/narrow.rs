@@ -1,8 +1,10 @@
-//! Applies the narrow limits of adaptive shaping, before a batch is charged to any other limit.
+//! Applies the *narrow* limits of adaptive shaping: those for a single sender domain or recipient
+//! domain, as opposed to a whole source address.
 //!
-//! While the provider has such a limit, every page is screened. Throttled mail then waits in memory
-//! or is postponed in the store, and enters its lane only when its limits have admitted it. It thus
-//! uses no connection, none of the queue's rates and no turn of its lane while it waits.
+//! A throttled domain must not delay the other mail in its queue, so these limits are checked
+//! before all others. While the provider has one, every message that is read is checked (`screen`).
+//! Throttled mail waits in memory, or is postponed in the store, until its limit admits it. Until
+//! then it takes no connection, no part of the queue's rates and no turn from other mail.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

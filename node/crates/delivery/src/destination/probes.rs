@@ -1,5 +1,10 @@
-//! Sends probes: other mail than the suspects of a throttled address, ahead of its turn and on top
-//! of the address's adaptive rate. Their replies show the controller whom the provider means.
+//! Sends a little mail of other domains through a throttled source address, to find out what the
+//! provider is throttling.
+//!
+//! If all throttled mail had the same few sender or recipient domains (the *suspects*), the
+//! provider may be limiting those domains and not the address. Only other mail can show the
+//! difference. These probes go ahead of the backlog, and in addition to the rate that adaptive
+//! shaping allows.
 
 use std::sync::Arc;
 

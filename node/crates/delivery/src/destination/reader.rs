@@ -1,4 +1,5 @@
-//! Searches a queue for the lanes that have mail due, and reads their pages from the store.
+//! Reads a queue's due mail from the store, page by page. It first finds the lanes that have any; a
+//! lane is the part of a queue with one priority, tenant and job.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

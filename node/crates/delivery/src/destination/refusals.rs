@@ -1,4 +1,5 @@
-//! What the limits have answered in one round of a destination.
+//! Collects the limits that have kept a queue from sending in one pass of its actor. It keeps the
+//! one to report as the cause of the wait, and the earliest time to try again.
 
 use convoy_base::clock::Instant;
 use convoy_state::blocker::WaitFor;

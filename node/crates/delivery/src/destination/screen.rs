@@ -1,10 +1,10 @@
-//! Keeps mail that must wait from the sessions, where it would use up the rate limits of the other
-//! mail.
+//! Filters out the mail that must wait, such as that of a paused job, before it is given to a
+//! session. It would otherwise use up rate limits that the queue's other mail needs.
 //!
-//! A queue's rows name neither the job, the sender, the recipient's domain nor the size, so
-//! screening costs one more read per message. It therefore begins only when a session has met
-//! paused mail, when the provider has a narrow limit or refuses all mail, or under a limit on
-//! bytes.
+//! The queue's index does not have a message's job, sender, recipient domain or size, so this
+//! screening costs an extra read per message. It is therefore off until there is a reason for it: a
+//! session has met paused mail, adaptive shaping limits a sender or recipient domain at this
+//! provider, the provider refuses all mail, or a limit on bytes applies.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Postpones first attempts while a hold shows that they would be refused.
+//! Postpones mail that has not been tried yet while a hold (see `crate::waves`) shows that the
+//! receiver refuses everything. A few messages are let through as samples.
 
 use convoy_base::clock::Timestamp;
 use convoy_message::{Class, Origin, Reason, Status};

@@ -1,9 +1,10 @@
-//! Learns how many connections each server takes from one source address. No I/O.
+//! Learns how many concurrent connections each server accepts from one source address. No I/O.
 //!
-//! A server counts connections whatever domains they are for, so its limit belongs to no queue. When
-//! it refuses a connection as one too many, the number that this node has open besides becomes the
-//! limit at once. Each node learns its own number. In case the refusal had another cause, it raises
-//! the limit by one after a control period, and by twice as much after each further one.
+//! A server counts all connections from an address, whichever domains they are for, so this limit
+//! cannot be kept per queue. When the server refuses a connection as one too many, the number of
+//! this node's other open connections to it becomes the limit at once. Each node learns its own
+//! limit. The refusal may have had another cause, so the limit rises by one after a control period,
+//! and by twice the previous step after each further period.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

@@ -1,5 +1,8 @@
-//! What the code of a reply, or a failure without one, means by itself. These are the pure mappings
-//! of the first step of `judge`, and the tests that tell a session how a connection has broken.
+//! Maps a reply's code, or a failure without a reply, to its default outcome: delivered, deferred
+//! or bounced.
+//!
+//! This is the first step of `judge`, whose later steps may overrule it. The module also has the
+//! predicates with which a session tells the kinds of broken connections apart. All are pure.
 
 use convoy_config::DomainSettings;
 use convoy_message::outcome::Stage;

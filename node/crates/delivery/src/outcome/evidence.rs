@@ -1,8 +1,9 @@
-//! What a verdict says about the mail: what circuit breakers count of it, and whether its recipient
-//! is added to a suppression list (`suppress-hard-bounces`).
+//! Decides whether a result counts for the circuit breakers, and whether it adds the recipient to a
+//! suppression list (`suppress-hard-bounces`).
 //!
-//! Only a remote server's first and final answers for a recipient count, and the absence of its
-//! domain. Expiry, deletion, suppression, waves and faults on our side say nothing about the mail.
+//! Both should react only to bad mail or bad addresses. What counts is therefore a remote server's
+//! first and final reply for a recipient, and a recipient domain that does not exist. Expiry,
+//! deletion, suppression, refusals under a hold, and faults on our side do not count.
 
 use convoy_config::model::learning::is_domain_bounce;
 use convoy_config::model::reply_table::{Cause, Scope};

@@ -1,5 +1,7 @@
-//! What would follow from a reply that no session has got, for `mtactl resolve --reply` and
-//! `mtactl acct replay`. [`judge`] takes it for the result of a first attempt over TLS.
+//! Explains what Convoy would do after a given SMTP reply, without sending anything, for
+//! `mtactl resolve --reply` and `mtactl acct replay`.
+//!
+//! The reply is passed to [`judge`] as if it were the result of a first attempt over TLS.
 
 use std::sync::Arc;
 

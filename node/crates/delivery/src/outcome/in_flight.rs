@@ -4,8 +4,9 @@
 //! messages again. A transaction that has not sent its final dot (the end-of-data marker) can be
 //! cancelled: the server then accepts nothing, and the next leader sends the message.
 //!
-//! A server that is slow for every message always has one in flight. While a switch waits, such a
-//! queue is therefore held: it sends no further dot, so that the switch need not cut one off.
+//! If a server is slow to answer every message, its queue always has a transaction in flight, and
+//! the wait would never end. While a leadership transfer, a shutdown or the move of an address is
+//! waiting, such a queue therefore sends no further final dot.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

@@ -1,9 +1,10 @@
-//! Turns the results of an attempt into reports, one at a time.
+//! Turns the results of an attempt into `AttemptReport`s, the units in which they are committed to
+//! the queue.
 //!
 //! Every accounting record repeats the logged headers of its message, so the records of one attempt
-//! can be thousands of times larger than the message. Records and DSNs are therefore built only for
-//! the next report, which ends at [`SPLIT_BYTES`]. A recipient's outcome, record and DSN are always
-//! in the same report.
+//! can be thousands of times larger than the message. To bound memory, records and DSNs are built
+//! for only one report at a time, which ends at [`SPLIT_BYTES`]. A recipient's outcome, record and
+//! DSN are always in the same report.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,9 +1,10 @@
-//! Decides when a diversion starts, stops and ends. No I/O.
+//! Decides when a pool's mail for a provider is diverted from a blocked virtual MTA to another
+//! member, the *substitute*. No I/O.
 //!
-//! A provider may block an address because of the mail that it sends, and would then block the next
-//! address too. A pool therefore exposes one member to the diverted mail. If that member is
-//! blocked, the diversion stays stopped until no member is blocked. The substitute is the first
-//! suitable member, so repeated blocks do not walk through the pool either.
+//! A provider may have blocked the address because of the mail itself, and would then block every
+//! address that the mail is diverted to. A pool therefore risks only one substitute. If that is
+//! blocked too, the diversion stops until no member is blocked. The substitute is always the first
+//! suitable member, so repeated blocks do not reach one member after another either.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashSet};

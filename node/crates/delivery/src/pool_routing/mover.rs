@@ -1,10 +1,11 @@
-//! Moves the pool mail that waits at a blocked member to the substitute, and the pool mail of a
-//! removed virtual MTA to the remaining members.
+//! Moves a pool's queued mail from a blocked virtual MTA to the member that substitutes for it, and
+//! from a removed virtual MTA to the remaining members.
 //!
-//! Mail that did not come through the pool or whose sender is throttled stays, and there may be a
-//! lot of it. A queue is therefore scanned in full only when its diversions, the configuration, the
-//! pauses or the partition's leader change, or a sender's throttle ends. Later scans begin at the
-//! earliest recipient that has arrived or was in flight.
+//! Mail stays where it is if it was not submitted to the pool, or if its sender domain is
+//! throttled. There may be a lot of such mail, and reading it again and again would be costly. A
+//! queue is therefore scanned in full only when its diversions, the configuration, the pauses or
+//! the partition's leader change, or a sender's throttling ends. Other scans begin at the earliest
+//! recipient that has arrived since the last scan or was in flight during it.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;

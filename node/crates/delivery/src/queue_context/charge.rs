@@ -1,5 +1,7 @@
-//! Charges batches to the rates of recipients and bytes. A batch is charged when it is about to be
-//! sent: by the destination if a session is idle, and otherwise by the session when it reaches it.
+//! Counts a batch against the rate limits on recipients and bytes, or says when they will allow it.
+//!
+//! This happens just before the batch is sent. The queue's actor does it when it gives the batch to
+//! an idle session. A busy session gets batches in advance, and does it when it comes to each one.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,7 @@
-//! Tells the queue which mail needs connections of its own, from which addresses and to which host.
+//! Tells the store from which source addresses and to which host a queue's mail is sent.
+//!
+//! The store uses this for `domain-affinity`, which gathers a small domain's mail on one node so
+//! that it can share connections. The store cannot read the configuration or the DNS itself.
 
 use std::sync::Arc;
 

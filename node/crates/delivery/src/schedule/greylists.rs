@@ -1,9 +1,11 @@
-//! Learns for how long each server greylists, and so when to retry its mail. No I/O.
+//! Learns how long each server greylists mail, so that a retry comes neither too early to be
+//! accepted nor much later than necessary. No I/O.
 //!
-//! All times are ages: they count from a recipient's first attempt. Until a server has accepted a
-//! retry, its mail is tried at the ages in `retry-after-greylisting`, leaving out those at which the
-//! server has refused other mail. After that, mail waits for the age that has worked, and one
-//! recipient at a time tests a lower one. The latest result wins over any that contradicts it.
+//! All times are *ages*, measured from a recipient's first attempt. Until a server has accepted a
+//! retry, its mail is retried at the ages in `retry-after-greylisting`, except those at which it
+//! has already refused other mail. Afterwards, mail waits for the age that has worked, while one
+//! recipient at a time tests whether a lower age works too. If results contradict each other, the
+//! latest one counts.
 
 use std::net::IpAddr;
 use std::time::Duration;

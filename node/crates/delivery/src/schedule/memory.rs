@@ -1,7 +1,9 @@
-//! What a node remembers about one queue between its attempts. No I/O.
+//! What a node remembers about one queue between its attempts, such as why it is deferred and how
+//! its next connection should differ. No I/O.
 //!
-//! No mail depends on a row. If one is evicted, its queue waits for its normal retry time, repeats
-//! a scan, makes one more failed attempt, or sends a delay DSN one interval late.
+//! This state is kept only in memory, in a table of bounded size, so no mail may depend on it. If a
+//! queue's entry is evicted, the queue at worst waits for its normal retry time, repeats a scan,
+//! makes one more failed attempt, or sends a delay DSN one interval late.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;

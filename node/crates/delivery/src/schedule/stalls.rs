@@ -1,11 +1,14 @@
-//! Counts the attempts that ended in a long wait against their destination. Once a destination has
-//! stalled for several messages, its expired mail bounces without a timeout of its own.
+//! Decides when expired mail may bounce without another attempt because its server hangs.
 //!
-//! A queue may hold mail for many domains, so each domain is judged by itself. The whole queue is
-//! stalled only if several domains have stalled and it has delivered nothing in between.
+//! A *stall* is an attempt that fails only after a long wait. If every expired message had to wait
+//! for a timeout of its own, a long queue would take very long to bounce. Once several messages to
+//! a domain have stalled, that domain's expired mail therefore bounces without an attempt.
 //!
-//! A single stall may be the fault of its message. It therefore bounces only the mail that has
-//! expired while it waited behind that stall, and only if the queue has stopped delivering.
+//! A queue may have mail for many domains, so each is judged separately. The whole queue counts as
+//! stalled only if several domains have stalled and nothing was delivered in between.
+//!
+//! A single stall may be caused by its message. It bounces only the mail that expired while waiting
+//! for that attempt, and only if the queue has stopped delivering.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! How far `tls_optional_search` has read a queue that the recipient domain's TLS policy blocks.
+//! The progress of the search for messages with `TLS-Required: no` in a queue that a TLS policy
+//! blocks. It lets `tls_optional_search` continue without reading the queue again.
 
 use std::collections::BTreeMap;
 

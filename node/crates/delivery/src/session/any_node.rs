@@ -1,9 +1,10 @@
-//! Opens a connection from one node, and from a second if the first fails or gets no answer.
+//! Opens a connection from one node, and tries a second node if that fails or gets no answer. A
+//! fault in one node's network thus does not defer or bounce the mail.
 //!
-//! The second attempt is an ordinary one, within the same limits and the session's one permit. It
-//! runs beside the first only while that has no connection. If it reaches no server either, a third
-//! node replaces it. A failure that only one node has seen is marked as unconfirmed, which keeps it
-//! from becoming final.
+//! The second attempt obeys the same limits, and uses the session's one connection permit. It runs
+//! alongside the first attempt only while that has no connection. If it reaches no server either, a
+//! third node is tried in its place. A failure that only one node has seen is marked as
+//! unconfirmed, which keeps it from bouncing mail.
 
 use std::net::SocketAddr;
 use std::pin::pin;

@@ -1,8 +1,9 @@
-//! Counts the failed attempts that give no recipient a result, and so get no accounting record.
+//! Counts *inconclusive* attempts: failures that give no recipient a result, as when the message is
+//! at once tried at another host. They have no accounting record, but reports must show them.
 //!
-//! A transaction's failures go into an [`Unrecorded`] as soon as they are judged, and leave it when
-//! they are committed. Whatever is left when the message is dropped counts as inconclusive, so no
-//! failover or early exit has to remember that.
+//! A transaction's failures are put into an [`Unrecorded`] as soon as they are judged, and are
+//! removed when they are committed as results. Whatever is left when the message is dropped is
+//! counted. No code path for a failover or an early exit therefore has to count them itself.
 
 use std::net::IpAddr;
 use std::sync::Arc;

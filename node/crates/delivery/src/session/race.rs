@@ -1,8 +1,12 @@
-//! Races the addresses of one MX preference (RFC 8305). While an address does not answer, stages 1
-//! and 2 run for the next one, its rival. The first TCP connection wins, and the other attempts are
-//! cancelled before their handshakes complete, so a race needs only the session's one permit.
+//! Tries the addresses of equally preferred MX hosts in parallel (RFC 8305), so that a dead address
+//! does not delay the mail for a whole connection timeout.
 //!
-//! A less preferred host joins the race only against addresses that have recently been silent.
+//! While an address does not answer, the stages `route` and `connect` run for the next one, its
+//! *rival*. The first TCP connection wins. The other attempts are cancelled before their handshakes
+//! complete, so the whole race counts as one connection against the limits.
+//!
+//! A less preferred host joins the race only if the preferred addresses have recently failed to
+//! answer too.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
-//! Has results judged, and passes each verdict on a negative reply to the queue's patterns and to
-//! warm-up. `send::verdicts` supplies the facts of a transaction.
+//! Passes a server's reply, or a failed connection, to `outcome::judge`, and acts on the verdict.
+//!
+//! The verdict on a negative reply goes to the queue's reply patterns, which may slow the queue or
+//! disable an address, and to warm-up. For a transaction, `send::verdicts` supplies the input.
 
 use std::net::IpAddr;
 

@@ -1,8 +1,10 @@
-//! The node whose resolver and network an attempt to open a connection uses, and how far that
-//! attempt has got. The session itself always stays on the partition's leader.
+//! Tracks which node's DNS resolver and network are used to open a connection, and how far that
+//! attempt has got.
 //!
-//! Without configured source addresses, one node does both. With them, the connection leaves from
-//! the node that has the address.
+//! An attempt can go through another node if this node's resolver or network fails, but the session
+//! itself always runs on the partition's leader. Without configured source addresses, the same node
+//! makes the lookups and the connection. With them, the connection is made by the node that has the
+//! address.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;

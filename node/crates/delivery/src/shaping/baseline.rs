@@ -1,8 +1,9 @@
-//! Ends cuts that do not help: some receivers defer a fixed share of the mail at any rate.
+//! Undoes rate cuts that do not help. Some receivers defer a fixed share of the mail at any rate,
+//! and adaptive shaping would otherwise slow their mail down without end.
 //!
-//! If the share stays the same over several cuts, the rate is restored and the share becomes the
-//! baseline. The controller then sees only the throttling that is clearly above it. The baseline
-//! lapses after a while, so that it is tested again.
+//! If the deferred share stays the same over several cuts, the rate is restored and that share
+//! becomes the *baseline*. The controller then reacts only to throttling that is clearly above it.
+//! The baseline expires after a while, so that it is measured again.
 
 use std::mem::take;
 use std::time::Duration;

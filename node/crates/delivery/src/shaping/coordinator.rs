@@ -1,9 +1,10 @@
-//! Sums the reports of all nodes into one window for each controller, and runs the controller when
-//! its window is complete.
+//! Collects all nodes' counts of replies for adaptive shaping, and runs each controller at the end
+//! of its control period.
 //!
 //! It is a pure state machine on the leader of the meta group. Each decision starts from the
-//! replicated row. The open windows, the evidence about domains, the baselines and the pauses are
-//! lost with the leader, and the next one gathers them again.
+//! controller's replicated state. Everything else is only in memory: the counts of unfinished
+//! periods, the comparisons of domains, the baselines and the pauses. A new leader gathers those
+//! again.
 
 mod address;
 mod context;

@@ -1,6 +1,9 @@
-//! The suspects of a cut. If all the mail in sight had the same few domains, the provider may mean
-//! those and not the address. Destinations then send some other mail beyond the address's rate, so
-//! that the `evidence` has something to compare.
+//! Tracks the *suspects* of a throttled source address: the few sender or recipient domains that
+//! all of its throttled mail had in common.
+//!
+//! The provider may be limiting those domains and not the address. To find out, queues send a
+//! little other mail in addition to the address's rate, so that `evidence` has something to
+//! compare.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,9 @@
-//! Decides from the attempts of all nodes what is to be held. The time is an argument.
+//! Decides which mail to hold, from the delivery attempts of all nodes. It runs on the leader of
+//! the meta group. The current time is an argument.
 //!
-//! A failure is first compared across nodes and source addresses (`origins`), and otherwise across
-//! receivers and senders (`rates`). While its origin is held, it begins no other hold.
+//! It first asks whether one node or source address explains a failure (`origins`), and only then
+//! whether certain receivers or senders do (`rates`). A failure from a node or address that is
+//! already held begins no further hold.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,8 @@
-//! The groups of mail that a hold can make wait. A group combines a set of receivers with a set of
-//! senders, and each attempt belongs to several groups.
+//! The groups of mail to which a hold can apply, from the smallest to the largest.
+//!
+//! A group combines a set of receivers with a set of senders, such as one job's mail to one domain,
+//! or all mail to one provider. Each attempt is counted in several groups, so that the smallest one
+//! that explains the failures can be held.
 
 use convoy_schema::waves::{Fault, WaveScope};
 

@@ -1,5 +1,8 @@
-//! Carries the nodes' attempts to the leader of the meta group, and stores what its detector finds.
-//! A new leader has the stored rows, and begins its counts again.
+//! Sends each node's counts of attempts to the leader of the meta group, which runs the `detector`
+//! on them and stores the holds that it decides on.
+//!
+//! Only the holds are replicated, not the counts. A new leader keeps the existing holds, but counts
+//! from zero.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The keys under which the holds count recipients, messages and groups.
+//! The hash by which holds identify recipients, messages and groups of mail. The leader combines
+//! the counts of all nodes, so every node must compute the same value.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 

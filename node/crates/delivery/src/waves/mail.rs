@@ -1,4 +1,5 @@
-//! Describes mail in the terms in which the holds tell it apart.
+//! Converts a message or a failure into the values by which holds group and count mail: its route,
+//! its sender and the kind of failure.
 
 use convoy_base::id::DEFAULT_VMTA;
 use convoy_config::{Config, DomainSettings};

@@ -1,14 +1,18 @@
-//! Finds a node or source address whose mail fails while the same mail works from the others. It
-//! reads no reply's words. The time is an argument.
+//! Finds an *origin*, which is a node or a source address, whose mail fails while the same mail is
+//! delivered from the others.
 //!
-//! Once [`FAILURES`] of one cause have all come from one origin, that origin is held on *trial*. Its
-//! mail then leaves elsewhere, and the results there decide: failures at a similar rate end the
-//! hold, and successes confirm it. A node is named only then, so no node is blamed for a
-//! receiver that happens to fail while one node sends to it.
+//! It compares failure rates and does not interpret the text of replies. The current time is an
+//! argument.
 //!
-//! Results are compared for the senders that fail, at the same receiver. A sender is a tenant, job
-//! and sender domain. Often only one node has mail for a receiver. A trial then begins without a
-//! comparison, if the failures are at several receivers or at the only one.
+//! A receiver may happen to fail while only one node sends to it, so failures alone do not prove
+//! that the node is at fault. After [`FAILURES`] failures with one cause, all from one origin, that
+//! origin is therefore held *on trial*, and its mail is sent from elsewhere. If it fails there at a
+//! similar rate, the hold ends. If it succeeds, the hold is confirmed, and only then is a node
+//! reported as faulty.
+//!
+//! Only like mail is compared: that of the failing senders (a tenant, job and sender domain) to the
+//! same receiver. Often no other origin has mail for that receiver. A trial then begins without a
+//! comparison, provided that several receivers fail or the cluster sends to only one.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;

@@ -1,5 +1,8 @@
-//! The course of an active wave: whether first attempts wait, when the next probe is sent, and
-//! when the wave ends. The time is an argument.
+//! Updates an active hold (a wave) from the results of its mail. The current time is an argument.
+//!
+//! Held mail produces no results, so single recipients are sent as probes to find out whether the
+//! receiver has recovered. This module decides when the next probe is due, whether mail that has
+//! not been tried yet must wait too, and when the hold ends.
 
 use std::time::Duration;
 

@@ -1,15 +1,18 @@
-//! Finds the narrowest group of mail whose rate of failures has risen. The time is an argument.
+//! Detects that some mail has begun to fail, and finds the smallest group of mail (see `groups`)
+//! that explains the failures. The current time is an argument.
 //!
-//! A group is counted from its first failure, separately for each [`Fault`]. It is held in two cases:
+//! Every list has some dead addresses, so single refusals must not begin a hold. A group is counted
+//! from its first failure, separately for each [`Fault`], and is held in two cases:
 //!
-//! - **A share fails.** A cumulative sum (CUSUM) rises by [`WEIGHT`] for a refused recipient whose
-//!   previous mail was delivered, and falls by one for an accepted one. It thus grows only while
-//!   more than a ninth is refused. At 5 %, it reaches [`THRESHOLD`] less than once in ten billion
-//!   recipients.
-//! - **All fails.** [`RUN`] recipients in a row get the same reply. That needs no history of single
-//!   recipients, but the caller must find that the group's mail has worked before.
+//! - **Too much of it fails.** A cumulative sum (CUSUM) rises by [`WEIGHT`] for each refused
+//!   recipient whose previous mail was delivered, and falls by one for each accepted recipient. It
+//!   thus grows only while more than a ninth is refused. If 5 % is refused, it reaches
+//!   [`THRESHOLD`] less than once in ten billion recipients.
+//! - **All of it fails.** [`RUN`] recipients in a row get the same reply. This needs no history of
+//!   each recipient, but the caller must confirm that the group's mail has been delivered before.
 //!
-//! A wide group needs evidence beyond that of its largest parts, which are held on their own.
+//! A large group is held only if enough failures remain without its largest senders or receivers.
+//! Otherwise those are held on their own, so that one bad list does not stop everyone's mail.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;

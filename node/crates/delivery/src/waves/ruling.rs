@@ -1,4 +1,5 @@
-//! Decides what the stored waves mean for one refused recipient.
+//! Decides whether a permanently refused recipient bounces, waits for a hold (a wave) to end, or
+//! gets one more retry, given the stored holds.
 
 use convoy_base::clock::Timestamp;
 use convoy_schema::waves::{Fault, Refusal, Wave, WaveScope, WaveState};

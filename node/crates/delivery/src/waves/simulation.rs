@@ -1,6 +1,5 @@
-//! Runs the tallies of three nodes, the detector, the rulings and the course of waves against a
-//! simulated provider, with `hold-refusal-waves`. The queue, the history and the suppression list are
-//! models.
+//! Tests the logic of holds (`hold-refusal-waves`) from detection to release, with three simulated
+//! nodes and a simulated provider. The queue, the history and the suppression list are models.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::ops::Range;

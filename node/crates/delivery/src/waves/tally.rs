@@ -1,5 +1,8 @@
-//! What one node keeps for the holds: the attempts that the leader has yet to count, and the results
-//! within active waves.
+//! One node's counts of delivery attempts, from which holds are begun and ended.
+//!
+//! It buffers the counts that have not been sent to the leader of the meta group yet, and this
+//! node's results for mail that is under a hold. A hold may cover more senders than the receiver
+//! refuses, so the tally also lets a sample of each sender's mail through now and then.
 
 use std::collections::HashMap;
 use std::time::Duration;

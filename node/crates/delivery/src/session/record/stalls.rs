@@ -1,4 +1,5 @@
-//! Reports an attempt that has stalled, so that it counts against its destination.
+//! Reports an attempt that has failed only after a long wait, so that `schedule::stalls` can
+//! recognise a server that hangs.
 
 use std::time::Duration;
 

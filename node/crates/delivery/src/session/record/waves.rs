@@ -1,5 +1,5 @@
-//! Counts the verdicts of a transaction for the holds, and applies the holds to them before they are
-//! committed.
+//! Reports a transaction's results to the detection of holds (see `crate::waves`). Before the
+//! results are committed, it turns the bounces that a hold covers into deferrals.
 
 use std::sync::Arc;
 use std::time::Duration;

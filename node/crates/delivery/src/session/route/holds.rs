@@ -1,5 +1,9 @@
-//! Counts the failure of a whole queue for the holds. Such a failure stands for all the mail that
-//! waits behind it, since the queue makes no further attempt for a while.
+//! Reports a failure that stops a whole queue, such as a failed connection, to the detection of
+//! holds (see `crate::waves`).
+//!
+//! The queue makes no further attempt for a while, so the detector would never see enough failures.
+//! One such failure therefore counts as several. If a recipient domain seems not to exist and is
+//! held for that reason, its mail waits instead of bouncing.
 
 use convoy_base::clock::Timestamp;
 use convoy_message::{Reason, Status};

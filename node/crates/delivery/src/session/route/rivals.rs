@@ -1,5 +1,8 @@
-//! The part of a route that supplies a race with further addresses. Selecting a rival records no
-//! failure: one that cannot be used now keeps its turn. All methods are cancel safe.
+//! Supplies further addresses of a queue's hosts (*rivals*) to `session::race`, which tries them in
+//! parallel while the first address does not answer.
+//!
+//! If a limit or the TLS policy does not allow a rival now, no failure is recorded, and the address
+//! is tried later in its normal order. All methods are cancel safe.
 
 use convoy_base::clock::monotonic;
 use convoy_dns::mx_route::Candidate;

@@ -1,8 +1,9 @@
-//! Decides whether a failed transaction is repeated from another node, and reports each node's
-//! results to the cluster.
+//! Decides whether a failed transaction is repeated at once from another node, in case the fault is
+//! this node's. It also reports each node's results to the cluster, which compares them.
 //!
-//! A message gets one such repetition for each attempt that is recorded. It gets none after its
-//! final dot, but its next attempt then uses another node.
+//! A message is repeated in this way at most once for each recorded attempt. It is not repeated
+//! after its final dot, because the server may have accepted it; its next retry then uses another
+//! node.
 
 use std::sync::Arc;
 use std::time::Duration;

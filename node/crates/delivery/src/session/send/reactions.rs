@@ -1,6 +1,9 @@
-//! Amends the verdicts of a transaction by what no single result shows: the other recipients'
-//! replies, and what the connection and earlier ones have carried. It finds the recipients that
-//! only need another transaction or connection, and counts the others for adaptive shaping.
+//! Corrects the verdicts of a transaction where the context changes the meaning of a reply.
+//!
+//! `outcome::judge` sees one reply at a time. The other recipients' replies, or the number of
+//! messages that this and earlier connections have carried, can show that a refusal only means "too
+//! many at once". Such recipients stay due for the next transaction or connection, instead of
+//! waiting for a retry. The other results are counted for adaptive shaping.
 
 use convoy_config::model::reply_table::{Cause, Scope};
 use convoy_smtp::client::{Failure, Phase, RcptResult};

@@ -1,5 +1,5 @@
-//! Collects the facts of a transaction that has ended, has each recipient's result judged, and
-//! applies the verdicts to the connection.
+//! After an SMTP transaction, gets the verdict of `outcome::judge` for each recipient. It also ends
+//! the use of the connection if a verdict shows that the next one must be opened differently.
 
 use std::collections::HashSet;
 

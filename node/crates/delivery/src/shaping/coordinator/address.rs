@@ -1,5 +1,8 @@
-//! The coordinator's part for one provider and source address. It runs the address's controller,
-//! but delays or undoes cuts whose cause turns out to be a few sender or recipient domains.
+//! Adaptive shaping for one provider and source address, on the leader of the meta group.
+//!
+//! It runs the address's controller. A lower rate for the address slows all of its mail, so a cut
+//! is delayed or undone if the throttling turns out to concern only a few sender or recipient
+//! domains.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;

@@ -1,5 +1,8 @@
-//! The coordinator's part for the sender and recipient domains of one provider. Their controllers
-//! count the replies to all source addresses.
+//! Adaptive shaping for single sender and recipient domains at one provider, on the leader of the
+//! meta group.
+//!
+//! These *narrow* controllers slow only the mail of their domain. Each counts the replies to that
+//! mail from all source addresses.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -1,5 +1,7 @@
-//! The coordinator's part for one provider: charges each throttled recipient to one controller,
-//! which is that of its source address, of a sender domain or of its recipient domain.
+//! Adaptive shaping for one provider, on the leader of the meta group.
+//!
+//! It attributes each throttled recipient to exactly one controller, whose limit may then be cut:
+//! that of its source address, of a sender domain or of its recipient domain.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

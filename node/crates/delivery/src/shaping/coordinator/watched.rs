@@ -1,5 +1,5 @@
-//! The control loop of one controller: sums its samples into a window, and turns a complete window
-//! into a change of its row.
+//! The control loop of one controller of adaptive shaping. It sums the nodes' counts of replies
+//! over a control period, and then computes the change to the controller's replicated limits.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
