@@ -1,9 +1,10 @@
 //! Circuit breakers: pause a job or tenant whose mail bounces, is blocked or deferred, or draws
 //! complaints.
 //!
-//! Every replica of the accounting group counts each row of the cluster once, in memory.
-//! The task in this file proposes the trips that the counts call for. The meta group records each
-//! trip once, together with its pause and its action, and its leader sends the notification.
+//! Every replica of the accounting group sees each accounting record of the cluster once, and keeps
+//! counts of them in memory. The task in this file checks the counts against the rules, and
+//! proposes that a breaker trips. The meta group records each trip only once, together with the
+//! pause and the entry in the action log, and its leader sends the notification.
 
 pub(crate) mod counts;
 mod window;

@@ -1,5 +1,8 @@
-//! Takes a node's sums of inconclusive attempts to the table of outcomes. They go straight to the
-//! collector, since a node that is about to stop leads no partition and so has no outbox.
+//! Sends a node's counts of failed attempts that have no accounting record, such as refused
+//! connections, to the collector, so that reports include them.
+//!
+//! Records travel through the outboxes of the partitions. These counts go straight to the collector
+//! instead, because a node that is about to stop no longer leads a partition, and so has no outbox.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,12 +1,15 @@
-//! The table of outcomes in the accounting group's state, from which reports are read. Format 5.
+//! The table of outcomes: counts of accepted, delivered, deferred and bounced mail, from which
+//! reports are read. It is part of the accounting group's state from format 5 on.
 //!
-//! A *cell* counts the events that have the same values in their labels. A *projection* sums all
-//! events and keeps some of the labels, so all projections have the same totals. A *block* is one
-//! stored row: the cells of one projection, period and tenant.
+//! Reports cover months, so the table stores sums and not single events. Each event has *labels*,
+//! such as its provider, source address and job, and a *cell* counts the events whose labels have
+//! the same values. All combinations would be too many, so the table has several *projections*.
+//! Each keeps only some of the labels but counts all events, so all have the same totals. A *block*
+//! is one database row: the cells of one projection, period and tenant.
 //!
-//! A log entry only appends its cells to a journal, which is folded into the blocks about once a
-//! minute. Readers add the journal to the blocks. A full block sums its rare values as others, and
-//! never drops an event.
+//! Rewriting blocks is costly, so a log entry only appends its cells to a journal, which is added
+//! to the blocks about once a minute. Readers add the journal themselves. A block that reaches its
+//! size limit merges its rare values into "others": it loses detail, but no event.
 
 pub mod block;
 mod carry;

@@ -1,4 +1,5 @@
-//! Stores the row of a hold from any node.
+//! The interface through which any node creates or updates a hold on failing mail (a wave) in the
+//! meta group.
 
 use convoy_schema::storage::command::Kind;
 use convoy_schema::waves::Wave;

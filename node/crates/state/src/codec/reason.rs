@@ -1,7 +1,9 @@
-//! The stored form of a [`Reason`]. Only the reasons on which a later step depends are stored.
+//! Encodes and decodes a [`Reason`], which says why Convoy has deferred or bounced a recipient.
+//! Only the reasons that later code acts on are stored.
 //!
-//! Below cluster level 6, a recipient's row has only the sentence. [`of_older_row`] decodes that,
-//! so the sentences of the reasons in [`STORED`] must not change.
+//! Before format 6, a queued recipient has only the reason's sentence for people. [`of_older_row`]
+//! recognises the reason by that text, so the sentences of the reasons in [`STORED`] must not
+//! change.
 
 use convoy_message::{Outcome, Reason, Record, RecordType};
 use convoy_schema::events::OwnFailure;

@@ -1,9 +1,12 @@
-//! What each node can do: accept mail, deliver it, and reach its peers. Leaderships, floating
-//! addresses, domain affinity, readiness and `Can lose` all follow from here. Performs no I/O.
+//! Judges what each node can do: accept mail, deliver it, and reach its peers. Performs no I/O.
 //!
-//! Work moves only to a node that is strictly better at it, so nothing moves between nodes that
-//! fail alike. An outage counts only if it is the node's own, or if another node is blamed for the
-//! same.
+//! The placement of leaders and floating addresses, domain affinity, readiness and the line
+//! `Can lose` of `mtactl cluster status` all use this one judgement.
+//!
+//! Moving work does not help if all nodes have the same fault, so work moves only to a node that is
+//! strictly better at it. For the same reason, the outage of a dependency counts against a node
+//! only if a comparison has shown it to be that node's own, or has shown the same outage to be
+//! another node's own.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! The state of this node's process, and the second processes of other members that it has seen.
+//! Whether this node's process has completed its start, and whether it has seen two processes that
+//! claim to be the same member of the cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! What format 3 stores with each event of the history, so that it can be read as a message event.
+//! Builds the details that the history stores with each event from format 3 on, such as its type,
+//! submitter and bounce category. Webhooks and the REST API need them for their message events.
 
 use convoy_message::signal::is_objection;
 use convoy_message::{Reason, Record};

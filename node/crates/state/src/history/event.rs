@@ -1,4 +1,5 @@
-//! Turns the rows of the partitions' outboxes into events of the history.
+//! Turns accepted messages and accounting records, as the partitions send them to the accounting
+//! group, into events of the message history.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,5 @@
-//! The cells of a block: how they are summed, encoded and read.
+//! A block, which is one stored row of the table of outcomes: how its counts (cells) are summed,
+//! encoded and read. The parent module explains the layout.
 
 use std::cmp::Ordering;
 use std::collections::HashMap;

@@ -1,7 +1,9 @@
-//! Converts the counters of format 4 into blocks, a part in each entry, and deletes them.
+//! Migrates the counters of format 4 into the table of outcomes, and deletes them. Each log entry
+//! converts only a part, so that none takes long to apply.
 //!
-//! The tenants' statistics have the counts of every day. The reports add causes, delays and source
-//! addresses for the last 30 days, and they alone have hours. Other labels become "others".
+//! Format 4 has two sets of counters. The tenants' statistics have daily totals for every day. The
+//! counters of the reports cover the last 30 days, and add hours, causes, delays and source
+//! addresses. Labels that neither set has get the value "others".
 
 use std::collections::BTreeMap;
 

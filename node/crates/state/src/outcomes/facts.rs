@@ -1,10 +1,13 @@
-//! Turns the rows of the partitions' outboxes into cells of the table.
+//! Turns accepted messages and accounting records into counts (cells) for the table of outcomes.
 //!
-//! A recipient is counted at its acceptance and at its end, or at neither. Reports and unsubscribes
-//! are late records: they are counted after the history has looked for their messages.
+//! A recipient is counted both when it is accepted and when it is finished, or not at all, so that
+//! the totals agree. Bounce messages, complaints and unsubscribes are *late* records, which arrive
+//! after the delivery. They are counted once the history has looked up the message that they
+//! concern.
 //!
-//! A failure's record has a cause only if a remote host was tried for that recipient. From format
-//! 6, any other failure of SMTP mail is not counted as a receiver's reply.
+//! A failure's record may quote a reply that was given for other mail. From format 6, a failure of
+//! SMTP mail therefore counts as a receiver's reply only if a remote host was tried for that
+//! recipient, which the record shows by having a cause.
 
 #[cfg(test)]
 mod tests;

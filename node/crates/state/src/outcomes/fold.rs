@@ -1,5 +1,7 @@
-//! Adds cells to the stored blocks. The calling thread only reads and writes the rows, in the order
-//! of their keys; other threads sum them.
+//! Adds the journal's counts to the stored blocks of the table of outcomes (see the parent module).
+//!
+//! The calling thread only reads and writes the database, in the order of the keys. Other threads
+//! do the summing in parallel.
 
 use std::collections::BTreeMap;
 

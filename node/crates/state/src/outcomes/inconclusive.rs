@@ -1,8 +1,9 @@
-//! Counts the failed attempts that give no recipient a result, and so have no accounting row: a
-//! refused connection, or a transaction that is repeated at once. Format 6.
+//! Counts *inconclusive* attempts for the reports: failures that give no recipient a result, such
+//! as a refused connection or a transaction that is repeated at once. Needs format 6.
 //!
-//! Each node sums them in memory, under the table's labels, which name no recipient. It repeats a
-//! set of sums until the collector confirms it, and the accounting group ignores a repetition.
+//! These attempts have no accounting record from which they could be counted. Each node therefore
+//! sums them in memory, by the labels of the table of outcomes, which name no recipient. It sends
+//! the same sums until the collector confirms them, and the accounting group ignores a repetition.
 
 use std::borrow::Cow;
 use std::collections::HashMap;

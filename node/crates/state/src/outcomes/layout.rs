@@ -1,5 +1,8 @@
-//! The projections of the table, their limits and retention, and the keys of their rows. Replicas
-//! must agree on all of these, so they change only with the format.
+//! The storage layout of the table of outcomes: which labels each projection keeps, its size limits
+//! and retention, and the database keys.
+//!
+//! The parent module explains these terms. Replicas must agree on all of this, so it changes only
+//! with the format.
 
 use convoy_base::clock::Timestamp;
 use convoy_schema::labels::{LABELS, OUTCOMES};

@@ -1,4 +1,5 @@
-//! Filters and groups the cells of the blocks that a plan names, and those of the journal.
+//! Answers a query on the table of outcomes. It reads the stored blocks that the query's plan names
+//! and the journal of recent counts, and filters and groups them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The table's blocks in pages, for backups.
+//! Exports and imports the table of outcomes page by page, for backup and restore.
 
 use convoy_base::clock::Timestamp;
 use convoy_schema::backup::ExportOutcomesReply;

@@ -1,4 +1,7 @@
-//! Keeps a block within its limits by summing rare values as others. No event or delay is dropped.
+//! Keeps a block (one stored row) of the table of outcomes within its size limits.
+//!
+//! The rarest values of its labels are replaced by "others", so that their counts merge. That loses
+//! detail, but the totals of events and of times to delivery stay the same.
 
 use std::cmp::Reverse;
 

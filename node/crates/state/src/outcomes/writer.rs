@@ -1,5 +1,7 @@
-//! Applies the accounting group's entries to the table: appends to the journal, folds it, and
-//! removes expired blocks.
+//! Updates the table of outcomes for each log entry of the accounting group.
+//!
+//! It appends the entry's counts to the journal, adds the journal to the stored blocks when it is
+//! old or large enough, and removes the blocks that are past their retention.
 
 use convoy_base::clock::Timestamp;
 use convoy_message::Envelope;

@@ -1,4 +1,5 @@
-//! The released envelope and accounting record.
+//! Frozen copies of the envelope and the accounting record, as they were released. They keep the
+//! stable Rust API unchanged while the current types gain fields.
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{MessageId, QueueName};

@@ -1,4 +1,5 @@
-//! The released methods of the pause rules, and those that take them.
+//! The methods for pause rules with their released signatures, which the stable Rust API keeps
+//! although the current types have changed.
 
 use convoy_base::id::QueueName;
 use convoy_message::Origin;

@@ -1,4 +1,5 @@
-//! The released values of the queue's interface that have grown, or contain one that has.
+//! Frozen copies of the queue's public types, as they were released. The current types have gained
+//! fields or variants, which would break code that uses the stable Rust API.
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;

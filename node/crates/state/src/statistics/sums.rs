@@ -1,4 +1,5 @@
-//! Adds events and rows to a row of the reports: its counts, delays and causes.
+//! Adds events, or other sums, to one stored sum of the reports before format 5: its counts, times
+//! to delivery and causes of failures.
 
 use convoy_schema::lookups::{CauseCount, Figures, Outcome, StoredFigures};
 

@@ -1,10 +1,12 @@
-//! Lets commands that are not urgent share a log entry.
+//! Delays commands that are not urgent for a moment, so that several of them share one log entry.
 //!
-//! An entry costs a sync on every replica, however few commands it has. While a backlog drains,
-//! delivery results arrive one at a time, and each would get an entry of its own. An entry
-//! therefore begins only when the first of its commands has used up its [`BatchDelay`]. Short waits
-//! end at multiples of their length on the wall clock, so that the entries of all partitions share
-//! a sync.
+//! An entry costs a disk sync on every replica, however few commands it has. While a backlog
+//! drains, delivery results arrive one at a time, and each would get an entry of its own. An entry
+//! is therefore proposed only when one of its commands has waited for as long as its [`BatchDelay`]
+//! allows. The price is that a crash during the wait can deliver those messages twice.
+//!
+//! Short waits end at multiples of their length on the wall clock, so that the entries of all
+//! partitions are written together and share a sync.
 
 use std::time::Duration;
 

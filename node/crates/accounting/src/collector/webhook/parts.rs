@@ -1,8 +1,9 @@
-//! Splits a batch that the web server cannot take whole: because it is too large, takes too long,
-//! or has a record that the server refuses. It does no I/O.
+//! Splits a batch of records that a webhook's server cannot take whole, because it is too large,
+//! takes too long, or has a record that the server refuses. It does no I/O.
 //!
-//! A part is always a half of the batch or of another part. A collector that meets the same
-//! failures therefore posts the same parts, under the same keys.
+//! A batch is only ever split into halves, and those into halves again. A new collector that meets
+//! the same failures therefore posts the same parts with the same idempotency keys, so the server
+//! can recognise the parts that it already has.
 
 use std::collections::VecDeque;
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! Stores the waves of refusals within their limits.
+//! Stores the holds on failing mail (waves) in the meta group's state. Their number is limited, and
+//! the one that ended first makes room for a new one.
 
 use convoy_schema::waves::{Wave, WaveState};
 use prost::Message as _;
