@@ -1,5 +1,8 @@
-//! The `Erasures` service, which erases people on all nodes. Neither its replies nor its
-//! actions have the address.
+//! The `Erasures` service behind `mtactl erase`, which removes a person's mail address from the
+//! data of all nodes.
+//!
+//! The address appears neither in the service's replies nor in its entries in the action log, which
+//! would store it again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

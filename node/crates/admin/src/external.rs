@@ -1,8 +1,9 @@
-//! The findings about what the cluster relies on but does not run: the endpoints of webhooks, and
-//! the DNS records of DKIM keys. The overview and `doctor` both show them.
+//! The findings about services that the cluster uses but does not run: the endpoints of webhooks,
+//! and the DNS records of DKIM keys. The overview and `doctor` both show them.
 //!
-//! Mail still leaves, and a tenant can cause them, so they are only warnings, and the health
-//! names few of them. The list of all findings names more.
+//! These faults do not stop delivery, and a tenant can cause any number of them. They are therefore
+//! only warnings, and the cluster's health summary names only a few. The full list of findings
+//! names more.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,8 @@
-//! Decodes the facts that reach this crate only as Convoy's own text: from older nodes, from stored
-//! rows, and in released types, which cannot get a field (ADR 13). A new fact gets a field.
+//! Parses Convoy's own messages, where a fact is available only as text.
+//!
+//! That is so in the replies of older nodes, in stored data, and in released types, which cannot
+//! get a new field (ADR 13). Keeping all such parsing here shows which wordings must not change.
+//! New code should pass a fact in a field instead.
 
 use std::net::SocketAddr;
 

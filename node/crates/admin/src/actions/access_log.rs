@@ -1,5 +1,7 @@
-//! Records searches for recipients and refusals for lack of a role. They have a log of their own,
-//! so that they displace no command, and no request waits for its entry.
+//! Records who has searched for recipients, and whose request was refused for lack of a role.
+//!
+//! These entries have their own log, so that they cannot push commands out of the bounded action
+//! log. A request does not wait for its entry to be stored.
 
 use std::sync::Arc;
 

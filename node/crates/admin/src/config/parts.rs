@@ -1,5 +1,7 @@
-//! Proposes a version of the shared configuration. The parts of a large one go ahead of it in
-//! entries of their own, because a large entry would delay heartbeats.
+//! Proposes a new version of the shared configuration to the meta group.
+//!
+//! One large log entry would delay Raft's heartbeats. A large configuration is therefore stored in
+//! parts first, in separate entries, and only the parts that the cluster lacks are sent.
 
 use convoy_schema::storage::ConfigureInParts;
 use convoy_schema::storage::command::Kind;

@@ -1,5 +1,8 @@
-//! Finds the references between a configuration and the replicated objects that lead nowhere, and
-//! so stop mail. Each side is valid on its own, and they change separately.
+//! Finds broken references between the configuration and the replicated objects, such as a tenant
+//! whose virtual MTA or content filter is not configured.
+//!
+//! Such a reference can stop mail. The configuration and the objects are validated and changed
+//! separately, so neither's own check notices it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,7 @@
-//! The `Outcomes` call: converts the values of the filters to those under which mail is counted,
-//! and adds what the table does not have.
+//! The `Outcomes` call, which answers the query of a report.
+//!
+//! It first converts the values of the filters to the names under which mail is counted, such as a
+//! domain to its rollup. It then adds what the table of outcomes lacks, such as the queued mail.
 
 use std::collections::BTreeSet;
 

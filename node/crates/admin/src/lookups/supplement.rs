@@ -1,4 +1,5 @@
-//! Adds to a sum of outcomes the causes of its failures, and the mail that is still queued.
+//! Completes a report from the table of outcomes with two further lookups: the causes of its
+//! failures, and the number of recipients that are still queued.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,7 +1,8 @@
-//! Finds out whether the notifications for a mail target arrive.
+//! Checks whether the notifications that are sent by mail get delivered. They go through the
+//! cluster's own queue, so queueing one does not prove that it arrives.
 //!
-//! The history has the latest result, whichever node has sent the notification or the test. Mail
-//! that has had no attempt is not in the history, so the queue is asked as well.
+//! The message history has the latest result, whichever node sent the notification or test message.
+//! Mail that has not been tried yet is not in the history, so the queue is asked as well.
 
 use std::time::Duration;
 

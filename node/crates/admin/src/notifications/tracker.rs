@@ -1,8 +1,9 @@
 //! Decides when a target is notified of which findings. Performs no I/O.
 //!
-//! An episode of a finding ends only when the finding has been absent for the target's delay. It is
-//! announced when the finding has been present for that long in total. A brief fault thus causes no
-//! notification, and one that keeps returning causes one.
+//! Each target has a delay, which keeps brief or flapping faults from flooding it. A finding is
+//! announced once it has been present for that long in total, and counts as ended only when it has
+//! been absent for that long without a break. A brief fault thus causes no notification, and one
+//! that keeps returning is announced only once.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};

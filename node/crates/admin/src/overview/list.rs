@@ -1,7 +1,9 @@
-//! Makes one list of the findings from all sources. Performs no I/O.
+//! Merges the findings of all nodes and checks into the one list that every view shows. Performs no
+//! I/O.
 //!
-//! Start times are not stored, so that they need no quorum. The nodes tell each other the times in
-//! their latest lists, and the earliest one counts.
+//! The time at which a finding began is not replicated, because findings must work without a
+//! quorum. Instead, the nodes exchange the start times from their latest lists, and the earliest
+//! counts.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};

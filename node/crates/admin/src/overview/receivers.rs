@@ -1,7 +1,8 @@
-//! The findings about how receivers treat the cluster's mail. Performs no I/O.
+//! The findings about receivers that defer, refuse or block the cluster's mail. Performs no I/O.
 //!
-//! One cause has one finding. A provider has none if a node's outage, a wave or a source address
-//! explains its trouble, or if other providers give the same reason that concerns the sender.
+//! One cause should give one finding. A provider therefore gets none of its own if its failures are
+//! explained by a node's outage, a hold or one source address, or if other providers report the
+//! same fault of the sender.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

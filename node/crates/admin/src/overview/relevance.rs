@@ -1,5 +1,8 @@
-//! Removes from a provider's recent failures those that are repaired or are not the provider's, so
-//! that they raise no finding. Performs no I/O.
+//! Discounts a provider's recent failures if their cause has been repaired or lies elsewhere, as
+//! after a hold has ended or a source address was removed.
+//!
+//! Failures stay in the recent counts for a while, and would otherwise keep a finding alive.
+//! Performs no I/O.
 
 use std::net::IpAddr;
 use std::time::Duration;

@@ -1,8 +1,9 @@
-//! Decides at which providers much mail is stuck.
+//! Decides which providers have so much mail waiting after failures that it deserves a finding.
 //!
-//! The stuck recipients are compared with the mail that was delivered while they have waited. Both
-//! figures are stored, so the answer stays the same between retries and after a restart. The few
-//! deferrals of a large mailing do not become a finding when the mailing ends.
+//! Every large mailing leaves a few deferred recipients. They are therefore compared with all mail
+//! that was delivered during their wait, and not with recent traffic, which stops when the mailing
+//! ends. Both figures come from stored data, so the answer stays the same between retries and after
+//! a restart.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The costs that calls declare, and how much each tenant has used of them on this node.
+//! Rate limits on the API calls of tenants. Each call has a class of cost, which sets its limits,
+//! and each node counts every tenant's calls for itself.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,6 +1,8 @@
-//! The `Deferrals` service: the last hour's results by provider, sender domain, job and tenant,
-//! and the readings of stored replies. The results come from the table of outcomes, or else from
-//! the memory of the nodes in scope.
+//! The `Deferrals` service: the last hour's results by provider, sender domain, job and tenant, and
+//! the cause and scope of given SMTP replies.
+//!
+//! The results come from the replicated table of outcomes. If that is unavailable, the nodes' own
+//! counts in memory are used.
 
 mod stored;
 

@@ -1,8 +1,9 @@
-//! The state of a queue: what its recipients wait for, the limit that binds, the time to drain, and
-//! whether the queue is in trouble. Every tool that shows one of these gets it from here.
+//! The state of a queue: what its recipients wait for, which limit slows it, how long it will take
+//! to empty, and whether it has a delivery problem. Every tool gets these from here.
 //!
-//! Each node takes a census of its part of the queue. The node that was asked adds the parts up,
-//! and derives the state from the sum and from what is replicated.
+//! A queue's mail is spread over the nodes. Each node counts its own recipients by what they wait
+//! for (a *census*). The node that was asked adds these counts up, and derives the state from the
+//! sum, the configuration and the replicated state.
 
 pub(super) mod cause;
 pub(super) mod census;

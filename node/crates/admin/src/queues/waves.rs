@@ -1,5 +1,7 @@
-//! The calls of `mtactl wave`. They only read and write the replicated rows of the waves of
-//! refusals, which delivery follows on every node.
+//! The calls behind `mtactl wave`, which show, begin and end holds on failing mail (waves).
+//!
+//! They only read and change the holds in the meta group. Delivery on each node notices the change
+//! and acts on it.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -1,7 +1,8 @@
-//! The gate for the calls of tenants. It applies a tenant's state, its quota and its turns.
+//! Admits or refuses the API calls of tenants, so that one tenant cannot crowd out the others.
 //!
-//! A tenant's further calls wait here, and not for a resource that it shares. Others therefore wait
-//! only behind the few calls that have passed.
+//! It checks that the tenant's state allows the call and that its quota of calls per minute is not
+//! used up, and it lets only a few of the tenant's calls run at a time. Further calls wait here,
+//! and not at a shared resource, where other callers would have to wait behind all of them.
 
 use std::sync::Arc;
 use std::time::Duration;

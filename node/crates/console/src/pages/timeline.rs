@@ -1,5 +1,5 @@
-//! The entries of a recipient's timeline: its events with the readings of their replies, and its
-//! delays.
+//! Builds the entries that show one recipient's history: its events, each reply with its cause, and
+//! the periods in which it waited.
 
 use convoy_admin::calls::{Deferrals, Lookups};
 use convoy_presentation::readings::{Readings, replies_in};

@@ -1,5 +1,5 @@
-//! Finds the harmful reply patterns that a configuration has from an earlier providers file, and
-//! the virtual MTAs whose mail bounces when a receiver limits or blocks them.
+//! Checks of `doctor` for the handling of replies. They find harmful patterns that were copied from
+//! an earlier providers file, and virtual MTAs whose mail bounces on a rate limit or a block.
 
 use convoy_base::id::DEFAULT_VMTA;
 use convoy_config::Config;

@@ -1,8 +1,12 @@
-//! The task on the meta group's leader that withdraws the entries which were learned from the first
-//! refusals of a wave, before the wave was recognised.
+//! Removes the suppression entries that were learned by mistake at the start of a wave of refusals.
+//! The task runs on the leader of the meta group.
 //!
-//! An entry waits in a partition's outbox for any time, so the search is repeated. Each search
-//! reads whole lists, so the intervals grow. A new leader begins with short intervals again.
+//! When a receiver wrongly refuses valid addresses, the first of them bounce and are suppressed
+//! before the wave is recognised and the mail is held.
+//!
+//! Such an entry can reach its list late, since it may wait in a partition's outbox for any length
+//! of time, so the search is repeated. Each search reads whole lists, so the intervals grow. A new
+//! leader begins with short intervals again.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The controllers that `set shaping` creates at a provider that has not throttled yet.
+//! Creates controllers of adaptive shaping for `mtactl set shaping`. A controller normally exists
+//! only once a provider has throttled mail, but an operator can set limits before that.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -1,4 +1,5 @@
-//! The controllers that a request names.
+//! Parses the filter of a request about adaptive shaping, and selects the stored controllers that
+//! match it.
 
 use std::net::IpAddr;
 

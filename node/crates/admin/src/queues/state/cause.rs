@@ -1,5 +1,5 @@
-//! Shows the answers of [`convoy_state::blocker`] as the groups of the protocol, whose causes are
-//! coarser, and adds groups up. Performs no I/O.
+//! Converts the reason why a recipient waits ([`convoy_state::blocker`]) into one of the admin
+//! protocol's coarser causes, and sums the recipients with the same cause. Performs no I/O.
 
 use convoy_base::clock::Timestamp;
 use convoy_schema::backlog::{Cause, Waiting};

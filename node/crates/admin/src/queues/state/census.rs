@@ -1,7 +1,9 @@
-//! The census of this node's part of a queue, and the sum of several parts.
+//! Counts the recipients in this node's part of a queue by what they wait for (a *census*), and
+//! adds up the counts of several nodes.
 //!
-//! The numbers of all recipients and of the held ones are exact. The others are divided among the
-//! causes in the proportions of a sample, which has all of them if the queue is short.
+//! Reading every recipient of a long queue would take too long. The total and the number on hold
+//! are exact, and the others are divided among the causes in the proportions of a sample. For a
+//! short queue, the sample has all recipients.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Derives the state of a queue from its census and its facts. Performs no I/O.
+//! Derives the state of a queue from the nodes' counts of its waiting recipients (`census`) and
+//! from its settings and replicated state (`facts`). Performs no I/O.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
-//! What the configuration and the replicated state say about a queue. Every node knows these facts,
-//! so they are not part of a census.
+//! What the configuration and the replicated state say about a queue, such as its pause, limits and
+//! disabled source addresses. Every node knows this, so no other node is asked for it.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

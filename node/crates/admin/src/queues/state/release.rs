@@ -1,5 +1,8 @@
-//! Finds the commands that release mail which the queue itself delays. A retry alone sends nothing
-//! while the queue has no source address or no rate, so those are restored first. Performs no I/O.
+//! Chooses the `mtactl` commands to suggest for mail that waits because its whole queue does.
+//! Performs no I/O.
+//!
+//! A retry alone sends nothing while the queue's source addresses are disabled or its rate is near
+//! zero, so the commands that restore those come first.
 
 use convoy_config::BACKOFF_LIMITS;
 use convoy_schema::backlog::{Cause, Limit, LimitKind, Waiting};

@@ -1,4 +1,5 @@
-//! Reads a report from the counters of a cluster that has no table of outcomes yet.
+//! Reads a report from the older per-day and per-hour counters, for a cluster whose format is too
+//! old to have the table of outcomes.
 
 use convoy_admin::calls::Lookups;
 use convoy_base::clock::Timestamp;
