@@ -1,11 +1,14 @@
-//! Finds out whether the failure of something that mail depends on is one node's own.
+//! Finds out whether a failure of the network, the DNS resolver or a content filter is confined to
+//! one node. Only then does it help to move that node's work to the others.
 //!
-//! A node is blamed for failed deliveries only if another has delivered what it could not. Without
-//! such a comparison, it reports a lost uplink only if hosts that have accepted its mail now fail.
+//! A failed delivery may be the receiver's fault, so it counts against a node only if another node
+//! has then delivered to the same receiver. Where no such comparison is possible, a node reports
+//! that it has lost its uplink only if hosts that used to accept its mail now fail too.
 //!
-//! For the resolver, a filter or a queue, another node, the witness, tries the same target. The
-//! fault is a node's own only if the witness succeeds and that node then fails again. For a host,
-//! that comparison only decides what happens to one connection.
+//! To check the resolver, a filter or a queue's route, another node (the *witness*) tries the same
+//! thing. The fault is the first node's own only if the witness succeeds and the first node then
+//! fails again. A single mail host is compared in the same way, but that result only decides what
+//! happens to one connection.
 
 mod alone;
 mod blame;

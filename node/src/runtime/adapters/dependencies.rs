@@ -1,5 +1,8 @@
-//! Connects the monitor of dependencies to the components, and declares the outages that need no
-//! comparison: a missing sealing key, a refused configuration, low memory and a hold on this node.
+//! Lets the cluster's monitor of dependencies run its checks through this node's components.
+//!
+//! It also reports the outages that are certainly this node's own, so that no other node has to be
+//! compared with it: a missing sealing key, a refused configuration, low memory, and a hold on this
+//! node's mail.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -1,4 +1,8 @@
-//! Asks the references again where no other node gives a second observation, and stores them.
+//! Tells a receiver's failure from this node's own when there is no other node to compare with.
+//!
+//! The node tries its *references*, a few hosts and domains that have accepted its mail before. If
+//! they fail too, the fault is probably in its own network or resolver. The references are saved in
+//! a file, so that they survive a restart.
 
 use std::net::IpAddr;
 use std::path::PathBuf;

@@ -1,9 +1,11 @@
 //! Decides whether this node has lost its uplink, a route or its resolver. Performs no I/O.
 //!
-//! A *miss* is a failure at something that another node has then delivered. After misses at several
-//! receivers without a delivery in between, the node checks those receivers itself, and is blamed
-//! for as long as that check fails. A fault that only real mail meets is left to the holds of
-//! `convoy-delivery`, which compare rates.
+//! A *miss* is a failure of this node to reach a receiver to which another node has then delivered.
+//! After misses at several receivers with no delivery in between, the node tests those receivers
+//! itself. It counts as faulty (is *blamed*) for as long as that test fails.
+//!
+//! Some faults affect real mail but not such a test. They are left to the holds of
+//! `convoy-delivery`, which compare the nodes' failure rates.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Tries a target on this node, asks another node to try it, and compares the two.
+//! Tests a host, the resolver, a content filter or a queue's route both on this node and on
+//! another, to find out whether a failure is this node's own.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! Follows a fault until it ends, and keeps its outage in the node's report.
+//! Rechecks a failed dependency until it works again, and meanwhile lists the outage in this node's
+//! health report.
 //!
-//! A node that has given up its work has no real results, so it repeats the check that failed. Only
-//! hosts that have accepted mail are tried.
+//! A node that has handed its work to others sends no mail that could show its recovery, so it
+//! repeats the check that failed. It connects only to hosts that have accepted mail before.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,9 @@
-//! The nodes as senders of mail: takes the results of delivery, passes the evidence to the node
-//! that it concerns, and publishes this node's blame.
+//! Compares the nodes' delivery results, to find a node that cannot reach receivers that others
+//! can.
+//!
+//! A partition's leader sees the results, also of attempts made through other nodes. It sends each
+//! node the evidence about that node, which judges it (`blame`) and publishes the result in its
+//! health report.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Weak};

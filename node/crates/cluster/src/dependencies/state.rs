@@ -1,4 +1,5 @@
-//! What the monitor knows about the dependencies, and the parts of the node that it asks.
+//! The shared state of the monitor that checks this node's network, resolver and content filters,
+//! and the trait through which it asks other components to run a check.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};

@@ -1,6 +1,10 @@
-//! The driver: feeds the state machines, sends a round after each step, and publishes the view.
+//! The task that runs the protocol for floating addresses on this node, and does its I/O.
 //!
-//! Without floating addresses it sends nothing and sets no timer, but still answers as a witness.
+//! It passes events to the protocol's pure state machines. After each step, it sends this node's
+//! lease requests and heartbeat to the other nodes, and publishes which node has which address.
+//!
+//! If no floating address is configured, it sends nothing and sets no timer. It still answers the
+//! lease requests of other nodes.
 
 pub mod hand_over;
 mod heartbeats;

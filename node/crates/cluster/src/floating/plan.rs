@@ -1,8 +1,9 @@
 //! Decides which node should have each floating address. It does no I/O and reads no clock.
 //!
-//! A group leaves a node at once when that node cannot keep it, or when another node can do the
-//! group's work and it cannot, or on trial. Every other move waits until its target has been
-//! healthy for a while, so that a flapping node makes nothing move back and forth.
+//! Addresses move together in groups. A group moves at once if its node cannot keep it, if its node
+//! cannot accept or send the group's mail while another can, or to test whether its mail works from
+//! another node (`trial`). Any other move waits until the new node has been healthy for a while, so
+//! that a flapping node does not make addresses move back and forth.
 
 mod batch;
 mod inputs;

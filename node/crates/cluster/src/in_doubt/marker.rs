@@ -1,5 +1,5 @@
-//! The marker: records attempts with an unknown outcome in the partitions that hold their
-//! recipients.
+//! Marks recipients in their partitions as possibly delivered, when a transaction has sent its
+//! final dot but its result was never committed, as after a crash.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

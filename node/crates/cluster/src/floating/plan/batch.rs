@@ -1,4 +1,5 @@
-//! Turns decisions into the changes that `meta` stores, and into records for the action log.
+//! Turns the planned assignments of floating addresses into changes for the meta group to store,
+//! and into entries for the action log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

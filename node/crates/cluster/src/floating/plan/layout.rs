@@ -1,4 +1,4 @@
-//! Places the groups on the nodes, with as few moves as possible.
+//! Assigns the groups of floating addresses to nodes, with as few moves as possible.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,8 @@
-//! Moves a group on trial when no mail leaves from it, and returns it if that does not help.
+//! Moves a group of floating addresses to another node as a test when no mail can be sent from
+//! them, and moves it back if that does not help.
 //!
-//! A trial narrows the candidates of one group. It does not count as a failure of any node, since
-//! the fault may be the receivers'.
+//! A trial only restricts which nodes may have that one group. It does not count against the health
+//! of any node, since the fault may be the receivers'.
 
 use std::collections::{BTreeMap, BTreeSet};
 
