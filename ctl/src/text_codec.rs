@@ -1,4 +1,5 @@
-//! Decodes the facts that the replies of released nodes carry only as text.
+//! Parses the messages of nodes of earlier releases, which give some facts only as text and not in
+//! a field of their replies.
 
 use convoy_schema::admin::ListRow;
 use convoy_schema::backlog::Cause;

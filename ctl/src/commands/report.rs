@@ -1,7 +1,8 @@
 //! The `report` command, which counts the outcomes of mail in a range of time.
 //!
-//! All forms read the table of outcomes, so they have the same range. Only an older cluster answers
-//! a simple question with `Lookups.Report`.
+//! Every form of the report is read from the cluster's table of outcomes, so all cover the same
+//! range. If the cluster is too old to have that table, a simple report is fetched with
+//! `Lookups.Report` instead.
 
 mod options;
 mod outcomes;

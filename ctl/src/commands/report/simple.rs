@@ -1,4 +1,5 @@
-//! The output of a simple report. Only an older cluster needs its table.
+//! Prints a simple report, which is about providers, source addresses, tenants or jobs alone. Its
+//! text table is needed only for a cluster that is too old to have the table of outcomes.
 
 use convoy_presentation::outcome_report::Rate;
 use convoy_presentation::report::{Answer, Line, OTHERS, utc};

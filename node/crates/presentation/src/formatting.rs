@@ -1,7 +1,9 @@
-//! The formatting functions of `convoy-proto`, for the messages that have grown since its release.
+//! Makes the formatting functions of the released crate `convoy-proto` usable with protobuf
+//! messages that have gained fields since that release.
 //!
-//! A wrapper hides the released function of the same name, and shows the same fields. To show a new
-//! field, replace its row with a function that adds the field to the result.
+//! Each wrapper converts the message to its released type and calls the released function of the
+//! same name, so new fields are not shown. To show one, replace the wrapper's line in `wrappers!`
+//! with a function that adds the field to the result.
 
 macro_rules! wrappers {
     ($($module:ident { $($name:ident($message:ident) -> $result:ty;)* })*) => {

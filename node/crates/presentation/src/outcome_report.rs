@@ -1,7 +1,11 @@
-//! A report from the table of outcomes, as `mtactl`, the REST API and the console present it. A
-//! [`Question`] becomes a [`Plan`] with its requests, and their replies become an [`Answer`].
+//! Builds the reports of `mtactl`, the REST API and the console from the table of outcomes, which
+//! has the cluster's counts of delivered, deferred and bounced mail.
 //!
-//! Time zones exist only here: a request has the bounds of its periods.
+//! The user's options are a [`Question`]. It becomes a [`Plan`] with the requests for a node, and
+//! the replies become an [`Answer`].
+//!
+//! Time zones are handled only here. A request states where each period begins and ends, so the
+//! table needs no calendar.
 
 mod answer;
 mod calendar;

@@ -1,5 +1,7 @@
-//! The causes and scopes of the replies in a history or in accounting rows, for the tools that show
-//! them. They are not stored, so a tool asks a node for them.
+//! Fetches the *reading* of SMTP replies, which is their cause and whose mail they concern, for the
+//! tools that show the history or accounting records.
+//!
+//! Only the text of a reply is stored, so a tool asks a node to classify it.
 
 use std::collections::HashMap;
 

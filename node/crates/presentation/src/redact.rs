@@ -1,7 +1,8 @@
 //! Removes secrets, mail addresses and message content from the lines of a support bundle.
 //!
-//! A word is kept only if it looks harmless. Text from outside has no recognisable form, so a line
-//! is cut where such text may begin.
+//! It prefers losing detail to leaking data, so a word is kept only if it looks harmless. Text from
+//! a server, a client or a program can contain anything, so a line is cut off where such text may
+//! begin.
 
 /// Replaces a word.
 pub const MASK: &str = "***";

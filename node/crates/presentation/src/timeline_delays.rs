@@ -1,4 +1,5 @@
-//! The delays of timelines, for the tools that show them between the events.
+//! Fetches the periods in which recipients had to wait, such as for a pause or a limit, and merges
+//! them in order of time with the events of each recipient's history.
 
 use std::collections::HashMap;
 

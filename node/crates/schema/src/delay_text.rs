@@ -1,4 +1,4 @@
-//! The name and the extent of a delay in a timeline.
+//! Formats the cause and the duration of a wait, as shown in a recipient's history.
 
 use crate::delays::{Delay, DelayCause};
 use crate::format::{age, time};

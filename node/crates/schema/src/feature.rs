@@ -1,4 +1,8 @@
-//! What each format has added. The node and `mtactl` both check it against the cluster level.
+//! The features that need a newer format of stored data and cluster protocol, and the format that
+//! each needs.
+//!
+//! During a rolling upgrade, older nodes would not understand them. The node and `mtactl` therefore
+//! both check a feature against the format that the cluster has agreed on (its level).
 
 use crate::erasure::Subject;
 use crate::storage::command::Kind;

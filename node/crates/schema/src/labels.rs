@@ -1,4 +1,5 @@
-//! The words of the table of outcomes, and arithmetic on its replies.
+//! The names of the labels and outcomes by which reports count mail, and functions that compute
+//! with the counts in a report.
 
 use std::collections::BTreeMap;
 

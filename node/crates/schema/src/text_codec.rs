@@ -1,5 +1,7 @@
-//! Decodes the facts that stored rows and released types carry only as text. The phrases are a
-//! format that older nodes and replicas use too, so they must not change. A new fact gets a field.
+//! Parses Convoy's own messages, where stored data and released types carry a fact only as text.
+//!
+//! Older nodes write and match the same phrases, so they must not change. New code should pass a
+//! fact in a field instead.
 
 use std::fmt::Display;
 

@@ -1,4 +1,5 @@
-//! Which mail and which replies belong to a wave of refusals.
+//! Tests whether a message or an SMTP reply falls under a *wave*: a hold on mail that a receiver, a
+//! node or a source address has begun to fail.
 
 use std::fmt;
 

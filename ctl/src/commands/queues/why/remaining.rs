@@ -1,4 +1,5 @@
-//! The short form of `why` that ends a change: what still waits, and the command that releases it.
+//! The short form of `why` that is printed after a command such as `resume`. It says which mail
+//! still waits, and names the command that would release it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,7 +1,9 @@
-//! Chooses the lines of an export whose contacts are to be suppressed.
+//! Chooses which lines of an imported contact list are added to a suppression list.
 //!
-//! An export often has all contacts, and a column that says who has left. Every column is either
-//! read or surveyed, and if one is in doubt, the whole file is refused.
+//! An export from another program often has all contacts, with a column that says who has
+//! unsubscribed or bounced. Overlooking that column would suppress every subscriber. The other
+//! columns are therefore examined too, and the whole file is refused if one of them may be a status
+//! that is not understood.
 
 use std::borrow::Cow;
 

@@ -1,5 +1,7 @@
-//! What a failure says about the recipient's address. Applications bar a contact on a hard bounce,
-//! so every format takes that judgement from here.
+//! Classifies a permanent failure by whether it shows that the recipient's address is dead.
+//!
+//! Applications stop mailing a contact after a hard bounce, so a block or an expiry must not look
+//! like one. All webhook formats take that decision from here.
 
 use convoy_schema::events::{EventType, MessageEvent, OwnFailure};
 

@@ -1,4 +1,4 @@
-//! The replies to a plan as a table, and that table as CSV.
+//! Turns a node's replies to the queries of a report into a table, and writes that table as CSV.
 
 use std::collections::BTreeMap;
 

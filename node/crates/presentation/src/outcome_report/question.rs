@@ -1,4 +1,5 @@
-//! A question in the user's words, and the requests that answer it.
+//! Parses the options of a report as a user writes them (range of time, time zone, grouping and
+//! filters), and plans the requests to a node that answer it.
 
 use std::iter::successors;
 

@@ -1,4 +1,5 @@
-//! A report from the table of outcomes with the keys of a simple report, which scripts rely on.
+//! Converts a report from the table of outcomes into the older, simple report on one provider,
+//! source address, tenant or job, or on a list of them. Scripts rely on that report's keys.
 
 use convoy_schema::lookups::{Figures, OutcomeGroup, OutcomesReply};
 
