@@ -1,4 +1,5 @@
-//! The data that message events need beyond the envelope and the accounting fields.
+//! The data about a submission that is not in its envelope but is returned in its message events,
+//! such as the submitter's metadata and tags.
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::MessageId;

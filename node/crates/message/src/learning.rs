@@ -1,4 +1,5 @@
-//! The values with which suppression lists learn from bounces, complaints and unsubscribes.
+//! The types and constants for adding addresses to suppression lists automatically, after bounces,
+//! complaints and unsubscribes.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
-//! Why Convoy has decided an outcome otherwise than the reply's code says, or without a reply.
+//! Why Convoy has decided a recipient's outcome itself, either without an SMTP reply or against its
+//! code. Examples are a suppressed recipient, and a 5xx reply that only defers the mail.
 //!
-//! Code that depends on that reads a [`Reason`]. The sentence in [`crate::Outcome::reason`] is for
-//! people and for accounting files, and may add details.
+//! Code that needs to know this must match on a [`Reason`]. The sentence in
+//! [`crate::Outcome::reason`] is for people and for accounting files, and may have further details.
 
 use std::fmt;
 use std::net::IpAddr;

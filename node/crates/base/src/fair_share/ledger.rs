@@ -1,8 +1,9 @@
-//! Decides which party gets the units of one resource, and which party gives them back.
+//! Decides which client (*party*) gets the units of a shared resource, such as connections, and
+//! which party must give some back.
 //!
-//! A revoked holding takes time to end, so the ledger keeps two totals, neither of which grows
-//! beyond the capacity. `assigned` is what the parties will hold once the revoked holdings have
-//! ended, and all questions of fairness are decided by it. `used` is what they hold now.
+//! A party that is told to give units back needs time to release them. The ledger therefore keeps
+//! two totals, neither of which grows beyond the capacity. `used` is what the parties hold now.
+//! `assigned` is what they will hold once those units are released, and fairness is judged by it.
 //!
 //! An operation takes logarithmic time. While requests wait, it also sorts their parties.
 

@@ -1,5 +1,7 @@
 //! Bounce classification by regular expression: the first matching pattern decides the category.
-//! The built-in patterns choose only among the categories that the reply's reading allows.
+//!
+//! Delivery acts on the cause that the reply table gives a reply. So that the two do not contradict
+//! each other, the built-in patterns choose only among the categories that fit that cause.
 
 mod by_cause;
 

@@ -1,12 +1,15 @@
-//! The mail that this node has admitted and that the replicated counters do not include yet.
+//! Enforces a tenant's limits across the cluster, by tracking the mail that this node has admitted
+//! and that the replicated counters do not include yet.
 //!
-//! A message is reserved before it is proposed. Once committed, it stays in the ledger until the
-//! counters reach its log entry. Ledger and counters are read together, so every message counts
+//! Without this, simultaneous submissions could all pass the same check and exceed the limit. Room
+//! for a message is reserved before it is proposed. Once committed, it stays in the ledger until
+//! the counters reach its log entry. Ledger and counters are read together, so every message counts
 //! exactly once.
 //!
-//! In a cluster, a node decides alone while it uses only a small share of the remaining room. Any
-//! other reservation is first recorded here and then confirmed against the ledgers of all nodes. Of
-//! two simultaneous reservations, the one with the later Lamport timestamp counts the other.
+//! Asking the other nodes costs a round trip, so a node decides alone while it uses only a small
+//! share of the remaining room. Any other reservation is first recorded here and then confirmed
+//! against the ledgers of all nodes. Of two simultaneous reservations, the one with the later
+//! Lamport timestamp counts the other.
 
 use std::collections::HashMap;
 use std::sync::Arc;

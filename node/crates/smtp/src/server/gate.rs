@@ -1,5 +1,5 @@
-//! The driver's check of a transaction that is being built, against limits that the session cannot
-//! know.
+//! The trait through which the caller of the server state machine can reject a sender or recipient,
+//! by limits that the session does not know, such as a tenant's quota.
 
 use convoy_config::settings::SourceSettings;
 

@@ -1,4 +1,5 @@
-//! The bounce categories that agree with the reading of a reply.
+//! Which bounce categories fit a reply's cause and scope (its *reading*), and which one applies if
+//! the reply's wording does not decide between them.
 
 use crate::model::builtin_categories::{BLOCK_CATEGORIES, HARD_CATEGORIES, OTHER};
 use crate::model::reply_table::{Cause, Reading, Scope};

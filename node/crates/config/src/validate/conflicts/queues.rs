@@ -1,5 +1,8 @@
-//! Applies the rules for `<domain>` settings to sample queues, which together cover every
-//! combination of the sections that matter to a rule.
+//! Checks the `<domain>` settings for conflicts, such as a line that another one makes ineffective.
+//!
+//! A queue's settings are merged from several sections, and there are too many possible queues to
+//! check them all. Each rule is therefore applied to sample queues, which together cover every
+//! combination of the sections that matter to it.
 
 mod credentials;
 mod relay_limits;
