@@ -2,7 +2,7 @@
 //!
 //! `meta` says which node should have an address, as its leader decides in [`plan`]. That node adds
 //! the address only while it has a lease, which a majority of the voters of `meta` grant as
-//! witnesses. `docs/explanation/floating-addresses.md` describes the protocol. Only the driver does
+//! witnesses. `docs/development/protocols.md` describes the protocol. Only the driver does
 //! I/O or reads a clock.
 
 mod address_check;
