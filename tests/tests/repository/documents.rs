@@ -9,6 +9,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 const ARCHITECTURE_MAX_WORDS: usize = 2_000;
+const GLOSSARY_MAX_TERMS: usize = 45;
 
 /// Discouraged words, as regular expressions, with what to write instead.
 const DISCOURAGED: &[(&str, &str)] = &[
@@ -81,6 +82,15 @@ fn the_architecture_is_short_and_names_files_that_exist() {
 fn paths_are_distinguished_from_other_code_spans() {
     let text = "see `state/api.rs` and `a b/c.rs`, `<x/y.rs>`, `mtad`, `store/raft/`";
     assert_eq!(named_files(text), ["state/api.rs", "store/raft/"]);
+}
+
+#[test]
+fn the_glossary_is_short() {
+    let text = std::fs::read_to_string(root().join("docs/explanation/concepts.md")).unwrap();
+    let (_, glossary) = text.split_once("\n## Glossary\n").unwrap();
+    let is_term = |line: &&str| line.starts_with("| ") && !line.starts_with("| Term |");
+    let terms = glossary.lines().filter(is_term).count();
+    assert!((1..=GLOSSARY_MAX_TERMS).contains(&terms), "the glossary has {terms} terms");
 }
 
 /// The anchor that GitHub gives a heading.
