@@ -5,6 +5,7 @@ mod fakes;
 mod message_events;
 mod protocol;
 mod reading;
+mod reference;
 mod routes;
 
 use std::net::{IpAddr, Ipv4Addr};
