@@ -28,6 +28,7 @@ mod erasure;
 mod esp;
 mod fairness;
 mod hostile;
+mod http_guide;
 mod inbound_checks;
 mod inbound_tls;
 mod incoming;
