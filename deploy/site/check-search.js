@@ -24,6 +24,8 @@ const QUESTIONS = {
   "restore backup": "how-to/backup-and-restore.html",
   "bill customers": "how-to/reports.html",
   "How do I add a customer?": "how-to/tenants.html",
+  "HTTP API": "reference/http-api.html",
+  "send mail over HTTP": "how-to/send-over-http.html",
   // The last word is still being typed.
   "bounce webho": "how-to/webhooks.html",
   "max-msg-rate": "reference/directives.html",

@@ -24,10 +24,10 @@ SEARCH_WEIGHTS = {
     "docs/development/": 0.0,
     "docs/how-to/": 1.5,
     "docs/runbooks/": 1.5,
-    "docs/reference/http-api.md": 1.5,  # Application developers have no how-to page for it.
     "docs/reference/directives.md": 0.6,
     "docs/reference/metrics.md": 0.6,
     "docs/reference/mtactl.md": 0.6,
+    "docs/reference/rest-routes.md": 0.6,
     "docs/explanation/": 0.8,
     INDEX: 0.3,
     "docs/": 1.0,
