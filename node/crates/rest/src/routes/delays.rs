@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 use crate::access::Caller;
 use crate::values::{Time, non_empty};
 
-/// A time for which a recipient waited between two events.
+/// A time for which a recipient waited between two records.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Delay {
     /// `queue-failure`, `held`, `paused`, `suspended`, `back-off`, `limited` or `scheduled`.

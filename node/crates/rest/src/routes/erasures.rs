@@ -41,13 +41,13 @@ struct NewErasure {
 /// Where the address was found.
 #[derive(Serialize, ToSchema)]
 struct Erasure {
-    /// Deleted, without DSNs or events.
+    /// Deleted, without DSNs or records.
     queued_recipients: u64,
     /// Of messages that stay queued for others.
     envelopes: u64,
     /// Messages to others whose shared base had the address.
     shared_bodies: u64,
-    /// These are also the message events and the backlogs of webhooks.
+    /// The backlogs of webhooks consist of the same records.
     history_events: u64,
     stream_events: u64,
     /// The person's entries stay in force under a keyed hash.

@@ -25,14 +25,14 @@ pub(super) fn routes() -> Routes {
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 struct EventChoice {
-    /// The `position` of an event or a page, or `end` for only new events. By default, the page
-    /// begins at the oldest stored event.
+    /// The `position` of a record or a page, or `end` for only new records. By default, the page
+    /// begins at the oldest stored record.
     #[param(value_type = Option<String>, min_length = 1)]
     after: Option<Text>,
     /// The default is 100.
     #[param(value_type = Option<u32>, minimum = 1, maximum = 1000)]
     page_size: Option<NonZeroU32>,
-    /// How long to wait if there is no event yet. The default is 0.
+    /// How long to wait if there is no record yet. The default is 0.
     #[param(maximum = 20)]
     wait_seconds: Option<u32>,
 }
@@ -49,11 +49,11 @@ struct Events {
     items: Vec<Event>,
     /// The value of `after` for the next request, also if this page is empty.
     position: String,
-    /// Whether further events are stored already.
+    /// Whether further records are stored already.
     more: bool,
     /// How far the stream was behind the mail when the request began; normally 0.
     lag_seconds: u64,
-    /// Why recent events may be missing; normally empty.
+    /// Why recent records may be missing; normally empty.
     warning: String,
 }
 

@@ -38,9 +38,9 @@ pub(super) struct Timeline {
     tenant: Option<String>,
     /// Oldest first.
     events: Vec<TimelineEvent>,
-    /// What the recipient waited for between the events, oldest first.
+    /// What the recipient waited for between the records, oldest first.
     delays: Vec<Delay>,
-    /// The number of events that are left out of the middle of a very long timeline.
+    /// The number of records that are left out of the middle of a very long timeline.
     omitted_events: u64,
 }
 
@@ -74,7 +74,7 @@ struct TimelinePage {
     next_page_token: Option<String>,
     /// The history has nothing from before this time.
     kept_since: Time,
-    /// Set if recent events may be missing.
+    /// Set if recent records may be missing.
     warning: Option<String>,
 }
 
@@ -103,7 +103,7 @@ struct HistoryChoice {
     /// The SMTP user who submitted the mail.
     #[param(value_type = Option<String>, min_length = 1)]
     user: Option<Text>,
-    /// Only recipients with an event at or after this time.
+    /// Only recipients with a record at or after this time.
     #[param(value_type = Option<String>, format = DateTime)]
     since: Option<Time>,
 }

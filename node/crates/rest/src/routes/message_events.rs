@@ -26,18 +26,18 @@ pub(super) fn routes() -> Routes {
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 struct MessageEventChoice {
-    /// Only the events of this tenant. A tenant's key always gets only its own.
+    /// Only the records of this tenant. A tenant's key always gets only its own.
     #[param(value_type = Option<String>, min_length = 1)]
     tenant: Option<Text>,
-    /// Only events of these types, separated by commas: `injection`, `delivery`, `delay`, `bounce`,
+    /// Only these types of record, separated by commas: `injection`, `delivery`, `delay`, `bounce`,
     /// `out_of_band`, `spam_complaint`, `list_unsubscribe` or `policy_rejection`.
     #[param(value_type = Option<String>, min_length = 1)]
     types: Option<Text>,
-    /// The `position` of the previous page, or `end` for only new events. By default, the page
-    /// begins at the oldest stored event.
+    /// The `position` of the previous page, or `end` for only new records. By default, the page
+    /// begins at the oldest stored record.
     #[param(value_type = Option<String>, min_length = 1)]
     after: Option<Text>,
-    /// Only events that happened at or after this time.
+    /// Only records of what happened at or after this time.
     #[param(value_type = Option<String>, format = DateTime)]
     since: Option<Time>,
     /// The form of the items. The default is `convoy`.
@@ -46,7 +46,7 @@ struct MessageEventChoice {
     /// The default is 100.
     #[param(value_type = Option<u32>, minimum = 1, maximum = 1000)]
     page_size: Option<NonZeroU32>,
-    /// How long to wait if there is no event yet. The default is 0.
+    /// How long to wait if there is no record yet. The default is 0.
     #[param(maximum = 20)]
     wait_seconds: Option<u32>,
 }
@@ -60,17 +60,17 @@ enum ItemFormat {
 
 #[derive(Serialize, ToSchema)]
 struct MessageEventPage {
-    /// The events, in the form in which a webhook of the same format gets them.
+    /// The records, in the form in which a webhook of the same format gets them.
     #[schema(value_type = Vec<Object>)]
     items: Vec<serde_json::Value>,
     /// The value of `after` for the next request, also if this page is empty.
     position: String,
-    /// Whether the next request can get further events at once. This page may then be short or
+    /// Whether the next request can get further records at once. This page may then be short or
     /// empty.
     more: bool,
-    /// How far the events were behind the mail when the request began; normally 0.
+    /// How far the records were behind the mail when the request began; normally 0.
     lag_seconds: u64,
-    /// Why recent events may be missing; normally empty.
+    /// Why recent records may be missing; normally empty.
     warning: String,
 }
 
@@ -87,7 +87,7 @@ fn types(list: Option<Text>) -> Result<Vec<i32>> {
 
 /// Read what became of submitted mail, after a position
 ///
-/// If events after the position may have been removed, the error has the code `events_missed`.
+/// If records after the position may have been removed, the error has the code `events_missed`.
 #[utoipa::path(
     get,
     path = "/events/message",

@@ -46,7 +46,7 @@ struct Message {
     history: Vec<AccountingRow>,
     /// False if a file has no `messageId` column, or not all files were read.
     history_complete: bool,
-    /// The events of up to 1,000 recipients, from the history.
+    /// The records of up to 1,000 recipients, from the history.
     timelines: Vec<Timeline>,
     /// False if the history is turned off or behind, or has further recipients.
     timelines_complete: bool,

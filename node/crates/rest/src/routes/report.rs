@@ -159,7 +159,7 @@ impl ReportQuery {
 struct OutcomeReport {
     /// What an item stands for.
     by: String,
-    /// Periods in order, and then groups by their number of events, the largest first.
+    /// Periods in order, and then groups by their number of records, the largest first.
     items: Vec<OutcomeItem>,
     /// The range that was counted, with the sum of all items, including those beyond `max_items`.
     sum: OutcomeItem,

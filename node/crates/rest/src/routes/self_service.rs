@@ -40,7 +40,7 @@ pub(super) fn routes() -> Routes {
 struct MailChoice {
     /// A tenant's key can name only its own, which is the default. Other keys must name one.
     tenant: Option<Text>,
-    /// The `campaign_id`, or another job id as the events show it.
+    /// The `campaign_id`, or another job id as the records show it.
     job_id: Option<Text>,
     /// The `id` in the response to a submission.
     transmission_id: Option<Text>,

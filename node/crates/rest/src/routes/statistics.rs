@@ -96,17 +96,17 @@ struct StatisticsItem {
 
 #[derive(Serialize, ToSchema)]
 struct StatisticsPage {
-    /// Days in order, and other items with the largest first. A day without events has no item.
+    /// Days in order, and other items with the largest first. A day without records has no item.
     items: Vec<StatisticsItem>,
     /// Null on the last page.
     next_page_token: Option<String>,
     /// The sum of the items on all pages.
     sum: ResultCounts,
-    /// Set if recent events may be missing.
+    /// Set if recent records may be missing.
     warning: Option<String>,
 }
 
-/// Show statistics by day, provider, job or bounce category
+/// Count the mail by day, provider, job or bounce category
 #[utoipa::path(
     get,
     path = "/statistics",

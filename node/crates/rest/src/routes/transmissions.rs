@@ -35,7 +35,7 @@ struct Transmission {
     campaign_id: Option<String>,
     /// Values for templates.
     substitution_data: Option<TransmissionData>,
-    /// Values for templates, accounting and events.
+    /// Values for templates, which the records of the mail also carry.
     metadata: Option<TransmissionData>,
     /// Ignored, with a warning.
     description: Option<String>,
@@ -55,7 +55,7 @@ struct TransmissionRecipient {
     substitution_data: Option<TransmissionData>,
     /// These values take precedence over those of the request.
     metadata: Option<TransmissionData>,
-    /// Labels that the recipient's events carry.
+    /// Labels that the recipient's records carry.
     tags: Option<Vec<String>>,
 }
 

@@ -30,7 +30,7 @@ pub(super) fn routes() -> Routes {
         .routes(calling_for(TenantScope::Webhooks, Webhooks::retry, routes!(retry_webhook)))
 }
 
-/// An HTTP endpoint that gets the events of one tenant's mail, or of all mail.
+/// An HTTP endpoint that gets the records of one tenant's mail, or of all mail.
 #[derive(Serialize, ToSchema)]
 struct Webhook {
     name: String,
@@ -42,7 +42,7 @@ struct Webhook {
     tenant: Option<String>,
     /// Without its query and the tokens in its path, unless the key may change the webhook.
     url: String,
-    /// The types of event that are posted. Empty means all.
+    /// The types of record that are posted. Empty means all.
     events: Vec<String>,
     format: WebhookFormat,
     enabled: bool,
@@ -55,21 +55,21 @@ struct Webhook {
     secret: Option<String>,
 }
 
-/// The backlog and the results of a webhook, in events.
+/// The backlog and the results of a webhook, in records.
 #[derive(Serialize, ToSchema)]
 struct WebhookStatus {
     posted: u64,
     posted_at: Option<Time>,
     waiting: u64,
-    /// The time of the oldest event that waits.
+    /// The time of the oldest record that waits.
     waiting_since: Option<Time>,
     dropped: u64,
-    /// When events were last dropped, including any that could not be counted.
+    /// When records were last dropped, including any that could not be counted.
     dropped_at: Option<Time>,
     failing_since: Option<Time>,
     /// The latest error, while posts fail.
     error: Option<String>,
-    /// The events that later ones have overtaken, and that are still retried.
+    /// The records that later ones have overtaken, and that are still retried.
     skipped: u64,
     /// At most 100 of them, oldest first. Empty in a list of webhooks.
     skipped_events: Vec<WebhookSkippedEvent>,
@@ -78,18 +78,18 @@ struct WebhookStatus {
 #[derive(Serialize, ToSchema)]
 struct WebhookSkippedEvent {
     id: String,
-    /// When the event happened.
+    /// The time of the record.
     at: Time,
     /// The HTTP status of its latest request; null if there was no response.
     status: Option<u32>,
     retried_at: Option<Time>,
-    /// The number of skipped events between this one and the next in the list.
+    /// The number of skipped records between this one and the next in the list.
     unlisted: u64,
 }
 
 #[derive(Serialize, ToSchema)]
 struct WebhookRetry {
-    /// The number of skipped events. If it is 0, nothing was changed.
+    /// The number of skipped records. If it is 0, nothing was changed.
     skipped: u64,
 }
 
@@ -118,7 +118,7 @@ struct NewWebhook {
     tenant: Option<Text>,
     /// An `http` or `https` URL.
     url: Text,
-    /// The types of event to post, such as `delivery` and `bounce`; all by default.
+    /// The types of record to post, such as `delivery` and `bounce`; all by default.
     #[serde(default)]
     events: Vec<String>,
     /// `convoy` by default.
@@ -141,7 +141,7 @@ struct WebhookUpdate {
     /// Empty means all.
     events: Option<Vec<String>>,
     format: Option<WebhookFormat>,
-    /// While a webhook is disabled, its events wait in the backlog.
+    /// While a webhook is disabled, its records wait in the backlog.
     enabled: Option<bool>,
     #[schema(value_type = Option<WebhookCredentials>)]
     basic_auth: Option<MapOnly<WebhookCredentials>>,
@@ -189,7 +189,7 @@ impl WebhookOwner {
 
 /// Create a webhook
 ///
-/// It gets the events that happen from now on.
+/// It gets the records that are written from now on.
 #[utoipa::path(
     post,
     path = "/webhooks",
@@ -302,7 +302,7 @@ async fn delete_webhook(
 
 /// Test a webhook
 ///
-/// Posts a signed batch without events, and reports the status of the response.
+/// Posts a signed batch without records, and reports the status of the response.
 #[utoipa::path(
     post,
     path = "/webhooks/{name}/test",
@@ -325,9 +325,9 @@ async fn test_webhook(
     }))
 }
 
-/// Post the skipped events of a webhook again
+/// Post the skipped records of a webhook again
 ///
-/// Does not wait for the requests. An event leaves `status.skipped_events` when it is accepted.
+/// Does not wait for the requests. A record leaves `status.skipped_events` when it is accepted.
 #[utoipa::path(
     post,
     path = "/webhooks/{name}/retry",
