@@ -1,11 +1,17 @@
-//! Daily statistics of each tenant's mail, in the accounting group's state.
+//! Daily counts of each tenant's mail, in the accounting group's state.
 //!
-//! They are counted from the events that enter the history, and outlast them. A key consists of
-//! [`PREFIX`], the day (4 bytes), the grouping (1), the tenant and a zero byte. That row is the sum
-//! of the names that have no row of their own. The key of such a row continues with [`NAMED`] and
-//! the name. The operator's [`reports`] are counted from the same events.
+//! They count the records that enter the history, and are kept longer than those. Each [`Grouping`]
+//! divides a tenant's day in one way: by provider, by job, by bounce category, or not at all. The
+//! database has two kinds of row, whose keys both begin with [`PREFIX`], the day (4 bytes), the
+//! `Grouping` (1 byte), the tenant and a zero byte:
 //!
-//! From format 5 on, the table of outcomes replaces both.
+//! - A named row counts one provider, job or bounce category. Its key continues with [`NAMED`] and
+//!   the name of that provider, job or category. The name is empty for the day's total.
+//! - The remainder row has nothing more in its key. It sums the providers, jobs or categories that
+//!   got no named row, because there were too many or their names were too long.
+//!
+//! The operator's [`reports`] are counted from the same records. From format 5 on, the counts in
+//! [`crate::outcomes`] replace both those reports and these daily counts.
 
 mod facts;
 pub mod reports;

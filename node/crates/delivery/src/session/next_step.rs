@@ -1,4 +1,5 @@
-//! Decides whether a session keeps its connection after a batch.
+//! Decides whether an outbound SMTP session keeps its connection after a batch: the recipients of
+//! one message that are sent in one SMTP transaction.
 
 use convoy_smtp::client::Failure;
 

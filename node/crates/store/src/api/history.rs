@@ -1,5 +1,9 @@
-//! The message history and the table of outcomes: announces stored messages to them, and reads this
-//! node's replica.
+//! Connects [`Queue`] to the message history and to the table of outcomes, which holds the counts
+//! of accepted, delivered, deferred and bounced mail for reports ([`convoy_state::outcomes`]).
+//!
+//! Both are in the accounting group. This module marks each command that stores a message, so that
+//! the message's partition tells the collector about it. It also answers searches and requests for
+//! reports from this node's replica of the accounting group.
 
 use std::sync::Arc;
 use std::time::Duration;
