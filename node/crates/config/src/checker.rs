@@ -105,6 +105,7 @@ impl Checker<'_> {
         }
         self.repeated(&checked);
         combine_records(&mut checked.settings);
+        checked.settings.shrink_to_fit();
         checked
     }
 

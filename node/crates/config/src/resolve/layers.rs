@@ -1,7 +1,6 @@
 //! Precedence of settings. Sections are layered from the most specific to the most general, with
 //! the directive table's default as the last layer.
 
-use std::collections::HashMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -15,20 +14,28 @@ use crate::syntax::value::{Rate, Value};
 /// settings; any other keeps only the last.
 #[derive(Clone, Default)]
 pub(crate) struct Settings {
-    by_name: HashMap<&'static str, Vec<Setting>>,
+    /// Sorted by name. Most sections have a few lines, and there may be 100,000 sections, so a hash
+    /// table for each would take most of the memory and time of a large configuration.
+    by_name: Vec<(&'static str, Vec<Setting>)>,
 }
 
 impl Settings {
     pub(crate) fn new(settings: impl IntoIterator<Item = Setting>) -> Self {
         let mut all = Self::default();
         all.extend(settings);
+        all.by_name.shrink_to_fit();
         all
     }
 
     /// Adds the settings of a later section with the same tag.
     pub(crate) fn extend(&mut self, settings: impl IntoIterator<Item = Setting>) {
         for setting in settings {
-            let list = self.by_name.entry(setting.row.name).or_default();
+            let name = setting.row.name;
+            let index = self.find(name).unwrap_or_else(|index| {
+                self.by_name.insert(index, (name, Vec::with_capacity(1)));
+                index
+            });
+            let list = &mut self.by_name[index].1;
             if !setting.row.repeats || setting.values.first() == Some(&Value::Empty) {
                 list.clear();
             }
@@ -38,12 +45,16 @@ impl Settings {
 
     /// The settings of all directives, in no particular order.
     pub(crate) fn lines(&self) -> impl Iterator<Item = &Setting> {
-        self.by_name.values().flatten()
+        self.by_name.iter().flat_map(|(_, list)| list)
     }
 
     /// All settings of a directive, in file order.
     pub(crate) fn all(&self, name: &str) -> &[Setting] {
-        self.by_name.get(name).map_or(&[], Vec::as_slice)
+        self.find(name).map_or(&[], |index| &self.by_name[index].1)
+    }
+
+    fn find(&self, name: &str) -> Result<usize, usize> {
+        self.by_name.binary_search_by_key(&name, |(name, _)| name)
     }
 }
 

@@ -72,7 +72,8 @@ pub(crate) fn take_arguments(
     rest: &Text,
     is_directive: &dyn Fn(&str) -> bool,
 ) -> Result<ParsedArguments, ValueError> {
-    let mut taken = ParsedArguments { values: Vec::new(), texts: Vec::new(), rest: rest.trim() };
+    let (values, texts) = (Vec::with_capacity(args.len()), Vec::with_capacity(args.len()));
+    let mut taken = ParsedArguments { values, texts, rest: rest.trim() };
     for arg in args {
         let next = lexer::split_word(&taken.rest).0;
         let missing = taken.rest.is_empty()
