@@ -92,7 +92,9 @@ impl PartialOrd for Position {
 impl Ord for Position {
     fn cmp(&self, other: &Self) -> Ordering {
         let key = |p: &Self| (p.line.number, p.column);
-        self.file().cmp(other.file()).then_with(|| key(self).cmp(&key(other)))
+        let is_same_file = Arc::ptr_eq(&self.line.file, &other.line.file);
+        let by_file = if is_same_file { Ordering::Equal } else { self.file().cmp(other.file()) };
+        by_file.then_with(|| key(self).cmp(&key(other)))
     }
 }
 

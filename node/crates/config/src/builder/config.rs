@@ -151,23 +151,23 @@ fn levels(
 ) -> DomainLevels {
     let patterns = Patterns { macros, local_names };
     let global = domain_table(std::iter::once(root), &patterns, diagnostics);
-    let mut levels = DomainLevels::new(global);
+    let (mut vmtas, mut pools, mut pool_of) = (HashMap::new(), HashMap::new(), HashMap::new());
     for (vmta, parts) in by_name(root, Scope::VirtualMta) {
         let table = domain_table(parts.into_iter(), &patterns, diagnostics);
         if !table.is_empty() {
-            levels.vmtas.insert(vmta.to_owned(), table);
+            vmtas.insert(vmta.to_owned(), table);
         }
     }
     for (pool, parts) in by_name(root, Scope::VirtualMtaPool) {
         let members: Vec<_> = parts.iter().flat_map(|p| virtual_mta::members(p)).collect();
         let table = domain_table(parts.into_iter(), &patterns, diagnostics);
         if !table.is_empty() {
-            levels.pools.insert(pool.to_owned(), table);
+            pools.insert(pool.to_owned(), table);
             let member = |m: &Setting| Some((m.text(0)?.to_owned(), pool.to_owned()));
-            levels.pool_of.extend(members.into_iter().filter_map(member));
+            pool_of.extend(members.into_iter().filter_map(member));
         }
     }
-    levels
+    DomainLevels::new(global, [vmtas, pools], pool_of)
 }
 
 /// The sections with this tag, grouped by name. Each group is in file order.

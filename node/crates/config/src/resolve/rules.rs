@@ -78,6 +78,8 @@ pub(crate) struct DomainLevels {
     pub(crate) pools: HashMap<String, DomainTable>,
     /// For each virtual MTA, the pool from which it inherits `<domain>` sections.
     pub(crate) pool_of: HashMap<String, String>,
+    /// The directives that any section sets.
+    directives: HashSet<&'static str>,
     /// Cache of resolved settings. The key is the set of matching sections, because queues that
     /// match the same sections have the same settings.
     cache: Arc<Mutex<HashMap<CacheKey, Arc<DomainSettings>>>>,
@@ -88,10 +90,15 @@ pub(crate) struct DomainLevels {
 type CacheKey = (Option<String>, [Vec<u32>; 3]);
 
 impl DomainLevels {
-    /// Creates the levels with only global sections.
-    pub(crate) fn new(global: DomainTable) -> Self {
-        let [vmtas, pools] = Default::default();
-        Self { global, vmtas, pools, pool_of: HashMap::new(), cache: Arc::default() }
+    pub(crate) fn new(
+        global: DomainTable,
+        [vmtas, pools]: [HashMap<String, DomainTable>; 2],
+        pool_of: HashMap<String, String>,
+    ) -> Self {
+        let tables = vmtas.values().chain(pools.values()).chain([&global]);
+        let lines = tables.flat_map(DomainTable::sections).flat_map(|(_, it)| it.lines());
+        let directives = lines.map(|line| line.row.name).collect();
+        Self { global, vmtas, pools, pool_of, directives, cache: Arc::default() }
     }
 
     /// The tables that apply to a virtual MTA: its own, its pool's and the global one.
@@ -102,8 +109,7 @@ impl DomainLevels {
 
     /// Whether any section sets this directive.
     pub(crate) fn has(&self, name: &str) -> bool {
-        let tables = self.vmtas.values().chain(self.pools.values()).chain([&self.global]);
-        tables.into_iter().any(|table| table.has(name))
+        self.directives.contains(name)
     }
 
     /// The domains that any section names in `queue-to`, in lower-case ASCII form.
