@@ -70,6 +70,20 @@ pub const FOUND: &[Scenario] = &[
     )
     .floating(Floating::Both),
     found(
+        "healed-before-trial-move",
+        "EHLO fails for a floating address that cannot move; no queue may wait for its retry interval",
+        &[
+            Wait(1_000),
+            Begin(CannotCall, SourceOwner),
+            Wait(4_500),
+            Begin(Middlebox(Stage::Ehlo, Misbehaviour::Truncate(9)), SourceOwner),
+            Wait(3_000),
+            End,
+            Check,
+        ],
+    )
+    .floating(Floating::Both),
+    found(
         "scheduled-on-former-leader",
         "a queue is scheduled while a node leads nothing; its delay must not return with the work",
         &[

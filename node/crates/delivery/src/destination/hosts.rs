@@ -20,7 +20,7 @@ use crate::schedule::memory::EarlyRetry;
 
 /// Maximum delay before opening another connection when one has failed but others are working.
 const CONNECT_HOLD_MAX: Duration = Duration::from_secs(60);
-/// The retry interval while other nodes reach a host, and the node of the source address does not.
+/// The retry interval after a failure that may be limited to the node of the source address.
 const CUT_OFF_RETRY: Duration = Duration::from_secs(15);
 /// After a throttled connection, the next one waits for this part of the control period.
 const THROTTLED_RETRY_DIVISOR: u32 = 4;
@@ -154,7 +154,7 @@ impl Hosts {
             FailureKind::RetryDns => retry::dns_wait(&queue.settings, jitter),
             _ => retry::queue_wait(&queue.settings, self.failures, jitter),
         };
-        let mut wait = wait.min(if path.retries_soon { CUT_OFF_RETRY } else { max_wait });
+        let mut wait = wait.min(max_wait).min(if path.retries_soon { CUT_OFF_RETRY } else { wait });
         let is_greylisted = failure.verdict.reading.cause == Cause::Greylisting;
         if is_greylisted && failure.kind == FailureKind::Retry && !queue.in_backoff {
             let ages = queue.config.retry_after_greylisting(&queue.name);

@@ -185,6 +185,17 @@ impl Opening<'_> {
         self.purpose.is_counted && first.hosts.lock().iter().any(is_open)
     }
 
+    /// Whether the queue has had its first failure on an open connection from a floating address.
+    /// A move of that address would wake the queue, but a short fault ends before the address moves,
+    /// so the queue also retries early. `dial_or_compare` handles failures to connect.
+    fn awaits_move(self, first: &SendingNode<'_>) -> bool {
+        let routing = &self.session.shared.routing;
+        self.session.failures == 0
+            && *first.progress.borrow() == Progress::Connected
+            && first.path().source.is_some_and(|it| routing.egress.fails_over(it))
+            && routing.has_peers()
+    }
+
     /// Marks and reports the first node's failure. If a second node is to be tried, returns whether
     /// its connection may carry mail.
     fn note_failure(self, first: &SendingNode<'_>, error: &mut OpenError) -> Option<bool> {
@@ -215,6 +226,7 @@ impl Opening<'_> {
         self.report(first.path(), failure.verdict.text());
         session.retry_when_addresses_change(first.path());
         let may_send = fault.allows_other_node(is_enabled);
+        path.retries_soon = may_send && self.awaits_move(first);
         (may_send || bounces).then_some(may_send)
     }
 
@@ -260,6 +272,7 @@ impl Opening<'_> {
         };
         if is_independent {
             path.is_unconfirmed = failure.bounces() && !seen.bounces();
+            path.retries_soon &= failure.kind == FailureKind::NoSource;
             if failure.bounces() && failure.outcome().status != seen.outcome().status {
                 failure.keep_waiting();
             }

@@ -231,3 +231,21 @@ async fn a_block_at_any_stage_defers_mail_whose_only_address_floats() {
         assert_ne!(site.send(message()).await, RecordType::Bounce, "{command}");
     }
 }
+
+#[actix_rt::test]
+async fn a_queue_retries_early_after_a_broken_session_only_if_its_address_floats() {
+    const SOURCE: &str = "<virtual-mta v>\nsmtp-source-host 127.0.0.2 a.example\n</virtual-mta>\n";
+    for floats in [true, false] {
+        let site = Site::start(SOURCE, failing("", ""), Behaviour::default()).await;
+        site.harness
+            .cluster
+            .failing_over
+            .lock()
+            .extend(floats.then(|| IpAddr::from([127, 0, 0, 2])));
+        site.harness.cluster.put(2, &[1]);
+        assert_eq!(site.send(message()).await, RecordType::TransientQueue);
+        let retry_at = site.harness.delivery.activity().into_values().find_map(|it| it.retry_at);
+        let is_early = retry_at.unwrap() < Timestamp::now() + Duration::from_secs(25);
+        assert_eq!(is_early, floats);
+    }
+}
