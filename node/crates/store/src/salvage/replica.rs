@@ -62,10 +62,7 @@ impl<'a> Replica<'a> {
         node: NodeId,
     ) -> Result<Self, StoreError> {
         let row = |kind| keys::meta(group, kind);
-        let epoch = match database.number(group, keys::Meta::Epoch)? {
-            Some(_) => database.epoch(group)?,
-            None => lowest_epoch(database, group)?,
-        };
+        let epoch = current_epoch(database, group)?;
         let applied: proto::Applied =
             database.message(Family::Meta, &row(keys::Meta::Applied(epoch)))?.unwrap_or_default();
         let purged: Option<proto::LogId> =
@@ -178,7 +175,17 @@ impl<'a> Replica<'a> {
     }
 }
 
-fn lowest_epoch(database: &Database, group: GroupId) -> Result<u16, StoreError> {
+/// The epoch of a group's state. Its row is missing until the first snapshot is installed, or if it
+/// is lost. The rows of a snapshot that is being received are incomplete, even if they are the only
+/// ones.
+fn current_epoch(database: &Database, group: GroupId) -> Result<u16, StoreError> {
+    if database.number(group, keys::Meta::Epoch)?.is_some() {
+        return database.epoch(group);
+    }
+    let staged = database.number(group, keys::Meta::Staging)?;
+    if let Some(epoch) = staged.and_then(|next| u16::try_from(next).ok()?.checked_sub(1)) {
+        return Ok(epoch);
+    }
     let (from, to) = (group.0.to_be_bytes(), keys::group_end(group));
     let mut epochs = Vec::new();
     for table in Table::ALL {
@@ -186,4 +193,26 @@ fn lowest_epoch(database: &Database, group: GroupId) -> Result<u16, StoreError> 
         epochs.extend(first.and_then(|row| row.key.get(4..)?.first_chunk().copied()));
     }
     Ok(epochs.into_iter().min().map_or(0, u16::from_be_bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::db::database::Sizes;
+
+    #[test]
+    fn a_snapshot_that_is_being_received_is_not_the_state() {
+        let (directory, group) = (tempfile::tempdir().unwrap(), GroupId::partition(0));
+        let database = Database::open(directory.path(), &Sizes::default()).unwrap();
+        let epoch = || Replica::read(&database, group, NodeId(1)).unwrap().epoch;
+        let mut batch = database.batch();
+        batch.put(Family::Table(Table::Message), &[&keys::state(group, 1)[..], b"k"].concat(), b"");
+        database.write(batch, false).unwrap();
+        assert_eq!(epoch(), 1, "the rows tell the epoch if its own row is lost");
+
+        let mut batch = database.batch();
+        batch.put_number(group, keys::Meta::Staging, 1);
+        database.write(batch, false).unwrap();
+        assert_eq!(epoch(), 0);
+    }
 }
