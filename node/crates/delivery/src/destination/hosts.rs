@@ -154,7 +154,10 @@ impl Hosts {
             FailureKind::RetryDns => retry::dns_wait(&queue.settings, jitter),
             _ => retry::queue_wait(&queue.settings, self.failures, jitter),
         };
-        let mut wait = wait.min(max_wait).min(if path.retries_soon { CUT_OFF_RETRY } else { wait });
+        let mut wait = wait.min(max_wait);
+        if path.retries_soon {
+            wait = wait.min(CUT_OFF_RETRY);
+        }
         let is_greylisted = failure.verdict.reading.cause == Cause::Greylisting;
         if is_greylisted && failure.kind == FailureKind::Retry && !queue.in_backoff {
             let ages = queue.config.retry_after_greylisting(&queue.name);

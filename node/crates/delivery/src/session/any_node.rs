@@ -272,7 +272,10 @@ impl Opening<'_> {
         };
         if is_independent {
             path.is_unconfirmed = failure.bounces() && !seen.bounces();
-            path.retries_soon &= failure.kind == FailureKind::NoSource;
+            if failure.kind != FailureKind::NoSource {
+                // Both nodes have failed, so moving the floating address would not help.
+                path.retries_soon = false;
+            }
             if failure.bounces() && failure.outcome().status != seen.outcome().status {
                 failure.keep_waiting();
             }
