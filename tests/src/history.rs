@@ -270,7 +270,8 @@ pub struct History {
     pub refusals: Vec<Refusal>,
     /// The times in which faults interfered with counting.
     pub interruptions: Vec<Interruption>,
-    /// The recipients whose data or final dot has met a middlebox's fault, and when it first did.
+    /// The recipients whose data or final dot has met a middlebox's fault or a lost path, and when
+    /// it first did.
     pub hit_in_data: HashMap<Recipient, At>,
     /// The injected faults.
     pub faults: Vec<Fault>,

@@ -237,17 +237,22 @@ impl Receiver {
 
     /// Puts a middlebox in front of the receiver, or removes it.
     pub fn set_middlebox(&self, middlebox: Option<Middlebox>) {
-        let Recorder { number, ledger, .. } = &*self.recorder;
         if let Some(middlebox) = &middlebox {
-            ledger.seen(|seen| {
-                for at in 0..seen.connections.len() {
-                    if seen.connections[at].receiver == *number {
-                        seen.note_hit(at, middlebox, ledger.now());
-                    }
-                }
-            });
+            self.note_hits(middlebox);
         }
         *self.recorder.middlebox.lock().expect("the lock is not poisoned") = middlebox;
+    }
+
+    /// Notes the messages in transfer that this middlebox can fail after their final dot.
+    pub fn note_hits(&self, middlebox: &Middlebox) {
+        let Recorder { number, ledger, .. } = &*self.recorder;
+        ledger.seen(|seen| {
+            for at in 0..seen.connections.len() {
+                if seen.connections[at].receiver == *number {
+                    seen.note_hit(at, middlebox, ledger.now());
+                }
+            }
+        });
     }
 
     /// Sends the replies that are being delayed, and delays no further one.

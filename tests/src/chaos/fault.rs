@@ -137,6 +137,11 @@ impl FaultKind {
         }
     }
 
+    /// Whether the fault keeps one node from reaching the receivers of this address family.
+    pub(super) fn cuts_node_off_from(self, family: Family) -> bool {
+        matches!(self, Self::Uplink(_)) || self == Self::NoFamily(family)
+    }
+
     /// Whether the fault can leave a transaction waiting for the reply to its final dot.
     pub(super) const fn can_hang_after_dot(self) -> bool {
         matches!(

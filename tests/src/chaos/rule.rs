@@ -97,9 +97,14 @@ fn cut_off(faults: &[(FaultKind, u8)]) -> usize {
 }
 
 /// Whether a message whose data one of these faults hits may wait for its retry.
+///
+/// A run with a middlebox has short timeouts. If a node loses its path to a receiver, its wait
+/// for the reply to a final dot can then time out before its partitions have moved.
 pub(super) fn can_fail_after_dot(faults: &[(FaultKind, u8)]) -> bool {
+    let has_middlebox = faults.iter().any(|(kind, _)| matches!(kind, FaultKind::Middlebox(..)));
     faults.iter().any(|(kind, _)| match *kind {
         FaultKind::Middlebox(stage, it) => rules::can_follow_dot(stage, it),
+        FaultKind::Uplink(_) | FaultKind::NoFamily(_) => has_middlebox,
         _ => false,
     })
 }
@@ -353,6 +358,18 @@ mod tests {
         let refusal = Middlebox(Stage::Dot, Misbehaviour::Reply(Refusal::LocalError));
         assert!(!is_late_in(&period(&[(refusal, 0)]), hit(101)));
         assert!(!exhausts_attempts(&[(refusal, 0), (UPLINK, 1)]));
+    }
+
+    #[test]
+    fn a_lost_path_excuses_the_message_in_transfer_only_with_short_timeouts() {
+        let hit = Queued { hit_in_data: Some(At::from_secs(101)), ..queued(100, None) };
+        let refusal = (Middlebox(Stage::Mail, Misbehaviour::Reply(Refusal::LocalError)), 0);
+        assert!(can_fail_after_dot(&[(UPLINK, 0), refusal]) && !can_fail_after_dot(&[refusal]));
+        assert!(is_late_in(&period(&[(UPLINK, 0)]), hit));
+        assert!(is_late_in(
+            &period_until(1_000, &[(UPLINK, 0), refusal], false),
+            queued(100, None)
+        ));
     }
 
     #[test]

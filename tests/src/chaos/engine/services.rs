@@ -104,6 +104,14 @@ impl Engine<'_> {
             FaultKind::FilterHangs => services.filter.hang(network.address(node)),
             _ => bail!("{kind:?} is no fault of a service"),
         }
+        if is_simulated() {
+            // To a message in transfer, a lost path is the same as a middlebox that drops packets.
+            let lost = middlebox_of(node, Stage::AnyPacket, Misbehaviour::Drop);
+            let receivers = self.test_run.receivers.iter();
+            receivers
+                .filter(|it| kind.cuts_node_off_from(Family::of(it.address.ip())))
+                .for_each(|it| it.note_hits(&lost));
+        }
         Ok(())
     }
 
@@ -122,9 +130,7 @@ impl Engine<'_> {
             Layer::Tls | Layer::Smtp => {}
         }
         // The receivers apply the faults of TLS and SMTP, and note which data a fault hits.
-        let is_own = move |source| control::has_address(node, source).unwrap_or(false);
-        let middlebox: Middlebox =
-            Arc::new(move |source, at| (at == stage && is_own(source)).then_some(fault));
+        let middlebox = middlebox_of(node, stage, fault);
         self.test_run.receivers.iter().for_each(|it| it.set_middlebox(Some(middlebox.clone())));
         Ok(())
     }
@@ -160,6 +166,12 @@ impl Engine<'_> {
         }
         Ok(())
     }
+}
+
+/// A middlebox that applies `fault` at `stage` to the sessions from a node's addresses.
+fn middlebox_of(node: u8, stage: Stage, fault: Misbehaviour) -> Middlebox {
+    let is_own = move |source| control::has_address(node, source).unwrap_or(false);
+    Arc::new(move |source, at| (at == stage && is_own(source)).then_some(fault))
 }
 
 /// Applies a fault of the TCP layer to a node's packets for a receiver.
