@@ -112,6 +112,8 @@ pub struct Connection {
 pub struct Transaction {
     /// The receiver's number, starting at 0.
     pub receiver: u8,
+    /// The number of its connection, which is unique among all receivers.
+    pub connection: u32,
     /// The node that sent the message, if it could be identified.
     pub node: Option<u8>,
     /// Address of the client.
@@ -128,9 +130,8 @@ pub struct Transaction {
     pub replied: Option<At>,
     /// Whether the reply was, or would have been, `250`.
     pub accepted: bool,
-    /// A time by which the node has certainly committed this transaction's result: the final dot of
-    /// the second following message on the same connection. A session has at most two uncommitted
-    /// results, so it cannot get that far earlier.
+    /// The final dot of the second following message on the same connection. A session has at most
+    /// two uncommitted results, so by then it has committed this one or the one after it.
     pub recorded: Option<At>,
     /// Whether the body is the one that was sent, and for campaign mail, validly signed.
     pub intact: bool,

@@ -132,9 +132,7 @@ impl fmt::Display for Violation {
 /// Tolerances for the timing uncertainty of the harness.
 #[derive(Clone, Copy, Debug)]
 pub struct Tolerance {
-    /// The time after a reply within which a node is assumed to have committed the result. It
-    /// matters only for sessions that send fewer than two further messages, because otherwise those
-    /// messages prove the commit sooner.
+    /// The time after a reply within which a node is assumed to have committed the result.
     pub settle: At,
     /// The error in a receiver's timestamps. A receiver may see a connection end this long after
     /// the next one starts, and may see two events this much closer together than they really were.
@@ -203,19 +201,24 @@ pub fn check_invariants(history: &History, tolerance: Tolerance) -> CheckResult 
     CheckResult { counts, violations }
 }
 
+/// Whether the fault hit the sending node within `tolerance.settle` of this transaction's reply.
+fn is_unsettled(transaction: &Transaction, fault: &Fault, tolerance: Tolerance) -> bool {
+    let concerned = fault.node.is_none() || transaction.node.is_none();
+    let concerned = concerned || fault.node == transaction.node;
+    let settled = transaction.replied.is_some_and(|at| at + tolerance.settle < fault.from);
+    concerned && transaction.accepted && transaction.dot <= fault.until && !settled
+}
+
 /// Whether the sending node may not yet have committed this transaction's result when the fault
-/// occurred.
+/// occurred, provided that its session commits results in the order of their messages.
 ///
 /// A session has at most two uncommitted results. So this result was committed if the second
 /// following message on the connection ended before the fault. Otherwise, the result is assumed to
 /// have been committed within `tolerance.settle` of the reply.
 #[must_use]
 pub fn is_in_flight(transaction: &Transaction, fault: &Fault, tolerance: Tolerance) -> bool {
-    let concerned = fault.node.is_none() || transaction.node.is_none();
-    let concerned = concerned || fault.node == transaction.node;
     let recorded = transaction.recorded.is_some_and(|at| at < fault.from);
-    let settled = transaction.replied.is_some_and(|at| at + tolerance.settle < fault.from);
-    concerned && transaction.accepted && transaction.dot <= fault.until && !recorded && !settled
+    is_unsettled(transaction, fault, tolerance) && !recorded
 }
 
 fn encrypted(history: &History) -> Vec<Violation> {

@@ -389,6 +389,7 @@ impl Observer for Recorder {
             }
             seen.transactions.push(Transaction {
                 receiver: self.number,
+                connection,
                 node: seen.connections[at].node,
                 source: seen.connections[at].source,
                 recipients,

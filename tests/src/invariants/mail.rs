@@ -3,8 +3,11 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::{Invariant, RunCounts, Tolerance, Violation, is_in_flight};
+use super::{Invariant, RunCounts, Tolerance, Violation, is_in_flight, is_unsettled};
 use crate::history::{Fault, History, Recipient, Sent, Transaction};
+
+/// The number of results that a session may have left uncommitted.
+const MAX_UNCOMMITTED: usize = 2;
 
 /// Every copy that a receiver accepted, by recipient, ordered by the time of the final dot.
 type Copies<'a> = HashMap<Recipient, Vec<&'a Transaction>>;
@@ -107,6 +110,26 @@ pub(super) fn resubmissions(history: &History) -> HashMap<u32, usize> {
     history.sent.iter().map(|sent| (sent.id, again(sent))).filter(|(_, n)| *n > 0).collect()
 }
 
+/// Whether later results of its session may have been committed before this one, which a session
+/// allows even within one partition. The fault must then have caused no more duplicates on that
+/// connection than a session has uncommitted results.
+fn may_be_overtaken(
+    transaction: &Transaction,
+    fault: &Fault,
+    copies: &Copies<'_>,
+    tolerance: Tolerance,
+) -> bool {
+    let is_exposed = |other: &Transaction| {
+        other.connection == transaction.connection
+            && other.dot < fault.from
+            && is_unsettled(other, fault, tolerance)
+    };
+    let pairs = copies.values().flat_map(|found| found.windows(2));
+    let repeated = pairs.filter(|pair| is_exposed(pair[0]) && fault.from <= pair[1].dot);
+    is_exposed(transaction)
+        && repeated.map(|pair| pair[0].dot).collect::<HashSet<_>>().len() <= MAX_UNCOMMITTED
+}
+
 fn duplicates(
     history: &History,
     copies: &Copies<'_>,
@@ -121,7 +144,9 @@ fn duplicates(
             let (earlier, later) = (pair[0], pair[1]);
             let explained = earlier.replied.is_none()
                 || history.faults.iter().any(|fault| {
-                    fault.from <= later.dot && is_in_flight(earlier, fault, tolerance)
+                    fault.from <= later.dot
+                        && (is_in_flight(earlier, fault, tolerance)
+                            || may_be_overtaken(earlier, fault, copies, tolerance))
                 });
             if explained {
                 counts.duplicates += 1;
@@ -130,10 +155,15 @@ fn duplicates(
                 counts.repeated += 1;
             } else {
                 counts.duplicates += 1;
-                wrong.push(*recipient);
+                wrong.push((*recipient, earlier, later));
             }
         }
     }
-    wrong.sort();
-    Violation::about(Invariant::NoDuplicates, "delivered again, and no fault explains it", &wrong)
+    wrong.sort_by_key(|(recipient, ..)| *recipient);
+    let (_, earlier, later) = wrong.first()?;
+    let [earlier, later] = [earlier, later].map(|it| format!("{:?} by {:?}", it.dot, it.node));
+    let what =
+        format!("delivered again, and no fault explains it (first: at {earlier}, at {later})");
+    let recipients: Vec<_> = wrong.iter().map(|(recipient, ..)| *recipient).collect();
+    Violation::about(Invariant::NoDuplicates, &what, &recipients)
 }

@@ -26,10 +26,11 @@ fn sent(id: u32, answers: &[SubmitResult]) -> Sent {
 }
 
 /// A delivery by node 0 whose final dot arrives at `dot`. The reply is sent one second later, and
-/// the result is known to be committed after another second.
+/// the second following message ends after another second.
 fn delivery(id: u32, dot: u64) -> Transaction {
     Transaction {
         receiver: 0,
+        connection: 0,
         node: Some(0),
         source: IpAddr::V4(Ipv4Addr::LOCALHOST),
         recipients: vec![to(id)],
@@ -129,13 +130,13 @@ fn rejected_mail_must_not_arrive_but_in_doubt_mail_may() {
 #[test]
 fn only_mail_in_flight_during_a_fault_may_be_duplicated() {
     let twice = History { transactions: vec![delivery(1, 10), delivery(1, 20)], ..good() };
-    // The final dot is at 10 s, the reply at 11 s and the commit at 12 s.
+    // The final dot is at 10 s and the reply at 11 s.
     let cases = [
         ("no fault", None, false),
         ("before the dot", Some(fault(0, 9)), false),
         ("before the reply", Some(fault(0, 10)), true),
         ("after the reply", Some(fault(0, 12)), true),
-        ("after it was recorded", Some(fault(0, 13)), false),
+        ("after it has settled", Some(fault(0, 14)), false),
         ("another node", Some(fault(1, 10)), false),
         ("after the duplicate", Some(fault(0, 21)), false),
     ];
@@ -145,6 +146,25 @@ fn only_mail_in_flight_during_a_fault_may_be_duplicated() {
         assert_eq!(violated(&history), expected, "{name}");
         assert_eq!(check_invariants(&history, Tolerance::default()).counts.duplicates, 1, "{name}");
     }
+}
+
+#[test]
+fn a_fault_explains_any_two_recent_duplicates_of_a_connection_but_not_three() {
+    // Each of these messages is followed by two more on its connection before the fault.
+    let history = |connections: &[u32]| {
+        let mut history = History { faults: vec![fault(0, 13)], ..History::default() };
+        for (id, &connection) in (1..).zip(connections) {
+            let dot = s(10) + At::from_millis(id.into());
+            history.sent.push(sent(id, &[SubmitResult::Accepted]));
+            history.transactions.push(Transaction { connection, dot, ..delivery(id, 10) });
+            history.transactions.push(delivery(id, 20));
+            history.rows.push(row(id, true));
+        }
+        history
+    };
+    assert_eq!(violated(&history(&[1, 1])), []);
+    assert_eq!(violated(&history(&[1, 1, 2])), []);
+    assert_eq!(violated(&history(&[1, 1, 1])), [Invariant::NoDuplicates]);
 }
 
 #[test]
