@@ -56,7 +56,7 @@ impl RecipientCounters {
     pub fn allocate(&self, count: u32) -> Option<Range<u32>> {
         let end =
             |start: u32| start.checked_add(count).filter(|end| *end as usize <= self.marks.len());
-        let start = self.next.fetch_update(Ordering::Relaxed, Ordering::Relaxed, end).ok()?;
+        let start = self.next.try_update(Ordering::Relaxed, Ordering::Relaxed, end).ok()?;
         Some(start..start + count)
     }
 

@@ -90,7 +90,7 @@ impl Counters {
     pub(crate) fn open_connection(&self, max: u64) -> bool {
         let opened = self
             .connections
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, |n| (n < max).then_some(n + 1));
+            .try_update(Ordering::AcqRel, Ordering::Acquire, |n| (n < max).then_some(n + 1));
         match opened {
             Ok(before) => {
                 self.top_connections.fetch_max(before + 1, Ordering::Relaxed);

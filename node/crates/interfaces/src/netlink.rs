@@ -6,15 +6,15 @@ pub(crate) mod messages;
 use std::io;
 
 use netlink_packet_core::{
-    NLM_F_ACK, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, NetlinkBuffer,
+    NLM_F_ACK, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NetlinkBuffer, NetlinkHeader,
 };
-use netlink_sys::protocols::NETLINK_ROUTE;
 use netlink_sys::{Socket, SocketAddr};
 
 use self::messages::Request;
 use crate::snapshot::{Address, Link, Snapshot};
 
-const HEADER_BYTES: usize = 16;
+const NLMSG_ERROR: u16 = libc::NLMSG_ERROR as u16;
+const NLMSG_DONE: u16 = libc::NLMSG_DONE as u16;
 /// The kernel fills datagrams of up to 32 KiB, but one interface's message can be larger.
 const DATAGRAM_BYTES: usize = 256 * 1024;
 /// How often a table is read while it keeps changing.
@@ -37,20 +37,20 @@ pub(crate) struct Netlink {
 
 impl Netlink {
     pub(crate) fn open() -> io::Result<Self> {
-        Self::of_protocol(NETLINK_ROUTE)
+        Self::of_protocol(libc::NETLINK_ROUTE)
     }
 
-    pub(crate) fn of_protocol(protocol: isize) -> io::Result<Self> {
-        let mut socket = Socket::new(protocol)?;
+    pub(crate) fn of_protocol(protocol: i32) -> io::Result<Self> {
+        let socket = Socket::new(protocol)?;
         socket.bind_auto()?;
         socket.connect(&SocketAddr::new(0, 0))?;
         // With this option, the kernel filters the routes. Before Linux 4.20, only the parser does.
-        let _ = socket.set_netlink_get_strict_chk(true);
-        Ok(Self { socket, datagram: Vec::with_capacity(DATAGRAM_BYTES), sequence: 0 })
+        let _ = socket.set_netlink_strict_chk(true);
+        Ok(Self { socket, datagram: vec![0; DATAGRAM_BYTES], sequence: 0 })
     }
 
     /// Opens a socket that receives the notifications of `groups`.
-    pub(crate) fn subscribe(groups: &[u32], buffer_bytes: i32) -> io::Result<Self> {
+    pub(crate) fn subscribe(groups: &[u32], buffer_bytes: usize) -> io::Result<Self> {
         let netlink = Self::open()?;
         netlink.socket.set_rx_buf_sz(buffer_bytes)?;
         groups.iter().try_for_each(|group| netlink.socket.add_membership(*group))?;
@@ -59,15 +59,15 @@ impl Netlink {
 
     /// Waits for a datagram and returns its messages.
     pub(crate) fn receive(&mut self) -> io::Result<impl Iterator<Item = NetlinkBuffer<&[u8]>>> {
-        self.datagram.clear();
-        while let Err(error) = self.socket.recv(&mut self.datagram, 0) {
-            if error.kind() != io::ErrorKind::Interrupted {
-                return Err(error);
+        let length = loop {
+            match self.socket.recv(&mut self.datagram, 0) {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                received => break received?,
             }
-        }
-        let mut rest = self.datagram.as_slice();
+        };
+        let mut rest = &self.datagram[..length];
         Ok(std::iter::from_fn(move || {
-            let message = NetlinkBuffer::new_checked(rest).ok()?;
+            let message = NetlinkBuffer::new(rest).ok()?;
             let length = (message.length() as usize).next_multiple_of(4);
             rest = rest.get(length..).unwrap_or_default();
             Some(message)
@@ -77,7 +77,6 @@ impl Netlink {
     /// Discards all waiting datagrams.
     pub(crate) fn discard(&mut self) {
         loop {
-            self.datagram.clear();
             let received = self.socket.recv(&mut self.datagram, libc::MSG_DONTWAIT);
             if received.is_err_and(|error| error.raw_os_error() != Some(libc::ENOBUFS)) {
                 return;
@@ -194,14 +193,14 @@ impl Netlink {
     /// Appends a request to `bytes`, and returns its sequence number.
     fn append(&mut self, bytes: &mut Vec<u8>, request: &Request, flags: u16) -> u32 {
         self.sequence = self.sequence.wrapping_add(1);
-        let start = bytes.len();
-        bytes.extend_from_slice(&[0; HEADER_BYTES]);
+        let length = (NetlinkHeader::LEN + request.payload.len()) as u32;
+        // The fields of `nlmsghdr`. The kernel knows the sender's port.
+        bytes.extend(length.to_ne_bytes());
+        bytes.extend(request.kind.to_ne_bytes());
+        bytes.extend((NLM_F_REQUEST | request.flags | flags).to_ne_bytes());
+        bytes.extend(self.sequence.to_ne_bytes());
+        bytes.extend(0_u32.to_ne_bytes());
         bytes.extend_from_slice(&request.payload);
-        let mut header = NetlinkBuffer::new(&mut bytes[start..]);
-        header.set_length((HEADER_BYTES + request.payload.len()) as u32);
-        header.set_message_type(request.kind);
-        header.set_flags(NLM_F_REQUEST | request.flags | flags);
-        header.set_sequence_number(self.sequence);
         self.sequence
     }
 }

@@ -4,8 +4,6 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use netlink_sys::protocols::NETLINK_SOCK_DIAG;
-
 use crate::netlink::Netlink;
 use crate::netlink::messages::Request;
 
@@ -32,7 +30,7 @@ pub struct Unanswered {
 ///
 /// Fails if the kernel or a sandbox offers no sock_diag.
 pub fn unanswered(connections: &[(SocketAddr, SocketAddr)]) -> io::Result<Vec<Option<Unanswered>>> {
-    let mut netlink = Netlink::of_protocol(NETLINK_SOCK_DIAG)?;
+    let mut netlink = Netlink::of_protocol(libc::NETLINK_SOCK_DIAG)?;
     let mut all = Vec::with_capacity(connections.len());
     for some in connections.chunks(REQUESTS_AT_ONCE) {
         let requests: Vec<Request> = some.iter().map(|(from, to)| request(*from, *to)).collect();

@@ -22,7 +22,7 @@ const GROUPS: [u32; 5] = [
     libc::RTNLGRP_IPV6_ROUTE,
 ];
 /// Room for the notifications of one renewal of all addresses, if `net.core.rmem_max` allows it.
-const BUFFER_BYTES: i32 = 2 * 1024 * 1024;
+const BUFFER_BYTES: usize = 2 * 1024 * 1024;
 /// The minimum time between two readings.
 const READING_PAUSE: Duration = Duration::from_millis(50);
 const ERROR_PAUSE: Duration = Duration::from_secs(1);
@@ -57,7 +57,7 @@ pub(crate) struct Subscription {
 }
 
 impl Subscription {
-    pub(crate) fn open(buffer_bytes: i32) -> io::Result<(Self, Snapshots)> {
+    pub(crate) fn open(buffer_bytes: usize) -> io::Result<(Self, Snapshots)> {
         let (sender, snapshots) = channel(Arc::default());
         let notifications = Netlink::subscribe(&GROUPS, buffer_bytes)?;
         let requests = Netlink::open()?;

@@ -617,15 +617,14 @@ mod tests {
 
     /// The type and transfer encoding of a DSN and of each of its parts.
     fn labels(text: &[u8]) -> Vec<String> {
-        use mail_parser::MimeHeaders as _;
         let message = MessageParser::new().parse(text).unwrap();
-        let label = |part: &mail_parser::MessagePart<'_>| {
+        let label = |part: mail_parser::MessagePart<'_>| {
             let kind = part.content_type().unwrap();
             let detail = kind.attribute("report-type").or_else(|| kind.attribute("charset"));
             let words = [kind.subtype(), detail, part.content_transfer_encoding()];
             words.into_iter().flatten().collect::<Vec<_>>().join(" ")
         };
-        message.parts.iter().map(label).collect()
+        message.root().parts().map(label).collect()
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! Decodes the encoded words (RFC 2047) in the value of a header field, and leaves its other text
 //! as it is.
 
-use mail_parser::parsers::MessageStream;
+use encodify::rfc2047;
+use mail_parser::decoders::charsets;
 
 /// Returns an unfolded value without encoded words. For each run of adjacent words, `write` gets
 /// the result so far and the run's text. Bytes in an unknown charset become U+FFFD.
@@ -27,11 +28,13 @@ pub fn decode(value: &str, mut write: impl FnMut(&mut String, &str)) -> String {
 
 /// Decodes the word at the start of `text`, and returns it with the text after it.
 fn word(text: &str) -> Option<(String, &str)> {
-    let text = text.strip_prefix('=').filter(|text| text.starts_with('?'))?;
+    let text = Some(text).filter(|text| text.starts_with("=?"))?;
     let (last_mark, _) = text.match_indices('?').nth(3)?;
     let after = text[last_mark..].strip_prefix("?=")?;
-    let word = &text.as_bytes()[..text.len() - after.len()];
-    Some((MessageStream::new(word).decode_rfc2047()?, after))
+    let word = &text[..text.len() - after.len()];
+    // The decoder returns a malformed word as it is.
+    let decoded = rfc2047::decode_text(word.as_bytes(), charsets::decode_append);
+    (decoded != word).then(|| (decoded.into_owned(), after))
 }
 
 #[cfg(test)]
@@ -43,6 +46,7 @@ mod tests {
         for (value, expected) in [
             ("a =?utf-8?Q?Zo=C3=AB_?=  =?iso-8859-1?b?9g==?= <b>", "a [Zoë ö] <b>"),
             ("=?utf-8?q?a?=,=?utf-8?q?=3Cb?=", "[a],[<b]"),
+            (&format!("=?utf-8?q?{}?=", "a".repeat(2000)), &format!("[{}]", "a".repeat(2000))),
             ("a=?b =?utf-8?x?c?= é=?", "a=?b =?utf-8?x?c?= é=?"),
         ] {
             assert_eq!(decode(value, |text, run| text.extend(["[", run, "]"])), expected);

@@ -101,7 +101,7 @@ impl Servers {
         // A socket that refuses the option is dead, and its session ends at once.
         let _ = stream.set_nodelay(true);
         let (input, output) = stream.split();
-        let (delayed, pipe) = tokio::io::simplex(BUFFER_BYTES);
+        let (delayed, pipe) = tokio::io::duplex(BUFFER_BYTES);
         let session = async {
             // The TCP handshake, and the way of its last packet and of the greeting.
             sleep(2 * round_trip).await;

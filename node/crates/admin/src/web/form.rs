@@ -1,6 +1,8 @@
 //! Parses a posted command form, which is URL-encoded or `multipart/form-data`. Performs no I/O.
 
-use mail_parser::{MessageParser, MessagePart, MimeHeaders as _};
+use std::borrow::Cow;
+
+use mail_parser::{MessageParser, MessagePart};
 
 use super::request::{ResponseFormat, parameters};
 
@@ -42,16 +44,16 @@ fn fields(content_type: &str, content: &[u8]) -> Vec<(String, String)> {
     if !content_type.to_ascii_lowercase().starts_with("multipart/form-data") {
         return parameters(&String::from_utf8_lossy(content)).collect();
     }
-    // The parser does not limit nesting, but the listener limits the content to a few kilobytes.
     let entity = [b"Content-Type: ", content_type.as_bytes(), b"\r\n\r\n", content].concat();
     let Some(form) = MessageParser::default().parse(&entity) else { return Vec::new() };
     // A part without its closing boundary may have been cut short, and a command must be whole.
-    let field = |part: &MessagePart<'_>| {
+    let field = |part: MessagePart<'_>| {
         let name = part.content_disposition()?.attribute("name")?;
-        let value = String::from_utf8_lossy(part.contents());
-        (!part.is_encoding_problem).then(|| (name.to_owned(), value.into_owned()))
+        let value = part.text().map(Cow::into_owned);
+        let value = value.unwrap_or_else(|| String::from_utf8_lossy(&part.decoded()).into_owned());
+        (!part.has_problems()).then(|| (name.to_owned(), value))
     };
-    form.parts.iter().filter_map(field).collect()
+    form.parts().filter_map(field).collect()
 }
 
 #[cfg(test)]

@@ -66,6 +66,7 @@ async fn subject(context: &Context) -> Loaded<String> {
     let first = timeout(CONTENT_TIMEOUT, pieces.next()).await;
     let first = first.map_err(|_| timed_out(CONTENT_TIMEOUT))?.transpose()?.unwrap_or_default();
     let header = MessageParser::default().parse_headers(&first.bytes[..]);
-    let subject = header.as_ref().and_then(|header| header.subject()).unwrap_or("(no subject)");
+    let subject = header.as_ref().and_then(|header| header.subject());
+    let subject = subject.filter(|it| !it.is_empty()).unwrap_or("(no subject)");
     Ok(subject.chars().take(MAX_SUBJECT_CHARS).collect())
 }

@@ -45,7 +45,7 @@ pub(super) fn timing(request: &Request, now: Timestamp) -> Result<Timing, ApiErr
 }
 
 fn has_come(start_time: &str, now: Timestamp) -> bool {
-    let time = DateTime::parse_rfc3339(start_time).filter(DateTime::is_valid);
+    let time = DateTime::parse_rfc3339(&start_time.replace(' ', "")).filter(DateTime::is_valid);
     let seconds = time.and_then(|time| u64::try_from(time.to_timestamp()).ok());
     seconds.is_some_and(|seconds| seconds <= now.as_secs())
 }

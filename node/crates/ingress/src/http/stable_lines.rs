@@ -117,7 +117,7 @@ mod tests {
                 let mut part = Vec::new();
                 personal_part("text/plain", &text).write_part(&mut part);
                 let read = MessageParser::new().parse(&part).unwrap();
-                assert_eq!(read.parts[0].text_contents(), Some(text.as_str()));
+                assert_eq!(read.root_part().text().as_deref(), Some(text.as_str()));
                 String::from_utf8(part).unwrap()
             };
             let first = written(0);

@@ -1,6 +1,8 @@
 //! Substitution in a complete message (`content.email_rfc822`): in its header fields, and in its
 //! plain text, HTML and AMP parts. All other bytes, and signed parts, stay as they are.
 
+use std::borrow::Cow;
+use std::iter::successors;
 use std::ops::Range;
 
 use base64::Engine as _;
@@ -9,7 +11,10 @@ use convoy_message::encoded_words;
 use convoy_message::headers::Headers;
 use convoy_smtp::server::HEADROOM_BYTES;
 use mail_builder::mime::MimePart;
-use mail_parser::{Header, HeaderName, MessageParser, MessagePart, MimeHeaders as _, PartType};
+use mail_parser::{
+    DecodeProblems, Encoding, Header, HeaderForm, Message, MessageParser, MessagePart, PartFlags,
+    PartKind,
+};
 use memchr::{memchr_iter, memmem};
 
 use super::lines::{ENCODED_LINE_BYTES, normalize_lines};
@@ -25,6 +30,11 @@ const MAX_DASHED_LINES: usize = 10_000;
 const MAX_FIELDS: usize = 4_000_000;
 /// The memory of a parsed header field or MIME parameter.
 const FIELD_BYTES: u64 = 96;
+/// The fields that the parser would split into lists, which take many times the size of their text.
+const LIST_FIELDS: &str = "From To Cc Bcc Reply-To Sender Resent-To Resent-From Resent-Bcc \
+    Resent-Cc Resent-Sender List-Archive List-Help List-ID List-Owner List-Post List-Subscribe \
+    List-Unsubscribe Message-ID References In-Reply-To Return-Path Content-ID Resent-Message-ID \
+    Keywords Content-Language";
 
 /// A message, and the changes that make a recipient's copy of it. A `T` yields a new text.
 #[derive(Debug)]
@@ -60,22 +70,22 @@ impl WholeTemplate {
         templates: &mut Templates,
     ) -> Result<Self, ApiError> {
         templates.reserve(parsing_bytes(&text)?)?;
-        let parts = parser().parse(&text).map(|message| message.parts).unwrap_or_default();
+        let parsed = parse(&text);
         let mut edits = Vec::new();
-        for header in parts.first().into_iter().flat_map(|root| &root.headers) {
-            edits.extend(field_edit(&text, header, templates)?);
+        for header in parsed.headers() {
+            edits.extend(field_edit(&header, templates)?);
         }
-        for part in text_parts(&parts).into_iter().filter(|_| in_bodies) {
+        for part in text_parts(&parsed).filter(|_| in_bodies) {
             let what = format!("{WHAT}, {}", part.media_type);
             if part.is_garbled() && part.source.contains("{{") {
                 return Err(unknown_charset(&what));
             }
-            if let Some(content) = templates.compile(&what, part.source, part.kind)? {
+            if let Some(content) = templates.compile(&what, &part.source, part.kind)? {
                 edits.extend(part.edits(content, text.len()));
             }
         }
-        let boundaries = boundaries(&parts);
-        drop(parts);
+        let boundaries = boundaries(&parsed);
+        drop(parsed);
         Ok(Self::new(text, edits, boundaries))
     }
 }
@@ -93,18 +103,18 @@ pub(super) fn with_texts(
     if Headers::first(&text, "dkim-signature").is_some() {
         return Ok(None);
     }
-    let parts = parser().parse(&text).map(|message| message.parts).unwrap_or_default();
+    let parsed = parse(&text);
     let mut edits = Vec::new();
-    for part in text_parts(&parts).into_iter().filter(|part| !part.is_garbled()) {
-        if let Some(content) = change(part.source, part.kind) {
+    for part in text_parts(&parsed).filter(|part| !part.is_garbled()) {
+        if let Some(content) = change(&part.source, part.kind) {
             edits.extend(part.edits(content, text.len()));
         }
     }
     if edits.is_empty() {
         return Ok(None);
     }
-    let boundaries = boundaries(&parts);
-    drop(parts);
+    let boundaries = boundaries(&parsed);
+    drop(parsed);
     let copy = WholeTemplate::new(text, edits, boundaries).build(|content| Ok(content.clone()))?;
     Ok(String::from_utf8(copy).ok())
 }
@@ -180,24 +190,36 @@ fn parsing_bytes(text: &[u8]) -> Result<u64, ApiError> {
     Ok(FIELD_BYTES * fields as u64)
 }
 
-/// Leaves the other fields unparsed, because a list of addresses takes many times its size.
-fn parser() -> MessageParser {
-    MessageParser::new()
-        .header_content_type(HeaderName::ContentType)
-        .header_content_type(HeaderName::ContentDisposition)
-        .header_text(HeaderName::ContentTransferEncoding)
+/// Parses a message that has passed [`parsing_bytes`]. The parser's own limits are lower, and it
+/// would skip what exceeds them.
+fn parse(text: &[u8]) -> Message<'_> {
+    let ignore = |parser: MessageParser, name| parser.header(name, HeaderForm::Ignore);
+    let parser = LIST_FIELDS.split(' ').fold(MessageParser::new(), ignore);
+    let parser = parser
+        .max_depth(MAX_CONTENT_TYPES + 1)
+        .max_parts(MAX_DASHED_LINES + MAX_CONTENT_TYPES + 1)
+        .max_encoded_nesting(0)
+        .max_headers(usize::MAX)
+        .max_header_size(usize::MAX)
+        .max_header_values(usize::MAX);
+    parser.parse(text).unwrap_or_default()
 }
 
 fn range_of(header: &Header<'_>) -> Range<usize> {
-    header.offset_field as usize..header.offset_end as usize
+    header.offset_field() as usize..header.offset_end() as usize
 }
 
-fn boundaries(parts: &[MessagePart<'_>]) -> Vec<String> {
-    parts.iter().filter_map(|part| parameter(part, "boundary")).map(str::to_owned).collect()
+fn boundaries(message: &Message<'_>) -> Vec<String> {
+    let parts = message.root().parts();
+    parts.filter_map(|part| parameter(part, "boundary")).map(str::to_owned).collect()
 }
 
-fn parameter<'a>(part: &'a MessagePart<'_>, name: &str) -> Option<&'a str> {
+fn parameter<'a>(part: MessagePart<'a>, name: &str) -> Option<&'a str> {
     part.content_type()?.attribute(name)
+}
+
+fn subtype(part: MessagePart<'_>) -> Option<&str> {
+    part.content_type()?.subtype()
 }
 
 /// Whether a text shows that its charset could not be decoded. ISO-2022 leaves escape characters.
@@ -211,16 +233,15 @@ fn unknown_charset(what: &str) -> ApiError {
 
 /// Compiles a field of the message's header, unless it describes the MIME structure.
 fn field_edit(
-    text: &[u8],
     header: &Header<'_>,
     templates: &mut Templates,
 ) -> Result<Edits<TemplateName>, ApiError> {
-    let name = header.name.as_str();
+    let name = header.name();
+    let name = name.as_str();
     if name.to_ascii_lowercase().starts_with("content-") {
         return Ok(Vec::new());
     }
-    let raw = text.get(header.offset_start as usize..header.offset_end as usize);
-    let raw = String::from_utf8_lossy(raw.unwrap_or_default()).replace("\r\n", "");
+    let raw = String::from_utf8_lossy(header.raw_value()).replace("\r\n", "");
     let (what, kind) = (format!("{WHAT}, field {name}"), mime_builder::kind_of_field(name));
     let write: fn(&mut String, &str) =
         if kind == TextKind::Addresses { push_name } else { String::push_str };
@@ -248,76 +269,63 @@ fn push_name(list: &mut String, name: &str) {
 
 /// A part that the reader sees as the text of the message.
 struct TextPart<'a> {
-    part: &'a MessagePart<'a>,
-    is_root: bool,
+    part: MessagePart<'a>,
     /// The type with the parameters that a new encoding must keep.
     media_type: &'static str,
     kind: TextKind,
-    source: &'a str,
+    source: Cow<'a, str>,
 }
 
 /// The plain text, HTML and AMP parts that are neither attached nor signed (RFC 1847).
-fn text_parts<'a>(parts: &'a [MessagePart<'a>]) -> Vec<TextPart<'a>> {
-    let (mut is_signed, mut found) = (vec![false; parts.len()], Vec::new());
-    for (number, part) in parts.iter().enumerate() {
-        if let PartType::Multipart(children) = &part.body {
-            let subtype = part.content_type().and_then(|kind| kind.subtype());
-            let signs = is_signed[number] || matches!(subtype, Some("signed" | "encrypted"));
-            for child in children {
-                if let Some(is_signed) = is_signed.get_mut(*child as usize) {
-                    *is_signed = signs;
-                }
-            }
-        } else if !is_signed[number] {
-            found.extend(TextPart::of(part, number == 0));
-        }
-    }
-    found
+fn text_parts<'a>(message: &'a Message<'_>) -> impl Iterator<Item = TextPart<'a>> {
+    let is_signed = |part: &MessagePart<'_>| {
+        let mut containers = successors(part.parent(), MessagePart::parent);
+        containers.any(|it| matches!(subtype(it), Some("signed" | "encrypted")))
+    };
+    message.root().parts().filter(move |part| !is_signed(part)).filter_map(TextPart::of)
 }
 
 impl<'a> TextPart<'a> {
-    fn of(part: &'a MessagePart<'a>, is_root: bool) -> Option<Self> {
-        let subtype = part.content_type().and_then(|kind| kind.subtype());
+    fn of(part: MessagePart<'a>) -> Option<Self> {
         let is_attached = part.content_disposition().is_some_and(|kind| kind.is_attachment());
-        let (media_type, kind, source) = match (&part.body, subtype) {
-            _ if is_attached || part.is_encoding_problem => return None,
-            (PartType::Text(text), _) if text.contains("-----BEGIN PGP SIGNED MESSAGE") => {
-                return None;
-            }
-            (PartType::Text(text), None | Some("plain")) => {
-                (plain_type(part), TextKind::Plain, text)
-            }
-            (PartType::Text(text), Some("x-amp-html")) => ("text/x-amp-html", TextKind::Amp, text),
-            (PartType::Html(text), _) => ("text/html", TextKind::Html, text),
+        // A boundary that lacks the line end before it still ends a part.
+        let is_damaged = part.has_problems() && part.flags() != PartFlags::FALLBACK_DELIMITER;
+        let (media_type, kind) = match (part.kind(), subtype(part)) {
+            _ if is_attached || is_damaged => return None,
+            (PartKind::Text, None | Some("plain")) => (plain_type(part), TextKind::Plain),
+            (PartKind::Text, Some("x-amp-html")) => ("text/x-amp-html", TextKind::Amp),
+            (PartKind::Html, _) => ("text/html", TextKind::Html),
             _ => return None,
         };
-        Some(Self { part, is_root, media_type, kind, source })
+        let (source, problems) = part.text_checked()?;
+        let is_signed = kind != TextKind::Html && source.contains("-----BEGIN PGP SIGNED MESSAGE");
+        // A stray `=` in quoted-printable stays as it is, whereas stray bytes in base64 are lost.
+        let is_malformed = part.encoding() == Encoding::Base64
+            && problems.contains(DecodeProblems::MALFORMED_TRANSFER_ENCODING);
+        (!is_signed && !is_malformed).then_some(Self { part, media_type, kind, source })
     }
 
     fn is_garbled(&self) -> bool {
         let is_other = |name: &str| !name.eq_ignore_ascii_case("utf-8");
-        parameter(self.part, "charset").is_some_and(is_other) && is_garbled(self.source)
+        parameter(self.part, "charset").is_some_and(is_other) && is_garbled(&self.source)
     }
 
     /// The edits that give the part a new content.
     fn edits<T>(&self, content: T, message_bytes: usize) -> Edits<T> {
-        let Self { part, is_root, media_type, .. } = *self;
-        let named = |name: &'static str| {
-            let has_name = move |one: &&Header<'_>| one.name.as_str().eq_ignore_ascii_case(name);
-            part.headers.iter().filter(has_name)
-        };
-        let replaced = named("content-type").chain(named("content-transfer-encoding"));
-        let mut edits: Vec<_> = replaced.map(|header| (range_of(header), Edit::Remove)).collect();
-        let start = part.headers.last().map_or(part.offset_header, |last| last.offset_end) as usize;
-        let end = if is_root { message_bytes } else { part.offset_end as usize };
-        let adds_version = is_root && named("mime-version").next().is_none();
-        edits.push((start..end, Edit::Part { media_type, content, adds_version }));
+        let Self { part, media_type, .. } = *self;
+        let (headers, is_root) = (part.headers(), part.parent().is_none());
+        let replaced = headers.all("Content-Type").chain(headers.all("Content-Transfer-Encoding"));
+        let mut edits: Vec<_> = replaced.map(|header| (range_of(&header), Edit::Remove)).collect();
+        let start = headers.iter().last().map_or(part.offset_header(), |last| last.offset_end());
+        let end = if is_root { message_bytes } else { part.offset_end() as usize };
+        let adds_version = is_root && !headers.contains("MIME-Version");
+        edits.push((start as usize..end, Edit::Part { media_type, content, adds_version }));
         edits
     }
 }
 
 /// The type of a plain text part, with the parameters that join its lines (RFC 3676).
-fn plain_type(part: &MessagePart<'_>) -> &'static str {
+fn plain_type(part: MessagePart<'_>) -> &'static str {
     let has = |name, value| parameter(part, name).is_some_and(|it| it.eq_ignore_ascii_case(value));
     match (has("format", "flowed"), has("delsp", "yes")) {
         (true, true) => "text/plain; format=flowed; delsp=yes",

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use netlink_packet_core::{
-    DefaultNla, Emitable as _, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE, NlasIterator, parse_ip,
+    DefaultNla, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE, Nla as _, NlasIterator, parse_ip,
 };
 
 use crate::control::LIFETIME;
@@ -78,9 +78,8 @@ impl Request {
     }
 
     fn with(mut self, kind: u16, value: Vec<u8>) -> Self {
-        let (attribute, start) = (DefaultNla::new(kind, value), self.payload.len());
-        self.payload.resize(start + attribute.buffer_len(), 0);
-        attribute.emit(&mut self.payload[start..]);
+        let emitted = DefaultNla::new(kind, value).emit(&mut self.payload);
+        emitted.expect("an address or its options fit into an attribute");
         self
     }
 }
@@ -94,8 +93,8 @@ fn octets(ip: IpAddr) -> Vec<u8> {
 
 /// Parses the value of the attribute `kind`.
 fn attribute<T>(attributes: &[u8], kind: u16, parse: fn(&[u8]) -> Option<T>) -> Option<T> {
-    let mut all = NlasIterator::new(attributes).map_while(Result::ok);
-    parse(all.find(|attribute| attribute.kind() == kind)?.value())
+    let mut all = NlasIterator::new(attributes).ok()?;
+    parse(all.find(|attribute| attribute.kind_bare() == kind)?.value())
 }
 
 fn ip(bytes: &[u8]) -> Option<IpAddr> {

@@ -1,13 +1,10 @@
-//! A minimal MIME parser (RFC 2045, RFC 2046) for inbound reports.
-//!
-//! `mail_parser::MessageParser` is not used because it parses nested messages without a depth
-//! limit. Half a MiB of them, which any client can send, overflows the stack and aborts the
-//! process. It also loses the parts that follow a truncated nested multipart.
+//! A minimal MIME parser (RFC 2045, RFC 2046) for inbound reports. It lists the leaf parts, and does
+//! not look into the returned message, whose structure any client can choose.
 
 use std::borrow::Cow;
 
-use mail_parser::decoders::base64::base64_decode;
-use mail_parser::decoders::quoted_printable::quoted_printable_decode_char;
+use encodify::hex;
+use mail_parser::Encoding;
 use memchr::{memchr, memmem};
 
 use crate::headers::Headers;
@@ -142,7 +139,7 @@ fn split<'a>(text: &'a [u8], boundary: &str) -> Vec<&'a [u8]> {
 fn from_base64(text: &[u8]) -> Vec<u8> {
     let is_digit = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/');
     let digits = text.iter().copied().take_while(|byte| *byte != b'=').filter(is_digit);
-    base64_decode(&digits.collect::<Vec<u8>>()).unwrap_or_default()
+    Encoding::Base64.decode(&digits.collect::<Vec<u8>>()).into_owned()
 }
 
 fn from_quoted_printable(text: &[u8]) -> Vec<u8> {
@@ -154,7 +151,7 @@ fn from_quoted_printable(text: &[u8]) -> Vec<u8> {
         rest = if let Some(next_line) = after.strip_prefix(b"\r\n") {
             next_line
         } else if let [high, low, after_escape @ ..] = after
-            && let Some(byte) = quoted_printable_decode_char(*high, *low)
+            && let Some(byte) = hex::decode_pair(*high, *low)
         {
             decoded.push(byte);
             after_escape

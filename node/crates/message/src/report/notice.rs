@@ -4,7 +4,7 @@
 //! People, auto-responders and reporting tools use the same words as bounces. The less the author
 //! looks like a mail server, the more signs of a bounce the message must therefore have.
 
-use mail_parser::parsers::MessageStream;
+use mail_parser::HeaderForm;
 
 use super::extract;
 use super::notice_text::NoticeText;
@@ -154,7 +154,7 @@ fn author(headers: &Headers<'_>, content_type: &str) -> Author {
 
 /// The start of a field's value in lower case, with encoded words (RFC 2047) decoded.
 fn decoded(headers: &Headers<'_>, name: &str) -> String {
-    let line = extract::line(&headers.get(name).unwrap_or_default()) + "\n";
-    let value = MessageStream::new(line.as_bytes()).parse_unstructured();
-    phrases::flattened(value.as_text().unwrap_or_default())
+    let line = extract::line(&headers.get(name).unwrap_or_default());
+    let parsed = HeaderForm::Text.parse(line.as_bytes());
+    phrases::flattened(parsed.value().as_text().unwrap_or_default())
 }

@@ -1,14 +1,13 @@
 //! Walks the MIME structure of a message (RFC 2045, RFC 2046) and decides for each part, by its
 //! type and transfer encoding, whether it is encoded, folded or left as it is.
 
-use mail_parser::{MessageParser, MimeHeaders as _};
+use mail_parser::HeaderForm;
 
 use super::lines::{CRLF, Width, fits, has_long_line, unfolded, unlabelled_charset};
 use super::{encoding, fold};
 use crate::headers::{Headers, line_end, lines};
 
-/// How much of a `Content-Type` field is parsed. The cost of the parser is quadratic in the number
-/// of parameters.
+/// How much of a `Content-Type` field is parsed, which limits the number of its parameters.
 const CONTENT_TYPE_BYTES_MAX: usize = 4096;
 
 /// Maximum nesting depth of multiparts and enclosed messages. Anything deeper is left as it is.
@@ -72,9 +71,8 @@ impl<'a> Entity<'a> {
         let headers = Headers::within(text, HEADER_BYTES_MAX)?;
         let field = headers.text("content-type").unwrap_or_default();
         let field = unfolded(&field[..field.len().min(CONTENT_TYPE_BYTES_MAX)]);
-        let field = [b"Content-Type:", field.as_slice(), b"\r\n\r\n"].concat();
-        let parsed = MessageParser::new().with_mime_headers().parse_headers(&field);
-        let declared = parsed.as_ref().and_then(|parsed| parsed.content_type());
+        let parsed = HeaderForm::ContentType.parse(&field);
+        let declared = parsed.value().as_content_type();
         let (main_type, subtype) = match declared.map(|one| (one.ctype(), one.subtype())) {
             Some((main_type, Some(subtype))) => (main_type, subtype),
             _ if place == Place::DigestPart => ("message", "rfc822"),

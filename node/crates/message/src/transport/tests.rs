@@ -1,7 +1,7 @@
 //! Tests of long lines and of the conversion to 7 bits. `mail-parser` decodes the results.
 
 use encodify::{base64, qp};
-use mail_parser::{MessageParser, MimeHeaders as _};
+use mail_parser::MessageParser;
 use proptest::prelude::*;
 
 use super::*;
@@ -21,12 +21,9 @@ fn folded(message: &str) -> String {
 /// The decoded content of each leaf part.
 fn contents(message: &[u8]) -> Vec<Vec<u8>> {
     let message = MessageParser::new().parse(message).unwrap();
-    let leaves = message.parts.iter().filter(|part| !part.is_multipart());
+    let leaves = message.parts().filter(|part| !part.is_multipart() && !part.is_message());
     leaves
-        .flat_map(|part| match part.message() {
-            Some(_) => contents(part.contents()),
-            None => vec![part.contents().to_vec()],
-        })
+        .map(|it| it.text().map_or_else(|| it.decoded().into(), |it| it.as_bytes().into()))
         .collect()
 }
 
@@ -289,7 +286,7 @@ fn a_converted_message_without_mime_fields_gets_them() {
     let text = adapted("From: a@b.example\r\n\r\nK\u{f6}ln\r\n", Width::SevenBit);
     let message = MessageParser::new().parse(&text).unwrap();
     assert_eq!(message.body_text(0).as_deref(), Some("K\u{f6}ln\r\n"));
-    assert_eq!(message.content_transfer_encoding(), Some("quoted-printable"));
+    assert_eq!(message.root_part().content_transfer_encoding(), Some("quoted-printable"));
     assert!(text.contains("\r\nMIME-Version: 1.0\r\n"), "{text}");
     let latin1 = String::from_utf8(adapt(b"A: 1\r\n\r\nK\xf6ln\r\n", Width::SevenBit)).unwrap();
     assert!(latin1.ends_with("charset=unknown-8bit\r\n\r\nK=F6ln\r\n"), "{latin1}");

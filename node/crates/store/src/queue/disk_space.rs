@@ -119,7 +119,7 @@ impl DiskBudget {
         let results = reserve::for_results(recipients as u64);
         let bytes = signed(size + size.min(SECOND_COPY_BYTES) + results);
         let enough = |left: i64| (left >= bytes).then(|| left - bytes);
-        self.left.fetch_update(Ordering::AcqRel, Ordering::Acquire, enough).ok()?;
+        self.left.try_update(Ordering::AcqRel, Ordering::Acquire, enough).ok()?;
         self.pending.fetch_add(bytes, Ordering::AcqRel);
         Some(Reservation { room: self, bytes })
     }

@@ -10,7 +10,6 @@ use convoy_state::format::FORMAT;
 use convoy_state::machine::{CommittedEntry, Memory};
 use convoy_store::db::entry::{LogEntry, LogId, Payload};
 use convoy_store::db::testing::TestStore;
-use prost::Message as _;
 
 use super::*;
 use crate::AccountingSetup;

@@ -16,7 +16,7 @@ use hickory_resolver::proto::rr::{DNSClass, SerialNumber};
 
 use super::failover::Fault;
 use super::*;
-use crate::dnssec::{DnssecError, Security, Validate as _};
+use crate::dnssec::{DnssecError, Security};
 
 /// How the root proves that `plain` is unsigned.
 #[derive(Clone, Copy, Debug)]

@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use mail_parser::{MessageParser, MimeHeaders as _};
+use mail_parser::MessageParser;
 use serde_json::{Value, json};
 
 use super::*;
@@ -197,6 +197,6 @@ fn an_inline_image_arrives_with_or_without_html() {
         let built = message_with(&changes);
         let message = MessageParser::new().parse(&built).unwrap();
         assert_eq!(message.content_type().unwrap().subtype(), Some(subtype));
-        assert_eq!(message.parts[2].content_id(), Some("logo"));
+        assert_eq!(message.part(2).unwrap().content_id(), Some("logo"));
     }
 }

@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use mail_parser::{MessageParser, MimeHeaders as _};
+use mail_parser::MessageParser;
 use serde_json::{Value, json};
 
 use super::*;
@@ -24,8 +24,8 @@ fn only_message(request: &str) -> String {
 
 /// The decoded text parts.
 fn texts(message: &str) -> Vec<String> {
-    let parts = MessageParser::new().parse(message).unwrap().parts;
-    parts.iter().filter_map(|part| Some(part.text_contents()?.trim_end().to_owned())).collect()
+    let message = MessageParser::new().parse(message).unwrap();
+    message.root().parts().filter_map(|part| Some(part.text()?.trim_end().to_owned())).collect()
 }
 
 #[test]
@@ -69,6 +69,22 @@ fn signed_and_attached_parts_keep_their_bytes() {
 }
 
 #[test]
+fn a_part_with_an_unusual_structure_is_substituted_too() {
+    let multipart = |n| format!("Content-Type: multipart/mixed; boundary=b{n}.\r\n\r\n--b{n}.\r\n");
+    let closed: String = (0..100).rev().map(|n| format!("\r\n--b{n}.--")).collect();
+    let nested: String = (0..100).map(multipart).collect();
+    for message in [
+        "Content-Transfer-Encoding: quoted-printable\r\n\r\n<a href=\"u\">{{v}}".to_owned(),
+        multipart(0) + "\r\n{{v}}--b0.--\r\n",
+        multipart(0) + &"A: b\r\n".repeat(200_000) + "\r\n{{v}}\r\n--b0.--\r\n",
+        nested + "\r\n{{v}}" + &closed,
+    ] {
+        let text = only_message(&whole(&message, json!({"v": "Zoe"})));
+        assert!(text.contains("Zoe") && !text.contains("{{v}}"), "{message:.200}");
+    }
+}
+
+#[test]
 fn amp_and_flowed_parts_are_substituted_and_keep_their_types() {
     let message = "Content-Type: multipart/alternative; boundary=b\r\n\r\n--b\r\n\
         Content-Type: text/plain; format=flowed; delsp=yes\r\n\r\n{{v}} \r\nc\r\n--b\r\n\
@@ -77,8 +93,8 @@ fn amp_and_flowed_parts_are_substituted_and_keep_their_types() {
     let text = only_message(&whole(message, json!({"v": "a&b"})));
     let amp = "a&amp;b<template type=\"amp-mustache\">{{v}}</template>";
     assert_eq!(texts(&text), ["a&b \r\nc", amp], "{text}");
-    let parts = MessageParser::new().parse(&text).unwrap().parts;
-    let [plain, amp] = [1, 2].map(|number| parts[number].content_type().unwrap());
+    let message = MessageParser::new().parse(&text).unwrap();
+    let [plain, amp] = [1, 2].map(|number| message.part(number).unwrap().content_type().unwrap());
     assert_eq!([plain.attribute("format"), plain.attribute("delsp")], ["flowed", "yes"].map(Some));
     assert_eq!(amp.subtype(), Some("x-amp-html"));
 }
@@ -95,7 +111,8 @@ fn tags_in_encoded_words_are_substituted_in_every_field() {
     );
     let text = only_message(&whole(&message, json!({"v": "<b>, \"c\""})));
     let message = MessageParser::new().parse(&text).unwrap();
-    let to: Vec<_> = message.to().unwrap().iter().map(|one| (one.name(), one.address())).collect();
+    let to: Vec<_> =
+        message.to().unwrap().mailboxes().map(|one| (one.name(), one.address())).collect();
     assert_eq!(to, [(Some("Zoë \"Z\", x <b>, \"c\""), Some("a@x.example"))], "{text}");
     assert_eq!(message.subject(), Some("für <b>, \"c\""));
     assert!(text.contains(&format!("X-Kept: {}\r\n", word("für alle"))), "{text}");

@@ -44,7 +44,8 @@ fn a_value_cannot_add_a_field_or_an_address() {
     let message = MessageParser::new().parse(&text).unwrap();
     assert_eq!((sender.as_str(), message.headers().len()), ("s@z.example", 9), "{text}");
     for (field, own) in [(message.from(), "s"), (message.reply_to(), "r"), (message.cc(), "c")] {
-        let addresses: Vec<_> = field.unwrap().iter().filter_map(|one| one.address()).collect();
+        let addresses: Vec<_> =
+            field.unwrap().mailboxes().filter_map(|one| one.address()).collect();
         assert_eq!(addresses, [format!("{own}@z.example")], "{text}");
     }
 }
@@ -63,9 +64,9 @@ fn a_complete_message_is_substituted_in_its_header_and_its_text_parts() {
         let request = request(json!({"email_rfc822": whole}), json!({"v": value}));
         let (sender, _, text) = sent("", &request.to_string()).remove(0);
         let message = MessageParser::new().parse(&text).unwrap();
-        assert_eq!((sender.as_str(), message.parts.len()), ("s@z.example", 4), "{text}");
-        assert_eq!(message.parts[1].text_contents(), Some(value), "{text}");
-        assert_eq!(message.parts[2].text_contents().unwrap(), format!("<p a=1>{html}"), "{text}");
+        assert_eq!((sender.as_str(), message.parts().len()), ("s@z.example", 4), "{text}");
+        assert_eq!(message.part(1).unwrap().text().as_deref(), Some(value), "{text}");
+        assert_eq!(message.part(2).unwrap().text().unwrap(), format!("<p a=1>{html}"), "{text}");
         assert_eq!(message.subject().unwrap(), format!("Hi {}", value.replace("\r\n", "  ")));
         assert_eq!(message.to().unwrap().first().unwrap().address(), Some("a@x.example"));
         assert!(text.is_ascii() && text.ends_with(attachment) && text.contains("X-Kept"), "{text}");

@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use convoy_base::id::{Locator, MessageId, NodeId};
 use convoy_message::Class;
-use convoy_state::api::{
-    AuditError, AuditPartitions as _, AuditPoint, DeliverySource, Inbox, Inspect, MarkUnknown,
-};
+use convoy_state::api::{AuditError, AuditPoint, DeliverySource, Inbox, Inspect, MarkUnknown};
 use convoy_state::model::FinalDot;
 use convoy_state::testing;
 use tempfile::TempDir;
