@@ -123,8 +123,8 @@ release: setup-release shipped ## make Debian and RPM packages and a tarball, in
 	@echo "the release is in $(CACHE)/release"
 
 profile: setup-build ## record the PGO profile for optimised builds
-	@$(call install,llvm-$(LLVM))
-	deploy/profile/record
+	@deploy/profile/llvm-tool llvm-profdata >/dev/null || $(MAKE) --silent $(TOOLS)/bin/llvm-profdata-$(LLVM)
+	PATH="$(TOOLS)/bin:$$PATH" deploy/profile/record
 
 man: build ## write the manual pages to ~/.cache/convoy/man
 	$(call manual,$(BIN))
