@@ -3,23 +3,23 @@
 TOOLS := $(CACHE)/tools
 VENV := $(CACHE)/venv
 
-CARGO_DENY_VERSION := 0.20.2
+CARGO_DENY_VERSION := 0.22.3
 CARGO_DENY := $(TOOLS)/cargo-deny-$(CARGO_DENY_VERSION)
-NEXTEST_VERSION := 0.9.143
+NEXTEST_VERSION := 0.9.155
 CARGO_CYCLONEDX_VERSION := 0.5.10
 CYCLONEDX_LIB_VERSION := 11.12.0
 AIOSMTPD_VERSION := 1.4.6
 SSLYZE_VERSION := 6.3.1
-SMTP_SERVER_VERSION := 3.21.7
-NODEMAILER_VERSION := 10.6.7
+SMTP_SERVER_VERSION := 3.23.9
+NODEMAILER_VERSION := 11.4.4
 NODEMAILER := $(TOOLS)/nodemailer/$(SMTP_SERVER_VERSION)-$(NODEMAILER_VERSION)
 PLAYWRIGHT_VERSION := 1.66.1
 ESLINT_VERSION := 10.17.0
 TYPESCRIPT_VERSION := 7.1.2
-AXE_VERSION := 4.14.1
+AXE_VERSION := 4.14.2
 # The console's browser test and its checks. uPlot is installed only for its types.
 BROWSER_MODULES := playwright-core@$(PLAYWRIGHT_VERSION) eslint@$(ESLINT_VERSION) @eslint/js@10.0.1 \
-  typescript@$(TYPESCRIPT_VERSION) @types/node@20.19.25 axe-core@$(AXE_VERSION) \
+  typescript@$(TYPESCRIPT_VERSION) @types/node@26.6.13 axe-core@$(AXE_VERSION) \
   uplot@$(file < node/crates/console/assets/uplot/VERSION)
 BROWSER_TOOLS := $(TOOLS)/browser
 BROWSER_STAMP := $(BROWSER_TOOLS)/$(PLAYWRIGHT_VERSION)-$(ESLINT_VERSION)-$(TYPESCRIPT_VERSION)-$(AXE_VERSION)
@@ -45,7 +45,7 @@ HELM_VERSION := 4.2.0
 KUBERNETES_VALIDATE_VERSION := 1.37.0
 PEERS := $(CACHE)/peers
 HARAKA_VERSION := 3.3.4
-HARAKA_DKIM_VERSION := 1.3.1
+HARAKA_DKIM_VERSION := 2.0.1
 HARAKA := $(PEERS)/haraka-$(HARAKA_VERSION)-dkim-$(HARAKA_DKIM_VERSION)
 
 # What the build needs (bindgen for RocksDB wants libclang), and the programs that tests talk to.
@@ -178,6 +178,15 @@ $(VENV)/sslyze-$(SSLYZE_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
 $(TOOLS)/debian-13: tests/debian-programs.sh
 	$(DOWNLOAD) tests/debian-programs.sh $@ trixie opensmtpd exim4-daemon-light testssl.sh
 	touch $@
+
+# Only Debian unstable has an LLVM as recent as the compiler's. Its tool needs that release's C library.
+$(TOOLS)/bin/llvm-profdata-%:
+	$(DOWNLOAD) tests/debian-programs.sh $(TOOLS)/llvm-$* sid llvm-$*
+	mkdir -p $(@D)
+	libraries=$(TOOLS)/llvm-$*/usr/lib/$$(uname -m)-linux-gnu; \
+	printf '#!/bin/sh\nexec %s --library-path %s %s "$$@"\n' $$libraries/ld-linux-*.so.* $$libraries \
+	  $(TOOLS)/llvm-$*/usr/lib/llvm-$*/bin/llvm-profdata > $@
+	chmod +x $@
 
 # The package is only unpacked, because installing it would enable a Prometheus server. Debian 12
 # has promtool in the package prometheus, and later releases in a package of its own.
