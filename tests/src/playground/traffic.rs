@@ -19,7 +19,7 @@ pub(super) async fn send_traffic(listeners: Vec<SocketAddr>) {
     let mut ticks = interval(MESSAGE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut was_accepted = true;
-    for number in 0.. {
+    for number in 0..usize::MAX {
         ticks.tick().await;
         let mut is_accepted = false;
         for listener in listeners.iter().cycle().skip(number % listeners.len()).take(3) {

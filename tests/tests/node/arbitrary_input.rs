@@ -1,8 +1,6 @@
 //! Property test of the SMTP server state machine with arbitrary client input: it never panics, its
 //! memory stays bounded, and its output consists of complete lines.
 
-#![expect(clippy::unwrap_used, reason = "a setup failure should fail the test")]
-
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -73,7 +73,7 @@ async fn record(
             b'A' | b'Q' => continue,
             b'D' => {
                 let words: Vec<_> = text[2..].split('|').map(str::to_owned).collect();
-                macros.extend(words.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())));
+                macros.extend(words.as_chunks::<2>().0.iter().cloned().map(<(_, _)>::from));
                 continue;
             }
             b'O' => [&b"O\0\0\0\x06\0\0\x01\x00\0\0\0\0"[..], lists].concat(),

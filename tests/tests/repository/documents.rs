@@ -1,8 +1,6 @@
 //! Checks of the documentation: links, paths and test names refer to things that exist, and prose
 //! uses the field's terms.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot read the sources has failed")]
-
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 

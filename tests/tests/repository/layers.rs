@@ -5,8 +5,6 @@
 //! submodules, and a parent's own file counts as one more module beside its children. A re-export
 //! is an import too, so a module cannot hide a cycle by importing through its parent.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot read the sources has failed")]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};

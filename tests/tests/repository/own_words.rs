@@ -7,8 +7,6 @@
 //!
 //! The rules do not follow a text through variables with other names.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot read the sources has failed")]
-
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 

@@ -1,8 +1,6 @@
 //! Rules for the source tree that the compiler does not enforce: forbidden dependencies between
 //! crates, the length of files, functions and lines, and the documentation of every dependency.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot read the sources has failed")]
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -53,7 +53,6 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(10);
 const REPORTED_MAX: usize = 500;
 
 /// Asks all nodes for their findings, and makes the result this node's latest list.
-#[must_use]
 pub fn renew(ports: &Arc<Ports>) -> BoxFuture<'_, proto::OverviewReply> {
     Box::pin(overview(ports, Scope::Everywhere))
 }

@@ -182,9 +182,7 @@ impl Netlink {
         self.socket.send(&bytes, 0)?;
         while results.len() < requests.len() {
             results.extend(self.receive()?.map(|reply| {
-                Some(reply.payload())
-                    .filter(|_| reply.message_type() != NLMSG_ERROR)
-                    .and_then(parse)
+                if reply.message_type() == NLMSG_ERROR { None } else { parse(reply.payload()) }
             }));
         }
         Ok(results)

@@ -111,7 +111,7 @@ fn an_export_is_safe_for_spreadsheets_and_is_read_back() {
         reason: "=1+1, \"said\" a@x.example".into(),
         source: "bounce".into(),
         created_at: 1_700_000_000_000,
-        expires_at: Some(4_000_000_000_000).filter(|_| address.len() > 12),
+        expires_at: (address.len() > 12).then_some(4_000_000_000_000),
         allows_transactional: address.len() > 12,
         ..Suppression::default()
     };

@@ -67,13 +67,13 @@ pub(super) fn end(out: &mut Vec<u8>, ticket: u64) {
 /// Counts the damaged records. A truncated last record does not count: it was being written during
 /// a crash.
 pub(super) fn count_damaged(bytes: &[u8]) -> usize {
-    bytes.chunks_exact(RECORD_BYTES).filter(|record| read(record).is_none()).count()
+    bytes.as_chunks::<RECORD_BYTES>().0.iter().filter(|record| read(*record).is_none()).count()
 }
 
 /// Reads the transactions that have begun but not ended. Skips damaged and truncated records.
 pub(super) fn read_open(bytes: &[u8]) -> std::collections::BTreeMap<u64, FinalDot> {
     let mut open = std::collections::BTreeMap::<u64, FinalDot>::new();
-    for record in bytes.chunks_exact(RECORD_BYTES) {
+    for record in bytes.as_chunks::<RECORD_BYTES>().0 {
         let Some(fields) = read(record) else { continue };
         match fields.kind {
             BEGIN => {

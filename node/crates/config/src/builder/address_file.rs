@@ -144,7 +144,7 @@ impl Reader<'_> {
     fn row(&mut self, row: &Row) {
         // Quotes in a local part and a vertical bar in an address are not CSV syntax.
         let is_plain = !self.has_bars && row.text.contains('@');
-        let whole = Some(row.text.as_str()).filter(|_| is_plain).and_then(Entry::parse);
+        let whole = is_plain.then_some(row.text.as_str()).and_then(Entry::parse);
         let only = row.only_cell().filter(|_| self.columns.is_empty());
         if let Some(entry) = whole.or_else(|| only.and_then(Entry::parse)) {
             return self.add(entry, row);

@@ -316,7 +316,8 @@ impl<'a> TextPart<'a> {
         let (headers, is_root) = (part.headers(), part.parent().is_none());
         let replaced = headers.all("Content-Type").chain(headers.all("Content-Transfer-Encoding"));
         let mut edits: Vec<_> = replaced.map(|header| (range_of(&header), Edit::Remove)).collect();
-        let start = headers.iter().last().map_or(part.offset_header(), |last| last.offset_end());
+        let start =
+            headers.iter().next_back().map_or(part.offset_header(), |last| last.offset_end());
         let end = if is_root { message_bytes } else { part.offset_end() as usize };
         let adds_version = is_root && !headers.contains("MIME-Version");
         edits.push((start as usize..end, Edit::Part { media_type, content, adds_version }));

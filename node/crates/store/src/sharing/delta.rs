@@ -106,7 +106,7 @@ fn common_prefix(a: &[u8], b: &[u8]) -> usize {
     if head < BLOCK / 2 {
         return head;
     }
-    let blocks = a[head..].chunks_exact(BLOCK).zip(b[head..].chunks_exact(BLOCK));
+    let blocks = a[head..].as_chunks::<BLOCK>().0.iter().zip(b[head..].as_chunks::<BLOCK>().0);
     let length = head + BLOCK * blocks.take_while(|(x, y)| x == y).count();
     length + common_words(&a[length..], &b[length..])
 }

@@ -200,7 +200,7 @@ fn crash_at_any_step_leaves_either_the_old_or_the_new_files() {
         let template = Replica::applied_to(&log[..OLD]);
         let before = template.files();
         let disk = template.disk.copy(step);
-        let mut receiver = Replica::on(disk.clone(), template.state.clone(), OLD);
+        let mut receiver = Replica::on(disk.clone(), template.state, OLD);
         disk.fail_after(step);
         let done = receiver.receive(&sender).is_ok();
         let failed = disk.restart();

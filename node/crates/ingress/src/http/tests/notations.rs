@@ -40,7 +40,7 @@ fn link_attributes_are_removed_with_a_warning_from_templates_and_other_content()
         html.replace('=', "=3D").replace("msys", "ms=\r\nys"),
     );
     for data in [json!(null), json!({})] {
-        for request in [request(fields.clone(), data.clone()), whole(&complete, data.clone())] {
+        for request in [request(fields.clone(), data.clone()), whole(&complete, data)] {
             let expected = ["https://z.example/", "<a href=\"u\">stop</a>"];
             assert_eq!(texts(&only_message(&request)), expected, "{request}");
             let warnings = read("", &request).unwrap().warnings;
