@@ -387,15 +387,14 @@ pub async fn json(directory: &Path, arguments: &[&str]) -> Result<Value> {
     Ok(serde_json::from_str::<Value>(&text)?["data"].take())
 }
 
-/// The path of one of this workspace's binaries, which are built next to the running test or demo.
+/// The path of one of this workspace's binaries. They are next to a running demo, and Cargo puts a
+/// test into `build/PACKAGE/HASH/out` below them.
 #[must_use]
 pub fn program(name: &str) -> PathBuf {
-    let mut directory = std::env::current_exe().unwrap_or_default();
-    directory.pop();
-    if directory.ends_with("deps") {
-        directory.pop();
-    }
-    directory.join(name)
+    let running = std::env::current_exe().unwrap_or_default();
+    let build = running.ancestors().nth(4).filter(|it| it.ends_with("build"));
+    let is_test = running.parent().is_some_and(|it| it.ends_with("out"));
+    build.filter(|_| is_test).unwrap_or(&running).with_file_name(name)
 }
 
 /// Polls `probe` until it returns a value. Use it for things that a node does asynchronously.
