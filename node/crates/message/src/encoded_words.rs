@@ -1,7 +1,7 @@
 //! Decodes the encoded words (RFC 2047) in the value of a header field, and leaves its other text
 //! as it is.
 
-use encodify::rfc2047;
+use encodify::{base64, qp};
 use mail_parser::decoders::charsets;
 
 /// Returns an unfolded value without encoded words. For each run of adjacent words, `write` gets
@@ -26,15 +26,20 @@ pub fn decode(value: &str, mut write: impl FnMut(&mut String, &str)) -> String {
     decoded + rest
 }
 
-/// Decodes the word at the start of `text`, and returns it with the text after it.
+/// Decodes the word at the start of `text`, and returns it with the text after it. Some clients do
+/// not split long words, which `encodify::rfc2047` would refuse.
 fn word(text: &str) -> Option<(String, &str)> {
-    let text = Some(text).filter(|text| text.starts_with("=?"))?;
-    let (last_mark, _) = text.match_indices('?').nth(3)?;
-    let after = text[last_mark..].strip_prefix("?=")?;
-    let word = &text[..text.len() - after.len()];
-    // The decoder returns a malformed word as it is.
-    let decoded = rfc2047::decode_text(word.as_bytes(), charsets::decode_append);
-    (decoded != word).then(|| (decoded.into_owned(), after))
+    let mut fields = text.strip_prefix("=?")?.splitn(4, '?');
+    let (label, encoding, payload) = (fields.next()?, fields.next()?, fields.next()?);
+    let after = fields.next()?.strip_prefix('=')?;
+    // A language may follow the charset (RFC 2231 5).
+    let charset = label.split('*').next().filter(|charset| !charset.is_empty())?;
+    let bytes = match encoding {
+        "B" | "b" => base64::LENIENT.decode(payload).ok()?,
+        "Q" | "q" => qp::Q_TEXT.decode(payload).ok()?.into_owned(),
+        _ => return None,
+    };
+    Some((charsets::decode(charset.as_bytes(), &bytes).into_owned(), after))
 }
 
 #[cfg(test)]

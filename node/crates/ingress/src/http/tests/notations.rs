@@ -79,7 +79,9 @@ fn a_part_with_an_unusual_structure_is_substituted_too() {
         multipart(0) + &"A: b\r\n".repeat(200_000) + "\r\n{{v}}\r\n--b0.--\r\n",
         nested + "\r\n{{v}}" + &closed,
     ] {
-        let text = only_message(&whole(&message, json!({"v": "Zoe"})));
+        let parser = RequestParser { max_bytes: 2 << 20, ..parser("") };
+        let read = parser.parse(whole(&message, json!({"v": "Zoe"})).as_bytes()).unwrap();
+        let text = messages(&read.posting).remove(0).2;
         assert!(text.contains("Zoe") && !text.contains("{{v}}"), "{message:.200}");
     }
 }
