@@ -38,7 +38,10 @@ impl TestCa {
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate()?)?;
+        let issuer = CertifiedIssuer::self_signed(
+            params,
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
+        )?;
         Ok(Self { issuer })
     }
 
@@ -54,7 +57,7 @@ impl TestCa {
     ///
     /// Fails if a name is invalid or key generation fails.
     pub fn issue(&self, names: &[&str]) -> Result<Identity> {
-        self.issue_for(&KeyPair::generate()?, names)
+        self.issue_for(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?, names)
     }
 
     /// Issues a certificate with a 2048-bit RSA key, as most mail servers have.

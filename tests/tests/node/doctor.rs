@@ -112,7 +112,10 @@ fn zone(key_record: String) -> HashMap<&'static str, Entry> {
 
 /// A self-signed certificate with its key. It is valid for 90 days.
 fn certificate(name: &str, age_days: u32) -> Result<String> {
-    let (key, day) = (rcgen::KeyPair::generate()?, Duration::from_secs(86_400));
+    let (key, day) = (
+        rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
+        Duration::from_secs(86_400),
+    );
     let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(Timestamp::now().as_secs());
     let mut parameters = rcgen::CertificateParams::new([name.to_owned()])?;
     let start = now - day * age_days;

@@ -364,7 +364,7 @@ async fn a_pipelined_message_moves_to_a_new_connection_when_the_server_closes() 
 }
 
 fn acceptor(directory: &std::path::Path) -> tokio_rustls::TlsAcceptor {
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let names = vec!["127.0.0.1".to_owned()];
     let certificate = rcgen::CertificateParams::new(names).unwrap().self_signed(&key).unwrap();
     let path = directory.join("server.pem");

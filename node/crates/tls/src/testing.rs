@@ -33,7 +33,7 @@ impl Authority {
     pub fn new(name: &str) -> Self {
         let mut parameters = named(name, &[]);
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let pem = parameters.self_signed(&key).unwrap().pem();
         Self { issuer: Issuer::new(parameters, key), pem }
     }
@@ -48,7 +48,7 @@ impl Authority {
     /// Issues a certificate with these parameters and returns an issuer that signs with its key,
     /// whether or not it is a CA.
     pub fn with(&self, parameters: CertificateParams) -> Self {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let pem = parameters.signed_by(&key, &self.issuer).unwrap().pem();
         Self { issuer: Issuer::new(parameters, key), pem }
     }
@@ -77,7 +77,7 @@ impl Authority {
 
     /// Issues a certificate and returns it with its key, in PEM.
     pub fn issue(&self, parameters: &CertificateParams) -> String {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let certificate = parameters.signed_by(&key, &self.issuer).unwrap();
         format!("{}{}", certificate.pem(), key.serialize_pem())
     }
@@ -94,7 +94,7 @@ pub fn named(common_name: &str, hosts: &[&str]) -> CertificateParams {
 
 /// Creates a self-signed certificate and returns it with its key, in PEM.
 pub fn self_signed(parameters: &CertificateParams) -> String {
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     format!("{}{}", parameters.self_signed(&key).unwrap().pem(), key.serialize_pem())
 }
 

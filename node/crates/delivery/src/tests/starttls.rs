@@ -93,7 +93,7 @@ async fn required_tls_never_falls_back_to_plaintext() {
 async fn an_untrusted_certificate_causes_a_deferral_or_a_plaintext_fallback() {
     let directory = tempfile::tempdir().unwrap();
     let roots = directory.path().join("roots.pem");
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let unrelated_ca = rcgen::CertificateParams::new(vec![]).unwrap().self_signed(&key).unwrap();
     std::fs::write(&roots, unrelated_ca.pem()).unwrap();
     let sink = sink_with(Tls::Offered(acceptor(directory.path()))).await;

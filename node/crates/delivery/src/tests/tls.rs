@@ -40,7 +40,7 @@ struct Identity {
 
 impl Identity {
     fn new() -> Self {
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let mut parameters = rcgen::CertificateParams::new(vec![HOST.to_owned()]).unwrap();
         let name = format!("server {}", NEXT.fetch_add(1, Ordering::Relaxed));
         parameters.distinguished_name.push(rcgen::DnType::CommonName, name);

@@ -239,7 +239,8 @@ fn unsupported_keys_are_rejected() {
     let short = pem::parse(RSA_KEY).unwrap().into_contents();
     let cut = PrivatePkcs1KeyDer::from(short[..short.len() - 9].to_vec());
     assert_eq!(Key::new(&PrivateKeyDer::from(cut)).unwrap_err(), UnsupportedKey);
-    let curve = rcgen::KeyPair::generate().unwrap().serialize_der();
+    let curve =
+        rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_der();
     let curve = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(curve));
     assert_eq!(Key::new(&curve).unwrap_err(), UnsupportedKey);
     assert_eq!(format!("{:?}", rsa_key()), "Key(rsa-sha256, 1024 bits)");

@@ -235,7 +235,7 @@ mod tests {
     #[test]
     fn an_acme_chain_that_is_malformed_or_for_another_key_is_refused() {
         let made = rcgen::generate_simple_self_signed(["mx.example".to_owned()]).unwrap();
-        let other = rcgen::KeyPair::generate().unwrap();
+        let other = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let error = |pem: &str| AcmeCertificate::new(pem, other.serialized_der()).unwrap_err();
         assert!(error(&made.cert.pem()).contains("does not match"));
         assert!(error("<html>").contains("PEM"));

@@ -24,7 +24,7 @@ impl Chain {
         let authority = |name: &str| {
             let mut parameters = named(name, &[]);
             parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-            (parameters, KeyPair::generate().unwrap())
+            (parameters, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
         };
         let (root, root_key) = authority("root");
         let root_der = root.self_signed(&root_key).unwrap().der().clone();
@@ -32,7 +32,7 @@ impl Chain {
         let (middle, middle_key) = authority("middle");
         let middle_der = middle.signed_by(&middle_key, &root).unwrap().der().clone();
         let middle = Issuer::new(middle, middle_key);
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let leaf = server.signed_by(&key, &middle).unwrap().der().clone();
         Self { all: vec![leaf, middle_der, root_der] }
     }

@@ -57,7 +57,8 @@ impl Plan {
     }
 
     fn chain(self, what: &'static str, sent: usize) -> Chain {
-        let [root_key, middle_key, key] = [(); 3].map(|()| KeyPair::generate().unwrap());
+        let [root_key, middle_key, key] =
+            [(); 3].map(|()| KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
         let root = generated(&self.root.self_signed(&root_key).unwrap());
         let issuer = Issuer::new(self.root, root_key);
         let middle = generated(&self.middle.signed_by(&middle_key, &issuer).unwrap());
@@ -79,7 +80,7 @@ fn chains() -> Vec<Chain> {
         plan.chain(what, 3)
     };
     let alone = {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let server = generated(&named("mx", &[HOST]).self_signed(&key).unwrap());
         let all = vec![server];
         Chain { what: "self-signed", all, key_pem: key.serialize_pem(), sent: 1 }

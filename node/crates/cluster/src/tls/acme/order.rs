@@ -140,7 +140,7 @@ impl Attempt<'_> {
     }
 
     async fn new_order(&mut self, account: &Account) -> Result<(Order, KeyPair), Failure> {
-        let key = KeyPair::generate().map_err(Failure::local)?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(Failure::local)?;
         let sealed = keys::seal(self.sealing, Purpose::Certificate, key.serialized_der());
         let sealed = sealed.map_err(Failure::local)?;
         let order = Box::pin(self.request_order(account)).await.map_err(Failure::of_account)?;

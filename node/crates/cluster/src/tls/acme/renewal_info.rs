@@ -88,7 +88,7 @@ mod tests {
         let mut parameters = CertificateParams::default();
         parameters.serial_number = Some(SerialNumber::from_slice(&[0x87, 0x65, 0x43, 0x21]));
         parameters.key_identifier_method = KeyIdMethod::PreSpecified(authority.unwrap());
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         assert!(Leaf::of(&parameters.self_signed(&key).unwrap().pem()).is_none());
         parameters.use_authority_key_identifier_extension = true;
         let leaf = Leaf::of(&parameters.self_signed(&key).unwrap().pem()).unwrap();

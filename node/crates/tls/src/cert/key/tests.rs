@@ -373,7 +373,7 @@ fn a_chain_in_any_order_is_sorted() {
     let dir = OpensslDir::new();
     let authority = rcgen_authority("root");
     let (middle, middle_pem) = issued_authority("middle", &authority);
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let parameters = rcgen::CertificateParams::new(vec!["mx.example".to_owned()]).unwrap();
     let leaf = parameters.signed_by(&key, &middle).unwrap();
     let check = |content: String, warnings: usize| {
@@ -404,14 +404,17 @@ fn authority_parameters(name: &str) -> rcgen::CertificateParams {
 }
 
 fn rcgen_authority(name: &str) -> rcgen::Issuer<'static, rcgen::KeyPair> {
-    rcgen::Issuer::new(authority_parameters(name), rcgen::KeyPair::generate().unwrap())
+    rcgen::Issuer::new(
+        authority_parameters(name),
+        rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+    )
 }
 
 fn issued_authority(
     name: &str,
     by: &rcgen::Issuer<'static, rcgen::KeyPair>,
 ) -> (rcgen::Issuer<'static, rcgen::KeyPair>, String) {
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let certificate = authority_parameters(name).signed_by(&key, by).unwrap();
     (rcgen::Issuer::new(authority_parameters(name), key), certificate.pem())
 }
