@@ -150,7 +150,11 @@ pub fn client_config(ca_pem: &str) -> Result<Arc<rustls::ClientConfig>> {
 }
 
 fn trusting(ca_pem: &str) -> Result<ClientBuilder> {
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    use rustls::crypto::aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768};
+    // Most SMTP clients list X25519 first, and rustls changes its own order between releases.
+    let kx_groups = vec![X25519, SECP256R1, SECP384R1, X25519MLKEM768];
+    let default = rustls::crypto::aws_lc_rs::default_provider();
+    let provider = Arc::new(rustls::crypto::CryptoProvider { kx_groups, ..default });
     let mut roots = rustls::RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(ca_pem.as_bytes()) {
         roots.add(certificate?)?;
