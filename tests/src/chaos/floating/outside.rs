@@ -44,6 +44,7 @@ impl Site {
     async fn move_by_hand(&mut self, address: IpAddr, from: u8, to: u8) -> Result<()> {
         let number = stalled_receiver(address);
         self.stall_connection(address, number).await?;
+        let stalled = self.run.now();
         self.watcher.seen().may_leave.insert((from, address));
         self.watcher.note(&format!("{address} is moved to node {to}"));
         self.run.begin_fault("outside move", None, false);
@@ -65,7 +66,7 @@ impl Site {
         .await
         .with_context(|| format!("node {from} still has {open}"))?;
         eventually("the stalled message to be sent again", async || {
-            self.run.receiver_log.first_accepted(moved, |t| t.receiver == number)
+            self.run.receiver_log.first_accepted(stalled, |t| t.receiver == number)
         })
         .await?;
         self.run.end_faults();
