@@ -50,7 +50,8 @@ async fn nodes_divide_a_limit_and_stay_within_it_when_one_dies() {
 
     // No node needs more than its safe share, so each gets it immediately.
     let sum = |shares: Vec<u64>| shares.iter().sum::<u64>();
-    world.until("every node has its safe share", || sum(shares(&world, &[1, 1, 1])) == 20).await;
+    world.until("every node has its safe share", || sum(shares(&world, &[0, 0, 0])) == 20).await;
+    assert_eq!(sum(shares(&world, &[1, 1, 1])), 20);
     assert_eq!(state(&world, first).0, State::SafeShare);
     // One node wants the whole limit and the others want nothing.
     world
