@@ -15,7 +15,11 @@ const replies = readline.createInterface({ input: process.stdin })[Symbol.asyncI
  */
 async function request(...words) {
   process.stdout.write(`${JSON.stringify(words)}\n`);
-  return JSON.parse((await replies.next()).value);
+  const reply = await replies.next();
+  if (reply.done) {
+    throw new Error(`the test has closed its pipe without answering ${words[0]}`);
+  }
+  return JSON.parse(reply.value);
 }
 
 /**
