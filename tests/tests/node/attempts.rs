@@ -162,8 +162,11 @@ async fn failovers_and_limits_are_counted_and_are_no_trouble() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_connection_counts_once_and_its_mail_is_postponed() -> Result<()> {
     let site = Site::start(Some((Stage::Greeting, Refusal::Unavailable)), "").await?;
+    // This fills the MX cache, so that all recipients of the next message enter the rollup at once.
+    site.send("v2", "big.test", 1).await?;
+    site.records(1).await?;
     site.send("v1", "big.test", 5).await?;
-    ensure!(site.records(5).await? == "ttttt" && site.refused() == 1);
+    ensure!(site.records(6).await? == "dttttt" && site.refused() == 1);
     // A node that stops sends its last sums.
     site.node.stop().await?;
     let node = Node::start(site.directory.path(), &site.config).await?;
