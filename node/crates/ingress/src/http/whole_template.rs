@@ -30,11 +30,11 @@ const MAX_DASHED_LINES: usize = 10_000;
 const MAX_FIELDS: usize = 4_000_000;
 /// The memory of a parsed header field or MIME parameter.
 const FIELD_BYTES: u64 = 96;
-/// The fields that the parser would split into lists, which take many times the size of their text.
-const LIST_FIELDS: &str = "From To Cc Bcc Reply-To Sender Resent-To Resent-From Resent-Bcc \
+/// The fields whose parsed values would take more memory than [`FIELD_BYTES`].
+const UNPARSED_FIELDS: &str = "From To Cc Bcc Reply-To Sender Resent-To Resent-From Resent-Bcc \
     Resent-Cc Resent-Sender List-Archive List-Help List-ID List-Owner List-Post List-Subscribe \
     List-Unsubscribe Message-ID References In-Reply-To Return-Path Content-ID Resent-Message-ID \
-    Keywords Content-Language";
+    Keywords Content-Language Received";
 
 /// A message, and the changes that make a recipient's copy of it. A `T` yields a new text.
 #[derive(Debug)]
@@ -194,7 +194,7 @@ fn parsing_bytes(text: &[u8]) -> Result<u64, ApiError> {
 /// would skip what exceeds them.
 fn parse(text: &[u8]) -> Message<'_> {
     let ignore = |parser: MessageParser, name| parser.header(name, HeaderForm::Ignore);
-    let parser = LIST_FIELDS.split(' ').fold(MessageParser::new(), ignore);
+    let parser = UNPARSED_FIELDS.split(' ').fold(MessageParser::new(), ignore);
     let parser = parser
         .max_depth(MAX_CONTENT_TYPES + 1)
         .max_parts(MAX_DASHED_LINES + MAX_CONTENT_TYPES + 1)
@@ -332,5 +332,23 @@ fn plain_type(part: MessagePart<'_>) -> &'static str {
         (true, true) => "text/plain; format=flowed; delsp=yes",
         (true, false) => "text/plain; format=flowed",
         (false, _) => "text/plain",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mail_parser::HeaderValue;
+
+    use super::*;
+
+    #[test]
+    fn fields_with_large_values_are_not_parsed() {
+        let text = "Received: from a.example by b.example; Fri, 8 Jan 2027 10:00:00 +0000\r\n\
+            To: a@example.com, b@example.com\r\n\
+            References: <1@example.com> <2@example.com>\r\n\
+            Keywords: one, two\r\n\r\nbody";
+        let parsed = parse(text.as_bytes());
+        let values: Vec<_> = parsed.headers().into_iter().map(|header| header.value()).collect();
+        assert_eq!(values, [HeaderValue::Empty; 4]);
     }
 }
