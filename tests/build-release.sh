@@ -38,6 +38,7 @@ add_features() {
     touch "$source/features/src/lib.rs"
     {
         printf '[package]\nname = "features"\nedition = "2024"\n'
+        printf '[lints.cargo]\nunused_dependencies = "allow"\n'
         awk 'NR == FNR { used[$1, $2, $3]; next }
             $4 != "" && ($1, $2, $3) in used {
                 sub(/\+.*/, "", $3)
