@@ -216,6 +216,17 @@ pub struct Minority {
     pub until: At,
 }
 
+/// An interval during which a node could connect to receivers, but its large packets were lost.
+#[derive(Clone, Copy, Debug)]
+pub struct BlackHole {
+    /// The node's number, starting at 0.
+    pub node: u8,
+    /// When the loss began.
+    pub from: At,
+    /// When the loss ended.
+    pub until: At,
+}
+
 /// A cluster-wide limit on traffic to a receiver.
 #[derive(Clone, Copy, Debug)]
 pub struct Limit {
@@ -278,6 +289,8 @@ pub struct History {
     pub faults: Vec<Fault>,
     /// The intervals during which a node had no quorum.
     pub minorities: Vec<Minority>,
+    /// The intervals during which a node's large packets to receivers were lost.
+    pub black_holes: Vec<BlackHole>,
     /// Limits in force.
     pub limits: Vec<Limit>,
     /// The receivers that must not get anything in plaintext.

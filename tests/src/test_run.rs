@@ -13,8 +13,8 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::certificates::TestCa;
 use crate::cluster::{Cluster, ClusterSpec, node_named};
 use crate::history::{
-    At, Fault, History, Interruption, InterruptionKind, Limit, Minority, Recipient, Replica, Row,
-    Sent, Transaction,
+    At, BlackHole, Fault, History, Interruption, InterruptionKind, Limit, Minority, Recipient,
+    Replica, Row, Sent, Transaction,
 };
 use crate::load::{Load, Source};
 use crate::receiver::{Receiver, ReceiverLog, ReceiverPolicy};
@@ -127,6 +127,7 @@ pub struct TestRun {
     /// Until when each node may send through the others, under their addresses.
     tunnelling: Vec<(u8, At)>,
     minorities: Vec<Minority>,
+    black_holes: Vec<BlackHole>,
     encrypted_only: Vec<u8>,
 }
 
@@ -189,6 +190,7 @@ impl TestRun {
             interruptions: Vec::new(),
             tunnelling: Vec::new(),
             minorities,
+            black_holes: Vec::new(),
             encrypted_only,
         })
     }
@@ -263,6 +265,12 @@ impl TestRun {
     pub fn record_minority(&mut self, node: u8, from: At) {
         let until = self.now();
         self.minorities.push(Minority { node, from, until });
+    }
+
+    /// Records that a node's large packets to receivers have been lost from `from` until now.
+    pub fn record_black_hole(&mut self, node: u8, from: At) {
+        let until = self.now();
+        self.black_holes.push(BlackHole { node, from, until });
     }
 
     /// Kills a node, records the fault, and returns its time.
@@ -380,6 +388,7 @@ impl TestRun {
             hit_in_data: self.receiver_log.hit_in_data(),
             faults: self.faults.clone(),
             minorities: self.minorities.clone(),
+            black_holes: self.black_holes.clone(),
             limits: self.limits.clone(),
             encrypted_only: self.encrypted_only.clone(),
             ..History::default()

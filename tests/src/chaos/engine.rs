@@ -284,6 +284,8 @@ struct Engine<'a> {
     since: At,
     /// The nodes that these faults have left without a quorum, and since when.
     minorities: Vec<(u8, At)>,
+    /// The nodes whose large packets these faults keep from the receivers, and since when.
+    black_holes: Vec<(u8, At)>,
     throttles: Vec<Throttle>,
     bulk: Option<Bulk>,
     /// The large messages of all faults so far.
@@ -317,6 +319,7 @@ impl<'a> Engine<'a> {
             noted_leaders: Vec::new(),
             since: At::ZERO,
             minorities: Vec::new(),
+            black_holes: Vec::new(),
             throttles: Vec::new(),
             bulk: None,
             bulk_sent: Vec::new(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Invariant, RunCounts, Tolerance, Violation};
-use crate::history::{At, Connection, History, Limit, RcptAttempt, Rule};
+use crate::history::{At, BlackHole, Connection, History, Limit, RcptAttempt, Rule};
 
 /// The peak value observed for a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +48,16 @@ fn applies(limit: &Limit, receiver: u8, source: std::net::IpAddr) -> bool {
     limit.receiver == receiver && limit.source.is_none_or(|only| only == source)
 }
 
+/// Whether a connection counts toward a limit on open connections. One that is opened into a black
+/// hole does not: when its node gives up and closes it, the FIN waits behind the lost data.
+fn is_counted(history: &History, limit: &Limit, connection: &Connection) -> bool {
+    let is_opened_into = |hole: &BlackHole| {
+        connection.node == Some(hole.node) && (hole.from..hole.until).contains(&connection.opened)
+    };
+    applies(limit, connection.receiver, connection.source)
+        && !history.black_holes.iter().any(is_opened_into)
+}
+
 /// When a connection stops counting toward the limit: when it ends, or when its node is paused and
 /// can no longer close it.
 fn end(history: &History, connection: &Connection) -> Option<At> {
@@ -68,8 +78,7 @@ fn connections(
     tolerance: Tolerance,
 ) -> (u32, Option<Violation>) {
     let mut changes = Vec::new();
-    let of = |n: &&Connection| applies(limit, n.receiver, n.source);
-    for connection in history.connections.iter().filter(of) {
+    for connection in history.connections.iter().filter(|it| is_counted(history, limit, it)) {
         changes.push((connection.opened, true));
         changes.extend(end(history, connection).map(|at| (at, false)));
     }
@@ -109,8 +118,7 @@ fn connections(
 fn describe_open_connections(history: &History, limit: &Limit, at: At) -> String {
     let open = history.connections.iter().filter(|connection| {
         let until = end(history, connection).unwrap_or(At::MAX);
-        applies(limit, connection.receiver, connection.source)
-            && (connection.opened..until).contains(&at)
+        is_counted(history, limit, connection) && (connection.opened..until).contains(&at)
     });
     let one = |connection: &Connection| {
         let node = connection.node.map_or_else(|| "?".to_owned(), |node| node.to_string());

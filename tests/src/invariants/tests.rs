@@ -3,7 +3,8 @@ use std::time::Duration;
 
 use super::*;
 use crate::history::{
-    Attempt, Connection, Limit, Minority, RcptAttempt, Replica, Row, Rule, Sent, SubmitResult,
+    Attempt, BlackHole, Connection, Limit, Minority, RcptAttempt, Replica, Row, Rule, Sent,
+    SubmitResult,
 };
 
 const fn s(seconds: u64) -> At {
@@ -276,6 +277,18 @@ fn connections_are_counted_over_all_nodes() {
     let mut elsewhere = limited(Rule::Connections(0), open(&[(0, 1, Some(5))]));
     elsewhere.limits[0].source = Some(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 9)));
     assert_eq!(violated(&elsewhere), []);
+}
+
+#[test]
+fn a_black_hole_excuses_only_the_connections_that_its_node_opens_meanwhile() {
+    let with = |node, from, until| {
+        let open = vec![connection(0, 1, Some(30)), connection(1, 5, Some(30))];
+        let black_holes = vec![BlackHole { node, from: s(from), until: s(until) }];
+        violated(&History { black_holes, ..limited(Rule::Connections(1), open) })
+    };
+    assert_eq!(with(1, 4, 6), []);
+    assert_eq!(with(2, 0, 30), [Invariant::Limits], "another node");
+    assert_eq!(with(1, 2, 4), [Invariant::Limits], "opened after the loss");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::*;
 use crate::chaos::fault::bridged_from;
 use crate::history::InterruptionKind;
-use crate::middlebox::fault::Misbehaviour;
+use crate::middlebox::fault::{Misbehaviour, Stage};
 use crate::middlebox::rules::SHORT_TIMEOUT;
 use crate::node::EarlyExit;
 
@@ -37,6 +37,9 @@ impl Engine<'_> {
         self.since = self.test_run.now();
         if kind == FaultKind::Isolated {
             self.minorities.push((node, self.since));
+        }
+        if matches!(kind, FaultKind::Middlebox(Stage::LargePacket, _)) {
+            self.black_holes.push((node, self.since));
         }
         Ok(())
     }
@@ -172,6 +175,9 @@ impl Engine<'_> {
         let faults = self.faults.clone();
         for &(kind, node) in &faults {
             self.lift(kind, node)?;
+        }
+        for (node, from) in std::mem::take(&mut self.black_holes) {
+            self.test_run.record_black_hole(node, from);
         }
         let node_with = |wanted| faults.iter().find(|(kind, _)| *kind == wanted).map(|(_, n)| *n);
         if node_with(FaultKind::FilledDisk).is_some() {
