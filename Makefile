@@ -14,7 +14,7 @@ BIN := $(CARGO_TARGET_DIR)/debug
 include tests/tools.mk deploy/build.mk tests/checks.mk tests/phases.mk tests/released.mk \
   tests/containers/containers.mk
 
-.PHONY: help demo playground cluster run quick check-staged check test test-external test-only durations fix \
+.PHONY: help demo playground cluster run quick check-staged check test test-long test-external test-only durations fix \
   reference chaos simulate middlebox fuzz model shaping bench install install-debug package release profile man docs
 
 help: ## list the targets
@@ -52,6 +52,9 @@ check: setup-check lint build-tests ## run the linters and the quick tests
 test: setup-test build-tests ## run the tests of Convoy itself
 	@$(call run-phases,unit nodes clusters fuzz)
 
+test-long: setup-test build-tests ## run the simulations, the clusters under load and the measurements of shaping
+	@$(call run-phases,simulations load shaping)
+
 test-external: setup-external build-tests ## run the tests with testssl, packages, clean machines, a browser, Helm and others
 	@$(call run-phases,external-clusters external)
 
@@ -65,8 +68,8 @@ fix: ## format, and apply clippy's automatic fixes
 	cargo fmt --all
 	cargo clippy $(TEST_BUILD) --all-targets --fix --allow-dirty --allow-staged
 
-reference: setup-build ## regenerate the pages of docs/reference, the table of decisions and the listing of new Rust signatures
-	CONVOY_WRITE_REFERENCE=1 cargo test $(TEST_BUILD) --lib --bins --test signatures -- _reference_is_current
+reference: setup-build ## regenerate the pages of docs/reference and the table of decisions
+	CONVOY_WRITE_REFERENCE=1 cargo test $(TEST_BUILD) --lib --bins -- _reference_is_current
 
 # Options go into ARGS: make chaos ARGS='--only kill --seed 7'
 chaos: optimised ## inject faults into clusters and check their guarantees; writes chaos-report.json
@@ -94,7 +97,8 @@ model: setup-build ## simulate shared limits, floating addresses and accounting 
 shaping: build-tests ## measure adaptive shaping, in simulation and on three nodes
 	cargo test $(TEST_BUILD) --lib --quiet -- --nocapture --test-threads 1 \
 	  shaping::controller::simulation shaping::simulation | grep -o '|.*'
-	cargo test $(TEST_BUILD) --test cluster shaping:: -- --ignored --nocapture --test-threads 1
+	cargo test $(TEST_BUILD) --test cluster -- --nocapture --test-threads 1 \
+	  shaping::three_nodes_settle_ other_senders_keep_their_rate
 
 # Options go into ARGS: make bench ARGS='--only campaign'
 # COMPARE=COMMIT also measures that release.

@@ -16,8 +16,7 @@ PROGRESS := CONVOY_PROGRESS=1 9>&2
 build: setup-build
 	$(call build)
 
-# The workspace crates are built as they are shipped, in the same directory, so that their
-# dependencies are not compiled again.
+# The programs as they are shipped.
 OPTIMISED := $(CARGO_TARGET_DIR)/optimised
 # Clones share the build directory, so a test program that Cargo does not start must be told which
 # clone's files to read.
@@ -30,7 +29,7 @@ LLVM = $(shell rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
 define optimise
 $(PROGRESS) deploy/profile/build --workspace $(addprefix --bin ,$(1))
 mkdir -p $(OPTIMISED)
-install $(addprefix $(BIN)/,$(1)) $(OPTIMISED)
+install $(addprefix $(CARGO_TARGET_DIR)/release/,$(1)) $(OPTIMISED)
 endef
 
 .PHONY: shipped optimised

@@ -1,37 +1,40 @@
-//! Generates the types of release 0.2.0 from `released.bin`, the descriptors of its schemas. That
-//! file never changes. `convoy-schema` generates what the files in `convoy/` have gained since.
+//! Compiles the schemas in `convoy/` without `protoc`, and declares a module for each package.
 
-use std::io;
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::error::Error;
+use std::fmt::Write as _;
+use std::path::PathBuf;
 
-use protox::prost_reflect::prost::Message as _;
-use protox::prost_reflect::prost_types::FileDescriptorSet;
-
-/// The calls of `Peer` that release 0.1.0 lacks. They get default bodies, so that an implementation
-/// of that release's server trait still compiles.
-const OPTIONAL_PEER_CALLS: [&str; 4] =
-    ["position", "fetch_body", "tenant_counters", "tenant_ledger"];
-
-fn main() -> io::Result<()> {
-    println!("cargo::rerun-if-changed=released.bin");
-    let descriptors = FileDescriptorSet::decode(&*std::fs::read("released.bin")?)?;
-    let out = PathBuf::from(std::env::var_os("OUT_DIR").ok_or(io::ErrorKind::NotFound)?);
-    let generator = tonic_prost_build::configure().bytes(".").emit_rerun_if_changed(false);
-    generator.compile_fds(descriptors)?;
-    add_default_bodies(&out.join("convoy.peer.v1.rs"), &OPTIONAL_PEER_CALLS)
-}
-
-/// Makes `methods` of the server trait in `file` return `UNIMPLEMENTED` by default. tonic's
-/// `generate_default_stubs` would also remove the associated types of the streaming calls.
-fn add_default_bodies(file: &Path, methods: &[&str]) -> io::Result<()> {
-    let mut code = std::fs::read_to_string(file)?;
-    for method in methods {
-        // The client's method of the same name begins with `pub`.
-        let start = code.find(&format!("  async fn {method}("));
-        let end = start.and_then(|start| Some(start + code[start..].find(';')?));
-        let end = end.ok_or_else(|| io::Error::other(format!("no server method `{method}`")))?;
-        let body = format!(r#" {{ Err(tonic::Status::unimplemented("{method}")) }}"#);
-        code.replace_range(end..=end, &body);
+fn main() -> Result<(), Box<dyn Error>> {
+    println!("cargo::rerun-if-changed=convoy");
+    let out = PathBuf::from(std::env::var_os("OUT_DIR").ok_or("OUT_DIR is not set")?);
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir("convoy")? {
+        files.push(entry?.path());
     }
-    std::fs::write(file, code)
+    files.retain(|path| path.extension().is_some_and(|extension| extension == "proto"));
+    files.sort();
+
+    let mut compiler = protox::Compiler::new(["."])?;
+    compiler.include_source_info(true).include_imports(true).open_files(&files)?;
+    std::fs::write(out.join("descriptors.bin"), compiler.encode_file_descriptor_set())?;
+    let schemas = compiler.file_descriptor_set();
+
+    // The generated code refers to other packages by their full names, `convoy.NAME.v1`.
+    let packages = schemas.file.iter().filter_map(|file| file.package().split('.').nth(1));
+    let (mut nested, mut exports) = (String::new(), String::new());
+    for name in packages.collect::<BTreeSet<_>>() {
+        let code = format!("tonic::include_proto!(\"convoy.{name}.v1\");");
+        writeln!(nested, "pub mod {name} {{ pub mod v1 {{ {code} }} }}")?;
+        writeln!(exports, "pub use convoy::{name}::v1 as {name};")?;
+    }
+    let lints = "clippy::all, clippy::use_self, unreachable_pub, unused_qualifications";
+    let allow = format!("#[allow({lints}, reason = \"generated code\")]");
+    std::fs::write(
+        out.join("packages.rs"),
+        format!("{allow} mod convoy {{ {nested} }} {exports}"),
+    )?;
+
+    let generator = tonic_prost_build::configure().bytes(".").emit_rerun_if_changed(false);
+    Ok(generator.compile_fds(schemas)?)
 }

@@ -66,7 +66,7 @@ reuse_library() {
         echo "the release needs another version or other features of $1, so it builds its own" >&2
         return
     fi
-    cargo build --locked --package "$1" --message-format json-render-diagnostics \
+    cargo build ${optimised:+--release} --locked --package "$1" --message-format json-render-diagnostics \
         | jq --slurp --exit-status --raw-output --arg package "#$1@" --arg table "target.$host.$2" '
             .[] | select(.reason == "build-script-executed" and (.package_id | contains($package)))
             | "[\($table)]",
@@ -110,7 +110,8 @@ packages "$source/Cargo.toml" > "$work/release-packages"
 add_features
 separate_patches
 {
-    awk '/^\[/ { is_profile = /^\[profile\./ } is_profile' Cargo.toml
+    # An optimised release keeps the profile with which it was shipped.
+    [ -n "$optimised" ] || awk '/^\[/ { is_profile = /^\[profile\./ } is_profile' Cargo.toml
     reuse_library librocksdb-sys rocksdb
     reuse_library tikv-jemalloc-sys jemalloc
 } > "$work/config.toml"
@@ -123,10 +124,9 @@ separate_patches
 printf '#!/bin/sh\nexec "$@"\n' > "$work/wrapper"
 chmod +x "$work/wrapper"
 if [ -n "$optimised" ]; then
-    # The release's script sets its own wrapper, so here the version keeps the crates apart. Its
-    # optimisation level is repeated because a --config file overrides the environment.
+    # The release's script sets its own wrapper, so here the version keeps the crates apart.
     compile=("$source/deploy/profile/build")
-    settings=(--config profile.dev.opt-level=3 --config profile.dev.debug=false)
+    settings=(--config profile.dev.debug=false)
 else
     compile=(cargo build)
     settings=(--config profile.dev.incremental=false --config 'profile.dev.package."*".incremental=true')
@@ -134,4 +134,4 @@ fi
 CARGO_BUILD_BUILD_DIR=$build CARGO_TARGET_DIR=$work/target RUSTC_WORKSPACE_WRAPPER=$work/wrapper \
     "${compile[@]}" --manifest-path "$source/Cargo.toml" --config "$work/config.toml" "${settings[@]}" \
     --offline --workspace --bin mtad --bin mtactl
-install -D -t "$destination" "$work/target/debug/mtactl" "$work/target/debug/mtad"
+install -D -t "$destination" "$work"/target/*/mtactl "$work"/target/*/mtad

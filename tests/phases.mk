@@ -1,5 +1,5 @@
-# The phases of `make test` and `make test-external`. They run one after the other, so that no test
-# that computes or syncs competes with a cluster. Each test is in exactly one phase.
+# The phases of `make test`, `make test-long` and `make test-external`. They run one after the other,
+# so that no test that computes or syncs competes with a cluster. Each test is in exactly one phase.
 
 # These tests mainly exercise other programs.
 TESTS_external-clusters := (binary(cluster) & test(/^console::/)) | (binary(tutorial) & test(/^clean_machines_/))
@@ -12,22 +12,29 @@ EXTERNAL := ($(TESTS_external-clusters)) | ($(TESTS_external))
 # The tests that start no mtad.
 WITHOUT_MTAD := not package(convoy-tests) | kind(lib) | binary(fuzz) \
   | test(/^(arbitrary_input|documents|layers|protoc|scripts|tidy|transcripts)::/)
-# These start mtad, but in virtual time, so they can run beside tests that compute.
+# These start mtad, but in virtual time.
 SIMULATED_CLUSTERS := (package(convoy-tests) & test(/^(simulation::tests|simulated)::|_in_virtual_time/))
 # Several nodes in real time, as processes or within one.
-TESTS_clusters := (binary(cluster) | (binary(repository) & test(/^(bench|haproxy|playground|runbooks)::/)) \
+CLUSTERS := (binary(cluster) | (binary(repository) & test(/^(bench|haproxy|playground|runbooks)::/)) \
   | (binary(repository) & test(the_scripts_make_a_cluster)) | test(/^init::three_nodes_/) \
   | (package(convoy-cluster) & test(/^(tests|in_doubt::tests)::/))) - ($(EXTERNAL)) - $(SIMULATED_CLUSTERS)
+# Those that keep a cluster under load for a long time.
+TESTS_load := ((binary(cluster) & test(/^(zones|upgrade|chaos|floating|full_disks|storage_faults)::/)) \
+  | (binary(repository) & test(/^(runbooks|bench)::/))) & ($(CLUSTERS))
+# These measure rates, so each needs the machine to itself.
+TESTS_shaping := binary(cluster) & test(/^shaping::three_nodes_settle_|^sender_shaping::other_senders_keep_their_rate/)
+TESTS_clusters := ($(CLUSTERS)) - ($(TESTS_load)) - ($(TESTS_shaping))
+# These compute for minutes.
+TESTS_simulations := test(/^limits::tests::model::/) | test(every_row_is_written_once_through_crashes) \
+  | $(SIMULATED_CLUSTERS)
 # Single nodes, and the store. They have their files on the disk.
-TESTS_nodes := (not ($(WITHOUT_MTAD)) | package(convoy-store)) - ($(TESTS_clusters)) - ($(EXTERNAL)) \
+TESTS_nodes := (not ($(WITHOUT_MTAD)) | package(convoy-store)) - ($(CLUSTERS)) - ($(EXTERNAL)) \
   - $(SIMULATED_CLUSTERS)
 TESTS_fuzz := binary(fuzz)
-TESTS_unit := not (($(TESTS_clusters)) | ($(TESTS_nodes)) | $(TESTS_fuzz) | $(EXTERNAL))
+TESTS_unit := not (($(CLUSTERS)) | ($(TESTS_simulations)) | ($(TESTS_nodes)) | $(TESTS_fuzz) | $(EXTERNAL))
 
-# `make check` and `make quick` leave out the simulations that compute for minutes.
-SIMULATIONS := test(/^limits::tests::model::/) | test(every_row_is_written_once_through_crashes) \
-  | $(SIMULATED_CLUSTERS)
-QUICK_TESTS := ($(WITHOUT_MTAD)) - ($(SIMULATIONS)) - (package(convoy-interfaces) & test(/^namespace_tests::/))
+# The tests of `make check` and `make quick`.
+QUICK_TESTS := ($(WITHOUT_MTAD)) - ($(TESTS_simulations)) - (package(convoy-interfaces) & test(/^namespace_tests::/))
 
 # Most tests wait, so more of them run at a time than there are cores.
 per-core = $(shell echo $$(($(1) * $$(nproc) + 1)))
@@ -35,6 +42,9 @@ FUZZ_TARGETS = $$(grep -c '^fn fuzz_' tests/tests/fuzz.rs)
 THREADS_unit = $(call per-core,4)
 THREADS_nodes = $(call per-core,3)
 THREADS_clusters = $(call per-core,3)
+THREADS_simulations = $(call per-core,1)
+THREADS_load = 3
+THREADS_shaping = 1
 THREADS_fuzz = $(FUZZ_TARGETS)
 THREADS_external-clusters = 1
 THREADS_external = $(call per-core,2)
@@ -44,6 +54,9 @@ IN_MEMORY = $(shell findmnt --bytes --noheadings --output AVAIL,OPTIONS /dev/shm
   | awk '$$1 > 4294967296 && !/noexec/ { print "TMPDIR=/dev/shm"; exit }')
 ENVIRONMENT_unit = $(IN_MEMORY)
 ENVIRONMENT_clusters = $(IN_MEMORY)
+ENVIRONMENT_simulations = $(IN_MEMORY)
+ENVIRONMENT_load = $(IN_MEMORY)
+ENVIRONMENT_shaping = $(IN_MEMORY)
 # The seed is fixed, so that a failure can be reproduced.
 ENVIRONMENT_fuzz = CONVOY_FUZZ_SECONDS=60
 

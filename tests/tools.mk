@@ -62,6 +62,9 @@ export DEBIAN_FRONTEND := noninteractive
 # A download is repeated if its connection breaks.
 DOWNLOAD := $(CURDIR)/tests/download.sh
 
+# apt-get, which waits while another one holds a lock.
+APT := $(CURDIR)/tests/apt-get.sh
+
 # Installs the Debian packages among $(1) that are missing; prints the list if it lacks permission.
 # RUNLEVEL=1 keeps packages from starting daemons.
 define install
@@ -72,8 +75,7 @@ done; \
 if [ -n "$$missing" ]; then \
   echo "installing$$missing"; \
   root=""; [ "$$(id -u)" = 0 ] || root="sudo"; \
-  { $$root apt-get update -qq -o Acquire::Retries=3 \
-    && RUNLEVEL=1 $$root apt-get install -o Acquire::Retries=3 -y -qq --no-install-recommends $$missing >/dev/null; } \
+  { $$root $(APT) update -qq && RUNLEVEL=1 $$root $(APT) install -y -qq --no-install-recommends $$missing >/dev/null; } \
     || { echo "install these packages first:$$missing" >&2; exit 1; }; \
 fi
 endef

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use convoy_schema::admin::admin_client::AdminClient;
-use convoy_schema::admin::{Api, StatusRequest};
+use convoy_proto::admin::admin_client::AdminClient;
+use convoy_proto::admin::{Api, StatusRequest};
 use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject as _;
@@ -54,7 +54,7 @@ const LOCAL_KEY: &str = "convoy-local";
 /// Keep-alive timeout: a node that is silent for this long is considered dead.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum size of a reply. The largest is that of `config show`.
-const MAX_REPLY_BYTES: usize = convoy_schema::MAX_CONFIG_MESSAGE_BYTES;
+const MAX_REPLY_BYTES: usize = convoy_proto::MAX_CONFIG_MESSAGE_BYTES;
 /// Timeout for the TCP connection and the TLS handshake together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -104,11 +104,17 @@ pub(crate) fn admin_client(connection: Connection) -> Client {
     AdminClient::new(connection).max_decoding_message_size(MAX_REPLY_BYTES)
 }
 
-/// The cluster level as the connected node knows it, or 0 if that node is too old to say.
-pub(crate) async fn cluster_level(client: &mut Client) -> Result<u32, Status> {
+/// Fails if the node may be of a release that ignores some conditions of a filter, and would
+/// therefore change more than was selected.
+pub(crate) async fn check_release(connection: &Connection) -> Result<(), Status> {
+    const LEVEL_OF_0_6: u32 = 6;
     let mut request = Request::new(StatusRequest {});
     request.metadata_mut().insert(LOCAL_KEY, MetadataValue::from(1));
-    Ok(client.status(request).await?.into_inner().level)
+    if admin_client(connection.clone()).status(request).await?.get_ref().level < LEVEL_OF_0_6 {
+        let text = "this mtactl is too new for the cluster: use the mtactl of the node's release";
+        return Err(Status::failed_precondition(text));
+    }
+    Ok(())
 }
 
 /// Opens a connection to the node that any gRPC service can use. With `local`, calls apply to that

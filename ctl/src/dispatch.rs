@@ -1,6 +1,6 @@
 //! Connects to the node if the command needs it, and calls the command's function.
 
-use convoy_schema::admin::MessageContentRequest;
+use convoy_proto::admin::MessageContentRequest;
 
 use crate::cli::{Cli, Command, Rotate, Show, Test, shell};
 use crate::client::{Client, Connection, Target, admin_client, open};
@@ -67,10 +67,8 @@ async fn check_filter_support(connection: &Connection, command: &Command) -> Com
         Command::Set(Set::Priority { filter, .. }) => (&filter.user, None),
         _ => return Ok(()),
     };
-    if user.is_some() {
-        senders::check_support(connection).await?;
-    } else if tenant.is_some() {
-        tenant::check_support(connection.clone()).await?;
+    if user.is_some() || tenant.is_some() {
+        crate::client::check_release(connection).await?;
     }
     Ok(())
 }

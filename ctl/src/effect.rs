@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use convoy_schema::admin::Filter;
+use convoy_proto::admin::Filter;
 use tokio::time::timeout;
 
 use crate::cli::{Cli, Command};

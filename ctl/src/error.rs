@@ -73,11 +73,6 @@ fn is_connection_lost(status: &Status) -> bool {
         || kinds.any(|it| it == io::ErrorKind::NotConnected)
 }
 
-/// Whether the node may lack the service or the call. Its cluster listener denies an unknown one.
-pub(crate) fn may_lack_call(status: &Status) -> bool {
-    matches!(status.code(), Code::Unimplemented | Code::PermissionDenied)
-}
-
 /// Turns a gRPC status into a message for the operator.
 fn explain(status: &Status) -> String {
     if is_unknown_call(status) {
@@ -100,7 +95,6 @@ mod tests {
         for (status, is_too_old) in [
             (Status::unimplemented(""), true),
             (Status::permission_denied("only cluster nodes may make this call"), true),
-            (Status::permission_denied("this is for nodes only"), true),
             (Status::permission_denied("this needs the role admin"), false),
         ] {
             assert_eq!(explain(&status).contains("older than mtactl"), is_too_old, "{status}");

@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 
-use convoy_schema::admin::{HealthFinding, OverviewReply, OverviewRequest};
+use convoy_proto::admin::{HealthFinding, OverviewReply, OverviewRequest};
 use serde_json::{Value, json};
 
 use crate::client::Client;
-use crate::error::{Error, may_lack_call};
+use crate::error::Error;
 use crate::format::{plain, time_zoned};
 use crate::output::{CommandOutput, Output};
 
@@ -31,13 +31,9 @@ pub(crate) async fn list(mut client: Client, output: &Output) -> Result<(), Erro
     Ok(output.answer(&CommandOutput::data(text, json!({"allFindings": data(all)})))?)
 }
 
-/// The current list. An older node has none.
+/// The current list.
 pub(crate) async fn fetch(mut client: Client) -> Result<Vec<HealthFinding>, tonic::Status> {
-    match client.overview(OverviewRequest {}).await {
-        Ok(reply) => Ok(reply.into_inner().all_findings),
-        Err(status) if may_lack_call(&status) => Ok(Vec::new()),
-        Err(status) => Err(status),
-    }
+    Ok(client.overview(OverviewRequest {}).await?.into_inner().all_findings)
 }
 
 /// The list in an overview, or the part of it that an older node sends.

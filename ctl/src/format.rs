@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 pub(crate) use convoy_presentation::moment::parse_duration;
-pub(crate) use convoy_schema::format::{age, kbytes, plain, time, time_zoned};
+pub(crate) use convoy_proto::format::{age, kbytes, plain, time, time_zoned};
 
 /// The text, or a dash in place of an empty one.
 pub(crate) fn or_dash(text: &str) -> String {

@@ -1,8 +1,8 @@
 //! Reporting of nodes that did not respond. They are listed below every result, so that a partial
 //! result is always recognisable.
 
-use convoy_presentation::tree;
-use convoy_schema::admin::Missing;
+use convoy_proto::admin::Missing;
+use convoy_proto::tree;
 use serde_json::Value;
 
 use crate::format::plain;

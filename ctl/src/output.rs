@@ -7,10 +7,10 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use convoy_presentation::powermta;
-use convoy_schema::admin::Missing;
-use convoy_schema::format::is_bidi_control;
-use convoy_schema::{dom, xml};
+use convoy_proto::admin::Missing;
+use convoy_proto::format::is_bidi_control;
+use convoy_proto::powermta;
+use convoy_proto::{dom, xml};
 use serde_json::{Value, json};
 
 use crate::error::Error;

@@ -9,8 +9,8 @@ mod nearest;
 use std::io::{self, Write as _};
 use std::time::Duration;
 
-use convoy_schema::format::shell_word;
-use convoy_schema::suggestion::mtactl;
+use convoy_proto::format::shell_word;
+use convoy_proto::suggestion::mtactl;
 use tokio::time::timeout;
 use tonic::Status;
 

@@ -31,4 +31,4 @@ configMapGenerator:
 images:
   - name: convoy
     newName: registry.example.com/convoy
-    newTag: "0.6.0"
+    newTag: "0.7.0"

@@ -149,7 +149,7 @@ invalid arguments.";
 /// knows before an upgrade whether a rollback is possible, and the PGO profile that it was built
 /// with.
 static LONG_VERSION: LazyLock<String> = LazyLock::new(|| {
-    let profile = convoy_schema::PROFILE.unwrap_or("none");
+    let profile = convoy_proto::PROFILE.unwrap_or("none");
     format!("{}\nreads {}\nprofile {profile}", version(), formats())
 });
 

@@ -19,6 +19,7 @@
 mod adapters;
 mod cluster;
 pub mod config;
+mod level;
 pub mod log;
 mod node;
 mod open_files;
@@ -47,9 +48,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 
 use self::cluster::join;
 pub use self::cluster::join::JoinWith;
-#[doc(hidden)]
 pub use self::cluster::join::join_only;
-#[doc(hidden)]
 pub use self::cluster::lost_spool::forget_cluster;
 use self::cluster::lost_spool::{self, Spool, SpoolGuard};
 use self::config::versions::{self, LocalConfig};
@@ -57,23 +56,12 @@ use self::log::{Log, LogSettings};
 use self::node::Node;
 use self::open_files::raise_open_file_limit;
 pub use self::output::{format_error_chain, print_line};
-#[doc(hidden)]
-pub use self::released_paths::*;
 use self::signals::{Signals, StopReason};
 use self::startup::OpenedNode;
-#[doc(hidden)]
 pub use self::store::export::export_mail;
 pub use self::store::force_new_cluster::force_new_cluster;
 pub use self::store::salvage::salvage;
 use self::threads::Threads;
-
-/// The paths of release 0.1.0 below this module. See `compat`.
-mod released_paths {
-    pub use crate::runtime::config::{check, split};
-    pub use crate::runtime::{
-        force_new_cluster as survive, format_error_chain as explain, print_line as say,
-    };
-}
 
 const RESTART_MESSAGE: &str = "mtad is restarting to repair its store; no action is needed";
 

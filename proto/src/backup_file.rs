@@ -17,11 +17,24 @@ pub const PLAIN: u32 = 1;
 pub const WITH_OBJECTS: u32 = 2;
 /// The version of a file in which suppression lists follow the head.
 pub const WITH_LISTS: u32 = 3;
+/// The version of a file in which `BackupSection`s follow the head: first those of the suppression
+/// lists, and then those of the table of outcomes.
+pub const WITH_OUTCOMES: u32 = 4;
 
 /// If `start` is the beginning of a file with suppression lists, returns the size of its head.
 #[must_use]
 pub fn head_before_lists(start: &[u8]) -> Option<u64> {
-    let rest = start.strip_prefix(MAGIC)?.strip_prefix(&WITH_LISTS.to_be_bytes())?;
+    head_size(start, WITH_LISTS)
+}
+
+/// Like [`head_before_lists`], for a file of version [`WITH_OUTCOMES`].
+#[must_use]
+pub fn head_before_outcomes(start: &[u8]) -> Option<u64> {
+    head_size(start, WITH_OUTCOMES)
+}
+
+fn head_size(start: &[u8], version: u32) -> Option<u64> {
+    let rest = start.strip_prefix(MAGIC)?.strip_prefix(&version.to_be_bytes())?;
     let content = u64::from_be_bytes(*rest.first_chunk()?);
     Some(content.saturating_add((HEADER_BYTES + CHECKSUM_BYTES) as u64))
 }

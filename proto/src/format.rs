@@ -47,16 +47,18 @@ pub const fn pause_target(target: PauseTarget) -> &'static str {
     match target {
         PauseTarget::Unspecified => "",
         PauseTarget::Queue => "queue",
-        PauseTarget::Job => "job",
+        PauseTarget::Job | PauseTarget::OwnJob => "job",
+        PauseTarget::OwnTransmission => "transmission",
+        PauseTarget::User | PauseTarget::RevokedUser => "user",
         PauseTarget::Tenant => "tenant",
         PauseTarget::SuspendedTenant => "suspended tenant",
     }
 }
 
-/// Like [`pause_target`], and also for the pause of an SMTP user, whose number `PauseTarget` lacks.
-pub(crate) fn pause_kind(pause: &Pause) -> &'static str {
-    const PAUSED_USER: i32 = 5;
-    if pause.target == PAUSED_USER { "user" } else { pause_target(pause.target()) }
+/// The [`pause_target`] of a pause.
+#[must_use]
+pub fn pause_kind(pause: &Pause) -> &'static str {
+    pause_target(pause.target())
 }
 
 /// Says what is paused, and by whom, when and why if that is known.

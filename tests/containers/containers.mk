@@ -1,6 +1,6 @@
 # The test of the image, the Helm chart, the Kustomize files and the Compose file.
 
-PREVIOUS_COMMIT := 17935785
+PREVIOUS_COMMIT := $(LAST_RELEASE)
 PREVIOUS_PROGRAMS ?= $(CACHE)/released/$(PREVIOUS_COMMIT)
 
 # These variables count only on the command line. In the environment, they may mean something else.

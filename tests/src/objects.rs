@@ -4,14 +4,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Result;
-use convoy_schema::admin::admin_client::AdminClient;
-use convoy_schema::backup::backups_client::BackupsClient;
-use convoy_schema::events::message_events_client::MessageEventsClient;
-use convoy_schema::machine::machines_client::MachinesClient;
-use convoy_schema::objects::credentials_client::CredentialsClient;
-use convoy_schema::objects::signing_keys_client::SigningKeysClient;
-use convoy_schema::objects::suppressions_client::SuppressionsClient;
-use convoy_schema::objects::tenants_client::TenantsClient;
+use convoy_proto::admin::admin_client::AdminClient;
+use convoy_proto::backup::backups_client::BackupsClient;
+use convoy_proto::events::message_events_client::MessageEventsClient;
+use convoy_proto::machine::machines_client::MachinesClient;
+use convoy_proto::objects::credentials_client::CredentialsClient;
+use convoy_proto::objects::signing_keys_client::SigningKeysClient;
+use convoy_proto::objects::suppressions_client::SuppressionsClient;
+use convoy_proto::objects::tenants_client::TenantsClient;
 use tonic::transport::{Channel, Endpoint};
 
 /// A connection to a node's admin socket.

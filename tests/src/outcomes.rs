@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use convoy_base::clock::Timestamp;
-use convoy_schema::backup::ImportOutcomesRequest;
-use convoy_schema::labels::{ACCEPTED, BOUNCED, DEFERRED, DELIVERED, NO, YES};
-use convoy_schema::outcomes::{Block, Blocks, KeyedBlock, Label, Projection, Step};
+use convoy_proto::backup::ImportOutcomesRequest;
+use convoy_proto::labels::{ACCEPTED, BOUNCED, DEFERRED, DELIVERED, NO, YES};
+use convoy_proto::outcomes::{Block, Blocks, KeyedBlock, Label, Projection, Step};
 use convoy_state::format::FORMAT;
 use convoy_state::machine::{BodyPart, Changes, MachineError, Row, Table, View};
 use convoy_state::outcomes::block::{self, Sums, Values};

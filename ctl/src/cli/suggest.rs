@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use clap::CommandFactory;
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use convoy_schema::format::shell_word;
+use convoy_proto::format::shell_word;
 
 /// The words of other MTAs, with `|` between alternatives, and Convoy's command. The first match
 /// applies. `QUEUES` stands for the mail that the command line names, or else for all.

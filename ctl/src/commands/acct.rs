@@ -7,7 +7,7 @@ pub(crate) mod options;
 pub(crate) mod replay;
 pub(crate) mod stats;
 
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     AcctFile, AcctPipe, AcctReplica, AcctStatusReply, AcctStatusRequest, AcctWebhook,
     RotateAcctRequest,
 };

@@ -1,8 +1,8 @@
 //! The `show actions` command, which reads the replicated log of administrative actions.
 
 use clap::Args;
-use convoy_schema::admin::{ActionsReply, ActionsRequest};
-use convoy_schema::objects::{Action, LogKind};
+use convoy_proto::admin::{ActionsReply, ActionsRequest};
+use convoy_proto::objects::{Action, ActionLog};
 use serde_json::{Value, json};
 
 use crate::client::Client;
@@ -54,10 +54,10 @@ pub(crate) struct Actions {
 
 pub(crate) async fn show(mut client: Client, output: &Output, options: Actions) -> CommandStatus {
     let log = match (options.automatic, options.suppressions) {
-        _ if options.access => LogKind::Access,
-        (true, _) => LogKind::Automatic,
-        (false, true) => LogKind::Suppressions,
-        (false, false) => LogKind::General,
+        _ if options.access => ActionLog::Access,
+        (true, _) => ActionLog::Automatic,
+        (false, true) => ActionLog::Suppressions,
+        (false, false) => ActionLog::General,
     };
     output.notes(options.since.and_then(Since::note));
     let mut request = ActionsRequest {
@@ -79,11 +79,11 @@ pub(crate) async fn show(mut client: Client, output: &Output, options: Actions) 
     Ok(output.answer(&render(&all, log))?)
 }
 
-fn render(reply: &ActionsReply, log: LogKind) -> CommandOutput {
+fn render(reply: &ActionsReply, log: ActionLog) -> CommandOutput {
     let cells = |Action { at, node, author, command, result, .. }: &Action| {
         [time(*at), format!("n{node}"), author.clone(), format!("{command}: {result}")]
     };
-    let last = if log == LogKind::Automatic { "action: evidence" } else { "command: result" };
+    let last = if log == ActionLog::Automatic { "action: evidence" } else { "command: result" };
     let headings = ["time", "node", "by", last];
     let mut text = table::listing(headings, reply.actions.iter().map(cells), "No actions match.");
     if reply.more {

@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use convoy_schema::addresses::addresses_client::AddressesClient;
-use convoy_schema::addresses::{
+use convoy_proto::addresses::addresses_client::AddressesClient;
+use convoy_proto::addresses::{
     AddressRange, AddressState, AssignRequest, GroupAssignment, ListAddressesReply,
     ListAddressesRequest, RebalanceRequest,
 };
-use convoy_schema::admin::{HealthFinding, HealthLevel};
+use convoy_proto::admin::{HealthFinding, HealthLevel};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::client::Connection;
 use crate::commands::CommandStatus;
 use crate::deadline::Deadline;
-use crate::error::{Error, may_lack_call};
+use crate::error::Error;
 use crate::format::{or_dash, parse_duration, plain, time, time_zoned};
 use crate::output::{CommandOutput, Output};
 use crate::table;
@@ -100,13 +100,9 @@ async fn list(client: &mut Client) -> Result<ListAddressesReply, tonic::Status> 
     Ok(client.list(ListAddressesRequest {}).await?.into_inner())
 }
 
-/// The ranges that the node knows of. A node of release 0.2.0 or earlier knows of none.
+/// The ranges that the node knows of.
 pub(crate) async fn fetch(connection: Connection) -> Result<Vec<AddressRange>, Error> {
-    match list(&mut Client::new(connection)).await {
-        Ok(reply) => Ok(reply.ranges),
-        Err(status) if may_lack_call(&status) => Ok(Vec::new()),
-        Err(status) => Err(status.into()),
-    }
+    Ok(list(&mut Client::new(connection)).await?.ranges)
 }
 
 /// Waits until the addresses of a drained node are on other nodes. Returns a warning if it keeps

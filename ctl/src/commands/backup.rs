@@ -9,10 +9,10 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use convoy_schema::MAX_BACKUP_BYTES;
-use convoy_schema::admin::ConfigOutcome;
-use convoy_schema::backup::backups_client::BackupsClient;
-use convoy_schema::backup::{Count, RestoreReply, RestoreRequest, SaveReply, SaveRequest};
+use convoy_proto::MAX_BACKUP_BYTES;
+use convoy_proto::admin::ConfigOutcome;
+use convoy_proto::backup::backups_client::BackupsClient;
+use convoy_proto::backup::{Count, RestoreReply, RestoreRequest, SaveReply, SaveRequest};
 use serde_json::{Value, json};
 use tonic::Code;
 
@@ -20,7 +20,7 @@ use self::destination::Destination;
 use self::lists::{ListWriter, Sections};
 use super::CommandStatus;
 use super::config::push;
-use super::suppress::transfer::{Batch, Download, MAX_ENTRIES, Upload, check_domain_level};
+use super::suppress::transfer::{Batch, Download, MAX_ENTRIES, Upload};
 use crate::client::Connection;
 use crate::error::Error;
 use crate::format::{plain, time, time_zoned};
@@ -204,10 +204,6 @@ async fn restore_lists(
 ) -> Result<u64, Error> {
     let (mut upload, mut batch) = (Upload::new(connection.clone(), false), Batch::default());
     while let Some(mut entries) = sections.next().map_err(|error| file_error(path, &error))? {
-        if entries.iter().any(|entry| entry.address.starts_with('@')) {
-            check_domain_level(&connection, "the restore is incomplete: a suppressed domain")
-                .await?;
-        }
         // An import takes a whole domain only as `*@example.com`.
         for entry in entries.iter_mut().filter(|entry| entry.address.starts_with('@')) {
             entry.address.insert(0, '*');

@@ -10,8 +10,8 @@ pub(crate) mod versions;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use convoy_schema::admin::config_check_request::What;
-use convoy_schema::admin::{
+use convoy_proto::admin::config_check_request::What;
+use convoy_proto::admin::{
     ConfigCheckRequest, Diagnostic, NodeReload, ReloadReply, ReloadRequest, Severity,
 };
 use serde_json::{Value, json};
@@ -221,7 +221,7 @@ mod tests {
             applied: true,
             diagnostics: Vec::new(),
             others: vec![other(2, false, vec![broken]), other(3, true, Vec::new())],
-            missing: vec![convoy_schema::admin::Missing { node: 4, reason: "gone".into() }],
+            missing: vec![convoy_proto::admin::Missing { node: 4, reason: "gone".into() }],
             effects: None,
             shared_version: 3,
             shared_files: vec!["cluster.conf".into(), "lists/gone".into()],

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     ClearDnsCacheRequest, DrainReply, DrainRequest, ResetCountersRequest, RotateLogRequest,
 };
 use serde_json::json;

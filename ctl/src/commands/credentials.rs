@@ -5,8 +5,8 @@ pub(super) mod password;
 pub(crate) mod user;
 
 use clap::Args;
-use convoy_schema::objects::credentials_client::CredentialsClient;
-use convoy_schema::objects::{ListRequest, NameRequest, Revision};
+use convoy_proto::objects::credentials_client::CredentialsClient;
+use convoy_proto::objects::{ListRequest, NameRequest, Revision};
 use serde_json::Value;
 
 use crate::client::Connection;

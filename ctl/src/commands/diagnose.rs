@@ -11,7 +11,7 @@ pub(crate) mod spf;
 use std::io::{self, IsTerminal as _, Write as _};
 
 use clap::Args;
-use convoy_schema::admin::{ResolveRequest, ResolveStep, StepKind, TraceLine, TraceRequest};
+use convoy_proto::admin::{ResolveRequest, ResolveStep, StepKind, TraceLine, TraceRequest};
 use serde_json::{Value, json};
 use tonic::Streaming;
 

@@ -5,9 +5,9 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use convoy_schema::idn;
-use convoy_schema::objects::signing_keys_client::SigningKeysClient;
-use convoy_schema::objects::{
+use convoy_proto::idn;
+use convoy_proto::objects::signing_keys_client::SigningKeysClient;
+use convoy_proto::objects::{
     CreateDkimKeyRequest, DkimKey, DkimKeyReply, DkimKeyState, GetRequest, ImportDkimKeyRequest,
     ListRequest, NameRequest,
 };

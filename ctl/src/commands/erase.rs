@@ -5,13 +5,11 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use convoy_schema::erasure::erasures_client::ErasuresClient;
-use convoy_schema::erasure::{EraseReply, EraseRequest, Findings, Subject};
-use convoy_schema::feature::Feature;
+use convoy_proto::erasure::erasures_client::ErasuresClient;
+use convoy_proto::erasure::{EraseReply, EraseRequest, Findings, Subject};
 use serde_json::json;
-use tonic::Status;
 
-use crate::client::{Connection, admin_client, cluster_level};
+use crate::client::Connection;
 use crate::commands::CommandStatus;
 use crate::commands::suppress::import::{all_addresses, open};
 use crate::commands::suppress::transfer::Skipped;
@@ -58,12 +56,6 @@ pub(crate) async fn run(connection: Connection, output: &Output, options: &Erase
     if let [only] = &addresses[..] {
         subject.address.clone_from(only);
     } else {
-        let level = cluster_level(&mut admin_client(connection.clone())).await?;
-        if !Feature::ErasureByOwnership.is_enabled_at(level) {
-            let text = "erasing a list needs format 5: upgrade all nodes, then run `mtactl cluster \
-                        upgrade --finish`";
-            return Err(Status::failed_precondition(text).into());
-        }
         subject.addresses = addresses;
     }
     let request = EraseRequest { subject: Some(subject), dry_run: options.dry_run };

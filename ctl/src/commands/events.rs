@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use convoy_schema::admin::{AcctEvent, EventPage, EventsRequest};
-use convoy_schema::format::plain;
+use convoy_proto::admin::{AcctEvent, EventPage, EventsRequest};
+use convoy_proto::format::plain;
 use tonic::{Code, Response, Status, Streaming};
 
 use crate::client::Client;

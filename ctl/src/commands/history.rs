@@ -6,15 +6,15 @@ use clap::builder::NonEmptyStringValueParser as NonEmpty;
 use clap::{ArgGroup, Args};
 use convoy_presentation::readings::{Readings, replies_in};
 use convoy_presentation::timeline_delays::{Delays, Step};
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     HistoryEvent, HistoryEventKind as Kind, HistoryReply, HistoryRequest, Timeline,
 };
-use convoy_schema::deferrals::deferrals_client::DeferralsClient;
-use convoy_schema::deferrals::{ReadRepliesRequest, Reading};
-use convoy_schema::delays::{Delay, DelaysRequest};
-use convoy_schema::format::{history_event, plain};
-use convoy_schema::lookups::lookups_client::LookupsClient;
-use convoy_schema::lookups::{EventFilter, SearchRequest};
+use convoy_proto::deferrals::deferrals_client::DeferralsClient;
+use convoy_proto::deferrals::{ReadRepliesRequest, Reading};
+use convoy_proto::delays::{Delay, DelaysRequest};
+use convoy_proto::format::{history_event, plain};
+use convoy_proto::lookups::lookups_client::LookupsClient;
+use convoy_proto::lookups::{EventFilter, SearchRequest};
 use serde_json::{Value, json};
 
 use crate::client::{Connection, admin_client};

@@ -8,9 +8,9 @@ use std::io::{self, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use convoy_schema::backup::backups_client::BackupsClient;
-use convoy_schema::backup::{ExportedMail, ImportMailRequest, MailSection, MailSummary};
-use convoy_schema::sections::{MAIL_HEAD, MAX_MAIL_BYTES, MAX_MAIL_PER_CALL, Reader};
+use convoy_proto::backup::backups_client::BackupsClient;
+use convoy_proto::backup::{ExportedMail, ImportMailRequest, MailSection, MailSummary};
+use convoy_proto::sections::{MAIL_HEAD, MAX_MAIL_BYTES, MAX_MAIL_PER_CALL, Reader};
 use prost::Message as _;
 use serde_json::json;
 

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use convoy_schema::admin::OverviewRequest;
-use convoy_schema::notifications::notifications_client::NotificationsClient;
-use convoy_schema::notifications::{
+use convoy_proto::admin::OverviewRequest;
+use convoy_proto::notifications::notifications_client::NotificationsClient;
+use convoy_proto::notifications::{
     SetSilenceReply, SetSilenceRequest, ShowReply, ShowRequest, Silence, TargetStatus, TestRequest,
 };
 use serde_json::{Value, json};

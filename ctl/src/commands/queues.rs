@@ -18,11 +18,11 @@ pub(crate) mod totals;
 pub(crate) mod warm_up;
 pub(crate) mod why;
 
-use convoy_presentation::powermta::tables::{self, state};
-use convoy_presentation::tree;
-use convoy_schema::admin::queue_item::Item;
-use convoy_schema::admin::{EventKind, ListEnd, QueueEvent, QueueMode, QueueRow, QueuesRequest};
-use convoy_schema::text_codec::FailureEvent;
+use convoy_proto::admin::queue_item::Item;
+use convoy_proto::admin::{EventKind, ListEnd, QueueEvent, QueueMode, QueueRow, QueuesRequest};
+use convoy_proto::powermta::tables::{self, state};
+use convoy_proto::text_codec::FailureEvent;
+use convoy_proto::tree;
 
 use self::options::{Mode, Queues, Sort, sort};
 use super::{CommandStatus, truncated_reply};
@@ -78,7 +78,7 @@ fn note_shared_queue<'a>(
     pattern: &str,
     shown: impl Iterator<Item = &'a str>,
 ) {
-    if let Some(note) = convoy_schema::format::shared_queue(pattern, shown) {
+    if let Some(note) = convoy_proto::format::shared_queue(pattern, shown) {
         answer.text += &format!("{note}\n");
     }
 }

@@ -1,8 +1,7 @@
 //! The `report` command, which counts the outcomes of mail in a range of time.
 //!
 //! Every form of the report is read from the cluster's table of outcomes, so all cover the same
-//! range. If the cluster is too old to have that table, a simple report is fetched with
-//! `Lookups.Report` instead.
+//! range.  A simple report on a range without figures is fetched with `Lookups.Report`.
 
 mod options;
 mod outcomes;
@@ -12,15 +11,14 @@ use std::time::Duration;
 
 use convoy_presentation::outcome_report::Plan;
 use convoy_presentation::report::{Answer, all_outcomes_note};
-use convoy_schema::lookups::OutcomesReply;
-use convoy_schema::lookups::lookups_client::LookupsClient;
+use convoy_proto::lookups::OutcomesReply;
+use convoy_proto::lookups::lookups_client::LookupsClient;
 use serde_json::Value;
-use tonic::Code;
 
 pub(crate) use self::options::{EXAMPLES, Report};
 use crate::client::Connection;
 use crate::commands::CommandStatus;
-use crate::error::{Error, may_lack_call};
+use crate::error::Error;
 use crate::format::plain;
 use crate::moment::millis_ago;
 use crate::output::{CommandOutput, Output};
@@ -40,9 +38,8 @@ pub(crate) async fn run(
     let mut client =
         LookupsClient::new(connection.clone()).max_decoding_message_size(MAX_REPLY_BYTES);
     let (mut question, now_ms) = (options.question(), millis_ago(Duration::ZERO));
-    let (released, is_text) =
-        (question.as_released(now_ms), !is_csv && !output.is_machine_readable());
-    let Some(released) = released else {
+    let (simple, is_text) = (question.as_simple(now_ms), !is_csv && !output.is_machine_readable());
+    let Some(simple) = simple else {
         if !is_text && question.by.is_empty() {
             question.by.push("provider".to_owned());
         }
@@ -65,13 +62,12 @@ pub(crate) async fn run(
                     return show_simple(output, &answer, true, is_csv);
                 }
             }
-            Err(status) if may_lack_call(&status) || status.code() == Code::FailedPrecondition => {}
             Err(status) => return Err(status.into()),
         }
     }
-    let request = released.request().map_err(Error::Local)?;
+    let request = simple.request().map_err(Error::Local)?;
     let reply = client.report(request.clone()).await?.into_inner();
-    let answer = released.answer(&request, &reply).map_err(Error::Local)?;
+    let answer = simple.answer(&request, &reply).map_err(Error::Local)?;
     show_simple(output, &answer, request.name.is_empty() || !reply.rows.is_empty(), is_csv)
 }
 

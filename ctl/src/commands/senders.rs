@@ -1,14 +1,12 @@
 //! The `show senders` command.
 
 use clap::{Args, ValueEnum};
-use convoy_schema::senders::senders_client::SendersClient;
-use convoy_schema::senders::{ListSendersReply, ListSendersRequest, Sender, SenderKind};
+use convoy_proto::senders::senders_client::SendersClient;
+use convoy_proto::senders::{ListSendersReply, ListSendersRequest, Sender, SenderKind};
 use serde_json::{Value, json};
-use tonic::{Code, Status};
 
 use crate::client::Connection;
 use crate::commands::CommandStatus;
-use crate::error::{Error, may_lack_call};
 use crate::format::{or_dash, plain, time, time_zoned};
 use crate::output::{CommandOutput, Output};
 use crate::table::Columns;
@@ -68,21 +66,6 @@ pub(crate) async fn show(
     let request = ListSendersRequest { kind: kind.into(), max_items: maxitems };
     let reply = client(connection).list(request).await?.into_inner();
     Ok(output.answer(&render(&reply))?)
-}
-
-/// Fails if the node's release does not know `--user`, and would report that no mail matches.
-pub(crate) async fn check_support(connection: &Connection) -> Result<(), Error> {
-    // A node that has the service refuses this number without reading anything.
-    let request = ListSendersRequest { max_items: u32::MAX, ..ListSendersRequest::default() };
-    match client(connection).list(request).await {
-        Err(status) if may_lack_call(&status) => {
-            let text = "this node's release cannot select mail by user: upgrade all nodes, then \
-                        run `mtactl cluster upgrade --finish`";
-            Err(Status::failed_precondition(text).into())
-        }
-        Err(status) if status.code() != Code::InvalidArgument => Err(status.into()),
-        Ok(_) | Err(_) => Ok(()),
-    }
 }
 
 fn render(reply: &ListSendersReply) -> CommandOutput {

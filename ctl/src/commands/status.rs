@@ -1,13 +1,13 @@
 //! The `status` and `show version` commands.
 
-use convoy_presentation::powermta;
-use convoy_presentation::status_text::{self, directions};
-use convoy_presentation::tree::{self, run_state};
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     AcctReplica, AcctStatusRequest, Connections, DamagedFile, Missing, StatusReply, StatusRequest,
     TrafficWindows, VersionReply, VersionRequest,
 };
-use convoy_schema::format::damaged_file;
+use convoy_proto::format::damaged_file;
+use convoy_proto::powermta;
+use convoy_proto::status_text::{self, directions};
+use convoy_proto::tree::{self, run_state};
 use serde_json::json;
 
 use super::CommandStatus;
@@ -126,7 +126,7 @@ fn nodes_text(reply: &StatusReply) -> String {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::{
+    use convoy_proto::admin::{
         Partition, QueueTotals, RunState, Store, Traffic, TrafficBoth, Tunnels,
     };
     use serde_json::Value;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use convoy_presentation::redact;
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     Missing, StatusReply, StatusRequest, SupportBundleReply, SupportBundleRequest,
 };
 use serde_json::json;

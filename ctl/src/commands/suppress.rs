@@ -13,7 +13,7 @@ use std::path::PathBuf;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
-use convoy_schema::objects::{
+use convoy_proto::objects::{
     AddSuppressionsRequest, CheckSuppressionRequest, RemoveSuppressionsRequest, Suppression,
 };
 use serde_json::json;
@@ -206,7 +206,7 @@ pub(crate) async fn run(connection: Connection, output: &Output, what: Suppress)
             add(client, output, addresses, details.template("manual")).await
         }
         Suppress::Remove { addresses, list, selection, removal } if addresses.is_empty() => {
-            let filter = selection.filter(&connection).await?;
+            let filter = selection.filter();
             removal.run(connection, output, list.tenant(), filter).await
         }
         Suppress::Remove { addresses, list, .. } => {
@@ -215,7 +215,7 @@ pub(crate) async fn run(connection: Connection, output: &Output, what: Suppress)
         Suppress::Check { address, list } => check(client, output, address, list.tenant()).await,
         Suppress::List { list, selection, after, maxitems } => {
             let after = after.unwrap_or_default().to_lowercase();
-            let filter = selection.filter(&connection).await?;
+            let filter = selection.filter();
             let mut download = transfer::Download::new(connection, list.tenant(), after);
             download.filter = filter;
             export::list(download, output, maxitems).await
@@ -299,7 +299,9 @@ async fn check(
     };
     let found: Vec<_> = entries.iter().map(entry::data).collect();
     let data = json!({"address": address, "suppressed": !found.is_empty(), "entry": found});
-    let entries = Vec::from_iter(entries.into_iter().map(entry::unattributed));
+    let entries = Vec::from_iter(entries.into_iter().map(|entry| {
+        convoy_proto::objects::SelectedEntry { entry: Some(entry), ..Default::default() }
+    }));
     let (text, message) = (entry::table(&entries), plain(&format!("{address} {verdict}.")));
     Ok(output.answer(&CommandOutput { text, data, message })?)
 }

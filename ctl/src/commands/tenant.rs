@@ -4,8 +4,8 @@ pub(crate) mod options;
 mod render;
 pub(crate) mod values;
 
-use convoy_schema::objects::tenants_client::TenantsClient;
-use convoy_schema::objects::{
+use convoy_proto::objects::tenants_client::TenantsClient;
+use convoy_proto::objects::{
     DeleteTenantRequest, GetRequest, ListRequest, NameRequest, Tenant, TenantOptions, TenantReply,
     UpdateTenantRequest,
 };
@@ -33,12 +33,10 @@ pub(crate) async fn run(connection: Connection, output: &Output, what: &Command)
     let answer = match what {
         Command::Create { name, settings } => {
             let reply = create(&mut client, name, settings).await?;
-            check_return_path(&reply, settings)?;
             render::changed(&reply, "created")
         }
         Command::Update { name, settings, if_version } => {
             let reply = update(&mut client, name, settings, *if_version).await?;
-            check_return_path(&reply, settings)?;
             render::changed(&reply, "updated")
         }
         Command::List => render::list(&list(&mut client).await?),
@@ -56,35 +54,8 @@ pub(crate) async fn run(connection: Connection, output: &Output, what: &Command)
     Ok(output.answer(&answer)?)
 }
 
-/// Fails if the node has no tenant service. Such a node would ignore `--tenant`, and select the mail
-/// of all tenants.
-pub(crate) async fn check_support(connection: Connection) -> CommandStatus {
-    let request = ListRequest { page_size: 1, ..ListRequest::default() };
-    Client::new(connection).list(request).await?;
-    Ok(())
-}
-
 async fn get(client: &mut Client, name: &str) -> Result<TenantReply, Error> {
     Ok(client.get(GetRequest { name: name.to_owned() }).await?.into_inner())
-}
-
-/// The error for options that are sent to a node of a release without them.
-pub(super) fn lacks_options() -> Error {
-    let text = "this node's release has no options of tenants and users: upgrade all nodes, then \
-                run `mtactl cluster upgrade --finish`";
-    Status::failed_precondition(text).into()
-}
-
-/// Fails if the node has ignored `--return-path-domain`, as one of an older release does.
-fn check_return_path(reply: &TenantReply, settings: &TenantSettings) -> Result<(), Error> {
-    let is_wanted =
-        settings.return_path_domain.as_ref().is_some_and(|it| !it.eq_ignore_ascii_case("none"));
-    if is_wanted && reply.options.as_ref().is_none_or(|it| it.return_path_domain.is_empty()) {
-        let text = "the other settings are stored, but this node's release has no return-path \
-                    domains: upgrade all nodes, then run `mtactl cluster upgrade --finish`";
-        return Err(Status::failed_precondition(text).into());
-    }
-    Ok(())
 }
 
 async fn create(
@@ -97,11 +68,8 @@ async fn create(
         return Ok(client.create(tenant).await?.into_inner());
     };
     let (tenant, options) = (Some(tenant), Some(options));
-    match client.update(UpdateTenantRequest { tenant, expected_version: Some(0), options }).await {
-        // An older node takes the request for an update.
-        Err(status) if status.code() == Code::NotFound => Err(lacks_options()),
-        result => Ok(result?.into_inner()),
-    }
+    let request = UpdateTenantRequest { tenant, expected_version: Some(0), options };
+    Ok(client.update(request).await?.into_inner())
 }
 
 async fn list(client: &mut Client) -> Result<Vec<(Tenant, TenantOptions)>, Error> {
@@ -131,11 +99,7 @@ async fn update(
     loop {
         let TenantReply { tenant, options: old_options, .. } = get(client, name).await?;
         let old = tenant.unwrap_or_default();
-        let has_options = old_options.is_some();
         let options = changed_options(&old_options.unwrap_or_default(), settings);
-        if options.is_some() && !has_options {
-            return Err(lacks_options());
-        }
         let expected_version = if_version.or(old.revision.map(|revision| revision.version));
         // With options, version 0 would ask for a new tenant.
         let options = options.filter(|_| expected_version != Some(0));

@@ -5,7 +5,7 @@ pub(crate) mod options;
 pub(crate) mod sts;
 pub(crate) mod tlsrpt;
 
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     BrokenTlsHost, BrokenTlsReply, BrokenTlsRequest, ForgetBrokenTlsRequest, TlsCount, TlsFailure,
     TlsReply, TlsRequest, TlsTally,
 };
@@ -96,7 +96,7 @@ fn render_stats(reply: &TlsReply, detailed: bool) -> CommandOutput {
     let end = reply.end.clone().unwrap_or_default();
     let known = |tally: &&TlsTally| **tally != none;
     let domains = || {
-        let domain = |row: &'_ convoy_schema::admin::TlsDomain| {
+        let domain = |row: &'_ convoy_proto::admin::TlsDomain| {
             (row.domain.clone(), row.tally.clone().unwrap_or_default())
         };
         reply.domains.iter().map(domain)
@@ -237,7 +237,7 @@ fn data(tally: &TlsTally) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::{ListEnd, Missing, TlsDomain};
+    use convoy_proto::admin::{ListEnd, Missing, TlsDomain};
 
     use super::*;
     use crate::output::{to_json, to_text};

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use convoy_schema::backlog::queue_states_client::QueueStatesClient;
-use convoy_schema::backlog::{
+use convoy_proto::backlog::queue_states_client::QueueStatesClient;
+use convoy_proto::backlog::{
     ConfirmWavesRequest, HoldReplyRequest, ListWavesReply, ListWavesRequest, WaveChangeReply,
 };
-use convoy_schema::waves::{Wave, WaveState};
+use convoy_proto::waves::{Wave, WaveState};
 use serde_json::{Value, json};
 
 use crate::client::Connection;

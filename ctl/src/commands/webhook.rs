@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args, Subcommand};
-use convoy_schema::objects::ListRequest;
-use convoy_schema::webhooks::webhooks_client::WebhooksClient;
-use convoy_schema::webhooks::{
+use convoy_proto::objects::ListRequest;
+use convoy_proto::webhooks::webhooks_client::WebhooksClient;
+use convoy_proto::webhooks::{
     BasicAuth, CreateWebhookRequest, EventTypes, SkippedEvent, UpdateWebhookRequest, Webhook,
     WebhookReply, WebhookRequest, WebhookStatus,
 };

@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use convoy_schema::admin::list_item::Item;
-use convoy_schema::admin::{
+use convoy_proto::admin::list_item::Item;
+use convoy_proto::admin::{
     self, ClusterStatusRequest, DisabledSourcesRequest, Filter, ListEnd, OperatorListRequest,
     PausesRequest, QueuesRequest, RatesBy, RatesRequest, Sort,
 };
-use convoy_schema::jobs::ListJobsRequest;
-use convoy_schema::jobs::jobs_client::JobsClient;
-use convoy_schema::objects::credentials_client::CredentialsClient;
-use convoy_schema::objects::signing_keys_client::SigningKeysClient;
-use convoy_schema::objects::tenants_client::TenantsClient;
-use convoy_schema::objects::{ListRequest, PauseTarget};
-use convoy_schema::webhooks::webhooks_client::WebhooksClient;
+use convoy_proto::jobs::ListJobsRequest;
+use convoy_proto::jobs::jobs_client::JobsClient;
+use convoy_proto::objects::credentials_client::CredentialsClient;
+use convoy_proto::objects::signing_keys_client::SigningKeysClient;
+use convoy_proto::objects::tenants_client::TenantsClient;
+use convoy_proto::objects::{ListRequest, PauseTarget};
+use convoy_proto::webhooks::webhooks_client::WebhooksClient;
 use tokio::time::timeout;
 use tonic::Status;
 

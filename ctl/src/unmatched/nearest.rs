@@ -1,6 +1,6 @@
 //! Compares a name with the names that exist. Performs no I/O.
 
-use convoy_schema::idn::{matches_address, to_ascii};
+use convoy_proto::idn::{matches_address, to_ascii};
 
 use crate::cli::names::{Kind, Name};
 

@@ -3,7 +3,7 @@
 use std::fmt::{self, Display, Formatter};
 use std::path::Path;
 
-use convoy_schema::format::shell_word;
+use convoy_proto::format::shell_word;
 
 use super::directory::{Change, PACKAGED_COPY};
 use super::layout::{CERTIFICATE_FILE, CONFIG_FILE, TOKEN_FILE, ZONE_FILE};

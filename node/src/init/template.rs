@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use convoy_schema::format::shell_word;
+use convoy_proto::format::shell_word;
 
 use super::keys::DkimKey;
 use super::layout::{

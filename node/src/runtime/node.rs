@@ -31,7 +31,7 @@ use convoy_config::ActiveConfigVersion;
 use convoy_config::settings::AcctTarget;
 use convoy_dns::precache;
 use convoy_ingress::Ingress;
-use convoy_schema::machine::RefusalReason;
+use convoy_proto::machine::RefusalReason;
 use convoy_state::api::{DeliverySource as _, Meta as _};
 use convoy_state::planned::MAX_PAUSE;
 use convoy_state::watchdog::Affects;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use convoy_admin::{Ports, own_refusal};
 use convoy_base::clock;
 use convoy_ingress::Ingress;
-use convoy_schema::machine::RefusalReason;
+use convoy_proto::machine::RefusalReason;
 use convoy_state::api::{Export as _, Meta as _};
 use convoy_state::health::MachineHealth;
 use convoy_store::Queue;

@@ -9,6 +9,7 @@ use convoy_accounting::AccountingSetup;
 use convoy_base::id::NodeId;
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_cluster::rpc::dial::transport;
+use convoy_cluster::{clock, probe};
 use convoy_config::{ActiveConfigVersion, Config};
 use convoy_state::api::{Meta as _, Peers};
 use convoy_state::damage::DamageLog;
@@ -19,6 +20,7 @@ use convoy_store::raft::group::Timing;
 use convoy_store::repair::rebuild;
 use convoy_store::{Queue, QueueOptions};
 use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tracing::info;
 
@@ -26,8 +28,8 @@ use super::cluster::duplicates::Claim;
 use super::cluster::lost_spool::recorder::Recorder;
 use super::cluster::{bootstrap, lost_spool};
 use super::config::versions::{LocalConfig, foreign_listeners, newest_usable, print};
-use super::repair;
 use super::servers::cluster_rpc::RaftOnlyServer;
+use super::{level, repair};
 
 /// How long a submission waits for its commit before the client gets an error.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -53,6 +55,8 @@ pub(super) struct OpenedNode {
     pub(super) queue: Arc<Queue>,
     pub(super) config: Config,
     pub(super) in_force: ActiveConfigVersion,
+    /// The tasks that probe the other nodes and keep the time.
+    pub(super) tasks: [JoinHandle<()>; 2],
 }
 
 impl OpenedNode {
@@ -93,9 +97,26 @@ impl OpenedNode {
         let (config, in_force) =
             runtime.spawn(settled).await.context("the async runtime has shut down")??;
         runtime.spawn(claim.watch(Arc::downgrade(&queue), fatal));
+        // Raising the level is a proposal, which needs a confirmed time.
+        let probing = runtime.spawn(probe::run(queue.me(), Arc::clone(&peers), queue.health()));
+        let tasks = [probing, start_clock(&config.server.spool, &queue, runtime)];
+        let raising =
+            level::reach(config.server.clone(), Arc::clone(credentials), Arc::clone(&queue));
+        runtime.spawn(raising).await.context("the async runtime has shut down")??;
         let credentials = Arc::clone(credentials);
-        Ok(Self { path, credentials, accounting_setup, peers, queue, config, in_force })
+        Ok(Self { path, credentials, accounting_setup, peers, queue, config, in_force, tasks })
     }
+}
+
+/// Starts the task that decides which time the node uses. A single node has decided on return.
+fn start_clock(spool: &Path, queue: &Arc<Queue>, runtime: &Handle) -> JoinHandle<()> {
+    let beats = Arc::clone(queue);
+    let deps = clock::ClockDeps {
+        meta: queue.clone(),
+        heartbeat_times: Box::new(move || beats.heartbeat_times()),
+        groups: queue.clone(),
+    };
+    runtime.spawn(clock::start(spool, deps))
 }
 
 /// The directories of the node's accounting files and of their state.

@@ -1,9 +1,14 @@
-//! Detection of a file's encoding, and conversion to UTF-8 with LF or CRLF line ends.
+//! Turns the bytes of a file into text. It is UTF-8, unless a byte order mark says UTF-16.
 
 use std::borrow::Cow;
 use std::io;
 
-use encoding_rs::{Encoding, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use encoding_rs::{Encoding, UTF_8};
+
+/// Stands for bytes that are invalid in the file's encoding. They do no harm in a comment or an
+/// unused column, so the reader of each kind of file looks for this character in what it uses.
+/// Unicode reserves it for such purposes, whereas valid text can contain U+FFFD.
+pub const INVALID: char = '\u{ffff}';
 
 /// The first bytes of formats that are mistaken for text files.
 const SIGNATURES: &[(&[u8], &str)] = &[
@@ -12,11 +17,9 @@ const SIGNATURES: &[(&[u8], &str)] = &[
     (b"\x1f\x8b", "compressed with gzip"),
     (b"%PDF-", "a PDF document"),
     (b"{\\rtf", "an RTF document"),
-    (b"\xff\xfe\0\0", "UTF-32"),
-    (b"\0\0\xfe\xff", "UTF-32"),
 ];
-/// The number of bytes in which UTF-16 without a byte order mark is detected.
-const SAMPLE_BYTES: usize = 256;
+/// The number of bytes that [`check_start`] needs.
+pub const START_BYTES: usize = 8;
 /// Ctrl-Z, which `copy` and DOS editors append to a file.
 const END_OF_FILE: char = '\x1a';
 
@@ -26,12 +29,9 @@ pub enum DecodeError {
     /// The file has a known format that is not plain text.
     #[error("the file is {0}: save it as plain text in UTF-8")]
     Foreign(&'static str),
-    /// The file is truncated UTF-16, or text in another encoding was appended to it.
-    #[error("the file begins as UTF-16 but is not valid UTF-16: save it as UTF-8")]
-    BadUtf16,
-    /// This line is in a legacy encoding.
+    /// The line with this number has invalid bytes where they matter.
     #[error("line {0} is not UTF-8: save the file as UTF-8")]
-    NotUtf8(usize),
+    NotUtf8(u64),
 }
 
 impl From<DecodeError> for io::Error {
@@ -40,77 +40,60 @@ impl From<DecodeError> for io::Error {
     }
 }
 
-/// The text of a file.
-pub struct Decoded<'a> {
-    /// The text without byte order mark and final Ctrl-Z. Lines end in LF or CRLF.
-    pub text: Cow<'a, str>,
-    /// The number of the first line that is not UTF-8. Such lines are read as Windows-1252, which
-    /// is a guess.
-    pub first_guess: Option<usize>,
-    /// Like `first_guess`, but ignoring everything from `#` to the end of each line.
-    pub first_guess_outside_comments: Option<usize>,
-}
-
-/// Decodes UTF-8, UTF-16 or Windows-1252. Windows-1252 is chosen line by line, because programs
-/// with different encodings may have appended to one file. Plain UTF-8 is not copied.
+/// Checks that a file which begins with `bytes` is text.
 ///
 /// # Errors
-/// Fails if the file is not text, or is damaged UTF-16.
-pub fn decode(bytes: &[u8]) -> Result<Decoded<'_>, DecodeError> {
+/// Fails for archives and documents, and if there is a NUL, as in UTF-32 and in UTF-16 without a
+/// byte order mark.
+pub fn check_start(bytes: &[u8]) -> Result<(), DecodeError> {
     if let Some((_, format)) = SIGNATURES.iter().find(|(start, _)| bytes.starts_with(start)) {
         return Err(DecodeError::Foreign(format));
     }
-    let (marked, skip) = Encoding::for_bom(bytes).map_or((None, 0), |(it, n)| (Some(it), n));
-    let bytes = &bytes[skip..];
-    let wide = marked.or_else(|| unmarked_utf16(bytes));
-    let text = match wide.filter(|encoding| [UTF_16LE, UTF_16BE].contains(encoding)) {
-        Some(encoding) => {
-            // Windows programs append Ctrl-Z, and Unix programs LF, as a single byte.
-            let is_stray = bytes.len() % 2 == 1 && matches!(bytes.last(), Some(b'\x1a' | b'\n'));
-            let units = &bytes[..bytes.len() - usize::from(is_stray)];
-            let text = encoding.decode_without_bom_handling_and_without_replacement(units);
-            text.ok_or(DecodeError::BadUtf16)?
-        }
-        None => match std::str::from_utf8(bytes) {
-            Ok(text) => text.into(),
-            Err(_) => return Ok(line_by_line(bytes)),
-        },
-    };
-    Ok(Decoded { text: tidied(text), first_guess: None, first_guess_outside_comments: None })
+    let has_nul = UTF_8.decode(&bytes[..bytes.len().min(START_BYTES)]).0.contains('\0');
+    if has_nul { Err(DecodeError::NotUtf8(1)) } else { Ok(()) }
 }
 
-/// Detects UTF-16 by the zero bytes of its ASCII characters.
-fn unmarked_utf16(bytes: &[u8]) -> Option<&'static Encoding> {
-    let (units, _) = bytes[..bytes.len().min(SAMPLE_BYTES)].as_chunks::<2>();
-    let is_mostly_ascii = |high: usize| {
-        let is_ascii = |unit: &&[u8; 2]| unit[high] == 0 && unit[1 - high] != 0;
-        units.iter().filter(is_ascii).count() * 2 > units.len()
-    };
-    [(1, UTF_16LE), (0, UTF_16BE)].into_iter().find(|it| is_mostly_ascii(it.0)).map(|it| it.1)
+/// The text of a file, without its byte order mark and a final Ctrl-Z. Lines end in LF or CRLF, and
+/// invalid bytes become [`INVALID`]. Plain UTF-8 is not copied.
+///
+/// # Errors
+/// Fails if the file is not text.
+pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, DecodeError> {
+    check_start(bytes).map(|()| decode_lines(bytes))
 }
 
-fn line_by_line(bytes: &[u8]) -> Decoded<'static> {
-    // Latin-1 maps bytes to characters one to one, so line ends can be repaired before decoding.
-    let latin1 = tidied(encoding_rs::mem::decode_latin1(bytes));
-    let bytes = encoding_rs::mem::encode_latin1_lossy(&latin1);
-    let mut text = String::with_capacity(bytes.len());
-    let (mut first_guess, mut first_guess_outside_comments) = (None, None);
-    for (number, line) in (1..).zip(bytes.split_inclusive(|byte| *byte == b'\n')) {
-        let comment = line.iter().position(|byte| *byte == b'#').unwrap_or(line.len());
-        let (before, after) = line.split_at(comment);
-        for (part, is_comment) in [(before, false), (after, true)] {
-            if let Ok(valid) = std::str::from_utf8(part) {
-                text.push_str(valid);
-                continue;
-            }
-            text.push_str(&WINDOWS_1252.decode_without_bom_handling(part).0);
-            first_guess.get_or_insert(number);
-            if !is_comment {
-                first_guess_outside_comments.get_or_insert(number);
-            }
+/// Like [`decode`], for some lines of a file whose start has been checked.
+#[must_use]
+pub fn decode_lines(bytes: &[u8]) -> Cow<'_, str> {
+    let (text, _, has_errors) = UTF_8.decode(bytes);
+    let marked = |c| if c == char::REPLACEMENT_CHARACTER { INVALID } else { c };
+    tidied(if has_errors { text.chars().map(marked).collect() } else { text })
+}
+
+/// Checks a decoded file of which all text is used.
+///
+/// # Errors
+/// Names the first line with invalid bytes.
+pub fn check_valid(text: &str) -> Result<(), DecodeError> {
+    let found = (1..).zip(text.lines()).find(|(_, line)| line.contains(INVALID));
+    found.map_or(Ok(()), |(number, _)| Err(DecodeError::NotUtf8(number)))
+}
+
+/// Converts a message or a request body that has a byte order mark to UTF-8 without one. Other
+/// bytes stay as they are, because a message declares its own character sets.
+///
+/// # Errors
+/// Fails if it is not text, or is damaged UTF-16.
+pub fn decode_message(bytes: &[u8]) -> Result<Cow<'_, [u8]>, DecodeError> {
+    check_start(bytes)?;
+    match Encoding::for_bom(bytes) {
+        None => Ok(bytes.into()),
+        Some((encoding, mark_bytes)) if encoding == UTF_8 => Ok(bytes[mark_bytes..].into()),
+        Some(_) => {
+            let text = decode_lines(bytes);
+            check_valid(&text).map(|()| text.into_owned().into_bytes().into())
         }
     }
-    Decoded { text: text.into(), first_guess, first_guess_outside_comments }
 }
 
 /// Removes a final Ctrl-Z, and converts CR line ends to LF. Several CRs before an LF, which are the
@@ -135,47 +118,60 @@ fn tidied(text: Cow<'_, str>) -> Cow<'_, str> {
 mod tests {
     use super::*;
 
-    fn lines(bytes: &[u8]) -> Vec<String> {
-        decode(bytes).unwrap().text.lines().map(str::to_owned).collect()
+    fn utf16(text: &str, order: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(order).collect()
     }
 
     #[test]
     fn every_encoding_and_line_end_gives_the_same_lines() {
         for end in ["\n", "\r\n", "\r", "\r\r\n"] {
-            for (mark, tail) in [("", ""), ("\u{feff}", ""), ("", "\x1a"), ("\u{feff}", "\x1a\r\n")]
-            {
-                let text = format!("{mark}one “ü”{end}two{end}{tail}");
-                let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-                let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-                let legacy = WINDOWS_1252.encode(&text[mark.len()..]).0;
-                for bytes in [text.as_bytes(), &little, &big, &legacy] {
-                    assert_eq!(lines(bytes), ["one “ü”", "two"], "{bytes:?}");
+            for tail in ["", "\x1a", "\x1a\r\n"] {
+                let text = format!("one “ü”{end}two{end}{tail}");
+                let marked = format!("\u{feff}{text}");
+                let wide = [u16::to_le_bytes, u16::to_be_bytes].map(|order| utf16(&marked, order));
+                for bytes in [text.as_bytes(), marked.as_bytes(), &wide[0], &wide[1]] {
+                    let text = decode(bytes).unwrap();
+                    assert!(text.lines().eq(["one “ü”", "two"]), "{bytes:?}");
                 }
             }
         }
     }
 
     #[test]
-    fn only_the_parts_that_are_not_utf8_are_guessed() {
-        let decoded = decode(b"\xc3\xbc\r\xc3\xbc # \xfc\r\xfc\r").unwrap();
-        assert_eq!(decoded.text, "ü\nü # ü\nü\n");
-        assert_eq!((decoded.first_guess, decoded.first_guess_outside_comments), (Some(2), Some(3)));
+    fn invalid_bytes_are_marked_and_a_replacement_character_is_valid() {
+        let text = decode(b"\xc3\xbc\rJ\xfcrgen\r").unwrap();
+        assert_eq!(text, "ü\nJ\u{ffff}rgen\n");
+        assert_eq!(check_valid(&text), Err(DecodeError::NotUtf8(2)));
+        assert_eq!(check_valid(&decode("a\u{fffd}".as_bytes()).unwrap()), Ok(()));
     }
 
     #[test]
     fn plain_utf8_is_not_copied() {
-        assert!(matches!(decode("ü\r\nb\n".as_bytes()).unwrap().text, Cow::Borrowed("ü\r\nb\n")));
+        assert!(matches!(decode("ü\r\nb\n".as_bytes()).unwrap(), Cow::Borrowed("ü\r\nb\n")));
     }
 
     #[test]
-    fn other_formats_are_named() {
-        for (bytes, name) in [
+    fn other_formats_and_encodings_are_refused_with_advice() {
+        for (bytes, advice) in [
             (&b"PK\x03\x04\x14"[..], ".xlsx"),
             (b"\x1f\x8b\x08", "gzip"),
-            (b"\xff\xfe\0\0a\0\0\0", "UTF-32"),
-            (b"\xff\xfea\0b", "UTF-16"),
+            (b"\xff\xfe\0\0a\0\0\0", "save the file as UTF-8"),
+            (b"\0\0\xfe\xff\0\0\0a", "save the file as UTF-8"),
+            (&utf16("\n# ü", u16::to_le_bytes), "save the file as UTF-8"),
+            (&utf16("a b", u16::to_be_bytes), "save the file as UTF-8"),
         ] {
-            assert!(decode(bytes).err().unwrap().to_string().contains(name), "{name}");
+            assert!(decode(bytes).unwrap_err().to_string().contains(advice), "{bytes:?}");
+            assert!(decode_message(bytes).is_err(), "{bytes:?}");
         }
+    }
+
+    #[test]
+    fn a_message_keeps_its_bytes_unless_it_is_marked_as_utf16() {
+        for bytes in [&b"J\xfcrgen\r"[..], b"\xef\xbb\xbfJ\xfcrgen\r"] {
+            assert_eq!(decode_message(bytes).unwrap(), &b"J\xfcrgen\r"[..]);
+        }
+        let wide = utf16("\u{feff}x: ü😀\r\n", u16::to_be_bytes);
+        assert_eq!(decode_message(&wide).unwrap(), "x: ü😀\r\n".as_bytes());
+        assert_eq!(decode_message(b"\xff\xfex\0\n\0y"), Err(DecodeError::NotUtf8(2)));
     }
 }

@@ -7,7 +7,10 @@ mod pem;
 mod read;
 mod zone;
 
-pub use self::decode::{DecodeError, Decoded, decode};
+pub use self::decode::{
+    DecodeError, INVALID, START_BYTES, check_start, check_valid, decode, decode_lines,
+    decode_message,
+};
 pub use self::invisible::{is_invisible, visible};
 pub use self::pem::repaired_pem;
 pub use self::read::{read_file, read_limited};

@@ -15,7 +15,7 @@ const DASHES: &str = "-----";
 /// with each `BEGIN` and `END` marker on a line of its own. Returns `None` if the file is not PEM.
 #[must_use]
 pub fn repaired_pem(bytes: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
-    let text = Zeroizing::new(decode(bytes).ok()?.text.into_owned());
+    let text = Zeroizing::new(decode(bytes).ok()?.into_owned());
     // Both buffers get their full capacity at once, so that no reallocation leaves a copy of a key.
     let mut plain = Zeroizing::new(String::with_capacity(text.len()));
     let space = |c: char| if c != '\n' && c.is_whitespace() { ' ' } else { c };

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use crate::decode::{DecodeError, Decoded, decode};
+use crate::decode::decode;
 
 /// Reads up to the end of the input.
 ///
@@ -28,23 +28,8 @@ pub fn read_limited(input: impl Read, max_bytes: u64) -> io::Result<Vec<u8>> {
 ///
 /// # Errors
 /// Fails if the file cannot be read, is larger than `max_bytes`, or is not text.
-pub fn read_file(path: &Path, max_bytes: u64) -> io::Result<Decoded<'static>> {
-    let bytes = read_limited(File::open(path)?, max_bytes)?;
-    let Decoded { text, first_guess, first_guess_outside_comments } = decode(&bytes)?;
-    Ok(Decoded { text: text.into_owned().into(), first_guess, first_guess_outside_comments })
-}
-
-impl Decoded<'_> {
-    /// The text, for a use in which a wrong guess at the encoding would do harm.
-    ///
-    /// # Errors
-    /// Fails if a line is neither UTF-8 nor UTF-16.
-    pub fn certain(self) -> io::Result<String> {
-        match self.first_guess {
-            Some(line) => Err(DecodeError::NotUtf8(line).into()),
-            None => Ok(self.text.into_owned()),
-        }
-    }
+pub fn read_file(path: &Path, max_bytes: u64) -> io::Result<String> {
+    Ok(decode(&read_limited(File::open(path)?, max_bytes)?)?.into_owned())
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use convoy_schema::objects::{CreateApiKeyRequest, NameRequest, Tenant};
+use convoy_proto::objects::{CreateApiKeyRequest, NameRequest, Tenant};
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::task::JoinSet;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use convoy_schema::objects::{CreateApiKeyRequest, CreateUserRequest, Rate, Tenant};
+use convoy_proto::objects::{CreateApiKeyRequest, CreateUserRequest, Rate, Tenant};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::Instant;
 

@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 use anyhow::{Result, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use convoy_schema::objects::ImportDkimKeyRequest;
+use convoy_proto::objects::ImportDkimKeyRequest;
 use rcgen::PublicKeyData as _;
 
 use super::campaign::SENDER_DOMAIN;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use convoy_schema::objects::{
+use convoy_proto::objects::{
     AddSuppressionsRequest, CheckSuppressionRequest, CreateApiKeyRequest, GetRequest, NameRequest,
     RemoveSuppressionsRequest, Suppression, Tenant,
 };

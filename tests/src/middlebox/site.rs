@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use convoy_schema::machine::{ListMachinesRequest, Machine};
+use convoy_proto::machine::{ListMachinesRequest, Machine};
 use tokio::time::{Instant, timeout};
 
 use super::addresses::{self, FIRST_STATIC, FLOATING, NAME_SERVER, NETWORK, WRONG_HOST};

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use convoy_schema::admin::list_item::Item;
-use convoy_schema::admin::{Filter, ListRequest};
+use convoy_proto::admin::list_item::Item;
+use convoy_proto::admin::{Filter, ListRequest};
 use convoy_tests::certificates::TestCa;
 use convoy_tests::client::{Client, submit};
 use convoy_tests::cluster::{Cluster, ClusterSpec};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use convoy_schema::events::{EventType, MessageEvent, ReadEventsRequest};
+use convoy_proto::events::{EventType, MessageEvent, ReadEventsRequest};
 use convoy_tests::client::Client;
 use convoy_tests::cluster::{Cluster, ClusterSpec};
 use convoy_tests::node::eventually;

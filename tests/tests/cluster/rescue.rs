@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use convoy_schema::events::{EventType, ReadEventsRequest};
+use convoy_proto::events::{EventType, ReadEventsRequest};
 use convoy_tests::client::submit;
 use convoy_tests::cluster::{Cluster, ClusterSpec};
 use convoy_tests::node::{Node, eventually, program};

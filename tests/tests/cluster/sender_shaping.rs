@@ -379,7 +379,6 @@ async fn rate_of_others(reply: Option<&'static str>) -> Result<f64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a measurement that needs an idle machine: make shaping"]
 async fn other_senders_keep_their_rate() -> Result<()> {
     let control = rate_of_others(None).await?;
     let named = rate_of_others(Some(NAMED)).await? / control;

@@ -190,13 +190,11 @@ async fn measure(rate: f64, max_connections: u32) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a measurement that needs an idle machine: make shaping"]
 async fn three_nodes_settle_at_a_token_bucket() -> Result<()> {
     measure(30.0, 100).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a measurement that needs an idle machine: make shaping"]
 async fn three_nodes_settle_at_a_connection_cap() -> Result<()> {
     measure(1e6, 4).await
 }

@@ -56,7 +56,7 @@ async fn pages(site: &str, id: &str) -> Result<Vec<String>> {
 /// Makes each gRPC call with an empty request, and with `id` in the first field.
 async fn check_calls(node: &Node, port: u16, id: &str) -> Result<()> {
     let mut urls = Vec::new();
-    for file in FileDescriptorSet::decode(convoy_schema::DESCRIPTORS)?.file {
+    for file in FileDescriptorSet::decode(convoy_proto::DESCRIPTORS)?.file {
         for service in &file.service {
             let url = format!("https://127.0.0.1:{port}/{}.{}", file.package(), service.name());
             // `Doctor` probes hosts, and reads no mail.

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use convoy_schema::objects::{AddSuppressionsRequest, Suppression};
+use convoy_proto::objects::{AddSuppressionsRequest, Suppression};
 use convoy_tests::certificates::TestCa;
 use convoy_tests::dns::{Entry, Zone};
 use convoy_tests::dnssec::{self, SignedZones, Signing};

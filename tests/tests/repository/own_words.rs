@@ -16,11 +16,12 @@ use crate::tidy::{is_test_code, sources};
 
 /// The beginnings of the paths that may read such texts, and why.
 const EXEMPT: &[(&str, &str)] = &[
-    ("node/crates/schema/src/text_codec.rs", "decodes stored rows and released messages"),
-    ("node/crates/admin/src/text_codec.rs", "decodes older nodes' replies and released types"),
-    ("ctl/src/text_codec.rs", "decodes the errors of released nodes"),
-    ("node/crates/state/src/codec/", "decodes the rows of formats 1 to 5"),
-    ("proto/src/advice.rs", "is released, and has only the released messages"),
+    ("proto/src/text_codec.rs", "decodes stored rows"),
+    ("node/crates/admin/src/text_codec.rs", "decodes stored rows and diagnostics"),
+    ("ctl/src/text_codec.rs", "decodes the node's errors"),
+    ("node/crates/state/src/codec/", "decodes the notes in stored rows"),
+    ("node/crates/state/src/legacy/", "decodes the rows of formats 1 to 5"),
+    ("proto/src/advice.rs", "reads the texts in a queue's row"),
     ("node/crates/admin/src/rpc/redaction.rs", "masks any text, and keeps commands whole"),
     ("node/crates/presentation/src/redact.rs", "masks the lines of log files"),
     ("ctl/src/commands/top/view.rs", "wraps any text, and keeps commands whole"),
@@ -31,7 +32,7 @@ const EXEMPT: &[(&str, &str)] = &[
     ("ctl/src/error.rs", "reads the errors of tonic"),
 ];
 
-/// Reserved names in released formats, which only look like phrases.
+/// Reserved names in stored formats, which only look like phrases.
 const NAMES: [&str; 3] = ["circuit breaker", "(all others)", "# (node-local line omitted)"];
 
 /// The methods of `str` that look for their argument.

@@ -177,7 +177,7 @@ fn each_alert_has_a_finding_or_a_reason_to_have_none() -> Result<()> {
     for alert in alerts.split("- alert: Convoy").skip(1).filter_map(|rule| rule.lines().next()) {
         let group = COVERED.split(", ").find(|group| group.split(' ').any(|word| word == alert));
         let finding = group.and_then(|group| group.split(' ').next()).unwrap_or(alert);
-        let exists = convoy_schema::finding::names().any(|name| name == finding);
+        let exists = convoy_proto::finding::names().any(|name| name == finding);
         let reason = UNCOVERED.iter().find(|(name, _)| *name == alert);
         ensure!(exists != reason.is_some(), "Convoy{alert} needs either a finding or a reason");
     }

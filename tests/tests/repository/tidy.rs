@@ -11,7 +11,7 @@ const PURE: &[&str] = &["message", "mailauth", "config", "smtp"];
 /// Dependencies that a crate must not have, directly or through other members. Cargo rejects cycles,
 /// but would accept these.
 const FORBIDDEN: &[(&str, &[&str])] = &[
-    ("interfaces", &["convoy-config", "convoy-schema"]),
+    ("interfaces", &["convoy-config", "convoy-proto"]),
     ("dns", &["rustls"]),
     ("tls", &["hyper"]),
     ("state", &["convoy-config", "convoy-presentation"]),
@@ -26,22 +26,20 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
 const TESTED_WITH_STORE: &[&str] = &["store", "accounting", "cluster"];
 
 /// Files that are tables or only declarations, and may exceed [`FILE_MAX`].
-const TABLES: &[&str] = &["node/crates/config/src/schema/directives/", "node/src/compat.rs"];
+const TABLES: &[&str] = &["node/crates/config/src/schema/directives/"];
 
-/// Released items that product code must not use, and what it uses instead. The constants do not
-/// advance in `mtad-next`, and the methods do not say which feature the caller needs.
+/// Items that product code must not use, and what it uses instead. The constants do not
+/// advance in `mtad-next`.
 const SUPERSEDED: &[(&str, &str)] = &[
     ("VERSION", "convoy_base::version()"),
     ("FORMAT", "format::formats().newest"),
     ("FORMATS", "format::formats()"),
     ("OLDEST_FORMAT", "format::formats().oldest"),
-    ("supports_objects", "format::Feature"),
-    ("supports_topology", "format::Feature"),
 ];
 
 const LINE_MAX: usize = 100;
 const FUNCTION_MAX: usize = 70;
-/// This function is one literal of a released struct, with a row for each field.
+/// This function is one literal of a struct, with a row for each field.
 const TABLE_FUNCTION: &str = "fn domain_settings(";
 const FILE_MAX: usize = 800;
 

@@ -12,7 +12,6 @@ use std::io::{self, Read};
 use std::path::Path;
 
 pub(crate) use self::column::Column;
-pub(crate) use self::dialect::text;
 use self::file::{FileReader, ReadError};
 pub(crate) use self::row::{Row, date, matches_filter};
 use super::options::RowFilter;

@@ -1,6 +1,6 @@
 //! The `acct find` command, which searches accounting files for rows.
 
-use convoy_schema::csv_cell;
+use convoy_proto::csv_cell;
 use serde_json::{Map, Value, json};
 
 use super::csv_reader::{self, Column, Row};
@@ -45,6 +45,8 @@ pub(crate) fn find(output: &Output, options: &Find) -> CommandStatus {
             return Ok(false);
         }
         shown += 1;
+        // CSV and JSON copy the cells, but an address must not be shown garbled.
+        drop([Column::Rcpt, Column::Orig].map(|column| row.get(column)));
         printer.add(row, &mut text)?;
         if text.len() >= FLUSH_BYTES {
             output.raw(&text)?;
@@ -124,7 +126,8 @@ fn line(values: &csv::ByteRecord) -> Result<String, Error> {
     let failed = |error: &dyn std::fmt::Display| Error::Local(error.to_string());
     let mut writer =
         csv::WriterBuilder::new().terminator(csv::Terminator::CRLF).from_writer(Vec::new());
-    let cells = values.iter().map(|cell| csv_cell::escape(csv_reader::text(cell)).into_owned());
+    let cells =
+        values.iter().map(|cell| csv_cell::escape(String::from_utf8_lossy(cell)).into_owned());
     writer.write_record(cells).map_err(|error| failed(&error))?;
     let bytes = writer.into_inner().map_err(|error| failed(&error))?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
@@ -132,7 +135,7 @@ fn line(values: &csv::ByteRecord) -> Result<String, Error> {
 
 /// Converts a row to a JSON object keyed by column name.
 fn data(row: &Row<'_>) -> Value {
-    let text = |bytes: &[u8]| csv_cell::unescape(&csv_reader::text(bytes)).to_owned();
+    let text = |bytes: &[u8]| csv_cell::unescape(&String::from_utf8_lossy(bytes)).to_owned();
     let pairs = row.titles().iter().zip(row.values);
     let fields = pairs.map(|(title, value)| (text(title), Value::from(text(value))));
     Value::Object(fields.collect::<Map<String, Value>>())

@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use std::{io, mem, thread};
 
 use convoy_presentation::readings::REPLIES_MAX;
-use convoy_schema::deferrals::deferrals_client::DeferralsClient;
-use convoy_schema::deferrals::{ExplainRepliesRequest, ExplainReplyRequest};
-use convoy_schema::events::OwnFailure;
-use convoy_schema::normalize_reply::normalize_whole_reply;
-use convoy_schema::text_codec::own_failure;
+use convoy_proto::deferrals::deferrals_client::DeferralsClient;
+use convoy_proto::deferrals::{ExplainRepliesRequest, ExplainReplyRequest};
+use convoy_proto::events::OwnFailure;
+use convoy_proto::normalize_reply::normalize_whole_reply;
+use convoy_proto::text_codec::own_failure;
 use tokio::sync::mpsc;
 
 use self::comparison::{Case, Comparison, Logged};
@@ -24,7 +24,6 @@ use crate::commands::CommandStatus;
 use crate::error::Error;
 use crate::output::Output;
 use crate::progress::Progress;
-use crate::text_codec::is_unknown_call;
 
 /// The most cases in a window.
 const WINDOW_CASES: usize = 10_000;
@@ -110,11 +109,7 @@ pub(crate) async fn replay(
 ) -> CommandStatus {
     let mut node = DeferralsClient::new(connection).max_decoding_message_size(usize::MAX);
     // A refusal should come before the files are read.
-    if let Err(status) = node.explain_replies(ExplainRepliesRequest::default()).await {
-        let is_older = is_unknown_call(&status);
-        let older = Error::Local("acct replay needs a node of release 0.6.0 or later".to_owned());
-        return Err(if is_older { older } else { status.into() });
-    }
+    node.explain_replies(ExplainRepliesRequest::default()).await?;
     let (windows, mut received) = mpsc::channel(1);
     let reading = thread::spawn(move || read(&which, &windows));
     let mut comparison = Comparison::default();

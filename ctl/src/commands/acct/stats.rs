@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 use std::collections::HashMap;
 
-use convoy_schema::events::OwnFailure;
-use convoy_schema::format::percent;
-use convoy_schema::normalize_reply::normalize_reply;
-use convoy_schema::text_codec::own_failure;
+use convoy_proto::events::OwnFailure;
+use convoy_proto::format::percent;
+use convoy_proto::normalize_reply::normalize_reply;
+use convoy_proto::text_codec::own_failure;
 use serde_json::{Value, json};
 
 use super::contents::{Absent, COUNTED};
@@ -183,7 +183,7 @@ fn key<'a>(row: &'a Row<'_>, by: GroupBy) -> Cow<'a, str> {
 }
 
 fn domain_of(address: &str) -> String {
-    convoy_schema::idn::to_ascii(address.rsplit_once('@').map_or("", |(_, domain)| domain))
+    convoy_proto::idn::to_ascii(address.rsplit_once('@').map_or("", |(_, domain)| domain))
 }
 
 fn date_prefix(time: &str, length: usize) -> String {

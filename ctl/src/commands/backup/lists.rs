@@ -8,12 +8,12 @@ use std::io::{self, Cursor, IsTerminal as _, Read, Seek, SeekFrom, Write};
 use std::os::fd::AsFd as _;
 use std::path::Path;
 
-use convoy_schema::MAX_BACKUP_BYTES;
-use convoy_schema::backup::BackupSection;
-use convoy_schema::backup_file::{HEADER_BYTES, head_before_lists, head_before_outcomes};
-use convoy_schema::objects::{Suppression, SuppressionPage};
-use convoy_schema::outcomes::Blocks;
-use convoy_schema::sections::{Reader, Writer};
+use convoy_proto::MAX_BACKUP_BYTES;
+use convoy_proto::backup::BackupSection;
+use convoy_proto::backup_file::{HEADER_BYTES, head_before_lists, head_before_outcomes};
+use convoy_proto::objects::{Suppression, SuppressionPage};
+use convoy_proto::outcomes::Blocks;
+use convoy_proto::sections::{Reader, Writer};
 use prost::Message as _;
 
 use crate::new_file::{in_temporary_file, unnamed_file};
@@ -170,7 +170,7 @@ fn spool(input: &mut impl Read) -> io::Result<File> {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::backup_file::{CHECKSUM_BYTES, MAGIC, WITH_LISTS, WITH_OUTCOMES};
+    use convoy_proto::backup_file::{CHECKSUM_BYTES, MAGIC, WITH_LISTS, WITH_OUTCOMES};
 
     use super::*;
 

@@ -2,8 +2,8 @@
 
 use std::io::Write;
 
-use convoy_schema::backup::backups_client::BackupsClient;
-use convoy_schema::backup::{Count, ExportOutcomesRequest, ImportOutcomesRequest};
+use convoy_proto::backup::backups_client::BackupsClient;
+use convoy_proto::backup::{Count, ExportOutcomesRequest, ImportOutcomesRequest};
 use tonic::Code;
 
 use super::lists::{ListWriter, MAX_SECTION_BYTES, Sections};

@@ -6,10 +6,10 @@ mod tenants;
 use std::time::Duration;
 
 use clap::Args;
-use convoy_presentation::tree;
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     AuditFigures, AuditReply, AuditRequest, AuditedPartition, StatusRequest,
 };
+use convoy_proto::tree;
 use serde_json::{Value, json};
 
 use self::balance::{difference, mail_cells, mail_columns};

@@ -1,8 +1,8 @@
 //! The `cluster authority` command, which shows or rotates the cluster's CA.
 
 use clap::{Args, Subcommand};
-use convoy_schema::admin as proto;
-use convoy_schema::admin::cluster_authority_request::Step;
+use convoy_proto::admin as proto;
+use convoy_proto::admin::cluster_authority_request::Step;
 use serde_json::{Value, json};
 
 use crate::client::Client;

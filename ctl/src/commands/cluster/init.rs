@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use convoy_schema::admin::{ClusterInitRequest, ConfigHistoryRequest, ConfigPushRequest};
-use convoy_schema::format::shell_word;
+use convoy_proto::admin::{ClusterInitRequest, ConfigHistoryRequest, ConfigPushRequest};
+use convoy_proto::format::shell_word;
 use serde_json::json;
 
 use crate::client::Client;

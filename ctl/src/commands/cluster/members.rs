@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use convoy_presentation::absence::Absence;
-use convoy_schema::addresses::AddressRange;
-use convoy_schema::admin as proto;
-use convoy_schema::admin::{ClusterGroup, ClusterMember, ClusterStatusReply, MemberStanding};
-use convoy_schema::finding::Kind;
-use convoy_schema::machine::{ListMachinesReply, Silence};
+use convoy_proto::addresses::AddressRange;
+use convoy_proto::admin as proto;
+use convoy_proto::admin::{ClusterGroup, ClusterMember, ClusterStatusReply, MemberStanding};
+use convoy_proto::finding::Kind;
+use convoy_proto::machine::{ListMachinesReply, Silence};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

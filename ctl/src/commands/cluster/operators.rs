@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 use serde_json::{Value, json};
 
 use crate::client::Client;

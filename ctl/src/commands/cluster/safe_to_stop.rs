@@ -4,7 +4,7 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     ClusterMember, ClusterStatusReply, ClusterStatusRequest, MemberStanding,
 };
 use serde_json::{Value, json};

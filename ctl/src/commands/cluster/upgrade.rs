@@ -1,7 +1,7 @@
 //! The `cluster upgrade` command, which shows the members' versions and finishes a rolling upgrade.
 
-use convoy_schema::admin as proto;
-use convoy_schema::admin::{ClusterStatusReply, ClusterUpgradeReply, UpgradeMember};
+use convoy_proto::admin as proto;
+use convoy_proto::admin::{ClusterStatusReply, ClusterUpgradeReply, UpgradeMember};
 use serde_json::{Value, json};
 
 use crate::client::Client;

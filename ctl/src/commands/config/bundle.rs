@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use convoy_schema::admin::{ConfigBundle, ConfigFile};
+use convoy_proto::admin::{ConfigBundle, ConfigFile};
 
 use crate::error::Error;
 
@@ -121,17 +121,10 @@ impl BundleBuilder {
     }
 }
 
-/// Converts a file to UTF-8 with line ends that every version of the node reads. Only the node
-/// knows which kind of file it is, so a guess at the encoding is reported here.
+/// Converts a file to UTF-8. Only the node knows which kind of file it is, and so whether invalid
+/// bytes matter.
 pub(super) fn decoded(path: &Path, bytes: &[u8]) -> Result<String, Error> {
-    let name = path.display();
-    let decoded = convoy_text::decode(bytes).map_err(|e| Error::Local(format!("{name}: {e}")))?;
-    if let Some(line) = decoded.first_guess_outside_comments {
-        eprintln!(
-            "{name}:{line}: warning: this line is not UTF-8: such lines are read as Windows-1252"
-        );
-    }
-    Ok(decoded.text.into_owned())
+    Ok(convoy_text::decode(bytes).map_err(|error| Error::file(path, error))?.into_owned())
 }
 
 fn not_found(file: &Path) -> Error {
@@ -145,7 +138,7 @@ mod tests {
     #[test]
     fn files_are_sent_as_utf8() {
         let wide: Vec<u8> = "\u{feff}# ü\ra\r".encode_utf16().flat_map(u16::to_le_bytes).collect();
-        for bytes in [&wide[..], b"# \xfc\na\n\x1a"] {
+        for bytes in [&wide[..], "# ü\na\n\x1a".as_bytes()] {
             assert_eq!(decoded(Path::new("f"), bytes).unwrap(), "# ü\na\n");
         }
         let error = decoded(Path::new("f"), b"PK\x03\x04").unwrap_err().to_string();

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use convoy_schema::admin::{ConfigEffects, RemovedVmta, SettingChange};
+use convoy_proto::admin::{ConfigEffects, RemovedVmta, SettingChange};
 use serde_json::{Value, json};
 
 use crate::format::plain;

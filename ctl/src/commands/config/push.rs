@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     ConfigMember, ConfigOutcome, ConfigPushReply, ConfigPushRequest, ConfigRollbackRequest,
     Diagnostic, Severity,
 };

@@ -1,6 +1,6 @@
 //! The `show settings` and `show vmta-settings` commands.
 
-use convoy_schema::admin::{Setting, SettingsReply, SettingsRequest};
+use convoy_proto::admin::{Setting, SettingsReply, SettingsRequest};
 use serde_json::{Value, json};
 
 use crate::client::Client;
@@ -30,7 +30,7 @@ fn render(domain: &str, reply: &SettingsReply) -> CommandOutput {
     let mut text = String::new();
     let (of, _) = split_queue(&reply.name);
     // An older node does not send the queue's name.
-    if !of.is_empty() && !of.eq_ignore_ascii_case(&convoy_schema::idn::to_ascii(domain)) {
+    if !of.is_empty() && !of.eq_ignore_ascii_case(&convoy_proto::idn::to_ascii(domain)) {
         text = format!(
             "# Mail for {domain} is in the queue {}, whose settings apply.\n\n",
             reply.name

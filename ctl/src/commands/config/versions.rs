@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use convoy_schema::admin::config_side::What;
-use convoy_schema::admin::{
+use convoy_proto::admin::config_side::What;
+use convoy_proto::admin::{
     ConfigDiffRequest, ConfigFile, ConfigHistoryReply, ConfigHistoryRequest, ConfigShowReply,
     ConfigShowRequest, ConfigSide, ConfigVersion,
 };

@@ -1,7 +1,9 @@
 //! The `apikey` commands, which manage replicated API keys.
 
 use clap::{Args, Subcommand, ValueEnum};
-use convoy_schema::objects::{ApiKey, ApiKeyReply, CreateApiKeyRequest, GetRequest, KeyScope};
+use convoy_proto::objects::{
+    ApiKey, ApiKeyReply, CreateApiKeyRequest, GetRequest, Scope as KeyScope,
+};
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
@@ -192,7 +194,7 @@ fn data(key: &ApiKey) -> Value {
 }
 
 fn scopes(key: &ApiKey) -> Vec<String> {
-    KeyScope::each(&key.scopes).map(KeyScope::name).collect()
+    key.scopes().map(KeyScope::name).collect()
 }
 
 fn state(key: &ApiKey) -> &'static str {

@@ -1,16 +1,15 @@
 //! The `user` commands, which manage SMTP users.
 
 use clap::{ArgGroup, Args, Subcommand};
-use convoy_schema::objects::{
+use convoy_proto::objects::{
     CreateUserRequest, GetRequest, UpdateUserRequest, User, UserOptions, UserReply,
 };
-use convoy_schema::suggestion::mtactl;
+use convoy_proto::suggestion::mtactl;
 use serde_json::{Value, json};
 
 use super::password::Password;
 use super::{Client, List, Named, change_output, details, lines, with_history};
 use crate::client::Connection;
-use crate::commands::tenant::lacks_options;
 use crate::commands::tenant::values::{Override, choice};
 use crate::commands::{CommandStatus, senders};
 use crate::error::Error;
@@ -122,10 +121,6 @@ pub(crate) async fn run(connection: Connection, output: &Output, what: &Command)
             answer
         }
         Command::Update(options) => {
-            if options.transactional.is_some() {
-                let request = GetRequest { name: options.user.name.clone() };
-                client.get_user(request).await?.into_inner().options.ok_or_else(lacks_options)?;
-            }
             changed(client.update_user(options.request()?).await?.into_inner(), "Updated")
         }
         Command::List(options) => list(client, options).await?,

@@ -1,7 +1,7 @@
 //! The `check sources` command, which checks reverse DNS and blocklists for the source addresses.
 
 use clap::Args;
-use convoy_schema::admin::{CheckSourcesReply, CheckSourcesRequest, CheckedSource};
+use convoy_proto::admin::{CheckSourcesReply, CheckSourcesRequest, CheckedSource};
 use serde_json::{Value, json};
 
 use crate::client::Client;

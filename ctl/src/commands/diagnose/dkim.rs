@@ -4,8 +4,8 @@
 use std::fmt::Write as _;
 
 use clap::Subcommand;
-use convoy_schema::admin::admin_client::AdminClient;
-use convoy_schema::admin::{DkimKey, DkimKeysReply, DkimKeysRequest};
+use convoy_proto::admin::admin_client::AdminClient;
+use convoy_proto::admin::{DkimKey, DkimKeysReply, DkimKeysRequest};
 use convoy_text::zone_line;
 use serde_json::{Value, json};
 

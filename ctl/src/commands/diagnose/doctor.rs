@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use convoy_schema::admin::{DoctorFinding, DoctorReply, DoctorRequest, DoctorStatus};
+use convoy_proto::admin::{DoctorFinding, DoctorReply, DoctorRequest, DoctorStatus};
 use serde_json::{Value, json};
 
 use crate::client::Client;

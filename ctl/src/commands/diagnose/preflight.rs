@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use convoy_schema::MAX_PREFLIGHT_BYTES;
-use convoy_schema::admin::{
+use convoy_proto::MAX_PREFLIGHT_BYTES;
+use convoy_proto::admin::{
     PreflightCopy, PreflightFinding, PreflightReply, PreflightRequest, PreflightSignature,
     PreflightSource, PreflightStatus,
 };

@@ -1,16 +1,14 @@
 //! `resolve --reply`, which shows how the running configuration reads an SMTP reply.
 
-use convoy_schema::deferrals::deferrals_client::DeferralsClient;
-use convoy_schema::deferrals::{ExplainReplyRequest, ReplyExplanation};
+use convoy_proto::deferrals::deferrals_client::DeferralsClient;
+use convoy_proto::deferrals::{ExplainReplyRequest, ReplyExplanation};
 use serde_json::json;
 
 use super::Resolve;
 use crate::client::Connection;
 use crate::commands::{CommandStatus, split_queue};
-use crate::error::Error;
 use crate::format::plain;
 use crate::output::{CommandOutput, Output};
-use crate::text_codec::is_unknown_call;
 
 pub(crate) async fn explain(
     connection: Connection,
@@ -20,13 +18,8 @@ pub(crate) async fn explain(
     let (domain, vmta) = split_queue(&options.queue);
     let (reply, echoes) = (options.reply.clone().unwrap_or_default(), options.echo.clone());
     let request = ExplainReplyRequest { domain, vmta, reply, echoes, ..Default::default() };
-    match DeferralsClient::new(connection).explain_reply(request).await {
-        Ok(reply) => Ok(output.answer(&present(reply.get_ref()))?),
-        Err(status) if is_unknown_call(&status) => {
-            Err(Error::Local("--reply needs a node of release 0.3.0 or later".to_owned()))
-        }
-        Err(status) => Err(status.into()),
-    }
+    let reply = DeferralsClient::new(connection).explain_reply(request).await?;
+    Ok(output.answer(&present(reply.get_ref()))?)
 }
 
 fn present(explanation: &ReplyExplanation) -> CommandOutput {

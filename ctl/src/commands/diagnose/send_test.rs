@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use convoy_schema::admin::send_test_item::Item;
-use convoy_schema::admin::{
+use convoy_proto::admin::send_test_item::Item;
+use convoy_proto::admin::{
     SendTestItem, SendTestRequest, TestLine, TestMessage, TestOutcome, TestResult, TestTransfer,
 };
-use convoy_schema::format::shell_word;
+use convoy_proto::format::shell_word;
 use serde_json::{Value, json};
 use tonic::Streaming;
 

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use clap::Subcommand;
-use convoy_schema::admin::{SpfReply, SpfRequest};
+use convoy_proto::admin::{SpfReply, SpfRequest};
 use serde_json::json;
 
 use super::check_sources;

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use convoy_schema::backup::{ExportedReplica, MailSummary};
+use convoy_proto::backup::{ExportedReplica, MailSummary};
 
 /// How an import uses a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

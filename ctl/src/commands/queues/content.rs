@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal as _, Write as _};
 
-use convoy_schema::admin::MessageContentRequest;
+use convoy_proto::admin::MessageContentRequest;
 
 use crate::client::Client;
 use crate::commands::CommandStatus;

@@ -1,11 +1,11 @@
 //! The `show deferrals` command, which shows whose mail the providers defer.
 
 use clap::Args;
-use convoy_schema::deferrals::deferrals_client::DeferralsClient;
-use convoy_schema::deferrals::{
+use convoy_proto::deferrals::deferrals_client::DeferralsClient;
+use convoy_proto::deferrals::{
     self as proto, CauseCount, Row, ShowDeferralsReply, ShowDeferralsRequest,
 };
-use convoy_schema::format::percent;
+use convoy_proto::format::percent;
 use serde_json::{Value, json};
 
 use crate::client::Connection;
@@ -123,7 +123,7 @@ fn row_data(row: &Row) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::Missing;
+    use convoy_proto::admin::Missing;
 
     use super::*;
 

@@ -1,8 +1,8 @@
 //! The `disable diversion` and `enable diversion` commands, and the text that shows a diversion.
 
 use clap::Args;
-use convoy_schema::admin::SetDiversionRequest;
-use convoy_schema::objects::Diversion;
+use convoy_proto::admin::SetDiversionRequest;
+use convoy_proto::objects::Diversion;
 
 use super::pause::print_result;
 use crate::client::Client;

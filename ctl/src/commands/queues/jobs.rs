@@ -1,11 +1,11 @@
 //! The `show jobs` command with its options for tenants.
 
 use clap::Args;
-use convoy_presentation::powermta::tables;
-use convoy_presentation::tree;
-use convoy_schema::admin::{JobRow, ListEnd};
-use convoy_schema::jobs::jobs_client::JobsClient;
-use convoy_schema::jobs::{ListJobsRequest, ListedJob};
+use convoy_proto::admin::{JobRow, ListEnd};
+use convoy_proto::jobs::jobs_client::JobsClient;
+use convoy_proto::jobs::{ListJobsRequest, ListedJob};
+use convoy_proto::powermta::tables;
+use convoy_proto::tree;
 
 use super::options::{Sorted, sort};
 use super::totals;

@@ -1,6 +1,6 @@
 //! The `show limits` command.
 
-use convoy_schema::admin::{LimitRow, LimitState, LimitsReply, LimitsRequest};
+use convoy_proto::admin::{LimitRow, LimitState, LimitsReply, LimitsRequest};
 use serde_json::{Value, json};
 
 use super::options::Limits;
@@ -100,7 +100,7 @@ fn data(row: &LimitRow) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::ListEnd;
+    use convoy_proto::admin::ListEnd;
 
     use super::*;
     use crate::output::{to_json, to_text};
@@ -145,7 +145,7 @@ mod tests {
             end: Some(ListEnd {
                 shown: 2,
                 total: 9,
-                missing: vec![convoy_schema::admin::Missing { node: 1, reason: "gone".into() }],
+                missing: vec![convoy_proto::admin::Missing { node: 1, reason: "gone".into() }],
             }),
         };
         let expected = "\

@@ -1,6 +1,6 @@
 //! The `show message` command.
 
-use convoy_schema::admin::{AcctRow, MessageReply, MessageRequest, RecipientState, UnknownAttempt};
+use convoy_proto::admin::{AcctRow, MessageReply, MessageRequest, RecipientState, UnknownAttempt};
 use serde_json::{Value, json};
 
 use crate::client::Client;

@@ -159,10 +159,10 @@ pub(crate) enum Mode {
 }
 
 /// Converts the chosen sort order, or else the command's default, to its protobuf value.
-pub(super) fn sort(chosen: Option<Sort>, otherwise: Option<Sort>) -> convoy_schema::admin::Sort {
+pub(super) fn sort(chosen: Option<Sort>, otherwise: Option<Sort>) -> convoy_proto::admin::Sort {
     match chosen.or(otherwise) {
-        None | Some(Sort::Name) => convoy_schema::admin::Sort::Name,
-        Some(Sort::Rcpt) => convoy_schema::admin::Sort::Recipients,
-        Some(Sort::Size) => convoy_schema::admin::Sort::Size,
+        None | Some(Sort::Name) => convoy_proto::admin::Sort::Name,
+        Some(Sort::Rcpt) => convoy_proto::admin::Sort::Recipients,
+        Some(Sort::Size) => convoy_proto::admin::Sort::Size,
     }
 }

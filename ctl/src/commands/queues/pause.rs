@@ -4,17 +4,17 @@ pub(crate) mod options;
 
 use std::io::{self, IsTerminal as _, Write as _};
 
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     JobRequest, PauseRequest, PausesRequest, QueueRequest, QueuesRequest, RatesBy, RatesRequest,
     ScheduleReply, ScheduleRequest, SetQueueModeRequest, Sort, SwitchReply, TenantRequest,
 };
-use convoy_schema::format::{caveats, shell_word};
-use convoy_schema::idn::matches_address;
-use convoy_schema::jobs::PauseJobRequest;
-use convoy_schema::jobs::jobs_client::JobsClient;
-use convoy_schema::objects::{GetRequest, PauseTarget};
-use convoy_schema::senders::PauseUserRequest;
-use convoy_schema::suggestion::mtactl;
+use convoy_proto::format::{caveats, shell_word};
+use convoy_proto::idn::matches_address;
+use convoy_proto::jobs::PauseJobRequest;
+use convoy_proto::jobs::jobs_client::JobsClient;
+use convoy_proto::objects::{GetRequest, PauseTarget};
+use convoy_proto::senders::PauseUserRequest;
+use convoy_proto::suggestion::mtactl;
 use serde_json::json;
 
 use self::options::{Pause, PauseOptions, Resume, Schedule, Set};
@@ -82,26 +82,15 @@ fn end_of(options: &PauseOptions) -> String {
     options.duration.map(sentence).unwrap_or_default()
 }
 
-/// Without options, this uses the calls that older nodes know too.
 async fn send_pause(
     client: &mut Client,
     target: PauseTarget,
     name: String,
     options: PauseOptions,
 ) -> Result<SwitchReply, Error> {
-    let is_plain = options.reason.is_none() && options.duration.is_none();
-    let reply = match target {
-        PauseTarget::Queue if is_plain => client.pause_queue(QueueRequest { pattern: name }).await,
-        PauseTarget::Job if is_plain => {
-            client.pause_job(JobRequest { id: name, tenant: None }).await
-        }
-        PauseTarget::Tenant if is_plain => client.pause_tenant(TenantRequest { name }).await,
-        _ => {
-            let (reason, duration_ms) = reason_and_duration(options);
-            client.pause(PauseRequest { target: target.into(), name, reason, duration_ms }).await
-        }
-    };
-    Ok(reply?.into_inner())
+    let (reason, duration_ms) = reason_and_duration(options);
+    let request = PauseRequest { target: target.into(), name, reason, duration_ms };
+    Ok(client.pause(request).await?.into_inner())
 }
 
 fn reason_and_duration(PauseOptions { reason, duration }: PauseOptions) -> (String, u64) {

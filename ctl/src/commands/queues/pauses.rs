@@ -1,10 +1,10 @@
 //! The `show pauses` command.
 
-use convoy_presentation::tree;
-use convoy_schema::admin::{PausesReply, PausesRequest};
-use convoy_schema::format::paused_name;
-use convoy_schema::objects::Pause;
-use convoy_schema::pauses::pause_kind;
+use convoy_proto::admin::{PausesReply, PausesRequest};
+use convoy_proto::format::pause_kind;
+use convoy_proto::format::paused_name;
+use convoy_proto::objects::Pause;
+use convoy_proto::tree;
 use serde_json::{Value, json};
 
 use crate::client::Client;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use convoy_schema::admin as proto;
-use convoy_schema::admin::{Rate, RatesReply, RatesRequest};
+use convoy_proto::admin as proto;
+use convoy_proto::admin::{Rate, RatesReply, RatesRequest};
 use serde_json::{Value, json};
 
 use super::options::{Rates, RatesBy};
@@ -79,7 +79,7 @@ fn data(rate: &Rate, window_ms: u64) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::{ListEnd, Missing};
+    use convoy_proto::admin::{ListEnd, Missing};
 
     use super::*;
     use crate::output::to_text;

@@ -6,24 +6,24 @@ pub(crate) mod options;
 use std::collections::HashMap;
 use std::io::{self, IsTerminal, Write};
 
-use convoy_presentation::powermta::tables;
-use convoy_presentation::tree;
-use convoy_schema::admin::list_item::Item;
-use convoy_schema::admin::{
+use convoy_proto::admin::list_item::Item;
+use convoy_proto::admin::{
     DeleteProgress, DeleteRequest, Filter as Conditions, ListAction, ListDone, ListRequest, ListRow,
 };
-use convoy_schema::feature::Feature;
-use convoy_schema::format::{deletion, is_of_other_domain, other_domains};
+use convoy_proto::backlog::Cause;
+use convoy_proto::format::{deletion, is_of_other_domain, other_domains};
+use convoy_proto::powermta::tables;
+use convoy_proto::tree;
 use serde_json::json;
 
 use self::options::{Delete, Filter, List, Reroute};
-use crate::client::{self, Client};
+use crate::client::Client;
 use crate::commands::{CommandStatus, truncated_reply};
 use crate::error::Error;
 use crate::format::{kbytes, time};
+use crate::missing;
 use crate::output::{CommandOutput, ListWriter, Output};
 use crate::table::{Align, Columns, Table};
-use crate::{missing, text_codec};
 
 /// Rows per printed table. Column widths are computed separately for each table.
 const ROWS_PER_TABLE: usize = 1000;
@@ -46,19 +46,6 @@ pub(crate) fn conditions(filter: Filter, unknown: bool) -> Conditions {
         exact_job_id: String::new(),
         transmission_id: String::new(),
     }
-}
-
-/// Adds what an older node needs to apply all conditions.
-pub(super) async fn adapt(
-    client: &mut Client,
-    filter: &mut Option<Conditions>,
-) -> Result<(), Error> {
-    if let Some(filter) = filter.as_mut().filter(|filter| !filter.user.is_empty())
-        && !Feature::FilterUser.is_enabled_at(client::cluster_level(client).await?)
-    {
-        filter.write_user_of_format_3();
-    }
-    Ok(())
 }
 
 const fn action(options: &List) -> ListAction {
@@ -110,10 +97,9 @@ pub(crate) async fn reroute(client: Client, output: &Output, options: Reroute) -
 
 async fn show_or_change(
     mut client: Client,
-    mut request: ListRequest,
+    request: ListRequest,
     mut rows: RowPrinter<'_>,
 ) -> CommandStatus {
-    adapt(&mut client, &mut request.filter).await?;
     let (action, output) = (request.action(), rows.output);
     let mut items = client.list(request).await?.into_inner();
     loop {
@@ -290,12 +276,17 @@ fn before_last<T>([a, b, c, d, e, f, g, h, i, last]: [T; 10], added: T) -> [T; 1
     [a, b, c, d, e, f, g, h, i, added, last]
 }
 
+/// Whether a recipient waits until someone releases or resumes it.
+pub(super) fn is_stopped(row: &ListRow) -> bool {
+    Cause::try_from(row.cause).is_ok_and(Cause::is_stopped)
+}
+
 /// Formats the time of a recipient's next attempt. A recipient that is already due has no time of
 /// its own: it is sent when its queue is next tried. Nor has one that waits for an operator.
 fn next(row: &ListRow, now_ms: u64) -> String {
     match row.due_ms {
         _ if row.held => "when released".to_owned(),
-        _ if text_codec::is_stopped(row) => "when resumed".to_owned(),
+        _ if is_stopped(row) => "when resumed".to_owned(),
         due_ms if (1..=now_ms).contains(&due_ms) => "with its queue".to_owned(),
         due_ms => time(due_ms),
     }
@@ -320,8 +311,7 @@ pub(crate) async fn delete(mut client: Client, output: &Output, options: Delete)
     if options.dry_run {
         return would_delete(client, output, Conditions { submitted: options.dsn, ..filter }).await;
     }
-    let mut request = DeleteRequest { filter: Some(filter), no_accounting: options.no_accounting };
-    adapt(&mut client, &mut request.filter).await?;
+    let request = DeleteRequest { filter: Some(filter), no_accounting: options.no_accounting };
     let mut items = match options.dsn {
         true => client.delete_with_dsn(request).await?.into_inner(),
         false => client.delete(request).await?.into_inner(),
@@ -360,8 +350,7 @@ fn deleted(done: &DeleteProgress, with_dsn: bool) -> CommandOutput {
 /// mistake it for a real deletion.
 async fn would_delete(mut client: Client, output: &Output, filter: Conditions) -> CommandStatus {
     let (action, pattern, mut others) = (ListAction::Show.into(), filter.queue.clone(), 0);
-    let mut request = ListRequest { action, filter: Some(filter), ..ListRequest::default() };
-    adapt(&mut client, &mut request.filter).await?;
+    let request = ListRequest { action, filter: Some(filter), ..ListRequest::default() };
     let mut items = client.list(request).await?.into_inner();
     let mut queues: HashMap<String, u64> = HashMap::new();
     loop {
@@ -408,8 +397,8 @@ fn render_dry_run(queues: HashMap<String, u64>, done: &ListDone) -> CommandOutpu
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::UnknownAttempt;
-    use convoy_schema::backlog::Cause;
+    use convoy_proto::admin::UnknownAttempt;
+    use convoy_proto::backlog::Cause;
 
     use super::*;
 
@@ -440,9 +429,8 @@ message  rcpt         orig           queue                kbytes  tries  st  nex
             [5000, 4999].map(|now_ms| next(&due, now_ms) == "with its queue"),
             [true, false]
         );
-        let paused = ListRow { cause: Cause::JobPaused.into(), ..due.clone() };
-        let of_older_node = ListRow { next: "until its job is resumed: mtactl".into(), ..due };
-        assert_eq!([next(&paused, 0), next(&of_older_node, 0)], ["when resumed"; 2]);
+        let paused = ListRow { cause: Cause::JobPaused.into(), ..due };
+        assert_eq!(next(&paused, 0), "when resumed");
         let done = |more| ListDone { recipients: 1, more, ..ListDone::default() };
         assert_eq!(footer(&done(false)), "1 recipient(s) shown.\n");
         assert_eq!(footer(&done(true)), "1 recipient(s) shown; there are more, see --maxitems.\n");

@@ -7,20 +7,20 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
-use convoy_schema::controllers::controllers_client::ControllersClient;
-use convoy_schema::controllers::{
+use convoy_proto::controllers::controllers_client::ControllersClient;
+use convoy_proto::controllers::{
     ControllerFilter, ControllerScope, FixControllersRequest, ListControllersReply,
     ListControllersRequest, ListedController, ResetControllersRequest,
 };
-use convoy_schema::shaping::{Controller, FixRequest, Limits, ResetRequest, ShowRequest};
+use convoy_proto::shaping::Limits;
 use serde_json::json;
 use tonic::Status;
 
 pub(super) use self::render::{data, explain};
-use crate::client::{Connection, admin_client};
+use crate::client::Connection;
 use crate::commands::CommandStatus;
 use crate::commands::tenant::values;
-use crate::error::{Error, may_lack_call};
+use crate::error::Error;
 use crate::format::parse_duration;
 use crate::output::{CommandOutput, Output};
 
@@ -148,33 +148,13 @@ fn client(connection: &Connection) -> ControllersClient<Connection> {
     ControllersClient::new(connection.clone()).max_decoding_message_size(MAX_REPLY_BYTES)
 }
 
-/// Whether to repeat a call in the admin service, which is enough for a node that has only the
-/// controllers of source addresses.
-fn falls_back(status: &Status, filter: &ControllerFilter) -> bool {
-    may_lack_call(status)
-        && matches!(filter.scope(), ControllerScope::Unspecified | ControllerScope::SourceAddress)
-}
-
 async fn list(
     connection: &Connection,
     filter: ControllerFilter,
     max_items: u32,
 ) -> Result<ListControllersReply, Status> {
-    let request = ListControllersRequest { filter: Some(filter.clone()), max_items };
-    match client(connection).list(request).await {
-        Err(status) if falls_back(&status, &filter) => {}
-        reply => return Ok(reply?.into_inner()),
-    }
-    let request = ShowRequest { provider: filter.provider, max_items };
-    let reply = admin_client(connection.clone()).shaping(request).await?.into_inner();
-    let listed = |controller: Controller| ListedController {
-        scope: ControllerScope::SourceAddress.into(),
-        subject: controller.source.clone(),
-        controller: Some(controller),
-        ..ListedController::default()
-    };
-    let controllers = reply.controllers.into_iter().map(listed).collect();
-    Ok(ListControllersReply { controllers, total: reply.total, address_total: reply.total })
+    let request = ListControllersRequest { filter: Some(filter), max_items };
+    Ok(client(connection).list(request).await?.into_inner())
 }
 
 pub(crate) async fn show(
@@ -196,15 +176,8 @@ pub(crate) async fn set(
     let filter = options.controllers.into_filter();
     let limits = Some(Limits { per_hour: options.msg_rate, connections: options.smtp_out });
     let duration_ms = options.duration.map_or(0, |time| time.as_secs().saturating_mul(1000));
-    let request = FixControllersRequest { filter: Some(filter.clone()), limits, duration_ms };
-    let reply = match client(connection).fix(request).await {
-        Err(status) if falls_back(&status, &filter) => {
-            let (provider, source) = (filter.provider, filter.subject);
-            let request = FixRequest { provider, source, limits, duration_ms };
-            admin_client(connection.clone()).fix_shaping(request).await?
-        }
-        reply => reply?,
-    };
+    let request = FixControllersRequest { filter: Some(filter), limits, duration_ms };
+    let reply = client(connection).fix(request).await?;
     // A mistyped domain gets a controller too.
     output.check_names_if(true);
     print_change(output, reply.get_ref().changed, "Fixed the limits of")
@@ -219,14 +192,8 @@ pub(crate) async fn reset(
     if options.per_connection {
         filter.set_scope(ControllerScope::Connection);
     }
-    let request = ResetControllersRequest { filter: Some(filter.clone()) };
-    let reply = match client(connection).reset(request).await {
-        Err(status) if falls_back(&status, &filter) => {
-            let request = ResetRequest { provider: filter.provider, source: filter.subject };
-            admin_client(connection.clone()).reset_shaping(request).await?
-        }
-        reply => reply?,
-    };
+    let request = ResetControllersRequest { filter: Some(filter) };
+    let reply = client(connection).reset(request).await?;
     print_change(output, reply.get_ref().changed, "Removed")
 }
 
@@ -239,22 +206,17 @@ fn print_change(output: &Output, changed: u64, done: &str) -> CommandStatus {
     Ok(output.answer(&CommandOutput::data(text, json!({"changed": changed})))?)
 }
 
-/// The controllers that limit a queue, for `why`. A node of release 0.1.0 has none.
+/// The controllers that limit a queue, for `why`.
 pub(super) async fn of_queue(
     connection: &Connection,
     queue: &str,
 ) -> Result<Vec<ListedController>, Error> {
     let filter = ControllerFilter { provider: queue.to_owned(), ..ControllerFilter::default() };
-    match list(connection, filter, MAX_EXPLAINED).await {
-        Ok(reply) => Ok(reply.controllers),
-        Err(status) if may_lack_call(&status) => Ok(Vec::new()),
-        Err(status) => Err(status.into()),
-    }
+    Ok(list(connection, filter, MAX_EXPLAINED).await?.controllers)
 }
 
 #[cfg(test)]
 mod tests {
-    use tonic::Code;
 
     use clap::Parser as _;
 
@@ -283,20 +245,6 @@ mod tests {
         ] {
             let parsed = Cli::try_parse_from(["mtactl"].into_iter().chain(line.split(' ')));
             assert_eq!(parsed.is_ok(), is_valid, "{line}");
-        }
-    }
-
-    #[test]
-    fn only_a_call_for_addresses_is_repeated_for_an_older_node() {
-        for (code, scope, expected) in [
-            (Code::Unimplemented, ControllerScope::Unspecified, true),
-            (Code::PermissionDenied, ControllerScope::SourceAddress, true),
-            (Code::Unimplemented, ControllerScope::Connection, false),
-            (Code::Unimplemented, ControllerScope::SenderDomain, false),
-            (Code::Unavailable, ControllerScope::Unspecified, false),
-        ] {
-            let filter = ControllerFilter { scope: scope.into(), ..ControllerFilter::default() };
-            assert_eq!(falls_back(&Status::new(code, ""), &filter), expected, "{code} {scope:?}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Finds the queue that holds the mail of a domain, if the domain shares it with others.
 
-use convoy_schema::admin::SettingsRequest;
-use convoy_schema::idn;
+use convoy_proto::admin::SettingsRequest;
+use convoy_proto::idn;
 
 use crate::client::Client;
 use crate::commands::split_queue;

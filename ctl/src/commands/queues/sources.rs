@@ -5,12 +5,12 @@ pub(crate) mod options;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use convoy_presentation::powermta::tables;
-use convoy_presentation::tree;
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     DisableSourceRequest, DisabledSource, DisabledSourcesRequest, EnableSourceRequest,
     QueuesRequest,
 };
+use convoy_proto::powermta::tables;
+use convoy_proto::tree;
 
 use self::options::{Disable, Enable};
 use super::diversions;

@@ -3,13 +3,13 @@
 
 use std::io::IsTerminal as _;
 
-use convoy_presentation::powermta::tables;
-use convoy_presentation::tree;
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     DomainRow, DomainsRequest, JobRow, JobsRequest, ListEnd, VmtaRow, VmtasRequest, domain_item,
     job_item, vmta_item,
 };
-use convoy_schema::format::percent;
+use convoy_proto::format::percent;
+use convoy_proto::powermta::tables;
+use convoy_proto::tree;
 
 use super::DEFAULT_MAX_ROWS;
 use super::options::{Domains, Sort, Sorted, sort};

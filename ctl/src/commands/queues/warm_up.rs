@@ -2,17 +2,16 @@
 
 use std::collections::HashMap;
 
-use convoy_schema::admin::{WarmUpRow, WarmUpsReply, WarmUpsRequest};
-use convoy_schema::warmup::warm_ups_client::WarmUpsClient;
-use convoy_schema::warmup::{Hold, HoldsRequest, SetDayReply, SetDayRequest};
+use convoy_proto::admin::{WarmUpRow, WarmUpsReply, WarmUpsRequest};
+use convoy_proto::warmup::warm_ups_client::WarmUpsClient;
+use convoy_proto::warmup::{Hold, HoldsRequest, SetDayReply, SetDayRequest};
 use serde_json::{Value, json};
-use tonic::Code;
 
 use super::options::Warmup;
 use crate::client::{Connection, admin_client};
 use crate::commands::CommandStatus;
 use crate::commands::tls::tlsrpt::date_of;
-use crate::error::{Error, may_lack_call};
+use crate::error::Error;
 use crate::format::plain;
 use crate::output::{CommandOutput, Output};
 use crate::table::Columns;
@@ -30,14 +29,7 @@ pub(crate) async fn set_day(
     queue: String,
 ) -> CommandStatus {
     let mut client = WarmUpsClient::new(connection.clone());
-    let reply = match client.set_day(SetDayRequest { queue, day }).await {
-        Err(status) if status.code() == Code::Unimplemented => {
-            let text = "this node's release cannot set the day of a warm-up: upgrade all nodes, \
-                        then run `mtactl cluster upgrade --finish`";
-            return Err(Error::Local(text.to_owned()));
-        }
-        reply => reply?.into_inner(),
-    };
+    let reply = client.set_day(SetDayRequest { queue, day }).await?.into_inner();
     let SetDayReply { domain, vmta, day, previous_day, limit } = reply;
     let state = format!("on day {day}, with a quota of {limit}/d");
     let message = if day == previous_day {
@@ -67,14 +59,10 @@ pub(crate) async fn warm_up(
     Ok(output.answer(&render(&reply, &holds(connection, pattern).await?))?)
 }
 
-/// The last hold of each warm-up. A node of release 0.2.0 or earlier has none.
+/// The last hold of each warm-up.
 async fn holds(connection: Connection, pattern: String) -> Result<Vec<Hold>, Error> {
     let mut client = WarmUpsClient::new(connection).max_decoding_message_size(usize::MAX);
-    match client.holds(HoldsRequest { pattern }).await {
-        Ok(reply) => Ok(reply.into_inner().holds),
-        Err(status) if may_lack_call(&status) => Ok(Vec::new()),
-        Err(status) => Err(status.into()),
-    }
+    Ok(client.holds(HoldsRequest { pattern }).await?.into_inner().holds)
 }
 
 fn render(reply: &WarmUpsReply, holds: &[Hold]) -> CommandOutput {
@@ -124,7 +112,7 @@ fn data(row: &WarmUpRow, hold: Option<&Hold>) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::ListEnd;
+    use convoy_proto::admin::ListEnd;
 
     use super::*;
     use crate::output::{to_json, to_text};

@@ -11,18 +11,18 @@ use std::collections::HashMap;
 
 use clap::builder::NonEmptyStringValueParser as NonEmpty;
 use clap::{ArgGroup, Args};
-use convoy_presentation::tree;
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     Advice, DisabledSource, DisabledSourcesReply, DisabledSourcesRequest, LimitsReply,
     LimitsRequest, ListEnd, QueueMode, QueueRow, QueuesRequest, Sort,
 };
-use convoy_schema::backlog::{Cause, QueueState, Trouble};
-use convoy_schema::controllers::ListedController;
-use convoy_schema::format::{breaker_notes, is_by_breaker, resume_command, shell_word};
-use convoy_schema::objects::{Diversion, Pause};
-use convoy_schema::obstacles::{disabled_sources, exhausted_limits};
-use convoy_schema::suggestion::mtactl;
-use convoy_schema::text_codec::{FailureEvent, is_unsigned};
+use convoy_proto::backlog::{Cause, QueueState, Trouble};
+use convoy_proto::controllers::ListedController;
+use convoy_proto::format::{breaker_notes, is_by_breaker, resume_command, shell_word};
+use convoy_proto::objects::{Diversion, Pause};
+use convoy_proto::obstacles::{disabled_sources, exhausted_limits};
+use convoy_proto::suggestion::mtactl;
+use convoy_proto::text_codec::{FailureEvent, is_unsigned};
+use convoy_proto::tree;
 use serde_json::{Value, json};
 use tonic::Code;
 
@@ -99,7 +99,7 @@ const MAX_EVENTS: usize = 3;
 struct QueueDetails {
     rows: Vec<QueueRow>,
     end: ListEnd,
-    /// The states by queue. A node of release 0.2.0 reports none.
+    /// The states by queue.
     states: HashMap<String, QueueState>,
     disabled: Vec<DisabledSource>,
     diversions: Vec<Diversion>,
@@ -316,7 +316,7 @@ fn pause_lines(pause: &Pause, state: Option<&QueueState>) -> Vec<String> {
         notes.remove(0);
     }
     let notes = notes.into_iter().map(|note| format!("    {note}"));
-    std::iter::once(convoy_schema::format::pause(pause)).chain(notes).collect()
+    std::iter::once(convoy_proto::format::pause(pause)).chain(notes).collect()
 }
 
 /// Explains what slows a queue down: disabled source addresses, exhausted limits and shaping.
@@ -387,10 +387,10 @@ fn source_data(one: &DisabledSource) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::{EventKind, LimitRow, QueueEvent};
-    use convoy_schema::backlog::Waiting;
-    use convoy_schema::format::BREAKER_AUTHOR;
-    use convoy_schema::objects::PauseTarget;
+    use convoy_proto::admin::{EventKind, LimitRow, QueueEvent};
+    use convoy_proto::backlog::Waiting;
+    use convoy_proto::format::BREAKER_AUTHOR;
+    use convoy_proto::objects::PauseTarget;
 
     use super::*;
     use crate::output::{to_json, to_text};

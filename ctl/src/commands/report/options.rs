@@ -3,9 +3,9 @@
 use clap::Args;
 use clap::builder::{NonEmptyStringValueParser as NonEmpty, PossibleValuesParser as OneOf};
 use convoy_presentation::outcome_report::{Question, check_time, groupings};
-use convoy_schema::labels::{NO, OUTCOMES, YES};
-use convoy_schema::lookups::LabelFilter;
-use convoy_schema::outcomes::Label;
+use convoy_proto::labels::{NO, OUTCOMES, YES};
+use convoy_proto::lookups::LabelFilter;
+use convoy_proto::outcomes::Label;
 
 pub(crate) const EXAMPLES: &str = "Examples:
   How did each provider do in the last 24 hours?

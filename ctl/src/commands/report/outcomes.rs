@@ -1,9 +1,9 @@
 //! The output of a report from the table of outcomes.
 
 use convoy_presentation::outcome_report::{Answer, Line, Plan};
-use convoy_schema::labels::{self, OUTCOMES, numbers};
-use convoy_schema::lookups::Counts;
-use convoy_schema::outcomes::Label;
+use convoy_proto::labels::{self, OUTCOMES, numbers};
+use convoy_proto::lookups::Counts;
+use convoy_proto::outcomes::Label;
 use serde_json::{Map, Value, json};
 
 use crate::format::{age, or_dash};
@@ -120,7 +120,7 @@ fn line_data(plan: &Plan, answer: &Answer, line: &Line) -> Value {
 #[cfg(test)]
 mod tests {
     use convoy_presentation::outcome_report::Question;
-    use convoy_schema::lookups::{LabelValue, OutcomeGroup, OutcomesReply, PeriodSum};
+    use convoy_proto::lookups::{LabelValue, OutcomeGroup, OutcomesReply, PeriodSum};
 
     use super::*;
 

@@ -3,7 +3,7 @@
 
 use convoy_presentation::outcome_report::Rate;
 use convoy_presentation::report::{Answer, Line, OTHERS, utc};
-use convoy_schema::lookups::{CauseCount, Counts, Outcome};
+use convoy_proto::lookups::{CauseCount, Counts, Outcome};
 use serde_json::{Value, json};
 
 use crate::format::or_dash;

@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use convoy_schema::csv_cell;
-use convoy_schema::objects::{SelectedEntry, Suppression};
+use convoy_proto::csv_cell;
+use convoy_proto::objects::{SelectedEntry, Suppression};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -36,11 +36,6 @@ pub(super) fn selected_data(selected: &SelectedEntry) -> Value {
     data["import"] = selected.import_id.as_str().into();
     data["covered"] = selected.covered.into();
     data
-}
-
-/// An entry whose import is unknown.
-pub(super) fn unattributed(entry: Suppression) -> SelectedEntry {
-    SelectedEntry { entry: Some(entry), ..SelectedEntry::default() }
 }
 
 /// Renders entries as a table; empty if there are none.

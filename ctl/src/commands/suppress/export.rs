@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use convoy_schema::objects::Suppression;
+use convoy_proto::objects::Suppression;
 use serde_json::json;
 
 use super::entry;

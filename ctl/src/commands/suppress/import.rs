@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use convoy_schema::format::shell_word;
-use convoy_schema::objects::Suppression;
+use convoy_proto::format::shell_word;
+use convoy_proto::objects::Suppression;
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
 
@@ -115,11 +115,7 @@ fn left_out(notes: &Notes) -> String {
 
 fn how_to_undo(import_id: &str, tenant: &str) -> String {
     let undo = format!("To undo the import: mtactl suppress remove --import {import_id}");
-    match (import_id, tenant) {
-        ("", _) => "The import has no id to undo it by: that needs cluster level 3.".to_owned(),
-        (_, "") => undo,
-        _ => format!("{undo} --tenant {}", shell_word(tenant)),
-    }
+    if tenant.is_empty() { undo } else { format!("{undo} --tenant {}", shell_word(tenant)) }
 }
 
 /// Lists the skipped lines, those that were also read in another spelling, and whole domains.

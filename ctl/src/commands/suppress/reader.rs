@@ -17,8 +17,9 @@ use std::borrow::Cow;
 use std::collections::{HashSet, VecDeque};
 use std::io::{self, Cursor, Read};
 
-use convoy_schema::csv_cell;
-use convoy_schema::objects::Suppression;
+use convoy_proto::csv_cell;
+use convoy_proto::objects::Suppression;
+use convoy_text::{DecodeError, INVALID};
 
 use self::cause::CauseColumns;
 use self::layout::{Header, Layout};
@@ -107,7 +108,7 @@ pub(super) struct Notes {
 }
 
 impl<'a> ListReader<'a> {
-    /// Reads the start of the input, to detect its encoding and layout.
+    /// Reads the start of the input, to detect its layout.
     pub(super) fn new(
         input: impl Read + 'a,
         template: Suppression,
@@ -169,6 +170,11 @@ impl<'a> ListReader<'a> {
                 Ok(entries) if entries.is_empty() => {}
                 Ok(entries) => {
                     if self.rows.admits(number, &cells).map_err(io::Error::other)? {
+                        let texts =
+                            || entries.iter().flat_map(|it| [&it.address, &it.reason, &it.source]);
+                        if texts().any(|text| text.contains(INVALID)) {
+                            return Err(DecodeError::NotUtf8(number).into());
+                        }
                         entries.into_iter().for_each(|entry| self.push(number, entry));
                     }
                 }

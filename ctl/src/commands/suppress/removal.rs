@@ -2,14 +2,13 @@
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use convoy_schema::objects::suppression_entries_client::SuppressionEntriesClient;
-use convoy_schema::objects::tenants_client::TenantsClient;
-use convoy_schema::objects::{EntryFilter, ListRequest, RemoveEntriesRequest};
+use convoy_proto::objects::suppression_entries_client::SuppressionEntriesClient;
+use convoy_proto::objects::tenants_client::TenantsClient;
+use convoy_proto::objects::{EntryFilter, ListRequest, RemoveEntriesRequest};
 use serde_json::json;
 use tonic::{Code, Status};
 
 use super::entry::list_name;
-use super::transfer::check_domain_level;
 use crate::client::Connection;
 use crate::commands::CommandStatus;
 use crate::error::Error;
@@ -39,10 +38,8 @@ impl Removal {
         mut filter: EntryFilter,
     ) -> CommandStatus {
         let Self { provider, all_lists, dry_run } = self;
+        crate::client::check_release(&connection).await?;
         let (by_provider, provider) = (provider.is_some(), provider.unwrap_or_default());
-        if by_provider {
-            check_domain_level(&connection, "a selection by provider").await?;
-        }
         let by_receiver =
             !(provider.is_empty() && filter.domain.is_empty() && filter.reply.is_empty());
         let mut notes = String::new();

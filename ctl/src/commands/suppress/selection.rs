@@ -2,12 +2,9 @@
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use convoy_schema::objects::EntryFilter;
+use convoy_proto::objects::EntryFilter;
 
 use super::entry;
-use super::transfer::check_domain_level;
-use crate::client::Connection;
-use crate::error::Error;
 
 /// The conditions that an entry must meet.
 #[derive(Args, Debug)]
@@ -34,18 +31,14 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
-    /// Fails if a node could ignore one of the conditions.
-    pub(super) async fn filter(self, connection: &Connection) -> Result<EntryFilter, Error> {
-        if self.domain.is_some() || self.reply.is_some() {
-            check_domain_level(connection, "a selection by domain or reply").await?;
-        }
-        Ok(EntryFilter {
+    pub(super) fn filter(self) -> EntryFilter {
+        EntryFilter {
             import_id: self.import.unwrap_or_default(),
             source: self.source.unwrap_or_default(),
             since_ms: self.since,
             until_ms: self.until,
             domain: self.domain.unwrap_or_default(),
             reply: self.reply.unwrap_or_default(),
-        })
+        }
     }
 }

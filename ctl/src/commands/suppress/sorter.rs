@@ -10,7 +10,7 @@ use std::io::{self, BufReader, BufWriter, Read, Seek as _, Write as _};
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 
-use convoy_schema::objects::Suppression;
+use convoy_proto::objects::Suppression;
 use prost::Message as _;
 
 use crate::new_file::{in_temporary_file, unnamed_file};

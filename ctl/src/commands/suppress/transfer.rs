@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use convoy_schema::feature::Feature;
-use convoy_schema::objects::suppression_entries_client::SuppressionEntriesClient;
-use convoy_schema::objects::suppressions_client::SuppressionsClient;
-use convoy_schema::objects::{
+use convoy_proto::objects::suppression_entries_client::SuppressionEntriesClient;
+use convoy_proto::objects::suppressions_client::SuppressionsClient;
+use convoy_proto::objects::{
     AddSuppressionsReply, AddSuppressionsRequest, EntryFilter, ImportEntriesRequest,
     ListSuppressionsRequest, SelectEntriesRequest, SelectedEntry, Suppression,
 };
@@ -14,9 +13,7 @@ use prost::Message as _;
 use tokio::task::JoinHandle;
 use tonic::{Code, Status};
 
-use super::entry;
-use crate::client::{Connection, admin_client, cluster_level};
-use crate::error::may_lack_call;
+use crate::client::Connection;
 
 /// The maximum number of entries in a request or a page.
 pub(crate) const MAX_ENTRIES: u32 = 10_000;
@@ -40,18 +37,6 @@ fn clients(connection: Connection) -> (Client, EntriesClient) {
         Client::new(connection.clone()).max_decoding_message_size(MAX_REPLY_BYTES),
         EntriesClient::new(connection).max_decoding_message_size(MAX_REPLY_BYTES),
     )
-}
-
-/// Fails unless all nodes know whole domains, and the selection by domain, provider and reply.
-pub(crate) async fn check_domain_level(connection: &Connection, what: &str) -> Result<(), Status> {
-    let level = cluster_level(&mut admin_client(connection.clone())).await?;
-    if Feature::SuppressionDomains.is_enabled_at(level) {
-        return Ok(());
-    }
-    Err(Status::failed_precondition(format!(
-        "{what} needs format {}: upgrade all nodes, then run `mtactl cluster upgrade --finish`",
-        Feature::SuppressionDomains.level()
-    )))
 }
 
 /// Entries for one request.
@@ -119,7 +104,7 @@ impl Upload {
         Self { clients: clients(connection), options, sent, changed: 0, unchanged: 0, skipped }
     }
 
-    /// Like [`Self::new`], for an import, which gets an id if the cluster can record one.
+    /// Like [`Self::new`], for an import, which gets an id.
     pub(super) async fn of_import(
         connection: Connection,
         replaces: bool,
@@ -127,11 +112,8 @@ impl Upload {
     ) -> Result<Self, Status> {
         let mut upload = Self::new(connection, replaces);
         upload.options.dry_run = dry_run;
-        match upload.clients.1.import(upload.options.clone()).await {
-            Ok(reply) => upload.options.import_id = reply.into_inner().import_id,
-            Err(status) if may_lack_call(&status) && !dry_run => {}
-            Err(status) => return Err(status),
-        }
+        let reply = upload.clients.1.import(upload.options.clone()).await?;
+        upload.options.import_id = reply.into_inner().import_id;
         Ok(upload)
     }
 
@@ -185,7 +167,7 @@ async fn store(
     }
 }
 
-/// Sends entries. Without an id or a dry run, it uses the calls that older nodes have too.
+/// Sends entries. `SuppressionEntries.Import` would give entries without an id a new one.
 async fn call(
     (client, entries_client): &mut (Client, EntriesClient),
     request: ImportEntriesRequest,
@@ -241,13 +223,7 @@ impl Download {
     ) -> Result<Option<Vec<SelectedEntry>>, Status> {
         let Some(list) = self.request(page_size) else { return Ok(None) };
         let request = SelectEntriesRequest { list: Some(list), filter: Some(self.filter.clone()) };
-        let page = match self.clients.1.select(request).await {
-            Err(status) if may_lack_call(&status) && self.filter == EntryFilter::default() => {
-                let entries = self.next(page_size).await?;
-                return Ok(entries.map(|all| all.into_iter().map(entry::unattributed).collect()));
-            }
-            page => page?.into_inner(),
-        };
+        let page = self.clients.1.select(request).await?.into_inner();
         self.advance(page.next_page_token, page.entries.last().and_then(|it| it.entry.as_ref()));
         Ok(Some(page.entries))
     }

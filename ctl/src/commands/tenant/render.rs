@@ -1,6 +1,6 @@
 //! Renders tenants as text and as data.
 
-use convoy_schema::objects::{Rate, Tenant, TenantOptions, TenantReply};
+use convoy_proto::objects::{Rate, Tenant, TenantOptions, TenantReply};
 use serde_json::{Value, json};
 
 use super::values::{ALL, NO_FILTERS, UNLIMITED, choice, rate_text};

@@ -1,7 +1,7 @@
 //! Parses the values of a tenant's settings.
 
 use clap::ValueEnum;
-use convoy_schema::objects::Rate;
+use convoy_proto::objects::Rate;
 
 use crate::error::Error;
 

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use clap::Subcommand;
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     AcmeStatus, CertNode, CertReloadReply, CertReloadRequest, CertReloaded, CertShowReply,
     CertShowRequest, Certificate, CertificateLink,
 };

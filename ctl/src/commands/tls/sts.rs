@@ -1,7 +1,7 @@
 //! The `sts` commands, which manage cached MTA-STS policies.
 
 use clap::Subcommand;
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     StsForgetRequest, StsPoliciesReply, StsPoliciesRequest, StsPolicy, StsRefreshRequest,
 };
 use serde_json::{Value, json};

@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     TlsReportDay, TlsReportPreviewRequest, TlsReportState, TlsReportsReply, TlsReportsRequest,
 };
 use convoy_tlsrpt::{PolicyReport, Report, carry};

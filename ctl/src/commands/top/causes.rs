@@ -1,9 +1,9 @@
 //! What `top` shows beyond the overview: why the providers in trouble wait, and who submits mail.
 
-use convoy_schema::admin::OverviewReply;
-use convoy_schema::backlog::QueueState;
-use convoy_schema::format::shell_word;
-use convoy_schema::senders::Sender;
+use convoy_proto::admin::OverviewReply;
+use convoy_proto::backlog::QueueState;
+use convoy_proto::format::shell_word;
+use convoy_proto::senders::Sender;
 use serde_json::{Value, json};
 
 use super::tables;

@@ -3,18 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     OverviewReply, OverviewRequest, TrafficReply, TrafficRequest, TrafficSpan,
 };
-use convoy_schema::senders::ListSendersRequest;
-use convoy_schema::senders::senders_client::SendersClient;
+use convoy_proto::senders::ListSendersRequest;
+use convoy_proto::senders::senders_client::SendersClient;
 use tonic::{Code, Response, Status};
 
 use super::causes::{Causes, QUEUES_MAX, SENDERS_MAX};
 use crate::client::{Connection, Target, admin_client, open};
 use crate::commands::queues::why::states;
 use crate::error::Error;
-use crate::text_codec::is_unknown_call;
 
 /// A node answers within about 3 seconds even while other nodes are down.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -48,12 +47,7 @@ impl Link {
     pub(super) async fn traffic(&mut self, span: TrafficSpan) -> Result<TrafficReply, String> {
         let request = TrafficRequest { span: span.into() };
         let reply = self.call(async |to| admin_client(to).traffic(request).await).await;
-        reply.map_err(|error| match error {
-            Error::Refused(status) if is_unknown_call(&status) => {
-                "this mtad is too old to count traffic".to_owned()
-            }
-            error => error.to_string(),
-        })
+        reply.map_err(|error| error.to_string())
     }
 
     /// The top senders, and the states of `queues`. What cannot be read is taken from `old`.
@@ -84,9 +78,7 @@ impl Link {
                 None => open(&self.target, self.local).await?,
             };
             let reply = call(connection.clone()).await;
-            let is_refusal = |status: &Status| {
-                status.code() == Code::FailedPrecondition || is_unknown_call(status)
-            };
+            let is_refusal = |status: &Status| status.code() == Code::FailedPrecondition;
             if reply.as_ref().err().is_none_or(is_refusal) {
                 self.connection = Some(connection);
             }

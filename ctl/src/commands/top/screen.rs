@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use convoy_schema::admin::TrafficSpan;
+use convoy_proto::admin::TrafficSpan;
 use ratatui::DefaultTerminal;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEvent, KeyModifiers};
 use tokio::signal::unix::{SignalKind, signal};

@@ -1,10 +1,10 @@
 //! Prints the overview once, for scripts and for output that is not a terminal.
 
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     HealthFinding, NodeOverview, OverviewReply, ProviderOverview, SourceOutcomes, TrafficReply,
     TrafficSpan,
 };
-use convoy_schema::waves::Wave;
+use convoy_proto::waves::Wave;
 use serde_json::{Value, json};
 
 use super::causes::Causes;
@@ -126,7 +126,7 @@ fn provider(provider: &ProviderOverview) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::TrafficStep;
+    use convoy_proto::admin::TrafficStep;
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! What the screen of `top` shows: the latest replies, and whether the node still answers.
 
-use convoy_schema::admin::{OverviewReply, TrafficReply, TrafficSpan};
+use convoy_proto::admin::{OverviewReply, TrafficReply, TrafficSpan};
 use tokio::time::Instant;
 
 use super::causes::Causes;

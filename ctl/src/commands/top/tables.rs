@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     HealthLevel, NodeOverview, OverviewReply, ProviderOverview, TrafficSpan, TrafficStep,
 };
-use convoy_schema::waves::Wave;
+use convoy_proto::waves::Wave;
 
 use crate::format::{duration, plain};
 use crate::table::{Align, Columns, Table};

@@ -4,7 +4,7 @@ mod charts;
 
 use std::cmp::Reverse;
 
-use convoy_schema::admin::{HealthFinding, HealthLevel, OverviewReply};
+use convoy_proto::admin::{HealthFinding, HealthLevel, OverviewReply};
 use ratatui::Frame;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Style, Stylize as _};

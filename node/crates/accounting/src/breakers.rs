@@ -16,11 +16,9 @@ use arc_swap::ArcSwap;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
 use convoy_config::Config;
-use convoy_config::model::circuit_breakers::counts_deferrals;
-use convoy_schema::format::{delete_command, pause_target, paused_name, plain, resume_command};
-use convoy_schema::objects::BreakerTrip;
+use convoy_proto::format::{delete_command, pause_target, paused_name, plain, resume_command};
+use convoy_proto::objects::BreakerTrip;
 use convoy_state::api::{Inbox, Meta, Propose};
-use convoy_state::format::Feature;
 use convoy_state::meta::breakers::{TripEffect, action_of, pause_of};
 use convoy_state::meta::model::{Change, ChangeOutcome, Cluster};
 use convoy_state::model::{PauseRules, Submission};
@@ -74,26 +72,11 @@ impl Driver {
     }
 
     async fn watch_counts(&self) {
-        let (mut warned_of, mut updates) = (None, self.deps.meta.cluster());
+        let mut updates = self.deps.meta.cluster();
         loop {
             let (config, cluster) = (self.deps.config.load_full(), self.cluster());
             let (rules, now) = (&config.circuit_breakers, self.deps.meta.now());
-            let needs = [
-                ("<circuit-breaker>", Feature::CircuitBreakers, !rules.is_empty()),
-                ("max-deferral-rate", Feature::DeferralBreakers, counts_deferrals(rules)),
-            ];
-            let lacking = needs
-                .into_iter()
-                .find(|(_, feature, is_used)| *is_used && !feature.is_enabled_at(cluster.level));
-            if let Some((name, feature, _)) = lacking
-                && warned_of.replace(feature) != Some(feature)
-            {
-                warn!(
-                    "{name} has no effect below cluster level {}: upgrade all nodes, then run \
-                     `mtactl cluster upgrade --finish`",
-                    feature.level()
-                );
-            }
+
             self.counts.lock().set_rules(rules, now);
             // An outdated configuration may lack an exemption.
             if self.propose.has_active_configuration() {

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use convoy_base::id::{GroupId, NodeId};
 use convoy_base::retry::Retry;
-use convoy_schema::outcomes::InconclusiveSums;
-use convoy_state::format::Feature;
+use convoy_proto::outcomes::InconclusiveSums;
 use convoy_state::outcomes::inconclusive::Inconclusive;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -34,10 +33,6 @@ impl InconclusiveAttempts for CollectorService {
         &self,
         request: Request<InconclusiveSums>,
     ) -> Result<Response<wire::Counted>, Status> {
-        // The sender may have learned of a new level before this node.
-        if !Feature::InconclusiveAttempts.is_enabled_at(self.propose.format()) {
-            return Err(not_collector());
-        }
         let (reply, counted) = oneshot::channel();
         let ask = CollectorRequest::Count(request.into_inner(), reply);
         self.requests.send(ask).await.map_err(|_| not_collector())?;
@@ -45,7 +40,7 @@ impl InconclusiveAttempts for CollectorService {
     }
 }
 
-/// Sends the sums of node `me` until the future is dropped. Below level 6, it discards them.
+/// Sends the sums of node `me` until the future is dropped.
 pub(crate) async fn run(
     me: NodeId,
     attempts: Arc<Inconclusive>,
@@ -63,10 +58,6 @@ pub(crate) async fn run(
             let collector = connect.collector().await.map_err(|it| Status::unavailable(it.0))?;
             InconclusiveAttemptsClient::new(collector).count(sums).await
         };
-        if !Feature::InconclusiveAttempts.is_enabled_at(own.propose.format()) {
-            attempts.confirm();
-            continue;
-        }
         let late = |_| Err(Status::deadline_exceeded("the collector does not answer"));
         let sent = timeout(TIMEOUT, send).await.unwrap_or_else(late);
         if sent.is_ok() {

@@ -17,7 +17,6 @@ mod inconclusive;
 mod lag;
 mod model;
 mod pipe;
-pub mod released;
 mod service;
 mod streamer;
 mod wire;
@@ -176,8 +175,7 @@ impl Accounting {
         connect: Arc<dyn Connect>,
         web: Arc<dyn WebhookClient>,
     ) -> Self {
-        let cluster = Arc::clone(&propose);
-        let layouts = layout_source(config, move || cluster.format());
+        let layouts = layout_source(config);
         Self::start_with(setup, outbox, propose, layouts, connect, web)
     }
 
@@ -259,7 +257,6 @@ impl Accounting {
     }
 
     /// Sends the sums of this node (`me`) to the collector, until the future is dropped.
-    #[doc(hidden)]
     pub fn send_inconclusive(
         &self,
         me: NodeId,
@@ -269,7 +266,6 @@ impl Accounting {
     }
 
     /// The gRPC service to which the other nodes send theirs.
-    #[doc(hidden)]
     #[must_use]
     pub fn inconclusive_service(&self) -> InconclusiveAttemptsServer<CollectorService> {
         InconclusiveAttemptsServer::new(self.service.clone())
@@ -348,23 +344,20 @@ impl Accounting {
 
     /// The statistics of the webhooks that this node posts to, by configured path. Unlike
     /// [`Self::status`], this does not read the store.
-    #[doc(hidden)]
     #[must_use]
     pub fn webhook_stats(&self) -> HashMap<String, WebhookStats> {
         self.webhooks.stats()
     }
 
     /// Why this node cannot write its files. Unlike [`Self::status`], this does not read the store.
-    #[doc(hidden)]
     #[must_use]
     pub fn write_error(&self) -> Option<String> {
         self.shared.error()
     }
 
     /// The pipes that this node feeds, or for which it has lost rows. `node` is not set.
-    #[doc(hidden)]
     #[must_use]
-    pub fn pipes(&self) -> Vec<convoy_schema::admin::AcctPipe> {
+    pub fn pipes(&self) -> Vec<convoy_proto::admin::AcctPipe> {
         self.shared.pipes.status()
     }
 
@@ -440,18 +433,14 @@ pub async fn remote_write_error(channel: Channel) -> Result<Option<String>, Stri
 }
 
 /// Returns a layout source that rebuilds the layout of the accounting files only when the
-/// configuration or the storage format, which `format` returns, has changed.
-fn layout_source(
-    config: Arc<ArcSwap<Config>>,
-    format: impl Fn() -> u32 + Send + Sync + 'static,
-) -> LayoutSource {
-    let known = Mutex::new(None::<(Arc<Config>, u32, Arc<wire::Layout>)>);
+/// configuration has changed.
+fn layout_source(config: Arc<ArcSwap<Config>>) -> LayoutSource {
+    let known = Mutex::new(None::<(Arc<Config>, Arc<wire::Layout>)>);
     Arc::new(move || {
-        let (config, format) = (config.load_full(), format());
+        let config = config.load_full();
         let mut known = known.lock();
-        if let Some((known_config, known_format, layout)) = &*known
+        if let Some((known_config, layout)) = &*known
             && Arc::ptr_eq(known_config, &config)
-            && *known_format == format
         {
             return Arc::clone(layout);
         }
@@ -460,8 +449,7 @@ fn layout_source(
         layout.history =
             config.history.as_ref().map(|it| layout::describe_history(it, &config.server.spool));
         layout.outcome_days = config.report_days;
-        layout::restrict_to_format(&mut layout, format);
-        Arc::clone(&known.insert((config, format, Arc::new(layout))).2)
+        Arc::clone(&known.insert((config, Arc::new(layout))).1)
     })
 }
 

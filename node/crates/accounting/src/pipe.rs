@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::serial::Mutex;
-use convoy_schema::admin::AcctPipe;
+use convoy_proto::admin::AcctPipe;
 use convoy_state::watchdog::{Affects, Watchdog};
 use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, oneshot};

@@ -409,7 +409,7 @@ fn reload_rebuilds_the_layout() {
     };
     let config = |fields: &str| Arc::new(Config::from_text(&text(fields)).unwrap());
     let current = Arc::new(ArcSwap::new(config("delivery timeLogged,orig,rcpt,header_X-A")));
-    let layouts = layout_source(Arc::clone(&current), || 2);
+    let layouts = layout_source(Arc::clone(&current));
     let names = |layout: &wire::Layout| layout.files[0].records[0].names.join(",");
 
     let first = layouts();
@@ -483,22 +483,4 @@ async fn rows_are_written_exactly_once_across_restarts() {
         (0..4).flat_map(|run| (0..40).map(move |n| format!("{run}.{n}"))).collect();
     expected.sort();
     assert_eq!(rows, expected);
-}
-
-#[test]
-fn formulas_are_escaped_in_csv_files_once_the_cluster_is_at_level_2() {
-    let text = "<acct-file a.csv>\n</acct-file>\n\
-                <acct-file b.csv>\n escape-formulas no\n</acct-file>\n\
-                <acct-file c.json>\n</acct-file>\n\
-                <acct-file d.csv>\n http-webhook-url http://127.0.0.1/\n</acct-file>\n\
-                <acct-file |/bin/cat>\n</acct-file>\n\
-                <acct-file |/bin/tee>\n escape-formulas yes\n</acct-file>\n";
-    let config = Arc::new(ArcSwap::from_pointee(Config::from_text(text).unwrap()));
-    let level = Arc::new(Mutex::new(1));
-    let shared = Arc::clone(&level);
-    let layouts = layout_source(config, move || *shared.lock());
-    let escaped = || layouts().files.iter().map(|file| file.escape_formulas).collect::<Vec<_>>();
-    assert_eq!(escaped(), [false; 6]);
-    *level.lock() = 2;
-    assert_eq!(escaped(), [true, false, false, false, false, true]);
 }

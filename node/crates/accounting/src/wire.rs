@@ -2,7 +2,7 @@
 //! types.
 
 use convoy_base::id::GroupId;
-pub(crate) use convoy_schema::accounting::*;
+pub(crate) use convoy_proto::accounting::*;
 use convoy_state::model::{OutboxPosition, OutboxRow};
 
 use crate::model::Marks;

@@ -2,18 +2,12 @@
 //! node's Unix socket may make any call.
 
 use convoy_base::id::Role;
-use convoy_schema::objects::{ApiKey, Scope};
+use convoy_proto::objects::{ApiKey, Scope};
 
-use crate::calls::{Admin, ENTRIES, Entry};
+use crate::calls::{ENTRIES, Entry};
 
-/// The minimum role for a call of the admin service. `None` for an unknown call and for calls that
-/// only nodes may make.
-#[must_use]
-pub fn role_for(call: &str) -> Option<Role> {
-    role_for_call(Admin::NAME, call)
-}
-
-/// Like [`role_for`], for a call of any service, such as `Create` of `convoy.objects.v1.Tenants`.
+/// The minimum role for a call, such as `Create` of `convoy.objects.v1.Tenants`. `None` for an
+/// unknown call and for calls that only nodes may make.
 #[must_use]
 pub fn role_for_call(service: &str, call: &str) -> Option<Role> {
     ENTRIES.iter().find(|entry| declares(entry, service, call))?.2
@@ -36,7 +30,7 @@ pub fn role_of_key(key: &ApiKey) -> Option<Role> {
         Scope::Monitor => Some(Role::Monitor),
         Scope::Operator => Some(Role::Operator),
         Scope::Admin => Some(Role::Admin),
-        Scope::Unspecified | Scope::Send | Scope::Suppress => None,
+        _ => None,
     };
     key.scopes().filter_map(role_of).max().filter(|_| key.tenant.is_empty())
 }
@@ -99,7 +93,7 @@ mod tests {
     #[test]
     fn every_rpc_has_exactly_one_table_entry() {
         let mut calls = Vec::new();
-        for file in DescriptorSet::decode(convoy_schema::DESCRIPTORS).unwrap().files {
+        for file in DescriptorSet::decode(convoy_proto::DESCRIPTORS).unwrap().files {
             for service in file.services {
                 let name = format!("{}.{}", file.package, service.name);
                 calls.extend(service.methods.into_iter().map(|call| (name.clone(), call.name)));
@@ -115,9 +109,9 @@ mod tests {
 
     #[test]
     fn only_the_exact_name_of_a_call_has_a_role() {
-        assert_eq!(role_for("PauseQueue"), Some(Role::Operator));
+        assert_eq!(role_for_call("convoy.admin.v1.Admin", "PauseQueue"), Some(Role::Operator));
         for call in ["Nothing", "", "pause_queue", "Pausequeue", "PauseQueues", "ConfigVerify"] {
-            assert_eq!(role_for(call), None, "{call}");
+            assert_eq!(role_for_call("convoy.admin.v1.Admin", call), None, "{call}");
         }
     }
 

@@ -11,12 +11,11 @@ mod result;
 use std::sync::Arc;
 use std::time::Duration;
 
-use convoy_schema::admin::{ActionsReply, ActionsRequest, ObjectsAwaitRequest};
-use convoy_schema::format::plain;
-use convoy_schema::objects::{Action as Row, ActionLog, LogKind, TenantAction};
-use convoy_schema::storage::command::Kind;
+use convoy_proto::admin::{ActionsReply, ActionsRequest, ObjectsAwaitRequest};
+use convoy_proto::format::plain;
+use convoy_proto::objects::{Action as Row, ActionLog, TenantAction};
+use convoy_proto::storage::command::Kind;
 use convoy_state::api::{Meta, ReportError};
-use convoy_state::format::Feature;
 use convoy_state::meta::model::Change;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
@@ -182,9 +181,6 @@ async fn record_for(
 ) {
     let [author, command, result] = [author, command, result].map(one_line);
     tracing::info!("command by {author}: {command}: {result}");
-    if !Feature::ActionLog.is_enabled_at(ports.meta.cluster().borrow().level) {
-        return;
-    }
     let node = ports.meta.me().0;
     let row = Row { log: log.into(), node, author, command, result, ..Row::default() };
     // The task goes on if the wait ends.
@@ -202,8 +198,7 @@ async fn replicate(ports: Arc<Ports>, tenant: String, row: Row) {
 
 /// Commits an entry, as one of `tenant` unless that is empty, and returns its Raft log index.
 async fn append(meta: &dyn Meta, tenant: String, row: Row) -> Result<u64, ReportError> {
-    let level = meta.cluster().borrow().level;
-    if tenant.is_empty() || !Feature::TenantActions.is_enabled_at(level) {
+    if tenant.is_empty() {
         return Ok(meta.change_at(Change::add_action(row)).await?.1);
     }
     let command = Kind::AddTenantAction(TenantAction { tenant, action: Some(row) });
@@ -217,19 +212,6 @@ fn one_line(text: &str) -> String {
 
 /// Handles `show actions`.
 pub(crate) async fn find(ports: &Ports, request: ActionsRequest) -> Result<ActionsReply, Status> {
-    if !Feature::ActionLog.is_enabled_at(ports.meta.cluster().borrow().level) {
-        return Err(Status::failed_precondition(
-            "the action log needs format 2: upgrade all nodes, then run `mtactl cluster upgrade \
-             --finish`. Until then, each node's log file has the commands that it has received",
-        ));
-    }
-    let level = ports.meta.cluster().borrow().level;
-    if request.log == i32::from(LogKind::Access) && !Feature::AccessLog.is_enabled_at(level) {
-        return Err(Status::failed_precondition(
-            "the access log needs format 4: upgrade all nodes, then run `mtactl cluster upgrade \
-             --finish`. Until then, each node's log file has its entries",
-        ));
-    }
     if request.author.len().max(request.command.len()) > MAX_PATTERN_BYTES {
         return Err(refused(format_args!("a pattern has at most {MAX_PATTERN_BYTES} bytes")));
     }

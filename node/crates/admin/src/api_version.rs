@@ -1,7 +1,7 @@
 //! Version check for the admin protocol, performed before every call.
 
-use convoy_schema::admin as proto;
-use convoy_schema::admin::admin_server::AdminServer;
+use convoy_proto::admin as proto;
+use convoy_proto::admin::admin_server::AdminServer;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Status};
 

@@ -15,7 +15,7 @@ mod rows;
 pub mod service;
 mod webhooks;
 
-pub use convoy_schema::backup::Backup;
+pub use convoy_proto::backup::Backup;
 
 pub use self::file::{BackupFileError, MAX_FILE_BYTES, decode, encode};
 pub use self::history::Versions;

@@ -48,8 +48,8 @@ services! {
     Admin("convoy.admin.v1.Admin") in admin:
         admin::admin_server::Admin for crate::Service
     where {
-        use convoy_schema::objects::PauseTarget;
-        use convoy_schema::shaping::{ChangeReply, FixRequest, ResetRequest, ShowReply, ShowRequest};
+        use convoy_proto::objects::PauseTarget;
+        use convoy_proto::shaping::{ChangeReply, FixRequest, ResetRequest, ShowReply, ShowRequest};
         use crate::cluster::{audit, bootstrap, ca, members, upgrade};
         use crate::config::{push, versions};
         use crate::diagnose::{check_sources, dkim, doctor, preflight, resolve, send_test, spf};
@@ -257,7 +257,7 @@ services! {
     Controllers("convoy.controllers.v1.Controllers") in controllers:
         controllers::controllers_server::Controllers for crate::Service
     where {
-        use convoy_schema::shaping::ChangeReply;
+        use convoy_proto::shaping::ChangeReply;
         use crate::queues::shaping;
     } {
         Monitor: list(ListControllersRequest) -> ListControllersReply
@@ -286,7 +286,7 @@ services! {
     Jobs("convoy.jobs.v1.Jobs") in jobs:
         jobs::jobs_server::Jobs for crate::JobService
     where {
-        use convoy_schema::admin::{PauseAwaitReply, SwitchReply};
+        use convoy_proto::admin::{PauseAwaitReply, SwitchReply};
         use crate::queues::{own_mail, scheduled};
     } {
         Monitor[Scan]: list(ListJobsRequest) -> ListJobsReply => service.list(request);
@@ -303,7 +303,7 @@ services! {
     QueueStates("convoy.backlog.v1.QueueStates") in queue_states:
         backlog::queue_states_server::QueueStates for crate::Service
     where {
-        use convoy_schema::admin::QueuesRequest;
+        use convoy_proto::admin::QueuesRequest;
         use crate::queues::{state_service, waves};
     } {
         Monitor: list(QueuesRequest) -> QueueStatesReply => state_service::list(ports, request);
@@ -318,8 +318,8 @@ services! {
     Lookups("convoy.lookups.v1.Lookups") in lookups:
         lookups::lookups_server::Lookups for crate::Service
     where {
-        use convoy_schema::admin::HistoryReply;
-        use convoy_schema::delays::{DelaysReply, DelaysRequest};
+        use convoy_proto::admin::HistoryReply;
+        use convoy_proto::delays::{DelaysReply, DelaysRequest};
         use crate::accounting::history;
         use crate::lookups::{self, message, outcomes, report, search::in_time};
     } {
@@ -339,8 +339,8 @@ services! {
     Senders("convoy.senders.v1.Senders") in senders:
         senders::senders_server::Senders for crate::Service
     where {
-        use convoy_schema::admin::SwitchReply;
-        use convoy_schema::objects::{GetRequest, NameRequest, UserReply};
+        use convoy_proto::admin::SwitchReply;
+        use convoy_proto::objects::{GetRequest, NameRequest, UserReply};
         use crate::objects::{credentials::users, stops};
         use crate::senders;
     } {
@@ -442,7 +442,7 @@ services! {
 
     Webhooks("convoy.webhooks.v1.Webhooks") in webhooks:
         webhooks::webhooks_server::Webhooks for crate::webhooks::Service
-    where { use convoy_schema::objects::{DeleteReply, ListRequest}; } {
+    where { use convoy_proto::objects::{DeleteReply, ListRequest}; } {
         Monitor[Read]: get(WebhookRequest) -> WebhookReply => service.get(request);
         Monitor[Read]: list(ListRequest) -> WebhookPage => service.list(request);
         Operator[Change]: test(WebhookRequest) -> TestWebhookReply => service.test(request);

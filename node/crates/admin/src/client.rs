@@ -108,7 +108,7 @@ impl Client {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::objects::{NameRequest, TenantReply};
+    use convoy_proto::objects::{NameRequest, TenantReply};
     use parking_lot::Mutex;
     use tonic::Code;
 

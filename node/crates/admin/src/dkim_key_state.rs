@@ -2,7 +2,7 @@
 
 use convoy_config::Config;
 use convoy_config::model::domain_keys::DomainKey;
-use convoy_schema::objects::DkimKey;
+use convoy_proto::objects::DkimKey;
 
 /// The owner and state of a key, such as `tenant acme, active`.
 pub(crate) fn describe(key: &DkimKey) -> String {

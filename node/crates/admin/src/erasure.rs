@@ -11,12 +11,11 @@ use std::time::Duration;
 
 use convoy_base::id::{GroupId, NodeId};
 use convoy_config::text::visible;
-use convoy_schema::admin::Missing;
-use convoy_schema::erasure::erasures_client::ErasuresClient;
-use convoy_schema::erasure::{EraseReply, EraseRequest, EraseStep, Findings, StepResult, Subject};
+use convoy_proto::admin::Missing;
+use convoy_proto::erasure::erasures_client::ErasuresClient;
+use convoy_proto::erasure::{EraseReply, EraseRequest, EraseStep, Findings, StepResult, Subject};
 use convoy_state::api::{Erase, ErasureStep, Withdraw};
 use convoy_state::erasure::{self, Owned, Person};
-use convoy_state::format::Feature;
 use convoy_state::meta::suppression::normalise;
 use convoy_state::model::Target;
 use icu_normalizer::{ComposingNormalizerBorrowed, DecomposingNormalizerBorrowed};
@@ -96,15 +95,6 @@ impl Service {
         subject: Subject,
         read: fn(&Subject) -> Result<Person, Status>,
     ) -> Result<Arc<Person>, Status> {
-        let feature = Feature::of_erasure(Some(&subject));
-        if !self.has(feature) {
-            let what = if feature == Feature::Erasure { "erasing" } else { "erasing a list" };
-            return Err(Status::failed_precondition(format!(
-                "{what} needs format {}: upgrade all nodes, then run `mtactl cluster upgrade \
-                 --finish`",
-                feature.level()
-            )));
-        }
         let checking = tokio::task::spawn_blocking(move || read(&subject).map(Arc::new));
         checking.await.map_err(|_| Status::internal(FAILED))?
     }
@@ -134,10 +124,6 @@ impl Service {
             Some(person) => Ok(Arc::new(person)),
             None => self.indexed(subject).await,
         }
-    }
-
-    fn has(&self, feature: Feature) -> bool {
-        feature.is_enabled_at(self.ports.meta.cluster().borrow().level)
     }
 
     /// Runs a step on this node. Its memory follows the partitions, whose mail would fill it again,
@@ -241,18 +227,17 @@ impl Service {
         subject.tenant.make_ascii_lowercase();
         tidy(&mut subject.address);
         subject.addresses.iter_mut().for_each(tidy);
-        let is_format_5 = self.has(Feature::ErasureByOwnership);
-        if is_format_5 && subject.addresses.is_empty() {
+        if subject.addresses.is_empty() {
             subject.addresses.push(std::mem::take(&mut subject.address));
         }
-        subject.by_tenant = is_format_5 && is_tenant;
+        subject.by_tenant = is_tenant;
         let mut person = self.person(subject, checked).await?;
         let mut subject = person.subject().clone();
         let _turn = self.turn.lock().await;
         let mut reply = EraseReply::default();
         let step = ErasureStep { dry_run: request.dry_run, ..ErasureStep::default() };
         let search = ErasureStep { find_recipients: true, ..step };
-        let is_for_tenant = is_format_5 && !subject.tenant.is_empty();
+        let is_for_tenant = !subject.tenant.is_empty();
         if is_for_tenant {
             // The partitions need the senders to recognise queued DSNs.
             let owned =

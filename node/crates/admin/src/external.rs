@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::admin::{AcctWebhook, HealthFinding};
-use convoy_schema::finding::Kind;
-use convoy_schema::format::{age, time};
-use convoy_schema::webhooks::{StoredWebhook, Webhook};
+use convoy_proto::admin::{AcctWebhook, HealthFinding};
+use convoy_proto::finding::Kind;
+use convoy_proto::format::{age, time};
+use convoy_proto::webhooks::{StoredWebhook, Webhook};
 use convoy_state::meta::webhooks::value;
 
 use crate::ports::Ports;
@@ -152,7 +152,7 @@ fn shorten(mut problems: Vec<HealthFinding>, statement: &str, fix: &str) -> Vec<
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::webhooks::WebhookStatus;
+    use convoy_proto::webhooks::WebhookStatus;
 
     use super::*;
 

@@ -10,8 +10,8 @@ mod unmatched;
 
 use std::sync::Arc;
 
-use convoy_schema::admin::HistoryReply;
-use convoy_schema::lookups::SearchRequest;
+use convoy_proto::admin::HistoryReply;
+use convoy_proto::lookups::SearchRequest;
 use tonic::Request;
 
 use self::search::search;

@@ -13,9 +13,9 @@ mod tracker;
 use std::sync::Arc;
 
 use convoy_config::model::notify::{Channel, Target};
-use convoy_schema::admin::{HealthFinding, HealthLevel};
-use convoy_schema::finding::Kind;
-use convoy_schema::notifications::{ShowReply, TargetStatus, TestReply, TestRequest};
+use convoy_proto::admin::{HealthFinding, HealthLevel};
+use convoy_proto::finding::Kind;
+use convoy_proto::notifications::{ShowReply, TargetStatus, TestReply, TestRequest};
 use futures_util::future::join_all;
 use tonic::Status;
 

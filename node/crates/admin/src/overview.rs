@@ -27,20 +27,20 @@ use std::time::Duration;
 
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_message::attempt_stats::RECENT_WINDOW;
-use convoy_schema::admin as proto;
-use convoy_schema::finding::{Area, Kind, highest};
+use convoy_proto::admin as proto;
+use convoy_proto::finding::{Area, Kind, highest};
 use futures_util::future::BoxFuture;
 
 use self::recent::Recent;
 use self::relevance::Relevance;
 use crate::cluster::{addresses, machines};
+use crate::notifications;
 use crate::objects::commit::directory;
 use crate::objects::signing_keys::sealing;
 use crate::ports::Ports;
 use crate::queues::state::{self, Circumstances};
 use crate::queues::{pause, shaping, waves};
 use crate::rpc::fan_out::{self, Scope};
-use crate::{notifications, text_codec};
 
 /// How long a node waits for its queued recipients to be counted after startup or a snapshot.
 const COUNT_TIMEOUT: Duration = Duration::from_millis(300);
@@ -76,9 +76,7 @@ pub(crate) async fn overview(ports: &Arc<Ports>, scope: Scope) -> proto::Overvie
         return here(ports).await;
     }
     let others = fan_out::call_all(ports, scope, fan_out::DEADLINE, |mut peer| async move {
-        let mut report = peer.overview(proto::OverviewRequest {}).await?.into_inner();
-        text_codec::complete_overview(&mut report);
-        Ok(report)
+        Ok(peer.overview(proto::OverviewRequest {}).await?.into_inner())
     });
     let recent = Box::pin(Recent::read(ports));
     let (status, (others, _), own, recent) =

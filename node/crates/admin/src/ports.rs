@@ -13,7 +13,6 @@ mod monitor;
 mod recurrence;
 mod refusal;
 pub(crate) mod samples;
-mod unready;
 pub mod window;
 
 use std::collections::{BTreeMap, HashMap};
@@ -30,8 +29,9 @@ use convoy_dns::Resolve;
 use convoy_message::address::Address;
 use convoy_message::attempt_stats::LabelledAttempts;
 use convoy_message::{Attempts, Outcome, Outcomes, RecentTlsStats, TlsStats};
-use convoy_schema::admin as proto;
-use convoy_schema::deferrals::{self, CauseCount, ExplainReplyRequest, ReplyExplanation};
+use convoy_proto::admin as proto;
+use convoy_proto::deferrals::{self, CauseCount, ExplainReplyRequest, ReplyExplanation};
+use convoy_proto::machine::RefusalReason;
 use convoy_state::activity::Activity;
 use convoy_state::api::{AuditPartitions, Inspect, Meta, Peers, ReportError, Withdrawal};
 use convoy_state::damage::Damage;
@@ -42,7 +42,6 @@ use convoy_state::model::{
     BounceResult, Composed, OutboxPosition, Pressure, RaftGroupStatus, Target,
 };
 use convoy_state::preview::Preview;
-use convoy_state::released;
 use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 use tonic::transport::Channel;
@@ -53,7 +52,6 @@ pub use self::bootstrap::{
 pub use self::certificates::{CertificatePort, CertificateStatus};
 pub use self::monitor::Monitor;
 pub use self::refusal::Refusal;
-pub use self::unready::Unready;
 use self::window::Tally;
 
 /// All dependencies of the admin service.
@@ -122,18 +120,9 @@ pub trait IngressPort: Send + Sync + 'static {
     /// says why the request is invalid or the message would be rejected.
     fn compose_message(
         &self,
-        request: &proto::PreflightRequest,
-        to: Address,
-    ) -> Result<Composed, String> {
-        self.compose(request, to).map(Into::into)
-    }
-
-    /// The released form of [`Self::compose_message`].
-    fn compose(
-        &self,
-        _: &proto::PreflightRequest,
+        _request: &proto::PreflightRequest,
         _to: Address,
-    ) -> Result<released::Composed, String> {
+    ) -> Result<Composed, String> {
         Err("this node cannot preview messages".to_owned())
     }
 
@@ -303,13 +292,11 @@ pub trait DeliveryPort: Send + Sync + 'static {
     fn is_on_hold(&self, queue: &QueueName) -> bool;
 
     /// The learned limit of a server on connections, if the queue has just had to wait for it.
-    #[doc(hidden)]
     fn server_limit(&self, _queue: &QueueName) -> Option<u64> {
         None
     }
 
     /// Whether a large message of the queue has recently waited in vain for memory.
-    #[doc(hidden)]
     fn lacks_memory(&self, _queue: &QueueName) -> bool {
         false
     }
@@ -386,17 +373,8 @@ pub trait DeliveryPort: Send + Sync + 'static {
     /// fails or is not supported.
     fn preview_message<'a>(
         &'a self,
-        message: Composed,
-        queue: &'a QueueName,
-    ) -> BoxFuture<'a, Option<Preview>> {
-        self.preview(message.into(), queue)
-    }
-
-    /// The released form of [`Self::preview_message`].
-    fn preview<'a>(
-        &'a self,
-        _: released::Composed,
-        _: &'a QueueName,
+        _message: Composed,
+        _queue: &'a QueueName,
     ) -> BoxFuture<'a, Option<Preview>> {
         Box::pin(std::future::ready(None))
     }
@@ -439,19 +417,9 @@ pub trait DeliveryPort: Send + Sync + 'static {
     /// queues the DSNs. Recipients in flight are skipped. Returns `None` if this is not supported.
     fn bounce_targets(
         &self,
-        targets: Vec<Target>,
-        outcome: Outcome,
-    ) -> Option<BoxFuture<'_, Result<BounceResult, ReportError>>> {
-        let bouncing = self.bounce(released::all(targets), outcome)?;
-        Some(released::then(bouncing, |result| result.map(Into::into)))
-    }
-
-    /// The released form of [`Self::bounce_targets`].
-    fn bounce(
-        &self,
-        _targets: Vec<released::Target>,
+        _targets: Vec<Target>,
         _outcome: Outcome,
-    ) -> Option<BoxFuture<'_, Result<released::Bounced, ReportError>>> {
+    ) -> Option<BoxFuture<'_, Result<BounceResult, ReportError>>> {
         None
     }
 
@@ -546,7 +514,7 @@ pub struct NodeSnapshot {
     /// Counters of connections tunnelled via the node that owns their source address.
     pub tunnels: proto::Tunnels,
     /// Why the node is not accepting mail, if it is not.
-    pub refusing: Option<Unready>,
+    pub refusing: Option<RefusalReason>,
     /// The damaged files that the node has found.
     pub damage: Vec<Damage>,
 }
@@ -596,13 +564,11 @@ pub trait RuntimePort: Send + Sync + 'static {
     }
 
     /// Reads the hosts file and resolv.conf again, and warns of each that cannot be used.
-    #[doc(hidden)]
     fn reload_resolvers(&self) -> BoxFuture<'_, Vec<String>> {
         Box::pin(std::future::ready(Vec::new()))
     }
 
     /// The resolver for records that prove control of a domain, if it is not that of delivery.
-    #[doc(hidden)]
     fn proof_resolver(&self) -> BoxFuture<'_, Option<Arc<dyn Resolve>>> {
         Box::pin(std::future::ready(None))
     }

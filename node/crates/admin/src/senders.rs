@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use convoy_schema::objects::{ApiKey, Tenant, User};
-use convoy_schema::pauses::PauseType;
-use convoy_schema::senders::{ListSendersReply, ListSendersRequest, Sender, SenderKind};
+use convoy_proto::objects::{ApiKey, Tenant, User};
+use convoy_proto::pauses::PauseType;
+use convoy_proto::senders::{ListSendersReply, ListSendersRequest, Sender, SenderKind};
 use convoy_state::model::PauseRules;
 use convoy_state::senders::MAX_ITEMS;
 use tonic::Status;
 
 use crate::accounting::history;
-use crate::objects::{commit, stops};
+use crate::objects::commit;
 use crate::ports::Ports;
 use crate::rpc::fan_out::{self, Scope};
 use crate::rpc::reply::refused;
@@ -26,7 +26,6 @@ pub(crate) async fn list(
     if request.max_items > MAX_ITEMS {
         return Err(refused(format_args!("at most {MAX_ITEMS} senders can be listed")));
     }
-    stops::check_format(ports, "the list of senders")?;
     let read = tokio::time::timeout(DEADLINE, Box::pin(history::senders(ports, scope, request)));
     let mut reply = read.await.unwrap_or_else(|_| Err(fan_out::timed_out(DEADLINE)))?;
     let rules = ports.queue.pause_rules();

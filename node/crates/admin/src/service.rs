@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::admin as proto;
-use convoy_schema::objects::PauseTarget;
+use convoy_proto::admin as proto;
+use convoy_proto::objects::PauseTarget;
 use tonic::{Request, Status};
 
 use crate::accounting;

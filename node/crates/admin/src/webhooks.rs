@@ -20,8 +20,8 @@ mod supervisor;
 use std::sync::Arc;
 
 use convoy_base::clock::{Timestamp, monotonic};
-use convoy_schema::objects::{ApiKey, DeleteReply, KeyScope, ListRequest};
-use convoy_schema::webhooks::{
+use convoy_proto::objects::{ApiKey, DeleteReply, ListRequest, Scope as KeyScope};
+use convoy_proto::webhooks::{
     CreateWebhookRequest, RetryWebhookReply, StoredWebhook, TestWebhookReply, UpdateWebhookRequest,
     Webhook, WebhookPage, WebhookReply, WebhookRequest, WebhookStatus,
 };

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{self, Instant, Timestamp, monotonic};
 use convoy_base::id::NodeId;
-use convoy_schema::machine::{Cause, Clock, ClockState};
+use convoy_proto::machine::{Cause, Clock, ClockState};
 use convoy_state::api::{Meta, RaftGroups};
 use convoy_state::health::Answer;
 use tokio::task::JoinHandle;
@@ -34,7 +34,7 @@ pub type HeartbeatTimes = BTreeMap<NodeId, (Timestamp, Instant)>;
 pub struct ClockDeps {
     /// The members and their reports.
     pub meta: Arc<dyn Meta>,
-    /// The only source of the time of a node of release 0.2.0.
+    /// The source of the time of a node that has not answered a probe lately.
     pub heartbeat_times: Box<dyn Fn() -> HeartbeatTimes + Send + Sync>,
     /// The groups, which show whether there is a quorum.
     pub groups: Arc<dyn RaftGroups>,

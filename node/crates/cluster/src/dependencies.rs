@@ -26,7 +26,7 @@ use std::time::Duration;
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::NodeId;
 use convoy_base::serial::Mutex;
-use convoy_schema::machine::{Dependency, Outage};
+use convoy_proto::machine::{Dependency, Outage};
 use convoy_state::dependencies::{Dependencies, Target, Trouble};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;

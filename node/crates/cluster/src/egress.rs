@@ -32,8 +32,8 @@ use convoy_config::Config;
 use convoy_outbound::egress::{
     Egress, OpenTunnelError, SourceLocation, Tunnel, TunnelRoute, is_in_service,
 };
-use convoy_schema::egress as proto;
-use convoy_schema::egress::egress_client::EgressClient;
+use convoy_proto::egress as proto;
+use convoy_proto::egress::egress_client::EgressClient;
 use convoy_state::api::{Meta, Peers};
 use convoy_state::dependencies::{Dependencies, Target, Trouble};
 use convoy_state::floating::{Direction, FloatingAddresses, View};

@@ -22,7 +22,7 @@ mod service;
 
 use std::sync::Arc;
 
-pub use convoy_schema::indoubt::in_doubt_server::InDoubtServer;
+pub use convoy_proto::indoubt::in_doubt_server::InDoubtServer;
 use convoy_state::api::{DeliverySource, MarkUnknown, Meta, Peers};
 use tokio::task::JoinHandle;
 

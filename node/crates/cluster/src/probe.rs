@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::{NodeId, Peer};
-use convoy_schema::machine::probe_client::ProbeClient;
-use convoy_schema::machine::probe_server::{Probe, ProbeServer};
-use convoy_schema::machine::{
+use convoy_proto::machine::probe_client::ProbeClient;
+use convoy_proto::machine::probe_server::{Probe, ProbeServer};
+use convoy_proto::machine::{
     CheckReply, CheckRequest, DefaultSourceReply, DefaultSourceRequest, IdentifyReply,
     IdentifyRequest, LookupRequest, MachineReport, ObserveReply, ObserveRequest, ProcessReply,
     ProcessRequest, ReportRequest,

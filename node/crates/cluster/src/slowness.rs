@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
-use convoy_schema::machine::{Cause, MachineReport};
+use convoy_proto::machine::{Cause, MachineReport};
 use convoy_state::health::MachineHealth;
 use tracing::{info, warn};
 
@@ -146,7 +146,7 @@ pub async fn run(health: Arc<MachineHealth>) {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::machine::{Impairment, Latency, Link};
+    use convoy_proto::machine::{Impairment, Latency, Link};
 
     use super::*;
 

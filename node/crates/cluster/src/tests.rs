@@ -14,7 +14,7 @@ use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, NodeId};
 use convoy_message::outcome::Class;
-use convoy_schema::pauses::PauseType;
+use convoy_proto::pauses::PauseType;
 use convoy_state::api::{
     DeliverySource as _, Inbox as _, Inspect, Meta as _, Propose as _, RaftGroups, ReportError,
 };

@@ -36,6 +36,11 @@ pub struct Diagnostic {
 }
 
 impl Diagnostic {
+    /// The error for a line with invalid bytes in a value.
+    pub(crate) fn not_utf8(line: &Text) -> Self {
+        Self::error(line, "this line is not UTF-8").with_help("save the file as UTF-8")
+    }
+
     pub(crate) fn error(at: &Text, message: impl Into<String>) -> Self {
         Self::at(Severity::Error, at, message.into())
     }

@@ -25,12 +25,6 @@ pub(crate) fn names_directive(line: &str) -> bool {
     line.to_ascii_lowercase().contains(DIRECTIVE)
 }
 
-/// Whether a line has `domain-key-inline` and a key, even in a comment.
-#[must_use]
-pub fn has_inline_key(line: &str) -> bool {
-    names_directive(line) && line.split(|c| !is_base64(c)).any(is_key)
-}
-
 /// Replaces each key in `text` with the result of `mask` for its length.
 pub(crate) fn masked(text: &str, mask: impl Fn(usize) -> String) -> String {
     let mut shown = String::with_capacity(text.len());
@@ -50,7 +44,6 @@ pub(crate) fn masked(text: &str, mask: impl Fn(usize) -> String) -> String {
 mod tests {
     use std::path::Path;
 
-    use super::*;
     use crate::source::MemoryFiles;
     use crate::without_secrets;
 
@@ -96,6 +89,5 @@ mod tests {
         ] {
             assert_eq!(without_secrets(line), line);
         }
-        assert!(!has_inline_key("# Use domain-key-inline for a key that all nodes need."));
     }
 }

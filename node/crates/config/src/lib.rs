@@ -45,11 +45,9 @@ pub mod validate;
 
 pub use convoy_text as text;
 
-#[doc(hidden)]
 pub use self::builder::domain::BACKOFF_LIMITS;
 pub use self::bundle::{Bundle, BundleError};
 pub use self::diagnostic::{Diagnostic, Severity, without_secrets};
-pub use self::key_text::has_inline_key;
 pub use self::loader::{
     Loaded, load, load_both, load_draft, load_for_address_service, load_local, load_own, load_with,
 };

@@ -58,7 +58,6 @@ impl Config {
     }
 
     /// `hold-failing-mail`.
-    #[doc(hidden)]
     #[must_use]
     pub const fn holds_failing_mail(&self) -> bool {
         self.holds_failing_mail
@@ -166,7 +165,6 @@ impl Config {
 
     /// The source addresses of a virtual MTA. The default one has the server's, unless it has its
     /// own. If there are none, the system chooses.
-    #[doc(hidden)]
     #[must_use]
     pub fn source_hosts(&self, vmta: &str) -> &[SourceHost] {
         match self.vmtas.get(vmta).map_or(&[][..], |vmta| &vmta.source_hosts) {
@@ -233,7 +231,6 @@ impl Config {
     }
 
     /// Like [`Self::representative_queues`], for the settings of TLS and of HTTP delivery only.
-    #[doc(hidden)]
     #[must_use]
     pub fn representative_tls_queues(&self) -> Vec<(String, String)> {
         self.rules.domains.representatives_for(|name| {
@@ -265,7 +262,6 @@ impl Config {
 
     /// The source settings for a queued message that came by SMTP or from the pickup directory. A
     /// message does not record its listener, so the source of that is not applied.
-    #[doc(hidden)]
     #[must_use]
     pub fn source_of(&self, origin: &Origin) -> Option<Arc<SourceSettings>> {
         let named = |user| self.users.get(user).and_then(|user| user.source.as_deref());
@@ -280,7 +276,6 @@ impl Config {
     }
 
     /// Whether the queue's directive `name`, an identity or its fallback, is `sender-or-from`.
-    #[doc(hidden)]
     #[must_use]
     pub fn prefers_sender_identity(&self, queue: &QueueName, name: &str) -> bool {
         let text = self.rules.domains.view(&queue.domain, &queue.vmta).text(name);
@@ -434,7 +429,6 @@ impl Config {
     }
 
     /// The name of each `<source>` that has a `default-tenant`, and that tenant.
-    #[doc(hidden)]
     #[must_use]
     pub fn default_tenants(&self) -> Vec<(String, String)> {
         let sources = &self.rules.sources;
@@ -456,36 +450,8 @@ impl Config {
     /// for a queue that diverts mail to it.
     #[must_use]
     pub fn holds_warm_up(&self, cold: &QueueName) -> bool {
-        let view = |warm: &String| self.rules.domains.view(&cold.domain, warm);
-        self.warmer_than(&cold.vmta)
-            .into_iter()
-            .any(|warm| view(warm).flag("hold-warm-up-when-throttled"))
-    }
-
-    /// The queue's `retry-after-greylisting`; empty if it is not set.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn retry_after_greylisting(&self, queue: &QueueName) -> Vec<Duration> {
-        self.optional_times(queue, "retry-after-greylisting")
-    }
-
-    /// The queue's `retry-after-throttling`; empty if it is not set.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn retry_after_throttling(&self, queue: &QueueName) -> Vec<Duration> {
-        self.optional_times(queue, "retry-after-throttling")
-    }
-
-    fn optional_times(&self, queue: &QueueName, directive: &str) -> Vec<Duration> {
-        let view = self.rules.domains.view(&queue.domain, &queue.vmta);
-        view.value(directive).map(|_| view.times(directive)).unwrap_or_default()
-    }
-
-    /// The queue's `pipeline-messages`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn pipelines_messages(&self, queue: &QueueName) -> bool {
-        self.rules.domains.view(&queue.domain, &queue.vmta).flag("pipeline-messages")
+        let holds = |warm: &String| self.queue(&cold.domain, warm).holds_warm_up_when_throttled;
+        self.warmer_than(&cold.vmta).into_iter().any(holds)
     }
 
     /// Whether the queue's mail may move to a rollup queue, depending on the domain's MX hosts.

@@ -64,13 +64,11 @@ pub struct Config {
     /// `cluster-election-timeout`.
     pub cluster_timing: crate::model::cluster_timing::ClusterTiming,
     /// `retry-from-other-node`.
-    #[doc(hidden)]
     pub retries_from_other_node: bool,
     /// `refusal-wave-max-duration`; `None` without `hold-refusal-waves`.
     pub(crate) refusal_waves: Option<std::time::Duration>,
     pub(crate) holds_failing_mail: bool,
     /// `origin-domain`.
-    #[doc(hidden)]
     pub origin_domain: Option<String>,
     /// `worker-threads`: the number of cores that the thread pools assume.
     pub worker_threads: Option<std::num::NonZero<usize>>,

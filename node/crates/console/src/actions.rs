@@ -8,14 +8,14 @@ use convoy_admin::calls::{
     Admin, Controllers, Credentials, Jobs, Notifications, Senders, Suppressions, Tenants,
 };
 use convoy_base::clock::Timestamp;
-use convoy_schema::admin::{self, Missing, SwitchReply};
-use convoy_schema::controllers::{ControllerFilter, ControllerScope, ResetControllersRequest};
-use convoy_schema::format::{caveats, deletion};
-use convoy_schema::jobs::PauseJobRequest;
-use convoy_schema::notifications::SetSilenceRequest;
-use convoy_schema::objects::{self, PauseTarget};
-use convoy_schema::pauses::stops_user;
-use convoy_schema::senders::PauseUserRequest;
+use convoy_proto::admin::{self, Missing, SwitchReply};
+use convoy_proto::controllers::{ControllerFilter, ControllerScope, ResetControllersRequest};
+use convoy_proto::format::{caveats, deletion};
+use convoy_proto::jobs::PauseJobRequest;
+use convoy_proto::notifications::SetSilenceRequest;
+use convoy_proto::objects::{self, PauseTarget};
+use convoy_proto::pauses::stops_user;
+use convoy_proto::senders::PauseUserRequest;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _};
 use hyper::StatusCode;
@@ -208,7 +208,7 @@ async fn resume(context: &Context) -> Outcome {
             let changed = context.change(Tenants::resume, request).await?.changed;
             SwitchReply { changed, ..SwitchReply::default() }
         }
-        PauseTarget::Unspecified => return Err(Status::invalid_argument("nothing to resume")),
+        _ => return Err(Status::invalid_argument("nothing to resume")),
     };
     Ok(switched(done, &reply))
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use convoy_admin::calls::{Admin, Call, QueueStates};
 use convoy_admin::client::Client;
-use convoy_schema::admin::{self, ListDone, ListEnd, ListRow, QueueRow, list_item, queue_item};
-use convoy_schema::backlog::QueueState;
+use convoy_proto::admin::{self, ListDone, ListEnd, ListRow, QueueRow, list_item, queue_item};
+use convoy_proto::backlog::QueueState;
 use futures_util::StreamExt as _;
 use tokio::time::timeout;
 use tonic::{Code, Status};

@@ -1,7 +1,7 @@
 //! Which page shows the cause of a finding. Performs no I/O.
 
-use convoy_schema::admin::{HealthFinding, OverviewReply};
-use convoy_schema::finding::{Area, Kind};
+use convoy_proto::admin::{HealthFinding, OverviewReply};
+use convoy_proto::finding::{Area, Kind};
 
 use crate::links;
 
@@ -91,7 +91,7 @@ fn queue_of(name: &str, overview: &OverviewReply) -> Link {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::{NodeOverview, ProviderOverview};
+    use convoy_proto::admin::{NodeOverview, ProviderOverview};
 
     use super::*;
 

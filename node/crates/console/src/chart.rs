@@ -1,7 +1,7 @@
 //! The data of a chart, as `assets/charts.js` reads it. Performs no I/O.
 
-use convoy_schema::labels;
-use convoy_schema::lookups::{OutcomeGroup, OutcomesReply};
+use convoy_proto::labels;
+use convoy_proto::lookups::{OutcomeGroup, OutcomesReply};
 use serde_json::{Value, json};
 
 /// The `strftime` format of the bounds of steps.

@@ -1,6 +1,6 @@
 //! Formats numbers for the templates. Performs no I/O.
 
-use convoy_schema::format;
+use convoy_proto::format;
 
 /// The ways in which a template shows a number.
 pub(crate) trait Figure: Copy + Into<u64> {

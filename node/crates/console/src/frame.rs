@@ -2,7 +2,7 @@
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::Role;
-use convoy_schema::format::time_zoned;
+use convoy_proto::format::time_zoned;
 
 use crate::context::Context;
 use crate::links;

@@ -108,7 +108,7 @@ fn redirect_with_cookie(
 #[cfg(test)]
 mod tests {
     use convoy_admin::web::Client;
-    use convoy_schema::objects::Scope;
+    use convoy_proto::objects::Scope;
     use convoy_state::meta::directory::{Directory, LapsedKey};
 
     use super::*;

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use convoy_base::serial::Mutex;
-use convoy_schema::admin::Missing;
+use convoy_proto::admin::Missing;
 use tonic::{Code, Status};
 
 /// The maximum number of results that wait for a browser to follow its redirect.

@@ -24,7 +24,7 @@ use convoy_base::serial::Mutex;
 use convoy_config::model::smtp_patterns::ActionDuration;
 use convoy_config::{Config, DomainSettings};
 use convoy_message::reply_urls::MAX_URL_BYTES;
-use convoy_schema::text_codec::culprit_suffix;
+use convoy_proto::text_codec::culprit_suffix;
 use convoy_state::meta::model::Cluster;
 use convoy_state::meta::throttle::{ThrottleExpiry, ThrottleSetting, ThrottleTarget, Throttles};
 use tokio::sync::{Notify, watch};

@@ -9,7 +9,7 @@ use convoy_config::{Config, DomainSettings};
 use convoy_dns::Resolve;
 use convoy_dns::dnssec::Validate;
 use convoy_dns::mx_cache::MxCache;
-use convoy_schema::waves::WaveScope;
+use convoy_proto::waves::WaveScope;
 use convoy_state::api::{DeliverySource, Suppressions, TrackInDoubt};
 use convoy_tls::mta_sts::StsPolicies;
 use convoy_tls::tlsrpt_event::TlsReports;

@@ -29,7 +29,6 @@ mod pool_routing;
 mod probe;
 mod queue_context;
 mod queue_limits;
-mod released;
 pub mod route;
 mod runtime;
 mod schedule;
@@ -55,10 +54,10 @@ use convoy_base::id::{GroupId, Locator, MessageId, NodeId, QueueName};
 use convoy_config::Config;
 use convoy_dns::mx_route::Candidate;
 use convoy_message::{Envelope, RecentTlsStats, TlsStats};
-use convoy_schema::admin::WatchEvent;
-use convoy_schema::deferrals::{ExplainReplyRequest, ReplyExplanation};
-use convoy_schema::shaping::shaping_server::ShapingServer;
-use convoy_schema::waves::refusals_server::RefusalsServer;
+use convoy_proto::admin::WatchEvent;
+use convoy_proto::deferrals::{ExplainReplyRequest, ReplyExplanation};
+use convoy_proto::shaping::shaping_server::ShapingServer;
+use convoy_proto::waves::refusals_server::RefusalsServer;
 use convoy_state::activity::Activity;
 use convoy_state::api::{Inbox, Meta, PastDeliveries, Peers, ReportError, Withdrawal};
 use convoy_state::dependencies::Dependencies;
@@ -146,7 +145,6 @@ impl Delivery {
     }
 
     /// The sums of attempts that have yet to reach the table of outcomes.
-    #[doc(hidden)]
     #[must_use]
     pub fn inconclusive(&self) -> &Arc<convoy_state::outcomes::inconclusive::Inconclusive> {
         &self.counters().inconclusive
@@ -181,7 +179,6 @@ impl Delivery {
 
     /// The DKIM keys that have signed since the previous call: `DOMAIN/SELECTOR`, and the DNS
     /// record that receivers need.
-    #[doc(hidden)]
     #[must_use]
     pub fn take_used_keys(&self) -> Vec<(String, String)> {
         self.shared.content.signer.take_used_keys()
@@ -202,7 +199,6 @@ impl Delivery {
     }
 
     /// What would follow from these replies in the queues that they name. This blocks.
-    #[doc(hidden)]
     #[must_use]
     pub fn explain_replies(&self, replies: &[ExplainReplyRequest]) -> Vec<ReplyExplanation> {
         let cluster = Arc::clone(&self.shared.store.metadata.borrow());
@@ -259,7 +255,6 @@ impl Delivery {
     }
 
     /// The learned limit of a server, if the queue has just had to wait for it.
-    #[doc(hidden)]
     #[must_use]
     pub fn server_limit(&self, queue: &QueueName) -> Option<u64> {
         let last = self.shared.schedule.memory(queue, |it| it.server_limit);
@@ -268,7 +263,6 @@ impl Delivery {
 
     /// Whether a large message of the queue has waited in vain for memory in the last minute. A
     /// session that goes on waiting gives up more often than that.
-    #[doc(hidden)]
     #[must_use]
     pub fn lacks_memory(&self, queue: &QueueName) -> bool {
         let at = self.shared.schedule.memory(queue, |it| it.starved_at);
@@ -318,7 +312,6 @@ impl Delivery {
     }
 
     /// Lets mail that fails on one of `nodes` be tried from another.
-    #[doc(hidden)]
     pub fn use_nodes(&self, nodes: Arc<dyn route::nodes::Nodes>) {
         let routing = &self.shared.routing;
         let nodes = Arc::downgrade(routing.nodes.get_or_init(|| nodes));
@@ -406,7 +399,6 @@ impl Delivery {
     }
 
     /// Stops the deliveries to recipients that are about to be removed, where that is possible.
-    #[doc(hidden)]
     pub fn withdraw(&self, targets: &[Target]) -> Withdrawal {
         let keys = targets.iter().map(|target| (target.locator, target.recipient));
         self.shared.store.claims.withdraw(keys.collect())
@@ -478,7 +470,6 @@ impl Delivery {
     }
 
     /// Retries and releases the mail that waves of refusals hold, until delivery stops.
-    #[doc(hidden)]
     pub fn follow_waves(
         &self,
         meta: Arc<dyn Meta>,
@@ -490,7 +481,6 @@ impl Delivery {
     }
 
     /// Counts a bounce that has arrived by mail, and whose row suppresses its recipient.
-    #[doc(hidden)]
     pub fn count_bounce(&self, row: &convoy_message::Record) {
         let waves = &self.shared.waves;
         if let Some(sum) = waves::mail::bounce_by_mail(row, &self.shared.config.load()) {
@@ -500,7 +490,6 @@ impl Delivery {
     }
 
     /// The gRPC service that counts refusals, for the cluster listener.
-    #[doc(hidden)]
     #[must_use]
     pub fn refusals_service(&self) -> RefusalsServer<RefusalsService> {
         let (waves, config) = (Arc::clone(&self.shared.waves), Arc::clone(&self.shared.config));
@@ -513,15 +502,7 @@ impl Delivery {
         async move { requests.run(&*meta).await }
     }
 
-    /// The gRPC service of adaptive shaping as release 0.2.0 has it, which ignores the domains in a
-    /// report.
-    #[must_use]
-    pub fn shaping_service(&self) -> shaping::driver::ReleasedServer {
-        ShapingService::released_server(Arc::clone(&self.shared.shaping))
-    }
-
     /// The gRPC service of adaptive shaping, for the cluster listener.
-    #[doc(hidden)]
     #[must_use]
     pub fn shaping_reports(&self) -> ShapingServer<ShapingService> {
         ShapingService::server(Arc::clone(&self.shared.shaping))

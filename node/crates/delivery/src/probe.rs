@@ -11,7 +11,7 @@ use convoy_config::settings::{SourceHost, VirtualMta};
 use convoy_config::{Config, DomainSettings};
 use convoy_dns::mx_route::{AwaitedLookups, Candidate};
 use convoy_message::RequireTls;
-use convoy_schema::text_codec::NO_SOURCE;
+use convoy_proto::text_codec::NO_SOURCE;
 use convoy_smtp::client::{Client, Event, SmtpClientOptions};
 use convoy_tls::connector::Established;
 use convoy_tls::policy::{

@@ -12,7 +12,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_config::settings::SourceHost;
 use convoy_config::{Config, DomainSettings};
-use convoy_schema::waves::WaveScope;
+use convoy_proto::waves::WaveScope;
 use convoy_state::meta::queue_pattern::PauseMatcher;
 
 use self::reroute::{RerouteTarget, resolve_reroute};
@@ -32,8 +32,6 @@ pub(crate) struct QueueContext {
     /// When back-off mode ends, if it has an end.
     pub(crate) mode_until: Option<Timestamp>,
     pub(crate) limits: QueueLimits,
-    /// `pipeline-messages`.
-    pub(crate) pipelines_messages: bool,
     /// The pattern that pauses the queue.
     pub(crate) paused_by: Option<String>,
     /// The virtual MTAs to which the queue's mail is rerouted, if any.
@@ -66,7 +64,6 @@ impl QueueContext {
             permanent_targets: targets(&|queue| config.queue(&queue.domain, &queue.vmta)),
             paused_by: pauses.paused_by(&name).map(ToString::to_string),
             limits: QueueLimits::new(&config, &settings, &name),
-            pipelines_messages: config.pipelines_messages(&name),
             shared,
             name,
             config,

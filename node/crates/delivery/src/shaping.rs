@@ -31,17 +31,15 @@ mod window;
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use convoy_base::serial::Mutex;
 use convoy_config::DomainSettings;
 use convoy_config::settings::{DeliveryType, Rate};
-use convoy_schema::shaping::controller::Phase;
-use convoy_schema::shaping::{Limits, Scope};
-use convoy_schema::shaping_text::{CONNECTION_LIMIT, UNLIMITED_CONNECTIONS};
+use convoy_proto::shaping::controller::Phase;
+use convoy_proto::shaping::{Limits, Scope};
+use convoy_proto::shaping_text::{CONNECTION_LIMIT, UNLIMITED_CONNECTIONS};
 use convoy_state::erasure::Person;
-use convoy_state::format::Feature;
 use convoy_state::meta::model::Cluster;
 use convoy_state::meta::shaping::Controllers;
 use tokio::sync::watch;
@@ -62,17 +60,11 @@ pub(crate) struct Shaping {
     pub(crate) meters: Meters,
     /// Used while this node leads the meta group.
     coordinator: Mutex<Coordinator>,
-    has_warned_of_level: AtomicBool,
 }
 
 impl Shaping {
     pub(crate) fn new(cluster: watch::Receiver<Arc<Cluster>>) -> Self {
-        Self {
-            cluster,
-            meters: Meters::default(),
-            coordinator: Mutex::default(),
-            has_warned_of_level: AtomicBool::new(false),
-        }
+        Self { cluster, meters: Meters::default(), coordinator: Mutex::default() }
     }
 
     /// Masks an address in the replies that a later cut may quote.
@@ -84,19 +76,7 @@ impl Shaping {
     /// The control period of a queue, or `None` if it is not shaped.
     pub(crate) fn interval(&self, settings: &DomainSettings) -> Option<Duration> {
         let interval = settings.adaptive_shaping?;
-        let is_supported = Feature::AdaptiveShaping.is_enabled_at(self.cluster.borrow().level);
-        if !is_supported && !self.has_warned_of_level.swap(true, Ordering::Relaxed) {
-            tracing::warn!(
-                "adaptive-shaping sets no limits until `mtactl cluster upgrade --finish` is run"
-            );
-        }
-        (is_supported && settings.delivery_type == DeliveryType::Smtp).then_some(interval)
-    }
-
-    /// Whether the cluster level allows controllers for sender domains, recipient domains and the
-    /// messages of a connection.
-    pub(crate) fn is_scoped(&self) -> bool {
-        Feature::ScopedShaping.is_enabled_at(self.cluster.borrow().level)
+        (settings.delivery_type == DeliveryType::Smtp).then_some(interval)
     }
 
     /// The current controllers. Each change yields a new `Arc`.

@@ -5,7 +5,6 @@ pub(crate) mod claims;
 pub(crate) mod commit;
 pub(crate) mod hold;
 mod large_reports;
-pub(crate) mod unknown_attempts;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +17,6 @@ use convoy_config::{Config, DomainSettings};
 use convoy_message::learning::LearningOptions;
 use convoy_message::{Envelope, Origin};
 use convoy_state::api::{DeliverySource, ReportError, TrackInDoubt};
-use convoy_state::format::Feature;
 use convoy_state::meta::directory::Directory;
 use convoy_state::meta::model::Cluster;
 use convoy_state::model::PauseRules;
@@ -28,7 +26,6 @@ use tokio::sync::watch;
 
 use self::claims::{Claim, Claims};
 use self::large_reports::LargeReports;
-use self::unknown_attempts::UnknownAttempts;
 use crate::observe::status::{Counters, StatusTable};
 use crate::observe::watch::Watches;
 use crate::outcome::attempt::{Attempt, DeliveryPath};
@@ -50,7 +47,6 @@ pub(crate) struct QueueStore {
     pub(crate) in_flight: Arc<InFlight>,
     /// Tracks in-doubt deliveries; notified before every final dot.
     pub(crate) in_doubt: Arc<dyn TrackInDoubt>,
-    pub(crate) unknown_attempts: UnknownAttempts,
     /// The messages that operators follow.
     pub(crate) watches: Watches,
     large_reports: LargeReports,
@@ -74,7 +70,6 @@ impl QueueStore {
             claims: Arc::default(),
             in_flight: Arc::default(),
             in_doubt,
-            unknown_attempts: UnknownAttempts::default(),
             watches: Watches::default(),
             large_reports: LargeReports::default(),
             status,
@@ -140,13 +135,11 @@ impl QueueStore {
     pub(crate) fn feeds_breakers(&self, config: &Config, envelope: &Envelope) -> bool {
         circuit_breakers::may_count(&config.circuit_breakers, envelope)
             && envelope.origin != Origin::Internal
-            && Feature::CircuitBreakers.is_enabled_at(self.metadata.borrow().level)
     }
 
-    /// Whether a circuit breaker needs the signals of first attempts, and the level allows them.
+    /// Whether a circuit breaker needs the signals of first attempts.
     pub(crate) fn counts_deferrals(&self, config: &Config) -> bool {
         circuit_breakers::counts_deferrals(&config.circuit_breakers)
-            && Feature::DeferralBreakers.is_enabled_at(self.metadata.borrow().level)
     }
 
     /// The counters to which committed results are added.

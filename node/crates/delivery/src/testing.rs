@@ -21,7 +21,6 @@ use convoy_state::model::{
     Arrivals, AttemptReport, BodyFault, Due, DueCursor, Excerpt, FinalDot, LoadedMessage,
     OpenRecipient, PauseRules, Stored, Wake,
 };
-use convoy_state::released;
 use convoy_state::testing::lists::FakeLists;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -528,12 +527,6 @@ impl DeliverySource for FakeQueue {
     fn restraints(&self) -> watch::Receiver<Arc<Cluster>> {
         convoy_state::api::Meta::cluster(&*self.lists)
     }
-
-    fn switches(&self) -> watch::Receiver<released::PauseRules> {
-        released::follow(self.watch_pause_rules())
-    }
-
-    convoy_state::released_delivery_source_methods!();
 }
 
 /// A message for a test.

@@ -15,17 +15,16 @@ use convoy_base::serial::Mutex;
 use convoy_config::Config;
 use convoy_config::model::reply_table::{Cause, Reading, Scope};
 use convoy_message::reply_urls;
-use convoy_schema::format::plain;
-use convoy_schema::shaping::Controller;
-use convoy_schema::shaping::controller::Phase;
-use convoy_schema::warmup::Hold;
+use convoy_proto::format::plain;
+use convoy_proto::shaping::Controller;
+use convoy_proto::shaping::controller::Phase;
+use convoy_proto::warmup::Hold;
 use convoy_state::api::Meta;
 use convoy_state::erasure::Person;
-use convoy_state::format::Feature;
 use convoy_state::meta::shaping::Controllers;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
-use tracing::{debug, warn};
+use tracing::debug;
 
 /// The most requests that a node keeps.
 const MAX_REQUESTS: usize = 10_000;
@@ -188,7 +187,6 @@ impl HoldRequests {
 
     /// Proposes the holds until it is dropped. A proposal that fails is repeated.
     pub(crate) async fn run(&self, meta: &dyn Meta) {
-        let mut has_warned = false;
         loop {
             let is_idle = self.requests.lock().0.is_empty();
             if is_idle {
@@ -198,14 +196,7 @@ impl HoldRequests {
             }
             let cluster = Arc::clone(&meta.cluster().borrow());
             let due = self.requests.lock().due(&cluster.shaping, Timestamp::now());
-            if Feature::WarmUpHolds.is_enabled_at(cluster.level) {
-                self.propose(meta, due).await;
-            } else if !due.is_empty() && !std::mem::replace(&mut has_warned, true) {
-                warn!(
-                    "hold-warm-up-when-throttled has no effect below cluster level 3: upgrade all \
-                     nodes, then run `mtactl cluster upgrade --finish`"
-                );
-            }
+            self.propose(meta, due).await;
         }
     }
 
@@ -225,7 +216,7 @@ impl HoldRequests {
 #[cfg(test)]
 mod tests {
     use convoy_config::model::reply_table::Echoes;
-    use convoy_schema::shaping::{Adjustment, Limits};
+    use convoy_proto::shaping::{Adjustment, Limits};
 
     use super::*;
 

@@ -36,9 +36,8 @@ use std::time::Duration;
 use convoy_base::clock::Timestamp;
 use convoy_base::serial::Mutex;
 use convoy_config::Config;
-use convoy_schema::waves::{Wave, WaveState};
+use convoy_proto::waves::{Wave, WaveState};
 use convoy_state::api::{Meta, PastDeliveries, Peers, put_wave};
-use convoy_state::format::Feature;
 use convoy_state::meta::model::Cluster;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
@@ -84,19 +83,16 @@ impl Waves {
 
     pub(crate) fn are_on(&self, config: &Config) -> bool {
         config.refusal_waves().is_some()
-            && Feature::RefusalWaves.is_enabled_at(self.cluster.borrow().level)
     }
 
     /// Whether `hold-failing-mail` has its whole effect.
     pub(crate) fn hold_all(&self, config: &Config) -> bool {
-        config.holds_failing_mail() && Feature::Holds.is_enabled_at(self.cluster.borrow().level)
+        config.holds_failing_mail()
     }
 
     /// Whether the leader has a use for this node's attempts.
     pub(crate) fn counts(&self, config: &Config) -> bool {
-        let has_peers =
-            |it: &Cluster| it.members.len() > 1 && Feature::Holds.is_enabled_at(it.level);
-        self.are_on(config) || has_peers(&self.cluster.borrow())
+        self.are_on(config) || self.cluster.borrow().members.len() > 1
     }
 
     /// This node; 0 while it is starting.

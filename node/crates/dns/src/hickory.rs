@@ -124,7 +124,6 @@ impl SystemResolver {
 
     /// Reads the hosts file and resolv.conf again, which blocks. Returns whether one has changed,
     /// which empties the cache, and a warning for each that cannot be used.
-    #[doc(hidden)]
     pub fn reload(&self) -> (bool, Vec<String>) {
         let mut settings = self.settings.lock();
         let (state, warnings) = settings.reload();
@@ -377,7 +376,6 @@ impl SystemResolver {
 
     /// Whether the root zone's keys validate. They do not if the name servers strip signatures or
     /// cannot reach the root.
-    #[doc(hidden)]
     pub async fn has_signed_root(&self) -> bool {
         let keys = self.signed(Name::root(), RecordType::DNSKEY).await;
         keys.is_ok_and(|keys| keys.security == Security::Secure)

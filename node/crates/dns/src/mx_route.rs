@@ -223,26 +223,8 @@ fn limit_candidates(found: &mut Vec<Candidate>) {
 }
 
 /// Resolves the route from configured hosts (`smtp-hosts`), given as preference levels of equally
-/// preferred hosts. A host that does not resolve is skipped.
-///
-/// # Errors
-/// Fails if no host resolves. A temporary error is reported in preference to a permanent one.
-pub async fn plan_hosts(
-    resolver: &dyn Resolve,
-    levels: &[Vec<Hop>],
-    sender: &RouteOrigin,
-    seed: u64,
-) -> Result<Vec<Candidate>, RouteError> {
-    match route_by_hosts(resolver, levels, sender, seed, AwaitedLookups::ForAll).await {
-        Ok(route) => route.into_candidates(),
-        Err(failures) => {
-            let errors = failures.into_iter().map(|(_, error)| error);
-            Err(errors.fold(RouteError::NoMx, error_to_report))
-        }
-    }
-}
-
-/// Like [`plan_hosts`], but waits only for the lookups that `wait` selects.
+/// preferred hosts. A host that does not resolve is skipped. It waits only for the lookups that
+/// `wait` selects.
 ///
 /// # Errors
 /// If no host resolves, returns the error of each.

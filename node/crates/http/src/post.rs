@@ -157,7 +157,6 @@ impl HttpPoster {
     /// # Errors
     ///
     /// As [`Self::post`].
-    #[doc(hidden)]
     pub async fn post_authorized(
         &self,
         to: &Endpoint,

@@ -18,7 +18,6 @@ use convoy_message::{Envelope, Record};
 use convoy_smtp::reply::Reply;
 use convoy_smtp::server::{Conditions, Incoming};
 use convoy_state::api::{Handling, Inbox};
-use convoy_state::format::Feature;
 use convoy_state::local_address::TrackAddress;
 use convoy_state::meta::directory::Directory;
 use convoy_state::meta::model::Cluster;
@@ -310,8 +309,8 @@ impl IngressContext {
 
     /// What the content filters need to scan a message.
     pub(crate) fn scan_deps(&self) -> ScanDeps<'_> {
-        let Self { inbox, checks, filters, directory, members, .. } = self;
-        ScanDeps { inbox: &**inbox, checks, filters, directory, members }
+        let Self { inbox, checks, filters, directory, .. } = self;
+        ScanDeps { inbox: &**inbox, checks, filters, directory }
     }
 
     /// The context in which a client's message is composed.
@@ -390,7 +389,7 @@ impl IngressContext {
         if let Some(warm_up) = self.warm_up.as_ref().filter(|_| config.warms_up()) {
             Box::pin(warm_up.divert(config, submission)).await;
         }
-        if submission.envelope.schedule.is_some() && self.all_members_on_this_version() {
+        if submission.envelope.schedule.is_some() {
             pseudo_queues::hold_until_scheduled(submission, Timestamp::now());
         }
         // This comes after warm-up, so that diverted mail never reaches a cold virtual MTA.
@@ -402,18 +401,5 @@ impl IngressContext {
             }
             reassign(submission, moves);
         }
-    }
-
-    /// Whether the cluster level allows `feature`.
-    pub(crate) fn supports(&self, feature: Feature) -> bool {
-        feature.is_enabled_at(self.members.borrow().level)
-    }
-
-    /// Whether all cluster members run the same Convoy version as this node, and therefore
-    /// understand the names of pseudo-queues. An older version would treat those names as
-    /// nonexistent domains.
-    fn all_members_on_this_version(&self) -> bool {
-        let members = self.members.borrow();
-        members.members.values().all(|member| member.version == convoy_base::version())
     }
 }

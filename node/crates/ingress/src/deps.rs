@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use convoy_dns::Resolve;
 use convoy_dns::mx_cache::MxCache;
-use convoy_schema::objects::ApiKey;
+use convoy_proto::objects::ApiKey;
 use convoy_state::meta::model::Cluster;
 use hyper::{Request, StatusCode};
 use tokio::sync::watch;

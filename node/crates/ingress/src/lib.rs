@@ -27,7 +27,6 @@ mod policy;
 mod preview;
 mod proxy_protocol;
 mod qualify;
-pub mod released;
 mod replies;
 pub mod sink;
 pub mod smtp;
@@ -55,8 +54,8 @@ use convoy_config::model::api::{API_SOURCE, ApiListener};
 use convoy_config::model::http_proxy::HttpProxy;
 use convoy_config::settings::{Config, ServerTls, SmtpListener};
 use convoy_message::address::Address;
-use convoy_schema::admin::{PreflightRequest, SendTestRequest, TestMessage};
-use convoy_schema::submission::{SubmitReply, SubmitRequest};
+use convoy_proto::admin::{PreflightRequest, SendTestRequest, TestMessage};
+use convoy_proto::submission::{SubmitReply, SubmitRequest};
 use convoy_state::api::Inbox;
 use convoy_state::dependencies::Dependencies;
 use convoy_state::local_address::TrackAddress;
@@ -290,7 +289,6 @@ impl Ingress {
 
     /// Calls `count` for each report by mail that suppresses its recipient. Only the first call has
     /// an effect.
-    #[doc(hidden)]
     pub fn count_bounces_with(&self, count: context::BounceCounter) {
         self.shared.count_bounce.get_or_init(|| count);
     }
@@ -411,19 +409,6 @@ impl Ingress {
         request: SubmitRequest,
     ) -> Result<SubmitReply, GrpcRefusal> {
         self.grpc().submit(caller, request).await
-    }
-
-    /// The released form of [`Self::submit_request`].
-    ///
-    /// # Errors
-    ///
-    /// The same as there.
-    pub async fn submit(
-        &self,
-        caller: GrpcCaller<'_>,
-        request: convoy_schema::released::submission::SubmitRequest,
-    ) -> Result<SubmitReply, GrpcRefusal> {
-        self.submit_request(caller, convoy_schema::released::convert(&request)).await
     }
 
     fn grpc(&self) -> GrpcEndpoint<'_> {

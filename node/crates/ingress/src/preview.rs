@@ -8,13 +8,14 @@ use bytes::BytesMut;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::MessageId;
 use convoy_config::settings::{Config, SourceSettings};
+use convoy_config::text::decode_message;
 use convoy_mailauth::dkim::first_from_address;
 use convoy_message::address::{Address, ReversePath};
 use convoy_message::esmtp_params::{BodyType, Notify};
 use convoy_message::header_repair::repair;
 use convoy_message::headers::Headers;
-use convoy_message::{loose_address, submitted_text};
-use convoy_schema::admin::PreflightRequest;
+use convoy_message::loose_address;
+use convoy_proto::admin::PreflightRequest;
 use convoy_smtp::command::{MailFrom, RcptTo};
 use convoy_smtp::merge::{MessageOrBatch, apply_verp};
 use convoy_smtp::server::{Greeting, HEADROOM_BYTES, Incoming, MAX_HEADER_BYTES, MessageOverrides};
@@ -140,7 +141,7 @@ struct MessageFile {
 
 impl MessageFile {
     fn read(file: &[u8]) -> Result<Self, String> {
-        let file = submitted_text::decode(file).map_err(|error| error.to_string())?;
+        let file = decode_message(file).map_err(|error| error.to_string())?;
         let file = with_lf_for_cr(&file);
         let text = without_mbox_line(file.trim_ascii_start());
         let split =

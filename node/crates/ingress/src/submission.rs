@@ -41,7 +41,6 @@ use convoy_message::{
 use convoy_smtp::command::RcptTo;
 use convoy_smtp::reply::Reply;
 use convoy_smtp::server::{HEADROOM_BYTES, Incoming, MAX_HEADER_BYTES, Tls};
-use convoy_state::format::Feature;
 use convoy_state::model::Submission;
 use convoy_state::partition::tenants::Volume;
 use convoy_state::sharing::BodyOwner;
@@ -727,7 +726,6 @@ impl Reception<'_> {
     fn is_archived(&self, incoming: &Incoming) -> bool {
         incoming.settings.bcc.is_some()
             && crate::tenants::name_of(self.tenant, &incoming.settings).is_some()
-            && self.tenants.supports(Feature::OperatorCopies)
     }
 
     /// Whether the `bcc` copy of this message must be a separate message.

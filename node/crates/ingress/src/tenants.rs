@@ -19,10 +19,9 @@ use convoy_base::clock::monotonic;
 use convoy_base::id::MessageId;
 use convoy_config::settings::{Config, SourceSettings};
 use convoy_message::Envelope;
-use convoy_schema::objects::{Tenant, User};
+use convoy_proto::objects::{Tenant, User};
 use convoy_smtp::reply::Reply;
 use convoy_state::api::{Inbox, TenantLedger};
-use convoy_state::format::Feature;
 use convoy_state::meta::directory::{Directory, Entry};
 use convoy_state::meta::model::Cluster;
 use convoy_state::partition::tenants::{TenantIndex, Volume};
@@ -127,12 +126,7 @@ impl Tenants {
 
     fn active(&self, name: &str) -> Result<Arc<Entry<Tenant>>, Reply> {
         let Some(tenant) = self.directory.get::<Tenant>(name) else {
-            // No tenant can be created at level 1.
-            let text = if Feature::Objects.is_enabled_at(self.cluster.borrow().level) {
-                format!("tenant {name} does not exist")
-            } else {
-                format!("tenant {name} does not exist: tenants need cluster level 2")
-            };
+            let text = format!("tenant {name} does not exist");
             return Err(self.refuse(RefusalKind::UnknownTenant, text));
         };
         if tenant.value.suspended {
@@ -148,11 +142,6 @@ impl Tenants {
     /// Fails with the first limit that would be exceeded.
     pub(crate) fn check_room(&self, tenant: &Tenant, wanted: Volume) -> Result<(), Refusal> {
         if has_limits(tenant) { self.ledger.check(tenant, wanted) } else { Ok(()) }
-    }
-
-    /// Whether the cluster level allows `feature`.
-    pub(crate) fn supports(&self, feature: Feature) -> bool {
-        feature.is_enabled_at(self.cluster.borrow().level)
     }
 
     /// Checks that the tenant need not leave the rest of the disk to others.

@@ -7,7 +7,7 @@ use convoy_base::id::MessageId;
 use convoy_config::settings::Config;
 use convoy_message::address::Address;
 use convoy_message::{loose_address, received};
-use convoy_schema::admin::{PreflightRequest, SendTestRequest, TestMessage};
+use convoy_proto::admin::{PreflightRequest, SendTestRequest, TestMessage};
 use convoy_smtp::reply::Reply;
 use convoy_smtp::server::Incoming;
 use convoy_state::model::{Submission, SubmitError};

@@ -113,8 +113,6 @@ impl Inbox for FakeQueue {
     fn must_yield_disk(&self, tenant: &str) -> bool {
         *self.yielding.lock() == tenant
     }
-
-    convoy_state::released_inbox_methods!();
 }
 
 /// Runs a test inside an actix system, with a timeout.

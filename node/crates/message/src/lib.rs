@@ -29,7 +29,6 @@ pub mod schedule;
 pub mod sender_domains;
 pub mod signal;
 pub mod status;
-pub mod submitted_text;
 mod tls_incompatibility;
 pub mod tls_stats;
 pub mod transport;

@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use convoy_schema::text_codec::NO_SOURCE;
+use convoy_proto::text_codec::NO_SOURCE;
 use convoy_state::local_address::LocalAddress;
 use convoy_tls as tls;
 use socket2::{SockRef, TcpKeepalive};

@@ -3,10 +3,10 @@
 
 use std::fmt;
 
-use convoy_schema::admin::{ClusterMember, ClusterStatusReply, MemberStanding};
-use convoy_schema::format::{age, time};
-use convoy_schema::machine::Silence;
-use convoy_schema::text_codec::{self, NEXT_STEP};
+use convoy_proto::admin::{ClusterMember, ClusterStatusReply, MemberStanding};
+use convoy_proto::format::{age, time};
+use convoy_proto::machine::Silence;
+use convoy_proto::text_codec::{self, NEXT_STEP};
 
 /// A member that has been down for this long has not merely been rebooted.
 const LONG_S: u64 = 15 * 60;
@@ -90,7 +90,7 @@ fn next_step(member: &ClusterMember, status: &ClusterStatusReply, is_long: bool)
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::ClusterGroup;
+    use convoy_proto::admin::ClusterGroup;
 
     use super::*;
 

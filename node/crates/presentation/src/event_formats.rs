@@ -5,7 +5,7 @@ mod listmonk;
 mod native;
 mod sparkpost;
 
-use convoy_schema::events::{EventType, MessageEvent};
+use convoy_proto::events::{EventType, MessageEvent};
 use rayon::prelude::*;
 use serde_json::Value;
 

@@ -11,7 +11,3 @@ pub mod readings;
 pub mod redact;
 pub mod report;
 pub mod timeline_delays;
-
-mod formatting;
-
-pub use self::formatting::{powermta, status_text, tree};

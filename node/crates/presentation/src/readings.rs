@@ -5,8 +5,8 @@
 
 use std::collections::HashMap;
 
-use convoy_schema::admin::{HistoryEvent, HistoryEventKind, Timeline};
-use convoy_schema::deferrals::{ReadRepliesReply, ReadRepliesRequest, Reading, SmtpReply};
+use convoy_proto::admin::{HistoryEvent, HistoryEventKind, Timeline};
+use convoy_proto::deferrals::{ReadRepliesReply, ReadRepliesRequest, Reading, SmtpReply};
 
 /// The most replies in one request.
 pub const REPLIES_MAX: usize = 500;

@@ -1,8 +1,8 @@
 //! The report as `mtactl`, the REST API and the console present it: the request for a question, the
 //! rows of the answer, and the notes on what it covers.
 
-use convoy_schema::csv_cell;
-use convoy_schema::lookups::{
+use convoy_proto::csv_cell;
+use convoy_proto::lookups::{
     CauseCount, Dimension, Figures, ReportReply, ReportRequest, ReportRow, ReportSpan, ReportStep,
     Subject,
 };
@@ -201,12 +201,6 @@ fn has_own_queues(request: &ReportRequest) -> bool {
 ///
 /// Fails if the reply does not answer the request at all.
 pub fn notes(request: &ReportRequest, reply: &ReportReply) -> Result<Vec<String>, String> {
-    let is_plain = request.since_ms == 0 && request.until_ms == 0 && request.name.is_empty();
-    if reply.end_ms == 0 && !is_plain {
-        return Err(
-            "an older node has answered: upgrade all nodes to select a range or name".into()
-        );
-    }
     let kept = match reply.kept_days {
         0 => "hours are kept for 24 hours, and days for 30 days".to_owned(),
         days => format!("hours are kept for {} days, and days for {days} days", days.min(15)),
@@ -369,7 +363,6 @@ mod tests {
         assert_eq!(shown.notes, expected);
         let row = r#""'=a,""b",,1970-01-02T00:00:00Z,1970-01-03T00:00:00Z,3,0,0,0,0,400,0"#;
         assert_eq!(shown.csv().lines().nth(1), Some(row));
-        assert!(answer(&question, &ReportReply { end_ms: 0, ..reply("a") }).is_err());
         assert!(answer(&question, &ReportReply { steps: Vec::new(), ..reply("a") }).is_err());
     }
 

@@ -3,8 +3,8 @@
 
 use std::collections::HashMap;
 
-use convoy_schema::admin::{HistoryEvent, Timeline};
-use convoy_schema::delays::{Delay, DelaysReply, DelaysRequest};
+use convoy_proto::admin::{HistoryEvent, Timeline};
+use convoy_proto::delays::{Delay, DelaysReply, DelaysRequest};
 
 /// The most timelines in one request.
 pub const TIMELINES_MAX: usize = 100;
@@ -23,8 +23,8 @@ pub enum Step<'a> {
 }
 
 impl Delays {
-    /// Reads the delays with `call`, which makes the call `Lookups.Delays`. If that fails, as it
-    /// does below cluster level 3, the remaining timelines have none.
+    /// Reads the delays with `call`, which makes the call `Lookups.Delays`. If that fails,
+    /// the remaining timelines have none.
     pub async fn fetch<F>(timelines: &[Timeline], mut call: impl FnMut(DelaysRequest) -> F) -> Self
     where
         F: Future<Output = Option<DelaysReply>>,

@@ -14,7 +14,7 @@ use convoy_admin::client;
 use convoy_admin::web::{Client, ProxyUser, Refused};
 use convoy_base::clock::Timestamp;
 use convoy_base::id::Role;
-use convoy_schema::objects::{ApiKey, KeyScope, Tenant};
+use convoy_proto::objects::{ApiKey, Scope as KeyScope, Tenant};
 use convoy_state::meta::directory::{Directory, LapsedKey};
 
 use crate::error::{ErrorCode, Result};

@@ -13,7 +13,7 @@ use axum::{BoxError, Router};
 use bytes::Bytes;
 use convoy_admin::calls::Services;
 use convoy_admin::web::{Client, ProxyUser, RestPort};
-use convoy_schema::objects::ApiKey;
+use convoy_proto::objects::ApiKey;
 use convoy_state::meta::directory::Directory;
 use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};

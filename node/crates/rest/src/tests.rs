@@ -16,7 +16,7 @@ use axum::body::Body;
 use axum::http::{HeaderMap, Request};
 use convoy_admin::calls::Services;
 use convoy_admin::web::Client;
-use convoy_schema::objects::{ApiKey, KeyScope, Revision, Scope, Tenant};
+use convoy_proto::objects::{ApiKey, Revision, Scope, Tenant};
 use convoy_state::meta::directory::{Directory, token_hash};
 use http_body_util::BodyExt as _;
 use serde_json::Value;
@@ -62,20 +62,20 @@ fn keys() -> Vec<ApiKey> {
         scopes: scopes.iter().map(|scope| (*scope).into()).collect(),
         ..ApiKey::default()
     };
-    let scoped = |name: &str, tenant: &str, scope: KeyScope| ApiKey {
+    let scoped = |name: &str, tenant: &str, scope: Scope| ApiKey {
         tenant: tenant.into(),
         scopes: vec![scope.into()],
         ..key(name, &[])
     };
     vec![
-        scoped("dkim", "", KeyScope::Dkim),
-        scoped("acme-dkim", "acme", KeyScope::Dkim),
-        scoped("read", "", KeyScope::Read),
-        scoped("webhooks", "", KeyScope::Webhooks),
-        scoped("control", "", KeyScope::Control),
-        scoped("acme-control", "acme", KeyScope::Control),
-        scoped("acme-read", "acme", KeyScope::Read),
-        scoped("acme-webhooks", "acme", KeyScope::Webhooks),
+        scoped("dkim", "", Scope::Dkim),
+        scoped("acme-dkim", "acme", Scope::Dkim),
+        scoped("read", "", Scope::Read),
+        scoped("webhooks", "", Scope::Webhooks),
+        scoped("control", "", Scope::Control),
+        scoped("acme-control", "acme", Scope::Control),
+        scoped("acme-read", "acme", Scope::Read),
+        scoped("acme-webhooks", "acme", Scope::Webhooks),
         key("send", &[Scope::Send]),
         key("suppress", &[Scope::Suppress]),
         key("monitor", &[Scope::Monitor]),

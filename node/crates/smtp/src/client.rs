@@ -516,7 +516,6 @@ impl Client {
     }
 
     /// Starts or stops recording replies for [`Self::take_reply`].
-    #[doc(hidden)]
     pub const fn keep_replies(&mut self, keeps: bool) {
         self.options.keeps_replies = keeps;
     }

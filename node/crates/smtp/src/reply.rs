@@ -33,7 +33,6 @@ pub struct Reply {
     enhanced: Option<Enhanced>,
     text: Cow<'static, str>,
     more: Vec<Cow<'static, str>>,
-    #[doc(hidden)]
     pub remedy: Option<Remedy>,
 }
 

@@ -8,8 +8,6 @@ mod export;
 mod history;
 mod inspect;
 mod meta;
-#[doc(hidden)]
-pub mod methods;
 mod outbox;
 mod peers;
 mod submit;

@@ -16,8 +16,8 @@
 
 use convoy_base::clock::Timestamp;
 use convoy_message::{Envelope, Reason, Recipient, ScheduleState};
-use convoy_schema::objects::Pause;
-use convoy_schema::waves::{Wave, WaveScope};
+use convoy_proto::objects::Pause;
+use convoy_proto::waves::{Wave, WaveScope};
 
 use crate::meta::own_pauses::OwnMail;
 use crate::meta::queue_pattern::PauseMatcher;

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, NodeId};
 use convoy_message::{Class, Outcome, Status};
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use prost::Message as _;
 
 pub(crate) use self::acceptance::annotation;
@@ -32,7 +32,7 @@ pub use self::ids::{
 };
 pub use self::priority::read_given_priority;
 pub(crate) use self::priority::read_priority;
-pub use self::reason::{complete_reason, without_reason};
+pub use self::reason::without_reason;
 pub(crate) use self::record::flag_possible_duplicate;
 pub use self::record::{encode_record, read_record, record};
 use crate::lane::Lane;
@@ -191,7 +191,7 @@ pub fn read_waiting(recipient: u16, row: proto::RecipientRow) -> Result<OpenReci
     let (reason, limited_deferrals) = match &row.reason {
         Some(stored) => (reason::decode(stored), row.limited_deferrals),
         // An older row has no count of its own, so all attempts count.
-        None => (last.as_ref().and_then(reason::of_older_row), row.attempts),
+        None => (last.as_ref().and_then(crate::legacy::reason::of_older_row), row.attempts),
     };
     Ok(OpenRecipient {
         recipient,

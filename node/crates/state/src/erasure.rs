@@ -10,9 +10,9 @@ pub(crate) mod tests;
 use std::mem::take;
 
 use bytes::Bytes;
-use convoy_schema::accounting::HistoryChunk;
-use convoy_schema::delays::StoredDelays;
-use convoy_schema::erasure::{EraseRows, Findings, Place, Subject};
+use convoy_proto::accounting::HistoryChunk;
+use convoy_proto::delays::StoredDelays;
+use convoy_proto::erasure::{EraseRows, Findings, Place, Subject};
 
 use crate::machine::{BodyPart, Changes, MachineError, Row, Table, View};
 use crate::meta::apply::erasure as meta;

@@ -9,8 +9,8 @@ mod position;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::accounting::{EventBounds, EventChunk};
-use convoy_schema::released::admin::{AcctEvent, EventPage};
+use convoy_proto::accounting::{EventBounds, EventChunk};
+use convoy_proto::admin::{AcctEvent, EventPage};
 use prost::Message;
 
 pub use self::position::{InvalidPosition, Position, Start};
@@ -200,7 +200,7 @@ pub fn read(
         }
     }
     let more = !events.is_empty() && number < bounds.last;
-    Ok(Ok(EventPage { events, position: position(number).to_string(), more }))
+    Ok(Ok(EventPage { events, position: position(number).to_string(), more, lag: None }))
 }
 
 #[cfg(test)]

@@ -2,17 +2,19 @@
 //!
 //! Every log entry records its format, and every state records the newest format that it contains.
 //! A binary reads a range of formats and writes the one that the cluster has agreed on, the cluster
-//! level. A node that meets an unsupported format stops instead of guessing. [`Feature`] says
-//! what each format has added.
+//! level. A node that meets an unsupported format stops instead of guessing.
+//!
+//! A node applies entries of every format, but accepts and sends mail only from [`OLDEST_LEVEL`] on.
+//! Only the state machines therefore know what older formats lack (`legacy`).
 
 use std::fmt;
 
-pub use convoy_schema::feature::Feature;
-
 /// The oldest format that this version can read.
 pub const OLDEST_FORMAT: u32 = 1;
+/// The oldest cluster level at which this version serves. A starting node raises an older one.
+pub const OLDEST_LEVEL: u32 = 6;
 /// The newest format that this version can read.
-pub const FORMAT: u32 = 6;
+pub const FORMAT: u32 = 7;
 
 /// An inclusive range of format versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,7 +16,7 @@ use std::time::Duration;
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::{GroupId, NodeId};
 use convoy_base::serial::Mutex;
-use convoy_schema::machine::{
+use convoy_proto::machine::{
     Cause, Dependency, Impairment, Link, MachineReport, Outage, Refusal, RefusalReason, Silence,
 };
 

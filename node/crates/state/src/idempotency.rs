@@ -43,6 +43,4 @@ pub enum Reservation {
     Complete(MessageId),
     /// The key belongs to a different request.
     Conflict,
-    /// The cluster's level does not allow keys.
-    Unavailable,
 }

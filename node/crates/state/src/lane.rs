@@ -5,9 +5,9 @@ use bytes::{BufMut as _, Bytes};
 use convoy_base::clock::Timestamp;
 use convoy_base::id::Locator;
 use convoy_message::priority::{self, Given};
-use convoy_schema::objects::Tenant;
+use convoy_proto::objects::Tenant;
 
-use crate::format::Feature;
+use crate::legacy::Feature;
 use crate::meta::directory::Directory;
 
 /// Job ids of one form are hashed to this many values, so that a sender that gives each message its

@@ -14,14 +14,13 @@ use std::time::Duration;
 
 use convoy_base::id::GroupId;
 use convoy_base::serial::Mutex;
-use convoy_schema::objects::{LearnedFrom, RowPosition, Suppression, SuppressionChange};
-use convoy_schema::storage::LearnedPart;
+use convoy_proto::objects::{LearnedFrom, RowPosition, Suppression, SuppressionChange};
+use convoy_proto::storage::LearnedPart;
 use futures_util::future::BoxFuture;
 use tracing::{debug, warn};
 
 use crate::api::{Meta, Outbox, ReportError};
-use crate::format::Feature;
-use crate::meta::model::{Change, ChangeOutcome, Cluster};
+use crate::meta::model::{Change, ChangeOutcome};
 use crate::model::{OutboxPosition, OutboxRow};
 use crate::undecodable::decode_or_log;
 
@@ -206,13 +205,9 @@ impl Outbox for LearningOutbox {
 }
 
 /// Resolves when the cluster has a secret for recipient tokens. Until then, this node proposes one
-/// from `random` whenever it leads the meta group and the format allows it.
+/// from `random` whenever it leads the meta group.
 pub async fn ensure_secret(meta: Arc<dyn Meta>, random: fn() -> Option<[u8; 32]>) {
-    let mut cluster = meta.cluster();
-    let has_tokens = |cluster: &Arc<Cluster>| Feature::RecipientTokens.is_enabled_at(cluster.level);
-    if cluster.wait_for(has_tokens).await.is_err() {
-        return;
-    }
+    let cluster = meta.cluster();
     loop {
         let known = Arc::clone(&cluster.borrow());
         if !known.recipient_secrets.0.is_empty() {

@@ -6,9 +6,11 @@
 //! 2. `erasure`, which spans the groups.
 //! 3. `partition`, `command` and the state of the accounting group: `outcomes`, `history`,
 //!    `statistics`, `senders` and `events`.
-//! 4. Values: `model`, `released`, `codec`, `mail`, `lane` and `blocker`.
+//! 4. Values: `model`, `codec`, `mail`, `lane` and `blocker`.
 //! 5. `meta`, the state of the meta group.
 //! 6. What all groups use, such as `person`, `machine` and `format`.
+//!
+//! `legacy` is outside the layers. It has the parts of each state machine that only old data needs.
 
 pub mod activity;
 pub mod api;
@@ -27,6 +29,7 @@ pub mod history;
 pub mod idempotency;
 pub mod lane;
 pub mod learning;
+pub mod legacy;
 pub mod local_address;
 pub mod machine;
 mod mail;
@@ -38,7 +41,6 @@ mod person;
 pub mod planned;
 pub mod preview;
 pub mod privacy;
-pub mod released;
 pub mod sample;
 mod search_error;
 pub mod senders;
@@ -49,6 +51,3 @@ pub mod testing;
 mod undecodable;
 pub mod watchdog;
 pub mod webhook_policy;
-
-#[doc(hidden)]
-pub use self::released::excerpt;

@@ -75,7 +75,6 @@ pub struct OpenRecipient {
 
 impl OpenRecipient {
     /// A recipient that has had no attempt.
-    #[doc(hidden)]
     #[must_use]
     pub const fn new(recipient: u16, due: Timestamp, priority: u8) -> Self {
         Self {
@@ -94,7 +93,6 @@ impl OpenRecipient {
     }
 
     /// The result that changes only the due time. `untried` makes the outcome if there is none yet.
-    #[doc(hidden)]
     pub fn rescheduled(
         &self,
         due: Timestamp,
@@ -263,7 +261,6 @@ pub struct RecipientResult {
 
 impl RecipientResult {
     /// A result that does not count as an attempt, and has no accounting record.
-    #[doc(hidden)]
     #[must_use]
     pub const fn new(recipient: u16, outcome: Outcome, next_due: Timestamp) -> Self {
         Self {

@@ -16,8 +16,6 @@ pub use crate::mail::{
     UnknownAttempt,
 };
 pub use crate::meta::pause::PauseRules;
-#[doc(hidden)]
-pub use crate::released::Bounced;
 
 /// The result of a successful submission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,7 +12,6 @@
 //! size limit merges its rare values into "others": it loses detail, but no event.
 
 pub mod block;
-mod carry;
 pub mod complaints;
 pub mod facts;
 pub mod fold;

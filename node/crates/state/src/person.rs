@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use convoy_message::address::{Address, AddressError};
 use convoy_message::verp;
-use convoy_schema::erasure::Subject;
-use convoy_schema::idn;
+use convoy_proto::erasure::Subject;
+use convoy_proto::idn;
 
 use self::index::{Index, Spelling};
 

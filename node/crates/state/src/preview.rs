@@ -5,9 +5,6 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use convoy_message::address::ReversePath;
 
-#[doc(hidden)]
-pub use crate::released::Composed;
-
 /// A message as delivery would send it. Its signatures are valid, so it must not leave the node.
 #[derive(Clone, Debug)]
 pub struct Preview {

@@ -9,8 +9,8 @@ use std::fmt;
 
 use convoy_message::address::unquoted;
 use convoy_message::{Record, verp};
-use convoy_schema::accounting as wire;
-use convoy_schema::accounting::privacy::Method;
+use convoy_proto::accounting as wire;
+use convoy_proto::accounting::privacy::Method;
 use data_encoding::HEXLOWER;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;

@@ -11,10 +11,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::accounting::RecipientEvent;
-use convoy_schema::admin::HistoryEventKind;
-use convoy_schema::events::EventType;
-use convoy_schema::senders::{
+use convoy_proto::accounting::RecipientEvent;
+use convoy_proto::admin::HistoryEventKind;
+use convoy_proto::events::EventType;
+use convoy_proto::senders::{
     ListSendersReply, ListSendersRequest, SenderKind, SenderStep, StoredSender, StoredSenders,
 };
 use prost::Message;

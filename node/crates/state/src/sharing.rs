@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 
 use crate::machine::BodyPart;
 

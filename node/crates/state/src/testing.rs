@@ -111,6 +111,6 @@ pub fn report(locator: Locator, results: Vec<RecipientResult>) -> AttemptReport 
 /// Adds a tenant with this weight to a directory.
 pub fn add_tenant(directory: &crate::meta::directory::Directory, name: &str, weight: u32) {
     let tenant =
-        convoy_schema::objects::Tenant { name: name.to_owned(), weight, ..Default::default() };
+        convoy_proto::objects::Tenant { name: name.to_owned(), weight, ..Default::default() };
     directory.insert(tenant, Bytes::new());
 }

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use convoy_state::api::Peers;
 use convoy_state::damage::DamageLog;
 use convoy_state::machine::{MachineError, StateMachine};

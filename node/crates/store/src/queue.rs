@@ -20,7 +20,7 @@ use convoy_base::serial::Mutex;
 use convoy_state::api::{Departures, Peers};
 use convoy_state::damage::DamageLog;
 use convoy_state::floating::FloatingAddresses;
-use convoy_state::format::{Feature, formats};
+use convoy_state::format::formats;
 use convoy_state::health::MachineHealth;
 use convoy_state::history::DeliveryLookup;
 use convoy_state::lane::Lane;
@@ -119,11 +119,6 @@ impl Queue {
     /// The format in which commands are currently encoded.
     pub(crate) fn format(&self) -> u32 {
         formats().to_write(self.meta.cluster.borrow().level)
-    }
-
-    /// Whether the format in which commands are currently encoded has `feature`.
-    pub(crate) fn supports(&self, feature: Feature) -> bool {
-        feature.is_enabled_at(self.format())
     }
 
     /// Reports a store failure encountered by a read as fatal, unless the queue is stopping, and

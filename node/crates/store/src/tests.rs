@@ -6,7 +6,6 @@ mod entry_size;
 mod erasure;
 mod idempotency;
 mod lanes;
-mod released;
 mod restart;
 mod sharing;
 mod suppression;

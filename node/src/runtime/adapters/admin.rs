@@ -25,7 +25,7 @@ use convoy_dns::hickory::SystemResolver;
 use convoy_ingress::Ingress;
 use convoy_message::TlsStats;
 use convoy_message::address::Address;
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 use convoy_state::api::{Inbox as _, Meta};
 use convoy_state::model::{Composed, OutboxPosition, Pressure};
 use convoy_store::Queue;

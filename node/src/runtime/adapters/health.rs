@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
-use convoy_admin::node::health::{self, Unready};
+use convoy_admin::node::health::{self};
 use convoy_admin::node::probes::Probes;
 use convoy_admin::ports::{CertificateExpiry, HealthPort, Leadership, NodeSnapshot};
 use convoy_admin::{Ports, Unwritable, disks_stall_all_partitions};
@@ -12,6 +12,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::expiry::warning_start;
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_ingress::Ingress;
+use convoy_proto::machine::RefusalReason;
 use convoy_state::api::{DeliverySource as _, Meta as _, RaftGroups};
 use convoy_state::meta::model::MemberLifecycle;
 use convoy_state::model::RaftGroupStatus;
@@ -48,12 +49,12 @@ pub(crate) fn unready_reason(
     queue: &Queue,
     ingress: &Ingress,
     snapshot: &NodeSnapshot,
-) -> Option<Unready> {
+) -> Option<RefusalReason> {
     let refusing = health::ready(snapshot, &leaderships(queue), is_leaving(queue)).err();
     let judgement = queue.health().judgement(queue.me());
     let is_stalled = || disks_stall_all_partitions(&judgement, &RaftGroups::figures(queue));
-    let refusing = refusing.or_else(|| is_stalled().then_some(Unready::Stalled));
-    refusing.or_else(|| (!ingress.is_serving()).then_some(Unready::CatchingUp))
+    let refusing = refusing.or_else(|| is_stalled().then_some(RefusalReason::Stalled));
+    refusing.or_else(|| (!ingress.is_serving()).then_some(RefusalReason::CatchingUp))
 }
 
 /// Whether this node knows the leader of at least one partition.

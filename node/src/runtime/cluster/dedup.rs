@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use convoy_base::id::{MessageId, NodeId};
 use convoy_ingress::{DedupPeers, DedupStatus, DedupUpdate, Ingress};
-use convoy_schema::repeats as proto;
-use convoy_schema::repeats::repeats_client::RepeatsClient;
-use convoy_schema::repeats::repeats_server::{Repeats, RepeatsServer};
+use convoy_proto::repeats as proto;
+use convoy_proto::repeats::repeats_client::RepeatsClient;
+use convoy_proto::repeats::repeats_server::{Repeats, RepeatsServer};
 use convoy_state::api::{Meta, Peers};
 use futures_util::future::join_all;
 use tokio::sync::mpsc;

@@ -9,12 +9,10 @@ use convoy_cluster::egress::Tunnels;
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_config::{ActiveConfigVersion, Config};
 use convoy_state::api::{Inbox as _, Meta as _};
-use convoy_state::format::Feature;
 use convoy_state::meta::model::{NodeDescription, trust_fingerprint};
 use convoy_state::model::Pressure;
 use convoy_store::Queue;
 use tokio::sync::watch;
-use tracing::warn;
 
 use super::bootstrap;
 use crate::runtime::run_state::RunStateCell;
@@ -40,7 +38,6 @@ impl Describer {
     pub(crate) async fn run(self: Arc<Self>) {
         let mut tick = tokio::time::interval(DESCRIBE_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut has_warned = false;
         let mut addresses = self.tunnels.present();
         loop {
             tokio::select! {
@@ -48,22 +45,7 @@ impl Describer {
                 Ok(()) = addresses.changed() => {}
             }
             self.publish();
-            let is_ignored = self.is_zone_ignored();
-            if is_ignored && !has_warned {
-                warn!(
-                    "cluster-zone has no effect below level {} (mtactl cluster upgrade)",
-                    Feature::Topology.level()
-                );
-            }
-            has_warned = is_ignored;
         }
-    }
-
-    /// Whether `cluster-zone` is set on this node but ignored, because the cluster's format version
-    /// is too old to store it.
-    fn is_zone_ignored(&self) -> bool {
-        self.config.load().server.cluster_zone.is_some()
-            && !Feature::Topology.is_enabled_at(self.queue.cluster().borrow().level)
     }
 
     /// Publishes the node's current description, unless it might take a running member's place.

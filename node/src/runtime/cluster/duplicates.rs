@@ -14,7 +14,7 @@ use convoy_cluster::membership::duplicates::{self, Holder};
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_cluster::rpc::dial::transport;
 use convoy_config::settings::Server;
-use convoy_schema::machine::IdentifyRequest;
+use convoy_proto::machine::IdentifyRequest;
 use convoy_state::api::{Meta as _, Peers};
 use convoy_store::Queue;
 use convoy_store::db::FatalHook;

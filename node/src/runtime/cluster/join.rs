@@ -11,8 +11,8 @@ use convoy_cluster::pki::credentials::Credentials;
 use convoy_config::settings::ClusterJoin;
 use convoy_config::{Bundle, Config, Diagnostic, text};
 use convoy_ingress::smtp::listener;
-use convoy_schema::join::PreviewReply;
-use convoy_state::format::formats;
+use convoy_proto::join::PreviewReply;
+use convoy_state::format::OLDEST_LEVEL;
 use tokio::runtime::Handle;
 
 use super::bootstrap;
@@ -89,7 +89,7 @@ fn read_token(configured: &ClusterJoin) -> Result<JoinWith> {
     let file = &configured.token_file;
     let content = text::read_file(file, MAX_TOKEN_FILE_BYTES)
         .with_context(|| format!("cluster-join: cannot read {}", file.display()))?;
-    let token = text::visible(&content.text).into_owned();
+    let token = text::visible(&content).into_owned();
     Ok(JoinWith { address: configured.address.clone(), token: Some(token) })
 }
 
@@ -153,7 +153,7 @@ async fn join(
         listener: config.server.cluster_listener,
         name: own.name,
         level: own.level,
-        oldest_level: formats().oldest,
+        oldest_level: OLDEST_LEVEL,
         version: own.version,
         zone: config.server.cluster_zone.clone(),
     };

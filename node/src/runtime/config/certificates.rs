@@ -17,7 +17,7 @@ use convoy_config::{Config, Diagnostic};
 use convoy_delivery::Delivery;
 use convoy_http::config_check;
 use convoy_ingress::Ingress;
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 use convoy_tls::acceptor::acme::AcmeSlot;
 use convoy_tls::cert::file_watch::{Debouncer, FileSnapshot};
 use convoy_tls::cert::inventory::{CertInfo, ChainEntry};

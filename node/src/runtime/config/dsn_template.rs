@@ -29,8 +29,9 @@ pub(crate) fn load(config: &mut Config) -> Vec<Diagnostic> {
 }
 
 fn read(path: &Path) -> io::Result<String> {
-    // The text goes to senders, so its encoding is not guessed.
-    convoy_config::text::read_file(path, MAX_BYTES)?.certain()
+    let text = convoy_config::text::read_file(path, MAX_BYTES)?;
+    convoy_config::text::check_valid(&text)?;
+    Ok(text)
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use convoy_config::{Config, Diagnostic, Position, Severity};
-use convoy_schema::format::shell_word;
+use convoy_proto::format::shell_word;
 use rustix::fs::{Access, access, getxattr};
 use rustix::io::Errno;
 use rustix::process::{getegid, geteuid};

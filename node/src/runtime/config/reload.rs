@@ -17,7 +17,7 @@ use convoy_config::{ActiveConfigVersion, Bundle, Config, Diagnostic, SystemFiles
 use convoy_delivery::Delivery;
 use convoy_dns::hickory::SystemResolver;
 use convoy_ingress::Ingress;
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 use convoy_state::api::Meta as _;
 use convoy_store::Queue;
 use convoy_tls::cert::file_watch::FileSnapshot;

@@ -23,5 +23,5 @@ pub(crate) fn check(config: &Config) -> Option<Diagnostic> {
 pub(crate) fn read(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     File::open(path)?.take(MAX_FILE_BYTES).read_to_end(&mut bytes)?;
-    Ok(convoy_config::text::decode(&bytes)?.text.into_owned())
+    Ok(convoy_config::text::decode(&bytes)?.into_owned())
 }

@@ -2,7 +2,6 @@
 //! that no mail is accepted before it can be stored and sent.
 
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
@@ -18,7 +17,7 @@ use convoy_cluster::membership::reconciler::Reconciler;
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_cluster::remote_lookups::server::LookupServer;
 use convoy_cluster::tls::acme::Acme;
-use convoy_cluster::{clock, floating, limits, probe};
+use convoy_cluster::{floating, limits};
 use convoy_config::Config;
 use convoy_delivery::route::departures::ConfiguredDepartures;
 use convoy_delivery::{Delivery, DeliveryDeps};
@@ -116,10 +115,7 @@ impl Components {
     /// Starts the components.
     pub(super) async fn start(opened: OpenedNode, threads: &Threads) -> Result<(Self, Tasks)> {
         let runtime = threads.runtime().clone();
-        let OpenedNode { credentials, accounting_setup, peers, queue, config, .. } = opened;
-        let probing = runtime.spawn(probe::run(queue.me(), Arc::clone(&peers), queue.health()));
-        let timekeeping = start_clock(&config.server.spool, &queue, &runtime);
-        init_level(&queue, &runtime).await?;
+        let OpenedNode { credentials, accounting_setup, peers, queue, config, tasks, .. } = opened;
         let started_with = Arc::new(config);
         let config = Arc::new(ArcSwap::new(Arc::clone(&started_with)));
 
@@ -131,7 +127,7 @@ impl Components {
         let (limits, limiting) = start_limits(&queue, &peers, &runtime);
         let InDoubtTracking { journal, peer_transactions, tasks: mut until_drained } =
             start_in_doubt_tracking(&started_with.server.spool, &queue, &runtime).await?;
-        until_drained.extend([probing, timekeeping]);
+        until_drained.extend(tasks);
         let tls = TlsServices::new(&queue, &resolvers.default, &config, &runtime);
         let machine = watch_interfaces();
         let floating = new_floating(&config, &queue, machine.clone());
@@ -267,26 +263,6 @@ fn start_monitor(
         resolver: Arc::clone(&resolvers.default),
         runtime: runtime.clone(),
     })
-}
-
-/// Starts the task that decides which time the node uses. A single node has decided on return.
-fn start_clock(spool: &Path, queue: &Arc<Queue>, runtime: &Handle) -> JoinHandle<()> {
-    let beats = Arc::clone(queue);
-    let deps = clock::ClockDeps {
-        meta: queue.clone(),
-        heartbeat_times: Box::new(move || beats.heartbeat_times()),
-        groups: queue.clone(),
-    };
-    runtime.spawn(clock::start(spool, deps))
-}
-
-/// Initializes a new store to the newest cluster format version, before any mail is accepted.
-async fn init_level(queue: &Arc<Queue>, runtime: &Handle) -> Result<()> {
-    let queue = Arc::clone(queue);
-    let raised = runtime.spawn(async move { queue.init_level().await }).await;
-    raised
-        .context("the async runtime has shut down")?
-        .context("cannot set the level of the new store")
 }
 
 /// Starts accounting. Must be called within the multi-thread runtime.

@@ -26,7 +26,7 @@ use convoy_cluster::{floating, limits};
 use convoy_config::Config;
 use convoy_delivery::Delivery;
 use convoy_ingress::Ingress;
-use convoy_schema::waves::deliveries_server::DeliveriesServer;
+use convoy_proto::waves::deliveries_server::DeliveriesServer;
 use convoy_state::api::Meta as _;
 use convoy_store::Queue;
 use tokio::net::TcpListener;

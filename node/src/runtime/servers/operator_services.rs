@@ -9,25 +9,25 @@ use convoy_admin::calls::Services;
 use convoy_admin::objects::suppressions;
 use convoy_console::Console;
 use convoy_ingress::{FieldCounter, Ingress};
+use convoy_proto::MAX_CONFIG_MESSAGE_BYTES;
+use convoy_proto::addresses::addresses_server::AddressesServer;
+use convoy_proto::admin::admin_server::AdminServer;
+use convoy_proto::backlog::queue_states_server::QueueStatesServer;
+use convoy_proto::controllers::controllers_server::ControllersServer;
+use convoy_proto::deferrals::deferrals_server::DeferralsServer;
+use convoy_proto::erasure::erasures_server::ErasuresServer;
+use convoy_proto::events::message_events_server::MessageEventsServer;
+use convoy_proto::jobs::jobs_server::JobsServer;
+use convoy_proto::lookups::lookups_server::LookupsServer;
+use convoy_proto::machine::machines_server::MachinesServer;
+use convoy_proto::notifications::notifications_server::NotificationsServer;
+use convoy_proto::objects::credentials_server::CredentialsServer;
+use convoy_proto::objects::signing_keys_server::SigningKeysServer;
+use convoy_proto::objects::tenants_server::TenantsServer;
+use convoy_proto::senders::senders_server::SendersServer;
+use convoy_proto::warmup::warm_ups_server::WarmUpsServer;
+use convoy_proto::webhooks::webhooks_server::WebhooksServer;
 use convoy_rest::Api;
-use convoy_schema::MAX_CONFIG_MESSAGE_BYTES;
-use convoy_schema::addresses::addresses_server::AddressesServer;
-use convoy_schema::admin::admin_server::AdminServer;
-use convoy_schema::backlog::queue_states_server::QueueStatesServer;
-use convoy_schema::controllers::controllers_server::ControllersServer;
-use convoy_schema::deferrals::deferrals_server::DeferralsServer;
-use convoy_schema::erasure::erasures_server::ErasuresServer;
-use convoy_schema::events::message_events_server::MessageEventsServer;
-use convoy_schema::jobs::jobs_server::JobsServer;
-use convoy_schema::lookups::lookups_server::LookupsServer;
-use convoy_schema::machine::machines_server::MachinesServer;
-use convoy_schema::notifications::notifications_server::NotificationsServer;
-use convoy_schema::objects::credentials_server::CredentialsServer;
-use convoy_schema::objects::signing_keys_server::SigningKeysServer;
-use convoy_schema::objects::tenants_server::TenantsServer;
-use convoy_schema::senders::senders_server::SendersServer;
-use convoy_schema::warmup::warm_ups_server::WarmUpsServer;
-use convoy_schema::webhooks::webhooks_server::WebhooksServer;
 use convoy_store::Queue;
 use futures_util::StreamExt as _;
 use http_body_util::{BodyStream, StreamBody};
@@ -188,7 +188,7 @@ fn limit_entries(request: Request<Body>) -> Request<Body> {
 fn add_reflection(routes: &mut RoutesBuilder) -> Result<(), tonic_reflection::server::Error> {
     let builder = || {
         let described = Builder::configure()
-            .register_encoded_file_descriptor_set(convoy_schema::DESCRIPTORS)
+            .register_encoded_file_descriptor_set(convoy_proto::DESCRIPTORS)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET);
         let listed = PUBLIC.iter().chain(&STANDARD[..1]);
         listed.fold(described, |builder, name| builder.with_service_name(*name))

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use convoy_base::id::{Peer, Role};
 use convoy_ingress::{GrpcCaller, GrpcRefusal, Ingress, MAX_GRPC_REQUEST_BYTES};
-use convoy_schema::submission::submission_server::{Submission, SubmissionServer};
-use convoy_schema::submission::{SubmitReply, SubmitRequest};
+use convoy_proto::submission::submission_server::{Submission, SubmissionServer};
+use convoy_proto::submission::{SubmitReply, SubmitRequest};
 use tonic::body::Body;
 use tonic::codegen::http;
 use tonic::metadata::MetadataMap;

@@ -7,7 +7,7 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, absolute};
 
 use anyhow::{Context as _, Result, ensure};
-use convoy_schema::backup::MailSummary;
+use convoy_proto::backup::MailSummary;
 
 use crate::runtime::config::versions;
 use crate::runtime::open_files::raise_open_file_limit;

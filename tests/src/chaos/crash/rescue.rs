@@ -6,9 +6,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use convoy_schema::backup::MailSection;
-use convoy_schema::sections::{MAIL_HEAD, MAX_MAIL_BYTES, Reader};
-use convoy_schema::storage::Envelope;
+use convoy_proto::backup::MailSection;
+use convoy_proto::sections::{MAIL_HEAD, MAX_MAIL_BYTES, Reader};
+use convoy_proto::storage::Envelope;
 use prost::Message as _;
 use tokio::process::Command;
 use tokio::time::timeout;

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::sync::LazyLock;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use convoy_schema::objects::{AddSuppressionsRequest, Suppression};
+use convoy_proto::objects::{AddSuppressionsRequest, Suppression};
 use rcgen::PublicKeyData as _;
 
 use super::*;

@@ -1,7 +1,6 @@
-//! CSV dialect detection: finds the encoding and the separator of an accounting file, which may
+//! CSV dialect detection: finds the separator of an accounting file, which may
 //! have been saved again by a spreadsheet or an editor.
 
-use std::borrow::Cow;
 use std::io::{Cursor, Read};
 
 use csv::ByteRecord;
@@ -26,22 +25,16 @@ pub(super) fn reader(input: impl Read) -> Result<csv::Reader<impl Read>, String>
     Ok(builder(separator.unwrap_or(b',')).from_reader(Cursor::new(start).chain(decoded)))
 }
 
-/// Converts UTF-16 to UTF-8, and removes a byte order mark.
+/// Removes a byte order mark, and converts UTF-16 to UTF-8 if the mark says so.
 pub(crate) fn decoded(mut input: impl Read) -> Result<impl Read, String> {
     let start = probe(&mut input)?;
-    let encoding = match start[..] {
-        [1..=0x7f, 0, 1..=0x7f, 0, ..] => Some(encoding_rs::UTF_16LE),
-        [0, 1..=0x7f, 0, 1..=0x7f, ..] => Some(encoding_rs::UTF_16BE),
-        _ if start.starts_with(GZIP_MAGIC) => {
-            return Err("the file is compressed: pipe it through zcat and name the file -".into());
-        }
-        _ if start.starts_with(ZIP_MAGIC) => {
-            return Err("this is a workbook or a ZIP archive: save it as CSV".into());
-        }
-        _ => None,
-    };
+    if start.starts_with(GZIP_MAGIC) {
+        return Err("the file is compressed: pipe it through zcat and name the file -".into());
+    } else if start.starts_with(ZIP_MAGIC) {
+        return Err("this is a workbook or a ZIP archive: save it as CSV".into());
+    }
+    convoy_text::check_start(&start).map_err(|error| error.to_string())?;
     Ok(DecodeReaderBytesBuilder::new()
-        .encoding(encoding)
         .utf8_passthru(true)
         .strip_bom(true)
         .build(Cursor::new(start).chain(input)))
@@ -85,13 +78,7 @@ pub(super) fn is_named(title: &[u8], name: &str) -> bool {
 
 /// The number of cells that are not blank.
 pub(super) fn filled<'a>(cells: impl IntoIterator<Item = &'a [u8]>) -> usize {
-    cells.into_iter().filter(|cell| !trim(&text(cell)).is_empty()).count()
-}
-
-/// Decodes a cell as UTF-8 or, if that fails, as Windows-1252, in which Excel saves CSV files.
-pub(crate) fn text(cell: &[u8]) -> Cow<'_, str> {
-    let legacy = |_| encoding_rs::WINDOWS_1252.decode_without_bom_handling(cell).0;
-    str::from_utf8(cell).map_or_else(legacy, Cow::Borrowed)
+    cells.into_iter().filter(|cell| !trim(&String::from_utf8_lossy(cell)).is_empty()).count()
 }
 
 /// Removes surrounding white space, zero-width characters and the DOS end-of-file mark.

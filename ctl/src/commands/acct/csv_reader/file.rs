@@ -139,10 +139,12 @@ impl<'a> FileReader<'a> {
         if self.order.is_none() && (row.logged.is_none() || row.queued.is_none()) {
             self.time_within_a_day(&mut row);
         }
-        if matches_filter(self.which, &row) && !(self.take)(&row).map_err(ReadError::Callback)? {
-            return Err(ReadError::Enough);
+        let wants_more =
+            !matches_filter(self.which, &row) || (self.take)(&row).map_err(ReadError::Callback)?;
+        if row.has_invalid.get() {
+            return Err(ReadError::File(convoy_text::DecodeError::NotUtf8(line).to_string()));
         }
-        Ok(())
+        if wants_more { Ok(()) } else { Err(ReadError::Enough) }
     }
 
     /// Sets both times of a row if they are ambiguous but on the same day, because their difference

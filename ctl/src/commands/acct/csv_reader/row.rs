@@ -1,15 +1,16 @@
 //! One row of an accounting file, and whether it matches a filter.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::cmp::Ordering;
 
-use convoy_schema::csv_cell;
-use convoy_schema::idn::matches_address;
-use convoy_schema::wildcard::matches;
+use convoy_proto::csv_cell;
+use convoy_proto::idn::matches_address;
+use convoy_proto::wildcard::matches;
 use csv::ByteRecord;
 
 use super::column::{Column, NAMES};
-use super::dialect::{self, text};
+use super::dialect;
 use crate::commands::acct::options::{AcctRecordType, RowFilter};
 use crate::moment::{Moment, second};
 
@@ -24,7 +25,7 @@ impl Header {
         let place = |name: &str| line.iter().position(|title| dialect::is_named(title, name));
         let mut line: ByteRecord = line
             .iter()
-            .map(|title| dialect::trim(&text(title)).to_owned())
+            .map(|title| dialect::trim(&String::from_utf8_lossy(title)).to_owned())
             .collect::<Vec<_>>()
             .into();
         while line.iter().next_back().is_some_and(<[u8]>::is_empty) {
@@ -50,11 +51,13 @@ pub(crate) struct Row<'a> {
     /// `timeLogged` and `timeQueued` in Convoy's format, if the file has them in another one.
     pub(super) logged: Option<String>,
     pub(super) queued: Option<String>,
+    /// Whether a value that has been read is not UTF-8.
+    pub(super) has_invalid: Cell<bool>,
 }
 
 impl<'a> Row<'a> {
     pub(super) const fn new(header: &'a Header, values: &'a ByteRecord) -> Self {
-        Self { header, values, logged: None, queued: None }
+        Self { header, values, logged: None, queued: None, has_invalid: Cell::new(false) }
     }
 
     /// The value in a column, or an empty string if the file lacks that column.
@@ -71,9 +74,15 @@ impl<'a> Row<'a> {
 
     fn value(&self, column: Column) -> Cow<'_, str> {
         let place = self.header.positions[column as usize];
-        match text(place.and_then(|place| self.values.get(place)).unwrap_or_default()) {
+        match String::from_utf8_lossy(
+            place.and_then(|place| self.values.get(place)).unwrap_or_default(),
+        ) {
             Cow::Borrowed(cell) => csv_cell::unescape(dialect::trim(cell)).into(),
-            Cow::Owned(cell) => csv_cell::unescape(dialect::trim(&cell)).to_owned().into(),
+            Cow::Owned(cell) => {
+                // A server's reply can have any bytes.
+                self.has_invalid.update(|has| has || column != Column::Answer);
+                csv_cell::unescape(dialect::trim(&cell)).to_owned().into()
+            }
         }
     }
 

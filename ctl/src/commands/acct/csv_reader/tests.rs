@@ -162,16 +162,21 @@ fn a_file_saved_by_a_spreadsheet_reads_like_the_original() {
     ];
     let utf16 =
         |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
-    let encoded: [Vec<u8>; 4] = [
-        utf16(&texts[1], u16::to_le_bytes),
-        utf16(&texts[1], u16::to_be_bytes),
-        utf16(clean, u16::to_le_bytes),
-        encoding_rs::WINDOWS_1252.encode(clean).0.into_owned(),
-    ];
+    let encoded: [Vec<u8>; 2] =
+        [utf16(&texts[1], u16::to_le_bytes), utf16(&texts[1], u16::to_be_bytes)];
     for file in texts.map(String::into_bytes).into_iter().chain(encoded) {
         let expected = vec!["b 2026-03-05 jörg@x".to_owned(), "d 2026-03-16 =c@x".to_owned()];
         assert_eq!(since_march_5(&file, None), Ok(expected), "{}", file.escape_ascii());
     }
+}
+
+#[test]
+fn invalid_bytes_are_an_error_only_in_a_column_that_is_used() {
+    let file =
+        |row: &[u8]| [b"type,timeLogged,rcpt,jobId\nd,2026-03-06 00:00:00+0000,", row].concat();
+    assert_eq!(since_march_5(&file(b"a@x,M\xe4rz\n"), None), Ok(vec!["d 2026-03-06 a@x".into()]));
+    let error = since_march_5(&file(b"j\xf6rg@x,1\n"), None).unwrap_err();
+    assert!(error.contains("line 2 is not UTF-8: save the file as UTF-8"), "{error}");
 }
 
 #[test]

@@ -4,8 +4,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use convoy_schema::deferrals::{ExplainReplyRequest, ReplyExplanation};
-use convoy_schema::normalize_reply::{MAX_BYTES, normalize_whole_reply};
+use convoy_proto::deferrals::{ExplainReplyRequest, ReplyExplanation};
+use convoy_proto::normalize_reply::{MAX_BYTES, normalize_whole_reply};
 use serde_json::{Value, json};
 
 use crate::format::plain;

@@ -1,6 +1,6 @@
 //! The balance of a partition or tenant: accepted mail against finished and queued mail.
 
-use convoy_schema::admin::AuditFigures;
+use convoy_proto::admin::AuditFigures;
 
 use crate::table::Align;
 

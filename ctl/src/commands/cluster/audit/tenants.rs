@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use convoy_schema::admin::{AuditFigures, AuditedTenant};
+use convoy_proto::admin::{AuditFigures, AuditedTenant};
 use serde_json::{Value, json};
 
 use super::balance::{mail_cells, mail_columns};

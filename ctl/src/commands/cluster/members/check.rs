@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use convoy_schema::admin::{HealthFinding, HealthLevel, OverviewReply, OverviewRequest};
-use convoy_schema::finding::Kind;
+use convoy_proto::admin::{HealthFinding, HealthLevel, OverviewReply, OverviewRequest};
+use convoy_proto::finding::Kind;
 use serde_json::json;
 
 use crate::client::{Connection, admin_client};

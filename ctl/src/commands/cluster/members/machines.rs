@@ -1,9 +1,9 @@
 //! The figures of the nodes' machines in `cluster status`. The node's warnings say what is wrong
 //! with them.
 
-use convoy_schema::admin::HealthFinding;
-use convoy_schema::machine::machines_client::MachinesClient;
-use convoy_schema::machine::{
+use convoy_proto::admin::HealthFinding;
+use convoy_proto::machine::machines_client::MachinesClient;
+use convoy_proto::machine::{
     DiskContent, Impairment, Link, ListMachinesReply, ListMachinesRequest, Machine,
 };
 use serde_json::{Value, json};
@@ -12,15 +12,11 @@ use tokio::time::Instant;
 use crate::client::Connection;
 use crate::commands::cluster::safe_to_stop::POLL_INTERVAL;
 use crate::deadline::Deadline;
-use crate::error::{Error, may_lack_call};
+use crate::error::Error;
 
-/// The machines that the node knows of. A node of release 0.2.0 or earlier knows of none.
+/// The machines that the node knows of.
 pub(super) async fn fetch(connection: Connection) -> Result<ListMachinesReply, Error> {
-    match MachinesClient::new(connection).list(ListMachinesRequest {}).await {
-        Ok(reply) => Ok(reply.into_inner()),
-        Err(status) if may_lack_call(&status) => Ok(ListMachinesReply::default()),
-        Err(status) => Err(status.into()),
-    }
+    Ok(MachinesClient::new(connection).list(ListMachinesRequest {}).await?.into_inner())
 }
 
 /// Waits until a drained node no longer greets clients, which it does until its load balancer has
@@ -94,7 +90,7 @@ fn name(value: &str, prefix: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::machine::{Cause, Clock, ClockState, MachineReport};
+    use convoy_proto::machine::{Cause, Clock, ClockState, MachineReport};
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! `cluster replicas`: shows and sets the replication factor.
 
-use convoy_schema::admin::{ClusterStatusReply, SetReplicationFactorRequest};
+use convoy_proto::admin::{ClusterStatusReply, SetReplicationFactorRequest};
 use serde_json::json;
 
 use crate::client::Client;

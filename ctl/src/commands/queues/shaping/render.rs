@@ -1,9 +1,9 @@
 //! The controllers of adaptive shaping as text and as data.
 
-use convoy_schema::controllers::{ControllerScope, ListControllersReply, ListedController};
-use convoy_schema::format::shell_word;
-use convoy_schema::shaping::{Adjustment, Controller, Limits};
-use convoy_schema::shaping_text::{self as text, UNTIL_RESET};
+use convoy_proto::controllers::{ControllerScope, ListControllersReply, ListedController};
+use convoy_proto::format::shell_word;
+use convoy_proto::shaping::{Adjustment, Controller, Limits};
+use convoy_proto::shaping_text::{self as text, UNTIL_RESET};
 use serde_json::{Value, json};
 
 use crate::format::{plain, time, time_zoned};

@@ -5,13 +5,13 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use convoy_presentation::tree;
-use convoy_schema::admin::{Filter, HistoryEvent, HistoryEventKind as Kind, ListRow, Timeline};
-use convoy_schema::backlog::QueueState;
-use convoy_schema::format::{history_event, pause, shell_word};
-use convoy_schema::idn;
-use convoy_schema::suggestion::mtactl;
-use convoy_schema::waves::{Wave, WaveScope};
+use convoy_proto::admin::{Filter, HistoryEvent, HistoryEventKind as Kind, ListRow, Timeline};
+use convoy_proto::backlog::QueueState;
+use convoy_proto::format::{history_event, pause, shell_word};
+use convoy_proto::idn;
+use convoy_proto::suggestion::mtactl;
+use convoy_proto::tree;
+use convoy_proto::waves::{Wave, WaveScope};
 use serde_json::{Value, json};
 
 use super::mail::Mail;
@@ -261,7 +261,7 @@ fn queue_data(state: &QueueState) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::{HistoryReply, ListDone};
+    use convoy_proto::admin::{HistoryReply, ListDone};
 
     use super::*;
     use crate::commands::history::Notes;

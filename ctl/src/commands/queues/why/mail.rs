@@ -4,16 +4,16 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use convoy_schema::admin::list_item::Item;
-use convoy_schema::admin::{
+use convoy_proto::admin::list_item::Item;
+use convoy_proto::admin::{
     Filter, HistoryReply, ListDone, ListRequest, ListRow, MessageReply, MessageRequest,
     PausesRequest,
 };
-use convoy_schema::backlog::QueueState;
-use convoy_schema::jobs::ListJobsRequest;
-use convoy_schema::jobs::jobs_client::JobsClient;
-use convoy_schema::objects::tenants_client::TenantsClient;
-use convoy_schema::objects::{GetRequest, Pause};
+use convoy_proto::backlog::QueueState;
+use convoy_proto::jobs::ListJobsRequest;
+use convoy_proto::jobs::jobs_client::JobsClient;
+use convoy_proto::objects::tenants_client::TenantsClient;
+use convoy_proto::objects::{GetRequest, Pause};
 use tokio::time::{Instant, timeout_at};
 use tonic::Code;
 

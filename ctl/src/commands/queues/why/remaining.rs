@@ -4,17 +4,16 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use convoy_schema::admin::{Filter, QueuesRequest, Sort};
-use convoy_schema::backlog::{Cause, QueueState, Waiting};
-use convoy_schema::format::shell_word;
+use convoy_proto::admin::{Filter, QueuesRequest, Sort};
+use convoy_proto::backlog::{Cause, QueueState, Waiting};
+use convoy_proto::format::shell_word;
 use tokio::time::sleep;
 
 use super::{answer, mail, states};
 use crate::client::{Connection, admin_client};
 use crate::commands::queues::fetch_queues;
-use crate::commands::queues::recipients;
 use crate::error::Error;
-use crate::{missing, text_codec};
+use crate::missing;
 
 /// The most queues that are described. Up to this number, nodes use no sample from before a change.
 const QUEUES_MAX: u32 = 10;
@@ -95,11 +94,11 @@ async fn of_queues(connection: &Connection, pattern: &str) -> Result<Vec<String>
 
 /// A recipient's row shows its hold or pause. For any other wait, its queue has the command.
 async fn of_recipients(connection: &Connection, filter: Filter) -> Result<Vec<String>, Error> {
-    let (mut client, mut sent) = (admin_client(connection.clone()), Some(filter.clone()));
-    recipients::adapt(&mut client, &mut sent).await?;
-    let (rows, end) = mail::sample(&mut client, sent.unwrap_or_default(), SEARCH_TIME).await?;
-    let (stopped, others): (Vec<_>, Vec<_>) =
-        rows.into_iter().partition(|row| row.held || text_codec::is_stopped(row));
+    let mut client = admin_client(connection.clone());
+    let (rows, end) = mail::sample(&mut client, filter.clone(), SEARCH_TIME).await?;
+    let (stopped, others): (Vec<_>, Vec<_>) = rows
+        .into_iter()
+        .partition(|row| row.held || crate::commands::queues::recipients::is_stopped(row));
     let (groups, most) = (answer::groups(&stopped, Some(&filter)), QUEUES_MAX as usize);
     let mut lines: Vec<_> = groups.iter().take(most).map(answer::Group::text).collect();
     let queues = mail::largest_queues(&others, usize::MAX);

@@ -2,17 +2,16 @@
 
 use std::collections::HashMap;
 
-use convoy_schema::admin::{ListEnd, QueueRow, QueuesRequest};
-use convoy_schema::backlog::queue_states_client::QueueStatesClient;
-use convoy_schema::backlog::{Cause, QueueState, QueueStatesReply, Waiting};
-use convoy_schema::waves::Wave;
+use convoy_proto::admin::{ListEnd, QueueRow, QueuesRequest};
+use convoy_proto::backlog::queue_states_client::QueueStatesClient;
+use convoy_proto::backlog::{Cause, QueueState, QueueStatesReply, Waiting};
+use convoy_proto::waves::Wave;
 use tonic::Status;
 
 use crate::client::{Connection, admin_client};
 use crate::commands::queues::fetch_queues;
 use crate::error::Error;
 use crate::format::age;
-use crate::text_codec::is_unknown_call;
 
 /// The most queues whose states a node returns, and the largest reply for them.
 const STATES_MAX: u32 = 1000;
@@ -21,24 +20,16 @@ const REPLY_BYTES_MAX: usize = 64 << 20;
 /// Queues, and the states of those that have one, by name.
 pub(super) type Listed = (Vec<QueueRow>, ListEnd, HashMap<String, QueueState>);
 
-/// `None` from a node of release 0.2.0.
-async fn call(
-    connection: &Connection,
-    request: QueuesRequest,
-) -> Result<Option<QueueStatesReply>, Status> {
+async fn call(connection: &Connection, request: QueuesRequest) -> Result<QueueStatesReply, Status> {
     let client = QueueStatesClient::new(connection.clone());
-    match client.max_decoding_message_size(REPLY_BYTES_MAX).list(request).await {
-        Ok(reply) => Ok(Some(reply.into_inner())),
-        Err(status) if is_unknown_call(&status) => Ok(None),
-        Err(status) => Err(status),
-    }
+    Ok(client.max_decoding_message_size(REPLY_BYTES_MAX).list(request).await?.into_inner())
 }
 
 /// The queues that `request` selects. Only the first [`STATES_MAX`] have a state.
 pub(super) async fn list(connection: &Connection, request: QueuesRequest) -> Result<Listed, Error> {
     let first = QueuesRequest { max_items: request.max_items.min(STATES_MAX), ..request.clone() };
     let (mut rows, mut states) = (Vec::new(), HashMap::new());
-    let reply = call(connection, first).await?.unwrap_or_default();
+    let reply = call(connection, first).await?;
     for queue in reply.queues {
         rows.extend(queue.row);
         states.extend(queue.state.map(|state| (state.queue.clone(), state)));
@@ -57,7 +48,7 @@ pub(crate) async fn of_queue(
     queue: &str,
 ) -> Result<Option<QueueState>, Status> {
     let request = QueuesRequest { pattern: queue.to_owned(), ..QueuesRequest::default() };
-    let queues = call(connection, request).await?.unwrap_or_default().queues;
+    let queues = call(connection, request).await?.queues;
     let mut states = queues.into_iter().filter_map(|listed| listed.state);
     Ok(states.find(|state| state.queue == queue && !state.waiting.is_empty()))
 }
@@ -113,7 +104,7 @@ pub(super) fn override_line(group: &Waiting) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::backlog::Trouble;
+    use convoy_proto::backlog::Trouble;
 
     use super::*;
 

@@ -1,8 +1,8 @@
 //! Decides what the argument of `why` names. Performs no I/O.
 
-use convoy_schema::admin::{Filter, HistoryRequest};
-use convoy_schema::objects::{Pause, PauseTarget};
-use convoy_schema::wildcard::matches;
+use convoy_proto::admin::{Filter, HistoryRequest};
+use convoy_proto::objects::{Pause, PauseTarget};
+use convoy_proto::wildcard::matches;
 
 /// The length of Convoy's message id, and the letters that it does not use.
 const ID_BYTES: usize = 26;

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use convoy_schema::csv_cell;
+use convoy_proto::csv_cell;
 
 /// The usual separators, in order of preference.
 pub(super) const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];

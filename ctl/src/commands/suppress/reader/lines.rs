@@ -1,4 +1,4 @@
-//! The numbered lines of a list, in any usual encoding and with any line ends.
+//! The numbered lines of a list, with any line ends.
 //!
 //! The `csv` crate is not used, because after a stray quote it joins all lines up to the next
 //! quote. The addresses on those lines would be lost without a report.
@@ -15,8 +15,6 @@ const CHUNK_BYTES: u64 = 1 << 20;
 const QUOTED_CHARS: usize = 60;
 /// The maximum number of further lines over which a quoted cell can extend.
 const MAX_CONTINUATIONS: usize = 50;
-/// The number of bytes that show whether a file has another format than text.
-const SIGNATURE_BYTES: u64 = 8;
 
 pub(super) struct Lines<'a> {
     input: Box<dyn Read + 'a>,
@@ -31,10 +29,8 @@ pub(super) struct Lines<'a> {
 /// Converts UTF-16 to UTF-8, and fails if the input is not text.
 pub(super) fn decoded(mut input: impl Read) -> io::Result<impl Read> {
     let mut start = Vec::new();
-    (&mut input).take(SIGNATURE_BYTES).read_to_end(&mut start)?;
-    if let Err(error @ convoy_text::DecodeError::Foreign(_)) = convoy_text::decode(&start) {
-        return Err(error.into());
-    }
+    (&mut input).take(convoy_text::START_BYTES as u64).read_to_end(&mut start)?;
+    convoy_text::check_start(&start)?;
     dialect::decoded(Cursor::new(start).chain(input)).map_err(io::Error::other)
 }
 
@@ -82,7 +78,7 @@ impl<'a> Lines<'a> {
                 let number = self.count + self.ready.len() as u64 + 1;
                 io::Error::other(format!("line {number} is longer than {} MiB", CHUNK_BYTES >> 20))
             })?;
-            let text = convoy_text::decode(&self.rest[..end])?.text;
+            let text = convoy_text::decode_lines(&self.rest[..end]);
             self.ready.extend(text.lines().map(|line| convoy_text::visible(line).into_owned()));
             self.rest.drain(..end);
         }

@@ -7,7 +7,7 @@
 
 use std::borrow::Cow;
 
-use convoy_schema::format::shell_word;
+use convoy_proto::format::shell_word;
 
 use super::layout::{Header, title};
 use super::lines::quoted;

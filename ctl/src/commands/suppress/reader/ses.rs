@@ -89,7 +89,7 @@ impl<'a> Destinations<'a> {
                     Some((_, parent)) => parent.extend_from_slice(b"{}"),
                     None => {}
                 }
-                let text = convoy_text::decode(&text)?.text;
+                let text = convoy_text::decode_lines(&text);
                 let value = serde_json::from_str(&convoy_text::visible(&text));
                 return Ok(Some((line, value.map_err(|_| invalid(line))?)));
             }

@@ -56,13 +56,24 @@ fn every_encoding_and_line_end_gives_the_same_entries() {
     for end in ["\n", "\r\n", "\r", "\r\r\n"] {
         for (mark, tail) in [("", ""), ("\u{feff}", "\x1a")] {
             let text = format!("{mark}email;note{end}junk{end}jörg@x.example;{end}{tail}");
-            let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-            let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-            let legacy = encoding_rs::WINDOWS_1252.encode(&text[mark.len()..]).0;
-            for bytes in [text.as_bytes(), &little, &big, &legacy] {
+            let marked = format!("\u{feff}{}", &text[mark.len()..]);
+            let little: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            let big: Vec<u8> = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
+            for bytes in [text.as_bytes(), &little, &big] {
                 assert_eq!(names(bytes), ("jörg".to_owned(), vec![2]), "{bytes:?}");
             }
         }
+    }
+}
+
+#[test]
+fn invalid_bytes_are_an_error_only_in_a_value_of_an_entry() {
+    let harmless = b"# f\xfcr\nname,email\nJ\xf6rg,ann@x.example\n";
+    assert_eq!(names(harmless), ("ann".to_owned(), vec![]));
+    for list in [&b"ann@x.example\nj\xf6rg@x.example\n"[..], b"email,reason\nann@x.example,\xfc\n"]
+    {
+        let error = imported(list, false).err().unwrap().to_string();
+        assert_eq!(error, "line 2 is not UTF-8: save the file as UTF-8");
     }
 }
 
@@ -344,9 +355,8 @@ fn the_json_of_ses_is_read_in_every_shape_and_encoding() {
         let text = text.replace("ONE", one).replace("TWO", two);
         let with_mark = format!("\u{feff}{text}\u{feff}");
         let little: Vec<u8> = with_mark.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-        let legacy = encoding_rs::WINDOWS_1252.encode(&text).0;
-        for bytes in [text.as_bytes(), with_mark.as_bytes(), &little, &big, &legacy] {
+        let big: Vec<u8> = with_mark.encode_utf16().flat_map(u16::to_be_bytes).collect();
+        for bytes in [text.as_bytes(), with_mark.as_bytes(), &little, &big] {
             let (found, notes) = imported(bytes, false).unwrap();
             assert_eq!(found, "jörg:bounce:BOUNCE bob:complaint:COMPLAINT", "{shape}");
             assert_eq!(notes.lacks_pages, lacks_pages, "{shape}");

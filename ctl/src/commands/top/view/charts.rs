@@ -1,6 +1,6 @@
 //! Draws the traffic of an hour or a day as four bar charts, each with its own scale.
 
-use convoy_schema::admin::{TrafficReply, TrafficStep};
+use convoy_proto::admin::{TrafficReply, TrafficStep};
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Color, Stylize as _};

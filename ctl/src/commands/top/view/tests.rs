@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-use convoy_schema::admin::{
-    NodeOverview, ProviderOverview, TrafficReply, TrafficSpan, TrafficStep,
-};
-use convoy_schema::backlog::{QueueState, Waiting};
-use convoy_schema::senders::{Sender, SenderKind};
+use convoy_proto::admin::{NodeOverview, ProviderOverview, TrafficReply, TrafficSpan, TrafficStep};
+use convoy_proto::backlog::{QueueState, Waiting};
+use convoy_proto::senders::{Sender, SenderKind};
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 use ratatui::buffer::Buffer;

@@ -10,8 +10,8 @@ use convoy_base::clock::Timestamp;
 use convoy_config::model::circuit_breakers::{CircuitBreaker, Share, SubjectKind};
 use convoy_message::Record;
 use convoy_message::signal::{Harm, Signal, name_hash};
-use convoy_schema::objects::BreakerTrip;
-use convoy_schema::wildcard::matches;
+use convoy_proto::objects::BreakerTrip;
+use convoy_proto::wildcard::matches;
 use convoy_state::meta::breakers::{Breakers, covers};
 
 use super::window::{Span, Totals, Window};

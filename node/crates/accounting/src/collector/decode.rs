@@ -81,7 +81,7 @@ fn decode_job(
             (Ok(CollectedRow::Delay(report)), Some(events)) => events.add_delay(report),
             (Ok(CollectedRow::Delay(_)), None) => {}
             (Ok(CollectedRow::Record(mut record)), events) => {
-                codec::complete_reason(&mut record, format);
+                convoy_state::legacy::complete_reason(&mut record, format);
                 events.iter_mut().for_each(|it| it.add_record(&record));
                 records.push((partition, at, record));
             }

@@ -5,7 +5,6 @@ use std::path::Path;
 
 use bytes::Bytes;
 use convoy_config::settings::{AcctFile, AcctTarget, History, Privacy};
-use convoy_state::format::Feature;
 
 use crate::format::columns;
 use crate::wire;
@@ -42,32 +41,6 @@ pub(crate) fn describe_history(history: &History, spool: &Path) -> wire::History
         max_bytes: history.max_bytes.unwrap_or_else(default_bytes),
         max_age_ms: millis(history.max_age),
         privacy: history.privacy.as_ref().map(describe_privacy),
-    }
-}
-
-/// Turns off the settings that a replica of storage format `format` would ignore. All replicas must
-/// write identical files.
-pub(crate) fn restrict_to_format(layout: &mut wire::Layout, format: u32) {
-    let lacks = |feature: Feature| !feature.is_enabled_at(format);
-    if lacks(Feature::FormulaEscaping) && layout.files.iter().any(|file| file.escape_formulas) {
-        tracing::warn!(
-            "formulas in accounting files are not escaped: escape-formulas needs cluster level 2; \
-             run mtactl cluster upgrade"
-        );
-        for file in &mut layout.files {
-            file.escape_formulas = false;
-        }
-    }
-    if lacks(Feature::EventStream) && layout.event_stream.take().is_some() {
-        tracing::warn!(
-            "no events are kept: event-stream needs cluster level 2; run mtactl cluster upgrade"
-        );
-    }
-    if lacks(Feature::History) {
-        layout.history = None;
-    }
-    if lacks(Feature::OutcomeTable) {
-        layout.outcome_days = 0;
     }
 }
 

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
 use convoy_message::Record;
-use convoy_schema::outcomes::InconclusiveSums;
+use convoy_proto::outcomes::InconclusiveSums;
 use convoy_state::erasure;
-use convoy_state::format::Feature;
 use convoy_state::history::{self, LAYOUT_KEY};
+use convoy_state::legacy::Feature;
 use convoy_state::machine::{
     Changes, CommandResult, CommittedEntry, Files, LiveBodies, MachineError, StateMachine, Table,
     View, no_bodies,

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::outcomes::InconclusiveSums;
+use convoy_proto::outcomes::InconclusiveSums;
 use convoy_state::health::MachineHealth;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{oneshot, watch};

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
-use convoy_schema::outcomes::InconclusiveSums;
+use convoy_proto::outcomes::InconclusiveSums;
 use convoy_state::api::Propose;
 use convoy_state::model::OutboxPosition;
 use prost::Message as _;

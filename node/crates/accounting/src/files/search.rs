@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::MessageId;
-use convoy_schema::csv_cell;
+use convoy_proto::csv_cell;
 
 use super::naming::{self, Naming};
 use crate::format::fields::MESSAGE_ID;

@@ -2,7 +2,7 @@
 
 use convoy_base::id::{DEFAULT_VMTA, QueueName};
 use convoy_message::RecordType;
-use convoy_schema::wildcard::matches;
+use convoy_proto::wildcard::matches;
 
 use crate::wire;
 

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use convoy_message::{Record, RecordType};
-use convoy_schema::csv_cell;
+use convoy_proto::csv_cell;
 use convoy_state::privacy::Privacy;
 use rayon::prelude::*;
 

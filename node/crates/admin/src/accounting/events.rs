@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::admin::{EventPage, EventsRequest};
+use convoy_proto::admin::{EventPage, EventsRequest};
 use convoy_state::events::{NoEvents, Start};
-use convoy_state::format::Feature;
 use tonic::{Code, Response, Status};
 
 use super::lag::AccountingLag;
@@ -75,12 +74,6 @@ fn check_enabled(ports: &Ports) -> Result<(), Status> {
     if ports.runtime.config().event_stream.is_none() {
         return Err(Status::failed_precondition(
             "there is no event stream: add an <acct-file> section with `event-stream yes`",
-        ));
-    }
-    if !Feature::EventStream.is_enabled_at(ports.meta.cluster().borrow().level) {
-        return Err(Status::failed_precondition(
-            "the event stream needs format 2: upgrade all nodes, then run `mtactl cluster upgrade \
-             --finish`",
         ));
     }
     Ok(())

@@ -8,16 +8,15 @@ use std::time::Duration;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
 use convoy_presentation::timeline_delays::TIMELINES_MAX;
-use convoy_schema::delays::{DelaysReply, DelaysRequest};
-use convoy_schema::lookups::lookups_client::LookupsClient;
-use convoy_schema::lookups::{
+use convoy_proto::delays::{DelaysReply, DelaysRequest};
+use convoy_proto::lookups::lookups_client::LookupsClient;
+use convoy_proto::lookups::{
     EventFilter, ReportReply, ReportRequest, SearchRequest, StatisticsReply, StatisticsRequest,
 };
-use convoy_schema::senders::senders_client::SendersClient;
-use convoy_schema::senders::{ListSendersReply, ListSendersRequest};
-use convoy_schema::{admin as proto, format};
+use convoy_proto::senders::senders_client::SendersClient;
+use convoy_proto::senders::{ListSendersReply, ListSendersRequest};
+use convoy_proto::{admin as proto, format};
 use convoy_state::api::History;
-use convoy_state::format::Feature;
 use convoy_state::history::{Query, SearchError};
 use tonic::{Code, Response, Status};
 
@@ -55,23 +54,7 @@ pub(crate) fn check_enabled(ports: &Ports) -> Result<(), Status> {
     if ports.runtime.config().history.is_none() {
         return Err(Status::failed_precondition("no history is kept: `history no` is set"));
     }
-    if !Feature::History.is_enabled_at(ports.meta.cluster().borrow().level) {
-        return Err(Status::failed_precondition(
-            "the history needs format 2: upgrade all nodes, then run `mtactl cluster upgrade \
-             --finish`",
-        ));
-    }
     Ok(())
-}
-
-/// Whether the cluster has the table of outcomes, which does not depend on the history.
-pub(crate) fn has_outcomes(ports: &Ports) -> bool {
-    Feature::OutcomeTable.is_enabled_at(ports.meta.cluster().borrow().level)
-}
-
-/// Whether the collector counts every event, and if not, why.
-pub(crate) fn check_counted(ports: &Ports) -> Result<(), Status> {
-    if has_outcomes(ports) { Ok(()) } else { check_enabled(ports) }
 }
 
 pub(crate) async fn search(
@@ -89,9 +72,6 @@ pub(crate) async fn search_filtered(
     filter: Option<EventFilter>,
 ) -> Result<proto::HistoryReply, Status> {
     let filter = filter.filter(|filter| *filter != EventFilter::default());
-    if filter.is_some() {
-        check_format_3(ports, "searches by user or outcome")?;
-    }
     let query = Query::filtered(request.clone(), filter.clone().unwrap_or_default());
     let query = query.map_err(status)?;
     let here = async {
@@ -101,7 +81,7 @@ pub(crate) async fn search_filtered(
     let there = |connection: Connection| {
         let (request, filter) = (request.clone(), filter.clone());
         Box::pin(async move {
-            // A node of release 0.2.0 has only the call without a filter.
+            // Only this call accepts every query of `Admin.History`.
             if filter.is_none() {
                 return admin_client(connection).history(request).await;
             }
@@ -156,23 +136,11 @@ pub(crate) async fn traffic(
     Ok(read(ports, (scope, fan_out::DEADLINE), here, there).await?.0)
 }
 
-/// `what` is a plural.
-fn check_format_3(ports: &Ports, what: &str) -> Result<(), Status> {
-    if Feature::MessageEvents.is_enabled_at(ports.meta.cluster().borrow().level) {
-        return Ok(());
-    }
-    Err(Status::failed_precondition(format!(
-        "{what} need format 3: upgrade all nodes, then run `mtactl cluster upgrade --finish`"
-    )))
-}
-
 pub(crate) async fn report(
     ports: &Ports,
     scope: Scope,
     request: ReportRequest,
 ) -> Result<ReportReply, Status> {
-    check_format_3(ports, "reports")?;
-    check_counted(ports)?;
     read_counts!(ports, (scope, SEARCH_DEADLINE), LookupsClient::report, request)
 }
 
@@ -181,8 +149,6 @@ pub(crate) async fn statistics(
     scope: Scope,
     request: StatisticsRequest,
 ) -> Result<StatisticsReply, Status> {
-    check_format_3(ports, "statistics")?;
-    check_counted(ports)?;
     read_counts!(ports, (scope, SEARCH_DEADLINE), LookupsClient::statistics, request)
 }
 
@@ -191,11 +157,6 @@ pub(crate) async fn delays(
     scope: Scope,
     request: DelaysRequest,
 ) -> Result<DelaysReply, Status> {
-    if !Feature::MessageEvents.is_enabled_at(ports.meta.cluster().borrow().level) {
-        return Err(Status::failed_precondition(
-            "delays need format 3: upgrade all nodes, then run `mtactl cluster upgrade --finish`",
-        ));
-    }
     if request.timelines.len() > TIMELINES_MAX {
         let text = format!("a request has at most {TIMELINES_MAX} timelines");
         return Err(Status::invalid_argument(text));
@@ -318,14 +279,16 @@ async fn ask<T, F>(
 where
     F: Future<Output = Result<Response<T>, Status>>,
 {
-    // During an upgrade, a newer replica may understand a request that the collector does not.
-    let is_upgraded = has_outcomes(ports);
     let call = |connection| {
         let reply = there(connection);
         async move {
             match reply.await {
-                Err(status) if status.code() == Code::FailedPrecondition => Ok(Err(status)),
-                Err(status) if status.code() == Code::InvalidArgument && is_upgraded => {
+                Err(status)
+                    if matches!(
+                        status.code(),
+                        Code::FailedPrecondition | Code::InvalidArgument
+                    ) =>
+                {
                     Ok(Err(status))
                 }
                 reply => reply.map(|reply| Ok(reply.into_inner())),

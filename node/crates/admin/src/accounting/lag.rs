@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::admin::{self as proto, AcctStatusRequest};
-use convoy_schema::format;
-use convoy_schema::machine::MachineReport;
+use convoy_proto::admin::{self as proto, AcctStatusRequest};
+use convoy_proto::format;
+use convoy_proto::machine::MachineReport;
 use convoy_state::model::RaftGroupStatus;
 use tonic::Response;
 

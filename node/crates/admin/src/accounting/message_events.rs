@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::events::message_events_client::MessageEventsClient;
-use convoy_schema::events::{MessageEventPage, ReadEventsRequest};
-use convoy_schema::text_codec::complete_event;
-use convoy_state::format::Feature;
+use convoy_proto::events::message_events_client::MessageEventsClient;
+use convoy_proto::events::{MessageEventPage, ReadEventsRequest};
+use convoy_proto::text_codec::complete_event;
 use convoy_state::history::{EventQuery, EventsError};
 use tonic::{Code, Request, Status};
 
@@ -35,12 +34,6 @@ fn check(ports: &Ports, request: &ReadEventsRequest) -> Result<(), Status> {
     EventQuery::new(request.clone()).map_err(refused)?;
     if Duration::from_millis(request.wait_ms.into()) > MAX_WAIT {
         return Err(refused(format_args!("a call waits at most {} s", MAX_WAIT.as_secs())));
-    }
-    if !Feature::MessageEvents.is_enabled_at(ports.meta.cluster().borrow().level) {
-        return Err(Status::failed_precondition(
-            "message events need format 3: upgrade all nodes, then run `mtactl cluster upgrade \
-             --finish`",
-        ));
     }
     history::check_enabled(ports)
 }
@@ -120,7 +113,7 @@ mod tests {
     use convoy_message::outcome::Stage;
     use convoy_message::signal::Harm;
     use convoy_presentation::event_formats::{EventFormat, render};
-    use convoy_schema::events::{EventType, MessageEvent};
+    use convoy_proto::events::{EventType, MessageEvent};
     use serde_json::{Value, json};
 
     fn bounce() -> MessageEvent {

@@ -3,28 +3,18 @@
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::labels;
-use convoy_schema::lookups::lookups_client::LookupsClient;
-use convoy_schema::lookups::{Counts, LabelFilter, OutcomeGroup, OutcomesReply, OutcomesRequest};
-use convoy_schema::outcomes::Label;
+use convoy_proto::labels;
+use convoy_proto::lookups::lookups_client::LookupsClient;
+use convoy_proto::lookups::{Counts, LabelFilter, OutcomeGroup, OutcomesReply, OutcomesRequest};
+use convoy_proto::outcomes::Label;
 use tonic::Status;
 
-use super::history::{self, read_counts};
+use super::history::read_counts;
 use crate::ports::Ports;
 use crate::rpc::fan_out::Scope;
 
 /// Timeout for another node's work on the table.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
-
-pub(crate) fn check_enabled(ports: &Ports) -> Result<(), Status> {
-    if history::has_outcomes(ports) {
-        return Ok(());
-    }
-    Err(Status::failed_precondition(
-        "the table of outcomes needs format 5: upgrade all nodes, then run `mtactl cluster \
-         upgrade --finish`",
-    ))
-}
 
 /// Answers a request whose filters have their values as they are stored.
 pub(crate) async fn read(
@@ -32,7 +22,6 @@ pub(crate) async fn read(
     scope: Scope,
     request: OutcomesRequest,
 ) -> Result<OutcomesReply, Status> {
-    check_enabled(ports)?;
     read_counts!(ports, (scope, DEADLINE), LookupsClient::outcomes, request)
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use convoy_base::id::MessageId;
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 
 use crate::ports::Ports;
 use crate::rpc::fan_out::{self, Scope};

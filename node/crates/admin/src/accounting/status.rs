@@ -2,7 +2,7 @@
 //! other nodes.
 
 use convoy_base::id::NodeId;
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 
 use crate::ports::{LocalAcctStatus, Ports};
 use crate::rpc::fan_out::{self, Scope};

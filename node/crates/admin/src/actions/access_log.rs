@@ -6,9 +6,8 @@
 use std::sync::Arc;
 
 use convoy_base::clock::monotonic;
-use convoy_schema::objects::{Action as Row, ApiKey, LogKind};
+use convoy_proto::objects::{Action as Row, ActionLog, ApiKey};
 use convoy_state::api::{ListsUnreadable, Meta};
-use convoy_state::format::Feature;
 use convoy_state::meta::suppression::{hashed, normalise};
 use tonic::Request;
 
@@ -57,8 +56,7 @@ pub(crate) fn record(ports: &Arc<Ports>, tenant: &str, author: &str, command: &s
     tokio::spawn(async move {
         let command = without_erased(&*meta, &tenant, &command).await;
         tracing::info!("access by {author}: {command}: {result}");
-        let level = meta.cluster().borrow().level;
-        if admission == Admission::FileOnly || !Feature::AccessLog.is_enabled_at(level) {
+        if admission == Admission::FileOnly {
             return;
         }
         let result = match admission {
@@ -67,7 +65,7 @@ pub(crate) fn record(ports: &Arc<Ports>, tenant: &str, author: &str, command: &s
             }
             _ => result,
         };
-        let (log, node) = (LogKind::Access.into(), meta.me().0);
+        let (log, node) = (ActionLog::Access.into(), meta.me().0);
         let row = Row { log, node, author, command, result, ..Row::default() };
         if let Err(error) = append(&*meta, tenant, row).await {
             tracing::warn!("the access log may lack an entry: {error}");

@@ -5,13 +5,13 @@
 
 use std::fmt::Display;
 
-use convoy_schema::admin::cluster_authority_request::Step;
-use convoy_schema::admin::{self, ListAction, MemberStanding, QueueMode};
-use convoy_schema::controllers::{self, ControllerFilter, ControllerScope};
-use convoy_schema::format::pause_target;
-use convoy_schema::objects::{self, ActionLog, Rate};
-use convoy_schema::shaping::Limits;
-use convoy_schema::{addresses, backup, webhooks};
+use convoy_proto::admin::cluster_authority_request::Step;
+use convoy_proto::admin::{self, ListAction, MemberStanding, QueueMode};
+use convoy_proto::controllers::{self, ControllerFilter, ControllerScope};
+use convoy_proto::format::pause_target;
+use convoy_proto::objects::{self, ActionLog, Rate};
+use convoy_proto::shaping::Limits;
+use convoy_proto::{addresses, backup, webhooks};
 
 use crate::webhook_url::masked_url;
 
@@ -35,7 +35,7 @@ impl Words {
         if !self.0.is_empty() {
             self.0.push(' ');
         }
-        self.0 += &convoy_schema::format::shell_word(&word);
+        self.0 += &convoy_proto::format::shell_word(&word);
         self
     }
 
@@ -166,16 +166,16 @@ arguments! {
     objects::SenderDomainRequest: |r, w| w.word(&r.domain).option("tenant", &r.tenant);
     admin::QueueRequest: |r, w| w.word(&r.pattern);
     admin::JobRequest: |r, w| w.word(&r.id).job_tenant(r.tenant.as_deref());
-    convoy_schema::jobs::PauseJobRequest: |r, w| w
+    convoy_proto::jobs::PauseJobRequest: |r, w| w
         .word(&r.id)
         .job_tenant(Some(&r.tenant))
         .duration("for", r.duration_ms)
         .option("reason", &r.reason);
-    convoy_schema::erasure::EraseRequest: |r, w| w
+    convoy_proto::erasure::EraseRequest: |r, w| w
         .optional("tenant", r.subject.as_ref().map(|subject| &subject.tenant))
         .number("addresses", r.subject.as_ref().map_or(0, |it| it.addresses.len() as u64))
         .flag("dry-run", r.dry_run);
-    convoy_schema::jobs::ControlRequest: |r, w| {
+    convoy_proto::jobs::ControlRequest: |r, w| {
         let mail = r.mail.clone().unwrap_or_default();
         w.word(r.action().as_str_name().trim_start_matches("CONTROL_ACTION_").to_lowercase())
             .option("tenant", &mail.tenant)
@@ -197,7 +197,7 @@ arguments! {
         .option("message-id", &r.message_id)
         .option("job", &r.job)
         .option("tenant", &r.tenant);
-    convoy_schema::lookups::SearchRequest: |r, w| {
+    convoy_proto::lookups::SearchRequest: |r, w| {
         let filter = r.filter.clone().unwrap_or_default();
         r.query.iter().fold(w, |w, query| query.add_to(w))
             .option("user", &filter.user)
@@ -208,12 +208,12 @@ arguments! {
     };
     objects::CheckSuppressionRequest: |r, w| w.word(&r.address).option("tenant", &r.tenant);
     admin::SetQueueModeRequest: |r, w| w.option("mode", mode(r.mode())).word(&r.pattern);
-    convoy_schema::shaping::FixRequest: |r, w| w
+    convoy_proto::shaping::FixRequest: |r, w| w
         .word(&r.provider)
         .option("source", &r.source)
         .limits(r.limits)
         .duration("for", r.duration_ms);
-    convoy_schema::shaping::ResetRequest: |r, w| w.word(&r.provider).option("source", &r.source);
+    convoy_proto::shaping::ResetRequest: |r, w| w.word(&r.provider).option("source", &r.source);
     controllers::FixControllersRequest: |r, w| w
         .controllers(r.filter.as_ref())
         .limits(r.limits)
@@ -291,7 +291,7 @@ arguments! {
     addresses::RebalanceRequest: |_, w| w;
     backup::SaveRequest: |_, w| w;
     backup::RestoreRequest: |r, w| w.flag("before-lists", r.before_lists);
-    convoy_schema::senders::PauseUserRequest: |r, w| w
+    convoy_proto::senders::PauseUserRequest: |r, w| w
         .word(&r.name)
         .duration("for", r.duration_ms)
         .option("reason", &r.reason);
@@ -362,8 +362,8 @@ impl Arguments for objects::RemoveEntriesRequest {
             .option("provider", &self.provider)
             .option("domain", &filter.domain)
             .option("reply", &filter.reply)
-            .optional("since", filter.since_ms.map(convoy_schema::format::time))
-            .optional("until", filter.until_ms.map(convoy_schema::format::time))
+            .optional("since", filter.since_ms.map(convoy_proto::format::time))
+            .optional("until", filter.until_ms.map(convoy_proto::format::time))
     }
 
     fn is_action(&self) -> bool {
@@ -421,7 +421,12 @@ fn joined(items: impl Iterator<Item = String>) -> String {
 }
 
 fn scopes(numbers: &[i32]) -> String {
-    joined(objects::KeyScope::each(numbers).map(objects::KeyScope::name))
+    joined(
+        numbers
+            .iter()
+            .flat_map(|number| objects::Scope::try_from(*number))
+            .map(objects::Scope::name),
+    )
 }
 
 const fn mode(mode: QueueMode) -> &'static str {

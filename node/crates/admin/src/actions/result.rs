@@ -1,10 +1,10 @@
 //! Summarises replies for the action log, without any token or key that they contain. Performs no
 //! I/O.
 
-use convoy_schema::admin::list_item::Item;
-use convoy_schema::admin::{self, ConfigOutcome, Missing};
-use convoy_schema::format::{caveats, deletion, time};
-use convoy_schema::{addresses, backup, objects, webhooks};
+use convoy_proto::admin::list_item::Item;
+use convoy_proto::admin::{self, ConfigOutcome, Missing};
+use convoy_proto::format::{caveats, deletion, time};
+use convoy_proto::{addresses, backup, objects, webhooks};
 
 use crate::dkim_key_state::describe;
 use crate::rpc::reply::Stream;
@@ -57,14 +57,14 @@ macro_rules! summaries {
 
 summaries! {
     admin::SwitchReply: |r| switched(r);
-    convoy_schema::erasure::EraseReply: |r| erased(r);
-    convoy_schema::jobs::ControlReply: |r| match (r.running, r.incomplete, r.cancelled) {
+    convoy_proto::erasure::EraseReply: |r| erased(r);
+    convoy_proto::jobs::ControlReply: |r| match (r.running, r.incomplete, r.cancelled) {
         (true, _, count) => format!("{count} recipient(s) deleted so far; the deletion continues"),
         (_, true, count) => format!("not confirmed by all nodes; {count} recipient(s) deleted"),
         (_, _, 0) => changed(r.changed),
         (_, _, count) => format!("{count} recipient(s) deleted"),
     };
-    convoy_schema::shaping::ChangeReply: |r| changed(r.changed > 0);
+    convoy_proto::shaping::ChangeReply: |r| changed(r.changed > 0);
     admin::ScheduleReply: |r| {
         except(format!("{} of {} matching queues scheduled", r.scheduled, r.matching), &r.missing)
     };
@@ -150,7 +150,7 @@ fn switched(reply: &admin::SwitchReply) -> String {
     parts.collect::<Vec<_>>().join("; ")
 }
 
-fn erased(reply: &convoy_schema::erasure::EraseReply) -> String {
+fn erased(reply: &convoy_proto::erasure::EraseReply) -> String {
     let found = reply.findings.clone().unwrap_or_default();
     let places = [
         (found.queued_recipients, "queued recipient(s)"),

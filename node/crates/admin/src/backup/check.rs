@@ -4,8 +4,8 @@
 //! that a file is unchanged, not that a node wrote it.
 
 use convoy_base::DAYS_MAX;
-use convoy_schema::backup::Backup;
-use convoy_schema::storage as proto;
+use convoy_proto::backup::Backup;
+use convoy_proto::storage as proto;
 use convoy_state::meta::model::throttle::read as read_word;
 use convoy_state::meta::model::{BrokenHost, OperatorCertRecord, ReplicationFactor};
 use convoy_state::meta::queue_pattern::QueuePattern;

@@ -8,9 +8,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::backup::Backup;
-use convoy_schema::shaping::controller::Phase;
-use convoy_schema::shaping::{Controller, Scope, ScopedController, ScopedUpdate, Update};
+use convoy_proto::backup::Backup;
+use convoy_proto::shaping::controller::Phase;
+use convoy_proto::shaping::{Controller, Scope, ScopedController, ScopedUpdate, Update};
 
 use super::rows::by_key;
 

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use convoy_schema::objects::stored_object::Object as Any;
-use convoy_schema::objects::{DkimKey, DkimKeyState, StoredObject};
+use convoy_proto::objects::stored_object::Object as Any;
+use convoy_proto::objects::{DkimKey, DkimKeyState, StoredObject};
 
 use super::{Backup, Kind, objects};
 
@@ -90,7 +90,7 @@ fn dkim_key(row: &StoredObject) -> Option<&DkimKey> {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::objects::Revision;
+    use convoy_proto::objects::Revision;
     use convoy_state::meta::directory::Object as _;
 
     use super::*;

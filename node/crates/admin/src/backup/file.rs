@@ -1,7 +1,7 @@
-//! The head of a backup file, whose layout [`convoy_schema::backup_file`] describes.
+//! The head of a backup file, whose layout [`convoy_proto::backup_file`] describes.
 
-use convoy_schema::backup::Backup;
-use convoy_schema::backup_file::{
+use convoy_proto::backup::Backup;
+use convoy_proto::backup_file::{
     CHECKSUM_BYTES, HEADER_BYTES, MAGIC, PLAIN, WITH_LISTS, WITH_OBJECTS, WITH_OUTCOMES,
 };
 use prost::Message as _;
@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha256};
 use super::check;
 
 /// The maximum size of a backup file, without its suppression lists and outcomes.
-pub const MAX_FILE_BYTES: usize = convoy_schema::MAX_BACKUP_BYTES;
+pub const MAX_FILE_BYTES: usize = convoy_proto::MAX_BACKUP_BYTES;
 
 /// Why a backup file cannot be decoded or encoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -8,9 +8,9 @@
 use std::collections::HashMap;
 
 use convoy_config::Bundle;
-use convoy_schema::backup::Backup;
-use convoy_schema::storage as proto;
-use convoy_schema::storage::cluster_change::{Kind, Restore};
+use convoy_proto::backup::Backup;
+use convoy_proto::storage as proto;
+use convoy_proto::storage::cluster_change::{Kind, Restore};
 use convoy_state::meta::apply::configuration::MAX_CONFIG_VERSIONS;
 use convoy_state::meta::config_parts::{self, Part};
 use convoy_state::meta::model::{Change, Configuration};

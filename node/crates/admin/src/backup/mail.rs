@@ -10,10 +10,10 @@ use convoy_config::Config;
 use convoy_config::model::pseudo_queues::sends_nothing;
 use convoy_message::annotation::Annotation;
 use convoy_message::{Origin, Recipient};
-use convoy_schema::admin::RecipientState;
-use convoy_schema::backup::{ExportedMail, ImportMailReply};
-use convoy_schema::objects::Tenant;
-use convoy_schema::sections::MAX_MAIL_PER_CALL;
+use convoy_proto::admin::RecipientState;
+use convoy_proto::backup::{ExportedMail, ImportMailReply};
+use convoy_proto::objects::Tenant;
+use convoy_proto::sections::MAX_MAIL_PER_CALL;
 use convoy_state::api::{Handling, Inbox};
 use convoy_state::codec;
 use convoy_state::model::{Accepted, Operation, Pressure, Submission, SubmitError, Target};
@@ -116,7 +116,7 @@ fn adapt(
             }
         });
     }
-    let given = convoy_schema::accounting::Annotation::decode(mail.annotation).ok()?;
+    let given = convoy_proto::accounting::Annotation::decode(mail.annotation).ok()?;
     let mut submission = Submission::new(envelope, mail.body);
     submission.annotate(Annotation {
         transmission: codec::read_message_id(&given.transmission_id).ok(),

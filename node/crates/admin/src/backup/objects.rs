@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::backup::Backup;
-use convoy_schema::objects::object_change::Edit;
-use convoy_schema::objects::object_change::edit::Action;
-use convoy_schema::objects::stored_object::Object as Any;
-use convoy_schema::objects::{DkimKeyState, ObjectChange, StoredObject};
-use convoy_schema::storage::cluster_change::Kind as Command;
+use convoy_proto::backup::Backup;
+use convoy_proto::objects::object_change::Edit;
+use convoy_proto::objects::object_change::edit::Action;
+use convoy_proto::objects::stored_object::Object as Any;
+use convoy_proto::objects::{DkimKeyState, ObjectChange, StoredObject};
+use convoy_proto::storage::cluster_change::Kind as Command;
 
 use super::kind::Kind;
 use crate::objects::names;

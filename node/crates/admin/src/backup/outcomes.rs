@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::monotonic;
-use convoy_schema::backup::backups_client::BackupsClient;
-use convoy_schema::backup::{
+use convoy_proto::backup::backups_client::BackupsClient;
+use convoy_proto::backup::{
     ExportOutcomesReply, ExportOutcomesRequest, ImportOutcomesReply, ImportOutcomesRequest,
 };
-use convoy_schema::objects::ActionLog;
-use convoy_schema::outcomes::Blocks;
+use convoy_proto::objects::ActionLog;
+use convoy_proto::outcomes::Blocks;
 use convoy_state::outcomes::transfer;
 use tonic::{Code, Request, Response, Status};
 
-use crate::accounting::history::{self, read_counts, read_replica, replica};
-use crate::accounting::outcomes::{DEADLINE, check_enabled};
+use crate::accounting::history::{read_counts, read_replica, replica};
+use crate::accounting::outcomes::DEADLINE;
 use crate::actions;
 use crate::ports::Ports;
 use crate::rpc::caller;
@@ -32,8 +32,7 @@ pub(super) async fn may_exist(ports: &Ports, scope: Scope) -> bool {
         let has_blocks = first.page.is_some_and(|page| !page.blocks.is_empty());
         !has_blocks && first.next_page_token.is_empty() && first.warning.is_empty()
     };
-    history::has_outcomes(ports)
-        && !export(ports, scope, ExportOutcomesRequest::default()).await.is_ok_and(is_empty)
+    !export(ports, scope, ExportOutcomesRequest::default()).await.is_ok_and(is_empty)
 }
 
 pub(crate) async fn export(
@@ -41,7 +40,6 @@ pub(crate) async fn export(
     scope: Scope,
     request: ExportOutcomesRequest,
 ) -> Result<ExportOutcomesReply, Status> {
-    check_enabled(ports)?;
     read_counts!(ports, (scope, DEADLINE), BackupsClient::export_outcomes, request)
 }
 
@@ -49,7 +47,6 @@ pub(crate) async fn import(
     ports: &Arc<Ports>,
     request: Request<ImportOutcomesRequest>,
 ) -> Reply<ImportOutcomesReply> {
-    check_enabled(ports)?;
     if request.get_ref().begins {
         let who = caller::name(&request).await;
         actions::record(ports, ActionLog::General, &who, "restore outcomes", "started").await;

@@ -6,14 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::backup::Backup;
-use convoy_schema::objects::{Pause, PauseNote, StoredOptions};
-use convoy_schema::pauses::stops_user;
-use convoy_schema::shaping::{ScopedUpdate, Updates};
-use convoy_schema::storage as proto;
-use convoy_schema::storage::cluster_change as command;
-use convoy_schema::storage::cluster_change::Kind as Command;
-use convoy_schema::webhooks::WebhookChange;
+use convoy_proto::backup::Backup;
+use convoy_proto::objects::{Pause, PauseNote, StoredOptions};
+use convoy_proto::pauses::stops_user;
+use convoy_proto::shaping::{ScopedUpdate, Updates};
+use convoy_proto::storage as proto;
+use convoy_proto::storage::cluster_change as command;
+use convoy_proto::storage::cluster_change::Kind as Command;
+use convoy_proto::webhooks::WebhookChange;
 use convoy_state::meta::apply::tls::is_kept as is_kept_tls_day;
 use convoy_state::meta::apply::warm_up::{is_kept as is_kept_warm_up, merged as merged_warm_up};
 use convoy_state::meta::model::tls::day_of;

@@ -5,16 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_config::Bundle;
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     ConfigMember, ConfigOutcome, ConfigPushReply, SetReplicationFactorRequest,
 };
-use convoy_schema::backup as proto;
-use convoy_schema::backup::backups_server::BackupsServer;
-use convoy_schema::objects::{ActionLog, OptionsChange};
-use convoy_schema::pauses::PauseType;
-use convoy_schema::sections::MAX_MAIL_BYTES;
+use convoy_proto::backup as proto;
+use convoy_proto::backup::backups_server::BackupsServer;
+use convoy_proto::objects::{ActionLog, OptionsChange};
+use convoy_proto::sections::MAX_MAIL_BYTES;
 use convoy_state::api::{Export, Inbox};
-use convoy_state::format::Feature;
 use convoy_state::meta::model::{ChangeOutcome, ReplicationFactor};
 use tonic::{Code, Request, Response, Status};
 
@@ -65,11 +63,10 @@ impl Service {
     ) -> Reply<proto::ImportMailReply> {
         if request.get_ref().begins {
             let who = caller::name(&request).await;
-            // The tenants and the level must be current.
+            // The tenants must be current.
             self.catch_up("").await?;
             actions::record(&self.ports, ActionLog::General, &who, "import-mail", "started").await;
         }
-        self.check_level(Feature::IdempotencyKeys, "an import")?;
         mail::import(&self.ports, &*self.inbox, request.into_inner().mail).await.map(Response::new)
     }
 
@@ -83,10 +80,8 @@ impl Service {
             self.catch_up(hint).await?;
         }
         let mut state = self.export().await?;
-        if Feature::SealedUrls.is_enabled_at(self.queue.cluster().borrow().level) {
-            let sealed = webhooks::seal_urls(&mut state, &self.ports.runtime.config().sealing.keys);
-            sealed.map_err(|error| Status::internal(error.to_string()))?;
-        }
+        let sealed = webhooks::seal_urls(&mut state, &self.ports.runtime.config().sealing.keys);
+        sealed.map_err(|error| Status::internal(error.to_string()))?;
         let suppression_lists = state.suppression_lists.clone();
         if !suppression_lists.is_empty() && !request.appends_lists {
             return Err(Status::failed_precondition(
@@ -117,7 +112,6 @@ impl Service {
         let (saved, locked) = self.adapt(saved).await?;
         let (plan, mut enabled) = self.plan(&saved).await?;
         locked.keys().for_each(|key| _ = enabled.remove(&format!("{} {key}", objects::DKIM_KEY)));
-        self.check_levels(&saved, &plan)?;
         let mut reply = proto::RestoreReply { made_at: saved.made_at, ..Default::default() };
         let (active, plan) = off_thread(move || (plan.versions.active(), plan)).await?;
         if let Some((version, bundle)) = &active {
@@ -173,25 +167,6 @@ impl Service {
         Ok(reply)
     }
 
-    /// Checks that the cluster's format can hold everything that is to be restored.
-    fn check_levels(&self, saved: &Backup, plan: &RestorePlan) -> Result<(), Status> {
-        self.check_level(Feature::Restore, "a restore")?;
-        let is_own = |it| matches!(it, PauseType::OwnJob | PauseType::OwnTransmission);
-        if saved.pause_notes.iter().filter_map(PauseType::of).any(is_own) {
-            self.check_level(Feature::SelfService, "restoring the tenants' own pauses")?;
-        }
-        if plan.options.iter().flatten().any(|row| row.has_return_path()) {
-            self.check_level(Feature::ReturnPaths, "a restore of return-path domains")?;
-        }
-        if !saved.configuration_manifests.is_empty() {
-            self.check_level(Feature::LargeConfigurations, "a restore of a large configuration")?;
-        }
-        if saved.has_outcomes {
-            self.check_level(Feature::OutcomeTable, "a restore of report data")?;
-        }
-        Ok(())
-    }
-
     /// Opens the saved URLs, and adapts the saved DKIM keys to the cluster. Also returns the
     /// warnings about the keys, by name. Fails if the backup would mix two tenants of one name.
     async fn adapt(
@@ -225,17 +200,6 @@ impl Service {
         .await
     }
 
-    fn check_level(&self, feature: Feature, what: &str) -> Result<(), Status> {
-        if feature.is_enabled_at(self.queue.cluster().borrow().level) {
-            return Ok(());
-        }
-        Err(Status::failed_precondition(format!(
-            "nothing was changed: {what} needs cluster level {}; `mtactl cluster upgrade \
-             --finish` raises it",
-            feature.level()
-        )))
-    }
-
     /// Asks every member to check the configuration that would become active.
     async fn verify(
         &self,
@@ -244,7 +208,6 @@ impl Service {
         skip_unreachable: bool,
     ) -> Result<ConfigPushReply, Status> {
         let cluster = self.queue.cluster().borrow().clone();
-        push::check_level(&cluster, bundle)?;
         let members = push::verify_everywhere(&self.ports, &cluster, bundle, false).await;
         let outcome = verdict(&members, skip_unreachable).into();
         Ok(ConfigPushReply { outcome, version, members, missing: Vec::new() })

@@ -2,17 +2,17 @@
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
-use convoy_schema::objects::{
+use convoy_proto::objects::{
     ApiKey, DkimKey, OptionsChange, StoredObject, StoredOptions, Tenant, TenantOptions, User,
     UserOptions,
 };
-use convoy_schema::shaping::{
+use convoy_proto::shaping::{
     Controller, Limits, Scope, ScopedController, ScopedUpdate, ScopedUpdates,
 };
-use convoy_schema::storage as proto;
-use convoy_schema::storage::command::Kind as Command;
+use convoy_proto::storage as proto;
+use convoy_proto::storage::command::Kind as Command;
 use convoy_state::command::{Draft, entry};
-use convoy_state::format::Feature;
+use convoy_state::legacy::Feature;
 use convoy_state::machine::Memory;
 use convoy_state::machine::{CommandResult, CommittedEntry, StateMachine as _, Table, View as _};
 use convoy_state::meta::apply::{MetaMachine, MetaView, configuration, export};
@@ -170,7 +170,7 @@ fn full() -> Backup {
         configurations: vec![version(7, "old"), version(8, "new")],
         paused_queues: vec!["a.example/*".into()],
         paused_jobs: vec!["spring".into()],
-        pause_notes: vec![convoy_schema::objects::Pause {
+        pause_notes: vec![convoy_proto::objects::Pause {
             tenant: Some("acme".into()),
             ..convoy_state::meta::pause::PauseKind::PausedJobs
                 .pause("spring".into(), Some(Default::default()))
@@ -392,7 +392,7 @@ fn options_are_restored_with_their_objects() {
 fn a_backup_with_another_tenant_of_the_same_name_is_refused() {
     let backup = |created_at| {
         let tenant = |name: &str, created_at| {
-            let revision = convoy_schema::objects::Revision { created_at, ..Default::default() };
+            let revision = convoy_proto::objects::Revision { created_at, ..Default::default() };
             Tenant { name: name.into(), revision: Some(revision), ..Default::default() }
                 .stored("".into())
         };

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use convoy_schema::backup::Backup;
-use convoy_schema::webhooks::webhook_change::Edit;
-use convoy_schema::webhooks::{SealedUrl, StoredWebhook, Webhook};
+use convoy_proto::backup::Backup;
+use convoy_proto::webhooks::webhook_change::Edit;
+use convoy_proto::webhooks::{SealedUrl, StoredWebhook, Webhook};
 use convoy_secret::seal::{Owner, SealError, SealingKeys};
 use convoy_state::meta::webhooks::{key_of, put, value};
 use prost::Message as _;

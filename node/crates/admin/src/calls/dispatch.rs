@@ -32,7 +32,7 @@ macro_rules! services {
 
             #[doc = concat!("The in-process interface of `", $name, "`.")]
             pub mod $field {
-                use convoy_schema::$package::*;
+                use convoy_proto::$package::*;
 
                 #[allow(unused_imports, reason = "not every service needs them")]
                 use {super::Stream, futures_util::FutureExt as _};

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use convoy_base::id::NodeId;
 use convoy_config::settings::floating::{AddressGroup, Floating, names_member};
-use convoy_schema::addresses::{AssignReply, AssignRequest, GroupAssignment, ListAddressesReply};
-use convoy_schema::admin::HealthFinding;
-use convoy_schema::finding::Kind;
+use convoy_proto::addresses::{AssignReply, AssignRequest, GroupAssignment, ListAddressesReply};
+use convoy_proto::admin::HealthFinding;
+use convoy_proto::finding::Kind;
 use convoy_state::floating::{MoveError, Mover, View};
 use convoy_state::meta::model::Cluster;
 use tonic::Status;

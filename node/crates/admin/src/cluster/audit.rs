@@ -7,9 +7,8 @@ use std::error::Error as _;
 use std::time::Duration;
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 use convoy_state::api::{AuditError, AuditPoint};
-use convoy_state::format::Feature;
 use convoy_state::model::{OutboxPosition, RaftGroupStatus};
 use convoy_state::partition::audit::{AuditTotals, PartitionAudit, TenantAudit};
 use data_encoding::HEXLOWER;
@@ -44,9 +43,8 @@ pub(crate) async fn audit(
         return Ok(with_marks(ports, one));
     }
     let NodeReports { views, missing, .. } = reports::collect_reports(ports, scope).await;
-    let counts_duplicates = Feature::Duplicates.is_enabled_at(ports.meta.cluster().borrow().level);
     let mut reply =
-        proto::AuditReply { missing, counts_duplicates, ..proto::AuditReply::default() };
+        proto::AuditReply { missing, counts_duplicates: true, ..proto::AuditReply::default() };
     let mut marks = read_marks(marks(ports));
     let mut tenants = BTreeMap::new();
     for (group, replicas) in partitions(&views) {

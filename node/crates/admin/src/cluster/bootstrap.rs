@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{NodeId, Role};
-use convoy_schema::admin as proto;
-use convoy_state::format::Feature;
+use convoy_proto::admin as proto;
 use convoy_state::meta::model::{Cluster, MemberLifecycle, ReplicationFactor};
 use tonic::Status;
 
@@ -134,13 +133,6 @@ pub(crate) async fn set_replication_factor(
 /// Whether the cluster can change to `factor`; the error says why not.
 fn check_factor(cluster: &Cluster, factor: ReplicationFactor) -> Result<(), String> {
     let voters = factor.voters();
-    if !Feature::Topology.is_enabled_at(cluster.level) {
-        let level = Feature::Topology.level();
-        return Err(format!(
-            "a replication factor of {voters} needs level {level}: finish the upgrade \
-             first (mtactl cluster upgrade)"
-        ));
-    }
     let members =
         cluster.members.values().filter(|m| m.standing != MemberLifecycle::Removing).count();
     if voters > cluster.replication_factor.voters() && members < voters {
@@ -197,7 +189,6 @@ mod tests {
             members: (1..=nodes).map(|node| (NodeId(node), Default::default())).collect(),
             ..Cluster::default()
         };
-        assert!(check_factor(&cluster(1, 5, Three), Five).unwrap_err().contains("level 2"));
         assert!(check_factor(&cluster(2, 4, Three), Five).unwrap_err().ends_with("has 4"));
         assert_eq!(check_factor(&cluster(2, 5, Three), Five), Ok(()));
         assert_eq!(check_factor(&cluster(2, 2, Five), Three), Ok(()));

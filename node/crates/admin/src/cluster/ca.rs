@@ -1,7 +1,7 @@
 //! The `cluster authority` call: shows the cluster's CA, and starts or finishes a CA rotation.
 
 use convoy_base::clock::{self, Timestamp};
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 use convoy_state::meta::model::Cluster;
 use tonic::Status;
 

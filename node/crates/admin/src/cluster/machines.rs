@@ -9,8 +9,8 @@ mod outages;
 use std::collections::BTreeSet;
 
 use convoy_base::id::NodeId;
-use convoy_schema::admin::HealthFinding;
-use convoy_schema::machine::{
+use convoy_proto::admin::HealthFinding;
+use convoy_proto::machine::{
     Cause, ListMachinesReply, Machine, MachineReport, RefusalReason, Silence,
 };
 use convoy_state::health::Judgement;
@@ -63,7 +63,7 @@ pub(crate) fn silences(ports: &Ports) -> Vec<Silence> {
 /// Why this node does not accept mail, if there is a reason.
 #[must_use]
 pub fn own_refusal(ports: &Ports) -> Option<RefusalReason> {
-    let of_runtime = ports.runtime.figures().refusing.map(RefusalReason::from);
+    let of_runtime = ports.runtime.figures().refusing;
     ports.meta.health().judgement(ports.cluster.me()).own_refusal(of_runtime)
 }
 

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 use convoy_state::health::Judgement;
 use convoy_state::meta::model::{Cluster, Member, MemberLifecycle};
 use convoy_state::model::RaftGroupStatus;
@@ -57,18 +57,16 @@ pub(crate) async fn replication_status(ports: &Ports, scope: Scope) -> proto::Cl
     if scope == Scope::Here {
         let views = ports.cluster.groups().iter().map(view).collect();
         let program = Some(reports::own_program());
-        let zone = ports.cluster.zone().unwrap_or_default();
-        return proto::ClusterStatusReply { me: me.0, views, program, zone, ..Default::default() };
+        return proto::ClusterStatusReply { me: me.0, views, program, ..Default::default() };
     }
-    let NodeReports { views, programs, zones, missing, starting } =
-        collect_reports(ports, scope).await;
+    let NodeReports { views, programs, missing, starting } = collect_reports(ports, scope).await;
     let cluster = known_cluster(ports);
     let programs = upgrade::members(&cluster, &programs, &missing);
     let judgement = ports.meta.health().judgement(me);
     let mut reply = overview(me, &cluster, &views, missing, &judgement);
     reply.members.iter_mut().for_each(|it| it.starting = Some(starting.contains(&it.node)));
     upgrade::show(&mut reply, &programs);
-    reply.warn(zones::warning(&cluster, &zones));
+    reply.warn(zones::warning(&cluster));
     reply
 }
 

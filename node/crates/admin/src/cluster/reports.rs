@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use convoy_base::id::NodeId;
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 use convoy_state::format::formats;
 use convoy_state::meta::model::{Cluster, Member};
 use convoy_state::model::RaftGroupStatus;
@@ -32,14 +32,12 @@ pub(crate) type Views = BTreeMap<NodeId, Vec<RaftGroupStatus>>;
 pub(crate) struct NodeReports {
     pub views: Views,
     pub programs: Programs,
-    /// The `cluster-zone` of each node that has one, whether or not it is in effect.
-    pub zones: BTreeMap<NodeId, String>,
     pub missing: Vec<proto::Missing>,
     /// Those of `missing` that run, but do not serve the admin API yet.
     pub starting: Vec<u64>,
 }
 
-/// Asks all nodes for their Raft groups, versions and zones.
+/// Asks all nodes for their Raft groups and versions.
 pub(crate) async fn collect_reports(ports: &Ports, scope: Scope) -> NodeReports {
     let others = fan_out::call_all(ports, scope, fan_out::DEADLINE, |mut peer| async move {
         Ok(peer.cluster_status(proto::ClusterStatusRequest {}).await)
@@ -49,7 +47,6 @@ pub(crate) async fn collect_reports(ports: &Ports, scope: Scope) -> NodeReports 
     let me = ports.cluster.me();
     let mut views = Views::from([(me, ports.cluster.groups())]);
     let ((others, mut missing), mut starting) = (others.await, Vec::new());
-    let mut zones: BTreeMap<_, _> = ports.cluster.zone().map(|z| (me, z)).into_iter().collect();
     let mut programs = Programs::from([(me, own_program())]);
     for (node, reply) in others {
         let reply = match reply {
@@ -62,14 +59,11 @@ pub(crate) async fn collect_reports(ports: &Ports, scope: Scope) -> NodeReports 
         };
         views.insert(node, reply.views.into_iter().map(read_view).collect());
         programs.insert(node, reply.program.unwrap_or_default());
-        if !reply.zone.is_empty() {
-            zones.insert(node, reply.zone);
-        }
     }
     missing.sort_by_key(|gone| gone.node);
     let unwritable = Unwritable::new(&ports.meta.health().judgement(me));
     views.values_mut().flatten().for_each(|group| unwritable.discount(group));
-    NodeReports { views, programs, zones, missing, starting }
+    NodeReports { views, programs, missing, starting }
 }
 
 /// The cluster state. A standalone node is represented as a cluster of one.

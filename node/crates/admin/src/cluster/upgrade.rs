@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use convoy_base::clock;
 use convoy_base::id::NodeId;
-use convoy_schema::admin as proto;
-use convoy_schema::admin::UpgradeMember;
-use convoy_schema::finding::Kind;
+use convoy_proto::admin as proto;
+use convoy_proto::admin::UpgradeMember;
+use convoy_proto::finding::Kind;
 use convoy_state::format::Formats;
 use convoy_state::meta::model::Cluster;
 use tonic::Status;

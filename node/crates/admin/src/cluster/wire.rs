@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 use convoy_state::model::{InSync, RaftGroupStatus};
 
 fn numbers(nodes: &BTreeSet<NodeId>) -> Vec<u64> {

@@ -1,7 +1,7 @@
 //! Reads the bundle of configuration files in a request.
 
 use convoy_config::Bundle;
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 use tonic::Status;
 
 use crate::rpc::reply::{off_thread, refused};

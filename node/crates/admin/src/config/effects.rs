@@ -12,7 +12,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_config::model::pseudo_queues::PseudoQueue;
-use convoy_schema::admin::{ConfigEffects, RemovedVmta};
+use convoy_proto::admin::{ConfigEffects, RemovedVmta};
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::sample::{SampleSize, Sampled};
 use tokio::time::{Instant, timeout_at};

@@ -8,7 +8,7 @@ use convoy_base::clock::Timestamp;
 use convoy_config::{Config, Diagnostic, Severity};
 use convoy_dns::Resolve;
 use convoy_dns::mx_cache::rollup_of;
-use convoy_schema::objects::{ApiKey, DkimKey, DkimKeyState, Tenant};
+use convoy_proto::objects::{ApiKey, DkimKey, DkimKeyState, Tenant};
 use convoy_state::meta::directory::Directory;
 use futures_util::future::join_all;
 

@@ -3,8 +3,8 @@
 //! One large log entry would delay Raft's heartbeats. A large configuration is therefore stored in
 //! parts first, in separate entries, and only the parts that the cluster lacks are sent.
 
-use convoy_schema::storage::ConfigureInParts;
-use convoy_schema::storage::command::Kind;
+use convoy_proto::storage::ConfigureInParts;
+use convoy_proto::storage::command::Kind;
 use convoy_state::api::{Meta, ReportError};
 use convoy_state::codec::entry_size::runs;
 use convoy_state::meta::config_parts::Part;

@@ -9,15 +9,13 @@ use std::time::Duration;
 
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::NodeId;
+use convoy_config::Bundle;
 use convoy_config::diagnostic::has_masked_secret;
-use convoy_config::settings::floating::is_floating_address;
-use convoy_config::{Bundle, has_inline_key};
-use convoy_schema::MAX_CONFIG_MESSAGE_BYTES;
-use convoy_schema::admin as proto;
-use convoy_schema::admin::admin_client::AdminClient;
+use convoy_proto::MAX_CONFIG_MESSAGE_BYTES;
+use convoy_proto::admin as proto;
+use convoy_proto::admin::admin_client::AdminClient;
 use convoy_state::api::ReportError;
-use convoy_state::format::Feature;
-use convoy_state::meta::config_parts::{self, MAX_WHOLE};
+use convoy_state::meta::config_parts::{self};
 use convoy_state::meta::model::{Change, ChangeOutcome, Cluster, Configuration, MemberLifecycle};
 use futures_util::future::join_all;
 use tonic::Status;
@@ -180,33 +178,6 @@ async fn other_file_warning(ports: &Ports, bundle: &Bundle) -> Option<proto::Dia
     })
 }
 
-/// Refuses what the cluster level does not allow: a size that older nodes cannot store, a private
-/// key, which they would show to monitors, and floating addresses, which no node would get.
-pub(crate) fn check_level(cluster: &Cluster, bundle: &Bundle) -> Result<(), Status> {
-    let refuse = |feature: Feature, name: &str, what: &str, scope: &str| {
-        Err(Status::failed_precondition(format!(
-            "nothing was changed: {name} has {what}, which needs cluster level {}{scope}; \
-             `mtactl cluster upgrade --finish` raises the level",
-            feature.level()
-        )))
-    };
-    let large = Feature::LargeConfigurations;
-    if !large.is_enabled_at(cluster.level) && config_parts::are_needed(bundle.files()) {
-        let what = format!("more than {} MiB or {} files", MAX_WHOLE.0 >> 20, MAX_WHOLE.1);
-        return refuse(large, "the configuration", &what, "");
-    }
-    let check = |feature: Feature, needs_it: fn(&str) -> bool, what: &str, scope: &str| {
-        let has_line = |(_, text): &&(String, String)| {
-            !feature.is_enabled_at(cluster.level) && text.lines().any(needs_it)
-        };
-        let found = bundle.files().iter().find(has_line);
-        found.map_or(Ok(()), |(name, _)| refuse(feature, name, what, scope))
-    };
-    let key = "a key in domain-key-inline";
-    check(Feature::InlineDomainKeys, has_inline_key, key, " even in a comment")?;
-    check(Feature::FloatingAddresses, is_floating_address, "floating-address", "")
-}
-
 /// Checks a bundle on this node, on behalf of the node that is pushing it.
 pub(crate) async fn verify(
     ports: &Ports,
@@ -242,7 +213,6 @@ async fn execute(ports: &Ports, plan: PushPlan) -> Result<proto::ConfigPushReply
         )));
     }
     let cluster = ports.meta.cluster().borrow().clone();
-    check_level(&cluster, &plan.bundle)?;
     let active = cluster.configuration.as_ref().map_or(0, |c| c.version);
     let mut members = verify_everywhere(ports, &cluster, &plan.bundle, plan.dry_run).await;
     let silent = members.iter().any(|member| !member.unreachable.is_empty());

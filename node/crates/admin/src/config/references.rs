@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use convoy_config::Config;
-use convoy_schema::admin::HealthFinding;
-use convoy_schema::finding::Kind;
-use convoy_schema::objects::{DkimKey, DkimKeyState, Tenant, User};
-use convoy_schema::tenant_lists::is_none;
+use convoy_proto::admin::HealthFinding;
+use convoy_proto::finding::Kind;
+use convoy_proto::objects::{DkimKey, DkimKeyState, Tenant, User};
+use convoy_proto::tenant_lists::is_none;
 use convoy_state::meta::directory::Directory;
 
 /// How many of those who need it are named for a missing thing.

@@ -60,7 +60,7 @@ pub fn edited(bundle: &Bundle, own: &Path, files: &dyn Files) -> Vec<String> {
 fn read(path: &Path, files: &dyn Files) -> io::Result<(String, usize)> {
     files.check_included(path)?;
     let bytes = files.read(path)?;
-    Ok((text::decode(&bytes)?.text.into_owned(), bytes.len()))
+    Ok((text::decode(&bytes)?.into_owned(), bytes.len()))
 }
 
 /// The files of a configuration that have been read so far.

@@ -2,7 +2,7 @@
 //! configuration.
 
 use convoy_config::Bundle;
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 use convoy_state::meta::model::{ConfigVersionInfo, Configuration};
 use tonic::Status;
 

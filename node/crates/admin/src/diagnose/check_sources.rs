@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use convoy_config::Config;
 use convoy_config::model::blocklists::MAX_BLOCKLISTS;
 use convoy_dns::{DnsError, Family, Resolve};
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 use futures_util::{StreamExt as _, stream};
 use tonic::Status;
 

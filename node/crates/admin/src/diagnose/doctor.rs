@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::admin::{self as proto, DoctorFinding};
+use convoy_proto::admin::{self as proto, DoctorFinding};
 use tokio::sync::Semaphore;
 use tonic::Status;
 
@@ -101,7 +101,7 @@ async fn check_node(call: &Call<'_>) -> Vec<DoctorFinding> {
     found.extend(tokio::task::spawn_blocking(judge).await.unwrap_or_default());
     let directory = ports.meta.cluster().borrow().directory.clone();
     found.extend(tenants::judge(config, &directory));
-    found.extend(waves::judge(config, ports.meta.cluster().borrow().level));
+    found.extend(waves::judge(config));
     found
         .extend(reply_patterns::judge_cluster(config, ports.meta.cluster().borrow().members.len()));
     let acme = ports.certificates.acme();

@@ -8,7 +8,7 @@ use convoy_dns::{Family, Resolve};
 use convoy_mailauth::auth_results::{AuthCheckResult, Verdict};
 use convoy_mailauth::spf::{SpfAnswer, SpfInput, SpfQuery, SpfResolver, VOIDS_MAX, evaluate};
 use convoy_message::address::ReversePath;
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 use tonic::Status;
 
 use crate::ports::Ports;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::MessageId;
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     HistoryEvent, HistoryEventKind as Kind, HistoryReply, HistoryRequest, MessageReply,
     MessageRequest, RecipientState, Timeline,
 };
-use convoy_schema::lookups::{FoundMessage, MessageLookup, SearchRequest};
+use convoy_proto::lookups::{FoundMessage, MessageLookup, SearchRequest};
 use tonic::{Code, Status};
 
 use super::search::search;

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use convoy_message::address::domain_key;
-use convoy_schema::lookups::{Dimension, OutcomesReply, OutcomesRequest};
-use convoy_schema::outcomes::Label;
+use convoy_proto::lookups::{Dimension, OutcomesReply, OutcomesRequest};
+use convoy_proto::outcomes::Label;
 use convoy_state::outcomes::read::check;
 use futures_util::future::join_all;
 use tonic::{Request, Response, Status};
@@ -28,7 +28,6 @@ const MAX_QUEUED_TENANTS: usize = 100;
 pub(crate) async fn read(ports: &Ports, request: Request<OutcomesRequest>) -> Reply<OutcomesReply> {
     let (scope, is_forwarded) = (Scope::of(&request), caller::is_node(&request));
     let mut request = request.into_inner();
-    outcomes::check_enabled(ports)?;
     check(&request).map_err(refused)?;
     if is_forwarded {
         return Box::pin(outcomes::read(ports, scope, request)).await.map(Response::new);

@@ -5,11 +5,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use convoy_schema::admin::DomainsRequest;
-use convoy_schema::lookups::{
+use convoy_proto::admin::DomainsRequest;
+use convoy_proto::lookups::{
     Dimension, Figures, OutcomesRequest, ReportReply, ReportRequest, ReportRow, Subject,
 };
-use convoy_schema::outcomes::Label;
+use convoy_proto::outcomes::Label;
 use convoy_state::meta::queue_pattern::QueuePattern;
 use tonic::Status;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use convoy_schema::admin::{HistoryReply, Timeline};
-use convoy_schema::lookups::SearchRequest;
+use convoy_proto::admin::{HistoryReply, Timeline};
+use convoy_proto::lookups::SearchRequest;
 use tonic::Status;
 
 use crate::accounting::history;

@@ -4,13 +4,13 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use convoy_schema::admin::DomainsRequest;
-use convoy_schema::labels::{self, BOUNCED, DEFERRED, REMOTE_BOUNCE};
-use convoy_schema::lookups::{
+use convoy_proto::admin::DomainsRequest;
+use convoy_proto::labels::{self, BOUNCED, DEFERRED, REMOTE_BOUNCE};
+use convoy_proto::lookups::{
     CauseCount, LabelValue, Outcome, OutcomeGroup, OutcomesReply, OutcomesRequest, PeriodSum,
     Supplement,
 };
-use convoy_schema::outcomes::Label;
+use convoy_proto::outcomes::Label;
 use tonic::Status;
 
 use super::search::within;

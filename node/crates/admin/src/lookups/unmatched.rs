@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use convoy_config::model::reply_table::{self, Cause};
-use convoy_schema::labels::{self, NO_REPLY};
-use convoy_schema::lookups::{LabelFilter, OutcomesRequest, UnmatchedValue};
-use convoy_schema::outcomes::Label;
+use convoy_proto::labels::{self, NO_REPLY};
+use convoy_proto::lookups::{LabelFilter, OutcomesRequest, UnmatchedValue};
+use convoy_proto::outcomes::Label;
 use tonic::Status;
 
 use super::search::within;

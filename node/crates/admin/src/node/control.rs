@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use convoy_base::id::{DEFAULT_VMTA, NodeId, QueueName};
 use convoy_dns::evict::evict_domain;
-use convoy_schema::admin as proto;
-use convoy_schema::idn;
+use convoy_proto::admin as proto;
+use convoy_proto::idn;
 use tonic::{Request, Status};
 
 use crate::config::effects;

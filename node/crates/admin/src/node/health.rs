@@ -1,9 +1,9 @@
 //! Readiness check: whether this node can accept mail, as load balancers and orchestrators need to
 //! know.
 
+use convoy_proto::machine::RefusalReason;
 use convoy_state::model::Pressure;
 
-pub use crate::ports::Unready;
 use crate::ports::{Leadership, NodeSnapshot, RunState};
 
 /// Checks whether the node would accept a message. `leaving` means that the node is being drained
@@ -12,25 +12,29 @@ use crate::ports::{Leadership, NodeSnapshot, RunState};
 /// # Errors
 ///
 /// The reason why it would not. Of several reasons, the longest-lasting one is returned.
-pub fn ready(node: &NodeSnapshot, groups: &[Leadership], leaving: bool) -> Result<(), Unready> {
+pub fn ready(
+    node: &NodeSnapshot,
+    groups: &[Leadership],
+    leaving: bool,
+) -> Result<(), RefusalReason> {
     match node.state {
         RunState::Running => {}
-        RunState::Starting => return Err(Unready::Starting),
-        RunState::Draining => return Err(Unready::Draining),
-        RunState::Stopping => return Err(Unready::Stopping),
+        RunState::Starting => return Err(RefusalReason::Starting),
+        RunState::Draining => return Err(RefusalReason::Draining),
+        RunState::Stopping => return Err(RefusalReason::Stopping),
     }
     if leaving {
-        return Err(Unready::Draining);
+        return Err(RefusalReason::Draining);
     }
     match node.pressure {
         Pressure::Normal => {}
-        Pressure::DiskFull { .. } => return Err(Unready::DiskFull),
-        Pressure::OthersFull(_) => return Err(Unready::OthersFull),
-        Pressure::Stalled => return Err(Unready::Stalled),
-        Pressure::Crowded { .. } => return Err(Unready::Crowded),
-        Pressure::LowMemory => return Err(Unready::LowMemory),
+        Pressure::DiskFull { .. } => return Err(RefusalReason::DiskFull),
+        Pressure::OthersFull(_) => return Err(RefusalReason::OthersFull),
+        Pressure::Stalled => return Err(RefusalReason::Stalled),
+        Pressure::Crowded { .. } => return Err(RefusalReason::Crowded),
+        Pressure::LowMemory => return Err(RefusalReason::LowMemory),
     }
-    if has_leader(groups) { Ok(()) } else { Err(Unready::NoLeader) }
+    if has_leader(groups) { Ok(()) } else { Err(RefusalReason::NoLeader) }
 }
 
 /// Whether any partition has a leader that could store a message.
@@ -66,17 +70,23 @@ mod tests {
         for (state, pressure, groups, leaving, expected) in [
             (Running, Pressure::Normal, &led[..], false, Ok(())),
             (Running, Pressure::Normal, &elsewhere, false, Ok(())),
-            (Running, Pressure::Normal, &leaderless, false, Err(Unready::NoLeader)),
-            (Running, Pressure::Normal, &[], false, Err(Unready::NoLeader)),
-            (Running, Pressure::Normal, &led, true, Err(Unready::Draining)),
-            (Running, full.clone(), &led, false, Err(Unready::DiskFull)),
-            (Running, others_full, &led, false, Err(Unready::OthersFull)),
-            (Running, Pressure::Stalled, &led, false, Err(Unready::Stalled)),
-            (Running, Pressure::Crowded { recipients: 9 }, &led, false, Err(Unready::Crowded)),
-            (Running, Pressure::LowMemory, &led, false, Err(Unready::LowMemory)),
-            (Starting, Pressure::Normal, &led, false, Err(Unready::Starting)),
-            (Draining, Pressure::Normal, &led, false, Err(Unready::Draining)),
-            (Stopping, full, &leaderless, false, Err(Unready::Stopping)),
+            (Running, Pressure::Normal, &leaderless, false, Err(RefusalReason::NoLeader)),
+            (Running, Pressure::Normal, &[], false, Err(RefusalReason::NoLeader)),
+            (Running, Pressure::Normal, &led, true, Err(RefusalReason::Draining)),
+            (Running, full.clone(), &led, false, Err(RefusalReason::DiskFull)),
+            (Running, others_full, &led, false, Err(RefusalReason::OthersFull)),
+            (Running, Pressure::Stalled, &led, false, Err(RefusalReason::Stalled)),
+            (
+                Running,
+                Pressure::Crowded { recipients: 9 },
+                &led,
+                false,
+                Err(RefusalReason::Crowded),
+            ),
+            (Running, Pressure::LowMemory, &led, false, Err(RefusalReason::LowMemory)),
+            (Starting, Pressure::Normal, &led, false, Err(RefusalReason::Starting)),
+            (Draining, Pressure::Normal, &led, false, Err(RefusalReason::Draining)),
+            (Stopping, full, &leaderless, false, Err(RefusalReason::Stopping)),
         ] {
             assert_eq!(ready(&node(state, pressure), groups, leaving), expected);
         }

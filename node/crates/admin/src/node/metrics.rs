@@ -21,7 +21,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
 use convoy_message::attempt_stats::{Attempts, SUBJECTS};
 use convoy_message::{TlsIncompatibility, TlsStats};
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 
 pub(crate) use self::snapshot::MetricsSnapshot;
 use self::writer::{MetricsWriter, label, unlabelled};
@@ -443,10 +443,10 @@ mod tests {
 
     use super::*;
     use crate::node::breakdown::Breakdown;
-    use crate::node::health::Unready;
     use crate::node::window::Tally;
     use crate::ports::CertificateExpiry;
     use crate::testing::node_figures;
+    use convoy_proto::machine::RefusalReason;
 
     fn tally() -> TlsStats {
         let mut tally =
@@ -470,7 +470,7 @@ mod tests {
     pub(super) fn figures() -> MetricsSnapshot {
         MetricsSnapshot {
             listings: blocklists::tests::listings(),
-            findings: vec![convoy_schema::finding::Kind::NodeDown.of("n3", "").since(4000)],
+            findings: vec![convoy_proto::finding::Kind::NodeDown.of("n3", "").since(4000)],
             now: Timestamp(86_400_000),
             version: "1.2.3",
             node: NodeSnapshot {
@@ -496,7 +496,7 @@ mod tests {
             machine: machine::tests::report(),
             floating: Arc::default(),
             shaping: Arc::new(shaping::tests::figures()),
-            readiness: Err(Unready::NoLeader.to_string()),
+            readiness: Err(RefusalReason::NoLeader.to_string()),
             groups: vec![
                 Leadership {
                     group: GroupId::META,

@@ -11,7 +11,7 @@ use std::time::Duration;
 use convoy_base::clock::Timestamp;
 use convoy_base::descriptors::Consumer;
 use convoy_base::id::{GroupId, QueueName};
-use convoy_schema::admin::AcctReplica;
+use convoy_proto::admin::AcctReplica;
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::model::QueueStats;
 use hyper::{Method, StatusCode};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::serial::Mutex;
-use convoy_schema::backlog::QueueState;
+use convoy_proto::backlog::QueueState;
 
 use crate::ports::Ports;
 use crate::queues::state;

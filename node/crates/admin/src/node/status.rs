@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use convoy_base::clock::Timestamp;
 use convoy_config::model::processors::ProcessorKind;
 use convoy_config::settings::DeliveryType;
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 use convoy_state::model::{Pressure, QueueStats};
 
 use super::window::{Tally, Windows};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_presentation::redact;
-use convoy_schema::admin::{SupportBundleReply, SupportBundleRequest, SupportSection};
+use convoy_proto::admin::{SupportBundleReply, SupportBundleRequest, SupportSection};
 use tokio::time::timeout;
 
 use super::probes;

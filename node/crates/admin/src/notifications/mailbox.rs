@@ -10,7 +10,7 @@ use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::MessageId;
 use convoy_config::model::notify::{Channel, Target};
 use convoy_config::settings::Privacy;
-use convoy_schema::admin::{HistoryEventKind, HistoryRequest, Timeline};
+use convoy_proto::admin::{HistoryEventKind, HistoryRequest, Timeline};
 use tokio::time::timeout;
 
 use super::render::public;
@@ -113,7 +113,7 @@ async fn latest(ports: &Ports, address: &str) -> Option<Timeline> {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::HistoryEvent;
+    use convoy_proto::admin::HistoryEvent;
 
     use super::*;
 

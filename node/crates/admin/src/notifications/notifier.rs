@@ -6,12 +6,12 @@ use std::time::Duration;
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
 use convoy_config::model::notify::{Channel, Target};
-use convoy_schema::admin::{HealthFinding, OverviewReply};
-use convoy_schema::finding::Kind;
-use convoy_schema::notifications::{
+use convoy_proto::admin::{HealthFinding, OverviewReply};
+use convoy_proto::finding::Kind;
+use convoy_proto::notifications::{
     Announced, NotificationChange, TargetState, notification_change,
 };
-use convoy_schema::storage::command::Kind::ChangeNotifications;
+use convoy_proto::storage::command::Kind::ChangeNotifications;
 use convoy_state::webhook_policy::Backoff;
 use futures_util::future::BoxFuture;
 use sha2::{Digest as _, Sha256};
@@ -123,8 +123,7 @@ impl Notifier {
         }
     }
 
-    /// Follows the findings, and sends them while this node is the leader. Below format 5 nothing
-    /// is stored, and the state stays in memory.
+    /// Follows the findings, and sends them while this node is the leader.
     async fn for_cluster(mut self, renew: RenewFindings) {
         let ports = self.sender.ports.clone();
         let (mut replicated, mut leads_since) = (TargetState::default(), None);
@@ -263,7 +262,7 @@ impl Notifier {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::NodeOverview;
+    use convoy_proto::admin::NodeOverview;
 
     use super::*;
 

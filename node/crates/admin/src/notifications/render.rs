@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_presentation::event_formats::time;
-use convoy_schema::admin::HealthFinding;
-use convoy_schema::finding::Kind;
-use convoy_schema::format::{plain, time_zoned};
+use convoy_proto::admin::HealthFinding;
+use convoy_proto::finding::Kind;
+use convoy_proto::format::{plain, time_zoned};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 

@@ -1,20 +1,19 @@
 //! Silences, which keep findings from being announced for a time.
 
 use convoy_base::id::NodeId;
-use convoy_schema::admin::{HealthFinding, ObjectsAwaitRequest};
-use convoy_schema::finding::{Area, names};
-use convoy_schema::notifications::notification_change::Kind;
-use convoy_schema::notifications::{
+use convoy_proto::admin::{HealthFinding, ObjectsAwaitRequest};
+use convoy_proto::finding::{Area, names};
+use convoy_proto::notifications::notification_change::Kind;
+use convoy_proto::notifications::{
     NotificationChange, SetSilenceReply, SetSilenceRequest, Silence,
 };
-use convoy_schema::storage::command::Kind::ChangeNotifications;
-use convoy_state::format::Feature;
+use convoy_proto::storage::command::Kind::ChangeNotifications;
 use convoy_state::machine::CommandResult;
 use tonic::Status;
 
 use crate::actions::{Arguments, Summary, Words, changed};
 use crate::cluster::addresses::find_node;
-use crate::objects::commit::{check_feature, directory};
+use crate::objects::commit::directory;
 use crate::ports::Ports;
 use crate::rpc::applied::applied_here;
 use crate::rpc::fan_out::Scope;
@@ -65,7 +64,6 @@ pub(crate) async fn set(
     if scope == Scope::Here {
         return Err(refused("all nodes share the silences: leave out --local"));
     }
-    check_feature(ports, Feature::Notifications, "silences")?;
     let SetSilenceRequest { name, subject, duration_ms } = request;
     let Some(name) = names().find(|known| known.eq_ignore_ascii_case(&name)) else {
         let known = names().collect::<Vec<_>>().join(", ");

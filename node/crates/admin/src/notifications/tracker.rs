@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
-use convoy_schema::admin::{HealthFinding, HealthLevel};
-use convoy_schema::finding::Kind;
-use convoy_schema::notifications::Announced;
+use convoy_proto::admin::{HealthFinding, HealthLevel};
+use convoy_proto::finding::Kind;
+use convoy_proto::notifications::Announced;
 
 use crate::ports::findings::NAMED_MAX;
 

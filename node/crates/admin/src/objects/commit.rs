@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::admin as proto;
-use convoy_schema::objects::object_change::Edit;
-use convoy_schema::objects::{ObjectChange, OptionsChange, StoredOptions, Tenant};
+use convoy_proto::admin as proto;
+use convoy_proto::objects::object_change::Edit;
+use convoy_proto::objects::{ObjectChange, OptionsChange, StoredOptions, Tenant};
 use convoy_state::api::ReportError;
-use convoy_state::format::Feature;
 use convoy_state::meta::directory::{self, Directory, Entry, Object};
 use convoy_state::meta::model::{Change, ChangeOutcome};
 use convoy_state::model::RaftGroupStatus;
@@ -41,43 +40,6 @@ pub(crate) fn check_tenant(ports: &Ports, tenant: &str) -> Result<(), Status> {
     if tenant.is_empty() { Ok(()) } else { find::<Tenant>(ports, tenant).map(drop) }
 }
 
-/// Checks that the cluster format version allows objects.
-pub(crate) fn check_format(ports: &Ports) -> Result<(), Status> {
-    if !Feature::Objects.is_enabled_at(ports.meta.cluster().borrow().level) {
-        return Err(Status::failed_precondition(
-            "tenants, credentials, DKIM keys and suppression lists need format 2: upgrade all \
-             nodes, then run `mtactl cluster upgrade --finish`",
-        ));
-    }
-    Ok(())
-}
-
-/// Checks that the cluster format version allows `what`, which is a part of self-service.
-pub(crate) fn check_self_service(ports: &Ports, what: &str) -> Result<(), Status> {
-    if Feature::SelfService.is_enabled_at(ports.meta.cluster().borrow().level) {
-        return Ok(());
-    }
-    Err(Status::failed_precondition(format!(
-        "{what} needs format 4: upgrade all nodes, then run `mtactl cluster upgrade --finish`"
-    )))
-}
-
-/// Checks that the cluster format version allows `what`, which is options or their scopes.
-pub(crate) fn check_options_format(ports: &Ports, what: &str) -> Result<(), Status> {
-    check_feature(ports, Feature::ObjectOptions, what)
-}
-
-/// Checks that the cluster format version has `feature`. `what` names it in the plural.
-pub(crate) fn check_feature(ports: &Ports, feature: Feature, what: &str) -> Result<(), Status> {
-    if !feature.is_enabled_at(ports.meta.cluster().borrow().level) {
-        return Err(Status::failed_precondition(format!(
-            "{what} need format {}: upgrade all nodes, then run `mtactl cluster upgrade --finish`",
-            feature.level()
-        )));
-    }
-    Ok(())
-}
-
 /// Like [`commit`], for edits and the options that change with them.
 async fn commit_edits(
     ports: &Ports,
@@ -85,10 +47,6 @@ async fn commit_edits(
     options: Option<StoredOptions>,
 ) -> Result<ChangeOutcome, Status> {
     let Some(options) = options else { return commit(ports, Change::objects(edits)).await };
-    check_options_format(ports, "the options of tenants and users")?;
-    if options.has_return_path() {
-        check_feature(ports, Feature::ReturnPaths, "return-path domains")?;
-    }
     let change = OptionsChange { objects: Some(ObjectChange { edits }), options: vec![options] };
     confirm(ports, ports.meta.change_options(change).await).await
 }
@@ -96,7 +54,6 @@ async fn commit_edits(
 /// Proposes a change to objects or suppression lists. Resolves when this node and the other nodes
 /// that respond have applied it, so that the caller's next request sees it at any of them.
 pub(crate) async fn commit(ports: &Ports, change: Change) -> Result<ChangeOutcome, Status> {
-    check_format(ports)?;
     confirm(ports, ports.meta.change_at(change).await).await
 }
 

@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use convoy_schema::objects::ListRequest;
+use convoy_proto::objects::ListRequest;
 use convoy_state::meta::directory::Object;
 use sha2::{Digest as _, Sha256};
 use tonic::Status;
@@ -92,7 +92,7 @@ mod tests {
     use std::sync::Arc;
 
     use convoy_config::Config;
-    use convoy_schema::objects::User;
+    use convoy_proto::objects::User;
     use tonic::Code;
 
     use super::*;

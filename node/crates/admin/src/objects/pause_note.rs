@@ -1,7 +1,7 @@
 //! The note of a pause: who has asked for it, why, and until when.
 
-use convoy_schema::admin as proto;
-use convoy_schema::objects::PauseNote;
+use convoy_proto::admin as proto;
+use convoy_proto::objects::PauseNote;
 use tonic::Status;
 
 use crate::ports::Ports;

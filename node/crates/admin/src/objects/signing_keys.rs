@@ -11,7 +11,7 @@ pub(crate) mod verify;
 
 use std::sync::Arc;
 
-use convoy_schema::objects::{
+use convoy_proto::objects::{
     CreateDkimKeyRequest, DeleteReply, DkimKey, DkimKeyPage, DkimKeyReply, GetRequest, ListRequest,
     NameRequest,
 };

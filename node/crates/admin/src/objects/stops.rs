@@ -1,10 +1,9 @@
 //! Pauses the mail of SMTP users, and revokes the users of the configuration.
 
-use convoy_schema::admin::{PauseRequest, SwitchReply};
-use convoy_schema::objects::{Pause, User};
-use convoy_schema::pauses::PauseType;
-use convoy_schema::senders::PauseUserRequest;
-use convoy_state::format::Feature;
+use convoy_proto::admin::{PauseRequest, SwitchReply};
+use convoy_proto::objects::{Pause, User};
+use convoy_proto::pauses::PauseType;
+use convoy_proto::senders::PauseUserRequest;
 use convoy_state::meta::model::{Change, ChangeOutcome};
 use convoy_state::meta::pause::MAX_PAUSE_RULES;
 use tonic::Status;
@@ -16,27 +15,12 @@ use crate::rpc::reply::refused;
 /// No longer name is stored, because all pauses share one row.
 const MAX_NAME_BYTES: usize = 512;
 
-pub(crate) fn is_available(ports: &Ports) -> bool {
-    Feature::Senders.is_enabled_at(ports.meta.cluster().borrow().level)
-}
-
-/// Fails while the cluster may have nodes that know nothing of `what`.
-pub(crate) fn check_format(ports: &Ports, what: &str) -> Result<(), Status> {
-    if is_available(ports) {
-        return Ok(());
-    }
-    Err(Status::failed_precondition(format!(
-        "{what} needs format 3: upgrade all nodes, then run `mtactl cluster upgrade --finish`"
-    )))
-}
-
 /// Pauses a user's mail on all nodes, including mail that arrives later.
 pub(crate) async fn pause(
     ports: &Ports,
     PauseUserRequest { name, reason, duration_ms }: PauseUserRequest,
     author: String,
 ) -> Result<SwitchReply, Status> {
-    check_format(ports, "nothing was paused: pausing a user")?;
     // A misspelt name would seem to stop mail that is still sent.
     check_exists(ports, &name)?;
     let options = PauseRequest { reason, duration_ms, ..PauseRequest::default() };
@@ -52,7 +36,6 @@ pub(crate) async fn pause(
 
 /// Ends a user's pause, also if the user has been deleted since.
 pub(crate) async fn resume(ports: &Ports, name: String) -> Result<SwitchReply, Status> {
-    check_format(ports, "resuming a user")?;
     let changed = end(ports, PauseType::User, &name).await?;
     if !changed {
         check_exists(ports, &name)?;
@@ -62,20 +45,13 @@ pub(crate) async fn resume(ports: &Ports, name: String) -> Result<SwitchReply, S
 
 /// Refuses the logins of an `<smtp-user>` on all nodes. Returns whether they were allowed before.
 pub(crate) async fn revoke(ports: &Ports, name: &str, author: String) -> Result<bool, Status> {
-    if !is_available(ports) {
-        return Err(Status::failed_precondition(format!(
-            "user {name} can still log in: it is an <smtp-user> of the configuration, and revoking \
-             those needs format 3. Change its password in the configuration, which also ends its \
-             sessions"
-        )));
-    }
     let note = pause_note::note(ports, &PauseRequest::default(), author)?;
     Ok(add(ports, PauseType::RevokedUser.pause("", name, Some(note))).await?.0)
 }
 
 /// Ends a pause or a revocation. Returns whether there was one.
 pub(crate) async fn end(ports: &Ports, kind: PauseType, name: &str) -> Result<bool, Status> {
-    if name.len() > MAX_NAME_BYTES || !is_available(ports) {
+    if name.len() > MAX_NAME_BYTES {
         return Ok(false);
     }
     let outcome = commit::commit(ports, Change::end_pause(kind.pause("", name, None))).await?;

@@ -8,15 +8,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::machine::MachineReport;
-use convoy_schema::objects::suppressions_server::SuppressionsServer;
-use convoy_schema::objects::{
+use convoy_proto::machine::MachineReport;
+use convoy_proto::objects::suppressions_server::SuppressionsServer;
+use convoy_proto::objects::{
     AddSuppressionsReply, AddSuppressionsRequest, CheckSuppressionReply, CheckSuppressionRequest,
     ListSuppressionsRequest, RemoveSuppressionsReply, RemoveSuppressionsRequest, SkippedEntry,
     Suppression, SuppressionChange, SuppressionEdit, SuppressionKey, SuppressionPage,
 };
 use convoy_state::api::{ListsUnreadable, Meta};
-use convoy_state::format::Feature;
 use convoy_state::meta::model::{Change, ChangeOutcome};
 use convoy_state::meta::suppression::{
     self, MAX_REASON_BYTES, MAX_SOURCE_BYTES, TenantOutcome, domain,
@@ -25,7 +24,7 @@ use prost::Message as _;
 use tokio::sync::Semaphore;
 use tonic::{Request, Status};
 
-use super::commit::{check_feature, check_tenant, commit, confirm, directory};
+use super::commit::{check_tenant, commit, confirm, directory};
 use super::page::PageTokens;
 use crate::actions::{Action, access_log};
 use crate::ports::Ports;
@@ -205,8 +204,6 @@ impl Service {
         let check_tenants = || tenants.iter().try_for_each(|name| check_tenant(&self.ports, name));
         check_tenants()?;
         let (total, now) = (entries.len(), self.ports.meta.now());
-        let no_domains =
-            check_feature(&self.ports, Feature::SuppressionDomains, "whole domains").err();
         // The quota refuses a command as a whole. A tenant's request has at most 4 MiB.
         let has_quota =
             |it: &String| directory(&self.ports).tenant_options(it).max_suppressions.is_some();
@@ -214,8 +211,7 @@ impl Service {
         let max_bytes = if is_whole { MAX_REQUEST_BYTES } else { COMMAND_BYTES };
         // Checking thousands of entries takes milliseconds, and Raft runs on this runtime.
         let (commands, skipped) =
-            off_thread(move || sort_out(entries, call, now, no_domains.as_ref(), max_bytes))
-                .await?;
+            off_thread(move || sort_out(entries, call, now, max_bytes)).await?;
         let mut changed = 0;
         // A suspended tenant must not remove an entry by replacing it with one that expires.
         let keep_stronger = call == Call::Import
@@ -259,8 +255,7 @@ impl Service {
         Ok(RemoveSuppressionsReply { removed: self.propose(author.edit(change)).await? })
     }
 
-    /// Commits an edit, and returns the number of entries that it changed. An edit that needs
-    /// nothing of format 3 becomes the command that older formats have too.
+    /// Commits an edit, and returns the number of entries that it changed.
     async fn propose(&self, mut edit: SuppressionEdit) -> Result<u64, Status> {
         let change = edit.change.take().unwrap_or_default();
         let is_bulk = change.add.len() + change.remove.len() > BULK_ENTRIES;
@@ -373,13 +368,12 @@ fn sort_out(
     entries: Vec<Suppression>,
     call: Call,
     now: Timestamp,
-    no_domains: Option<&Status>,
     max_bytes: usize,
 ) -> (Vec<Vec<Suppression>>, Vec<SkippedEntry>) {
     let (mut commands, mut skipped) = (Vec::new(), Vec::new());
     let (mut command, mut bytes) = (Vec::with_capacity(entries.len()), 0);
     for (position, mut entry) in (0..).zip(entries) {
-        if let Err(reason) = prepare(&mut entry, call, now, no_domains) {
+        if let Err(reason) = prepare(&mut entry, call, now) {
             skipped.push(SkippedEntry { position, reason });
             continue;
         }
@@ -394,13 +388,8 @@ fn sort_out(
     (commands, skipped)
 }
 
-/// The address or whole domain under which an entry is stored. `no_domains` is the reason why the
-/// cluster cannot store domains, if there is one.
-fn stored_name(
-    entry: &Suppression,
-    call: Call,
-    no_domains: Option<&Status>,
-) -> Result<String, String> {
+/// The address or whole domain under which an entry is stored.
+fn stored_name(entry: &Suppression, call: Call) -> Result<String, String> {
     let name = normalise(&entry.address)?;
     let whole = domain::of(&name);
     if name != whole && !name.starts_with("*@") {
@@ -419,17 +408,12 @@ fn stored_name(
             entry.source
         ));
     }
-    no_domains.map_or_else(|| Ok(whole.to_owned()), |why| Err(why.message().to_owned()))
+    Ok(whole.to_owned())
 }
 
 /// Checks an entry, and brings it into the form in which it is stored.
-fn prepare(
-    entry: &mut Suppression,
-    call: Call,
-    now: Timestamp,
-    no_domains: Option<&Status>,
-) -> Result<(), String> {
-    entry.address = stored_name(entry, call, no_domains)?;
+fn prepare(entry: &mut Suppression, call: Call, now: Timestamp) -> Result<(), String> {
+    entry.address = stored_name(entry, call)?;
     if call == Call::Import {
         suppression::shorten(entry);
     }

@@ -7,12 +7,12 @@ mod warnings;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use convoy_schema::admin::SwitchReply;
-use convoy_schema::objects::{
+use convoy_proto::admin::SwitchReply;
+use convoy_proto::objects::{
     self as proto, ApiKey, DkimKey, Pause, PauseNote, StoredOptions, Tenant, TenantOptions,
     TenantReply, User,
 };
-use convoy_schema::pauses::PauseType::{OwnJob, OwnTransmission, TenantJob};
+use convoy_proto::pauses::PauseType::{OwnJob, OwnTransmission, TenantJob};
 use convoy_state::meta::directory::{Entry, Object};
 use convoy_state::meta::model::Change;
 use convoy_state::meta::pause::supersedes;

@@ -1,6 +1,6 @@
 //! The mail that a tenant has queued.
 
-use convoy_schema::objects::TenantUsage;
+use convoy_proto::objects::TenantUsage;
 use tonic::Status;
 
 use crate::ports::Ports;

@@ -6,9 +6,9 @@ use std::time::Duration;
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_config::Config;
 use convoy_config::settings::AcctTarget;
-use convoy_schema::admin::{AcctPipe, HealthFinding};
-use convoy_schema::finding::Kind;
-use convoy_schema::format::age;
+use convoy_proto::admin::{AcctPipe, HealthFinding};
+use convoy_proto::finding::Kind;
+use convoy_proto::format::age;
 
 use crate::accounting::lag::AccountingLag;
 use crate::ports::Ports;

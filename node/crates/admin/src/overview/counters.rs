@@ -6,8 +6,8 @@ use std::time::Duration;
 use convoy_base::clock::Instant;
 use convoy_base::descriptors::{self, Consumer};
 use convoy_base::id::NodeId;
-use convoy_schema::admin::HealthFinding;
-use convoy_schema::finding::Kind;
+use convoy_proto::admin::HealthFinding;
+use convoy_proto::finding::Kind;
 use rustix::process::{Resource, getrlimit};
 
 use crate::node::process_metrics::open_descriptors;

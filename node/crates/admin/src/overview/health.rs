@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 
 use convoy_base::id::{GroupId, NodeId};
 use convoy_presentation::absence::Absence;
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     ClusterGroup, ClusterMember, ClusterStatusReply, HealthFinding, HealthLevel, MemberStanding,
     NodeOverview, OverviewReply,
 };
-use convoy_schema::finding::{Area, Kind, highest};
-use convoy_schema::machine::Silence;
+use convoy_proto::finding::{Area, Kind, highest};
+use convoy_proto::machine::Silence;
 
 use super::node::UP;
 
@@ -52,7 +52,7 @@ pub(super) fn assess(
     }
     findings.extend(of_addresses.into_iter().chain(redundancy(status)).chain(others));
     for external in reports.values().flat_map(|report| &report.external_findings) {
-        // An older node reports the same finding without its name.
+        // Several nodes can report the same finding.
         if !findings.iter().any(|one| one.text == external.text) {
             findings.push(external.clone());
         }

@@ -3,8 +3,8 @@
 use convoy_base::clock::Timestamp;
 use convoy_base::expiry::warning_start;
 use convoy_base::id::NodeId;
-use convoy_schema::admin::{Certificate, HealthFinding};
-use convoy_schema::finding::Kind;
+use convoy_proto::admin::{Certificate, HealthFinding};
+use convoy_proto::finding::Kind;
 
 use super::health::Reports;
 use crate::diagnose::doctor::judge_acme;
@@ -68,7 +68,7 @@ pub(super) fn different_keys(reports: &Reports) -> Option<HealthFinding> {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::CertificateLink;
+    use convoy_proto::admin::CertificateLink;
 
     use super::*;
 

@@ -8,9 +8,9 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 
-use convoy_schema::admin::{FindingStart, HealthFinding, HealthLevel};
-use convoy_schema::finding::{Area, Kind};
-use convoy_schema::format::plain;
+use convoy_proto::admin::{FindingStart, HealthFinding, HealthLevel};
+use convoy_proto::finding::{Area, Kind};
+use convoy_proto::format::plain;
 
 use crate::ports::findings::NAMED_MAX;
 
@@ -123,7 +123,7 @@ pub(super) fn set_starts<'a>(
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::finding::Kind;
+    use convoy_proto::finding::Kind;
 
     use super::*;
 

@@ -3,9 +3,9 @@
 use std::cmp::Reverse;
 
 use convoy_base::id::NodeId;
-use convoy_schema::admin::{HealthFinding, NodeOverview};
-use convoy_schema::finding::{Kind, highest};
-use convoy_schema::machine::RefusalReason;
+use convoy_proto::admin::{HealthFinding, NodeOverview};
+use convoy_proto::finding::{Kind, highest};
+use convoy_proto::machine::RefusalReason;
 use convoy_state::damage::Repair;
 
 use crate::ports::NodeSnapshot;

@@ -4,11 +4,12 @@
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::admin::HealthFinding;
-use convoy_schema::finding::Kind;
-use convoy_schema::format::{is_by_breaker, paused_name, resume_command};
-use convoy_schema::objects::Pause;
-use convoy_schema::pauses::{PauseType, pause_kind};
+use convoy_proto::admin::HealthFinding;
+use convoy_proto::finding::Kind;
+use convoy_proto::format::pause_kind;
+use convoy_proto::format::{is_by_breaker, paused_name, resume_command};
+use convoy_proto::objects::Pause;
+use convoy_proto::pauses::PauseType;
 use convoy_state::api::Inspect;
 use convoy_state::meta::queue_pattern::{QueuePattern, matches};
 
@@ -60,7 +61,7 @@ fn start_if_old(pause: &Pause, now: Timestamp) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::objects::PauseNote;
+    use convoy_proto::objects::PauseNote;
 
     use super::*;
     use crate::testing::{Store, stored};

@@ -5,8 +5,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use convoy_schema::admin::{ProviderOverview, SourceOutcomes};
-use convoy_schema::backlog::QueueState;
+use convoy_proto::admin::{ProviderOverview, SourceOutcomes};
+use convoy_proto::backlog::QueueState;
 
 use super::recent::Recent;
 use super::trouble;

@@ -9,13 +9,13 @@ use std::net::IpAddr;
 
 use convoy_config::Config;
 use convoy_config::model::reply_table::{Cause, Echoes, is_negative};
-use convoy_schema::admin::{HealthFinding, ProviderOverview};
-use convoy_schema::backlog::Trouble;
-use convoy_schema::finding::Kind;
-use convoy_schema::format::shell_word;
-use convoy_schema::labels::{BOUNCED, DEFERRED};
-use convoy_schema::shaping::controller::Phase;
-use convoy_schema::waves::Wave;
+use convoy_proto::admin::{HealthFinding, ProviderOverview};
+use convoy_proto::backlog::Trouble;
+use convoy_proto::finding::Kind;
+use convoy_proto::format::shell_word;
+use convoy_proto::labels::{BOUNCED, DEFERRED};
+use convoy_proto::shaping::controller::Phase;
+use convoy_proto::waves::Wave;
 use convoy_state::meta::shaping::Controllers;
 
 use super::trouble;

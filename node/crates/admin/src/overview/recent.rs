@@ -4,11 +4,11 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use convoy_message::attempt_stats::RECENT_WINDOW;
-use convoy_schema::admin::ProviderOverview;
-use convoy_schema::backlog::Trouble;
-use convoy_schema::labels;
-use convoy_schema::lookups::Counts;
-use convoy_schema::outcomes::Label;
+use convoy_proto::admin::ProviderOverview;
+use convoy_proto::backlog::Trouble;
+use convoy_proto::labels;
+use convoy_proto::lookups::Counts;
+use convoy_proto::outcomes::Label;
 
 use super::trouble;
 use crate::accounting::outcomes::{Attempts, collected_attempts};

@@ -11,9 +11,9 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_message::attempt_stats::RECENT_WINDOW;
-use convoy_schema::admin::ProviderOverview;
-use convoy_schema::backlog::Trouble;
-use convoy_schema::waves::{Wave, WaveState};
+use convoy_proto::admin::ProviderOverview;
+use convoy_proto::backlog::Trouble;
+use convoy_proto::waves::{Wave, WaveState};
 
 use super::trouble;
 
@@ -84,8 +84,8 @@ fn queue_of(provider: &ProviderOverview) -> QueueName {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::SourceOutcomes;
-    use convoy_schema::waves::WaveScope;
+    use convoy_proto::admin::SourceOutcomes;
+    use convoy_proto::waves::WaveScope;
 
     use super::*;
 

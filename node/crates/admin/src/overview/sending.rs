@@ -7,11 +7,11 @@ use convoy_base::id::{GroupId, QueueName};
 use convoy_config::Config;
 use convoy_config::model::pseudo_queues::sends_nothing;
 use convoy_config::settings::DeliveryType;
-use convoy_schema::admin::HealthFinding;
-use convoy_schema::finding::Kind;
-use convoy_schema::format::{is_by_breaker, resume_command};
-use convoy_schema::senders::{ListSendersRequest, Sender, SenderKind};
-use convoy_schema::suggestion::mtactl;
+use convoy_proto::admin::HealthFinding;
+use convoy_proto::finding::Kind;
+use convoy_proto::format::{is_by_breaker, resume_command};
+use convoy_proto::senders::{ListSendersRequest, Sender, SenderKind};
+use convoy_proto::suggestion::mtactl;
 
 use crate::ports::listings::Listings;
 use crate::ports::{Ports, SourcePlace};

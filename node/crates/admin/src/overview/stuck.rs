@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_config::model::reply_table::is_negative;
-use convoy_schema::admin::ProviderOverview;
-use convoy_schema::backlog::{QueueState, Stuck};
-use convoy_schema::labels;
-use convoy_schema::lookups::OutcomesRequest;
-use convoy_schema::outcomes::Label;
+use convoy_proto::admin::ProviderOverview;
+use convoy_proto::backlog::{QueueState, Stuck};
+use convoy_proto::labels;
+use convoy_proto::lookups::OutcomesRequest;
+use convoy_proto::outcomes::Label;
 use futures_util::future::join_all;
 
 use super::recent::TIMEOUT;

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_message::Outcomes;
-use convoy_schema::admin::{ProviderOverview, SourceOutcomes};
-use convoy_schema::backlog::Trouble;
-use convoy_schema::pauses::PauseType;
+use convoy_proto::admin::{ProviderOverview, SourceOutcomes};
+use convoy_proto::backlog::Trouble;
+use convoy_proto::pauses::PauseType;
 use convoy_state::activity::Activity;
 use convoy_state::meta::queue_pattern::PauseMatcher;
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use convoy_schema::admin::{ProviderOverview, SourceOutcomes};
-use convoy_schema::backlog::Trouble;
-use convoy_schema::labels::{BOUNCED, DEFERRED};
+use convoy_proto::admin::{ProviderOverview, SourceOutcomes};
+use convoy_proto::backlog::Trouble;
+use convoy_proto::labels::{BOUNCED, DEFERRED};
 
 /// Below this many outcomes, the shares of deferrals and bounces say too little.
 pub(super) const MIN_OUTCOMES: u64 = 20;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
-use convoy_schema::jobs::{ControlAction, ControlRequest};
+use convoy_proto::jobs::{ControlAction, ControlRequest};
 use tokio::sync::Semaphore;
 
 const WINDOW: Duration = Duration::from_secs(60);

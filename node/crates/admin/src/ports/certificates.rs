@@ -1,7 +1,7 @@
 //! The admin service's interface to the node's certificates.
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 use futures_util::future::BoxFuture;
 
 /// The certificates in use on a node.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::serial::Mutex;
-use convoy_schema::admin::{FindingStart, HealthFinding, OverviewReply};
+use convoy_proto::admin::{FindingStart, HealthFinding, OverviewReply};
 
 /// The most findings of one name that have an entry of their own in a list, or at a target.
 pub(crate) const NAMED_MAX: usize = 50;
@@ -82,7 +82,7 @@ impl Findings {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::finding::Kind;
+    use convoy_proto::finding::Kind;
 
     use super::*;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
-use convoy_schema::finding::Kind;
+use convoy_proto::finding::Kind;
 
 /// A finding about an event, such as a loss, ends this long after the last one.
 pub(crate) const QUIET: Duration = Duration::from_secs(15 * 60);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Instant;
 use convoy_base::id::QueueName;
-use convoy_schema::backlog::QueueCensus;
+use convoy_proto::backlog::QueueCensus;
 use convoy_state::model::PauseRules;
 
 /// A sample is not read again for this long.

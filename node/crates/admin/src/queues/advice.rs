@@ -12,8 +12,8 @@ use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_config::model::reply_table::{Echoes, is_negative};
 use convoy_message::reply_urls;
-use convoy_schema::admin::{Advice, AdviceKind, QueueRow};
-use convoy_schema::text_codec::FailureEvent;
+use convoy_proto::admin::{Advice, AdviceKind, QueueRow};
+use convoy_proto::text_codec::FailureEvent;
 
 /// An older event no longer describes the queue.
 const MAX_EVENT_AGE: Duration = Duration::from_secs(15 * 60);

@@ -8,8 +8,8 @@ use std::time::Duration;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_config::Config;
-use convoy_schema::admin as proto;
-use convoy_schema::text_codec;
+use convoy_proto::admin as proto;
+use convoy_proto::text_codec;
 use convoy_state::meta::model::{Change, ChangeOutcome, ThrottleProposal};
 use convoy_state::meta::queue_pattern::QueuePattern;
 use convoy_state::meta::throttle::{

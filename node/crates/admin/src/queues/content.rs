@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use convoy_base::id::MessageId;
 use convoy_message::headers::Headers;
-use convoy_schema::admin::{ContentPiece, MessageContentRequest};
+use convoy_proto::admin::{ContentPiece, MessageContentRequest};
 use tonic::{Code, Status};
 
 use crate::ports::Ports;

@@ -16,8 +16,8 @@ use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_config::model::reply_table::{self, Echoes};
 use convoy_presentation::readings::{REPLIES_MAX, smtp_reply};
-use convoy_schema::deferrals::deferrals_client::DeferralsClient;
-use convoy_schema::deferrals::{
+use convoy_proto::deferrals::deferrals_client::DeferralsClient;
+use convoy_proto::deferrals::{
     CauseCount, CountRequest, Dimension, ReadRepliesReply, ReadRepliesRequest, Reading, Row,
     ShowDeferralsReply, ShowDeferralsRequest, SmtpReply, Table,
 };

@@ -13,9 +13,9 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator};
 use convoy_message::headers::Headers;
 use convoy_message::{Class, Envelope, Origin, Outcome, Reason, Recipient, Record, RecordType};
-use convoy_schema::admin as proto;
-use convoy_schema::admin::DeleteProgress;
-use convoy_schema::text_codec::DELETED;
+use convoy_proto::admin as proto;
+use convoy_proto::admin::DeleteProgress;
+use convoy_proto::text_codec::DELETED;
 use convoy_state::api::{ReportError, Withdrawal};
 use convoy_state::codec::entry_size::SPLIT_BYTES;
 use convoy_state::model::{BounceResult, OpenRecipient, Operation, Stored, Target};
@@ -25,7 +25,6 @@ use tonic::Status;
 use super::filter::Filter;
 use super::paginate::{MessageCursor, TARGETS_PER_OPERATION, operate};
 use super::recipients::{CHANGE_DEADLINE, target};
-use crate::accounting::history;
 use crate::cluster::members::Leaders;
 use crate::ports::Ports;
 use crate::rpc::fan_out::{self, Peer, Scope};
@@ -48,18 +47,16 @@ pub(crate) enum Dsn {
 pub(crate) fn delete(
     ports: &Arc<Ports>,
     scope: Scope,
-    mut request: proto::DeleteRequest,
+    request: proto::DeleteRequest,
     dsn: Dsn,
     started: Timestamp,
 ) -> Result<Stream<DeleteProgress>, Status> {
     let filter = Filter::read(request.filter.as_ref()).map_err(refused)?;
-    filter.check_format(ports)?;
     if !filter.is_specific() {
         return Err(Status::invalid_argument(
             "delete needs --tenant, --queue or --job; use --queue=*/* to select everything",
         ));
     }
-    filter.normalise(&mut request.filter);
     let ports = Arc::clone(ports);
     Ok(stream(move |items| async move {
         let leaders = Leaders::now(&ports, scope).await;
@@ -157,7 +154,6 @@ impl Deletion<'_> {
 
     async fn page(&mut self, page: &[Stored]) {
         let (ports, filter, now) = (self.ports, self.filter, self.started);
-        let is_counted = history::check_counted(ports).is_ok();
         let (mut targets, mut logged_bytes) = (Vec::new(), 0);
         for stored in page {
             let selected: Vec<_> = filter.select(stored, now).collect();
@@ -174,7 +170,7 @@ impl Deletion<'_> {
             };
             for (waiting, recipient) in selected {
                 let is_logged = has_rows && wants_row(ports, recipient);
-                let record = (is_logged || is_counted).then(|| Record {
+                let record = Some(Record {
                     headers: headers.clone(),
                     is_unlogged: !is_logged,
                     ..deletion(ports, &stored.envelope, waiting, now)

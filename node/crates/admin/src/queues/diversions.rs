@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
-use convoy_schema::admin::{SetDiversionRequest, SwitchReply};
-use convoy_schema::objects::{Diversion, DiversionChange, DiversionState};
+use convoy_proto::admin::{SetDiversionRequest, SwitchReply};
+use convoy_proto::objects::{Diversion, DiversionChange, DiversionState};
 use convoy_state::meta::model::{Change, ChangeOutcome};
 use convoy_state::meta::queue_pattern::QueuePattern;
 use tonic::Status;

@@ -6,16 +6,14 @@ use std::time::Duration;
 use convoy_base::clock::Timestamp;
 use convoy_message::address::{Address, unquoted};
 use convoy_message::{Origin, Recipient};
-use convoy_schema::admin as proto;
-use convoy_schema::idn::matches_address;
+use convoy_proto::admin as proto;
+use convoy_proto::idn::matches_address;
 use convoy_smtp::command::without_brackets;
 use convoy_state::meta::own_pauses::OwnMail;
 use convoy_state::meta::queue_pattern::{QueuePattern, matches};
 use convoy_state::model::{OpenRecipient, Stored};
 use tonic::Status;
 
-use crate::objects::{commit, stops};
-use crate::ports::Ports;
 use crate::rpc::reply::refused;
 
 /// Conditions that a recipient must all meet.
@@ -77,29 +75,6 @@ impl Filter {
             || self.job_id.is_some()
             || self.tenant.is_some()
             || self.user.is_some()
-    }
-
-    /// Refuses a tenant while the cluster may have nodes that would ignore it, and so select the
-    /// mail of all tenants. Likewise refuses a user, whose mail older nodes would not find.
-    pub(crate) fn check_format(&self, ports: &Ports) -> Result<(), Status> {
-        if self.exact.is_some() {
-            commit::check_self_service(ports, "selecting mail by an exact id")?;
-        }
-        if self.user.is_some() {
-            return stops::check_format(ports, "selecting mail by user");
-        }
-        self.tenant.as_ref().map_or(Ok(()), |_| commit::check_format(ports))
-    }
-
-    /// Prepares `request` for the other nodes. Older ones require the queue pattern in A-labels.
-    /// They ignore the field `user`, and so does a program that serves the released `Admin` trait,
-    /// at any level.
-    pub(crate) fn normalise(&self, request: &mut Option<proto::Filter>) {
-        let Some(request) = request else { return };
-        if let Some(pattern) = &self.queue {
-            request.queue = pattern.to_string();
-        }
-        request.write_user_of_format_3();
     }
 
     /// The unfinished recipients of `stored` that match the filter.

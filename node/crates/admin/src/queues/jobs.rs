@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use convoy_schema::admin::job_item::Item;
-use convoy_schema::admin::{
+use convoy_proto::admin::job_item::Item;
+use convoy_proto::admin::{
     JobItem, JobRow, JobsRequest, Missing, PauseAwaitReply, PauseAwaitRequest, PauseRequest,
     SwitchReply,
 };
-use convoy_schema::jobs::jobs_client::JobsClient;
-use convoy_schema::jobs::{
+use convoy_proto::jobs::jobs_client::JobsClient;
+use convoy_proto::jobs::{
     ControlReply, ControlRequest, ListJobsReply, ListJobsRequest, ListedJob, MailState,
     PauseJobRequest, TenantMail,
 };
-use convoy_schema::objects::PauseTarget;
+use convoy_proto::objects::PauseTarget;
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use tokio::sync::Semaphore;
 use tonic::{Request, Status};

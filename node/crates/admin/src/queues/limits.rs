@@ -1,8 +1,8 @@
 //! The `show limits` call: each node's share and use of the cluster-wide limits.
 
 use convoy_base::id::NodeId;
-use convoy_schema::admin as proto;
-use convoy_schema::shaping_text::{CONNECTION_LIMIT, UNLIMITED_CONNECTIONS};
+use convoy_proto::admin as proto;
+use convoy_proto::shaping_text::{CONNECTION_LIMIT, UNLIMITED_CONNECTIONS};
 use tonic::Status;
 
 use super::backoff::Modes;

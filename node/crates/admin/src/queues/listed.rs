@@ -1,6 +1,6 @@
 //! A table of queues, domains, virtual MTAs or jobs, cut to the rows that are shown.
 
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 
 /// The rows of a table that are shown, and the totals over all rows.
 pub(crate) struct Listed<R> {

@@ -4,7 +4,7 @@
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 
 use super::listed::Listed;
 use crate::ports::Ports;

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::admin::{self as proto, DeleteProgress, DeleteRequest, PauseAwaitReply};
-use convoy_schema::jobs::jobs_client::JobsClient;
-use convoy_schema::jobs::{ControlAction, ControlReply, ControlRequest, MailState, TenantMail};
-use convoy_schema::objects::{PauseNote, Tenant};
-use convoy_schema::pauses::PauseType;
+use convoy_proto::admin::{self as proto, DeleteProgress, DeleteRequest, PauseAwaitReply};
+use convoy_proto::jobs::jobs_client::JobsClient;
+use convoy_proto::jobs::{ControlAction, ControlReply, ControlRequest, MailState, TenantMail};
+use convoy_proto::objects::{PauseNote, Tenant};
+use convoy_proto::pauses::PauseType;
 use convoy_state::meta::model::{Change, ChangeOutcome};
 use convoy_state::meta::own_pauses::{MAX_OF_ALL, MAX_OF_TENANT, OwnMail};
 use convoy_state::meta::queue_pattern::PauseMatcher;
@@ -56,7 +56,6 @@ impl Selected {
 
     /// The name of a tenant that exists has no `*`, so [`Self::filter`] selects no other tenant.
     fn check(&self, ports: &Ports) -> Result<(), Status> {
-        commit::check_self_service(ports, "self-service")?;
         commit::find::<Tenant>(ports, &self.named.tenant).map(drop)
     }
 

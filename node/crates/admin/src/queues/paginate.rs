@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use convoy_base::id::{Locator, MessageId};
-use convoy_schema::admin::{IndexedRange, RecipientIndexRequest};
+use convoy_proto::admin::{IndexedRange, RecipientIndexRequest};
 use convoy_state::api::Inspect;
 use convoy_state::meta::own_pauses::{OwnMail, transmission_ids};
 use convoy_state::model::{Operation, Stored, Target};

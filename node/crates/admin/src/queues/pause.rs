@@ -5,13 +5,12 @@ pub(crate) mod list;
 
 use std::time::Duration;
 
-use convoy_schema::admin as proto;
-use convoy_schema::format::is_by_breaker;
-use convoy_schema::jobs::PauseJobRequest;
-use convoy_schema::jobs::jobs_client::JobsClient;
-use convoy_schema::objects::{Pause, PauseNote, PauseTarget, Tenant};
-use convoy_schema::pauses::PauseType;
-use convoy_state::format::Feature;
+use convoy_proto::admin as proto;
+use convoy_proto::format::is_by_breaker;
+use convoy_proto::jobs::PauseJobRequest;
+use convoy_proto::jobs::jobs_client::JobsClient;
+use convoy_proto::objects::{Pause, PauseNote, PauseTarget, Tenant};
+use convoy_proto::pauses::PauseType;
 use convoy_state::meta::model::{Change, ChangeOutcome};
 use convoy_state::meta::pause::{
     MAX_PAUSE_RULES, MAX_TRIPPED_JOBS_OF_TENANT, PauseAction, PauseChange, PauseKind, PauseOutcome,
@@ -57,7 +56,7 @@ pub(crate) async fn pause(
             let note = with_old_reason(ports, (PauseTarget::Tenant, &request.name, None), note);
             return tenants::pause_delivery(ports, &request.name, note).await;
         }
-        PauseTarget::Unspecified | PauseTarget::SuspendedTenant => {
+        _ => {
             return Err(refused("only a queue, a job or a tenant can be paused"));
         }
     };
@@ -73,12 +72,6 @@ pub(crate) async fn pause(
 }
 
 fn check_tenant_of_job(ports: &Ports, tenant: &str) -> Result<(), Status> {
-    if !Feature::TenantJobPauses.is_enabled_at(ports.meta.cluster().borrow().level) {
-        return Err(Status::failed_precondition(
-            "nothing was paused: --tenant needs format 3. Upgrade all nodes, then run `mtactl \
-             cluster upgrade --finish`",
-        ));
-    }
     // A misspelt name would seem to stop mail that is still sent.
     if !tenant.is_empty() {
         commit::find::<Tenant>(ports, tenant)?;
@@ -113,28 +106,18 @@ fn with_old_reason(
     }
 }
 
-/// Stores a rule, with its note if the cluster's format allows that.
+/// Stores a rule with its note.
 async fn add(
     ports: &Ports,
     (kind, rule, tenant): (PauseKind, &str, Option<String>),
     note: PauseNote,
 ) -> Result<PauseOutcome, Status> {
-    if Feature::PauseNotes.is_enabled_at(ports.meta.cluster().borrow().level) {
-        let change = Change::add_pause(Pause { tenant, ..kind.pause(rule.to_owned(), Some(note)) });
-        return Ok(match ports.meta.change(change).await.map_err(not_recorded)? {
-            ChangeOutcome::Number(0) => PauseOutcome::Unchanged,
-            ChangeOutcome::Number(_) | ChangeOutcome::Done => PauseOutcome::Changed,
-            ChangeOutcome::Refused => PauseOutcome::TooMany,
-        });
-    }
-    if note.until > 0 || !note.reason.is_empty() {
-        return Err(Status::failed_precondition(
-            "nothing was paused: --reason and --for need format 2. Repeat the command without \
-             them, or run `mtactl cluster upgrade --finish` once all nodes are upgraded",
-        ));
-    }
-    let change = PauseChange { switch: kind, turn: PauseAction::On, what: rule.to_owned() };
-    ports.queue.switch(change).await.map_err(not_recorded)
+    let change = Change::add_pause(Pause { tenant, ..kind.pause(rule.to_owned(), Some(note)) });
+    Ok(match ports.meta.change(change).await.map_err(not_recorded)? {
+        ChangeOutcome::Number(0) => PauseOutcome::Unchanged,
+        ChangeOutcome::Number(_) | ChangeOutcome::Done => PauseOutcome::Changed,
+        ChangeOutcome::Refused => PauseOutcome::TooMany,
+    })
 }
 
 /// Waits until all nodes have applied a committed pause, and returns those that have not. Followers
@@ -292,9 +275,6 @@ async fn end_covered(
 async fn end_tripped_job(ports: &Ports, tenant: &str, job: &str) -> Result<bool, Status> {
     if tenant.len().max(job.len()) > MAX_EXACT_NAME_BYTES {
         return Err(refused(format_args!("a name has at most {MAX_EXACT_NAME_BYTES} bytes")));
-    }
-    if !Feature::CircuitBreakers.is_enabled_at(ports.meta.cluster().borrow().level) {
-        return Err(Status::failed_precondition("--tenant needs format 2"));
     }
     let outcome = ports.meta.change(Change::end_tripped_job(tenant, job)).await;
     Ok(outcome.map_err(not_recorded)? == ChangeOutcome::Number(1))

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use convoy_base::id::QueueName;
 use convoy_message::Outcomes;
 use convoy_message::attempt_stats::RECENT_WINDOW;
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 use tonic::Status;
 
 use super::filter::queues_or_all;

@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_message::{Recipient, priority};
-use convoy_schema::admin as proto;
-use convoy_schema::admin::list_item::Item;
-use convoy_schema::delays::DelayReport;
-use convoy_schema::waves::Wave;
+use convoy_proto::admin as proto;
+use convoy_proto::admin::list_item::Item;
+use convoy_proto::delays::DelayReport;
+use convoy_proto::waves::Wave;
 use convoy_state::blocker::Mail;
-use convoy_state::format::Feature;
 use convoy_state::history::delays::report;
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::model::{OpenRecipient, Operation, Stored, Target};
@@ -33,9 +32,9 @@ pub(crate) fn list(
     mut request: proto::ListRequest,
 ) -> Result<crate::rpc::reply::Stream<proto::ListItem>, Status> {
     let filter = Filter::read(request.filter.as_ref()).map_err(refused)?;
-    filter.check_format(ports)?;
-    filter.normalise(&mut request.filter);
-    check_priority(ports, &request)?;
+    if request.action() == proto::ListAction::SetPriority {
+        new_priority(&request)?;
+    }
     let goals = reroute::target_vmtas(ports, &filter, &request)?;
     if goals.is_some() {
         request.max_items = 0;
@@ -64,21 +63,6 @@ pub(crate) fn list(
         let _gone = items.send(Ok(proto::ListItem { item: Some(Item::Done(done)) })).await;
         Ok(())
     }))
-}
-
-/// Refuses a request to set a priority that is out of range or cannot be stored.
-fn check_priority(ports: &Ports, request: &proto::ListRequest) -> Result<(), Status> {
-    if request.action() != proto::ListAction::SetPriority {
-        return Ok(());
-    }
-    new_priority(request)?;
-    if !Feature::Lanes.is_enabled_at(ports.meta.cluster().borrow().level) {
-        return Err(Status::failed_precondition(
-            "priorities cannot be stored in format 1: upgrade all nodes, then run `mtactl cluster \
-             upgrade --finish`",
-        ));
-    }
-    Ok(())
 }
 
 fn new_priority(request: &proto::ListRequest) -> Result<u8, Status> {
@@ -124,10 +108,6 @@ async fn list_there(
             Some(Item::Row(_)) if probes => {
                 done.more = true;
                 return Ok(());
-            }
-            // An older node does not know the action, and lists the recipients instead.
-            Some(Item::Row(_)) if !shows(request.action()) => {
-                return Err(Status::unimplemented("its version does not support this action"));
             }
             Some(Item::Row(row)) => {
                 done.recipients += 1;

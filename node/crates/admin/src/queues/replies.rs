@@ -8,7 +8,7 @@ use convoy_config::Config;
 use convoy_config::model::reply_table::is_negative;
 use convoy_config::model::rollups::is_rollup;
 use convoy_presentation::readings::REPLIES_MAX;
-use convoy_schema::deferrals::{ExplainRepliesReply, ExplainReplyRequest, ReplyExplanation};
+use convoy_proto::deferrals::{ExplainRepliesReply, ExplainReplyRequest, ReplyExplanation};
 use convoy_state::codec::without_reason;
 use tonic::Status;
 

@@ -3,8 +3,8 @@
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{Locator, QueueName};
 use convoy_config::model::pseudo_queues::sends_nothing;
-use convoy_schema::admin as proto;
-use convoy_schema::admin::list_item::Item;
+use convoy_proto::admin as proto;
+use convoy_proto::admin::list_item::Item;
 use convoy_state::model::Stored;
 use tonic::Status;
 

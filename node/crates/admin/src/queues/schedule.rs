@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 use convoy_state::meta::queue_pattern::QueuePattern;
 use convoy_state::model::{Operation, Target};
 use tonic::Status;

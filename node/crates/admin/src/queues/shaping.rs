@@ -8,16 +8,16 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use convoy_schema::controllers::{
+use convoy_proto::controllers::{
     ControllerFilter, ControllerScope, FixControllersRequest, ListControllersReply,
     ListControllersRequest,
 };
-use convoy_schema::shaping::controller::Phase;
-use convoy_schema::shaping::{
+use convoy_proto::shaping::controller::Phase;
+use convoy_proto::shaping::{
     ChangeReply, Controller, FixRequest, Limits, ResetRequest, Scope, ScopedController,
     ScopedUpdate, ShowReply, ShowRequest, Update,
 };
-use convoy_schema::shaping_text::UNTIL_RESET;
+use convoy_proto::shaping_text::UNTIL_RESET;
 use convoy_state::meta::model::{Change, ChangeOutcome};
 use convoy_state::meta::shaping::{Controllers, MAX_UPDATES, is_preset, note_adjustment};
 use tonic::Status;

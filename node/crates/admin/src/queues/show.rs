@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{NodeId, QueueName};
-use convoy_schema::admin as proto;
-use convoy_schema::backlog::QueueState;
-use convoy_schema::idn;
+use convoy_proto::admin as proto;
+use convoy_proto::backlog::QueueState;
+use convoy_proto::idn;
 use convoy_state::activity::{Activity, Event, EventKind};
 use convoy_state::meta::queue_pattern::{PauseMatcher, QueuePattern, matches};
 use tonic::Status;

@@ -15,9 +15,9 @@ pub(crate) mod stuck;
 mod wording;
 
 use convoy_base::id::{NodeId, QueueName};
-use convoy_schema::admin as proto;
-use convoy_schema::backlog::queue_states_client::QueueStatesClient;
-use convoy_schema::backlog::{CensusRequest, QueueCensus, QueueState};
+use convoy_proto::admin as proto;
+use convoy_proto::backlog::queue_states_client::QueueStatesClient;
+use convoy_proto::backlog::{CensusRequest, QueueCensus, QueueState};
 
 pub(crate) use self::census::MAX_QUEUES;
 pub(crate) use self::facts::Circumstances;

@@ -1,7 +1,7 @@
 //! The `QueueStates` service.
 
-use convoy_schema::admin::QueuesRequest;
-use convoy_schema::backlog::{CensusReply, CensusRequest, ListedQueue, QueueStatesReply};
+use convoy_proto::admin::QueuesRequest;
+use convoy_proto::backlog::{CensusReply, CensusRequest, ListedQueue, QueueStatesReply};
 use tonic::{Request, Response};
 
 use super::state::{Effort, census};

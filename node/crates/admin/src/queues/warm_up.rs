@@ -6,10 +6,9 @@ use std::collections::HashMap;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
-use convoy_schema::admin as proto;
-use convoy_schema::storage::command::Kind;
-use convoy_schema::warmup::{DayChange, HoldsReply, HoldsRequest, SetDayReply, SetDayRequest};
-use convoy_state::format::Feature;
+use convoy_proto::admin as proto;
+use convoy_proto::storage::command::Kind;
+use convoy_proto::warmup::{DayChange, HoldsReply, HoldsRequest, SetDayReply, SetDayRequest};
 use convoy_state::machine::CommandResult;
 use convoy_state::meta::model::warm_up::{Hold, WarmUp, begin_day, given_on, limit_on};
 use tonic::{Request, Response, Status};
@@ -17,7 +16,6 @@ use tonic::{Request, Response, Status};
 use super::filter::queues_or_all;
 use super::selection::{Selection, one_queue};
 use crate::actions::{Arguments, Summary, Words, changed};
-use crate::objects::commit::check_feature;
 use crate::ports::Ports;
 use crate::rpc::applied::applied_here;
 use crate::rpc::fan_out::Scope;
@@ -51,7 +49,6 @@ pub(crate) async fn set_day(
     if scope == Scope::Here {
         return Err(refused("all nodes share the day of a warm-up: leave out --local"));
     }
-    check_feature(ports, Feature::WarmUpDays, "changes of a warm-up's day")?;
     let (name, schedule) = configured(ports, one_queue(&request.queue)?).await?;
     let day = request.day;
     let Some(limit) = day.checked_sub(1).and_then(|at| schedule.get(at as usize)).copied() else {

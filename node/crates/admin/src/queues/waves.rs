@@ -10,18 +10,17 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{DEFAULT_VMTA, QueueName};
-use convoy_schema::backlog::{
+use convoy_proto::backlog::{
     ConfirmWavesRequest, HoldReplyRequest, ListWavesReply, WaveChangeReply,
 };
-use convoy_schema::waves::{Wave, WaveScope, WaveState};
+use convoy_proto::waves::{Wave, WaveScope, WaveState};
 use convoy_state::api::put_wave;
-use convoy_state::format::Feature;
 use convoy_state::meta::model::Cluster;
 use futures_util::future::join_all;
 use tonic::Status;
 
 use crate::actions::{Arguments, Summary, Words, changed};
-use crate::objects::commit::{check_feature, check_tenant};
+use crate::objects::commit::check_tenant;
 use crate::ports::Ports;
 use crate::rpc::applied::APPLY_TIMEOUT;
 use crate::rpc::fan_out::Scope;
@@ -94,7 +93,6 @@ fn check_enabled(ports: &Ports, scope: Scope) -> Result<Duration, Status> {
     if scope == Scope::Here {
         return Err(refused("all nodes share the waves of refusals: leave out --local"));
     }
-    check_feature(ports, Feature::RefusalWaves, "waves of refusals")?;
     ports.runtime.config().refusal_waves().ok_or_else(|| {
         Status::failed_precondition("waves of refusals are off: set `hold-failing-mail yes`")
     })
@@ -264,7 +262,6 @@ mod tests {
     async fn a_hold_that_cannot_work_is_refused_with_the_reason() {
         for (setting, level, provider, text, duration_ms, expected) in [
             ("no", 5, "a.example", "x", 0, "hold-failing-mail yes"),
-            ("yes", 4, "a.example", "x", 0, "upgrade --finish"),
             ("yes", 5, "a.example/v", "x", 0, "name one provider"),
             ("yes", 5, "*", "x", 0, "name one provider"),
             ("yes", 5, "a.example", " ", 0, "one line"),

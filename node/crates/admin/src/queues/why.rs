@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use convoy_base::id::QueueName;
 use convoy_config::Config;
-use convoy_schema::format::is_by_breaker;
-use convoy_schema::objects::Pause;
-use convoy_schema::pauses::PauseType;
+use convoy_proto::format::is_by_breaker;
+use convoy_proto::objects::Pause;
+use convoy_proto::pauses::PauseType;
 use convoy_state::meta::queue_pattern::QueuePattern;
 use convoy_state::model::PauseRules;
 

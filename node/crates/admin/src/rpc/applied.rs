@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 use tonic::Status;
 
 use crate::ports::Ports;

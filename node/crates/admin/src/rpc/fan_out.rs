@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use convoy_base::id::NodeId;
-use convoy_schema::admin as proto;
-use convoy_schema::admin::admin_client::AdminClient;
-use convoy_schema::text_codec::STILL_STARTING;
+use convoy_proto::admin as proto;
+use convoy_proto::admin::admin_client::AdminClient;
+use convoy_proto::text_codec::STILL_STARTING;
 use futures_util::future::join_all;
 use tonic::metadata::MetadataValue;
 use tonic::service::interceptor::InterceptedService;

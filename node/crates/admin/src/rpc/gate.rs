@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::monotonic;
-use convoy_schema::objects::Tenant;
+use convoy_proto::objects::Tenant;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Extensions, Status};
 

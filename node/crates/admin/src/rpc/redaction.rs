@@ -9,8 +9,8 @@ use std::collections::HashSet;
 use std::sync::LazyLock;
 
 use convoy_base::id::{Peer, Role};
-use convoy_schema::admin::{self, domain_item, queue_item};
-use convoy_schema::{
+use convoy_proto::admin::{self, domain_item, queue_item};
+use convoy_proto::{
     backlog, controllers, delays, lookups, objects, shaping, warmup, waves, webhooks,
 };
 use futures_util::StreamExt as _;
@@ -241,7 +241,7 @@ mod tests {
             text.redact();
             assert_eq!(text, expected);
         }
-        let kind = convoy_schema::finding::Kind::BreakerTripped;
+        let kind = convoy_proto::finding::Kind::BreakerTripped;
         let mut finding = kind.of("", "550 ann@b").with_step("run `mtactl resume job 'a@b ; c'`");
         finding.redact();
         assert_eq!(finding.text, "550 ***@b; next: run `mtactl resume job 'a@b ; c'`");

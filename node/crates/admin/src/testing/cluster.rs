@@ -11,6 +11,7 @@ use convoy_state::meta::model::{
     Change, ChangeOutcome, Cluster, ConfigVersionInfo, Configuration, MemberLifecycle,
     ReplicationFactor,
 };
+use convoy_state::meta::pause::{PauseAction, PauseChange, PauseKind, PauseOutcome, PauseRules};
 use convoy_state::model::RaftGroupStatus;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, ready};
@@ -132,9 +133,16 @@ pub(crate) struct FakeMetaGroup {
     /// Makes the reply to the next push get lost, before the push is applied (`false`) or after
     /// (`true`).
     pub(crate) lost: Mutex<Option<bool>>,
+    /// The pause rules, which a test shares with its fake queue.
+    pub(crate) switches: Arc<Mutex<PauseRules>>,
 }
 
 impl FakeMetaGroup {
+    /// A group whose pauses appear in `store`.
+    pub(crate) fn of(store: &super::Store) -> Self {
+        Self { switches: Arc::clone(&store.switches), ..Self::default() }
+    }
+
     /// Modifies the cluster state.
     pub(crate) fn edit(&self, edit: impl FnOnce(&mut Cluster)) {
         self.cluster.send_modify(|cluster| edit(Arc::make_mut(cluster)));
@@ -157,7 +165,13 @@ impl FakeMetaGroup {
     }
 
     fn change(&self, change: Change) -> ChangeOutcome {
-        use convoy_schema::storage::cluster_change::Kind;
+        use convoy_proto::storage::cluster_change::Kind;
+        if let Some(Kind::AddPause(pause)) = &change.0.kind {
+            let (switch, what) = (PauseKind::of(pause).unwrap(), pause.name.clone());
+            let change = PauseChange { switch, turn: PauseAction::On, what };
+            let outcome = self.switches.lock().apply(&change);
+            return ChangeOutcome::Number((outcome == PauseOutcome::Changed).into());
+        }
         let Some(Kind::Restrain(said)) = change.0.kind else { return self.configure(change) };
         let mut taken = 0;
         self.edit(|cluster| {
@@ -169,7 +183,7 @@ impl FakeMetaGroup {
     }
 
     fn configure(&self, change: Change) -> ChangeOutcome {
-        use convoy_schema::storage::cluster_change::Kind;
+        use convoy_proto::storage::cluster_change::Kind;
         let Some(Kind::Configure(configure)) = change.0.kind else { return ChangeOutcome::Refused };
         let configuration = Configuration::from(configure.configuration.unwrap());
         if std::mem::take(&mut *self.overtaken.lock()) {

@@ -8,7 +8,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{Locator, NodeId, QueueName};
 use convoy_dns::{DnsError, Mx, Resolve};
 use convoy_message::{Attempts, Outcomes, RecentTlsStats, TlsStats};
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 use convoy_state::activity::Activity;
 use convoy_state::api::ReportError;
 use convoy_state::meta::model::BrokenHost;

@@ -8,7 +8,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, MessageId, NodeId};
 use convoy_config::{ActiveConfigVersion, Bundle, Config};
 use convoy_message::TlsStats;
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 use convoy_state::model::{OutboxPosition, Pressure};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, ready};

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, MessageId, QueueName};
 use convoy_message::address::{Address, ReversePath};
 use convoy_message::{Envelope, Notify, Origin, Recipient, Record};
-use convoy_schema::objects::TenantUsage;
+use convoy_proto::objects::TenantUsage;
 use convoy_state::api::{AuditError, AuditPartitions, AuditPoint, Inspect, Located, ReportError};
 use convoy_state::meta::pause::{PauseChange, PauseOutcome};
 use convoy_state::model::{Oldest, OpenRecipient, Operation, PauseRules, QueueStats, Stored};
@@ -61,7 +62,7 @@ pub(crate) fn stored(n: u64, at_ms: u64) -> Stored {
 #[derive(Default)]
 pub(crate) struct Store {
     pub(crate) messages: Mutex<BTreeMap<Locator, Stored>>,
-    pub(crate) switches: Mutex<PauseRules>,
+    pub(crate) switches: Arc<Mutex<PauseRules>>,
     pub(crate) operations: Mutex<Vec<Operation>>,
     pub(crate) refuses: Mutex<Option<ReportError>>,
     /// Why the mail of tenants cannot be counted.
@@ -75,11 +76,12 @@ impl Store {
         self.messages.lock().insert(stored.locator, stored);
     }
 
-    /// The accounting records of all deletions so far.
+    /// The records of all deletions so far that go into accounting files.
     pub(crate) fn rows(&self) -> Vec<Record> {
         let rows = |operation: &Operation| match operation {
             Operation::Delete { targets } => {
-                targets.iter().filter_map(|t| t.record.clone()).collect()
+                let records = targets.iter().filter_map(|t| t.record.clone());
+                records.filter(|record| !record.is_unlogged).collect()
             }
             Operation::Schedule { .. } | Operation::Hold { .. } | Operation::SetPriority { .. } => {
                 Vec::new()
@@ -247,8 +249,6 @@ impl Inspect for Store {
     fn switch(&self, change: PauseChange) -> BoxFuture<'_, Result<PauseOutcome, ReportError>> {
         ready(Ok(self.switches.lock().apply(&change))).boxed()
     }
-
-    convoy_state::released_inspect_methods!();
 }
 
 /// Returns the audit results that a test has set.

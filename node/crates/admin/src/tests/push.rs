@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use convoy_base::id::NodeId;
 use convoy_config::{ActiveConfigVersion, Config};
-use convoy_schema::admin as proto;
-use convoy_schema::admin::admin_client::AdminClient;
+use convoy_proto::admin as proto;
+use convoy_proto::admin::admin_client::AdminClient;
 use convoy_state::api::Peers;
 use convoy_state::meta::model::{Member, MemberLifecycle};
 use hyper_util::rt::TokioIo;
@@ -292,20 +292,7 @@ async fn old_versions_can_be_shown_compared_and_rolled_back_to() {
 }
 
 #[tokio::test]
-async fn an_inline_key_needs_level_2() {
-    let line = "domain-key-inline s a.example MC4CAQAwBQYDK2VwBCIEIHf0q+Zr8xLw/7TnUe5YbKd3Vs9P\n";
-    let mut nodes = Nodes::start(&[1, 2, 3]).await;
-    nodes.board.edit(|cluster| cluster.level = 1);
-    for line in [line.to_owned(), format!("postmaster a@b.example\n#{line}")] {
-        let refusal = nodes.client.config_push(text(&line)).await.unwrap_err();
-        assert!(refusal.message().contains("needs cluster level 2"), "{refusal}");
-    }
-    nodes.board.edit(|cluster| cluster.level = 2);
-    assert_eq!(nodes.push(text(line)).await.outcome(), Outcome::Pushed);
-}
-
-#[tokio::test]
-async fn more_than_2_mib_or_1000_files_need_level_6() {
+async fn more_than_2_mib_and_1000_files_are_accepted() {
     let names = Vec::from_iter((0..1001).map(|n| n.to_string()));
     let many = Vec::from_iter(names.iter().map(|name| (name.as_str(), "postmaster a@b.example\n")));
     let long = format!("postmaster a@b.example\n{}", format!("#{:1023}\n", "").repeat(2048));
@@ -315,15 +302,9 @@ async fn more_than_2_mib_or_1000_files_need_level_6() {
         ..Default::default()
     };
     let (mut nodes, long) = (Nodes::start(&[1, 2, 3]).await, [("c.conf", long.as_str())]);
-    nodes.board.edit(|cluster| cluster.level = 5);
-    assert_eq!(nodes.push(preview(&many[..1000])).await.outcome(), Outcome::Acceptable);
     for files in [&many[..], &long] {
-        let refusal = nodes.client.config_push(preview(files)).await.unwrap_err();
-        let expected = "2 MiB or 1000 files, which needs cluster level 6; `mtactl cluster upgrade";
-        assert!(refusal.message().contains(expected), "{refusal}");
+        assert_eq!(nodes.push(preview(files)).await.outcome(), Outcome::Acceptable);
     }
-    nodes.board.edit(|cluster| cluster.level = 6);
-    assert_eq!(nodes.push(preview(&many)).await.outcome(), Outcome::Acceptable);
 }
 
 #[tokio::test]

@@ -19,9 +19,9 @@ use convoy_base::clock::{self, Timestamp};
 use convoy_base::id::NodeId;
 use convoy_config::Config;
 use convoy_message::{Class, Outcome, Status};
-use convoy_schema::admin as proto;
-use convoy_schema::admin::admin_client::AdminClient;
-use convoy_schema::backlog::queue_states_server::QueueStatesServer;
+use convoy_proto::admin as proto;
+use convoy_proto::admin::admin_client::AdminClient;
+use convoy_proto::backlog::queue_states_server::QueueStatesServer;
 use convoy_state::activity::{Activity, Event, EventKind};
 use convoy_state::api::ReportError;
 use hyper_util::rt::TokioIo;
@@ -78,7 +78,7 @@ impl Fixture {
         let others = Arc::new(FakeCluster { me: node, ..FakeCluster::default() });
         let (dns, monitor) = (Arc::new(Dns::default()), Arc::new(Monitor::default()));
         let accounting = Arc::new(Accounting::default());
-        let meta = Arc::new(FakeMetaGroup::default());
+        let meta = Arc::new(FakeMetaGroup::of(&store));
         let ports = Ports {
             queue: store.clone(),
             ingress: ingress.clone(),

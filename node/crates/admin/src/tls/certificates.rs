@@ -1,7 +1,7 @@
 //! The `cert show` and `cert reload` calls, for this node or the whole cluster.
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 
 use crate::ports::Ports;
 pub use crate::ports::{CertificatePort, CertificateStatus};

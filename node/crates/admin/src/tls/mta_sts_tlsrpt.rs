@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::admin as proto;
-use convoy_schema::idn;
+use convoy_proto::admin as proto;
+use convoy_proto::idn;
 use convoy_state::meta::model::tls::{ReportState, StsPolicy, TlsDay, day_of};
 use convoy_state::meta::model::{Change, ChangeOutcome};
 use tonic::Status;

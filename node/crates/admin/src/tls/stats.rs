@@ -5,8 +5,8 @@ use std::cmp::Reverse;
 
 use convoy_base::clock::Timestamp;
 use convoy_message::{Counts, RecentTlsStats, TlsFailures, TlsStats};
-use convoy_schema::admin as proto;
-use convoy_schema::idn;
+use convoy_proto::admin as proto;
+use convoy_proto::idn;
 use convoy_state::meta::model::{BrokenHost, Change, ChangeOutcome};
 use tonic::Status;
 

@@ -4,9 +4,9 @@
 //! In JSON, a list has a plural name and is accompanied by totals over all rows. In XML, the parent
 //! element contains only the rows, because clients treat each of its children as a row.
 
-use convoy_presentation::{powermta, tree};
-use convoy_schema::admin::{ListDone, ListEnd, ListRow};
-use convoy_schema::xml;
+use convoy_proto::admin::{ListDone, ListEnd, ListRow};
+use convoy_proto::xml;
+use convoy_proto::{powermta, tree};
 use serde_json::{Value, json};
 
 use super::data::PageData;
@@ -131,7 +131,7 @@ pub(super) fn failure(form: ResponseFormat, message: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::{QueueRow, StatusReply, VmtaRow};
+    use convoy_proto::admin::{QueueRow, StatusReply, VmtaRow};
 
     use super::*;
 

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use convoy_base::id::{Peer, Role};
-use convoy_schema::admin as proto;
-use convoy_schema::admin::admin_server::Admin as _;
-use convoy_schema::format::{caveats, deletion};
+use convoy_proto::admin as proto;
+use convoy_proto::admin::admin_server::Admin as _;
+use convoy_proto::format::{caveats, deletion};
 use futures_util::StreamExt as _;
 use tonic::{Request, Status};
 
@@ -195,7 +195,7 @@ pub(super) fn missing_nodes_text(missing: &[proto::Missing]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::role_for;
+    use crate::access::role_for_call;
 
     #[test]
     fn commands_are_parsed_or_rejected() {
@@ -235,7 +235,7 @@ mod tests {
     #[test]
     fn the_same_role_is_needed_as_with_mtactl() {
         for call in ["PauseQueue", "ResumeQueue", "PauseJob", "ResumeJob", "Schedule", "Delete"] {
-            assert_eq!(role_for(call), Some(REQUIRED_ROLE), "{call}");
+            assert_eq!(role_for_call("convoy.admin.v1.Admin", call), Some(REQUIRED_ROLE), "{call}");
         }
     }
 }

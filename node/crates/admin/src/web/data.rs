@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_config::model::monitor::{RowOrder, WebMonitor};
-use convoy_schema::admin as proto;
-use convoy_schema::admin::list_item::Item;
-use convoy_schema::format::is_of_other_domain;
+use convoy_proto::admin as proto;
+use convoy_proto::admin::list_item::Item;
+use convoy_proto::format::is_of_other_domain;
 use futures_util::StreamExt as _;
 use tonic::Status;
 

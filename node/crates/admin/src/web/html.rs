@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use convoy_schema::format::time;
+use convoy_proto::format::time;
 use sha2::{Digest as _, Sha256};
 
 use super::request::Link;

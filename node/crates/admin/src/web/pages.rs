@@ -4,12 +4,12 @@ mod cluster;
 mod mail;
 mod parts;
 
-use convoy_presentation::tree::run_state;
-use convoy_schema::admin as proto;
-use convoy_schema::admin::{Connections, QueueTotals, Traffic, TrafficWindows};
-use convoy_schema::format::{
+use convoy_proto::admin as proto;
+use convoy_proto::admin::{Connections, QueueTotals, Traffic, TrafficWindows};
+use convoy_proto::format::{
     breaker_notes, damaged_file, kbytes, pause, percent, shared_queue, time, uptime,
 };
+use convoy_proto::tree::run_state;
 
 pub(super) use self::parts::Frame;
 use self::parts::{command_button, command_form, missing};

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use convoy_schema::admin::Sort;
+use convoy_proto::admin::Sort;
 
 /// The pages of the web monitor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,10 +3,10 @@
 
 mod parse;
 
-use convoy_presentation::powermta::{self, tables};
-use convoy_presentation::{status_text, tree};
-use convoy_schema::format::plain;
-use convoy_schema::{admin as proto, xml};
+use convoy_proto::format::plain;
+use convoy_proto::powermta::{self, tables};
+use convoy_proto::{admin as proto, xml};
+use convoy_proto::{status_text, tree};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 use tonic::Status;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use convoy_base::id::QueueName;
-use convoy_schema::objects::ApiKey;
+use convoy_proto::objects::ApiKey;
 use convoy_state::activity::Activity;
 use convoy_state::api::Inspect as _;
 use convoy_state::meta::directory::token_hash;
@@ -78,7 +78,9 @@ impl Site {
         delivery.activity.lock().insert(hostile, activity);
         let config = Config::from_text(lines).unwrap();
         let runtime = Arc::new(Runtime::new(config.clone()));
-        let ports = Ports { queue: store.clone(), delivery, ..ports(runtime) };
+        let board = Arc::new(crate::testing::FakeMetaGroup::of(&store));
+        let meta = Arc::new(crate::testing::MetaHandle { me: convoy_base::id::NodeId(1), board });
+        let ports = Ports { queue: store.clone(), delivery, meta, ..ports(runtime) };
         let pages = Pages::new(Arc::new(ports), Arc::new(Settings(Arc::new(config))));
         let pages = pages.with_api(Arc::new(Echo));
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

@@ -9,9 +9,8 @@ use std::mem::take;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::events::MessageEventPage;
-use convoy_schema::webhooks::{SkippedEvent, WebhookAttempt, WebhookStatus};
-use convoy_state::format::Feature;
+use convoy_proto::events::MessageEventPage;
+use convoy_proto::webhooks::{SkippedEvent, WebhookAttempt, WebhookStatus};
 use convoy_state::webhook_policy::Backoff;
 
 use super::skipped::Skipped;
@@ -43,21 +42,6 @@ pub(super) struct Progress {
     /// All events up to here are posted, skipped or dropped.
     pub(super) position: String,
     pub(super) status: WebhookStatus,
-}
-
-impl Progress {
-    /// What a cluster at this level can store. Without the list of skipped events, the position
-    /// stays before the first of them, so the next collector repeats events but loses none.
-    pub(super) fn at_level(mut self, level: u32) -> Self {
-        if !Feature::SkippedEvents.is_enabled_at(level)
-            && let Some(first) = take(&mut self.status.skipped_events).into_iter().next()
-        {
-            self.position = first.after;
-            self.status.waiting += take(&mut self.status.skipped);
-            self.status.waiting_since = first.at;
-        }
-        self
-    }
 }
 
 struct Batch {
@@ -259,7 +243,7 @@ impl Backlog {
 mod tests {
     use std::ops::Range;
 
-    use convoy_schema::events::MessageEvent;
+    use convoy_proto::events::MessageEvent;
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! Proposes changes to the replicated webhooks.
 
-use convoy_schema::webhooks::WebhookChange;
-use convoy_schema::webhooks::webhook_change::Edit;
+use convoy_proto::webhooks::WebhookChange;
+use convoy_proto::webhooks::webhook_change::Edit;
 use convoy_state::meta::model::ChangeOutcome;
 use tonic::Status;
 

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use convoy_base::fair_share::Permit;
 use convoy_base::id::GroupId;
-use convoy_schema::events::{EventType, MessageEvent, MessageEventPage, ReadEventsRequest};
-use convoy_schema::objects::Tenant;
-use convoy_schema::webhooks::StoredWebhook;
+use convoy_proto::events::{EventType, MessageEvent, MessageEventPage, ReadEventsRequest};
+use convoy_proto::objects::Tenant;
+use convoy_proto::webhooks::StoredWebhook;
 use convoy_state::history::{EventQuery, EventsError};
 use convoy_state::meta::webhooks::{value, version};
 use convoy_state::webhook_policy::Failure;
@@ -45,7 +45,6 @@ pub(super) trait Context {
 
     fn has_history(&self) -> bool;
     fn limits(&self) -> Limits;
-    fn level(&self) -> u32;
 }
 
 pub(super) struct NodeContext {
@@ -118,9 +117,5 @@ impl Context for NodeContext {
     fn limits(&self) -> Limits {
         let config = self.ports.runtime.config();
         Limits { events: config.webhooks.max_backlog, age: config.webhooks.max_backlog_age }
-    }
-
-    fn level(&self) -> u32 {
-        self.ports.meta.cluster().borrow().level
     }
 }

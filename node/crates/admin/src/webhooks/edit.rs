@@ -3,14 +3,13 @@
 use std::sync::Arc;
 
 use convoy_presentation::event_formats::EventFormat;
-use convoy_schema::events::EventType;
-use convoy_schema::objects::DeleteReply;
-use convoy_schema::webhooks::webhook_change::Edit;
-use convoy_schema::webhooks::{
+use convoy_proto::events::EventType;
+use convoy_proto::objects::DeleteReply;
+use convoy_proto::webhooks::webhook_change::Edit;
+use convoy_proto::webhooks::{
     CreateWebhookRequest, RetryWebhookReply, StoredWebhook, UpdateWebhookRequest, Webhook,
     WebhookReply, WebhookRequest, WebhookSecrets,
 };
-use convoy_state::format::Feature;
 use convoy_state::meta::webhooks::{MAX_PER_TENANT, put, value, version};
 use tonic::Status;
 
@@ -18,7 +17,7 @@ use super::changes::commit;
 use super::sender::Sender;
 use super::{secrets, settings};
 use crate::accounting::history;
-use crate::objects::commit::{check_feature, check_tenant, directory};
+use crate::objects::commit::{check_tenant, directory};
 use crate::objects::names::MAX_NAME_BYTES;
 use crate::ports::Ports;
 
@@ -58,11 +57,6 @@ pub(super) async fn create(
     sender: &Sender,
     request: CreateWebhookRequest,
 ) -> Result<WebhookReply, Status> {
-    if !Feature::Webhooks.is_enabled_at(ports.meta.cluster().borrow().level) {
-        return Err(Status::failed_precondition(
-            "webhooks need format 3: upgrade all nodes, then run `mtactl cluster upgrade --finish`",
-        ));
-    }
     history::check_enabled(ports)?;
     let CreateWebhookRequest { tenant, name, url, events, format, disabled, basic_auth } = request;
     let credentials = basic_auth.unwrap_or_default();
@@ -77,7 +71,7 @@ pub(super) async fn create(
         username: credentials.username,
         ..Webhook::default()
     };
-    check_settings(ports, &webhook)?;
+    check_settings(&webhook)?;
     check_room(ports, &tenant, &name)?;
     sender.check_host(&webhook)?;
     let (signing_key, secret) = secrets::generate();
@@ -91,20 +85,12 @@ pub(super) async fn create(
     Ok(reply(&stored, true, secret))
 }
 
-fn check_settings(ports: &Ports, webhook: &Webhook) -> Result<(), Status> {
-    let level = ports.meta.cluster().borrow().level;
-    if webhook.format == EventFormat::Listmonk.name() && !Feature::Listmonk.is_enabled_at(level) {
-        return Err(Status::failed_precondition(
-            "the format listmonk needs cluster level 4: upgrade all nodes, then run \
-             `mtactl cluster upgrade --finish`",
-        ));
-    }
-    if webhook.events.iter().any(|name| name == EventType::Pause.name()) {
-        check_feature(ports, Feature::Notifications, "pause events")?;
-        if webhook.tenant.is_empty() || webhook.format != EventFormat::Convoy.name() {
-            let text = "only a tenant's webhook with the format convoy gets pause events";
-            return Err(Status::invalid_argument(text));
-        }
+fn check_settings(webhook: &Webhook) -> Result<(), Status> {
+    if webhook.events.iter().any(|name| name == EventType::Pause.name())
+        && (webhook.tenant.is_empty() || webhook.format != EventFormat::Convoy.name())
+    {
+        let text = "only a tenant's webhook with the format convoy gets pause events";
+        return Err(Status::invalid_argument(text));
     }
     settings::check(webhook)
 }
@@ -134,7 +120,7 @@ pub(super) async fn update(
     for _ in 0..ATTEMPTS {
         let old = find(ports, &named)?;
         let webhook = updated(value(&old), &request);
-        check_settings(ports, &webhook)?;
+        check_settings(&webhook)?;
         if webhook.url != value(&old).url {
             sender.check_host(&webhook)?;
         }
@@ -198,12 +184,6 @@ pub(super) async fn retry(
     ports: &Ports,
     request: WebhookRequest,
 ) -> Result<RetryWebhookReply, Status> {
-    if !Feature::SkippedEvents.is_enabled_at(ports.meta.cluster().borrow().level) {
-        return Err(Status::failed_precondition(
-            "retrying skipped events on request needs cluster level 5: upgrade all nodes, then \
-             run `mtactl cluster upgrade --finish`",
-        ));
-    }
     for _ in 0..ATTEMPTS {
         let old = find(ports, &request)?;
         if value(&old).disabled {

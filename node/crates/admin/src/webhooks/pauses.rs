@@ -3,11 +3,10 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
-use convoy_schema::events::{EventType, MessageEvent, PauseDetails};
-use convoy_schema::format::is_by_breaker;
-use convoy_schema::objects::{Pause, User};
-use convoy_schema::pauses::PauseType;
-use convoy_state::format::Feature;
+use convoy_proto::events::{EventType, MessageEvent, PauseDetails};
+use convoy_proto::format::is_by_breaker;
+use convoy_proto::objects::{Pause, User};
+use convoy_proto::pauses::PauseType;
 use convoy_state::meta::directory::Directory;
 use sha2::{Digest as _, Sha256};
 
@@ -22,9 +21,6 @@ pub(super) type PauseEvents = HashMap<String, Vec<MessageEvent>>;
 
 pub(super) fn current(ports: &Ports) -> PauseEvents {
     let (directory, mut all) = (directory(ports), PauseEvents::new());
-    if !Feature::Notifications.is_enabled_at(ports.meta.cluster().borrow().level) {
-        return all;
-    }
     let pauses = directory.pauses_of_senders(&ports.queue.pause_rules());
     for event in pauses.iter().filter_map(|pause| event(&directory, pause)) {
         all.entry(event.tenant.clone()).or_default().push(event);

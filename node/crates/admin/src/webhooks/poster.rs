@@ -8,9 +8,8 @@ use std::time::Duration;
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::serial::Mutex;
 use convoy_presentation::event_formats::EventFormat;
-use convoy_schema::events::{MessageEvent, MessageEventPage};
-use convoy_schema::webhooks::{StoredWebhook, WebhookAttempt};
-use convoy_state::format::Feature;
+use convoy_proto::events::{MessageEvent, MessageEventPage};
+use convoy_proto::webhooks::{StoredWebhook, WebhookAttempt};
 use convoy_state::history::EventsError;
 use convoy_state::meta::webhooks::value;
 use convoy_state::webhook_policy::{Failure, Fault};
@@ -235,21 +234,19 @@ impl<C: Context> Poster<C> {
         let began = monotonic();
         let sent = self.context.send(slot, key, events).await;
         let (took, now, events) = (began.elapsed(), Timestamp::now(), events.len() as u64);
-        if Feature::WebhookAttempts.is_enabled_at(self.context.level()) {
-            let (status, error) = match &sent {
-                Ok(status) => (*status, String::new()),
-                Err(failure) => (failure.status, failure.text.clone()),
-            };
-            self.backlog.list(WebhookAttempt {
-                at: now.0,
-                duration_ms: took.as_millis().try_into().unwrap_or(u64::MAX),
-                events,
-                first_event,
-                status: status.into(),
-                error,
-                skipped: false,
-            });
-        }
+        let (status, error) = match &sent {
+            Ok(status) => (*status, String::new()),
+            Err(failure) => (failure.status, failure.text.clone()),
+        };
+        self.backlog.list(WebhookAttempt {
+            at: now.0,
+            duration_ms: took.as_millis().try_into().unwrap_or(u64::MAX),
+            events,
+            first_event,
+            status: status.into(),
+            error,
+            skipped: false,
+        });
         sent?;
         if self.backlog.is_failing() {
             info!("{} is accepting events again", self.name());

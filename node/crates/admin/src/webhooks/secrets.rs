@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use convoy_base::id::GroupId;
-use convoy_schema::webhooks::{StoredWebhook, Webhook, WebhookSecrets};
+use convoy_proto::webhooks::{StoredWebhook, Webhook, WebhookSecrets};
 use convoy_secret::seal::{Owner, SealError, SealingKeys};
 use convoy_state::meta::webhooks::{put, value, version};
 use data_encoding::BASE64;

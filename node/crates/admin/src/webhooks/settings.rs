@@ -1,8 +1,8 @@
 //! Validates the settings of a webhook, and converts them from their stored form. Performs no I/O.
 
 use convoy_presentation::event_formats::EventFormat;
-use convoy_schema::events::EventType;
-use convoy_schema::webhooks::{BasicAuth, Webhook};
+use convoy_proto::events::EventType;
+use convoy_proto::webhooks::{BasicAuth, Webhook};
 use tonic::Status;
 
 use crate::objects::names;

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, Timestamp};
-use convoy_schema::webhooks::SkippedEvent;
+use convoy_proto::webhooks::SkippedEvent;
 use convoy_state::webhook_policy::{Backoff, Failure, Fault};
 
 pub(super) const MAX_LISTED: usize = 100;

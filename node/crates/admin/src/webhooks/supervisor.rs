@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::retry::Retry;
-use convoy_schema::webhooks::{StoredWebhook, WebhookChange, webhook_change};
+use convoy_proto::webhooks::{StoredWebhook, WebhookChange, webhook_change};
 use convoy_state::meta::webhooks::{key_of, value, version};
 use convoy_state::watchdog::Affects;
 use tokio::sync::watch;
@@ -117,8 +117,7 @@ impl Supervisor {
         if is_idle_due {
             self.idle_saved_at = monotonic();
         }
-        let level = self.ports.meta.cluster().borrow().level;
-        let unsaved = self.running.values().filter_map(|one| one.unsaved(is_idle_due, level));
+        let unsaved = self.running.values().filter_map(|one| one.unsaved(is_idle_due));
         let unsaved: Vec<_> = unsaved.collect();
         for batch in unsaved.chunks(PROGRESS_PER_COMMAND) {
             let change = WebhookChange { edits: Vec::new(), progress: batch.to_vec() };
@@ -137,8 +136,8 @@ fn saved(stored: &StoredWebhook) -> Progress {
 
 impl Running {
     /// The poster's progress, if it is to be replicated now.
-    fn unsaved(&self, is_idle_due: bool, level: u32) -> Option<webhook_change::Progress> {
-        let (latest, saved) = (self.progress.borrow().clone().at_level(level), saved(&self.stored));
+    fn unsaved(&self, is_idle_due: bool) -> Option<webhook_change::Progress> {
+        let (latest, saved) = (self.progress.borrow().clone(), saved(&self.stored));
         let has_moved = latest.position != saved.position;
         let is_due = has_moved && (is_idle_due || saved.position.is_empty());
         (is_due || latest.status != saved.status).then(|| webhook_change::Progress {

@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use convoy_base::clock::{Reference, Skipped, TOLERANCE, Timestamp};
-use convoy_schema::machine::{Clock, ClockState};
+use convoy_proto::machine::{Clock, ClockState};
 
 /// How long a doubtful clock is given to be corrected. NTP clients can take over half an hour to
 /// undo a jump.

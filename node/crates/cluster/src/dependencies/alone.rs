@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_dns::evict::evict_domain;
-use convoy_schema::machine::{Dependency, Outage};
+use convoy_proto::machine::{Dependency, Outage};
 use convoy_state::dependencies::Target;
 use convoy_state::durable;
 use futures_util::future::join_all;

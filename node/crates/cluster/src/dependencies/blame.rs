@@ -11,7 +11,7 @@ use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
-use convoy_schema::machine::{Dependency, Outage};
+use convoy_proto::machine::{Dependency, Outage};
 
 use super::evidence::Evidence;
 use super::path::Path;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use convoy_base::clock::{Instant, monotonic};
 use convoy_config::model::content_filter::OnFailure;
 use convoy_dns::hickory::system_name_servers;
-use convoy_schema::machine::{Dependency, Outage};
+use convoy_proto::machine::{Dependency, Outage};
 use convoy_state::dependencies::{Target, Trouble};
 use tokio::time::sleep;
 

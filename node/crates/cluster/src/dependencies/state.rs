@@ -11,7 +11,7 @@ use convoy_base::id::{NodeId, QueueName};
 use convoy_base::serial::Mutex;
 use convoy_config::Config;
 use convoy_dns::Resolve;
-use convoy_schema::machine::{Dependency, Outage};
+use convoy_proto::machine::{Dependency, Outage};
 use convoy_state::api::Peers;
 use convoy_state::dependencies::Target;
 use convoy_state::health::MachineHealth;

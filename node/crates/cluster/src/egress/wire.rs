@@ -6,9 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use convoy_base::id::NodeId;
 use convoy_outbound::egress::{OpenTunnelError, TunnelRoute};
-use convoy_schema::egress as proto;
-use convoy_schema::egress::failed::Reason;
-use convoy_schema::egress::frame::Frame as Kind;
+use convoy_proto::egress as proto;
+use convoy_proto::egress::failed::Reason;
+use convoy_proto::egress::frame::Frame as Kind;
 
 /// Upper limit for the connect timeout of a tunnel.
 const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(600);

@@ -26,7 +26,6 @@ use convoy_interfaces::command::{Action, Program, Runner};
 use convoy_interfaces::{Access, AddressControl, Failure, Snapshot, Snapshots};
 use convoy_state::api::{Meta, Peers};
 use convoy_state::floating::{FloatingAddresses, Mover, View};
-use convoy_state::format::Feature;
 use convoy_state::meta::floating::{AppliedAssignments, Assignment};
 use convoy_state::meta::model::{Cluster, MemberLifecycle};
 use tokio::sync::{Notify, watch};
@@ -98,8 +97,6 @@ struct State {
     planner: Planner,
     /// The settings, which count as empty while the cluster's level is too low.
     config: Arc<Floating>,
-    /// Whether the level is too low for the configured addresses.
-    is_ignored: bool,
     digest: u32,
     control: Option<Arc<dyn AddressControl>>,
     /// `None` until the first check.
@@ -145,7 +142,6 @@ impl Driver {
             locator: Locator::default(),
             planner: Planner::new(me.node),
             config: Arc::default(),
-            is_ignored: false,
             digest: 0,
             control: None,
             access: None,
@@ -259,15 +255,10 @@ impl Driver {
 
     fn load_config(&self, state: &mut State) {
         let config = &self.deps.config.load().floating;
-        let is_enabled = Feature::FloatingAddresses.is_enabled_at(self.cluster.borrow().level);
-        if is_enabled && !Arc::ptr_eq(config, &state.config) {
+        if !Arc::ptr_eq(config, &state.config) {
             state.config = Arc::clone(config);
             state.planner.records.retain(config);
             (state.digest, state.surveyed) = (survey::digest(config), None);
-        }
-        let is_ignored = !is_enabled && !config.is_empty();
-        if !std::mem::replace(&mut state.is_ignored, is_ignored) && is_ignored {
-            log::level_is_too_low();
         }
     }
 

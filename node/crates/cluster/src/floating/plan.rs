@@ -16,7 +16,7 @@ use std::net::IpAddr;
 use convoy_base::clock::Instant;
 use convoy_base::id::NodeId;
 use convoy_config::settings::floating::AddressGroup;
-use convoy_schema::floating::Sending;
+use convoy_proto::floating::Sending;
 use convoy_state::meta::floating::{Assignment, Batch};
 
 pub use self::inputs::{Condition, Inputs, Node};

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use convoy_base::clock::Instant;
 use convoy_base::id::NodeId;
 use convoy_config::settings::floating::Floating;
-use convoy_schema::floating::{Failure, GroupRecord, Receiver, Sending, Trial, TrialPhase};
+use convoy_proto::floating::{Failure, GroupRecord, Receiver, Sending, Trial, TrialPhase};
 use convoy_state::health::SourceResult;
 
 pub(super) const MINUTE_MS: u64 = 60_000;

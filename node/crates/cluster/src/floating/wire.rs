@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use convoy_base::id::NodeId;
-use convoy_schema::floating as proto;
+use convoy_proto::floating as proto;
 
 use super::protocol::{Addresses, Claimant, Claims, Voters};
 use super::reports::{Obstacles, Report};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, NodeId};
 use convoy_base::serial::Mutex;
-use convoy_schema::indoubt as proto;
+use convoy_proto::indoubt as proto;
 use convoy_state::model::FinalDot;
 
 /// Maximum number of recipients tracked per node; further ones are dropped.

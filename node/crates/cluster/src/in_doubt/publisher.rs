@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::id::NodeId;
-use convoy_schema::indoubt as proto;
-use convoy_schema::indoubt::in_doubt_client::InDoubtClient;
+use convoy_proto::indoubt as proto;
+use convoy_proto::indoubt::in_doubt_client::InDoubtClient;
 use convoy_state::api::{Meta, Peers};
 use convoy_state::meta::model::Cluster;
 use convoy_state::model::FinalDot;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use convoy_base::id::Peer;
-use convoy_schema::indoubt as proto;
-use convoy_schema::indoubt::in_doubt_server::{InDoubt, InDoubtServer};
+use convoy_proto::indoubt as proto;
+use convoy_proto::indoubt::in_doubt_server::{InDoubt, InDoubtServer};
 use tonic::{Request, Response, Status};
 
 use super::peers::PeerTransactions;

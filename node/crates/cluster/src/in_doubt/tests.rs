@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId, Peer};
-use convoy_schema::indoubt::in_doubt_server::InDoubtServer;
+use convoy_proto::indoubt::in_doubt_server::InDoubtServer;
 use convoy_state::api::{DeliverySource as _, Inbox as _, Peers, Propose as _, TrackInDoubt as _};
 use convoy_state::model::FinalDot;
 use convoy_state::testing;

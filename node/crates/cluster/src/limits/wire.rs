@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use convoy_base::id::{GroupId, NodeId};
 use convoy_outbound::limits::{LimitKey, LimitKind, LimitSpec};
-use convoy_schema::limits as proto;
+use convoy_proto::limits as proto;
 
 use super::protocol::{Grant, Item, LeaseRequest, LeaseResponse};
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::NodeId;
-use convoy_schema::machine::probe_client::ProbeClient;
-use convoy_schema::machine::{IdentifyReply, IdentifyRequest, ProcessRequest};
+use convoy_proto::machine::probe_client::ProbeClient;
+use convoy_proto::machine::{IdentifyReply, IdentifyRequest, ProcessRequest};
 use convoy_state::api::{Meta, Peers};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;

@@ -10,8 +10,8 @@ use std::time::Duration;
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::NodeId;
 use convoy_dns::happy_eyeballs::connect_to_peer;
-use convoy_schema::join as proto;
-use convoy_schema::join::join_client::JoinClient;
+use convoy_proto::join as proto;
+use convoy_proto::join::join_client::JoinClient;
 use data_encoding::HEXLOWER;
 use hyper_util::rt::TokioIo;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -300,7 +300,7 @@ async fn client(stream: TlsStream<TcpStream>) -> Result<JoinClient<Channel>, Sta
         .connect_with_connector(connector)
         .await
         .map_err(|error| Status::unavailable(error.to_string()))?;
-    Ok(JoinClient::new(channel).max_decoding_message_size(convoy_schema::MAX_CONFIG_MESSAGE_BYTES))
+    Ok(JoinClient::new(channel).max_decoding_message_size(convoy_proto::MAX_CONFIG_MESSAGE_BYTES))
 }
 
 async fn connect(address: &str, fingerprint: [u8; 32]) -> io::Result<TlsStream<TcpStream>> {

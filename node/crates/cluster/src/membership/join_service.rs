@@ -8,10 +8,9 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::NodeId;
 use convoy_config::model::zone;
 use convoy_config::syntax::host_port;
-use convoy_schema::join as proto;
-use convoy_schema::join::join_server::{Join, JoinServer};
-use convoy_schema::released::join::join_server::JoinServer as ReleasedServer;
-use convoy_schema::storage::ConfigurationFile;
+use convoy_proto::join as proto;
+use convoy_proto::join::join_server::{Join, JoinServer};
+use convoy_proto::storage::ConfigurationFile;
 use convoy_state::api::Meta;
 use convoy_state::meta::model::{Change, ChangeOutcome, Cluster, MemberLifecycle};
 use tonic::{Request, Response, Status};
@@ -40,15 +39,6 @@ pub struct JoinService {
 pub fn server(meta: Arc<dyn Meta>, partitions: u32) -> JoinServer<JoinService> {
     JoinServer::new(JoinService { meta, partitions }).max_decoding_message_size(MAX_REQUEST_BYTES)
 }
-
-/// Like [`server`], with only the calls of the released Rust API.
-#[must_use]
-pub fn released_server(meta: Arc<dyn Meta>, partitions: u32) -> ReleasedServer<JoinService> {
-    let service = JoinService { meta, partitions };
-    ReleasedServer::new(service).max_decoding_message_size(MAX_REQUEST_BYTES)
-}
-
-convoy_schema::forward_released_calls!(join::Join for JoinService);
 
 #[tonic::async_trait]
 impl Join for JoinService {
@@ -225,8 +215,8 @@ fn check(request: &proto::JoinRequest, cluster: &Cluster) -> Result<String, Stat
     }
     if request.oldest_level > cluster.level.max(1) {
         return Err(Status::failed_precondition(format!(
-            "the cluster uses format {} and the new node reads formats from {}: install an older \
-             mtad on it, or finish the upgrade of the cluster first (mtactl cluster upgrade)",
+            "the cluster uses format {} and the new node needs at least {}: upgrade the \
+             cluster first (mtactl cluster upgrade), or install its release on the new node",
             cluster.level, request.oldest_level
         )));
     }

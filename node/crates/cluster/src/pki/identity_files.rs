@@ -8,8 +8,8 @@
 mod content;
 mod copy;
 
+use std::fs;
 use std::path::Path;
-use std::{fs, io};
 
 use convoy_state::durable;
 
@@ -66,18 +66,6 @@ pub fn pending_key(directory: &Path) -> Option<String> {
 pub fn store_pending_key(directory: &Path, pem: &str) -> Result<(), IdentityFilesError> {
     create_directory(directory)?;
     replace(directory, PENDING, pem)
-}
-
-/// Replaces the node's identity and keeps its certificates.
-///
-/// # Errors
-///
-/// See [`IdentityFilesError`].
-pub fn write_identity(directory: &Path, card: &NodeIdentity) -> Result<(), IdentityFilesError> {
-    let source = io::ErrorKind::NotFound.into();
-    let kept = read(directory)?
-        .ok_or(IdentityFilesError::Io { path: directory.join(IDENTITY), source })?;
-    write(directory, &IdentityFiles { card: card.clone(), ..kept })
 }
 
 fn replace(directory: &Path, name: &str, content: &str) -> Result<(), IdentityFilesError> {

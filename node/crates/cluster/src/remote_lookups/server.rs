@@ -8,7 +8,7 @@ use convoy_config::Config;
 use convoy_dns::{Family, Resolve, party};
 use convoy_outbound::connection;
 use convoy_outbound::nodes::Lookups;
-use convoy_schema::machine::{DefaultSourceReply, LookupKind, LookupReply, LookupRequest};
+use convoy_proto::machine::{DefaultSourceReply, LookupKind, LookupReply, LookupRequest};
 use futures_util::stream::{self, BoxStream};
 use tokio::sync::watch;
 use tonic::Status;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use convoy_dns::dnssec::{Canonical, DnssecError, Security, Signed, SignedHost};
 use convoy_dns::tlsa::Tlsa;
 use convoy_dns::{DnsError, Mx};
-use convoy_schema::machine::lookup_record::{self, Data};
-use convoy_schema::machine::{LookupRecord, LookupReply, LookupStatus, lookup_reply};
+use convoy_proto::machine::lookup_record::{self, Data};
+use convoy_proto::machine::{LookupRecord, LookupReply, LookupStatus, lookup_reply};
 use convoy_tls::mta_sts::{Policy, StsAnswer};
 use convoy_tls::tlsrpt_event::ResultType;
 

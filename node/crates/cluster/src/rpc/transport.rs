@@ -255,8 +255,8 @@ fn connect_lazily(
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::peer::LeadersRequest;
-    use convoy_schema::peer::peer_client::PeerClient;
+    use convoy_proto::peer::LeadersRequest;
+    use convoy_proto::peer::peer_client::PeerClient;
     use convoy_store::raft::network::is_connect_error;
     use tokio::io::AsyncReadExt as _;
 

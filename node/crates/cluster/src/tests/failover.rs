@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use convoy_base::id::{GroupId, MessageId, NodeId};
 use convoy_message::learning::Learned;
-use convoy_schema::objects::{SuppressionChange, SuppressionKey};
+use convoy_proto::objects::{SuppressionChange, SuppressionKey};
 use convoy_state::api::{Handling, Inbox as _, Meta as _, Outbox, ReportError};
 use convoy_state::format::FORMAT;
 use convoy_state::idempotency::{KeyedRequest, Reservation};

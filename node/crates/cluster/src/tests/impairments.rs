@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::machine::Cause;
+use convoy_proto::machine::Cause;
 use convoy_state::api::Meta as _;
 use convoy_state::health::Answer;
 use convoy_state::watchdog::Affects;

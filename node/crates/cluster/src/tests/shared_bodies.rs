@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use convoy_base::id::GroupId;
 use convoy_state::api::{DeliverySource as _, Handling, Inbox as _, Meta as _, RaftGroups as _};
-use convoy_state::format::Feature;
+use convoy_state::legacy::Feature;
 use convoy_state::meta::model::{Change, ChangeOutcome};
 use convoy_state::sharing::{BodyOwner, Sharing};
 use convoy_state::testing;

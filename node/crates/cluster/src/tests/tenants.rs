@@ -2,7 +2,7 @@
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::objects::Tenant;
+use convoy_proto::objects::Tenant;
 use convoy_state::api::{Inbox, Inspect as _, Meta as _};
 use convoy_state::testing;
 

@@ -23,10 +23,9 @@ use convoy_base::id::GroupId;
 use convoy_base::serial::Mutex;
 use convoy_config::{ActiveConfigVersion, Config};
 use convoy_dns::Resolve;
-use convoy_schema::admin::AcmeStatus;
-use convoy_schema::storage::{self, AcmeState};
+use convoy_proto::admin::AcmeStatus;
+use convoy_proto::storage::{self, AcmeState};
 use convoy_state::api::Meta;
-use convoy_state::format::Feature;
 use convoy_tls::acceptor::acme::{AcmeCertificate, AcmeSlot};
 use tokio::sync::watch;
 use tracing::{error, info, warn};
@@ -34,9 +33,6 @@ use tracing::{error, info, warn};
 pub use self::keys::PeerKeys;
 use self::keys::Purpose;
 use self::record::Record;
-
-const LEVEL_WARNING: &str = "acme-host-name has no effect below cluster level 2: upgrade all \
-                             nodes, then run `mtactl cluster upgrade --finish`";
 
 /// The dependencies of [`Acme`].
 pub struct AcmeDeps {
@@ -85,7 +81,7 @@ impl Acme {
         loop {
             let now = {
                 let cluster = cluster.borrow_and_update();
-                Some((cluster.level, cluster.acme.0.version))
+                Some(cluster.acme.0.version)
             };
             if seen != now {
                 seen = now;
@@ -116,9 +112,7 @@ impl Acme {
                     let (serial, until) = (&info.leaf.serial, info.leaf.until);
                     info!("presenting the ACME certificate {serial}, which is valid until {until}");
                 }
-                let is_supported =
-                    Feature::Acme.is_enabled_at(self.deps.meta.cluster().borrow().level);
-                (config.acme.is_on() && !is_supported).then(|| LEVEL_WARNING.to_owned())
+                None
             }
             Err(reason) => Some(format!("this node cannot use the ACME certificate: {reason}")),
         };

@@ -5,6 +5,8 @@ mod entry;
 
 use convoy_message::address::unquoted;
 
+use convoy_text::INVALID;
+
 pub(super) use self::entry::Entry;
 use super::{Diagnostic, Diagnostics, Setting};
 use crate::model::address_list::{AddressSet, is_complete};
@@ -141,7 +143,19 @@ impl Reader<'_> {
         }
     }
 
+    /// Whether a row has invalid bytes in what would be its entry.
+    fn is_garbled(&self, row: &Row) -> bool {
+        let has_named = self.columns.contains(&Column::Recipient);
+        let is_used = |at: usize| !has_named || self.columns.get(at) == Some(&Column::Recipient);
+        let cells = row.cells.iter().enumerate().filter(|(at, _)| is_used(*at));
+        let mut words = cells.flat_map(|(_, cell)| cell.split_whitespace());
+        words.any(|word| word.contains(INVALID) && (word.contains('@') || word == row.text))
+    }
+
     fn row(&mut self, row: &Row) {
+        if row.text.contains(INVALID) && self.is_garbled(row) {
+            return self.tally.skip(Diagnostic::not_utf8(&row.line), true, true);
+        }
         // Quotes in a local part and a vertical bar in an address are not CSV syntax.
         let is_plain = !self.has_bars && row.text.contains('@');
         let whole = is_plain.then_some(row.text.as_str()).and_then(Entry::parse);

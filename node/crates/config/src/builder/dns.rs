@@ -37,6 +37,9 @@ pub(super) fn precached(root: &Checked, diagnostics: &mut Diagnostics) -> Precac
             } else {
                 match found {
                     Ok(domain) => domains.push(domain),
+                    Err(_) if row.text.contains(convoy_text::INVALID) => {
+                        diagnostics.push(super::Diagnostic::not_utf8(&row.line))
+                    }
                     Err(message) => diagnostics.error(&row.line, message),
                 }
             }

@@ -26,6 +26,7 @@ const MAX_RCPT_PER_TRANSACTION: u32 = 100_000;
 pub(crate) fn domain_settings(view: &View<'_>) -> DomainSettings {
     let port = view.number("default-smtp-port");
     let delivery_type = delivery_type(view);
+    let optional_times = |name| view.value(name).map(|_| view.times(name)).unwrap_or_default();
     DomainSettings {
         macros_preserve_case: view.flag("macro-variables-preserve-case"),
         use_starttls: view.flag("use-starttls"),
@@ -66,6 +67,10 @@ pub(crate) fn domain_settings(view: &View<'_>) -> DomainSettings {
         adaptive_shaping: view.flag("adaptive-shaping").then(|| view.time("adaptive-interval")),
         mx_connection_attempts: view.limit("mx-connection-attempts"),
         retry_after: view.times("retry-after"),
+        retry_after_greylisting: optional_times("retry-after-greylisting"),
+        retry_after_throttling: optional_times("retry-after-throttling"),
+        pipeline_messages: view.flag("pipeline-messages"),
+        holds_warm_up_when_throttled: view.flag("hold-warm-up-when-throttled"),
         retry_recipients_after: view.time("retry-recipients-after"),
         retry_after_dns_error: view.time("retry-after-dns-error"),
         retry_upon_new_mail: view.flag("retry-upon-new-mail"),

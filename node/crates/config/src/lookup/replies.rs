@@ -18,7 +18,6 @@ impl Reading {
     /// The harm that the rejection `status;type;reply` with this reading shows. The reply table
     /// decides whether it is a block, and the built-in bounce categories decide what that leaves
     /// open.
-    #[doc(hidden)]
     #[must_use]
     pub fn harm(self, text: &str, stage: Stage, echoes: &Echoes) -> Option<Harm> {
         let categories = BounceCategories::builtin();
@@ -49,7 +48,6 @@ impl Reading {
 
     /// What the reply means for adaptive shaping, if it has matched `line` of the queue's patterns.
     /// Operators name further throttling replies through `mode=backoff`.
-    #[doc(hidden)]
     #[must_use]
     pub fn throttling_with(self, line: Option<Match<'_>>) -> Option<Throttle> {
         let is_named = self.cause == Cause::Unknown
@@ -61,7 +59,6 @@ impl Reading {
 
     /// Whether adaptive shaping, where it is in use, replaces the change of mode that `line` asks
     /// for. It replaces the limits of back-off mode, but not its rerouting.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_left_to_shaping(self, line: Match<'_>, settings: &DomainSettings) -> bool {
         let throttle = self.throttling_with(Some(line));
@@ -83,7 +80,6 @@ impl Config {
     }
 
     /// Like [`Self::bounce_category_for`], for a reply that has been read.
-    #[doc(hidden)]
     #[must_use]
     pub fn category(&self, text: &str, reading: Reading, stage: Stage, echoes: &Echoes) -> &str {
         self.rules.categories.category(text, reading, stage, echoes)

@@ -47,35 +47,30 @@ impl VmtaIndex {
 
 impl Config {
     /// The virtual MTA with this name, or else with one that differs only in case.
-    #[doc(hidden)]
     #[must_use]
     pub fn find_vmta(&self, name: &str) -> Option<&VirtualMta> {
         self.vmta_index.find(&self.vmtas, name)
     }
 
     /// Like [`Self::find_vmta`], for a pool.
-    #[doc(hidden)]
     #[must_use]
     pub fn find_pool(&self, name: &str) -> Option<&VirtualMtaPool> {
         self.vmta_index.find(&self.pools, name)
     }
 
     /// The virtual MTAs that send from an address or reach a proxy from it, in order of name.
-    #[doc(hidden)]
     pub fn vmtas_at(&self, address: IpAddr) -> impl Iterator<Item = &VirtualMta> {
         let names = self.vmta_index.by_address.get(&address).into_iter().flatten();
         names.filter_map(|name| self.vmtas.get(name))
     }
 
     /// Each `smtp-source-host` with this address.
-    #[doc(hidden)]
     pub fn source_hosts_at(&self, address: IpAddr) -> impl Iterator<Item = &SourceHost> {
         let hosts = self.vmtas_at(address).flat_map(|vmta| &vmta.source_hosts);
         hosts.chain(&self.server.source_hosts).filter(move |host| host.address == address)
     }
 
     /// Whether the server or a virtual MTA greets with this name.
-    #[doc(hidden)]
     #[must_use]
     pub fn greets_as(&self, name: &str) -> bool {
         self.server.host_name.eq_ignore_ascii_case(name)

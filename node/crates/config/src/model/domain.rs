@@ -92,6 +92,10 @@ pub struct DomainSettings {
     /// The retry intervals. There is at least one, and the last one repeats.
     pub retry_after: Vec<Duration>,
     pub retry_recipients_after: Duration,
+    /// Empty if it is not set.
+    pub retry_after_greylisting: Vec<Duration>,
+    /// Empty if it is not set.
+    pub retry_after_throttling: Vec<Duration>,
     pub retry_after_dns_error: Duration,
     pub retry_upon_new_mail: bool,
     pub bounce_after: Duration,
@@ -116,6 +120,8 @@ pub struct DomainSettings {
     pub convert_to_7bit: bool,
     pub ignore_chunking: bool,
     pub ignore_pipelining: bool,
+    /// Whether a session may begin the next message before the reply to the last one.
+    pub pipeline_messages: bool,
     pub ignore_dsn: bool,
     pub pix_bug_workaround: bool,
     pub check_spf_outbound: bool,
@@ -142,6 +148,8 @@ pub struct DomainSettings {
     /// `max-cold-virtual-mta-msg`: the warm-up quota for each day; the last one repeats. Empty if
     /// there is no quota.
     pub cold_schedule: Arc<[u64]>,
+    /// Whether a day of throttling holds the quota of the cold virtual MTA.
+    pub holds_warm_up_when_throttled: bool,
     /// `None` means never.
     pub reenable_source_ip_after: Option<Duration>,
     pub disabled_source_ip_notify: Vec<String>,

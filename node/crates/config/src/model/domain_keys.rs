@@ -74,7 +74,6 @@ impl DomainKeys {
     }
 
     /// The virtual MTAs that have a key for `domain` besides the global ones.
-    #[doc(hidden)]
     #[must_use]
     pub fn owners(&self, domain: &str) -> BTreeSet<&String> {
         let owners = self.owners.get_or_init(|| {

@@ -15,7 +15,6 @@ pub struct Target {
     /// How long a finding must last, and how long it must be absent in order to end.
     pub delay: Duration,
     /// The user name and password of the URL.
-    #[doc(hidden)]
     pub authorization: Option<Authorization>,
 }
 

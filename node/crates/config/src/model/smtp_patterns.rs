@@ -1,14 +1,14 @@
 //! `<smtp-pattern-list>`: actions triggered by the replies of remote servers. The first matching
 //! rule applies.
 
-mod released;
+mod early_providers;
 
 use std::fmt;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 
-pub use self::released::REPLACE_PROVIDERS_FILE;
+pub use self::early_providers::REPLACE_PROVIDERS_FILE;
 use super::reply_table::entry::{Condition, WordError};
 use super::reply_table::{Reading, is_negative};
 use crate::syntax::regex_set::OrderedRegexSet;
@@ -114,11 +114,11 @@ impl Line {
         Ok(Self { rule, condition: Some(condition) })
     }
 
-    /// A sentence about the line, if it is a harmful one of a released providers file.
+    /// A sentence about the line, if it is a harmful one of an early providers file.
     pub(crate) fn harm(&self) -> Option<String> {
         let ReplyRule { pattern, actions } = &self.rule;
         let is_wide = actions.disable_source.is_some() || actions.starts_backoff();
-        let harm = released::harm(pattern).filter(|_| is_wide)?;
+        let harm = early_providers::harm(pattern).filter(|_| is_wide)?;
         Some(format!("the pattern /{pattern}/ of an earlier providers file {harm}"))
     }
 }
@@ -129,7 +129,7 @@ pub struct Match<'a> {
     /// The line's actions.
     pub rule: &'a ReplyRule,
     /// Whether `mode=backoff` also yields to adaptive shaping if a throttle is narrower than the
-    /// source address. That is so for the patterns of the released providers files.
+    /// source address. That is so for the patterns of the early providers files.
     pub yields_to_narrow_shaping: bool,
     is_cause_line: bool,
 }
@@ -178,7 +178,7 @@ impl ReplyPatterns {
         self.lines.iter().any(|line| line.condition.is_some())
     }
 
-    /// A sentence about each harmful pattern that the list has from a released providers file.
+    /// A sentence about each harmful pattern that the list has from an early providers file.
     pub fn harms(&self) -> impl Iterator<Item = String> {
         self.lines.iter().filter_map(Line::harm)
     }
@@ -201,7 +201,7 @@ impl ReplyPatterns {
         let line = earlier.iter().find(applies).or_else(|| self.lines.get(by_pattern?))?;
         Some(Match {
             rule: &line.rule,
-            yields_to_narrow_shaping: released::contains(&line.rule.pattern),
+            yields_to_narrow_shaping: early_providers::contains(&line.rule.pattern),
             is_cause_line: line.condition.is_some(),
         })
     }
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_released_pattern_yields_to_narrow_shaping() {
+    fn only_an_early_pattern_yields_to_narrow_shaping() {
         let line = |pattern| Line::of_pattern(pattern, "mode=backoff").unwrap();
         let list = ReplyPatterns::new("l", vec![line("^421 HL:"), line("^421")]);
         let yields = |it| list.find_for(it, Reading::default()).unwrap().yields_to_narrow_shaping;

@@ -96,11 +96,3 @@ pub fn names_member(word: &str, node: NodeId, name: &str) -> bool {
         Err(_) => word.trim_end_matches('.').eq_ignore_ascii_case(name.trim_end_matches('.')),
     }
 }
-
-/// Whether a line of a configuration file is a `floating-address` directive.
-#[must_use]
-pub fn is_floating_address(line: &str) -> bool {
-    let visible = convoy_text::visible(line);
-    let keyword = visible.split_whitespace().next();
-    keyword.is_some_and(|keyword| keyword.eq_ignore_ascii_case("floating-address"))
-}

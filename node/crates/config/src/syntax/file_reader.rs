@@ -37,8 +37,6 @@ pub(super) enum ReadError {
 /// A decoded file.
 pub(super) struct Content {
     pub(super) lines: Vec<Arc<SourceLine>>,
-    /// The index of the first line that, without its comment, is not UTF-8.
-    pub(super) not_utf8: Option<usize>,
     bytes: usize,
 }
 
@@ -81,10 +79,9 @@ impl<'a> FileReader<'a> {
         self.charge(0, 0, bytes.len())?;
         let decoded = convoy_text::decode(&bytes).map_err(io::Error::from)?;
         // Lines are counted first, because an empty line takes 64 times its size once it is split.
-        self.charge(0, decoded.text.lines().count(), 0)?;
-        let lines = lexer::lines(path, &decoded.text);
-        let not_utf8 = decoded.first_guess_outside_comments.map(|number| number - 1);
-        Ok(Rc::new(Content { lines, not_utf8, bytes: bytes.len() }))
+        self.charge(0, decoded.lines().count(), 0)?;
+        let lines = lexer::lines(path, &decoded);
+        Ok(Rc::new(Content { lines, bytes: bytes.len() }))
     }
 
     pub(super) fn glob(&mut self, pattern: &Path) -> Result<Vec<PathBuf>, ReadError> {

@@ -42,7 +42,7 @@ pub(crate) struct Token {
 
 /// The lines of a file in any supported encoding. `None` if the file is not text.
 pub(crate) fn decoded_lines(file: &Path, content: &[u8]) -> Option<Vec<Arc<SourceLine>>> {
-    Some(lines(file, &convoy_text::decode(content).ok()?.text))
+    Some(lines(file, &convoy_text::decode(content).ok()?))
 }
 
 /// The lines of a decoded file.

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use convoy_text::INVALID;
+
 use super::file_reader::{Content, FileReader, embedded};
 use super::lexer::{self, MAX_LINE_BYTES, Tag, Token};
 use super::{typography, wrapped};
@@ -89,10 +91,10 @@ struct OpenSection {
 
 impl Parser<'_> {
     fn file(&mut self, file: &Path, content: &Content, scope: Option<Scope>) -> Vec<Item> {
-        // The encoding is not guessed, because the exact bytes of paths and passwords matter.
-        if let Some(line) = content.not_utf8.and_then(|index| content.lines.get(index)) {
-            let error = Diagnostic::error(&Text::of_line(line.clone()), "this line is not UTF-8");
-            self.diagnostics.push(error.with_help("save the file as UTF-8"));
+        let code = |line: &Arc<SourceLine>| lexer::without_comment(&Text::of_line(line.clone()));
+        let suspects = content.lines.iter().filter(|line| line.text.contains(INVALID));
+        if let Some(line) = suspects.map(code).find(|code| code.as_str().contains(INVALID)) {
+            self.diagnostics.push(Diagnostic::not_utf8(&line));
         }
         self.including.push(file.to_owned());
         let items = self.body(&content.lines, scope);
@@ -119,7 +121,9 @@ impl Parser<'_> {
             if is_keyword(&statement, "domain-macro") {
                 statement.continued = self.continuation(&statement.rest, &mut lines);
             } else if here.is_some_and(|here| names_data_file(&statement, here)) {
-                statement.continued = self.data_file(&statement.rest, &mut lines);
+                // Only the reader of a table knows which columns are used.
+                let is_table = matches!(here, Some(Scope::AddressList | Scope::Dns));
+                statement.continued = self.data_file(&statement.rest, is_table, &mut lines);
             }
             let body = open.last_mut().map_or(&mut items, |o| &mut o.body);
             if is_keyword(&statement, "include") {
@@ -282,7 +286,12 @@ impl Parser<'_> {
     /// The lines of a data file (such as an address list), which has no directives but is part of
     /// the configuration. Returns no lines if the directive gives no file name; that error is
     /// reported elsewhere.
-    fn data_file(&mut self, name: &Text, below: &mut &[Arc<SourceLine>]) -> Vec<Text> {
+    fn data_file(
+        &mut self,
+        name: &Text,
+        is_table: bool,
+        below: &mut &[Arc<SourceLine>],
+    ) -> Vec<Text> {
         let embedded = embedded(below);
         let token = lexer::take_rest(name).ok().flatten().filter(|it| !it.value.is_empty());
         let Some(token) = token else { return Vec::new() };
@@ -292,18 +301,17 @@ impl Parser<'_> {
         if lines.iter().all(|line| line.text.trim().is_empty()) {
             self.diagnostics.warning(&token.text, format!("{} is empty", token.value));
         }
+        let is_value =
+            |line: &&Arc<SourceLine>| !is_table && !line.text.trim_start().starts_with('#');
+        if let Some(line) = lines.iter().filter(is_value).find(|it| it.text.contains(INVALID)) {
+            self.diagnostics.push(Diagnostic::not_utf8(&Text::of_line(line.clone())));
+        }
         lines.into_iter().filter(|line| self.check_line_length(line)).map(Text::of_line).collect()
     }
 
     fn read_data_file(&mut self, name: &Token) -> Option<Vec<Arc<SourceLine>>> {
         let from = self.including.last().map(PathBuf::as_path).unwrap_or(Path::new(""));
-        let content = self.read(&name.text, &resolve(from, &name.value))?;
-        if let Some(line) = content.not_utf8.and_then(|index| content.lines.get(index)) {
-            let message = "this line is not UTF-8: such lines are read as Windows-1252";
-            let warning = Diagnostic::warning(&Text::of_line(line.clone()), message);
-            self.diagnostics.push(warning.with_help("save the file as UTF-8"));
-        }
-        Some(content.lines.clone())
+        Some(self.read(&name.text, &resolve(from, &name.value))?.lines.clone())
     }
 
     fn read(&mut self, at: &Text, path: &Path) -> Option<Rc<Content>> {

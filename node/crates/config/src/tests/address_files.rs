@@ -94,8 +94,31 @@ fn doubtful_rows_are_reported_and_the_others_take_effect() {
         let (found, said) = read(filled(list));
         assert!(found == ANN_AND_BOB && said.contains(expected), "{list:?}: {found:?} {said}");
     }
-    let (found, said) = read(b"ann@example.org\nbob@b\xfccher.example\n");
-    assert!(found == ANN_AND_BOB && said.contains("list:2:1: warning: this line is not UTF-8"));
+}
+
+#[test]
+fn invalid_bytes_are_an_error_only_in_an_entry() {
+    let load = |list: &[u8]| {
+        let text = format!("{QUIET}<address-list l>\n address-file list\n</address-list>\n");
+        let files = MemoryFiles::default().with("c", text).with("list", list.to_vec());
+        printed(&load(Path::new("c"), &files).diagnostics)
+    };
+    for list in [
+        &b"ann@example.org\nbob@b\xfccher.example\n"[..],
+        b"name,email\nBob,b\xf6b@example.org\n",
+        b"ann@example.org\nb\xf6b\n",
+    ] {
+        let said = load(list);
+        assert!(said.contains("list:2:1: error: this line is not UTF-8"), "{said}");
+        assert!(said.contains("save the file as UTF-8"), "{said}");
+    }
+    for list in [
+        &b"# f\xfcr\nann@example.org # \xe4\n"[..],
+        b"name,email,by\nJ\xf6rg,ann@example.org,b\xf6b@example.org\n",
+        b"J\xf6rg <ann@example.org>\n",
+    ] {
+        assert!(!load(list).contains("UTF-8"), "{}", list.escape_ascii());
+    }
 }
 
 #[test]

@@ -8,7 +8,8 @@ use crate::settings::UserMethod;
 #[test]
 fn encodings_line_ends_and_invisible_characters_do_not_change_the_meaning() {
     let clean = format!("# für\n{QUIET}<domain bücher.example>\n  max-smtp-out 7\n</domain>\n");
-    let wide = |order: fn(u16) -> [u8; 2]| clean.encode_utf16().flat_map(order).collect();
+    let marked = format!("\u{feff}{clean}");
+    let wide = |order: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(order).collect();
     let edited = [
         clean.replace('\n', "\r"),
         clean.replace(' ', "\u{a0}"),

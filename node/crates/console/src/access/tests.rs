@@ -1,7 +1,7 @@
 //! Tests of how visitors are identified.
 
 use convoy_admin::web::Client;
-use convoy_schema::objects::{ApiKey, Scope};
+use convoy_proto::objects::{ApiKey, Scope};
 use convoy_state::meta::directory::token_hash;
 
 use super::*;

@@ -2,8 +2,8 @@
 
 use askama::Template;
 use convoy_admin::calls::Admin;
-use convoy_schema::admin::{ActionsReply, ActionsRequest};
-use convoy_schema::objects::{Action, LogKind};
+use convoy_proto::admin::{ActionsReply, ActionsRequest};
+use convoy_proto::objects::{Action, ActionLog};
 
 use crate::context::Context;
 use crate::figures::Figure as _;
@@ -14,11 +14,11 @@ use crate::{assets, links};
 
 const PAGE_SIZE: u32 = 100;
 /// Each log with its value of the parameter `log` and its title. The first is the default.
-const LOGS: [(LogKind, &str, &str); 4] = [
-    (LogKind::General, "", "General"),
-    (LogKind::Automatic, "automatic", "Automatic"),
-    (LogKind::Suppressions, "suppressions", "Suppression lists"),
-    (LogKind::Access, "access", "Access"),
+const LOGS: [(ActionLog, &str, &str); 4] = [
+    (ActionLog::General, "", "General"),
+    (ActionLog::Automatic, "automatic", "Automatic"),
+    (ActionLog::Suppressions, "suppressions", "Suppression lists"),
+    (ActionLog::Access, "access", "Access"),
 ];
 
 #[derive(Template)]

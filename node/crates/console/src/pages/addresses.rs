@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 
 use askama::Template;
 use convoy_admin::calls::{Addresses, Admin};
-use convoy_schema::addresses::{AddressRange, AddressState, ListAddressesRequest};
-use convoy_schema::admin::ActionsRequest;
-use convoy_schema::objects::{Action, ActionLog};
+use convoy_proto::addresses::{AddressRange, AddressState, ListAddressesRequest};
+use convoy_proto::admin::ActionsRequest;
+use convoy_proto::objects::{Action, ActionLog};
 use convoy_state::meta::floating::AUTHOR;
 
 use crate::context::Context;

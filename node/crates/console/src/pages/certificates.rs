@@ -4,7 +4,7 @@ use askama::Template;
 use convoy_admin::calls::Admin;
 use convoy_base::clock::Timestamp;
 use convoy_base::expiry::warning_start;
-use convoy_schema::admin::{CertNode, CertShowReply, CertShowRequest, CertificateLink};
+use convoy_proto::admin::{CertNode, CertShowReply, CertShowRequest, CertificateLink};
 
 use crate::context::Context;
 use crate::figures::Figure as _;

@@ -3,8 +3,8 @@
 use askama::Template;
 use convoy_admin::calls::Admin;
 use convoy_base::id::Role;
-use convoy_schema::admin::config_side::What;
-use convoy_schema::admin::{
+use convoy_proto::admin::config_side::What;
+use convoy_proto::admin::{
     ConfigDiffRequest, ConfigHistoryReply, ConfigHistoryRequest, ConfigShowRequest, ConfigSide,
 };
 use tonic::Status;

@@ -5,10 +5,10 @@ use std::time::Duration;
 use askama::Template;
 use convoy_admin::calls::{Credentials, Jobs, Suppressions, Tenants};
 use convoy_base::clock::Timestamp;
-use convoy_schema::admin::{Filter, ListRow, QueuesRequest};
-use convoy_schema::format;
-use convoy_schema::jobs::ListJobsRequest;
-use convoy_schema::objects::{CheckSuppressionRequest, GetRequest};
+use convoy_proto::admin::{Filter, ListRow, QueuesRequest};
+use convoy_proto::format;
+use convoy_proto::jobs::ListJobsRequest;
+use convoy_proto::objects::{CheckSuppressionRequest, GetRequest};
 use tonic::Status;
 
 use super::jobs;

@@ -4,7 +4,7 @@
 use askama::Template;
 use convoy_admin::calls::Credentials;
 use convoy_base::clock::Timestamp;
-use convoy_schema::objects::{ApiKey, ApiKeyPage, KeyScope, ListRequest, UserPage};
+use convoy_proto::objects::{ApiKey, ApiKeyPage, ListRequest, Scope, UserPage};
 
 use crate::context::Context;
 use crate::figures::Figure as _;
@@ -38,7 +38,7 @@ pub(crate) async fn page(context: &Context) -> Response {
 }
 
 fn scopes(key: &ApiKey) -> String {
-    KeyScope::each(&key.scopes).map(KeyScope::name).collect::<Vec<_>>().join(", ")
+    key.scopes().map(Scope::name).collect::<Vec<_>>().join(", ")
 }
 
 /// The CSS class and the text of a key's badge.

@@ -2,8 +2,8 @@
 
 use askama::Template;
 use convoy_admin::calls::{Admin, Notifications};
-use convoy_schema::admin::{OverviewReply, OverviewRequest};
-use convoy_schema::notifications::{ShowReply, ShowRequest};
+use convoy_proto::admin::{OverviewReply, OverviewRequest};
+use convoy_proto::notifications::{ShowReply, ShowRequest};
 
 use crate::context::Context;
 use crate::figures::Figure as _;

@@ -2,8 +2,8 @@
 
 use askama::Template;
 use convoy_admin::calls::Admin;
-use convoy_schema::admin::{HealthFinding, HealthLevel, OverviewReply, OverviewRequest};
-use convoy_schema::finding::Area;
+use convoy_proto::admin::{HealthFinding, HealthLevel, OverviewReply, OverviewRequest};
+use convoy_proto::finding::Area;
 
 use crate::context::Context;
 use crate::notice::{Loaded, Notice};
@@ -77,7 +77,7 @@ pub(super) const fn label(level: HealthLevel) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::finding::Kind;
+    use convoy_proto::finding::Kind;
 
     use super::*;
 

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use askama::Template;
 use convoy_admin::calls::{Jobs, Lookups};
-use convoy_schema::admin::{ListEnd, Sort};
-use convoy_schema::jobs::{ListJobsRequest, ListedJob};
-use convoy_schema::lookups::{Dimension, Figures, ReportRequest, ReportRow, Subject};
+use convoy_proto::admin::{ListEnd, Sort};
+use convoy_proto::jobs::{ListJobsRequest, ListedJob};
+use convoy_proto::lookups::{Dimension, Figures, ReportRequest, ReportRow, Subject};
 use tokio::time::timeout;
 
 use crate::context::Context;

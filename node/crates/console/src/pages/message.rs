@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use askama::Template;
 use convoy_admin::calls::Admin;
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     HistoryReply, HistoryRequest, MessageContentRequest, MessageReply, MessageRequest,
 };
 use futures_util::StreamExt as _;

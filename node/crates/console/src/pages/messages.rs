@@ -2,8 +2,8 @@
 
 use askama::Template;
 use convoy_admin::calls::Lookups;
-use convoy_schema::admin::{HistoryReply, HistoryRequest};
-use convoy_schema::lookups::{EventFilter, SearchRequest};
+use convoy_proto::admin::{HistoryReply, HistoryRequest};
+use convoy_proto::lookups::{Dimension, EventFilter, SearchRequest};
 
 use super::{reports, timeline};
 use crate::context::Context;
@@ -106,9 +106,19 @@ pub(crate) async fn page(context: &Context) -> Response {
     response::html(&MessagesPage { frame, fields, conditions, from_ms, found, explanations })
 }
 
+fn dimension_named(name: &str) -> Option<Dimension> {
+    match name {
+        "provider" => Some(Dimension::Provider),
+        "source" => Some(Dimension::Source),
+        "tenant" => Some(Dimension::Tenant),
+        "job" => Some(Dimension::Job),
+        _ => None,
+    }
+}
+
 fn filter(context: &Context) -> EventFilter {
     let parameters = &context.parameters;
-    let lacks = parameters.get("none").split(',').filter_map(reports::dimension_named);
+    let lacks = parameters.get("none").split(',').filter_map(dimension_named);
     EventFilter {
         user: context.text("user"),
         outcome: reports::outcome_named(parameters.get("outcome")).unwrap_or_default().into(),

@@ -2,11 +2,11 @@
 
 use askama::Template;
 use convoy_admin::calls::{Admin, Machines};
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     ClusterMember, ClusterStatusRequest, HealthFinding, NodeOverview, OverviewRequest,
 };
-use convoy_schema::format::age;
-use convoy_schema::machine::{Disk, ListMachinesRequest, Machine};
+use convoy_proto::format::age;
+use convoy_proto::machine::{Disk, ListMachinesRequest, Machine};
 
 use super::health;
 use crate::context::Context;

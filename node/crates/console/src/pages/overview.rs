@@ -5,12 +5,12 @@ use std::time::Duration;
 use askama::Template;
 use convoy_admin::calls::{Admin, Lookups};
 use convoy_base::clock::Timestamp;
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     HealthLevel, OverviewReply, OverviewRequest, ProviderOverview, TrafficRequest, TrafficSpan,
 };
-use convoy_schema::labels::OUTCOMES;
-use convoy_schema::lookups::OutcomesRequest;
-use convoy_schema::senders::ListSendersReply;
+use convoy_proto::labels::OUTCOMES;
+use convoy_proto::lookups::OutcomesRequest;
+use convoy_proto::senders::ListSendersReply;
 use tokio::time::timeout;
 use tonic::{Code, Status};
 

@@ -2,8 +2,8 @@
 
 use askama::Template;
 use convoy_admin::calls::Admin;
-use convoy_schema::admin::{PausesReply, PausesRequest};
-use convoy_schema::format;
+use convoy_proto::admin::{PausesReply, PausesRequest};
+use convoy_proto::format;
 
 use crate::context::Context;
 use crate::figures::Figure as _;

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use askama::Template;
 use convoy_admin::calls::Admin;
-use convoy_schema::admin::{OverviewReply, OverviewRequest, ProviderOverview, SourceOutcomes};
+use convoy_proto::admin::{OverviewReply, OverviewRequest, ProviderOverview, SourceOutcomes};
 
 use crate::context::Context;
 use crate::figures::Figure as _;

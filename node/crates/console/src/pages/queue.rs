@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use askama::Template;
 use convoy_admin::calls::{Admin, Controllers};
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     DisabledSource, DisabledSourcesRequest, ListRow, QueueMode, QueueRow, QueuesRequest, Sort,
 };
-use convoy_schema::advice::is_web_url;
-use convoy_schema::backlog::{Cause, QueueState, Waiting};
-use convoy_schema::controllers::{ControllerFilter, ListControllersRequest, ListedController};
-use convoy_schema::objects::Diversion;
-use convoy_schema::{format, obstacles, text_codec};
+use convoy_proto::advice::is_web_url;
+use convoy_proto::backlog::{Cause, QueueState, Waiting};
+use convoy_proto::controllers::{ControllerFilter, ListControllersRequest, ListedController};
+use convoy_proto::objects::Diversion;
+use convoy_proto::{format, obstacles, text_codec};
 use tonic::Status;
 
 use super::queues;

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 
 use askama::Template;
-use convoy_schema::admin::{ListEnd, QueueRow, QueuesRequest, Sort};
-use convoy_schema::backlog::{Cause, QueueState, Trouble};
+use convoy_proto::admin::{ListEnd, QueueRow, QueuesRequest, Sort};
+use convoy_proto::backlog::{Cause, QueueState, Trouble};
 
 use super::replies::constant_words;
 use crate::context::Context;
@@ -93,7 +93,7 @@ pub(super) const fn badge(cause: Cause) -> (&'static str, &'static str) {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::backlog::Waiting;
+    use convoy_proto::backlog::Waiting;
 
     use super::*;
 

@@ -1,17 +1,14 @@
 //! Reports: the outcomes of mail with any filters and grouping, as a chart and as tables.
 
-mod counters;
 mod rates;
 pub(super) mod selection;
 pub(super) mod table;
 mod view;
 
 use askama::Template;
-use convoy_schema::labels::{self, LABELS, OUTCOMES};
-use convoy_schema::outcomes::Label;
-use tonic::Code;
+use convoy_proto::labels::{self, LABELS, OUTCOMES};
+use convoy_proto::outcomes::Label;
 
-pub(super) use self::counters::dimension_named;
 use self::selection::{GROUPINGS, Selection};
 pub(super) use self::table::outcome_named;
 use self::table::{HEADINGS, heading};
@@ -54,12 +51,7 @@ struct ReportsPage<'a> {
 
 pub(crate) async fn page(context: &Context) -> Response {
     let selection = &Selection::parse(&context.parameters);
-    let report = match Box::pin(view::load(context, selection)).await {
-        Err(refusal) if refusal.code() == Code::FailedPrecondition => {
-            Box::pin(counters::load(context, selection, refusal)).await
-        }
-        report => report,
-    };
+    let report = Box::pin(view::load(context, selection)).await;
     let choice = |label: &str, option: &'static str, value: &str, is_current: bool| {
         Choice::new(label, selection.with(option, value).url(), is_current)
     };

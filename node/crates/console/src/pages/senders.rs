@@ -2,7 +2,7 @@
 
 use askama::Template;
 use convoy_admin::calls::Senders;
-use convoy_schema::senders::{ListSendersReply, ListSendersRequest, Sender, SenderKind};
+use convoy_proto::senders::{ListSendersReply, ListSendersRequest, Sender, SenderKind};
 
 use crate::context::Context;
 use crate::figures::Figure as _;

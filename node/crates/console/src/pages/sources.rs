@@ -8,18 +8,18 @@ use askama::Template;
 use convoy_admin::calls::{Admin, Controllers, Lookups};
 use convoy_base::clock::Timestamp;
 use convoy_presentation::outcome_report::{Answer, Line, Question};
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     CheckSourcesRequest, CheckedSource, DisabledSource, DisabledSourcesReply,
     DisabledSourcesRequest, HealthFinding, OverviewRequest, SourceListing, WarmUpRow,
     WarmUpsRequest,
 };
-use convoy_schema::controllers::{ListControllersRequest, ListedController};
-use convoy_schema::finding::Kind;
-use convoy_schema::labels;
-use convoy_schema::lookups::Counts;
-use convoy_schema::objects::Diversion;
-use convoy_schema::outcomes::Label;
-use convoy_schema::shaping::controller::Phase;
+use convoy_proto::controllers::{ListControllersRequest, ListedController};
+use convoy_proto::finding::Kind;
+use convoy_proto::labels;
+use convoy_proto::lookups::Counts;
+use convoy_proto::objects::Diversion;
+use convoy_proto::outcomes::Label;
+use convoy_proto::shaping::controller::Phase;
 use tonic::Status;
 
 use super::reports::SPANS;
@@ -279,8 +279,8 @@ fn first_few<'a>(badge: Badge, mut all: impl Iterator<Item = (String, &'a str)>)
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::controllers::ControllerScope;
-    use convoy_schema::shaping::Controller;
+    use convoy_proto::controllers::ControllerScope;
+    use convoy_proto::shaping::Controller;
 
     use super::*;
 

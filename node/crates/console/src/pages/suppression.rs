@@ -3,7 +3,7 @@
 use askama::Template;
 use convoy_admin::calls::Suppressions;
 use convoy_admin::objects::suppressions::ALL_LISTS;
-use convoy_schema::objects::{
+use convoy_proto::objects::{
     CheckSuppressionRequest, ListSuppressionsRequest, Suppression, SuppressionPage,
 };
 

@@ -2,7 +2,7 @@
 
 use askama::Template;
 use convoy_admin::calls::Tenants;
-use convoy_schema::objects::{GetRequest, ListRequest, Rate, Tenant, TenantOptions, TenantUsage};
+use convoy_proto::objects::{GetRequest, ListRequest, Rate, Tenant, TenantOptions, TenantUsage};
 use futures_util::future::join_all;
 
 use crate::context::Context;

@@ -4,8 +4,8 @@
 use convoy_admin::calls::{Deferrals, Lookups};
 use convoy_presentation::readings::{Readings, replies_in};
 use convoy_presentation::timeline_delays::{Delays, Step};
-use convoy_schema::admin::{HistoryEvent, HistoryEventKind, HistoryReply, Timeline};
-use convoy_schema::delays::{Delay, DelayCause};
+use convoy_proto::admin::{HistoryEvent, HistoryEventKind, HistoryReply, Timeline};
+use convoy_proto::delays::{Delay, DelayCause};
 
 use super::replies;
 use crate::context::Context;
@@ -52,7 +52,7 @@ impl Explanations {
                     entries.push(Entry::of_delay(delay));
                 }
                 (Step::Event(event), Some((last, at, count))) if repeats(event, last) => {
-                    let last_time = convoy_schema::format::time(event.at_ms);
+                    let last_time = convoy_proto::format::time(event.at_ms);
                     let extent = format!("{} times, last at {last_time}", count + 1);
                     let at_ms = entries[at].at_ms;
                     entries[at] = Entry { at_ms, extent, ..self.entry(timeline, event) };

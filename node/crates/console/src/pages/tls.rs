@@ -2,10 +2,10 @@
 
 use askama::Template;
 use convoy_admin::calls::Admin;
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     BrokenTlsReply, BrokenTlsRequest, TlsCount, TlsReply, TlsRequest, TlsTally,
 };
-use convoy_schema::format::percent;
+use convoy_proto::format::percent;
 
 use crate::context::Context;
 use crate::figures::Figure as _;

@@ -2,10 +2,10 @@
 
 use askama::Template;
 use convoy_admin::calls::{Admin, Webhooks};
-use convoy_schema::admin::{HealthFinding, OverviewRequest};
-use convoy_schema::finding::Kind;
-use convoy_schema::objects::ListRequest;
-use convoy_schema::webhooks::{Webhook, WebhookAttempt, WebhookStatus};
+use convoy_proto::admin::{HealthFinding, OverviewRequest};
+use convoy_proto::finding::Kind;
+use convoy_proto::objects::ListRequest;
+use convoy_proto::webhooks::{Webhook, WebhookAttempt, WebhookStatus};
 
 use crate::context::Context;
 use crate::figures::Figure as _;

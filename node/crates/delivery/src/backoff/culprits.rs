@@ -13,7 +13,7 @@ use std::net::IpAddr;
 use convoy_base::id::MessageId;
 use convoy_base::serial::Mutex;
 use convoy_message::Reason;
-use convoy_schema::text_codec::names_culprit;
+use convoy_proto::text_codec::names_culprit;
 use convoy_state::meta::throttle::Throttles;
 use convoy_state::model::OpenRecipient;
 
@@ -78,7 +78,7 @@ mod tests {
         assert_eq!(memory.address_of(bystander, second, &nothing), second);
 
         let mut replicated = Throttles::default();
-        let reason = format!("blocked{}", convoy_schema::text_codec::culprit_suffix(culprit.id));
+        let reason = format!("blocked{}", convoy_proto::text_codec::culprit_suffix(culprit.id));
         let setting = mode_change(true, ThrottleExpiry::Never, Timestamp(0), &reason);
         let target = ThrottleTarget::of(&"a.example/v".parse().unwrap(), Some(first));
         replicated.apply(target, setting, None).unwrap();

@@ -7,7 +7,7 @@ use convoy_base::id::{MessageId, QueueName};
 use convoy_config::Config;
 use convoy_message::address::Address;
 use convoy_message::received;
-use convoy_schema::suggestion::mtactl;
+use convoy_proto::suggestion::mtactl;
 use convoy_state::model::Submission;
 
 use crate::outcome::dsns::internal_envelope;

@@ -164,7 +164,7 @@ async fn commit(store: &QueueStore, term: u64, _claim: Claim, report: AttemptRep
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::shaping::{Limits, Scope, ScopedController};
+    use convoy_proto::shaping::{Limits, Scope, ScopedController};
 
     use super::*;
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, QueueName};
 use convoy_message::Recipient;
-use convoy_schema::shaping::Suspects;
+use convoy_proto::shaping::Suspects;
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::model::{Due, OpenRecipient};
 use futures_util::{StreamExt as _, stream};

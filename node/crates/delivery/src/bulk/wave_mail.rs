@@ -14,7 +14,7 @@ use std::time::Duration;
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::{GroupId, Locator, QueueName};
 use convoy_message::Reason;
-use convoy_schema::waves::{ReplyKind, Wave, WaveScope, WaveState};
+use convoy_proto::waves::{ReplyKind, Wave, WaveScope, WaveState};
 use convoy_state::blocker::scope_of;
 use convoy_state::model::{AttemptReport, Due, Excerpt, OpenRecipient, RecipientResult};
 use futures_util::{StreamExt as _, stream};

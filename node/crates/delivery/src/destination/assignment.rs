@@ -44,7 +44,7 @@ pub(super) fn assign(
     }
     let is_backlog = lanes.ready() >= BACKLOG_BATCHES.max(sessions.len());
     let is_limited = is_narrowed || refusals.first == Some(WaitFor::Rate);
-    if !is_backlog || is_limited || !queue.pipelines_messages {
+    if !is_backlog || is_limited || !queue.settings.pipeline_messages {
         return;
     }
     let (busy, batch_time) = (sessions.len(), sessions.batch_time(monotonic()));

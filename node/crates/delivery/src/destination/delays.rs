@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_message::Outcome;
-use convoy_schema::delays::{Delay, DelayCause};
+use convoy_proto::delays::{Delay, DelayCause};
 use convoy_state::blocker::WaitFor;
 use convoy_state::history::delays::report;
 

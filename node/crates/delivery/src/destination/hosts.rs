@@ -160,8 +160,8 @@ impl Hosts {
         }
         let is_greylisted = failure.verdict.reading.cause == Cause::Greylisting;
         if is_greylisted && failure.kind == FailureKind::Retry && !queue.in_backoff {
-            let ages = queue.config.retry_after_greylisting(&queue.name);
-            wait = wait.min(retry::greylisting_wait(&ages, self.failures).unwrap_or(wait));
+            let ages = &queue.settings.retry_after_greylisting;
+            wait = wait.min(retry::greylisting_wait(ages, self.failures).unwrap_or(wait));
         }
         // A back-off retry interval must not extend past the end of back-off mode.
         let until = queue.mode_until.map_or(now + wait, |end| end.min(now + wait));

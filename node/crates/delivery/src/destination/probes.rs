@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use convoy_base::clock::{Instant, monotonic};
-use convoy_schema::shaping::{Controller, Scope, Suspects};
+use convoy_proto::shaping::{Controller, Scope, Suspects};
 
 use super::lanes::Lanes;
 use crate::bulk::probe_search::{Found, Positions, ProbeSearch};

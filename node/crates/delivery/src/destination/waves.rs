@@ -3,7 +3,7 @@
 
 use convoy_base::clock::Timestamp;
 use convoy_message::{Class, Origin, Reason, Status};
-use convoy_schema::waves::Wave;
+use convoy_proto::waves::Wave;
 use convoy_state::model::{AttemptReport, Excerpt, OpenRecipient, RecipientResult};
 
 use crate::bulk::postpone::{Change, Rescheduled};

@@ -8,8 +8,8 @@ use convoy_base::clock::Timestamp;
 use convoy_config::model::reply_table::{Cause, Reading, Scope};
 use convoy_message::attempt_stats::OTHER;
 use convoy_message::{Class, Outcome, Outcomes};
-use convoy_schema::deferrals::{CauseCount, Dimension, Row};
-use convoy_schema::labels::NO_REPLY;
+use convoy_proto::deferrals::{CauseCount, Dimension, Row};
+use convoy_proto::labels::NO_REPLY;
 
 use super::heavy_hitters::HeavyHitters;
 

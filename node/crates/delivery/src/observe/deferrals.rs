@@ -13,7 +13,7 @@ use std::sync::Arc;
 use convoy_base::clock::Instant;
 use convoy_message::attempt_stats::OTHER;
 use convoy_message::sender_domains::SenderDomains;
-use convoy_schema::deferrals::{Dimension, Row};
+use convoy_proto::deferrals::{Dimension, Row};
 
 use super::causes::Counts;
 use super::heavy_hitters::HeavyHitters;

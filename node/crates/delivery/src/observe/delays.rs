@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::serial::Mutex;
-use convoy_schema::delays::DelayReport;
-use convoy_schema::objects::Pause;
-use convoy_schema::pauses::PauseType;
+use convoy_proto::delays::DelayReport;
+use convoy_proto::objects::Pause;
+use convoy_proto::pauses::PauseType;
 use convoy_state::api::DeliverySource;
 use convoy_state::erasure::Person;
 use convoy_state::history::delays::report;

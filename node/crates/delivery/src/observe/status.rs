@@ -18,7 +18,7 @@ use convoy_message::address::domain_key;
 use convoy_message::attempt_stats::{LabelledAttempts, RECENT_WINDOW};
 use convoy_message::sender_domains::SenderDomains;
 use convoy_message::{Attempts, Class, Outcome, Outcomes, Record, reply_urls};
-use convoy_schema::deferrals::{CauseCount, Row};
+use convoy_proto::deferrals::{CauseCount, Row};
 use convoy_state::activity::{Activity, Event, EventKind};
 use convoy_state::erasure::Person;
 use convoy_state::model::{AttemptReport, Excerpt, RecipientResult};
@@ -511,7 +511,7 @@ fn evict_half(queues: &mut HashMap<QueueName, QueueStatus>) {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::erasure::Subject;
+    use convoy_proto::erasure::Subject;
 
     use super::*;
 

@@ -7,7 +7,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_base::serial::Mutex;
 use convoy_config::DomainSettings;
-use convoy_schema::admin::watch_event::Event;
+use convoy_proto::admin::watch_event::Event;
 use convoy_smtp::client::ClientTranscriptLine;
 use tokio::sync::mpsc;
 use tracing::info;

@@ -10,8 +10,8 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::MessageId;
 use convoy_base::serial::Mutex;
 use convoy_message::Outcome;
-use convoy_schema::admin::WatchEvent;
-use convoy_schema::admin::watch_event::Event;
+use convoy_proto::admin::WatchEvent;
+use convoy_proto::admin::watch_event::Event;
 use tokio::sync::mpsc;
 
 /// Maximum number of watches on a node.

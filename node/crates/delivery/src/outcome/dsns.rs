@@ -13,7 +13,7 @@ use convoy_message::dsn::{self, Dsn, DsnRecipient, DsnTemplates, Kind};
 use convoy_message::{
     BodyType, Class, Envelope, Notify, Origin, Outcome, Reason, Recipient, RequireTls, Ret,
 };
-use convoy_schema::objects::Tenant;
+use convoy_proto::objects::Tenant;
 use convoy_state::model::{Excerpt, RecipientResult, Submission};
 
 use super::attempt::Attempt;

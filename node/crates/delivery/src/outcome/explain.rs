@@ -11,9 +11,8 @@ use convoy_config::model::smtp_patterns::{ModeAction, QueueAction};
 use convoy_config::{Config, DomainSettings};
 use convoy_message::signal::Harm;
 use convoy_message::{Class, Reason};
-use convoy_schema::deferrals::{ExplainReplyRequest, ReplyExplanation};
+use convoy_proto::deferrals::{ExplainReplyRequest, ReplyExplanation};
 use convoy_smtp::client::{Failure, Phase, RcptResult, RemoteReply};
-use convoy_state::format::Feature;
 use convoy_state::meta::model::Cluster;
 
 use super::attempt::Diagnostic;
@@ -28,7 +27,6 @@ pub(crate) fn all(
     cluster: &Cluster,
     requests: &[ExplainReplyRequest],
 ) -> Vec<ReplyExplanation> {
-    let can_shape = Feature::AdaptiveShaping.is_enabled_at(cluster.level);
     // A reply is judged once for all the queues that have equal settings.
     let mut known: Vec<((&String, _), Arc<DomainSettings>, ReplyExplanation)> = Vec::new();
     let mut explanations = Vec::new();
@@ -40,7 +38,7 @@ pub(crate) fn all(
         let mut of_reply = known.iter().rev().take_while(|it| it.0.0 == reply);
         let found = of_reply.find(|it| it.0 == case && it.1 == settings).map(|it| it.2.clone());
         let mut found = found.unwrap_or_else(|| {
-            let new = one(config, &settings, can_shape, request).unwrap_or_default();
+            let new = one(config, &settings, request).unwrap_or_default();
             known.push((case, settings, new.clone()));
             new
         });
@@ -54,7 +52,6 @@ pub(crate) fn all(
 fn one(
     config: &Config,
     settings: &DomainSettings,
-    can_shape: bool,
     request: &ExplainReplyRequest,
 ) -> Option<ReplyExplanation> {
     let ExplainReplyRequest { domain: provider, sender, rcpt, greeting, .. } = request;
@@ -84,7 +81,7 @@ fn one(
     let diagnostic = Diagnostic { text, stage, echoes };
     let bounces = verdict.outcome.class == Class::Bounced && verdict.is_recorded();
     let is_rejection = bounces && evidence::is_rejection(&verdict);
-    let is_shaped = can_shape && settings.adaptive_shaping.is_some();
+    let is_shaped = settings.adaptive_shaping.is_some();
     Some(ReplyExplanation {
         cause: reading.cause.name().to_owned(),
         scope: reading.scope_name().to_owned(),
@@ -166,26 +163,20 @@ mod tests {
     fn the_actions_follow_the_list_and_the_shaping_of_the_queue() {
         let config = Config::from_text(CONFIG).unwrap();
         let (address, sender) = ("550 IP frequency limited", "421 rate limit for your DKIM domain");
-        for (domain, can_shape, reply, expected) in [
-            ("a.example", true, address, "defer slow-source-address"),
-            ("a.example", false, address, "defer mode=backoff"),
-            ("b.example", true, address, "bounce"),
-            ("a.example", true, sender, "defer slow-sender-domain"),
-            (
-                "a.example",
-                true,
-                &format!("{sender}, mine"),
-                "defer mode=backoff slow-sender-domain",
-            ),
-            ("a.example", true, "451 mine", "defer slow-by-evidence"),
-            ("a.example", true, "550 your IP is blocked", "skip-mx disable-source-ip"),
-            ("a.example", true, "550 no such user", "bounce"),
-            ("a.example", true, "550 keep", "defer defer-queue"),
-            ("filter.rollup", true, "550 your IP is blocked", "defer"),
-            ("filter.rollup", true, "550 IP blocked by Filter", "skip-mx disable-source-ip"),
+        for (domain, reply, expected) in [
+            ("a.example", address, "defer slow-source-address"),
+            ("b.example", address, "bounce"),
+            ("a.example", sender, "defer slow-sender-domain"),
+            ("a.example", &format!("{sender}, mine"), "defer mode=backoff slow-sender-domain"),
+            ("a.example", "451 mine", "defer slow-by-evidence"),
+            ("a.example", "550 your IP is blocked", "skip-mx disable-source-ip"),
+            ("a.example", "550 no such user", "bounce"),
+            ("a.example", "550 keep", "defer defer-queue"),
+            ("filter.rollup", "550 your IP is blocked", "defer"),
+            ("filter.rollup", "550 IP blocked by Filter", "skip-mx disable-source-ip"),
         ] {
             let settings = config.queue(domain, DEFAULT_VMTA);
-            let found = one(&config, &settings, can_shape, &request(domain, reply)).unwrap();
+            let found = one(&config, &settings, &request(domain, reply)).unwrap();
             assert_eq!(found.actions.join(" "), expected, "{domain}: {reply}");
         }
     }

@@ -8,7 +8,7 @@ use convoy_config::settings::DeliveryType;
 use convoy_config::{Config, DomainSettings};
 use convoy_message::headers::Headers;
 use convoy_message::{Class, Outcome, Reason, Record, RecordType, Status};
-use convoy_schema::text_codec::BOUNCE_QUEUE;
+use convoy_proto::text_codec::BOUNCE_QUEUE;
 use convoy_state::codec;
 use convoy_state::model::OpenRecipient;
 

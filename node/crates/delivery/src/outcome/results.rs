@@ -15,7 +15,7 @@ use convoy_config::Config;
 use convoy_message::dsn::Kind;
 use convoy_message::headers::Headers;
 use convoy_message::{Class, Outcome, RecordType};
-use convoy_schema::admin::{TestOutcome, TestResult};
+use convoy_proto::admin::{TestOutcome, TestResult};
 use convoy_state::codec::entry_size::{SPLIT_BYTES, result_bytes};
 use convoy_state::model::{AttemptReport, BatchDelay, Excerpt, OpenRecipient, RecipientResult};
 

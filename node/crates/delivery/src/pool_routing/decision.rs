@@ -14,8 +14,8 @@ use std::time::Duration;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_config::settings::VirtualMtaPool;
-use convoy_schema::objects::{Action, ActionLog, Diversion, DiversionChange, DiversionState};
-use convoy_schema::wildcard::matches;
+use convoy_proto::objects::{Action, ActionLog, Diversion, DiversionChange, DiversionState};
+use convoy_proto::wildcard::matches;
 use convoy_state::meta::diversions::MAX_DIVERSIONS;
 
 use super::routes::{Block, Routes};

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::{GroupId, QueueName};
-use convoy_schema::format::plain;
-use convoy_schema::objects::DiversionChange;
+use convoy_proto::format::plain;
+use convoy_proto::objects::DiversionChange;
 use convoy_state::api::Meta;
-use convoy_state::format::Feature;
 use convoy_state::meta::diversions::MAX_DIVERSIONS;
 use convoy_state::meta::model::{Change, ChangeOutcome, Cluster};
 use tokio::time::{sleep, timeout};
@@ -48,9 +47,7 @@ pub(crate) async fn run(shared: &SharedContext, meta: &dyn Meta) {
             tracing::warn!("route-around-blocks {text}");
         }
         warned = problem;
-        if Feature::PoolRouting.is_enabled_at(cluster.level)
-            && meta.leader(GroupId::META) == Some(meta.me())
-        {
+        if meta.leader(GroupId::META) == Some(meta.me()) {
             let began = monotonic();
             let changes = review(shared, &cluster);
             let pause = (monotonic() - began) * PAUSE_FACTOR;
@@ -66,9 +63,6 @@ pub(crate) async fn run(shared: &SharedContext, meta: &dyn Meta) {
 /// Why `route-around-blocks` does not take effect, if it is set.
 fn problem(shared: &SharedContext, cluster: &Cluster) -> Option<String> {
     shared.config.load().pools.values().find(|pool| pool.routes_around_blocks)?;
-    if !Feature::PoolRouting.is_enabled_at(cluster.level) {
-        return Some("has no effect until `mtactl cluster upgrade --finish` has run".to_owned());
-    }
     let is_full = cluster.diversions.all().count() >= MAX_DIVERSIONS;
     is_full.then(|| format!("starts no further diversions: there are {MAX_DIVERSIONS}"))
 }

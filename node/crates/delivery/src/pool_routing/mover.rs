@@ -14,7 +14,7 @@ use std::time::Duration;
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::{GroupId, QueueName};
 use convoy_config::Config;
-use convoy_schema::shaping::Scope;
+use convoy_proto::shaping::Scope;
 use convoy_state::activity::EventKind;
 use convoy_state::model::{Due, OpenRecipient, Wake};
 use futures_util::{StreamExt as _, stream};

@@ -7,7 +7,7 @@ use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_config::model::pseudo_queues::sends_nothing;
 use convoy_config::settings::VirtualMtaPool;
-use convoy_schema::objects::{Diversion, DiversionState};
+use convoy_proto::objects::{Diversion, DiversionState};
 use convoy_state::meta::diversions::Diversions;
 use convoy_state::meta::model::Cluster;
 use convoy_state::meta::throttle::{ThrottleSetting, Throttles};

@@ -1,6 +1,6 @@
 use std::collections::BTreeSet;
 
-use convoy_schema::objects::{Diversion, DiversionState};
+use convoy_proto::objects::{Diversion, DiversionState};
 use convoy_state::meta::throttle::{ThrottleExpiry, ThrottleSetting, ThrottleTarget};
 
 use super::decision::{self, Members};

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use convoy_config::settings::Rate;
 use convoy_message::sender_domains::SenderDomains;
-use convoy_schema::shaping::{Scope, ScopedController};
+use convoy_proto::shaping::{Scope, ScopedController};
 use convoy_state::meta::shaping::Controllers;
 
 use crate::limits::{LimitKey, LimitSpec};

@@ -8,7 +8,7 @@ use convoy_base::clock::monotonic;
 use convoy_base::id::NodeId;
 use convoy_dns::mx_route::Candidate;
 use convoy_message::Status;
-use convoy_schema::text_codec::NO_SOURCE;
+use convoy_proto::text_codec::NO_SOURCE;
 use convoy_smtp::client::{Client, SmtpClientOptions};
 use convoy_state::dependencies::{Dependencies, Target, Trouble, compared};
 use convoy_tls::policy::ServerAuthentication;

@@ -12,7 +12,7 @@ use convoy_base::id::{NodeId, QueueName};
 use convoy_config::model::smtp_patterns::ActionDuration;
 use convoy_config::{Config, DomainSettings};
 use convoy_message::{Envelope, RequireTls};
-use convoy_schema::waves::{Attempts, Fault, WaveScope};
+use convoy_proto::waves::{Attempts, Fault, WaveScope};
 use convoy_state::activity::EventKind;
 use convoy_state::lane::Lane;
 use convoy_state::meta::queue_pattern::PauseMatcher;

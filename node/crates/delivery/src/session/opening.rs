@@ -10,7 +10,7 @@ use convoy_dns::happy_eyeballs::ATTEMPT_DELAY;
 use convoy_dns::mx_route::Candidate;
 use convoy_http::oauth::AccessToken;
 use convoy_message::RequireTls;
-use convoy_schema::text_codec::WHILE_CONNECTING;
+use convoy_proto::text_codec::WHILE_CONNECTING;
 use convoy_tls::connector::OfferedSession;
 use convoy_tls::policy::{self, ConnectionSecurity, ServerAuthentication, TlsRptResult};
 use convoy_tls::tlsrpt_event::TlsEvent;

@@ -9,7 +9,7 @@ pub(super) mod waves;
 
 use std::ops::ControlFlow;
 use std::pin::pin;
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
@@ -17,7 +17,6 @@ use convoy_config::DomainSettings;
 use convoy_message::Class;
 use convoy_message::sender_domains::SenderDomains;
 use convoy_smtp::client::{Failure, Phase, RcptResult};
-use convoy_state::format::Feature;
 use convoy_state::model::{BatchDelay, BodyFault};
 
 use self::pending::{InDoubtTransaction, PendingCommits};
@@ -416,12 +415,5 @@ fn count_alignment(
     recipients: usize,
 ) -> &'static str {
     session.shared.alignment.count(alignment, recipients);
-    if Feature::DmarcAlignment.is_enabled_at(session.shared.store.metadata.borrow().level) {
-        return alignment.name();
-    }
-    static WARNED: Once = Once::new();
-    WARNED.call_once(|| {
-        tracing::warn!("the accounting field dmarcAlignment stays empty below cluster level 2");
-    });
-    ""
+    alignment.name()
 }

@@ -4,8 +4,8 @@
 //! lines of its transaction are its own.
 
 use convoy_base::id::MessageId;
-use convoy_schema::admin::watch_event::Event;
-use convoy_schema::admin::{ConnectionFailure, TestTransfer};
+use convoy_proto::admin::watch_event::Event;
+use convoy_proto::admin::{ConnectionFailure, TestTransfer};
 
 use super::context::SessionContext;
 use super::opening::OpenError;

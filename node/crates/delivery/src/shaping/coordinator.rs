@@ -18,7 +18,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, Timestamp};
-use convoy_schema::shaping::ReportRequest;
+use convoy_proto::shaping::ReportRequest;
 use convoy_state::erasure::Person;
 use convoy_state::meta::shaping::Controllers;
 

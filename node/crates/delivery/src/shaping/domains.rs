@@ -2,7 +2,7 @@
 
 use std::mem::take;
 
-use convoy_schema::shaping::{Flow, Scope, ScopedController};
+use convoy_proto::shaping::{Flow, Scope, ScopedController};
 use convoy_state::meta::shaping::Controllers;
 
 /// A sender domain or a recipient domain.

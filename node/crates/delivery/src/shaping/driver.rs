@@ -9,10 +9,9 @@ use std::time::Duration;
 use convoy_base::clock::monotonic;
 use convoy_base::id::GroupId;
 use convoy_base::retry::Retry;
-use convoy_schema::released;
-use convoy_schema::shaping::shaping_client::ShapingClient;
-use convoy_schema::shaping::shaping_server::{self, ShapingServer};
-use convoy_schema::shaping::{ReportReply, ReportRequest};
+use convoy_proto::shaping::shaping_client::ShapingClient;
+use convoy_proto::shaping::shaping_server::{self, ShapingServer};
+use convoy_proto::shaping::{ReportReply, ReportRequest};
 use convoy_state::api::{Meta, Peers, ReportError};
 use convoy_state::meta::model::Change;
 use convoy_state::meta::shaping::{Controllers, MAX_UPDATES};
@@ -103,24 +102,24 @@ async fn decide(shaping: &Shaping, meta: &dyn Meta) {
         }
         let (stored, now) = (shaping.controllers(), monotonic());
         let decisions = shaping.coordinator.lock().decide(&stored, now, meta.now());
-        commit(shaping, meta, &stored, decisions).await;
+        commit(meta, &stored, decisions).await;
         if now >= expiry_at {
             let stored = shaping.controllers();
-            commit(shaping, meta, &stored, expiry::expired(&stored, meta.now())).await;
+            commit(meta, &stored, expiry::expired(&stored, meta.now())).await;
             expiry_at = now + EXPIRY_PERIOD;
         }
     }
 }
 
-/// Commits the changes that the cluster level and the room for controllers allow. Scoped ones come
+/// Commits the changes that the room for controllers allows. Scoped ones come
 /// first, so that a domain is limited before the cuts of an address are undone.
-async fn commit(shaping: &Shaping, meta: &dyn Meta, stored: &Controllers, decisions: Decisions) {
+async fn commit(meta: &dyn Meta, stored: &Controllers, decisions: Decisions) {
     let Decisions { mut addresses, mut scoped } = decisions;
     scoped.retain_mut(|update| {
         update.node = meta.me().0;
         update.scoped.as_ref().is_some_and(|row| {
             let has_room = || stored.has_room_for_scoped(&row.state().provider, row.scope());
-            shaping.is_scoped() && (row.state().revision > 0 || has_room())
+            row.state().revision > 0 || has_room()
         })
     });
     addresses.retain_mut(|update| {
@@ -183,19 +182,12 @@ impl Shaping {
     }
 }
 
-pub(crate) type ReleasedServer = released::shaping::shaping_server::ShapingServer<ShapingService>;
-
 /// The gRPC service that takes the reports of other nodes.
 pub struct ShapingService(Arc<Shaping>);
 
 impl ShapingService {
     pub(crate) fn server(shaping: Arc<Shaping>) -> ShapingServer<Self> {
         ShapingServer::new(Self(shaping)).max_decoding_message_size(MAX_REPORT_BYTES)
-    }
-
-    /// The server of release 0.2.0, whose samples have no flows.
-    pub(crate) fn released_server(shaping: Arc<Shaping>) -> ReleasedServer {
-        ReleasedServer::new(Self(shaping)).max_decoding_message_size(MAX_REPORT_BYTES)
     }
 }
 
@@ -209,5 +201,3 @@ impl shaping_server::Shaping for ShapingService {
         Ok(Response::new(ReportReply {}))
     }
 }
-
-convoy_schema::forward_released_calls!(shaping::Shaping for ShapingService);

@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
-use convoy_schema::shaping::Flow;
+use convoy_proto::shaping::Flow;
 
 use super::domains::{Domains, Subject};
 use super::window::report_period;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use convoy_schema::shaping as proto;
-use convoy_schema::shaping::controller::Phase;
+use convoy_proto::shaping as proto;
+use convoy_proto::shaping::controller::Phase;
 
 use super::controller::{Controller, Pause, RatePhase, ShapedLimits};
 

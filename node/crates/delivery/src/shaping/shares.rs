@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-use convoy_schema::shaping::Flow;
+use convoy_proto::shaping::Flow;
 
 use super::domains::{self, Domains, Subject};
 

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use convoy_schema::shaping::Suspects;
+use convoy_proto::shaping::Suspects;
 
 use super::domains::Domains;
 
@@ -63,7 +63,7 @@ pub(super) fn widen(
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::shaping::Flow;
+    use convoy_proto::shaping::Flow;
 
     use super::*;
 

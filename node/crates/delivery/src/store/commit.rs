@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::{Locator, QueueName};
-use convoy_schema::admin::watch_event::Event;
+use convoy_proto::admin::watch_event::Event;
 use convoy_state::api::ReportError;
 use convoy_state::codec::entry_size::split_report;
 use convoy_state::model::{AttemptReport, BatchDelay};

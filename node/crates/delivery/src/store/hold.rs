@@ -10,9 +10,16 @@ use convoy_base::id::{Locator, MessageId};
 use convoy_message::{Class, Status};
 use convoy_state::model::{AttemptReport, OpenRecipient, RecipientResult};
 
-use super::unknown_attempts::MAX_UNKNOWN_ATTEMPTS;
 use super::{QueueStore, retry_until_committed};
 use crate::outcome::classify;
+
+/// A recipient is put on hold after this many attempts with an unknown result.
+pub(crate) const MAX_UNKNOWN_ATTEMPTS: u32 = 5;
+
+/// Whether the recipient must be put on hold instead of being sent again.
+pub(crate) fn has_too_many_unknown(waiting: &OpenRecipient) -> bool {
+    waiting.unknown.is_some_and(|attempt| attempt.count >= MAX_UNKNOWN_ATTEMPTS)
+}
 
 /// Puts recipients with too many unknown results on hold. Returns false if this node can no longer
 /// commit the hold.

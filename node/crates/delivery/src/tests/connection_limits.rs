@@ -1,7 +1,7 @@
 //! Tests for servers that limit the messages of a connection or disconnect without a reply, and for
 //! what adaptive shaping is told about them.
 
-use convoy_schema::shaping::{Scope, ScopedController};
+use convoy_proto::shaping::{Scope, ScopedController};
 
 use super::*;
 

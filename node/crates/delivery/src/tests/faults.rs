@@ -8,7 +8,7 @@ use convoy_message::{Class, Notify, RecordType};
 use convoy_state::model::{BodyFault, OpenRecipient, UnknownAttempt};
 
 use super::{Harness, domain, to};
-use crate::store::unknown_attempts::MAX_UNKNOWN_ATTEMPTS;
+use crate::store::hold::MAX_UNKNOWN_ATTEMPTS;
 use crate::testing::{Behaviour, Message, Sink, State};
 
 /// Queues a message and marks its body as damaged. Delivery runs on this thread, so it cannot see
@@ -150,23 +150,6 @@ async fn only_recipients_with_too_many_unknown_results_are_held() {
     assert!(until_held(&site, at).await.contains("could not be recorded"));
     let row = site.queue.until(|state| state.rows().pop()).await;
     assert_eq!((row.rcpt.as_str(), sink.messages().len()), ("b@x.example", 1));
-}
-
-#[test]
-fn at_cluster_level_1_a_node_counts_unknown_attempts_in_memory() {
-    let at = Locator { group: crate::testing::GROUP, index: 1, slot: 0 };
-    let mut waiting = Message::default().stored(at, Timestamp(1)).waiting.remove(0);
-    let seen = crate::store::unknown_attempts::UnknownAttempts::default();
-    for term in 1..=u64::from(MAX_UNKNOWN_ATTEMPTS) {
-        waiting.unknown =
-            Some(UnknownAttempt { node: NodeId(1), term, at: Timestamp(1), count: 0 });
-        // The same attempt counts once, however often the message is loaded.
-        for _ in 0..2 {
-            assert_eq!(seen.are_too_many(at, &waiting), term == u64::from(MAX_UNKNOWN_ATTEMPTS));
-        }
-    }
-    waiting.unknown = None;
-    assert!(!seen.are_too_many(at, &waiting), "a released recipient is sent");
 }
 
 #[actix_rt::test]

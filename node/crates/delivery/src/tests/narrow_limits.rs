@@ -6,7 +6,7 @@ use std::sync::Arc;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::NodeId;
 use convoy_message::{Class, Status};
-use convoy_schema::shaping::{Controller, Limits, Scope, ScopedController, Suspects};
+use convoy_proto::shaping::{Controller, Limits, Scope, ScopedController, Suspects};
 use convoy_state::meta::shaping::Controllers;
 use convoy_state::model::UnknownAttempt;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use convoy_mailauth::dkim::{Algorithm, Key};
 use convoy_message::headers::Headers;
 use convoy_message::{Class, Envelope, Origin, Reason, RecordType};
-use convoy_schema::objects::{Suppression, SuppressionChange};
+use convoy_proto::objects::{Suppression, SuppressionChange};
 use convoy_secret::recipient_token::{self, Purpose};
 use convoy_state::api::Meta as _;
 use convoy_state::meta::model::Change;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::objects::SuppressionKey;
-use convoy_schema::waves::{Attempts, Fault, Refusal, Wave, WaveScope, WaveState};
+use convoy_proto::objects::SuppressionKey;
+use convoy_proto::waves::{Attempts, Fault, Refusal, Wave, WaveScope, WaveState};
 
 use super::groups::Keys;
 use super::origins::{Origins, Sum, Trial};
@@ -40,8 +40,7 @@ pub(super) struct Setting<'a> {
     /// `hold-refusal-waves`, and `hold-failing-mail` in a cluster whose level allows it.
     pub(super) holds_waves: bool,
     pub(super) holds_all: bool,
-    /// Whether the level allows a hold on a node, and whether another node could take its work.
-    pub(super) holds_origins: bool,
+    /// Whether another node could take the work of one that is held.
     pub(super) has_other_node: bool,
     pub(super) floats: &'a (dyn Fn(&str) -> bool + Sync),
     /// Whether every virtual MTA that has a source address has another one too.
@@ -201,7 +200,7 @@ impl Detector {
             return Some(Found::Row(Box::new(row)));
         }
         self.origins.push(sum);
-        if !may_begin || !setting.holds_origins {
+        if !may_begin {
             return None;
         }
         let suspects = self.origins.suspects(|scope| last_hold(scope, setting).is_some());

@@ -4,7 +4,7 @@
 //! or all mail to one provider. Each attempt is counted in several groups, so that the smallest one
 //! that explains the failures can be held.
 
-use convoy_schema::waves::{Fault, WaveScope};
+use convoy_proto::waves::{Fault, WaveScope};
 
 use super::key::hash;
 

@@ -11,13 +11,12 @@ use arc_swap::ArcSwap;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{DEFAULT_VMTA, GroupId};
 use convoy_config::Config;
-use convoy_schema::objects::{SuppressionChange, SuppressionEdit, SuppressionKey};
-use convoy_schema::waves::refusals_client::RefusalsClient;
-use convoy_schema::waves::refusals_server::Refusals;
-use convoy_schema::waves::{
+use convoy_proto::objects::{SuppressionChange, SuppressionEdit, SuppressionKey};
+use convoy_proto::waves::refusals_client::RefusalsClient;
+use convoy_proto::waves::refusals_server::Refusals;
+use convoy_proto::waves::{
     Attempts, CountRequest, Fault, JudgeReply, JudgeRequest, SumDeliveriesRequest, Wave,
 };
-use convoy_state::format::Feature;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
@@ -85,7 +84,6 @@ impl Waves {
                 duration: config.refusal_waves().unwrap_or(DEFAULT_DURATION),
                 holds_waves: self.are_on(config),
                 holds_all: self.hold_all(config),
-                holds_origins: Feature::Holds.is_enabled_at(cluster.level),
                 has_other_node: cluster.members.len() > 1,
                 floats: &floats,
                 has_spare: &has_spare,

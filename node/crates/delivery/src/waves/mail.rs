@@ -6,7 +6,7 @@ use convoy_config::{Config, DomainSettings};
 use convoy_message::address::domain_key;
 use convoy_message::learning::UNCONFIRMED_BOUNCE;
 use convoy_message::{Envelope, Record};
-use convoy_schema::waves::{Attempts, Fault, Refusal, ReplyKind, WaveScope};
+use convoy_proto::waves::{Attempts, Fault, Refusal, ReplyKind, WaveScope};
 use convoy_state::history::without_type;
 
 use super::key::hash;

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::waves::{Fault, Wave, WaveScope};
+use convoy_proto::waves::{Fault, Wave, WaveScope};
 
 use super::groups::{Keys, Receivers};
 use super::key::hash;

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::waves::{Fault, Wave, WaveState};
+use convoy_proto::waves::{Fault, Wave, WaveState};
 
 /// After this many refused first attempts in a row on one node, the provider refuses all.
 const REFUSED_RUN: u32 = 40;

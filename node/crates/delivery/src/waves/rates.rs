@@ -19,8 +19,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::objects::SuppressionKey;
-use convoy_schema::waves::{Fault, Refusal, ReplyKind, Wave, WaveScope};
+use convoy_proto::objects::SuppressionKey;
+use convoy_proto::waves::{Fault, Refusal, ReplyKind, Wave, WaveScope};
 
 use super::groups::{Keys, Receivers, Senders, Width};
 use super::key::hash;

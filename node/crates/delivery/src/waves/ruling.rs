@@ -2,7 +2,7 @@
 //! gets one more retry, given the stored holds.
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::waves::{Fault, Refusal, Wave, WaveScope, WaveState};
+use convoy_proto::waves::{Fault, Refusal, Wave, WaveScope, WaveState};
 
 use super::progress::{end_of, forgotten_at};
 

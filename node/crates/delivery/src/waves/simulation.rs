@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::waves::{Attempts, Fault, Refusal, ReplyKind, Wave, WaveScope, WaveState};
+use convoy_proto::waves::{Attempts, Fault, Refusal, ReplyKind, Wave, WaveScope, WaveState};
 
 use super::detector::{Detector, Found, Setting};
 use super::ruling::{Answer, Before, Ruling};
@@ -106,7 +106,6 @@ impl World {
                 duration: DURATION,
                 holds_waves: true,
                 holds_all: false,
-                holds_origins: false,
                 has_other_node: true,
                 floats: &|_| false,
                 has_spare: &|_| false,

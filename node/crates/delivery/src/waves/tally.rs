@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::waves::{Attempts, Fault, Wave, WaveScope};
+use convoy_proto::waves::{Attempts, Fault, Wave, WaveScope};
 
 use super::progress::Seen;
 use super::ruling::{Answer, Before, Ruling};

@@ -112,6 +112,21 @@ async fn check(lines: &[&str], domain: &str, expected: Result<&[&str], RouteErro
     }
 }
 
+async fn plan_hosts(
+    resolver: &dyn Resolve,
+    levels: &[Vec<Hop>],
+    sender: &RouteOrigin,
+    seed: u64,
+) -> Result<Vec<Candidate>, RouteError> {
+    match route_by_hosts(resolver, levels, sender, seed, AwaitedLookups::ForAll).await {
+        Ok(route) => route.into_candidates(),
+        Err(failures) => {
+            let errors = failures.into_iter().map(|(_, error)| error);
+            Err(errors.fold(RouteError::NoMx, error_to_report))
+        }
+    }
+}
+
 #[tokio::test]
 async fn mx_hosts_are_ordered_by_preference_with_alternating_families() {
     let zone = [

@@ -45,7 +45,7 @@ pub enum HeaderFileError {
 /// Fails if the file cannot be read, or if a line is not a valid or permitted header.
 pub fn load(path: &Path) -> Result<HeaderMap, HeaderFileError> {
     let unreadable = |why: String| HeaderFileError::Unreadable { path: path.to_owned(), why };
-    let file = read_file(path, FILE_MAX_BYTES as u64).map_err(|error| {
+    let text = read_file(path, FILE_MAX_BYTES as u64).map_err(|error| {
         unreadable(match error.kind() {
             std::io::ErrorKind::FileTooLarge => {
                 "the file is too large for a header file".to_owned()
@@ -53,7 +53,6 @@ pub fn load(path: &Path) -> Result<HeaderMap, HeaderFileError> {
             _ => error.to_string(),
         })
     })?;
-    let text = file.certain().map_err(|error| unreadable(error.to_string()))?;
     let wrong = |(line, why)| HeaderFileError::Line { path: path.to_owned(), line, why };
     parse(&text).map_err(wrong)
 }
@@ -67,6 +66,9 @@ fn parse(text: &str) -> Result<HeaderMap, (usize, String)> {
         let line = line.trim_matches(is_blank);
         if line.is_empty() || line.starts_with('#') {
             continue;
+        }
+        if line.contains(convoy_config::text::INVALID) {
+            return Err((index + 1, "this line is not UTF-8: save the file as UTF-8".to_owned()));
         }
         let wrong = |why: &str| (index + 1, why.to_owned());
         let (name, value) =

@@ -10,14 +10,12 @@ use convoy_config::model::content_filter::{ContentFilter, FilterServer, OnFailur
 use convoy_config::settings::{Config, SourceSettings};
 use convoy_message::Origin;
 use convoy_message::headers::Headers;
-use convoy_schema::objects::Tenant;
+use convoy_proto::objects::Tenant;
 use convoy_smtp::reply::Reply;
 use convoy_state::api::Inbox;
-use convoy_state::format::Feature;
 use convoy_state::meta::directory::{Directory, Entry};
-use convoy_state::meta::model::Cluster;
 use convoy_state::model::Submission;
-use tokio::sync::{OnceCell, watch};
+use tokio::sync::OnceCell;
 use tracing::{info, warn};
 
 use super::failure::{Failure, printable};
@@ -82,7 +80,6 @@ pub(crate) struct ScanDeps<'a> {
     pub(crate) checks: &'a SenderChecks,
     pub(crate) filters: &'a FilterServers,
     pub(crate) directory: &'a Directory,
-    pub(crate) members: &'a watch::Receiver<Arc<Cluster>>,
 }
 
 /// The filters of one submission: those of its source, then those of its tenant.
@@ -187,15 +184,6 @@ impl Chain {
                     link.fail(&failure, &self.describe(envelope.id), &mut amendments)?
                 }
             }
-        }
-        let can_hold = || Feature::FilterHolds.is_enabled_at(shared.members.borrow().level);
-        if amendments.hold_reason.is_some() && !can_hold() {
-            warn!(
-                "message {} is deferred, because a content filter can hold mail only at cluster \
-                 level 2: upgrade all nodes, then run `mtactl cluster upgrade --finish`",
-                envelope.id
-            );
-            return Err(Reply::new(451, 3, 5, "message cannot be held, try again later"));
         }
         Ok(Scanned::Passed(amendments))
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_config::settings::Config;
-use convoy_schema::objects::{ApiKey, Scope};
+use convoy_proto::objects::{ApiKey, Scope};
 use convoy_state::meta::directory::{Directory, LapsedKey};
 use convoy_state::sharing::BodyOwner;
 use hyper::HeaderMap;

@@ -2,7 +2,7 @@
 //!
 //! Templates can take more than the request shows; `template::memory` accounts for that.
 
-use convoy_message::submitted_text;
+use convoy_config::text::decode_message;
 use memchr::memchr2;
 
 /// Maximum number of JSON values in a request. An object counts as several.
@@ -72,7 +72,7 @@ pub(super) const fn of_recipients(count: usize) -> u64 {
 ///
 /// Fails if the request cannot be valid.
 pub(super) fn of_request(body: &[u8], max_recipients: usize) -> Result<u64, String> {
-    let json = submitted_text::decode(body).map_err(|error| error.to_string())?;
+    let json = decode_message(body).map_err(|error| error.to_string())?;
     let marks = Marks::count(&json);
     marks.check()?;
     let text = of_text(json.len().max(body.len()) as u64);
@@ -99,7 +99,8 @@ mod tests {
     #[test]
     fn small_values_cost_more_than_their_text_in_any_encoding() {
         let json = format!("[{}]", [r#"{"n":"Ģ"}"#; 1000].join(","));
-        let utf16: Vec<u8> = json.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let utf16: Vec<u8> =
+            format!("\u{feff}{json}").encode_utf16().flat_map(u16::to_le_bytes).collect();
         for body in [json.as_bytes(), &utf16] {
             let expected = of_text(body.len() as u64) + 2000 * VALUE_BYTES + of_recipients(10);
             assert_eq!(of_request(body, 10), Ok(expected));

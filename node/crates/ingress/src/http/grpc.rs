@@ -13,8 +13,8 @@ use bytes::Bytes;
 use convoy_base::fair_share::Party;
 use convoy_config::settings::Config;
 use convoy_message::schedule::Timing;
-use convoy_schema::objects::Tenant;
-use convoy_schema::submission::{RejectedRecipient, SubmitReply, SubmitRequest};
+use convoy_proto::objects::Tenant;
+use convoy_proto::submission::{RejectedRecipient, SubmitReply, SubmitRequest};
 use convoy_secret::login::{self, FailureKind, Protocol};
 use convoy_state::idempotency::KeyedRequest;
 use convoy_state::model::SubmitError;
@@ -134,7 +134,7 @@ impl GrpcEndpoint<'_> {
             message_id: stored.id.to_string(),
             accepted: u32::try_from(accepted).unwrap_or(u32::MAX),
             rejected: rejected.into_iter().map(rejection).collect(),
-            warnings: stored.warning.into_iter().map(|warning| warning.description).collect(),
+            warnings: Vec::new(),
         })
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use convoy_message::submitted_text;
+use convoy_config::text::decode_message;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{DeserializeOwned, Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -70,7 +70,7 @@ impl Request {
 
 /// Parses a request body, which may have a byte order mark or be in UTF-16.
 pub(super) fn read_json<T: DeserializeOwned>(json: &[u8]) -> Result<T, String> {
-    let json = submitted_text::decode(json).map_err(|error| error.to_string())?;
+    let json = decode_message(json).map_err(|error| error.to_string())?;
     footprint::check_values(&json)?;
     serde_json::from_slice(&json).map_err(|error| match std::str::from_utf8(&json) {
         Ok(_) => error.to_string(),

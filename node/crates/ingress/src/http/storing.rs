@@ -7,7 +7,6 @@ use convoy_base::id::MessageId;
 use convoy_config::settings::Config;
 use convoy_smtp::merge::MessageOrBatch;
 use convoy_smtp::reply::Reply;
-use convoy_state::format::Feature;
 use convoy_state::idempotency::{KeyedRequest, Reservation};
 use convoy_state::sharing::BodyOwner;
 use sha2::{Digest as _, Sha256};
@@ -40,7 +39,6 @@ pub(super) struct Stored {
     pub(super) id: MessageId,
     /// What is needed to recognise a retry that has no idempotency key.
     pub(super) unconfirmed: Option<Unconfirmed>,
-    pub(super) warning: Option<ApiError>,
 }
 
 /// Why a request is not stored, or not completely.
@@ -76,64 +74,27 @@ fn hash(fields: &[&[u8]]) -> [u8; 16] {
     std::array::from_fn(|at| digest[at])
 }
 
-/// How a message is stored whose recipients have different annotations. All attempts of a request
-/// must agree on this, because it decides which recipients each message id stands for.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Layout {
-    /// As one message, which is what release 0.2.0 does.
-    Whole,
-    /// As one message per recipient, from the level on that keeps annotations.
-    Split,
-}
-
-impl Layout {
-    /// The request as it is reserved. The digest records the layout of the first attempt.
-    fn mark(self, request: KeyedRequest) -> KeyedRequest {
-        match self {
-            Self::Whole => request,
-            Self::Split => KeyedRequest { digest: hash(&[&request.digest, b"split"]), ..request },
-        }
-    }
-
-    const fn other(self) -> Self {
-        match self {
-            Self::Whole => Self::Split,
-            Self::Split => Self::Whole,
-        }
-    }
-}
-
 impl Job {
     /// Stores the messages that are missing. Must run on an arbiter.
     pub(super) async fn run(mut self, shared: &Arc<IngressContext>) -> Result<Stored, NotStored> {
-        let splits = self.can_split() && shared.supports(Feature::MessageEvents);
-        let mut layout = if splits { Layout::Split } else { Layout::Whole };
-        let Some(key) = self.key else { return self.submit(shared, layout).await };
+        let Some(mut key) = self.key else { return self.submit(shared).await };
+        if self.can_split() {
+            // Stored keys have this digest.
+            key.digest = hash(&[&key.digest, b"split"]);
+        }
         let party = self.lease.party().clone();
         if !shared.refused_keys.allows(monotonic(), &party) {
             let text = "too many requests with idempotency keys were refused, try again later";
             return Err(NotStored::Refused(Reply::new(450, 7, 1, text)));
         }
-        let mut reserved = shared.inbox.reserve_key(layout.mark(key), false).await;
-        if self.can_split() && matches!(reserved, Ok(Reservation::Conflict)) {
-            // The first attempt may have seen another cluster level.
-            layout = layout.other();
-            reserved = shared.inbox.reserve_key(layout.mark(key), false).await;
-        }
+        let reserved = shared.inbox.reserve_key(key, false).await;
         match reserved.map_err(|error| NotStored::Refused(refusal(&error)))? {
             Reservation::Open(id) => self.passage.request.keyed_id = Some(id),
             // The answer does not depend on limits that the first attempt may have used up.
-            Reservation::Complete(id) => {
-                return Ok(Stored { id, unconfirmed: None, warning: None });
-            }
+            Reservation::Complete(id) => return Ok(Stored { id, unconfirmed: None }),
             Reservation::Conflict => return Err(NotStored::KeyConflict),
-            Reservation::Unavailable => {
-                let text = "the idempotency key has no effect before `mtactl cluster upgrade`";
-                let warning = Some(ApiError::ignored(text.to_owned()));
-                return Ok(Stored { warning, ..self.submit(shared, layout).await? });
-            }
         }
-        let stored = self.submit(shared, layout).await;
+        let stored = self.submit(shared).await;
         // Other temporary refusals are not the tenant's doing.
         if let Err(NotStored::Refused(reply)) = &stored
             && (is_throttled(reply) || !reply.is_transient())
@@ -142,39 +103,31 @@ impl Job {
         }
         let stored = stored?;
         // If this fails, a repetition submits the messages again, and the queue drops them.
-        if let Err(error) = shared.inbox.reserve_key(layout.mark(key), true).await {
+        if let Err(error) = shared.inbox.reserve_key(key, true).await {
             warn!("cannot mark the request of message {} as complete: {error}", stored.id);
         }
         Ok(Stored { unconfirmed: None, ..stored })
     }
 
-    /// Whether the request is one message whose recipients have different annotations.
+    /// Whether the request is one message whose recipients have different annotations. It is then
+    /// stored as one message per recipient.
     fn can_split(&self) -> bool {
         let annotations = self.passage.request.annotations.as_deref();
         matches!(self.posting, MessageOrBatch::Whole(_))
             && annotations.is_some_and(RequestAnnotations::differ)
     }
 
-    async fn submit(
-        mut self,
-        shared: &Arc<IngressContext>,
-        layout: Layout,
-    ) -> Result<Stored, NotStored> {
-        if layout == Layout::Whole && self.can_split() {
-            // No recipient's events may show the annotation of another.
-            let annotations = &mut self.passage.request.annotations;
-            let metadata = annotations.take().map(|it| it.metadata.clone()).unwrap_or_default();
-            *annotations = Some(Arc::new(RequestAnnotations { metadata, recipients: Vec::new() }));
-        }
+    async fn submit(self, shared: &Arc<IngressContext>) -> Result<Stored, NotStored> {
+        let can_split = self.can_split();
         let Self { config, passage, posting, lease, .. } = self;
-        let posting = match (posting, layout) {
-            (MessageOrBatch::Whole(one), Layout::Split) => {
+        let posting = match posting {
+            MessageOrBatch::Whole(one) if can_split => {
                 let (workers, party) = (&shared.admission.workers, lease.party());
                 let batch = workers.run(party, move || transmission::split(*one)).await;
                 let batch = batch.map_err(|_| NotStored::Refused(busy()))?;
                 MessageOrBatch::Each(batch.map_err(|fault| NotStored::Refused(fault.into_reply()))?)
             }
-            (posting, _) => posting,
+            posting => posting,
         };
         let submitted = match posting {
             MessageOrBatch::Whole(one) => {
@@ -185,7 +138,7 @@ impl Job {
             }
         };
         match submitted {
-            Submitted::Stored { id, unconfirmed } => Ok(Stored { id, unconfirmed, warning: None }),
+            Submitted::Stored { id, unconfirmed } => Ok(Stored { id, unconfirmed }),
             Submitted::Refused(reply) => Err(NotStored::Refused(reply)),
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use convoy_config::settings::{Config, SourceSettings};
-use convoy_schema::objects::Tenant;
+use convoy_proto::objects::Tenant;
 use convoy_smtp::merge::MessageOrBatch;
 use convoy_state::idempotency::KeyedRequest;
 use convoy_state::model::SubmitError;
@@ -173,7 +173,7 @@ impl ApiConnection {
         let unused = head.headers.get(SUBACCOUNT).filter(|name| *name != "0");
         let unused =
             unused.map(|_| ApiError::ignored("X-MSYS-SUBACCOUNT has no effect".to_owned()));
-        let warnings: Vec<_> = warnings.into_iter().chain(unused).chain(stored.warning).collect();
+        let warnings: Vec<_> = warnings.into_iter().chain(unused).collect();
         Ok(ApiResponse::stored(stored.id, accepted, &rejected, &warnings))
     }
 

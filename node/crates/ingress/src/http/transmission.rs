@@ -13,7 +13,7 @@ use convoy_message::esmtp_params::{BodyType, Notify};
 use convoy_message::headers::Headers;
 use convoy_message::schedule::Timing;
 use convoy_message::{RecordType, loose_address, received};
-use convoy_schema::submission::SubmitRequest;
+use convoy_proto::submission::SubmitRequest;
 use convoy_smtp::command::{MailFrom, RcptTo};
 use convoy_smtp::merge::{Batch, MergeRecipient, MessageOrBatch, Variables, apply_verp};
 use convoy_smtp::server::{Greeting, HEADROOM_BYTES, Incoming, MessageOverrides, Tls};

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use convoy_base::clock::Instant;
 use convoy_config::settings::SourceSettings;
+use convoy_config::text::DecodeError;
 use convoy_message::address::Address;
 use convoy_message::loose_address::visible;
-use convoy_message::submitted_text::utf8_or_latin1;
 use convoy_smtp::merge::{MergeCommand, MessageOrBatch};
 use convoy_smtp::reply::Reply;
 use convoy_smtp::server::{Action, Policy, Server, Setup};
@@ -71,7 +71,7 @@ pub(super) fn read(reading: &Session<'_>, file: &[u8]) -> Result<MessageOrBatch,
         let (line, after) = split_line(rest);
         number += 1;
         let line = match server.awaits_command() {
-            true => command_line(line),
+            true => command_line(line).ok_or(DecodeError::NotUtf8(number as u64))?,
             false if is_padded_end(line, after) => b".\r\n".into(),
             false => line.into(),
         };
@@ -82,7 +82,7 @@ pub(super) fn read(reading: &Session<'_>, file: &[u8]) -> Result<MessageOrBatch,
     // Old editors end a file with Ctrl-Z.
     let is_gap = |c: char| c.is_whitespace() || matches!(c, '\0' | '\u{1a}');
     let ends = |word: &str| ["", "QUIT", "RSET"].iter().any(|end| word.eq_ignore_ascii_case(end));
-    if visible(&utf8_or_latin1(rest)).split(is_gap).all(ends) {
+    if visible(&String::from_utf8_lossy(rest)).split(is_gap).all(ends) {
         Ok(posting)
     } else {
         Err(PickupParseError::SecondMessage)
@@ -100,29 +100,29 @@ fn is_padded_end(line: &[u8], after: &[u8]) -> bool {
     ["", "QUIT", "XPRT"].iter().any(|next| verb.eq_ignore_ascii_case(next.as_bytes()))
 }
 
-/// Prepares a line that holds a command. The result is empty if the line has no effect.
-fn command_line(line: &[u8]) -> Cow<'_, [u8]> {
+/// Prepares a line that holds a command. The result is empty if the line has no effect, and `None`
+/// if it is not UTF-8.
+fn command_line(line: &[u8]) -> Option<Cow<'_, [u8]>> {
     let is_verb = |text: &[u8], verb: &[u8]| {
         text.get(..verb.len()).is_some_and(|start| start.eq_ignore_ascii_case(verb))
     };
     // The values of variables are message text, and must keep their bytes.
     if is_verb(line.trim_ascii_start(), b"XDFN") {
-        return line.into();
+        return Some(line.into());
     }
-    let text = utf8_or_latin1(line);
-    let text = visible(&text);
+    let text = visible(str::from_utf8(line).ok()?);
     let text = text.trim();
     // `XACK OFF` would only postpone a rejection, and so hide which line caused it.
     let is_xack = is_verb(text.as_bytes(), b"XACK")
         && matches!(MergeCommand::parse(text.as_bytes()), Some(Ok(_)));
     if text.is_empty() || is_xack {
-        return Cow::default();
+        return Some(Cow::default());
     }
     // A control character makes a recipient malformed, but must not make the command invalid.
     if is_verb(text.as_bytes(), b"RCPT") && text.contains(char::is_control) {
-        return (text.replace(char::is_control, "[?]") + "\r\n").into_bytes().into();
+        return Some((text.replace(char::is_control, "[?]") + "\r\n").into_bytes().into());
     }
-    [text.as_bytes(), b"\r\n"].concat().into()
+    Some([text.as_bytes(), b"\r\n"].concat().into())
 }
 
 /// Feeds one line to the state machine and checks its replies. Returns the message if the line

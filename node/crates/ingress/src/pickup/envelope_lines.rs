@@ -6,8 +6,8 @@
 
 use std::collections::HashSet;
 
+use convoy_config::text::DecodeError;
 use convoy_message::loose_address::visible;
-use convoy_message::submitted_text::utf8_or_latin1;
 use convoy_smtp::server::MAX_HEADER_BYTES;
 use memchr::memchr;
 
@@ -51,13 +51,15 @@ pub(crate) fn split(file: &[u8], max_receivers: usize) -> Result<SplitFile<'_>, 
             Kind::Sender | Kind::Receiver if field.len() > MAX_HEADER_BYTES => {
                 return Err(PickupParseError::LongEnvelopeLine(MAX_HEADER_BYTES));
             }
-            Kind::Sender if split.sender.is_none() => split.sender = Some(value(field)),
+            Kind::Sender if split.sender.is_none() => {
+                split.sender = Some(value(field, split.rest, file)?)
+            }
             Kind::Sender if split.fields.is_empty() => return Err(PickupParseError::ManySenders),
             Kind::Receiver if split.receivers.len() == max_receivers => {
                 return Err(PickupParseError::ManyReceivers(max_receivers));
             }
             Kind::Receiver => {
-                let value = value(field);
+                let value = value(field, split.rest, file)?;
                 // A header field that repeats an envelope line does not ask for a second copy.
                 if named.insert(value.to_lowercase()) || !is_in_message {
                     split.receivers.push(value);
@@ -135,14 +137,15 @@ fn kind_of(line: &[u8]) -> Option<Kind> {
 
 /// The name of the field that starts on this line, in lower case.
 fn name(line: &[u8]) -> Option<String> {
-    let name = utf8_or_latin1(&line[..memchr(b':', line)?]);
+    let name = String::from_utf8_lossy(&line[..memchr(b':', line)?]);
     let name = visible(&name).trim().to_ascii_lowercase();
     (!name.is_empty() && name.bytes().all(|byte| byte.is_ascii_graphic())).then_some(name)
 }
 
-/// The unfolded value of a field.
-fn value(field: &[u8]) -> String {
-    let text = utf8_or_latin1(field);
+/// The unfolded value of a field, which is at the start of `rest` in `file`.
+fn value(field: &[u8], rest: &[u8], file: &[u8]) -> Result<String, DecodeError> {
+    let line = || memchr::memchr_iter(b'\n', &file[..file.len() - rest.len()]).count() as u64 + 1;
+    let text = str::from_utf8(field).map_err(|_| DecodeError::NotUtf8(line()))?;
     let (_, value) = text.split_once(':').unwrap_or_default();
-    visible(&value.replace(['\r', '\n'], "")).trim().to_owned()
+    Ok(visible(&value.replace(['\r', '\n'], "")).trim().to_owned())
 }

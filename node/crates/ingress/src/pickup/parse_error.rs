@@ -1,7 +1,7 @@
 //! The reasons why a pickup file is invalid.
 
+use convoy_config::text::DecodeError;
 use convoy_message::address::{Address, AddressError};
-use convoy_message::submitted_text::InvalidEncoding;
 
 /// Why a file does not contain an acceptable message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -21,7 +21,7 @@ pub(crate) enum PickupParseError {
     #[error("bad address in {0}: {1}")]
     Address(&'static str, AddressError),
     #[error(transparent)]
-    Encoding(#[from] InvalidEncoding),
+    Encoding(#[from] DecodeError),
     #[error("there is no valid recipient: bad address <{0}>")]
     NoValidRecipient(Address),
     #[error("an address needs SMTPUTF8, which allow-smtputf8 forbids")]

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use convoy_base::clock::Instant;
 use convoy_config::settings::SourceSettings;
+use convoy_config::text::decode_message;
 use convoy_message::address::{Address, ReversePath};
 use convoy_message::esmtp_params::{BodyType, Notify};
 use convoy_message::headers::Headers;
 use convoy_message::loose_address::{self, ascii_spelling};
-use convoy_message::submitted_text;
 use convoy_smtp::command::{MailFrom, RcptTo};
 use convoy_smtp::merge::MessageOrBatch;
 use convoy_smtp::server::{Greeting, HEADROOM_BYTES, Incoming, MessageOverrides};
@@ -47,7 +47,7 @@ impl PickupParser {
     ///
     /// Returns the reason that the file is permanently invalid.
     pub(super) fn parse(&self, file: &[u8]) -> Result<MessageOrBatch, PickupParseError> {
-        let file = submitted_text::decode(file)?;
+        let file = decode_message(file)?;
         let file = with_lf_for_cr(&file);
         let posting = if bsmtp::starts_with_command(&file) {
             let Self { ref settings, ref host_name, max_bytes, now, .. } = *self;

@@ -38,8 +38,6 @@ impl Inbox for FakeQueue {
     fn pressure(&self) -> Pressure {
         Pressure::Normal
     }
-
-    convoy_state::released_inbox_methods!();
 }
 
 struct Fixture {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use convoy_base::clock::monotonic;
 use convoy_config::model::logins::PasswordForms;
 use convoy_config::settings::{Config, Rate, SmtpUser, UserMethod};
-use convoy_schema::objects::User;
+use convoy_proto::objects::User;
 pub(crate) use convoy_secret::lockout::Lockout as AuthFailures;
 use convoy_secret::login::FailureKind;
 use convoy_secret::password::PasswordHash;

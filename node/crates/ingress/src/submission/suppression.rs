@@ -16,7 +16,6 @@ use convoy_message::signal::{Harm, ReportedCopy, Signal, name_hash};
 use convoy_message::{Envelope, Record, RecordType};
 use convoy_secret::recipient_token::{self, Purpose, SentTo};
 use convoy_state::api::{Meta, SuppressionQuery, Suppressions};
-use convoy_state::format::Feature;
 use convoy_state::meta::model::Cluster;
 use convoy_state::model::Submission;
 
@@ -45,11 +44,8 @@ pub(crate) async fn apply(
             let cluster = Arc::clone(&deps.meta.cluster().borrow());
             verify_report(&cluster, config, records);
         }
-        let level = deps.map_or(0, |deps| deps.meta.cluster().borrow().level);
-        let keeps_history = Feature::History.is_enabled_at(level) && config.history.is_some();
-        let keeps_all = keeps_history || Feature::OutcomeTable.is_enabled_at(level);
         let is_needed = |row: &Record| row.learned.is_some() || row.signal.is_some();
-        records.retain(|row| keeps_all || !row.is_unlogged || is_needed(row));
+        records.retain(|row| deps.is_some() || !row.is_unlogged || is_needed(row));
     }
     let tenant = envelope.tenant.as_deref().unwrap_or_default();
     if let Some(deps) = deps.filter(|deps| deps.lists.may_have_entries(tenant)) {
@@ -99,9 +95,7 @@ fn verify_report(cluster: &Cluster, config: &Config, records: &mut [Record]) {
         }
         row.tenant.clone_from(&sent.tenant);
         row.tenant_created_ms = cluster.directory.tenant_created_at(&sent.tenant);
-        if Feature::MessageEvents.is_enabled_at(cluster.level) {
-            row.sent_copy = Some(Box::new(sent_copy(&sent)));
-        }
+        row.sent_copy = Some(Box::new(sent_copy(&sent)));
         let Some(report) = &row.report else { continue };
         let is_on = if is_complaint { options.complaints } else { options.hard_bounces };
         let Some(harm) = report.harm else { continue };
@@ -113,7 +107,7 @@ fn verify_report(cluster: &Cluster, config: &Config, records: &mut [Record]) {
                 Learned::complaint(&sent.tenant, &sent.address, &report.feedback_type)
             } else if is_about_domain(row) {
                 Learned::domain_bounce(&sent.tenant, &sent.address, &row.dsn_diag)
-            } else if config.holds_failing_mail() && Feature::Holds.is_enabled_at(cluster.level) {
+            } else if config.holds_failing_mail() {
                 Learned::unconfirmed_bounce(&sent.tenant, &sent.address, &row.dsn_diag)
             } else {
                 Learned::bounce(&sent.tenant, &sent.address, &row.dsn_diag)

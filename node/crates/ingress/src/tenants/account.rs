@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{GroupId, Locator};
-use convoy_schema::peer::{TenantLedgerReply, UnappliedMessage};
+use convoy_proto::peer::{TenantLedgerReply, UnappliedMessage};
 use convoy_state::partition::tenants::{TenantIndexView, Volume};
 
 /// How long a message counts whose commit has an unknown outcome. If it was stored, the counters

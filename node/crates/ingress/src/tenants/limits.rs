@@ -1,6 +1,6 @@
 //! A tenant's rate and queue limits, each compared with the tenant's usage.
 
-use convoy_schema::objects::{Rate, Tenant};
+use convoy_proto::objects::{Rate, Tenant};
 use convoy_smtp::reply::Remedy;
 use convoy_state::partition::tenants::{PERIODS, Usage, Volume};
 

@@ -4,8 +4,8 @@ use convoy_base::id::DEFAULT_VMTA;
 use convoy_config::settings::{Config, SourceSettings};
 use convoy_message::address::{ReversePath, domain_key};
 use convoy_message::headers::Headers;
-use convoy_schema::objects::Tenant;
-use convoy_schema::tenant_lists::{has_domain, is_none};
+use convoy_proto::objects::Tenant;
+use convoy_proto::tenant_lists::{has_domain, is_none};
 
 use super::refusal::{Refusal, RefusalKind};
 use super::{Tenants, authors};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::objects::Tenant;
-use convoy_schema::peer::{TenantLedgerReply, TenantRows};
+use convoy_proto::objects::Tenant;
+use convoy_proto::peer::{TenantLedgerReply, TenantRows};
 use convoy_state::partition::tenants::{Usage, Volume};
 
 use super::limits::{self, Limit};

@@ -3,8 +3,8 @@
 mod memory;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::objects::{ApiKey, Scope, Tenant};
-use convoy_schema::submission::SubmitRequest;
+use convoy_proto::objects::{ApiKey, Scope, Tenant};
+use convoy_proto::submission::SubmitRequest;
 use convoy_state::idempotency::{KeyedRequest, Reservation};
 use convoy_state::meta::directory::token_hash;
 use http_body_util::{BodyExt as _, StreamBody};
@@ -59,8 +59,6 @@ impl Inbox for KeyedQueue {
     fn pressure(&self) -> Pressure {
         Pressure::Normal
     }
-
-    convoy_state::released_inbox_methods!();
 }
 
 /// Starts a node whose key objects have their names as tokens.
@@ -205,29 +203,23 @@ fn a_repeated_request_stores_only_the_missing_messages() {
 }
 
 #[test]
-fn a_request_that_is_repeated_at_another_level_reaches_each_recipient_once() {
+fn a_request_that_is_repeated_after_a_failure_reaches_each_recipient_once() {
     system(async {
         let queue = Arc::<KeyedQueue>::default();
-        let [below, above] =
-            [2, 3].map(|level| start_in(Cluster { level, ..Cluster::default() }, &queue, ""));
+        let node = start_in(Cluster::default(), &queue, "");
         let recipient = |n| json!({"address": format!("r{n}@x.example"), "tags": [format!("{n}")]});
         let mut request = json!({
             "recipients": (0..3).map(recipient).collect::<Vec<_>>(),
             "content": {"email_rfc822": "From: s@z.example\n\nx"},
         });
-        for (key, first, second, room, expected) in [
-            ("a", &below, &above, 0, &["r0 r1 r2:"][..]),
-            ("b", &below, &above, 1, &["r0 r1 r2:"]),
-            ("c", &above, &below, 1, &["r0:0", "r1:1", "r2:2"]),
-            ("d", &above, &above, 2, &["r0:0", "r1:1", "r2:2"]),
-        ] {
+        for (key, room) in [("a", 0), ("b", 1), ("c", 2)] {
             *queue.room.lock() = Some(room);
-            post(first, "one", Some(key), &request).await;
+            post(&node, "one", Some(key), &request).await;
             assert_eq!(queue.stored.lock().len(), room);
             // The node may fail before it marks the request as complete.
             queue.keys.lock().values_mut().for_each(|(.., is_complete)| *is_complete = false);
             *queue.room.lock() = None;
-            assert_eq!(post(second, "one", Some(key), &request).await.0, 200);
+            assert_eq!(post(&node, "one", Some(key), &request).await.0, 200);
             let outline = |one: Submission| {
                 let names: Vec<_> =
                     one.envelope.recipients.iter().map(|it| it.address.local()).collect();
@@ -239,12 +231,10 @@ fn a_request_that_is_repeated_at_another_level_reaches_each_recipient_once() {
             };
             let mut stored: Vec<_> = queue.stored.lock().drain(..).map(outline).collect();
             stored.sort();
-            assert_eq!(stored, expected, "{key}");
+            assert_eq!(stored, ["r0:0", "r1:1", "r2:2"], "{key}");
         }
         request["campaign_id"] = "other".into();
-        for (node, key) in [(&above, "a"), (&below, "c")] {
-            assert_eq!(post(node, "one", Some(key), &request).await.0, 422);
-        }
+        assert_eq!(post(&node, "one", Some("a"), &request).await.0, 422);
     });
 }
 

@@ -7,8 +7,8 @@ use base64::Engine as _;
 use convoy_base::testing::time::fast_forward;
 use convoy_config::model::content_filter::Hook;
 use convoy_message::headers::Headers;
-use convoy_schema::objects::Tenant;
-use convoy_schema::submission::SubmitRequest;
+use convoy_proto::objects::Tenant;
+use convoy_proto::submission::SubmitRequest;
 use convoy_state::meta::directory::Directory;
 use serde_json::Value;
 
@@ -64,13 +64,12 @@ fn acme(filters: &[&str]) -> Tenant {
 }
 
 /// Starts a node whose mail belongs to `acme`, which has the filter `a` with these options.
-fn start(level: u32, options: &str, more: &str) -> (Fixture, Arc<FakeHook>, Directory) {
-    start_on(Arbiter::new().handle(), level, options, more)
+fn start(options: &str, more: &str) -> (Fixture, Arc<FakeHook>, Directory) {
+    start_on(Arbiter::new().handle(), options, more)
 }
 
 fn start_on(
     arbiter: ArbiterHandle,
-    level: u32,
     options: &str,
     more: &str,
 ) -> (Fixture, Arc<FakeHook>, Directory) {
@@ -83,7 +82,7 @@ fn start_on(
     let (store, config) = (FakeQueue::new(true), Arc::new(ArcSwap::from_pointee(parse(&text))));
     let (requests, waiting) = Default::default();
     let hook = Arc::new(FakeHook { requests, gate: Semaphore::new(0), waiting });
-    let cluster = Cluster { level, ..Cluster::default() };
+    let cluster = Cluster::default();
     let directory = cluster.directory.clone();
     directory.insert(acme(&["a"]), "");
     let deps = IngressDeps {
@@ -141,7 +140,7 @@ fn every_channel_scans_each_message_once_and_stores_the_verdict() {
              <transmissions-api-listener 127.0.0.2:0>\ntls-certificate {at}/api.pem\n\
              </transmissions-api-listener>\n</transmissions-api>\n"
         );
-        let (site, hook, _) = start(2, "", &more);
+        let (site, hook, _) = start("", &more);
         let mut client = site.greeted().await;
         for (subject, reply, status) in
             [("hold", "250", 200), ("reject", "550", 400), ("defer", "451", 503)]
@@ -185,7 +184,7 @@ fn every_channel_scans_each_message_once_and_stores_the_verdict() {
 #[test]
 fn a_merge_is_stored_only_if_none_of_its_messages_is_refused() {
     system(async {
-        let (site, ..) = start(2, "", "");
+        let (site, ..) = start("", "");
         let (mut client, mut subjects) = (site.greeted().await, ["accept"; 200]);
         subjects[199] = "reject";
         merge(&mut client, &subjects, "550 5.7.1").await;
@@ -203,7 +202,7 @@ fn a_merge_is_stored_only_if_none_of_its_messages_is_refused() {
 fn a_sources_filters_run_before_those_of_the_tenant_and_none_runs_twice() {
     system(async {
         let (site, hook, directory) =
-            start(2, "", "<source 127.0.0.1>\n content-filters b\n</source>\n");
+            start("", "<source 127.0.0.1>\n content-filters b\n</source>\n");
         directory.insert(acme(&["a", "b"]), "");
         site.greeted().await.message("Subject: hold\r\n", "250").await;
         let requests = hook.requests.lock();
@@ -215,7 +214,7 @@ fn a_sources_filters_run_before_those_of_the_tenant_and_none_runs_twice() {
 #[test]
 fn mail_is_deferred_if_its_filter_is_gone_or_the_verdict_cannot_be_followed() {
     system(async {
-        let (site, _, directory) = start(2, "on-failure accept", "");
+        let (site, _, directory) = start("on-failure accept", "");
         let mut client = site.greeted().await;
         directory.insert(acme(&["gone"]), "");
         client.message("Subject: accept\r\n", "451 4.3.5").await;
@@ -223,10 +222,6 @@ fn mail_is_deferred_if_its_filter_is_gone_or_the_verdict_cannot_be_followed() {
         directory.insert(Tenant { vmtas: vec!["{default}".to_owned()], ..acme(&["a"]) }, "");
         client.message("Subject: hold\r\n", "451 4.3.0").await;
         assert_eq!((site.store.count(), verdicts(&site)), (0, vec![("invalid", 1)]));
-
-        let (site, ..) = start(1, "", "");
-        site.greeted().await.message("Subject: hold\r\n", "451 4.3.5").await;
-        assert_eq!(site.store.count(), 0);
     });
 }
 
@@ -238,7 +233,7 @@ fn on_failure_decides_about_an_outage_but_accepts_no_invalid_answer() {
             ("on-failure hold", ["250", "250"], vec![true, true]),
             ("on-failure accept", ["250", "451"], vec![false]),
         ] {
-            let (site, ..) = start(2, option, "");
+            let (site, ..) = start(option, "");
             let mut client = site.greeted().await;
             client.message("Subject: down\r\n", replies[0]).await;
             client.message("Subject: nonsense\r\n", replies[1]).await;
@@ -255,7 +250,7 @@ fn on_failure_decides_about_an_outage_but_accepts_no_invalid_answer() {
 #[test]
 fn a_hanging_filter_times_out_and_mail_that_gets_no_connection_is_deferred() {
     system(async {
-        let (site, hook, _) = start(2, "timeout 1s\nmax-connections 2\non-failure accept", "");
+        let (site, hook, _) = start("timeout 1s\nmax-connections 2\non-failure accept", "");
         let send = async || {
             let mut client = site.greeted().await;
             client.envelope().await;
@@ -275,7 +270,7 @@ fn a_hanging_filter_times_out_and_mail_that_gets_no_connection_is_deferred() {
 #[test]
 fn a_retry_during_a_slow_scan_is_not_stored_twice() {
     system(async {
-        let (site, hook, _) = start_on(Arbiter::current(), 2, "", "");
+        let (site, hook, _) = start_on(Arbiter::current(), "", "");
         let text = "Message-ID: <1@b.example>\r\nSubject: wait\r\n";
         let first = async { site.greeted().await.message(text, "250").await };
         let retry = async {
@@ -292,7 +287,7 @@ fn a_retry_during_a_slow_scan_is_not_stored_twice() {
 #[test]
 fn a_message_that_waits_for_a_filter_gives_up_a_connection_that_is_needed() {
     system(async {
-        let (site, hook, _) = start(2, "timeout 60s", "total-max-smtp-in 2\n");
+        let (site, hook, _) = start("timeout 60s", "total-max-smtp-in 2\n");
         let mut waiting = Vec::new();
         for count in 1..=2 {
             let mut client = site.greeted().await;

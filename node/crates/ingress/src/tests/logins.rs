@@ -1,6 +1,6 @@
 //! Tests of SMTP AUTH for replicated users and hashed passwords, through real sockets.
 
-use convoy_schema::objects::User;
+use convoy_proto::objects::User;
 use convoy_smtp::sasl;
 use convoy_state::meta::directory::Directory;
 

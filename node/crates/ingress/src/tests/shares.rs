@@ -1,6 +1,6 @@
 //! Tests of what clients share at the listeners: connection slots, and the address of a proxy.
 
-use convoy_schema::objects::{ApiKey, Scope, Tenant, User};
+use convoy_proto::objects::{ApiKey, Scope, Tenant, User};
 use convoy_smtp::sasl;
 use convoy_state::meta::directory::token_hash;
 use futures_util::future::join_all;

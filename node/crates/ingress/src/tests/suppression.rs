@@ -2,7 +2,7 @@
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::MessageId;
-use convoy_schema::objects::{Revision, Tenant};
+use convoy_proto::objects::{Revision, Tenant};
 use convoy_secret::recipient_token::{self, Purpose, SentTo};
 use convoy_state::testing::lists::{FakeLists, SECRET};
 use tokio::io::AsyncReadExt as _;
@@ -103,10 +103,10 @@ fn only_reports_with_a_valid_token_are_learned_from() {
             (complaint("abuse", &token(Purpose::Report, "off")), None),
         ] {
             client.message(&text, "250").await;
-            // No accounting file records these types, so only a row with an entry is stored.
+            // No accounting file records these types.
             let rows = site.store.stored.lock().pop().unwrap().records;
             assert!(rows.iter().all(|row| row.is_unlogged), "{text}");
-            let entries = rows.iter().map(|row| row.learned.as_ref().unwrap());
+            let entries = rows.iter().filter_map(|row| row.learned.as_ref());
             let found: Vec<_> = entries.map(|e| (&*e.tenant, &*e.address, &*e.source)).collect();
             let expected = source.map(|source| ("acme", "ann@x.example", source));
             assert_eq!(found, Vec::from_iter(expected), "{text}");

@@ -2,7 +2,7 @@
 //! nothing, so all stored mail keeps counting.
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::objects::{Rate, Tenant, TenantOptions, User};
+use convoy_proto::objects::{Rate, Tenant, TenantOptions, User};
 use convoy_state::meta::directory::Directory;
 use convoy_state::partition::tenants::{TenantIndex, Volume};
 use futures_util::future::join_all;
@@ -366,15 +366,13 @@ impl Inbox for Holding {
     fn is_repetition(&self, id: MessageId) -> BoxFuture<'_, bool> {
         std::future::ready(self.0.contains(&id)).boxed()
     }
-
-    convoy_state::released_inbox_methods!();
 }
 
 #[tokio::test]
 async fn a_retry_needs_room_only_for_its_missing_messages() {
     let (cluster, counters) = (Arc::new(Cluster::default()), Arc::<TenantIndex>::default());
     cluster.directory.insert(Tenant { max_queued_recipients: Some(3), ..acme() }, "");
-    let row = convoy_schema::storage::TenantRow {
+    let row = convoy_proto::storage::TenantRow {
         open_recipients: 2,
         changed_at: 1,
         ..Default::default()

@@ -51,13 +51,11 @@ impl LimitKey {
     }
 
     /// Whether several queues compete for the limit, which is so unless the key names one queue.
-    #[doc(hidden)]
     pub fn spans_queues(&self) -> bool {
         self.0.split(' ').nth(1).is_none_or(|of| of.starts_with("*/") || of.ends_with("/*"))
     }
 
     /// Whether the limit is one on a remote host.
-    #[doc(hidden)]
     pub fn is_of_host(&self) -> bool {
         self.0.split(' ').nth(1).is_some_and(|of| of.ends_with("/*"))
     }
@@ -118,7 +116,6 @@ impl LimitSpec {
     }
 
     /// Like [`Self::events`], with so small a burst that the sustained rate is nearly the limit.
-    #[doc(hidden)]
     pub fn smooth(key: LimitKey, rate: Rate) -> Self {
         Self::with_burst(key, rate, SMOOTH_BURST_DIVISOR)
     }
@@ -131,7 +128,6 @@ impl LimitSpec {
     }
 
     /// The burst size; unlimited for a connection limit.
-    #[doc(hidden)]
     pub const fn burst(&self) -> u64 {
         match self.measure {
             LimitKind::Places => u64::MAX,

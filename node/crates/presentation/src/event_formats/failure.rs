@@ -3,7 +3,7 @@
 //! Applications stop mailing a contact after a hard bounce, so a block or an expiry must not look
 //! like one. All webhook formats take that decision from here.
 
-use convoy_schema::events::{EventType, MessageEvent, OwnFailure};
+use convoy_proto::events::{EventType, MessageEvent, OwnFailure};
 
 /// How the diagnostic in one of Convoy's own DSNs begins, if no server has replied.
 const OWN_DSN: &str = "x-convoy;";

@@ -1,6 +1,6 @@
 //! A message event in the form of listmonk's bounce API, which takes one object per request.
 
-use convoy_schema::events::{EventType, MessageEvent};
+use convoy_proto::events::{EventType, MessageEvent};
 use serde_json::{Value, json};
 
 use super::failure::Failure;

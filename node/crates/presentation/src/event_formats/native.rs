@@ -1,6 +1,6 @@
 //! Convoy's own form of an event: one flat object, in which every key is always present.
 
-use convoy_schema::events::MessageEvent;
+use convoy_proto::events::MessageEvent;
 use serde_json::{Map, Value, json};
 
 use super::failure::Failure;

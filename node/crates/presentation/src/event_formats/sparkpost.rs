@@ -1,7 +1,7 @@
 //! A message event in the form of SparkPost's event webhooks, where numbers are strings and a field
 //! without a value is left out.
 
-use convoy_schema::events::{EventType, MessageEvent};
+use convoy_proto::events::{EventType, MessageEvent};
 use serde_json::{Map, Value, json};
 
 use super::failure::{Failure, is_too_large, reply_code};

@@ -14,7 +14,7 @@ fn event(line: &str) -> MessageEvent {
         job: "welcome".into(),
         ..MessageEvent::default()
     };
-    convoy_schema::text_codec::complete_event(&mut event);
+    convoy_proto::text_codec::complete_event(&mut event);
     event
 }
 

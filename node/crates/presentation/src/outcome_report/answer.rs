@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use convoy_schema::labels::{self, numbers};
-use convoy_schema::lookups::{Counts, OutcomeGroup, OutcomesReply, PeriodSum};
-use convoy_schema::outcomes::Label;
+use convoy_proto::labels::{self, numbers};
+use convoy_proto::lookups::{Counts, OutcomeGroup, OutcomesReply, PeriodSum};
+use convoy_proto::outcomes::Label;
 
 use super::calendar::Unit;
 use super::question::Plan;

@@ -1,7 +1,7 @@
 //! Sentences that state the range of a report, and how it differs from what was asked for.
 
-use convoy_schema::labels;
-use convoy_schema::lookups::{OutcomesReply, OutcomesRequest};
+use convoy_proto::labels;
+use convoy_proto::lookups::{OutcomesReply, OutcomesRequest};
 
 use super::calendar::{MINUTE_MS, Unit};
 use super::question::Plan;

@@ -3,9 +3,9 @@
 
 use std::iter::successors;
 
-use convoy_schema::labels::{self, INCONCLUSIVE, LABELS, NO, OUTCOMES, YES};
-use convoy_schema::lookups::{Dimension, LabelFilter, OutcomesRequest, ReportStep};
-use convoy_schema::outcomes::Label;
+use convoy_proto::labels::{self, INCONCLUSIVE, LABELS, NO, OUTCOMES, YES};
+use convoy_proto::lookups::{Dimension, LabelFilter, OutcomesRequest, ReportStep};
+use convoy_proto::outcomes::Label;
 
 use super::calendar::{Calendar, MINUTE_MS, Period, Unit};
 use crate::report::{self, Rows};
@@ -67,10 +67,9 @@ pub fn check_time(text: &str) -> Result<(), String> {
 }
 
 impl Question {
-    /// The same question for `Lookups.Report`, if release 0.4 accepted it. Such a question keeps
-    /// its keys in CSV and JSON, and needs no table of outcomes.
+    /// The same question as a simple report, if it is one. Those have their own keys in CSV and JSON.
     #[must_use]
-    pub fn as_released(&self, now_ms: u64) -> Option<report::Question> {
+    pub fn as_simple(&self, now_ms: u64) -> Option<report::Question> {
         if self.compare || self.times || !self.time_zone.is_empty() || self.filters.len() > 1 {
             return None;
         }

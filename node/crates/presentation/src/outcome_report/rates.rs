@@ -1,7 +1,7 @@
 //! The rates of deferrals, bounces and complaints.
 
-use convoy_schema::lookups::{Counts, LabelFilter};
-use convoy_schema::outcomes::Label;
+use convoy_proto::lookups::{Counts, LabelFilter};
+use convoy_proto::outcomes::Label;
 
 use super::question::Plan;
 

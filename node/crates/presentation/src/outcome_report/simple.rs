@@ -1,7 +1,7 @@
 //! Converts a report from the table of outcomes into the older, simple report on one provider,
 //! source address, tenant or job, or on a list of them. Scripts rely on that report's keys.
 
-use convoy_schema::lookups::{Figures, OutcomeGroup, OutcomesReply};
+use convoy_proto::lookups::{Figures, OutcomeGroup, OutcomesReply};
 
 use super::answer::Line;
 use super::calendar::Unit;
@@ -9,7 +9,7 @@ use super::question::Plan;
 use crate::report::{self, utc};
 
 impl Plan {
-    /// Arranges the reply to a question that [`super::Question::as_released`] accepts. `None` if
+    /// Arranges the reply to a question that [`super::Question::as_simple`] accepts. `None` if
     /// the node has sent no supplement, or has no figures for the range.
     #[must_use]
     pub fn simple(&self, mut reply: OutcomesReply) -> Option<report::Answer> {

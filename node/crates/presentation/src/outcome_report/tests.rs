@@ -1,8 +1,8 @@
 //! Tests of the ranges of questions, and of the tables of their answers.
 
-use convoy_schema::labels;
-use convoy_schema::lookups::{Counts, LabelValue, OutcomeGroup, OutcomesReply, PeriodSum};
-use convoy_schema::outcomes::Label;
+use convoy_proto::labels;
+use convoy_proto::lookups::{Counts, LabelValue, OutcomeGroup, OutcomesReply, PeriodSum};
+use convoy_proto::outcomes::Label;
 
 use super::*;
 
@@ -98,15 +98,15 @@ fn mistakes_are_refused() {
 }
 
 #[test]
-fn only_released_questions_use_the_released_call() {
+fn only_a_question_on_one_label_is_simple() {
     for words in ["", "by=job since=7d", "tenant=a by=day", "since=2026-03-01T00:00:00.5-01:00"] {
-        assert!(question(words).as_released(NOW_MS).is_some(), "{words}");
+        assert!(question(words).as_simple(NOW_MS).is_some(), "{words}");
     }
     for words in ["tenant=a by=job", "pool=a", "by=day,job", "zone=UTC", "until=monday", "compare"]
     {
-        assert!(question(words).as_released(NOW_MS).is_none(), "{words}");
+        assert!(question(words).as_simple(NOW_MS).is_none(), "{words}");
     }
-    let day = question("since=1970-01-02 until=1970-01-02").as_released(NOW_MS).unwrap();
+    let day = question("since=1970-01-02 until=1970-01-02").as_simple(NOW_MS).unwrap();
     assert_eq!((day.since_ms, day.until_ms), (86_400_000, 172_800_000));
 }
 
@@ -189,7 +189,7 @@ fn only_a_range_that_has_moved_is_called_rounded() {
 fn a_former_tenant_is_not_said_to_have_no_mail() {
     let (label, value) = (Label::Tenant.into(), "old (former)".to_owned());
     let unmatched =
-        vec![convoy_schema::lookups::UnmatchedValue { label, value, candidates: Vec::new() }];
+        vec![convoy_proto::lookups::UnmatchedValue { label, value, candidates: Vec::new() }];
     let notes = plan("").answer(&OutcomesReply { unmatched, ..reply(Vec::new()) }, None).notes;
     assert!(notes.last().unwrap().starts_with("A filter cannot select old (former)"), "{notes:?}");
 }
@@ -254,7 +254,7 @@ fn a_simple_report_keeps_its_columns_and_its_empty_periods() {
         group("sent", Counts { delivered: 3, ..Counts::default() }),
         group("waiting", Counts { accepted: 3, ..Counts::default() }),
     ];
-    let supplement = Some(convoy_schema::lookups::Supplement::default());
+    let supplement = Some(convoy_proto::lookups::Supplement::default());
     let empty = OutcomesReply { supplement, ..OutcomesReply::default() };
     let rows = |words, reply| {
         let csv = plan(words).simple(reply).unwrap().csv();

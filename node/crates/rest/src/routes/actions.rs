@@ -4,8 +4,8 @@ use std::num::{NonZeroU32, NonZeroU64};
 
 use axum::Json;
 use convoy_admin::calls::Admin;
-use convoy_schema::admin as proto;
-use convoy_schema::objects::{self, LogKind};
+use convoy_proto::admin as proto;
+use convoy_proto::objects::{self, ActionLog};
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 use utoipa::{IntoParams, ToSchema};
@@ -80,10 +80,10 @@ async fn list_actions(
 ) -> Result<Json<Actions>> {
     let chosen = [choice.suppressions, choice.automatic, choice.access];
     let log = match chosen.map(Option::unwrap_or_default) {
-        [false, false, false] => i32::from(LogKind::General),
-        [true, false, false] => i32::from(LogKind::Suppressions),
-        [false, true, false] => i32::from(LogKind::Automatic),
-        [false, false, true] => i32::from(LogKind::Access),
+        [false, false, false] => i32::from(ActionLog::General),
+        [true, false, false] => i32::from(ActionLog::Suppressions),
+        [false, true, false] => i32::from(ActionLog::Automatic),
+        [false, false, true] => i32::from(ActionLog::Access),
         _ => {
             let text = "give only one of suppressions, automatic and access";
             return Err(Status::invalid_argument(text).into());

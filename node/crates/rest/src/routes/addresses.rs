@@ -2,7 +2,7 @@
 
 use axum::Json;
 use convoy_admin::calls::Addresses;
-use convoy_schema::addresses as proto;
+use convoy_proto::addresses as proto;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::routes;

@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::http::StatusCode;
 use convoy_admin::calls::Credentials;
-use convoy_schema::objects as proto;
+use convoy_proto::objects as proto;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::routes;
@@ -185,17 +185,17 @@ impl Scope {
         Self::Dkim,
     ];
 
-    const fn stored(self) -> proto::KeyScope {
+    const fn stored(self) -> proto::Scope {
         match self {
-            Self::Send => proto::KeyScope::Send,
-            Self::Suppress => proto::KeyScope::Suppress,
-            Self::Monitor => proto::KeyScope::Monitor,
-            Self::Operator => proto::KeyScope::Operator,
-            Self::Admin => proto::KeyScope::Admin,
-            Self::Read => proto::KeyScope::Read,
-            Self::Webhooks => proto::KeyScope::Webhooks,
-            Self::Control => proto::KeyScope::Control,
-            Self::Dkim => proto::KeyScope::Dkim,
+            Self::Send => proto::Scope::Send,
+            Self::Suppress => proto::Scope::Suppress,
+            Self::Monitor => proto::Scope::Monitor,
+            Self::Operator => proto::Scope::Operator,
+            Self::Admin => proto::Scope::Admin,
+            Self::Read => proto::Scope::Read,
+            Self::Webhooks => proto::Scope::Webhooks,
+            Self::Control => proto::Scope::Control,
+            Self::Dkim => proto::Scope::Dkim,
         }
     }
 }

@@ -4,7 +4,7 @@ use std::num::NonZeroU16;
 
 use axum::Json;
 use convoy_admin::calls::Deferrals;
-use convoy_schema::deferrals as proto;
+use convoy_proto::deferrals as proto;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;

@@ -2,8 +2,8 @@
 
 use convoy_admin::calls::Lookups;
 use convoy_presentation::timeline_delays::Delays;
-use convoy_schema::admin::Timeline;
-use convoy_schema::delays as proto;
+use convoy_proto::admin::Timeline;
+use convoy_proto::delays as proto;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -26,7 +26,7 @@ pub(super) struct Delay {
     details: Option<String>,
 }
 
-/// The delays of each timeline. There are none below cluster level 3.
+/// The delays of each timeline.
 pub(super) async fn of_each(caller: &Caller, timelines: &[Timeline]) -> Vec<Vec<Delay>> {
     let call = |request| async move { caller.call(Lookups::delays, request).await.ok() };
     let delays = Delays::fetch(timelines, call).await;

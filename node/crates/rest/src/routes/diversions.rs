@@ -2,7 +2,7 @@
 
 use axum::Json;
 use convoy_admin::calls::Admin;
-use convoy_schema::{admin, objects};
+use convoy_proto::{admin, objects};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::routes;

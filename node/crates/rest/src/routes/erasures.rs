@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use axum::Json;
 use convoy_admin::calls::Erasures;
 use convoy_admin::client::Accepted;
-use convoy_schema::erasure::{EraseReply, EraseRequest, Subject};
+use convoy_proto::erasure::{EraseReply, EraseRequest, Subject};
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 use utoipa::ToSchema;

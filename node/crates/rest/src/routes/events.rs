@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 
 use axum::Json;
 use convoy_admin::calls::Admin;
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 use serde::{Deserialize, Serialize};
 use tokio_stream::StreamExt as _;
 use utoipa::{IntoParams, ToSchema};

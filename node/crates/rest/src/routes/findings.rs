@@ -2,7 +2,7 @@
 
 use axum::Json;
 use convoy_admin::calls::Admin;
-use convoy_schema::admin::{HealthFinding, OverviewRequest};
+use convoy_proto::admin::{HealthFinding, OverviewRequest};
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::routes;

@@ -4,8 +4,8 @@ use std::num::NonZeroU32;
 
 use axum::Json;
 use convoy_admin::calls::Lookups;
-use convoy_schema::admin::{self as proto, HistoryEventKind as Kind};
-use convoy_schema::lookups::{EventFilter, SearchRequest};
+use convoy_proto::admin::{self as proto, HistoryEventKind as Kind};
+use convoy_proto::lookups::{EventFilter, SearchRequest};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;

@@ -3,8 +3,8 @@
 use axum::Json;
 use convoy_admin::calls::Machines;
 use convoy_base::id::GroupId;
-use convoy_schema::admin::{HealthFinding, HealthLevel};
-use convoy_schema::machine as proto;
+use convoy_proto::admin::{HealthFinding, HealthLevel};
+use convoy_proto::machine as proto;
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::routes;

@@ -3,9 +3,9 @@
 use axum::Json;
 use convoy_admin::calls::{Deferrals, Lookups};
 use convoy_presentation::readings::{Readings, smtp_reply};
-use convoy_schema::admin as proto;
-use convoy_schema::deferrals::SmtpReply;
-use convoy_schema::lookups::MessageLookup;
+use convoy_proto::admin as proto;
+use convoy_proto::deferrals::SmtpReply;
+use convoy_proto::lookups::MessageLookup;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;

@@ -6,7 +6,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::http::header::ETAG;
 use axum::response::{IntoResponse, Response};
-use convoy_schema::objects as proto;
+use convoy_proto::objects as proto;
 use serde::{Deserialize, Serialize};
 use utoipa::IntoParams;
 

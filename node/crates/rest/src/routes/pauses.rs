@@ -4,11 +4,10 @@ use std::num::NonZeroU64;
 
 use axum::Json;
 use convoy_admin::calls::{Admin, Jobs, Senders};
-use convoy_schema::admin as proto;
-use convoy_schema::jobs::PauseJobRequest;
-use convoy_schema::objects::{self, PauseTarget};
-use convoy_schema::pauses::stops_user;
-use convoy_schema::senders::PauseUserRequest;
+use convoy_proto::admin as proto;
+use convoy_proto::jobs::PauseJobRequest;
+use convoy_proto::objects::{self, PauseTarget};
+use convoy_proto::senders::PauseUserRequest;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::routes;
@@ -118,13 +117,15 @@ async fn add_pause(caller: Caller, Input(body): Input<NewPause>) -> Result<Json<
 
 impl From<objects::Pause> for Pause {
     fn from(pause: objects::Pause) -> Self {
-        let (target, is_user) = (pause.target(), stops_user(&pause));
+        let target = pause.target();
         let note = pause.note.unwrap_or_default();
         Self {
             kind: match target {
-                _ if is_user => PauseKind::User,
+                PauseTarget::User | PauseTarget::RevokedUser => PauseKind::User,
                 PauseTarget::Unspecified | PauseTarget::Queue => PauseKind::Queue,
-                PauseTarget::Job => PauseKind::Job,
+                PauseTarget::Job | PauseTarget::OwnJob | PauseTarget::OwnTransmission => {
+                    PauseKind::Job
+                }
                 PauseTarget::Tenant | PauseTarget::SuspendedTenant => PauseKind::Tenant,
             },
             name: pause.name,

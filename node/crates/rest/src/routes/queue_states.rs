@@ -2,7 +2,7 @@
 
 use axum::Json;
 use convoy_admin::calls::QueueStates;
-use convoy_schema::{admin, backlog};
+use convoy_proto::{admin, backlog};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;

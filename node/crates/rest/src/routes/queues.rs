@@ -2,9 +2,9 @@
 
 use axum::Json;
 use convoy_admin::calls::{Admin, Jobs};
-use convoy_schema::admin as proto;
-use convoy_schema::admin::{job_item, queue_item};
-use convoy_schema::jobs::{ListJobsRequest, ListedJob};
+use convoy_proto::admin as proto;
+use convoy_proto::admin::{job_item, queue_item};
+use convoy_proto::jobs::{ListJobsRequest, ListedJob};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;

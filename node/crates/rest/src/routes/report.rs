@@ -12,9 +12,9 @@ use convoy_admin::calls::Lookups;
 use convoy_base::clock::Timestamp;
 use convoy_presentation::outcome_report::{Answer, Line, Plan, Question};
 use convoy_presentation::report;
-use convoy_schema::labels;
-use convoy_schema::lookups::{CauseCount, LabelFilter, Outcome, OutcomesReply, OutcomesRequest};
-use convoy_schema::outcomes::Label;
+use convoy_proto::labels;
+use convoy_proto::lookups::{CauseCount, LabelFilter, Outcome, OutcomesReply, OutcomesRequest};
+use convoy_proto::outcomes::Label;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
@@ -274,9 +274,9 @@ async fn render(
     let mut question = query.question(caller.tenant_for(owner.tenant)?, usual);
     let now_ms = Timestamp::now().as_millis();
     // A simple report has the queued recipients of all tenants.
-    if let Some(released) = question.as_released(now_ms).filter(|_| caller.tenant.is_none()) {
+    if let Some(narrow) = question.as_simple(now_ms).filter(|_| caller.tenant.is_none()) {
         let plan = question.with_usual_rows(now_ms).plan(now_ms).ok();
-        return Box::pin(simple(&caller, plan, &released, is_csv)).await;
+        return Box::pin(simple(&caller, plan, &narrow, is_csv)).await;
     }
     if question.by.is_empty() {
         question.by.push("provider".to_owned());

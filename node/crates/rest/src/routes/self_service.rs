@@ -3,12 +3,12 @@
 
 use axum::Json;
 use convoy_admin::calls::{Jobs, Tenants};
-use convoy_schema::jobs::{
+use convoy_proto::jobs::{
     ControlAction, ControlReply, ControlRequest, ListScheduledRequest, MailState,
     ScheduledTransmission, TenantMail,
 };
-use convoy_schema::objects::{GetRequest, Pause, Rate, RecentMail};
-use convoy_schema::pauses::PauseType;
+use convoy_proto::objects::{GetRequest, Pause, Rate, RecentMail};
+use convoy_proto::pauses::PauseType;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;

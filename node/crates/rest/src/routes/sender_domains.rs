@@ -2,7 +2,7 @@
 
 use axum::Json;
 use convoy_admin::calls::Tenants;
-use convoy_schema::objects::{SenderDomainReply, SenderDomainRequest};
+use convoy_proto::objects::{SenderDomainReply, SenderDomainRequest};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::routes;

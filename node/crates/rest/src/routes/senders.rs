@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 
 use axum::Json;
 use convoy_admin::calls::Senders;
-use convoy_schema::senders::{self as proto, SenderKind};
+use convoy_proto::senders::{self as proto, SenderKind};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;

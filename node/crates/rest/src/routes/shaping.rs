@@ -4,9 +4,9 @@ use std::num::{NonZeroU32, NonZeroU64};
 
 use axum::Json;
 use convoy_admin::calls::Controllers;
-use convoy_schema::shaping::controller::Phase;
-use convoy_schema::shaping_text::{self, UNTIL_RESET};
-use convoy_schema::{controllers as proto, shaping};
+use convoy_proto::shaping::controller::Phase;
+use convoy_proto::shaping_text::{self, UNTIL_RESET};
+use convoy_proto::{controllers as proto, shaping};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;

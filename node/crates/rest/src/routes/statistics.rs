@@ -2,7 +2,7 @@
 
 use axum::Json;
 use convoy_admin::calls::Lookups;
-use convoy_schema::lookups as proto;
+use convoy_proto::lookups as proto;
 use jiff::civil::Date;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};

@@ -2,7 +2,7 @@
 
 use axum::Json;
 use convoy_admin::calls::Admin;
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::routes;

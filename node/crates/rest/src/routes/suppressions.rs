@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 
 use axum::Json;
 use convoy_admin::calls::{SuppressionEntries, Suppressions};
-use convoy_schema::objects as proto;
+use convoy_proto::objects as proto;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;

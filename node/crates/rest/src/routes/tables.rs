@@ -6,7 +6,7 @@ use std::num::NonZeroU32;
 
 use axum::Json;
 use convoy_admin::calls::Stream;
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 use serde::Serialize;
 use tokio_stream::StreamExt as _;
 use utoipa::ToSchema;

@@ -6,7 +6,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use convoy_admin::calls::Webhooks;
 use convoy_presentation::event_formats::EventFormat;
-use convoy_schema::webhooks as proto;
+use convoy_proto::webhooks as proto;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;

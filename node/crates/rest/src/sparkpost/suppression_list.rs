@@ -8,7 +8,7 @@ use axum::Json;
 use axum::http::{StatusCode, Uri};
 use bytes::Bytes;
 use convoy_admin::calls::{SuppressionEntries, Suppressions};
-use convoy_schema::objects::{self as proto, Suppression};
+use convoy_proto::objects::{self as proto, Suppression};
 use convoy_state::meta::suppression::shorten;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;

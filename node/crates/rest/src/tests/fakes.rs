@@ -5,32 +5,32 @@ use std::sync::Mutex;
 
 use convoy_admin::calls::{self, Pending, Stream};
 use convoy_base::id::Peer;
-use convoy_schema::addresses::{
+use convoy_proto::addresses::{
     AddressRange, AssignReply, AssignRequest, ListAddressesReply, ListAddressesRequest,
     RebalanceRequest,
 };
-use convoy_schema::admin::{self, job_item, list_item, queue_item};
-use convoy_schema::controllers::{
+use convoy_proto::admin::{self, job_item, list_item, queue_item};
+use convoy_proto::controllers::{
     ControllerScope, FixControllersRequest, ListControllersReply, ListControllersRequest,
     ListedController, ResetControllersRequest,
 };
-use convoy_schema::deferrals::{ShowDeferralsReply, ShowDeferralsRequest};
-use convoy_schema::delays;
-use convoy_schema::erasure::{EraseReply, EraseRequest};
-use convoy_schema::events::{MessageEvent, MessageEventPage, ReadEventsRequest};
-use convoy_schema::jobs::{
+use convoy_proto::deferrals::{ShowDeferralsReply, ShowDeferralsRequest};
+use convoy_proto::delays;
+use convoy_proto::erasure::{EraseReply, EraseRequest};
+use convoy_proto::events::{MessageEvent, MessageEventPage, ReadEventsRequest};
+use convoy_proto::jobs::{
     ControlReply, ControlRequest, ListJobsReply, ListJobsRequest, ListScheduledReply,
     ListScheduledRequest, MailState, PauseJobRequest, TenantMail,
 };
-use convoy_schema::lookups::{
+use convoy_proto::lookups::{
     FoundMessage, MessageLookup, OutcomesReply, OutcomesRequest, ReportReply, ReportRequest,
     SearchRequest, StatisticsReply, StatisticsRequest, StatisticsRow,
 };
-use convoy_schema::machine::{ListMachinesReply, ListMachinesRequest, Machine};
-use convoy_schema::objects::*;
-use convoy_schema::senders::{ListSendersReply, ListSendersRequest, PauseUserRequest};
-use convoy_schema::shaping::{ChangeReply, Controller};
-use convoy_schema::webhooks;
+use convoy_proto::machine::{ListMachinesReply, ListMachinesRequest, Machine};
+use convoy_proto::objects::*;
+use convoy_proto::senders::{ListSendersReply, ListSendersRequest, PauseUserRequest};
+use convoy_proto::shaping::{ChangeReply, Controller};
+use convoy_proto::webhooks;
 use tokio::sync::mpsc;
 use tonic::{Code, Request, Response, Status};
 
@@ -222,7 +222,7 @@ fake! { Senders in senders:
 }
 
 fake! { QueueStates in queue_states:
-    list(admin::QueuesRequest) -> convoy_schema::backlog::QueueStatesReply = Default::default();
+    list(admin::QueuesRequest) -> convoy_proto::backlog::QueueStatesReply = Default::default();
 }
 
 fake! { Jobs in jobs:
@@ -249,7 +249,7 @@ fake! { Lookups in lookups:
     report(ReportRequest) -> ReportReply = ReportReply::default();
     outcomes(OutcomesRequest) -> OutcomesReply = OutcomesReply {
         warning: "n2 is slow".into(),
-        supplement: Some(convoy_schema::lookups::Supplement::default()),
+        supplement: Some(convoy_proto::lookups::Supplement::default()),
         ..OutcomesReply::default()
     };
     delays(delays::DelaysRequest) -> delays::DelaysReply = delays::DelaysReply::default();

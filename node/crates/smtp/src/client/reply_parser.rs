@@ -34,7 +34,6 @@ pub struct RemoteReply {
 
 impl RemoteReply {
     /// Reads a reply from a log, in which its lines are joined. Each line may still have its code.
-    #[doc(hidden)]
     #[must_use]
     pub fn from_log(text: &str) -> Option<Self> {
         let mut text = text.replace(['\r', '\n'], " ");

@@ -105,13 +105,11 @@ impl Batch {
         chosen.cloned().flatten().find(|number| !self.parts.contains_key(number))
     }
 
-    /// Converts values that are not UTF-8 if the template declares UTF-8 as its character set.
-    /// Otherwise they are inserted as they came, since they are presumably in the template's own.
-    pub(crate) fn match_values_to_charset(&mut self) {
-        let has_other = self.recipients.iter().any(|one| one.variables.has_raw_values());
-        if has_other && self.parts.values().any(|part| declares_utf8(part)) {
-            self.recipients.iter_mut().for_each(|one| one.variables.forget_raw_values());
-        }
+    /// A recipient with a value that is not UTF-8, if the template declares UTF-8. In another
+    /// template, such values are presumably in its own character set.
+    pub(crate) fn mismatched_recipient(&self) -> Option<&MergeRecipient> {
+        let found = self.recipients.iter().find(|one| one.variables.has_raw_values());
+        found.filter(|_| self.parts.values().any(|part| declares_utf8(part)))
     }
 
     /// The approximate memory usage in bytes.

@@ -5,7 +5,6 @@ use std::ops::RangeInclusive;
 
 use convoy_message::address::ReversePath;
 use convoy_message::loose_address;
-use convoy_message::submitted_text::utf8_or_latin1;
 
 use super::template;
 use crate::command::CommandError;
@@ -32,7 +31,7 @@ const BAD_PARTS: CommandError = CommandError::Usage("*parts is a list like 1,3 o
 pub struct Variables {
     /// The values, keyed by lower-case name.
     values: BTreeMap<String, String>,
-    /// The original bytes of the values that are not UTF-8. `values` has them as Windows-1252.
+    /// The original bytes of the values that are not UTF-8. They are inserted as they came.
     raw: BTreeMap<String, Vec<u8>>,
     held_bytes: usize,
     /// The parsed value of `*from`.
@@ -71,14 +70,16 @@ impl Variables {
         while !rest.is_empty() {
             let (name, value, after) = leading_pair(rest)?;
             let raw: Vec<u8> = value.chars().filter_map(|c| u8::try_from(c).ok()).collect();
-            let mut value = utf8_or_latin1(&raw).into_owned();
-            if name == "*from" {
+            let mut value = String::from_utf8_lossy(&raw).into_owned();
+            let keeps_raw = value.as_bytes() != raw;
+            if keeps_raw && name.starts_with('*') {
+                return Err(CommandError::InvalidCharacters);
+            } else if name == "*from" {
                 let sender = loose_address::parse_sender(&value, host_name);
                 value = sender.map_err(CommandError::Sender)?.to_string();
             } else if name.starts_with('*') && value.contains(char::is_control) {
                 return Err(CommandError::InvalidCharacters);
             }
-            let keeps_raw = !name.starts_with('*') && value.as_bytes() != raw;
             variables.set(name.clone(), value)?;
             if keeps_raw {
                 variables.insert_raw(name, raw);
@@ -151,11 +152,6 @@ impl Variables {
 
     pub(super) fn has_raw_values(&self) -> bool {
         !self.raw.is_empty()
-    }
-
-    /// Makes all values expand as UTF-8.
-    pub(super) fn forget_raw_values(&mut self) {
-        self.raw.clear();
     }
 
     /// Adds the variables of another `XDFN`; a later definition replaces an earlier one. Returns

@@ -152,7 +152,7 @@ impl Server {
     fn complete_merge(&mut self, now: Instant, merge: Merge) {
         let Merge { greeting, mail, content, verp: _, next: _ } = merge;
         let Content { recipients, parts, held_bytes: _ } = content.unwrap_or_default();
-        let mut batch = Batch {
+        let batch = Batch {
             greeting: greeting.clone(),
             settings: Arc::clone(self.settings()),
             tls: self.session.tls.clone(),
@@ -166,7 +166,13 @@ impl Server {
             self.send_error(Reply::new(554, 5, 1, format!("part {number} is missing")));
             return self.await_command(now, MailState::Idle(greeting));
         }
-        batch.match_values_to_charset();
+        if let Some(to) = batch.mismatched_recipient().map(|one| &one.rcpt.address) {
+            let text = format!(
+                "a variable of <{to}> is not UTF-8, as the template is: save the file as UTF-8"
+            );
+            self.send_error(Reply::new(554, 6, 0, text));
+            return self.await_command(now, MailState::Idle(greeting));
+        }
         self.state = State::AwaitSubmit(greeting);
         self.next = Some(Action::SubmitMerge(Box::new(batch)));
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, NodeId, QueueName};
 use convoy_message::Record;
-use convoy_schema::delays::DelayReport;
+use convoy_proto::delays::DelayReport;
 use futures_util::future::BoxFuture;
 
 use crate::lane::{DueLanes, Lane, LaneRead};
@@ -15,7 +15,6 @@ use crate::model::{
     AttemptReport, BodyFault, Due, DueCursor, Excerpt, FinalDot, LoadedMessage, PauseRules, Stored,
     Wake,
 };
-use crate::released;
 
 /// Why an outcome or operation was not recorded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -113,27 +112,21 @@ pub trait DeliverySource: Send + Sync + 'static {
 
     /// Loads a message without its body; `None` if the message is finished, that is, none of its
     /// recipients is still queued.
-    fn load_message(&self, locator: Locator) -> BoxFuture<'_, Option<Stored>> {
-        released::then(self.load(locator), released::some)
-    }
+    fn load_message(&self, locator: Locator) -> BoxFuture<'_, Option<Stored>>;
 
     /// Loads the body of a message; `None` if it is finished.
     fn body(&self, locator: Locator) -> BoxFuture<'_, Option<Bytes>>;
 
     /// Loads a message, including its body if that is cached or no larger than `max_bytes`; `None`
     /// if the message is finished.
-    fn load_whole(&self, locator: Locator, max_bytes: u64) -> BoxFuture<'_, Option<LoadedMessage>> {
-        released::then(self.whole(locator, max_bytes), released::some)
-    }
+    fn load_whole(&self, locator: Locator, max_bytes: u64) -> BoxFuture<'_, Option<LoadedMessage>>;
 
     /// Like `load_message`, for only the given recipients.
     fn load_excerpt<'a>(
         &'a self,
         at: Locator,
         recipients: &'a [u16],
-    ) -> BoxFuture<'a, Option<Excerpt>> {
-        released::then(self.excerpt(at, recipients), released::some)
-    }
+    ) -> BoxFuture<'a, Option<Excerpt>>;
 
     /// Like `load_whole`, for only the given recipients. The body may be omitted if none of them is
     /// open.
@@ -142,9 +135,7 @@ pub trait DeliverySource: Send + Sync + 'static {
         at: Locator,
         recipients: &'a [u16],
         max_bytes: u64,
-    ) -> BoxFuture<'a, Option<(Excerpt, Option<Bytes>)>> {
-        released::then(self.excerpt_and_body(at, recipients, max_bytes), released::with_body)
-    }
+    ) -> BoxFuture<'a, Option<(Excerpt, Option<Bytes>)>>;
 
     /// Why `body` or `load_whole` just returned no body for a message that is still queued; `None`
     /// if the body is not known to be damaged.
@@ -179,9 +170,7 @@ pub trait DeliverySource: Send + Sync + 'static {
         &'a self,
         term: u64,
         report: &'a AttemptReport,
-    ) -> BoxFuture<'a, Result<(), ReportError>> {
-        Box::pin(async move { self.report(term, &report.clone().into()).await })
-    }
+    ) -> BoxFuture<'a, Result<(), ReportError>>;
 
     /// Puts the recipients of `report` on hold until an operator releases them. The results in
     /// `report` are recorded as the reason for the hold. They must be deferrals, without accounting
@@ -190,86 +179,23 @@ pub trait DeliverySource: Send + Sync + 'static {
         &'a self,
         term: u64,
         report: &'a AttemptReport,
-    ) -> BoxFuture<'a, Result<(), ReportError>> {
-        Box::pin(async move { self.hold(term, &report.clone().into()).await })
-    }
+    ) -> BoxFuture<'a, Result<(), ReportError>>;
 
     /// Records accounting rows that belong to no message (type `tq`).
     fn commit_records(
         &self,
         group: GroupId,
         records: Vec<Record>,
-    ) -> BoxFuture<'_, Result<(), ReportError>> {
-        self.record(group, released::all(records))
-    }
+    ) -> BoxFuture<'_, Result<(), ReportError>>;
 
     /// Watches the pause rules set by operators.
-    fn watch_pause_rules(&self) -> tokio::sync::watch::Receiver<PauseRules> {
-        released::follow(self.switches())
-    }
+    fn watch_pause_rules(&self) -> tokio::sync::watch::Receiver<PauseRules>;
 
     /// Watches the cluster metadata, which holds the back-off modes and disabled source addresses.
     /// The default implementation returns empty metadata that never changes.
     fn restraints(&self) -> tokio::sync::watch::Receiver<Arc<Cluster>> {
         tokio::sync::watch::channel(Arc::default()).1
     }
-
-    // The released methods, which the node does not call. See [`crate::released`].
-
-    /// The released form of [`Self::load_message`].
-    fn load(&self, locator: Locator) -> BoxFuture<'_, Option<released::Stored>>;
-
-    /// The released form of [`Self::load_whole`].
-    fn whole(&self, at: Locator, max_bytes: u64) -> BoxFuture<'_, Option<released::LoadedMessage>>;
-
-    /// The released form of [`Self::load_excerpt`]. The default loads all recipients.
-    fn excerpt<'a>(
-        &'a self,
-        at: Locator,
-        recipients: &'a [u16],
-    ) -> BoxFuture<'a, Option<released::Excerpt>> {
-        Box::pin(async move { Some(released::Excerpt::of(self.load(at).await?, recipients)) })
-    }
-
-    /// The released form of [`Self::load_excerpt_and_body`]. The default loads all recipients.
-    fn excerpt_and_body<'a>(
-        &'a self,
-        at: Locator,
-        recipients: &'a [u16],
-        max_bytes: u64,
-    ) -> BoxFuture<'a, Option<(released::Excerpt, Option<Bytes>)>> {
-        Box::pin(async move {
-            let released::LoadedMessage { stored, body } = self.whole(at, max_bytes).await?;
-            Some((released::Excerpt::of(stored, recipients), body))
-        })
-    }
-
-    /// The released form of [`Self::commit_report`].
-    fn report<'a>(
-        &'a self,
-        term: u64,
-        report: &'a released::AttemptReport,
-    ) -> BoxFuture<'a, Result<(), ReportError>>;
-
-    /// The released form of [`Self::commit_hold`]. The default implementation records nothing, and
-    /// fails with [`ReportError::Stopping`], which callers do not retry.
-    fn hold<'a>(
-        &'a self,
-        _term: u64,
-        _report: &'a released::AttemptReport,
-    ) -> BoxFuture<'a, Result<(), ReportError>> {
-        Box::pin(std::future::ready(Err(ReportError::Stopping)))
-    }
-
-    /// The released form of [`Self::commit_records`].
-    fn record(
-        &self,
-        group: GroupId,
-        records: Vec<released::Record>,
-    ) -> BoxFuture<'_, Result<(), ReportError>>;
-
-    /// The released form of [`Self::watch_pause_rules`].
-    fn switches(&self) -> tokio::sync::watch::Receiver<released::PauseRules>;
 }
 
 /// A handle for an in-doubt SMTP transaction, returned by `begin` and passed to `end`.

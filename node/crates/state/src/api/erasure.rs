@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use convoy_schema::erasure::StepResult;
+use convoy_proto::erasure::StepResult;
 use futures_util::future::BoxFuture;
 
 use super::withdrawal::Withdraw;

@@ -1,6 +1,6 @@
 //! What backup and restore need from the queue.
 
-use convoy_schema::backup::Backup;
+use convoy_proto::backup::Backup;
 use futures_util::future::BoxFuture;
 
 use super::delivery::ReportError;

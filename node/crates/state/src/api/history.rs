@@ -1,18 +1,16 @@
 //! What administration and delivery need from the message history and the table of outcomes.
 
-use convoy_schema::admin::{
-    HistoryReply, RecipientIndexReply, Timeline, TrafficReply, TrafficSpan,
-};
-use convoy_schema::backup::{ExportOutcomesReply, ExportOutcomesRequest};
-use convoy_schema::delays::{DelayReport, DelaysReply};
-use convoy_schema::events::MessageEventPage;
-use convoy_schema::lookups::{
+use convoy_proto::admin::{HistoryReply, RecipientIndexReply, Timeline, TrafficReply, TrafficSpan};
+use convoy_proto::backup::{ExportOutcomesReply, ExportOutcomesRequest};
+use convoy_proto::delays::{DelayReport, DelaysReply};
+use convoy_proto::events::MessageEventPage;
+use convoy_proto::lookups::{
     OutcomesReply, OutcomesRequest, ReportReply, ReportRequest, StatisticsReply, StatisticsRequest,
 };
-use convoy_schema::objects::SuppressionKey;
-use convoy_schema::outcomes::Blocks;
-use convoy_schema::senders::{ListSendersReply, ListSendersRequest};
-use convoy_schema::waves::SumDeliveriesRequest;
+use convoy_proto::objects::SuppressionKey;
+use convoy_proto::outcomes::Blocks;
+use convoy_proto::senders::{ListSendersReply, ListSendersRequest};
+use convoy_proto::waves::SumDeliveriesRequest;
 use futures_util::future::BoxFuture;
 
 use super::delivery::ReportError;

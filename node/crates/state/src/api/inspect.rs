@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, MessageId, QueueName};
-use convoy_schema::objects::TenantUsage;
-use convoy_schema::released::admin::EventPage;
+use convoy_proto::admin::EventPage;
+use convoy_proto::objects::TenantUsage;
 use futures_util::future::BoxFuture;
 
 use super::delivery::ReportError;
@@ -20,7 +20,6 @@ use crate::model::{Oldest, Operation, PauseRules, QueueStats, Stored};
 use crate::partition::audit::PartitionAudit;
 use crate::partition::index::TenantJob;
 use crate::partition::tenants::{Usage, Volume};
-use crate::released;
 use crate::sample::{QueueTotals, SampleSize, Sampled};
 
 /// The interface through which the admin service inspects and changes queues for operators.
@@ -125,22 +124,16 @@ pub trait Inspect: Send + Sync + 'static {
 
     /// Returns up to `limit` messages after `after`, in locator order. Used by `list` and `delete`,
     /// which filter page by page.
-    fn messages(&self, after: Option<Locator>, limit: usize) -> BoxFuture<'_, Vec<Stored>> {
-        released::then(self.page(after, limit), released::all)
-    }
+    fn messages(&self, after: Option<Locator>, limit: usize) -> BoxFuture<'_, Vec<Stored>>;
 
     /// Loads the body of a message; `None` if it is finished.
     fn text(&self, locator: Locator) -> BoxFuture<'_, Option<Bytes>>;
 
     /// Finds a message by its id, in all partitions of which this node has a replica.
-    fn find_message(&self, id: MessageId) -> BoxFuture<'_, Option<Located>> {
-        released::then(self.find(id), released::some)
-    }
+    fn find_message(&self, id: MessageId) -> BoxFuture<'_, Option<Located>>;
 
     /// Executes an operator command. Resolves at commit with the number of recipients changed.
-    fn execute(&self, operation: Operation) -> BoxFuture<'_, Result<u64, ReportError>> {
-        self.operate(operation.into())
-    }
+    fn execute(&self, operation: Operation) -> BoxFuture<'_, Result<u64, ReportError>>;
 
     /// The term in which this node leads `group`, if it does. By default it leads every group.
     fn leader_term(&self, _group: GroupId) -> Option<u64> {
@@ -168,27 +161,11 @@ pub trait Inspect: Send + Sync + 'static {
     }
 
     /// The current pause rules.
-    fn pause_rules(&self) -> PauseRules {
-        self.switches().into()
-    }
+    fn pause_rules(&self) -> PauseRules;
 
     /// Changes the pause rules. Resolves when the meta group's leader has applied the change; this
     /// node may apply it slightly later.
     fn switch(&self, change: PauseChange) -> BoxFuture<'_, Result<PauseOutcome, ReportError>>;
-
-    // The released methods, which the node does not call. See [`crate::released`].
-
-    /// The released form of [`Self::messages`].
-    fn page(&self, after: Option<Locator>, limit: usize) -> BoxFuture<'_, Vec<released::Stored>>;
-
-    /// The released form of [`Self::find_message`].
-    fn find(&self, id: MessageId) -> BoxFuture<'_, Option<released::Located>>;
-
-    /// The released form of [`Self::execute`].
-    fn operate(&self, operation: released::Operation) -> BoxFuture<'_, Result<u64, ReportError>>;
-
-    /// The released form of [`Self::pause_rules`].
-    fn switches(&self) -> released::PauseRules;
 }
 
 /// The parameters of a partition audit.

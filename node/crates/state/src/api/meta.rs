@@ -6,14 +6,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::admin::{ActionsReply, ActionsRequest};
-use convoy_schema::objects::{
+use convoy_proto::admin::{ActionsReply, ActionsRequest};
+use convoy_proto::objects::{
     EntryFilter, OptionsChange, SelectedEntries, Suppression, SuppressionChange, SuppressionEdit,
     SuppressionPage,
 };
-use convoy_schema::shaping::{ScopedUpdate, ScopedUpdates};
-use convoy_schema::storage::command::Kind;
-use convoy_schema::webhooks::WebhookChange;
+use convoy_proto::shaping::{ScopedUpdate, ScopedUpdates};
+use convoy_proto::storage::command::Kind;
+use convoy_proto::webhooks::WebhookChange;
 use futures_util::future::BoxFuture;
 
 use super::delivery::ReportError;
@@ -59,7 +59,6 @@ pub trait Meta: Send + Sync + 'static {
     fn configuration(&self, version: u64) -> BoxFuture<'_, Option<Configuration>>;
 
     /// Reads the active version. It lacks its files only if the store cannot be read.
-    #[doc(hidden)]
     fn active_configuration(&self) -> BoxFuture<'_, Option<Configuration>> {
         let active = self.cluster().borrow().configuration.clone();
         Box::pin(async move {
@@ -73,7 +72,6 @@ pub trait Meta: Send + Sync + 'static {
     }
 
     /// The sizes of the stored parts of large configurations, by hash. The default knows none.
-    #[doc(hidden)]
     fn configuration_parts(&self) -> BoxFuture<'_, BTreeMap<Bytes, u64>> {
         Box::pin(std::future::ready(BTreeMap::new()))
     }
@@ -173,7 +171,7 @@ pub trait Meta: Send + Sync + 'static {
         Arc::default()
     }
 
-    // Released shorthands for `propose_command`. A new command needs none.
+    // Shorthands for `propose_command`. A new command needs none.
 
     /// Proposes a hold of a warm-up quota, and returns whether it was stored. The default does not.
     fn hold_warm_up(&self, hold: Hold) -> BoxFuture<'_, Result<bool, ReportError>> {

@@ -58,9 +58,4 @@ pub trait Propose: Send + Sync + 'static {
     fn has_active_configuration(&self) -> bool {
         true
     }
-
-    /// The storage format in which entries are written, and which every replica can read.
-    fn format(&self) -> u32 {
-        crate::format::formats().oldest
-    }
 }

@@ -4,13 +4,12 @@ use std::sync::Arc;
 
 use convoy_base::id::MessageId;
 use convoy_message::Record;
-use convoy_schema::peer::{TenantLedgerReply, TenantLedgerRequest};
+use convoy_proto::peer::{TenantLedgerReply, TenantLedgerRequest};
 use futures_util::future::BoxFuture;
 
 use crate::idempotency::{KeyedRequest, Reservation};
 use crate::model::{Accepted, Pressure, Submission, SubmitError};
 use crate::partition::tenants::TenantIndex;
-use crate::released;
 use crate::sharing::Sharing;
 
 /// What a node has admitted for tenants, which other nodes count before they admit more.
@@ -51,15 +50,7 @@ pub trait Inbox: Send + Sync + 'static {
         &self,
         submission: Submission,
         handling: Handling,
-    ) -> BoxFuture<'_, Result<Accepted, SubmitError>> {
-        let submission = submission.into();
-        match handling {
-            Handling::Plain => self.submit(submission),
-            Handling::Once => self.submit_once(submission),
-            Handling::Shared { sharing, once } => self.submit_shared(submission, sharing, once),
-            Handling::Keyed(sharing) => self.submit_keyed(submission, sharing),
-        }
-    }
+    ) -> BoxFuture<'_, Result<Accepted, SubmitError>>;
 
     /// Calls [`Self::enqueue_as`] with [`Handling::Plain`].
     fn enqueue(&self, submission: Submission) -> BoxFuture<'_, Result<Accepted, SubmitError>> {
@@ -67,19 +58,19 @@ pub trait Inbox: Send + Sync + 'static {
     }
 
     /// Reserves an idempotency key for a request or, if `complete` is set, records that all its
-    /// messages are stored. The default implementation has no keys.
+    /// messages are stored. The default implementation refuses.
     fn reserve_key(
         &self,
         _request: KeyedRequest,
         _complete: bool,
     ) -> BoxFuture<'_, Result<Reservation, SubmitError>> {
-        Box::pin(std::future::ready(Ok(Reservation::Unavailable)))
+        Box::pin(std::future::ready(Err(SubmitError::NoQuorum)))
     }
 
     /// Stores a record that belongs to no queued message, for the message events. Does nothing if
     /// the cluster keeps none, and so does the default implementation.
-    fn enqueue_event(&self, record: Record) -> BoxFuture<'_, Result<(), SubmitError>> {
-        self.record_event(record.into())
+    fn enqueue_event(&self, _record: Record) -> BoxFuture<'_, Result<(), SubmitError>> {
+        Box::pin(std::future::ready(Ok(())))
     }
 
     /// How full the store is. Cheap: reads a value that a background task refreshes.
@@ -113,45 +104,5 @@ pub trait Inbox: Send + Sync + 'static {
     /// adds nothing to the queue. The default implementation knows of none.
     fn is_repetition(&self, _id: MessageId) -> BoxFuture<'_, bool> {
         Box::pin(std::future::ready(false))
-    }
-
-    // The released methods, which the node does not call. See [`crate::released`].
-
-    /// The released form of [`Self::enqueue`].
-    fn submit(
-        &self,
-        submission: released::Submission,
-    ) -> BoxFuture<'_, Result<Accepted, SubmitError>>;
-
-    /// The released form of [`Handling::Once`]. The default implementation does not deduplicate.
-    fn submit_once(
-        &self,
-        submission: released::Submission,
-    ) -> BoxFuture<'_, Result<Accepted, SubmitError>> {
-        self.submit(submission)
-    }
-
-    /// The released form of [`Handling::Shared`]. The default implementation shares nothing.
-    fn submit_shared(
-        &self,
-        submission: released::Submission,
-        _sharing: Sharing,
-        once: bool,
-    ) -> BoxFuture<'_, Result<Accepted, SubmitError>> {
-        if once { self.submit_once(submission) } else { self.submit(submission) }
-    }
-
-    /// The released form of [`Handling::Keyed`].
-    fn submit_keyed(
-        &self,
-        submission: released::Submission,
-        sharing: Sharing,
-    ) -> BoxFuture<'_, Result<Accepted, SubmitError>> {
-        self.submit_shared(submission, sharing, true)
-    }
-
-    /// The released form of [`Self::enqueue_event`].
-    fn record_event(&self, _record: released::Record) -> BoxFuture<'_, Result<(), SubmitError>> {
-        Box::pin(std::future::ready(Ok(())))
     }
 }

@@ -1,6 +1,6 @@
 //! Reading the suppression lists, as this node has applied them.
 
-use convoy_schema::objects::Suppression;
+use convoy_proto::objects::Suppression;
 use futures_util::future::BoxFuture;
 
 use crate::meta::suppression::SuppressionQuery;

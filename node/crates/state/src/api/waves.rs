@@ -1,8 +1,8 @@
 //! The interface through which any node creates or updates a hold on failing mail (a wave) in the
 //! meta group.
 
-use convoy_schema::storage::command::Kind;
-use convoy_schema::waves::Wave;
+use convoy_proto::storage::command::Kind;
+use convoy_proto::waves::Wave;
 
 use super::delivery::ReportError;
 use super::meta::Meta;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use convoy_base::id::MessageId;
 use convoy_message::schedule::Span;
 use convoy_message::{Class, Origin, Schedule};
-use convoy_schema::pauses::PauseType;
-use convoy_schema::waves::WaveScope;
+use convoy_proto::pauses::PauseType;
+use convoy_proto::waves::WaveScope;
 
 use super::*;
 use crate::model::PauseRules;

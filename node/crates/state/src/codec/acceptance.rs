@@ -3,9 +3,9 @@
 
 use bytes::Bytes;
 use convoy_message::{Envelope, Record};
-use convoy_schema::accounting::Annotation;
-use convoy_schema::delays::DelayReport;
-use convoy_schema::storage as proto;
+use convoy_proto::accounting::Annotation;
+use convoy_proto::delays::DelayReport;
+use convoy_proto::storage as proto;
 use prost::Message as _;
 
 use super::delay::read_delay;

@@ -2,8 +2,8 @@
 //! no accounting file shows, with the report in a header.
 
 use bytes::Bytes;
-use convoy_schema::delays::DelayReport;
-use convoy_schema::storage as proto;
+use convoy_proto::delays::DelayReport;
+use convoy_proto::storage as proto;
 use data_encoding::BASE64;
 use prost::Message as _;
 

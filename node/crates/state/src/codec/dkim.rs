@@ -1,7 +1,7 @@
 //! Protobuf encoding of per-message DKIM options.
 
 use convoy_message::{KeyText, MessageDkimOptions};
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 
 pub(super) fn options(wishes: &MessageDkimOptions) -> proto::DkimWishes {
     proto::DkimWishes {

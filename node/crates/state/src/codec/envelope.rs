@@ -7,7 +7,7 @@ use convoy_message::address::{Address, ReversePath};
 use convoy_message::{
     BodyType, Envelope, Notify, Origin, Recipient, RequireTls, Ret, Schedule, Span,
 };
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use prost::Message as _;
 
 use super::ids::{

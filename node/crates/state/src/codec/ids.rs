@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use convoy_base::id::{GroupId, Locator, MessageId, QueueName};
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 
 pub use crate::undecodable::Unreadable;
 

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use bytes::Bytes;
 use convoy_message::{Origin, TlsInfo, received};
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 
 use super::ids::{Result, Unreadable};
 

@@ -1,18 +1,10 @@
 //! Encodes and decodes a [`Reason`], which says why Convoy has deferred or bounced a recipient.
 //! Only the reasons that later code acts on are stored.
-//!
-//! Before format 6, a queued recipient has only the reason's sentence for people. [`of_older_row`]
-//! recognises the reason by that text, so the sentences of the reasons in [`STORED`] must not
-//! change.
 
-use convoy_message::{Outcome, Reason, Record, RecordType};
-use convoy_schema::events::OwnFailure;
-use convoy_schema::storage::{self as proto, reason::Kind};
-use convoy_schema::text_codec;
+use convoy_message::Reason;
+use convoy_proto::storage::{self as proto, reason::Kind};
 
-use crate::format::Feature;
-
-const STORED: [(Reason, Kind); 15] = [
+pub(crate) const STORED: [(Reason, Kind); 15] = [
     (Reason::Suppressed, Kind::Suppressed),
     (Reason::SuppressedAfterBounce, Kind::SuppressedAfterBounce),
     (Reason::Deleted, Kind::Deleted),
@@ -45,16 +37,6 @@ pub(crate) fn decode(stored: &proto::Reason) -> Option<Reason> {
     }
 }
 
-/// The reason of a deferral that was stored without one.
-pub(crate) fn of_older_row(Outcome { reason: text, .. }: &Outcome) -> Option<Reason> {
-    let disabled = text.split(' ').find_map(|word| word.parse().ok()).map(Reason::HasDisabled);
-    let is_damaged = text.starts_with("message body is damaged on this node");
-    let plain = STORED.iter().map(|it| it.0).find(|it| it.sentence() == text);
-    plain
-        .or(disabled.filter(|it| it.to_string() == *text))
-        .or(is_damaged.then_some(Reason::BodyDamaged))
-}
-
 /// The reply in an accounting row's `dsnDiag`, without the reason that Convoy has appended.
 #[must_use]
 pub fn without_reason(reply: &str) -> &str {
@@ -69,25 +51,14 @@ pub fn without_reason(reply: &str) -> &str {
     if all.any(|it| note.contains(it.sentence())) { before } else { reply }
 }
 
-/// Fills in the reason of a bounce that has none, for an entry of the accounting log in `format`.
-/// Below level 6, older replicas go by the diagnostic alone, so this one must too.
-pub fn complete_reason(record: &mut Record, format: u32) {
-    let is_known = record.reason.is_some() && Feature::Reasons.is_enabled_at(format);
-    if record.kind == RecordType::Bounce && !is_known {
-        record.reason = match text_codec::own_failure(&record.dsn_diag, &record.dlv_destination_ip)
-        {
-            OwnFailure::Deleted => Some(Reason::Deleted),
-            OwnFailure::Suppressed => Some(Reason::Suppressed),
-            _ => None,
-        };
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use convoy_message::Class;
 
+    use convoy_message::{Outcome, Record, RecordType};
+
     use super::*;
+    use crate::legacy::reason::{complete_reason, of_older_row};
     use crate::testing::outcome;
 
     #[test]

@@ -5,9 +5,9 @@ use convoy_base::clock::Timestamp;
 use convoy_message::learning::{DOMAIN_BOUNCE, DOMAIN_LIFETIME, Learned, UNCONFIRMED_BOUNCE};
 use convoy_message::signal::{Harm, ReportedCopy, Signal};
 use convoy_message::{Record, RecordType, ReportFields};
-use convoy_schema::objects::breaker_signal::{self, FirstAttempt};
-use convoy_schema::objects::{BreakerSignal, Suppression};
-use convoy_schema::storage as proto;
+use convoy_proto::objects::breaker_signal::{self, FirstAttempt};
+use convoy_proto::objects::{BreakerSignal, Suppression};
+use convoy_proto::storage as proto;
 use prost::Message as _;
 
 use super::ids::{Result, Unreadable, message_id, read_message_id};

@@ -1,9 +1,9 @@
 use convoy_base::clock::Timestamp;
 use convoy_message::address::Address;
 use convoy_message::verp;
-use convoy_schema::accounting::RecipientEvent;
-use convoy_schema::admin::{HistoryEvent, HistoryEventKind};
-use convoy_schema::objects::{Action, Suppression, SuppressionRow};
+use convoy_proto::accounting::RecipientEvent;
+use convoy_proto::admin::{HistoryEvent, HistoryEventKind};
+use convoy_proto::objects::{Action, Suppression, SuppressionRow};
 use prost::Message as _;
 
 use super::*;

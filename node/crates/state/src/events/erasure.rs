@@ -1,7 +1,7 @@
 //! Erases an address from the records of the event stream, which keep their numbers.
 
 use convoy_message::verp;
-use convoy_schema::accounting::EventChunk;
+use convoy_proto::accounting::EventChunk;
 use prost::Message as _;
 
 use super::{BOUNDS_KEY, CHUNKS, CHUNKS_END, bounds, decode};

@@ -1,6 +1,6 @@
 //! Whether a node accepts mail, according to its report. Performs no I/O.
 
-use convoy_schema::machine::{Cause, Dependency, MachineReport, RefusalReason};
+use convoy_proto::machine::{Cause, Dependency, MachineReport, RefusalReason};
 
 /// The reason that a report's measurements show, with a predicate for the operator. Release 0.4.0
 /// publishes no other reason.

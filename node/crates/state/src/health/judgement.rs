@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::machine::{Cause, Dependency, Impairment, MachineReport, Outage, RefusalReason};
+use convoy_proto::machine::{Cause, Dependency, Impairment, MachineReport, Outage, RefusalReason};
 
 use super::acceptance;
 

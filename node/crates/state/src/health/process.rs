@@ -7,7 +7,7 @@ use std::time::Duration;
 use convoy_base::clock::Instant;
 use convoy_base::id::NodeId;
 use convoy_base::serial::Mutex;
-use convoy_schema::machine::{Duplicate, ProcessReply};
+use convoy_proto::machine::{Duplicate, ProcessReply};
 
 /// How long a second process is reported after its last attempt.
 const DUPLICATE_AGE: Duration = Duration::from_secs(600);

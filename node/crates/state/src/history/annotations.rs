@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
-use convoy_schema::accounting::Annotation;
+use convoy_proto::accounting::Annotation;
 
 use super::details::annotation;
 use super::index::Index;

@@ -4,7 +4,7 @@
 //! A token names its message. Without one, a report has only a Message-ID, which any tenant can put
 //! into its own mail. Such a report therefore belongs to no tenant if several have a match.
 
-use convoy_schema::accounting::{HistoryBounds, RecipientEvent};
+use convoy_proto::accounting::{HistoryBounds, RecipientEvent};
 
 use super::event::time;
 use super::index::Index;

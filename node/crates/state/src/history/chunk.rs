@@ -3,7 +3,7 @@
 //! A damaged row has no events, because an error would stop every reader at that chunk.
 
 use bytes::Bytes;
-use convoy_schema::accounting::{HistoryChunk, RecipientEvent};
+use convoy_proto::accounting::{HistoryChunk, RecipientEvent};
 use prost::{DecodeError, Message};
 
 use super::details::annotation;
@@ -80,7 +80,7 @@ fn or_empty(
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::accounting::{Annotation, EventDetails};
+    use convoy_proto::accounting::{Annotation, EventDetails};
 
     use super::*;
 

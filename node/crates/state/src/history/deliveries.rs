@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::accounting::RecipientEvent;
-use convoy_schema::admin::HistoryEventKind;
-use convoy_schema::text_codec::is_suppression_reply;
+use convoy_proto::accounting::RecipientEvent;
+use convoy_proto::admin::HistoryEventKind;
+use convoy_proto::text_codec::is_suppression_reply;
 
 use self::summary::{Filter, Partial};
 use super::chunk;

@@ -3,9 +3,9 @@
 
 use convoy_message::signal::is_objection;
 use convoy_message::{Reason, Record};
-use convoy_schema::accounting::{Annotation, EventDetails, RecipientEvent, Submitter};
-use convoy_schema::admin::HistoryEventKind as Kind;
-use convoy_schema::events::{EventType, OwnFailure};
+use convoy_proto::accounting::{Annotation, EventDetails, RecipientEvent, Submitter};
+use convoy_proto::admin::HistoryEventKind as Kind;
+use convoy_proto::events::{EventType, OwnFailure};
 
 use crate::codec;
 

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use convoy_base::id::MessageId;
 use convoy_message::verp;
-use convoy_schema::accounting::{Annotation, HistoryBounds, HistoryChunk, RecipientEvent};
-use convoy_schema::admin::HistoryEventKind;
-use convoy_schema::delays::StoredDelays;
+use convoy_proto::accounting::{Annotation, HistoryBounds, HistoryChunk, RecipientEvent};
+use convoy_proto::admin::HistoryEventKind;
+use convoy_proto::delays::StoredDelays;
 use prost::Message as _;
 
 use super::details::{annotation, is_erased, share_metadata};

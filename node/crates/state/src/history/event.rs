@@ -6,14 +6,14 @@ use std::borrow::Cow;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
 use convoy_message::{Reason, Record, RecordType, verp};
-use convoy_schema::accounting::{Annotation, HistorySettings, RecipientEvent};
-use convoy_schema::admin::{HistoryEvent, HistoryEventKind as Kind};
-use convoy_schema::delays::DelayReport;
+use convoy_proto::accounting::{Annotation, HistorySettings, RecipientEvent};
+use convoy_proto::admin::{HistoryEvent, HistoryEventKind as Kind};
+use convoy_proto::delays::DelayReport;
 
 use super::delays::report::{self as delay_report, Subject};
 use super::details;
 use crate::codec::{self, Acceptance};
-use crate::format::Feature;
+use crate::legacy::Feature;
 use crate::privacy::Privacy;
 
 /// The size at which a reply or any other value is cut off.

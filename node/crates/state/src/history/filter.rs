@@ -1,7 +1,7 @@
 //! Searches for the mail of a user, and for the events behind a figure of a report.
 
-use convoy_schema::accounting::RecipientEvent;
-use convoy_schema::lookups::{EventFilter, Outcome};
+use convoy_proto::accounting::RecipientEvent;
+use convoy_proto::lookups::{EventFilter, Outcome};
 
 use super::term::{Field, Term};
 use crate::statistics::{DAY_MS, Facts, HOUR_MS};

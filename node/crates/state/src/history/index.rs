@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use convoy_schema::accounting::{HistoryBounds, HistorySegment, RecipientEvent};
+use convoy_proto::accounting::{HistoryBounds, HistorySegment, RecipientEvent};
 
 use super::chunk::{IsWanted, decode_wanted};
 use super::keys::{Kind, Position, TABLE};

@@ -8,9 +8,9 @@ use std::collections::{HashMap, HashSet};
 use std::hash::Hasher as _;
 
 use bytes::Bytes;
-use convoy_schema::accounting::{HistoryBounds, RecipientEvent};
-use convoy_schema::events::{EventType, MessageEvent, MessageEventPage, ReadEventsRequest};
-use convoy_schema::text_codec;
+use convoy_proto::accounting::{HistoryBounds, RecipientEvent};
+use convoy_proto::events::{EventType, MessageEvent, MessageEventPage, ReadEventsRequest};
+use convoy_proto::text_codec;
 use prost::Message as _;
 use rayon::prelude::*;
 use serde_json::{Map, Value};

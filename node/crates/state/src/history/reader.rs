@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::rc::Rc;
 
-use convoy_schema::accounting::{
+use convoy_proto::accounting::{
     HistoryBounds, HistoryChunk, HistorySettings, Layout, RecipientEvent,
 };
 

@@ -4,11 +4,11 @@ use std::collections::{BTreeSet, HashSet};
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::MessageId;
-use convoy_schema::accounting::{HistorySegment, HistorySettings, RecipientEvent};
-use convoy_schema::admin::{
+use convoy_proto::accounting::{HistorySegment, HistorySettings, RecipientEvent};
+use convoy_proto::admin::{
     HistoryEventKind, HistoryReply, HistoryRequest, IndexedRange, RecipientIndexReply,
 };
-use convoy_schema::lookups::EventFilter;
+use convoy_proto::lookups::EventFilter;
 use prost::Message as _;
 
 use super::event::{header_message_id, kind, time};

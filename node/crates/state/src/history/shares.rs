@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use convoy_schema::accounting::{HistoryBounds, HistoryShare, HistoryShares, TenantBytes};
+use convoy_proto::accounting::{HistoryBounds, HistoryShare, HistoryShares, TenantBytes};
 use prost::Message as _;
 
 use super::keys;

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::hash::Hasher as _;
 
 use convoy_message::address::unquoted;
-use convoy_schema::accounting::RecipientEvent;
-use convoy_schema::idn;
+use convoy_proto::accounting::RecipientEvent;
+use convoy_proto::idn;
 use siphasher::sip::SipHasher13;
 
 use super::details::annotation;

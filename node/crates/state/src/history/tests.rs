@@ -7,16 +7,16 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, MessageId};
 use convoy_message::address::Address;
 use convoy_message::{Envelope, Record, RecordType, ReportFields};
-use convoy_schema::accounting::privacy::Method;
-use convoy_schema::accounting::{self as wire, HistorySettings, Layout};
-use convoy_schema::admin::{HistoryReply, HistoryRequest, Timeline, TrafficSpan};
-use convoy_schema::format::history_event;
+use convoy_proto::accounting::privacy::Method;
+use convoy_proto::accounting::{self as wire, HistorySettings, Layout};
+use convoy_proto::admin::{HistoryReply, HistoryRequest, Timeline, TrafficSpan};
+use convoy_proto::format::history_event;
 use prost::Message as _;
 
 use super::keys::{Kind, TABLE};
 use super::*;
 use crate::codec::Acceptance;
-use crate::format::Feature;
+use crate::legacy::Feature;
 use crate::machine::{Changes as _, Memory, Table};
 use crate::testing::envelope;
 
@@ -82,7 +82,7 @@ impl Replica {
     fn attempt(&mut self, kind: RecordType, envelope: &Envelope, reply: &str) {
         let record = Record::of(kind, Timestamp(self.now), envelope, 0);
         let mut record = Record { dsn_diag: reply.into(), ..record };
-        crate::codec::complete_reason(&mut record, self.format);
+        crate::legacy::complete_reason(&mut record, self.format);
         self.apply(|events| events.add_record(&record));
     }
 

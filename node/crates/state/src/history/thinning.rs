@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use convoy_schema::accounting::{
+use convoy_proto::accounting::{
     EncodedChunk, EventOwner, HistoryChunk, HistorySegment, TenantBytes,
 };
 use prost::Message as _;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use convoy_schema::admin::{HistoryEventKind as Kind, Timeline};
+use convoy_proto::admin::{HistoryEventKind as Kind, Timeline};
 
 use super::details::is_erased;
 use super::event::{is_report, kind};

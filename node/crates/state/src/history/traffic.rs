@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::accounting::RecipientEvent;
-use convoy_schema::admin::{HistoryEventKind as Kind, TrafficReply, TrafficSpan, TrafficStep};
+use convoy_proto::accounting::RecipientEvent;
+use convoy_proto::admin::{HistoryEventKind as Kind, TrafficReply, TrafficSpan, TrafficStep};
 use prost::Message as _;
 
 use super::event::{kind, time};

@@ -2,7 +2,7 @@
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
-use convoy_schema::accounting::{
+use convoy_proto::accounting::{
     HistoryBounds, HistoryChunk, HistorySegment, HistorySettings, PartitionCoverage, RecipientEvent,
 };
 use prost::Message as _;
@@ -16,9 +16,10 @@ use super::reader::open_postings;
 use super::shares::Shares;
 use super::term::{self, Posting};
 use super::{delays, thinning, traffic};
+use crate::legacy::daily_counters;
 use crate::machine::{Changes, MachineError, Table, View};
+use crate::senders;
 use crate::undecodable::get_or_log;
-use crate::{senders, statistics};
 
 /// The number of postings at which a segment is closed, which bounds the work of closing it.
 const SEGMENT_TERMS: u64 = 1 << 18;
@@ -104,13 +105,13 @@ impl Writer {
             // Late events come last, since the messages that they are about may be in this entry.
             late.extend(events.extract_if(.., |it| is_late_kind(kind(it))));
             if !new.has_outcomes {
-                statistics::count(&events, (now, new.has_generations), changes)?;
+                daily_counters::count(&events, (now, new.has_generations), changes)?;
             }
             senders::count(&events, now, changes)?;
             add_events(bounds, settings, events, (now, new.has_shares), changes)?;
             attribute(changes, bounds, &mut late)?;
             if !new.has_outcomes {
-                statistics::count(&late, (now, new.has_generations), changes)?;
+                daily_counters::count(&late, (now, new.has_generations), changes)?;
                 // The table of outcomes does this too, without the repeated complaints.
                 senders::count(&late, now, changes)?;
             }

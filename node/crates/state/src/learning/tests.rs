@@ -78,7 +78,7 @@ fn rows_without_entries_are_read_once_and_cause_no_proposal() {
 
 #[test]
 fn an_entry_from_before_its_tenant_was_created_is_dropped() {
-    use convoy_schema::objects::{Revision, Tenant};
+    use convoy_proto::objects::{Revision, Tenant};
 
     let (rows, lists) = (Rows::of(&["a@x.example"]), FakeLists::new());
     let revision = Some(Revision { created_at: u64::MAX, ..Revision::default() });

@@ -4,8 +4,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use convoy_schema::storage::cluster_change::Kind;
-use convoy_schema::storage::{AcmeKey, AcmeState};
+use convoy_proto::storage::cluster_change::Kind;
+use convoy_proto::storage::{AcmeKey, AcmeState};
 use prost::Message as _;
 
 use super::change::Change;

@@ -6,10 +6,10 @@
 
 use std::cmp::Reverse;
 
-use convoy_schema::admin::{ActionsReply, ActionsRequest};
-use convoy_schema::objects::Action;
-use convoy_schema::storage::cluster_change::Kind;
-use convoy_schema::wildcard::matches;
+use convoy_proto::admin::{ActionsReply, ActionsRequest};
+use convoy_proto::objects::Action;
+use convoy_proto::storage::cluster_change::Kind;
+use convoy_proto::wildcard::matches;
 use prost::Message as _;
 
 use super::model::{BadRow, Change};

@@ -39,10 +39,10 @@ mod waves;
 mod webhooks;
 
 use convoy_base::id::NodeId;
-use convoy_schema::objects::{Action, Tenant, TenantAction};
-use convoy_schema::shaping::ScopedUpdates;
-use convoy_schema::storage as proto;
-use convoy_schema::storage::cluster_change::Kind;
+use convoy_proto::objects::{Action, Tenant, TenantAction};
+use convoy_proto::shaping::ScopedUpdates;
+use convoy_proto::storage as proto;
+use convoy_proto::storage::cluster_change::Kind;
 
 use self::machine::EntryInfo;
 pub use self::machine::{MetaMachine, MetaView};
@@ -50,7 +50,8 @@ use self::rows::{decode, number};
 use super::actions;
 use super::directory::Directory;
 use super::model::Cluster;
-use crate::format::{Feature, Formats};
+use crate::format::Formats;
+use crate::legacy::Feature;
 use crate::machine::{
     Changes, CommandResult, CommittedEntry, LiveBodies, MachineError, StateMachine, View, no_bodies,
 };

@@ -5,14 +5,12 @@
 
 use std::sync::Arc;
 
-use convoy_schema::format::{BREAKER_AUTHOR, pause_target, paused_name};
-use convoy_schema::objects::{
-    Action, ActionLog, BreakerTrip, Pause, PauseNote, Resumption, Tenant,
-};
-use convoy_schema::pauses::PauseType;
-use convoy_schema::storage::cluster_change::Kind;
-use convoy_schema::waves::Wave;
-use convoy_schema::wildcard::matches;
+use convoy_proto::format::{BREAKER_AUTHOR, pause_target, paused_name};
+use convoy_proto::objects::{Action, ActionLog, BreakerTrip, Pause, PauseNote, Resumption, Tenant};
+use convoy_proto::pauses::PauseType;
+use convoy_proto::storage::cluster_change::Kind;
+use convoy_proto::waves::Wave;
+use convoy_proto::wildcard::matches;
 
 use super::change::Change;
 use super::directory::Directory;
@@ -28,7 +26,7 @@ pub struct Breakers {
     pub trips: Vec<BreakerTrip>,
     /// The ends of pauses of jobs and tenants.
     pub resumptions: Vec<Resumption>,
-    /// The waves of refusals. They are here because `Cluster` cannot gain a field (ADR 13).
+    /// The waves of refusals.
     pub(crate) waves: Arc<Vec<Wave>>,
 }
 

@@ -1,7 +1,7 @@
 //! A change to the cluster metadata. The module of each subject adds its constructors.
 
-use convoy_schema::storage::ClusterChange;
-use convoy_schema::storage::cluster_change::Kind;
+use convoy_proto::storage::ClusterChange;
+use convoy_proto::storage::cluster_change::Kind;
 
 /// A change to the cluster metadata that can be proposed to the meta group.
 #[derive(Clone, Debug, PartialEq)]

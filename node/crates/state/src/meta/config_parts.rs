@@ -7,15 +7,14 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 use siphasher::sip::SipHasher13;
 
 use super::model::Configuration;
 
-/// The most bytes and files of a configuration that is stored in one row, as all are below
-/// `Feature::LargeConfigurations`.
+/// The most bytes and files of a configuration that is stored in one row.
 pub const MAX_WHOLE: (usize, usize) = (2 << 20, 1_000);
 /// The maximum total size of the parts of all kept versions, which a backup has to hold.
 pub const MAX_STORED_BYTES: usize = 128 << 20;

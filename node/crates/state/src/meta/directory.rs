@@ -15,9 +15,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
-use convoy_schema::notifications::NotificationState;
-use convoy_schema::objects::{ApiKey, DkimKey, Pause, Tenant};
-use convoy_schema::pauses::PauseType;
+use convoy_proto::notifications::NotificationState;
+use convoy_proto::objects::{ApiKey, DkimKey, Pause, Tenant};
+use convoy_proto::pauses::PauseType;
 use parking_lot::RwLock;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;

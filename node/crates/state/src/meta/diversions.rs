@@ -5,9 +5,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use convoy_schema::objects::{Diversion, DiversionChange, DiversionChanges};
-use convoy_schema::storage::cluster_change::Kind;
-use convoy_schema::wildcard::matches;
+use convoy_proto::objects::{Diversion, DiversionChange, DiversionChanges};
+use convoy_proto::storage::cluster_change::Kind;
+use convoy_proto::wildcard::matches;
 
 use super::change::Change;
 

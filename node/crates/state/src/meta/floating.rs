@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::NodeId;
-use convoy_schema::objects::Action;
-use convoy_schema::storage as proto;
+use convoy_proto::objects::Action;
+use convoy_proto::storage as proto;
 
 use super::model::octets;
 

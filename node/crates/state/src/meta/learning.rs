@@ -3,8 +3,8 @@
 
 use std::fmt;
 
-use convoy_schema::objects::{Suppression, SuppressionChange};
-use convoy_schema::storage::cluster_change::Kind;
+use convoy_proto::objects::{Suppression, SuppressionChange};
+use convoy_proto::storage::cluster_change::Kind;
 
 use super::change::Change;
 

@@ -16,8 +16,8 @@ pub mod warm_up;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::storage as proto;
-use convoy_schema::storage::cluster_change::{Kind, SetReplicationFactor};
+use convoy_proto::storage as proto;
+use convoy_proto::storage::cluster_change::{Kind, SetReplicationFactor};
 
 pub(crate) use self::bad_row::BadRow;
 pub use self::ca_rotation::trust_fingerprint;

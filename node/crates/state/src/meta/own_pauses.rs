@@ -7,8 +7,8 @@ use std::ops::Range;
 
 use convoy_base::id::MessageId;
 use convoy_message::{Envelope, Origin};
-use convoy_schema::objects::{Pause, PauseNote};
-use convoy_schema::pauses::PauseType;
+use convoy_proto::objects::{Pause, PauseNote};
+use convoy_proto::pauses::PauseType;
 
 /// The most pauses of one tenant.
 pub const MAX_OF_TENANT: usize = 50;
@@ -88,7 +88,7 @@ impl OwnMail {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::pauses::PauseType::{OwnJob, OwnTransmission, TenantJob};
+    use convoy_proto::pauses::PauseType::{OwnJob, OwnTransmission, TenantJob};
 
     use super::*;
     use crate::codec;

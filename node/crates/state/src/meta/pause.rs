@@ -4,16 +4,15 @@
 //! operators on two nodes do not undo each other's changes.
 
 pub(crate) mod codec;
-pub(crate) mod released;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use convoy_schema::format::{BREAKER_AUTHOR, is_by_breaker};
-use convoy_schema::objects::{Pause, PauseNote};
-use convoy_schema::pauses::PauseType::{self, Job, OwnJob, OwnTransmission, Queue, TenantJob};
-use convoy_schema::storage::cluster_change::Kind;
-use convoy_schema::wildcard::matches;
+use convoy_proto::format::{BREAKER_AUTHOR, is_by_breaker};
+use convoy_proto::objects::{Pause, PauseNote};
+use convoy_proto::pauses::PauseType::{self, Job, OwnJob, OwnTransmission, Queue, TenantJob};
+use convoy_proto::storage::cluster_change::Kind;
+use convoy_proto::wildcard::matches;
 
 use super::change::Change;
 use super::own_pauses::{MAX_OF_ALL, MAX_OF_TENANT, OwnMail};
@@ -314,21 +313,10 @@ impl Change {
     }
 }
 
-/// The released form of the pauses of jobs that are confined to one tenant. It also carries the
-/// other rules that the released `PauseRules` has no field for.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TrippedJobs(pub(crate) StoppedUsers);
-
-/// The paused and revoked users among those rules.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct StoppedUsers {
-    pub(crate) rules: PauseRules,
-}
-
 #[cfg(test)]
 mod tests {
     use convoy_message::Origin;
-    use convoy_schema::pauses::PauseType::{RevokedUser, User};
+    use convoy_proto::pauses::PauseType::{RevokedUser, User};
 
     use super::*;
     use crate::meta::queue_pattern::PauseMatcher;
@@ -348,20 +336,19 @@ mod tests {
     }
 
     #[test]
-    fn resuming_removes_covered_patterns_and_reports_overlapping_ones() {
+    fn resuming_removes_covered_patterns_only() {
         use PauseOutcome::{Changed, Unchanged};
-        for (held, resumed, left, switched, still) in [
-            (&["a.com/x"][..], "a.com/x", &[][..], Changed, &[][..]),
-            (&["a.com/x", "b.com/x"], "*/*", &[], Changed, &[]),
-            (&["*/*"], "a.com/x", &["*/*"], Unchanged, &["*/*"]),
-            (&["*/x", "a.com/x"], "a.com/*", &["*/x"], Changed, &["*/x"]),
-            (&["b.com/x"], "a.com/*", &["b.com/x"], Unchanged, &[]),
+        for (held, resumed, left, switched) in [
+            (&["a.com/x"][..], "a.com/x", &[][..], Changed),
+            (&["a.com/x", "b.com/x"], "*/*", &[], Changed),
+            (&["*/*"], "a.com/x", &["*/*"], Unchanged),
+            (&["*/x", "a.com/x"], "a.com/*", &["*/x"], Changed),
+            (&["b.com/x"], "a.com/*", &["b.com/x"], Unchanged),
         ] {
             let mut switches = paused(held);
             let off = change(PauseAction::Off, resumed);
             assert_eq!(switches.apply(&off), switched, "{resumed}");
             assert_eq!(switches, paused(left), "{resumed}");
-            assert_eq!(off.still_held_by(&switches.into()), still, "{resumed}");
         }
     }
 

@@ -2,9 +2,9 @@
 
 use convoy_base::id::QueueName;
 use convoy_message::{Envelope, Origin, Recipient};
-use convoy_schema::objects::Pause;
-use convoy_schema::pauses::PauseType::{Job, OwnJob, OwnTransmission, Queue, TenantJob, User};
-pub use convoy_schema::wildcard::matches;
+use convoy_proto::objects::Pause;
+use convoy_proto::pauses::PauseType::{Job, OwnJob, OwnTransmission, Queue, TenantJob, User};
+pub use convoy_proto::wildcard::matches;
 
 use super::own_pauses::OwnMail;
 use super::pause::PauseRules;

@@ -8,10 +8,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use convoy_message::sender_domains::SenderDomains;
-use convoy_schema::shaping::{
+use convoy_proto::shaping::{
     Adjustment, Controller, Scope, ScopedController, Suspects, Update, Updates,
 };
-use convoy_schema::storage::cluster_change::Kind;
+use convoy_proto::storage::cluster_change::Kind;
 
 use super::change::Change;
 

@@ -12,7 +12,7 @@ pub(crate) mod row;
 use std::collections::BTreeMap;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::objects::{
+use convoy_proto::objects::{
     EntryFilter, SelectedEntries, SelectedEntry, Suppression, SuppressionChange, SuppressionEdit,
     SuppressionKey, SuppressionPage, SuppressionRow,
 };

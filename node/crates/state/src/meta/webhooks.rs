@@ -3,8 +3,8 @@
 use std::ops::Bound;
 use std::sync::{Arc, LazyLock};
 
-use convoy_schema::webhooks::webhook_change::Edit;
-use convoy_schema::webhooks::{StoredWebhook, Webhook};
+use convoy_proto::webhooks::webhook_change::Edit;
+use convoy_proto::webhooks::{StoredWebhook, Webhook};
 
 use super::directory::{Directory, Webhooks};
 

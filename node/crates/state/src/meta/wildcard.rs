@@ -3,8 +3,8 @@
 
 use convoy_base::id::{DEFAULT_VMTA, QueueName};
 use convoy_message::Recipient;
-use convoy_schema::idn;
-use convoy_schema::wildcard::matches;
+use convoy_proto::idn;
+use convoy_proto::wildcard::matches;
 
 /// A pattern for queues, `domain/vmta`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,8 +4,8 @@
 use std::cmp::Ordering;
 use std::collections::HashMap;
 
-use convoy_schema::labels::LABELS;
-use convoy_schema::outcomes::{Block, Label, Projection};
+use convoy_proto::labels::LABELS;
+use convoy_proto::outcomes::{Block, Label, Projection};
 use prost::Message as _;
 
 use super::layout::{Key, has_delays, labels, outcomes, steps};

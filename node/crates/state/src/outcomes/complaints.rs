@@ -7,7 +7,7 @@ use std::hash::Hasher as _;
 
 use convoy_base::clock::Timestamp;
 use convoy_message::Record;
-use convoy_schema::accounting::RecipientEvent;
+use convoy_proto::accounting::RecipientEvent;
 use siphasher::sip::SipHasher13;
 
 use crate::codec;

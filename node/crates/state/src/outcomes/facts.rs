@@ -19,22 +19,22 @@ use std::net::IpAddr;
 use convoy_base::clock::Timestamp;
 use convoy_message::address::{Address, stable_domain_key};
 use convoy_message::{Envelope, Origin, Recipient, Record, RecordType};
-use convoy_schema::accounting::RecipientEvent;
-use convoy_schema::admin::HistoryEventKind;
-use convoy_schema::events::EventType;
-use convoy_schema::labels::{
+use convoy_proto::accounting::RecipientEvent;
+use convoy_proto::admin::HistoryEventKind;
+use convoy_proto::events::EventType;
+use convoy_proto::labels::{
     ACCEPTED, BOUNCED, COMPLAINT, DEFERRED, DELETED, DELIVERED, INCONCLUSIVE, NO, POSTPONED,
     REMOTE_BOUNCE, SUPPRESSED, UNSUBSCRIBE, YES,
 };
-use convoy_schema::normalize_reply::normalize_reply;
-use convoy_schema::outcomes::{KeyedBlock, Label, Projection, Step};
+use convoy_proto::normalize_reply::normalize_reply;
+use convoy_proto::outcomes::{KeyedBlock, Label, Projection, Step};
 
 use super::block::{self, OTHERS, Sums};
 use super::layout::{self, Key};
 use super::writer::Batch;
 use super::{complaints, rollups};
-use crate::format::Feature;
 use crate::history::{event_type, is_late, is_processor_queue, kind_of};
+use crate::legacy::Feature;
 use crate::machine::{Changes, MachineError};
 use crate::senders;
 use crate::statistics::PSEUDO_QUEUES;

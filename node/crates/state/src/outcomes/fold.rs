@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::outcomes::{Block, KeyedBlock, Projection};
+use convoy_proto::outcomes::{Block, KeyedBlock, Projection};
 use prost::Message as _;
 use rayon::prelude::*;
 
@@ -54,7 +54,7 @@ pub fn fold(
 }
 
 /// Adds each block to the row of its own key.
-pub(super) fn add(
+pub(crate) fn add(
     blocks: &[KeyedBlock],
     format: u32,
     changes: &mut dyn Changes,

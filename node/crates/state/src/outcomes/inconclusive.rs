@@ -13,8 +13,8 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::NodeId;
 use convoy_base::serial::Mutex;
 use convoy_message::Record;
-use convoy_schema::labels::LABELS;
-use convoy_schema::outcomes::{InconclusiveSum, InconclusiveSums, Label, Step};
+use convoy_proto::labels::LABELS;
+use convoy_proto::outcomes::{InconclusiveSum, InconclusiveSums, Label, Step};
 
 use super::block::OTHERS;
 use super::facts::{self, Fact};
@@ -121,7 +121,7 @@ pub fn cells(
 #[cfg(test)]
 mod tests {
     use convoy_message::{Envelope, Origin, RecordType};
-    use convoy_schema::outcomes::Projection;
+    use convoy_proto::outcomes::Projection;
 
     use super::*;
     use crate::machine::Memory;

@@ -5,11 +5,13 @@
 //! with the format.
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::labels::{LABELS, OUTCOMES};
-use convoy_schema::outcomes::{Blocks, KeyedBlock, Label, Projection, Step, TableState};
+use convoy_proto::labels::{LABELS, OUTCOMES};
+use convoy_proto::lookups::Dimension;
+use convoy_proto::outcomes::{Blocks, KeyedBlock, Label, Projection, Step, TableState};
 use rayon::prelude::*;
 
-use crate::format::{Feature, formats};
+use crate::format::formats;
+use crate::legacy::Feature;
 use crate::machine::{MachineError, Table, View};
 use crate::undecodable::{decode_or_log, get_or_log};
 
@@ -310,4 +312,15 @@ pub fn journal(view: &dyn View, state: &TableState) -> Result<Vec<KeyedBlock>, M
     let rows = view.scan(Table::State, &from, &to, usize::MAX)?;
     let rows = rows.par_iter().filter_map(|row| decode_or_log::<Blocks>(row.value.as_slice()));
     Ok(rows.flat_map_iter(|row| row.blocks).collect())
+}
+
+/// The projection for a dimension of the reports.
+pub(crate) const fn projection_of(dimension: Dimension) -> Projection {
+    match dimension {
+        Dimension::Unspecified => Projection::Summary,
+        Dimension::Provider => Projection::Providers,
+        Dimension::Source => Projection::Sources,
+        Dimension::Tenant => Projection::TenantSummary,
+        Dimension::Job => Projection::TenantJobs,
+    }
 }

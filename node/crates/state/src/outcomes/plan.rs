@@ -1,8 +1,8 @@
 //! Chooses the blocks that answer a query: a projection, and the steps that cover each period.
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::lookups::{LabelFilter, OutcomesRequest};
-use convoy_schema::outcomes::{Projection, Step, TableState};
+use convoy_proto::lookups::{LabelFilter, OutcomesRequest};
+use convoy_proto::outcomes::{Projection, Step, TableState};
 
 use super::layout::{self, length_ms};
 

@@ -9,11 +9,12 @@ mod tests;
 use std::collections::BTreeSet;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::lookups::{OutcomesReply, OutcomesRequest};
-use convoy_schema::outcomes::{Label, TableState};
+use convoy_proto::lookups::{OutcomesReply, OutcomesRequest};
+use convoy_proto::outcomes::{Label, TableState};
 
 pub use super::scan::Created;
-use super::{carry, layout, plan, scan};
+use super::{layout, plan, scan};
+use crate::legacy::carry;
 use crate::machine::{MachineError, View};
 use crate::search_error::SearchError;
 
@@ -45,6 +46,14 @@ pub fn check(request: &OutcomesRequest) -> Result<(), SearchError> {
     Err(SearchError::Invalid(problem))
 }
 
+/// The state of the table, which is empty until the first entry of the accounting group starts it.
+pub(super) fn state(view: &dyn View) -> Result<TableState, MachineError> {
+    Ok(match layout::state(view)? {
+        Some(state) => state,
+        None => TableState { is_carrying: carry::is_needed(view)?, ..TableState::default() },
+    })
+}
+
 /// Sums the events that a request selects. Until the table exists, `kept_days` is 0.
 ///
 /// # Errors
@@ -59,10 +68,7 @@ pub fn read(
     if let Err(error) = check(request) {
         return Ok(Err(error));
     }
-    let state = match layout::state(view)? {
-        Some(state) => state,
-        None => TableState { is_carrying: carry::is_needed(view)?, ..TableState::default() },
-    };
+    let state = state(view)?;
     let plan = plan::choose(request, &state, now);
     let sums = scan::sum(view, &layout::journal(view, &state)?, (request, &plan), created)?;
     let has_carried = plan.bounds_ms[0].min(request.bounds_ms[0]) < state.carried_until_ms;

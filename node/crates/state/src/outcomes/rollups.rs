@@ -8,9 +8,9 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
-use convoy_schema::labels::{COMPLAINT, REMOTE_BOUNCE, UNSUBSCRIBE};
-use convoy_schema::lookups::OutcomesRequest;
-use convoy_schema::outcomes::{Label, Step};
+use convoy_proto::labels::{COMPLAINT, REMOTE_BOUNCE, UNSUBSCRIBE};
+use convoy_proto::lookups::OutcomesRequest;
+use convoy_proto::outcomes::{Label, Step};
 
 use super::block::Values;
 use super::layout::period_of;

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use convoy_schema::labels::{self, OUTCOMES};
-use convoy_schema::lookups::{
+use convoy_proto::labels::{self, OUTCOMES};
+use convoy_proto::lookups::{
     DelayBucket, LabelValue, OutcomeGroup, OutcomesReply, OutcomesRequest, PeriodSum,
 };
-use convoy_schema::outcomes::{Block, KeyedBlock, Label};
+use convoy_proto::outcomes::{Block, KeyedBlock, Label};
 use rayon::prelude::*;
 
 use super::block::{self, OTHERS, Values};

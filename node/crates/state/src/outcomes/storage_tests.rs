@@ -1,8 +1,8 @@
 //! Tests of what the table stores: sums, limits, expiry and backups.
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::labels::{BOUNCED, DELIVERED, LABELS, OUTCOMES};
-use convoy_schema::outcomes::{Block, Blocks, KeyedBlock, Label, Projection, Step};
+use convoy_proto::labels::{BOUNCED, DELIVERED, LABELS, OUTCOMES};
+use convoy_proto::outcomes::{Block, Blocks, KeyedBlock, Label, Projection, Step};
 use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, proptest};
 use prost::Message as _;

@@ -1,8 +1,8 @@
 //! Exports and imports the table of outcomes page by page, for backup and restore.
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::backup::ExportOutcomesReply;
-use convoy_schema::outcomes::{Block, Blocks, KeyedBlock, Projection, Step};
+use convoy_proto::backup::ExportOutcomesReply;
+use convoy_proto::outcomes::{Block, Blocks, KeyedBlock, Projection, Step};
 use prost::Message as _;
 
 use super::block;

@@ -5,8 +5,8 @@
 
 use std::cmp::Reverse;
 
-use convoy_schema::labels::{ACCEPTED, DELIVERED};
-use convoy_schema::outcomes::{Block, Label, Projection};
+use convoy_proto::labels::{ACCEPTED, DELIVERED};
+use convoy_proto::outcomes::{Block, Label, Projection};
 use prost::Message as _;
 
 use super::block::{EMPTY_ID, Ids, OTHERS_ID, Sum, Sums};

@@ -1,5 +1,4 @@
-//! The calls `Report` and `Statistics`, as views of the table of outcomes. Until the table exists,
-//! they read the counters of format 4.
+//! The calls `Report` and `Statistics`, as views of the table of outcomes.
 
 #[cfg(test)]
 mod tests;
@@ -7,18 +6,18 @@ mod tests;
 use std::collections::BTreeMap;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::labels::{
+use convoy_proto::labels::{
     self, BOUNCED, COMPLAINT, DEFERRED, DELIVERED, POSTPONED, REMOTE_BOUNCE,
 };
-use convoy_schema::lookups::{
+use convoy_proto::lookups::{
     Counts, Dimension, Figures, Grouping, LabelFilter, Outcome, OutcomeGroup, OutcomesReply,
     OutcomesRequest, PeriodSum, ReportReply, ReportRequest, StatisticsReply, StatisticsRequest,
 };
-use convoy_schema::outcomes::{Label, Projection, Step, TableState};
+use convoy_proto::outcomes::{Label, Projection, Step, TableState};
 
 use super::plan::{self, Plan};
 use super::scan::{self, Created};
-use super::{carry, layout, read};
+use super::{layout, read};
 use crate::machine::{MachineError, View};
 use crate::search_error::SearchError;
 use crate::statistics::reports::{self, Found};
@@ -36,13 +35,11 @@ pub fn report(
     created: &Created,
     now: Timestamp,
 ) -> Result<Result<ReportReply, SearchError>, MachineError> {
-    let Some(state) = layout::state(view)? else {
-        return reports::read(view, request, now).map(Ok);
-    };
+    let state = read::state(view)?;
     let range = reports::range(request, now, |it| it.number(oldest_ms(step_of(it), &state, now)));
     let (step, numbers) = (step_of(range.step), &range.numbers);
     let journal = layout::journal(view, &state)?;
-    let (projection, subject) = (carry::projection_of(request.by()), columns(request.by()));
+    let (projection, subject) = (layout::projection_of(request.by()), columns(request.by()));
     let selection = selection(request, subject);
     let outcomes = [DELIVERED, DEFERRED, POSTPONED, BOUNCED, REMOTE_BOUNCE, COMPLAINT];
     let outcomes = labels::filter(Label::Outcome, &outcomes);
@@ -191,7 +188,7 @@ pub fn statistics(
     created: &Created,
     now: Timestamp,
 ) -> Result<Result<StatisticsReply, SearchError>, MachineError> {
-    let Some(state) = layout::state(view)? else { return counters::read(view, request, now) };
+    let state = read::state(view)?;
     let days = counters::days(request, counters::day_of(plan::first_kept_ms(&state, now)), now);
     if days.is_empty() {
         return Ok(Ok(counters::table(BTreeMap::new(), request)));

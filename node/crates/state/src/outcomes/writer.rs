@@ -5,12 +5,13 @@
 
 use convoy_base::clock::Timestamp;
 use convoy_message::Envelope;
-use convoy_schema::outcomes::{Blocks, KeyedBlock, Step, TableState};
+use convoy_proto::outcomes::{Blocks, KeyedBlock, Step, TableState};
 use prost::Message as _;
 
 use super::layout::{self, PROJECTIONS, STATE_KEY, journal_key, length_ms, period_key, period_of};
 use super::rollups::Rollups;
-use super::{carry, fold, transfer};
+use super::{fold, transfer};
+use crate::legacy::carry;
 use crate::machine::{Changes, MachineError, Table, View};
 
 /// The journal is folded at this age or size.

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use convoy_base::id::{GroupId, Locator};
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use prost::Message;
 use sha2::{Digest as _, Sha256};
 

@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{Locator, QueueName};
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use prost::Message;
 
 use super::index::{GroupStats, TenantJob, open};

@@ -8,8 +8,8 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator};
 use convoy_message::address::Address;
 use convoy_message::{Envelope, Origin, Reason, Record, RecordType};
-use convoy_schema::storage as proto;
-use convoy_schema::text_codec::DELETED;
+use convoy_proto::storage as proto;
+use convoy_proto::text_codec::DELETED;
 use prost::Message;
 
 use crate::machine::{Changes, MachineError, Row, Table, View};

@@ -28,7 +28,7 @@
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, QueueName};
-use convoy_schema::storage::RecipientRow;
+use convoy_proto::storage::RecipientRow;
 
 use crate::lane::Lane;
 use crate::machine::BodyPart;

@@ -14,7 +14,7 @@ use convoy_base::id::{GroupId, Locator};
 use convoy_base::resources::scaled;
 use convoy_base::serial::Mutex;
 use convoy_message::{Recipient, priority};
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 
 use crate::codec::{self, Unreadable};
 use crate::model::{OpenRecipient, Stored};

@@ -6,8 +6,8 @@ mod usage;
 
 use std::collections::BTreeMap;
 
-use convoy_schema::peer::MailVolume;
-use convoy_schema::storage::{EnvelopeOutline, RecipientOutline, RecipientRow, TenantRow};
+use convoy_proto::peer::MailVolume;
+use convoy_proto::storage::{EnvelopeOutline, RecipientOutline, RecipientRow, TenantRow};
 use prost::Message as _;
 
 pub use self::index::{TenantIndex, TenantIndexView};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use convoy_schema::erasure::EraseRows;
+use convoy_proto::erasure::EraseRows;
 
 use super::Person;
 use crate::machine::{Changes, MachineError, Row, Table};

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use convoy_schema::senders::{Burst, Sender, SenderStep, StoredSender};
+use convoy_proto::senders::{Burst, Sender, SenderStep, StoredSender};
 
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;

@@ -1,5 +1,5 @@
-use convoy_schema::accounting::{EventDetails, Submitter};
-use convoy_schema::senders::Sender;
+use convoy_proto::accounting::{EventDetails, Submitter};
+use convoy_proto::senders::Sender;
 
 use super::*;
 use crate::machine::Memory;

@@ -3,10 +3,10 @@
 
 use std::net::IpAddr;
 
-use convoy_schema::accounting::{EventDetails, RecipientEvent};
-use convoy_schema::admin::HistoryEventKind;
-use convoy_schema::events::EventType;
-use convoy_schema::lookups::{Dimension, Outcome};
+use convoy_proto::accounting::{EventDetails, RecipientEvent};
+use convoy_proto::admin::HistoryEventKind;
+use convoy_proto::events::EventType;
+use convoy_proto::lookups::{Dimension, Outcome};
 
 pub(crate) const DAY_MS: u64 = 86_400_000;
 /// The domains of the queues in which recipients wait without being sent.
@@ -74,7 +74,7 @@ impl<'a> Facts<'a> {
 }
 
 /// The domain of the event's queue, or else of its recipient.
-pub(super) fn provider<'a>(event: &'a RecipientEvent, details: &'a EventDetails) -> &'a str {
+pub(crate) fn provider<'a>(event: &'a RecipientEvent, details: &'a EventDetails) -> &'a str {
     let is_report = matches!(details.r#type(), EventType::OutOfBand | EventType::SpamComplaint);
     let queue = event.event.as_ref().filter(|_| !is_report).and_then(|it| it.queue.split_once('/'));
     match queue {

@@ -1,13 +1,5 @@
 //! The operator's reports: the outcomes of all mail, and of each provider, source address, tenant
 //! and job, by hour and by day.
-//!
-//! A key consists of [`PREFIX`], the step (1 byte), its number since 1970 (4) and the dimension
-//! (1). That row is the sum of the subjects that have no row of their own. The key of such a row
-//! continues with [`NAMED`], the tenant of a job, a zero byte and the name. With [`QUOTA`] and a
-//! tenant, a row counts the subjects that this tenant's mail has added.
-
-#[cfg(test)]
-mod tests;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -15,47 +7,27 @@ use std::ops::Range;
 
 use convoy_base::clock::Timestamp;
 use convoy_message::{Status, status};
-use convoy_schema::accounting::RecipientEvent;
-use convoy_schema::lookups::{
+use convoy_proto::lookups::{
     Dimension, Figures, Outcome, ReportReply, ReportRequest, ReportRow, ReportSpan, ReportStep,
     StoredFigures, Subject,
 };
-use prost::Message as _;
 
-use super::facts::{DAY_MS, Facts, HOUR_MS};
-use super::sums::{
-    DELAY_BOUNDS_S, MAX_NAME_BYTES, MAX_NAMES, STORED_CAUSES, add_event, add_figures, add_row,
-};
-use crate::machine::{Changes, MachineError, Table, View};
-use crate::undecodable::{decode_or_log, get_or_log};
+use super::facts::{DAY_MS, HOUR_MS};
+use super::sums::DELAY_BOUNDS_S;
 
-const PREFIX: &[u8] = b"reports/";
-const NAMED: u8 = 1;
-const QUOTA: u8 = 2;
-/// The key of the hour at which old rows were last removed.
-const SWEPT_KEY: &[u8] = b"reports-swept";
+/// Begins the part of a key that names a subject.
+pub(crate) const NAMED: u8 = 1;
 
-/// The most subjects of one dimension that have their own rows in a step. One tenant's mail adds at
-/// most [`MAX_NAMES`] of them, so that it cannot displace those of the others.
-const MAX_SUBJECTS: u32 = 2000;
 /// The most causes that a reply lists separately.
 pub(crate) const SHOWN_CAUSES: usize = 200;
-
-pub(crate) const DIMENSIONS: [Dimension; 5] = [
-    Dimension::Unspecified,
-    Dimension::Provider,
-    Dimension::Source,
-    Dimension::Tenant,
-    Dimension::Job,
-];
 
 /// A length of time by which events are summed.
 #[derive(Clone, Copy)]
 pub(crate) struct Step {
-    code: u8,
+    pub(crate) code: u8,
     pub(crate) length_ms: u64,
     /// How many are kept, including the current one.
-    kept: u32,
+    pub(crate) kept: u32,
 }
 
 pub(crate) const HOUR: Step = Step { code: b'h', length_ms: HOUR_MS, kept: 24 };
@@ -67,12 +39,8 @@ impl Step {
     }
 
     /// The first of the last `count` steps.
-    fn first_of(self, count: u32, now: Timestamp) -> u32 {
+    pub(crate) fn first_of(self, count: u32, now: Timestamp) -> u32 {
         self.number(now.0).saturating_sub(count - 1)
-    }
-
-    pub(crate) fn key(self, number: u32, dimension: Dimension) -> Vec<u8> {
-        [PREFIX, &[self.code], &number.to_be_bytes(), &[dimension as u8]].concat()
     }
 }
 
@@ -88,98 +56,6 @@ pub(crate) fn subject_key(
         key[rest_key.len()..].make_ascii_lowercase();
     }
     key
-}
-
-fn get(view: &dyn View, key: &[u8]) -> Result<Option<StoredFigures>, MachineError> {
-    get_or_log(view, Table::State, key)
-}
-
-/// What events add, by hour, dimension, tenant and name.
-pub(super) type Sums<'a> = BTreeMap<(u32, Dimension, &'a str, &'a str), StoredFigures>;
-
-/// Sums each event in the hour in which it happened.
-pub(super) fn sums(events: &[RecipientEvent], now: Timestamp) -> Sums<'_> {
-    let mut sums = Sums::new();
-    for facts in events.iter().filter_map(Facts::of) {
-        let hour = HOUR.number(facts.at_ms.min(now.0));
-        for dimension in DIMENSIONS {
-            let key = (hour, dimension, facts.tenant, facts.name(dimension));
-            add_event(sums.entry(key).or_default(), &facts);
-        }
-    }
-    sums
-}
-
-/// Adds the sums to the rows of their hours and days, and removes old rows.
-pub(super) fn add(
-    sums: Sums<'_>,
-    now: Timestamp,
-    changes: &mut dyn Changes,
-) -> Result<(), MachineError> {
-    for ((hour, dimension, tenant, name), sum) in sums {
-        for step in [HOUR, DAY] {
-            let number = step.number(u64::from(hour) * HOUR_MS);
-            if number >= step.first_of(step.kept, now) {
-                let rest_key = step.key(number, dimension);
-                let key = subject_key(&rest_key, dimension, tenant, name);
-                let owner = (name.len() <= MAX_NAME_BYTES).then_some(tenant);
-                store(&key, (&rest_key, owner), &sum, changes)?;
-            }
-        }
-    }
-    sweep(now, changes)
-}
-
-/// Adds to the row `key`. If that is new, it counts towards the limit of the tenant `owner`, and
-/// without an owner or beyond a limit, `more` goes to the row `rest_key`.
-fn store(
-    key: &[u8],
-    (rest_key, owner): (&[u8], Option<&str>),
-    more: &StoredFigures,
-    changes: &mut dyn Changes,
-) -> Result<(), MachineError> {
-    if let Some(mut row) = get(changes, key)? {
-        add_row(&mut row, more, STORED_CAUSES);
-        changes.put(Table::State, key, &row.encode_to_vec());
-        return Ok(());
-    }
-    let mut rest = get(changes, rest_key)?.unwrap_or_default();
-    if let Some(owner) = owner
-        && rest.subjects < MAX_SUBJECTS
-        && (owner.is_empty()
-            || take_quota(&[rest_key, &[QUOTA], owner.as_bytes()].concat(), changes)?)
-    {
-        rest.subjects += 1;
-        changes.put(Table::State, key, &more.encode_to_vec());
-    } else {
-        add_row(&mut rest, more, 0);
-    }
-    changes.put(Table::State, rest_key, &rest.encode_to_vec());
-    Ok(())
-}
-
-/// Counts one more subject in the row `key`, unless that has reached its limit.
-fn take_quota(key: &[u8], changes: &mut dyn Changes) -> Result<bool, MachineError> {
-    let mut quota = get(changes, key)?.unwrap_or_default();
-    let has_room = quota.subjects < MAX_NAMES;
-    if has_room {
-        quota.subjects += 1;
-        changes.put(Table::State, key, &quota.encode_to_vec());
-    }
-    Ok(has_room)
-}
-
-fn sweep(now: Timestamp, changes: &mut dyn Changes) -> Result<(), MachineError> {
-    let hour = HOUR.number(now.0).to_be_bytes();
-    if changes.get(Table::State, SWEPT_KEY)?.is_none_or(|old| old != hour) {
-        for step in [HOUR, DAY] {
-            let [from, to] =
-                [0, step.first_of(step.kept, now)].map(|it| step.key(it, Dimension::Unspecified));
-            changes.delete_range(Table::State, &from, &to);
-        }
-        changes.put(Table::State, SWEPT_KEY, &hour);
-    }
-    Ok(())
 }
 
 /// The steps of a report.
@@ -220,42 +96,6 @@ pub(crate) fn range(
     Steps { step, numbers, starts_late: first < oldest }
 }
 
-/// Builds a report. It reads at most [`MAX_SUBJECTS`] rows for each step.
-///
-/// # Errors
-///
-/// Fails if the state cannot be read.
-pub fn read(
-    view: &dyn View,
-    request: &ReportRequest,
-    now: Timestamp,
-) -> Result<ReportReply, MachineError> {
-    let range = range(request, now, |step| step.first_of(step.kept, now));
-    let (step, all, mut may_lack_events) = (range.step, Subject::default(), false);
-    let (dimension, subject) = match &request.subject {
-        Some(subject) => (request.by(), subject),
-        None => (Dimension::Unspecified, &all),
-    };
-    let (mut total, mut steps, mut sums) = (StoredFigures::default(), Vec::new(), BTreeMap::new());
-    for number in range.numbers.clone() {
-        let rest_key = step.key(number, request.by());
-        let row = if request.names.is_empty() {
-            if dimension != request.by() {
-                add_subjects(view, &rest_key, &mut sums)?;
-            }
-            let start = step.key(number, dimension);
-            get(view, &subject_key(&start, dimension, &subject.tenant, &subject.name))?
-                .unwrap_or_default()
-        } else {
-            may_lack_events |= get(view, &rest_key)?.is_some_and(|rest| rest.figures.is_some());
-            add_named(view, &rest_key, request, &mut sums)?
-        };
-        add_row(&mut total, &row, SHOWN_CAUSES);
-        steps.push(row.figures.unwrap_or_default());
-    }
-    Ok(Found { total, steps, rows: sums, may_lack_events }.into_reply(request, &range, now))
-}
-
 /// The figures of a report, before they are sorted.
 #[derive(Default)]
 pub(crate) struct Found {
@@ -293,45 +133,6 @@ impl Found {
             ..ReportReply::default()
         }
     }
-}
-
-/// Adds the rows of one step and dimension to `sums`, by the rest of their keys.
-fn add_subjects(
-    view: &dyn View,
-    rest_key: &[u8],
-    sums: &mut BTreeMap<Vec<u8>, Figures>,
-) -> Result<(), MachineError> {
-    let end = [rest_key, &[QUOTA]].concat();
-    for row in view.scan(Table::State, rest_key, &end, MAX_SUBJECTS as usize + 1)? {
-        let stored = decode_or_log::<StoredFigures>(row.value.as_slice()).unwrap_or_default();
-        if let Some(figures) = &stored.figures {
-            add_figures(sums.entry(row.key[rest_key.len()..].to_vec()).or_default(), figures);
-        }
-    }
-    Ok(())
-}
-
-/// Like [`add_subjects`], for the subjects that have one of the request's names. Returns their sum.
-fn add_named(
-    view: &dyn View,
-    rest_key: &[u8],
-    request: &ReportRequest,
-    sums: &mut BTreeMap<Vec<u8>, Figures>,
-) -> Result<StoredFigures, MachineError> {
-    let (end, mut sum) = ([rest_key, &[QUOTA]].concat(), StoredFigures::default());
-    let is_named = |subject: Subject| match request.by() {
-        Dimension::Job => request.names.contains(&subject.name),
-        _ => request.names.iter().any(|name| name.eq_ignore_ascii_case(&subject.name)),
-    };
-    for row in view.scan(Table::State, rest_key, &end, MAX_SUBJECTS as usize + 1)? {
-        let key = &row.key[rest_key.len()..];
-        if subject_of(key).is_some_and(is_named) {
-            let stored = decode_or_log::<StoredFigures>(row.value.as_slice()).unwrap_or_default();
-            add_row(&mut sum, &stored, SHOWN_CAUSES);
-            add_figures(sums.entry(key.to_vec()).or_default(), &stored.figures.unwrap_or_default());
-        }
-    }
-    Ok(sum)
 }
 
 fn rows(sums: BTreeMap<Vec<u8>, Figures>, request: &ReportRequest) -> Vec<ReportRow> {

@@ -4,8 +4,8 @@ use std::future::ready;
 use std::sync::Arc;
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::objects::{Suppression, SuppressionChange, Tenant};
-use convoy_schema::storage::cluster_change::Kind;
+use convoy_proto::objects::{Suppression, SuppressionChange, Tenant};
+use convoy_proto::storage::cluster_change::Kind;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;

@@ -9,12 +9,11 @@ use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, QueueName};
 use convoy_message::Record;
-use convoy_schema::delays::DelayReport;
+use convoy_proto::delays::DelayReport;
 use convoy_state::api::{DeliverySource, LanePage, Outbox, Propose, ReportError};
 use convoy_state::codec;
 use convoy_state::codec::entry_size::{self, ITEM_OVERHEAD_BYTES, MAX_ENTRY_BYTES};
 use convoy_state::command::{Draft, ENTRY_ROWS, Proposal};
-use convoy_state::format::Feature;
 use convoy_state::lane::{DueLanes, Lane, LaneRead};
 use convoy_state::machine::MachineError;
 use convoy_state::meta::model::Cluster;
@@ -23,7 +22,6 @@ use convoy_state::model::{
     OutboxPosition, OutboxRow, PauseRules, Stored, Submission, Target, Wake,
 };
 use convoy_state::partition::keys::DueRange;
-use convoy_state::released;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
@@ -261,7 +259,7 @@ impl DeliverySource for Queue {
         Box::pin(async move {
             let (group, mut report) = (report.locator.group, Cow::Borrowed(report));
             let has_tenant = report.copy.as_ref().is_some_and(|it| it.envelope.tenant.is_some());
-            if has_tenant && self.supports(Feature::OperatorCopies) {
+            if has_tenant {
                 let copy = report.to_mut().copy.iter_mut();
                 copy.flat_map(|it| &mut it.envelope.recipients).for_each(|it| it.is_archive = true);
             }
@@ -328,12 +326,6 @@ impl DeliverySource for Queue {
     fn restraints(&self) -> watch::Receiver<Arc<Cluster>> {
         self.meta.cluster.clone()
     }
-
-    fn switches(&self) -> watch::Receiver<released::PauseRules> {
-        self.meta.released_switches.clone()
-    }
-
-    convoy_state::released_delivery_source_methods!();
 }
 
 impl Outbox for Queue {
@@ -387,10 +379,6 @@ impl Propose for Queue {
         let cluster = self.meta.cluster.borrow();
         let versions = cluster.configuration.as_ref().zip(cluster.members.get(&self.node));
         versions.is_none_or(|(active, own)| own.configuration_version >= active.version)
-    }
-
-    fn format(&self) -> u32 {
-        Self::format(self)
     }
 
     fn leads(&self, group: GroupId) -> Option<u64> {

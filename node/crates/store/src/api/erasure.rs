@@ -7,14 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::{GroupId, Locator};
-use convoy_schema::erasure::{EraseRows, Findings, Place, StepResult};
-use convoy_schema::{accounting, storage as proto};
+use convoy_proto::erasure::{EraseRows, Findings, Place, StepResult};
+use convoy_proto::{accounting, storage as proto};
 use convoy_state::api::{Erase, ErasureStep, Inspect, Propose, ReportError, Withdraw};
 use convoy_state::codec;
 use convoy_state::command::Draft;
 use convoy_state::erasure::queue::{self, Queued};
 use convoy_state::erasure::{self, Obstacle, Owned, Person};
-use convoy_state::format::Feature;
 use convoy_state::machine::{CommandResult, Table};
 use convoy_state::model::{Operation, Target};
 use convoy_state::partition::keys;
@@ -33,8 +32,6 @@ const MAX_TARGETS: usize = 1000;
 /// Why a group is not finished. No text has the address.
 #[derive(Debug, thiserror::Error)]
 enum Unfinished {
-    #[error("the node has not yet learned that the cluster's format allows erasures")]
-    Format,
     #[error("the leader has changed")]
     LeaderChanged,
     #[error("too many commands are waiting to be committed")]
@@ -152,9 +149,6 @@ struct Run<'a> {
 impl Run<'_> {
     /// Erases the person from a group, and returns the index of its last command.
     async fn group(&mut self, group: GroupId, term: u64) -> Result<u64> {
-        if !self.queue.supports(Feature::of_erasure(Some(self.person.subject()))) {
-            return Err(Unfinished::Format);
-        }
         self.obstacle = None;
         if group.is_partition() {
             self.partition(group).await?;
@@ -276,8 +270,7 @@ impl Run<'_> {
         let mut all: Vec<Target> = Vec::new();
         for message in messages.iter().filter(|it| !it.own.is_empty()) {
             let at = message.at;
-            let is_counted = self.queue.supports(Feature::OutcomeTable);
-            let envelope = codec::read_envelope(&message.envelope).ok().filter(|_| is_counted);
+            let envelope = codec::read_envelope(&message.envelope).ok();
             let record = |number| {
                 queue::deletion(&self.person, envelope.as_ref()?, number, Timestamp::now())
             };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use convoy_base::id::Locator;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use convoy_state::api::DeliverySource as _;
 use convoy_state::codec::{self, Unreadable};
 use convoy_state::machine::{MachineError, Table};

@@ -1,7 +1,7 @@
 //! The read barrier and the export of the meta group, for backups.
 
 use convoy_base::id::GroupId;
-use convoy_schema::backup::Backup;
+use convoy_proto::backup::Backup;
 use convoy_state::api::{Export, Meta as _, ReportError};
 use convoy_state::command::Draft;
 use convoy_state::machine::Table;

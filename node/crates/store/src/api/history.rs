@@ -12,21 +12,19 @@ use convoy_base::clock::Timestamp;
 use convoy_base::fair_share::{Party, Policy, Pool};
 use convoy_base::id::GroupId;
 use convoy_base::serial::{Part, Scope};
-use convoy_schema::accounting::Entry;
-use convoy_schema::admin::{
-    HistoryReply, RecipientIndexReply, Timeline, TrafficReply, TrafficSpan,
-};
-use convoy_schema::backup::{ExportOutcomesReply, ExportOutcomesRequest};
-use convoy_schema::delays::{DelayReport, DelaysReply};
-use convoy_schema::events::MessageEventPage;
-use convoy_schema::lookups::{
+use convoy_proto::accounting::Entry;
+use convoy_proto::admin::{HistoryReply, RecipientIndexReply, Timeline, TrafficReply, TrafficSpan};
+use convoy_proto::backup::{ExportOutcomesReply, ExportOutcomesRequest};
+use convoy_proto::delays::{DelayReport, DelaysReply};
+use convoy_proto::events::MessageEventPage;
+use convoy_proto::lookups::{
     OutcomesReply, OutcomesRequest, ReportReply, ReportRequest, StatisticsReply, StatisticsRequest,
 };
-use convoy_schema::outcomes::{Blocks, Label};
-use convoy_schema::senders::{ListSendersReply, ListSendersRequest};
+use convoy_proto::outcomes::{Blocks, Label};
+use convoy_proto::senders::{ListSendersReply, ListSendersRequest};
 use convoy_state::api::{DeliverySource, History, Propose, ReportError};
 use convoy_state::command::Draft;
-use convoy_state::format::{Feature, formats};
+use convoy_state::format::formats;
 use convoy_state::history::{self, EventQuery, EventsError, Query, SearchError, traffic};
 use convoy_state::machine::{MachineError, View};
 use convoy_state::model::Submission;
@@ -69,12 +67,12 @@ impl Queue {
 
     /// Whether the collector needs a row for every event, for the history or the table of outcomes.
     pub(crate) fn keeps_history(&self) -> bool {
-        (self.history.get().is_some() && self.supports(Feature::OutcomeTable)) || self.has_history()
+        self.history.get().is_some()
     }
 
     /// Whether the events of single messages are stored.
     pub(crate) fn has_history(&self) -> bool {
-        self.history.get().is_some_and(|it| (it.is_configured)()) && self.supports(Feature::History)
+        self.history.get().is_some_and(|it| (it.is_configured)())
     }
 
     /// Makes a command that stores `mail` announce it to the collector, if that needs it.
@@ -83,8 +81,7 @@ impl Queue {
             return draft;
         }
         let draft = draft.with_history(mail);
-        let is_annotated = self.has_history() && self.supports(Feature::MessageEvents);
-        if is_annotated { draft.with_annotation(mail) } else { draft }
+        if self.has_history() { draft.with_annotation(mail) } else { draft }
     }
 
     async fn search_replica<T: Send + 'static>(
@@ -158,7 +155,7 @@ impl History for Queue {
 
     fn add_delays(&self, reports: Vec<DelayReport>) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            if !self.has_history() || !self.supports(Feature::MessageEvents) {
+            if !self.has_history() {
                 return true;
             }
             let Some((group, _)) = DeliverySource::led(self).into_iter().next() else {

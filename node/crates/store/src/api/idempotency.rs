@@ -3,7 +3,6 @@
 use convoy_base::clock::Timestamp;
 use convoy_base::id::MessageId;
 use convoy_state::command::Draft;
-use convoy_state::format::Feature;
 use convoy_state::idempotency::{KeyedRequest, Reservation};
 use convoy_state::machine::CommandResult;
 use convoy_state::model::SubmitError;
@@ -17,9 +16,6 @@ impl Queue {
         request: KeyedRequest,
         complete: bool,
     ) -> Result<Reservation, SubmitError> {
-        if !self.supports(Feature::IdempotencyKeys) {
-            return Ok(Reservation::Unavailable);
-        }
         let home = self.home_of(MessageId(u128::from_be_bytes(request.key)));
         let draft = Draft::reserve_key(&request, complete);
         let proposing = self.propose(home.ok_or(SubmitError::NoQuorum)?, draft, AckWhen::Applied);

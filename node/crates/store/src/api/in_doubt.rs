@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering;
 use convoy_base::id::{GroupId, NodeId};
 use convoy_state::api::{MarkUnknown, ReportError};
 use convoy_state::command::Draft;
-use convoy_state::format::Feature;
 use convoy_state::machine::CommandResult;
 use convoy_state::model::FinalDot;
 use futures_util::future::BoxFuture;
@@ -36,14 +35,6 @@ impl MarkUnknown for Queue {
                     changed += count;
                     self.index.unknown.fetch_add(count, Ordering::Relaxed);
                 }
-            }
-            if changed > 0 && !self.supports(Feature::Duplicates) {
-                tracing::warn!(
-                    "possible duplicates are not recorded: the accounting field \
-                     possibleDuplicate and the count in mtactl audit need cluster level \
-                     {}; run mtactl cluster upgrade",
-                    Feature::Duplicates.level()
-                );
             }
             Ok(changed)
         })

@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, MessageId, QueueName};
-use convoy_schema::objects::TenantUsage;
-use convoy_schema::released::admin::EventPage;
+use convoy_proto::admin::EventPage;
+use convoy_proto::objects::TenantUsage;
 use convoy_state::api::{DeliverySource, History, Inspect, Located, ReportError};
 use convoy_state::codec::entry_size::{ITEM_OVERHEAD_BYTES, record_bytes, runs};
 use convoy_state::command::Draft;
@@ -255,8 +255,6 @@ impl Inspect for Queue {
             })
         })
     }
-
-    convoy_state::released_inspect_methods!();
 }
 
 /// The number of messages read per page when searching without an id index.

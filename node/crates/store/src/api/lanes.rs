@@ -1,13 +1,10 @@
 //! The lanes of a queue in the store. The read queries block, and run on a reader thread.
 
 use std::collections::BTreeMap;
-use std::sync::Once;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_message::Envelope;
-use convoy_message::priority::Given;
-use convoy_state::format::Feature;
 use convoy_state::lane::{DueLanes, Lane, LaneRead};
 use convoy_state::machine::{MachineError, Row, Table};
 use convoy_state::model::{BatchDelay, Due, DueCursor};
@@ -24,17 +21,6 @@ const LISTED_ROWS: usize = if cfg!(test) { 8 } else { 2048 };
 const END_OF_TIME: Timestamp = Timestamp(u64::MAX);
 
 impl Queue {
-    /// Stores clients' priorities as the operator's if a member may not know the difference.
-    pub(super) fn fit_priorities(&self, envelope: &mut Envelope) {
-        for given in envelope.recipients.iter_mut().filter_map(|it| it.priority.as_mut()) {
-            if let Given::ByClient(level) = *given
-                && !self.supports(Feature::TenantPriorities)
-            {
-                *given = Given::ByOperator(level);
-            }
-        }
-    }
-
     /// A new message that will queue up behind a signing backlog loses nothing by waiting.
     pub(crate) fn wait_of(&self, envelope: &Envelope) -> BatchDelay {
         if self.joins_signing_backlog(envelope) { BatchDelay::Long } else { BatchDelay::No }
@@ -51,20 +37,6 @@ impl Queue {
                 Lane::of_new_recipient(format, recipient.priority, is_transactional, tenant, job);
             self.signing_backlogs.lock().contains(&lane)
         })
-    }
-
-    /// Warns, once per process, if a message has a priority that the cluster's format cannot store.
-    pub(super) fn warn_of_ignored_priority(&self, envelope: &Envelope) {
-        static WARNING: Once = Once::new();
-        let is_given = envelope.recipients.iter().any(|recipient| recipient.priority.is_some());
-        if (is_given || envelope.transactional) && !self.supports(Feature::Lanes) {
-            WARNING.call_once(|| {
-                tracing::warn!(
-                    "priorities cannot be stored in format 1, so mail is sent in due order: \
-                     upgrade all nodes, then run `mtactl cluster upgrade --finish`"
-                );
-            });
-        }
     }
 }
 

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::admin::{ActionsReply, ActionsRequest};
-use convoy_schema::objects::{
+use convoy_proto::admin::{ActionsReply, ActionsRequest};
+use convoy_proto::objects::{
     EntryFilter, SelectedEntries, Suppression, SuppressionEdit, SuppressionPage,
 };
-use convoy_schema::storage::command::Kind;
+use convoy_proto::storage::command::Kind;
 use convoy_state::api::{ListsUnreadable, Meta, Peers, RaftGroups, ReportError};
 use convoy_state::command::Draft;
 use convoy_state::floating::FloatingAddresses;

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
-use convoy_schema::labels;
-use convoy_schema::lookups::{LabelFilter, OutcomesRequest};
-use convoy_schema::objects::SuppressionKey;
-use convoy_schema::outcomes::Label;
-use convoy_schema::waves::deliveries_client::DeliveriesClient;
-use convoy_schema::waves::deliveries_server::Deliveries;
-use convoy_schema::waves::{
+use convoy_proto::labels;
+use convoy_proto::lookups::{LabelFilter, OutcomesRequest};
+use convoy_proto::objects::SuppressionKey;
+use convoy_proto::outcomes::Label;
+use convoy_proto::waves::deliveries_client::DeliveriesClient;
+use convoy_proto::waves::deliveries_server::Deliveries;
+use convoy_proto::waves::{
     FindDeliveriesReply, FindDeliveriesRequest, SumDeliveriesReply, SumDeliveriesRequest,
 };
 use convoy_state::api::{History as _, PastDeliveries};

@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, MessageId, QueueName};
 use convoy_message::Envelope;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use convoy_state::codec;
 use convoy_state::codec::entry_size::OUTBOX_PAGE_BYTES;
 use convoy_state::lane::Lane;

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use convoy_base::id::GroupId;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use convoy_state::codec;
 use convoy_state::command::{CHUNK_BYTES, Draft};
-use convoy_state::format::Feature;
 use convoy_state::machine::CommandResult;
 use convoy_state::model::Submission;
 use convoy_state::sharing::Sharing;
@@ -32,9 +31,7 @@ impl Queue {
     /// Encodes a body against a similar text of its owner; `None` if it is to be stored whole.
     pub(crate) async fn encode_body(&self, body: &Bytes, sharing: Sharing) -> Option<Encoded> {
         let min_bytes = if sharing.merge.is_some() { MIN_MERGED_BYTES } else { MIN_BODY_BYTES };
-        if !(min_bytes..=MAX_BODY_BYTES).contains(&body.len())
-            || !self.supports(Feature::SharedBodies)
-        {
+        if !(min_bytes..=MAX_BODY_BYTES).contains(&body.len()) {
             return None;
         }
         if body.len() <= INLINE_BYTES {

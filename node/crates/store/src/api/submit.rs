@@ -11,16 +11,14 @@ use convoy_base::clock::{self, Timestamp};
 use convoy_base::counters;
 use convoy_base::id::{GroupId, MessageId};
 use convoy_message::Record;
-use convoy_schema::peer::{TenantLedgerReply, TenantLedgerRequest};
-use convoy_schema::storage as proto;
+use convoy_proto::peer::{TenantLedgerReply, TenantLedgerRequest};
+use convoy_proto::storage as proto;
 use convoy_state::api::{Handling, Inbox, TenantLedger};
 use convoy_state::command::{CHUNK_BYTES, Draft};
-use convoy_state::format::Feature;
 use convoy_state::idempotency::{KeyedRequest, Reservation};
 use convoy_state::machine::CommandResult;
 use convoy_state::model::{Accepted, Pressure, Submission, SubmitError};
 use convoy_state::partition::tenants::TenantIndex;
-use convoy_state::released;
 use convoy_state::sharing::Sharing;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -90,14 +88,13 @@ impl Inbox for Queue {
 
     fn enqueue_event(&self, record: Record) -> BoxFuture<'_, Result<(), SubmitError>> {
         Box::pin(async move {
-            if !self.keeps_history() || !self.supports(Feature::MessageEvents) {
+            if !self.keeps_history() {
                 return Ok(());
             }
             let group =
                 self.partition_for(MessageId::generate(), 0).ok_or(SubmitError::NoQuorum)?;
             let tenant_created_ms = self.tenant_created_at(&record.tenant);
-            let mut draft = Draft::records(&[Record { tenant_created_ms, ..record }]);
-            draft.format = Feature::MessageEvents.level();
+            let draft = Draft::records(&[Record { tenant_created_ms, ..record }]);
             let proposed = self.propose(group, draft, AckWhen::Committed).await;
             proposed.map(drop).map_err(|_| SubmitError::Unknown)
         })
@@ -130,12 +127,6 @@ impl Inbox for Queue {
     fn is_repetition(&self, id: MessageId) -> BoxFuture<'_, bool> {
         Box::pin(self.knows(id))
     }
-
-    fn record_event(&self, record: released::Record) -> BoxFuture<'_, Result<(), SubmitError>> {
-        self.enqueue_event(record.into())
-    }
-
-    convoy_state::released_inbox_methods!();
 }
 
 impl Queue {
@@ -154,8 +145,6 @@ impl Queue {
         if count > MAX_RECIPIENTS {
             return Err(SubmitError::TooLarge);
         }
-        self.warn_of_ignored_priority(&submission.envelope);
-        self.fit_priorities(&mut submission.envelope);
         self.label(&mut submission);
         let id = submission.envelope.id;
         let logged = submission.records.iter().flat_map(|record| &record.headers);

@@ -7,7 +7,7 @@
 use std::sync::atomic::Ordering;
 
 use convoy_base::id::GroupId;
-use convoy_schema::objects::Suppression;
+use convoy_proto::objects::Suppression;
 use convoy_state::api::{ListsUnreadable, Meta as _, SuppressionQuery, Suppressions};
 use convoy_state::machine::{MachineError, View};
 use convoy_state::meta::suppression;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::NodeId;
-use convoy_schema::peer::peer_client::PeerClient;
-use convoy_schema::peer::{TenantLedgerReply, TenantLedgerRequest};
+use convoy_proto::peer::peer_client::PeerClient;
+use convoy_proto::peer::{TenantLedgerReply, TenantLedgerRequest};
 use convoy_state::api::MESSAGE_BYTES;
 use futures_util::future::join_all;
 use tonic::Status;

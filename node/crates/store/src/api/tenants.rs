@@ -10,13 +10,12 @@ use convoy_base::id::{GroupId, MessageId, NodeId};
 use convoy_message::Origin;
 use convoy_message::address::Address;
 use convoy_message::sender_domains::author_other_than;
-use convoy_schema::machine::Cause;
-use convoy_schema::objects::Tenant;
-use convoy_schema::peer::peer_client::PeerClient;
-use convoy_schema::peer::{TenantCountersReply, TenantCountersRequest, TenantRows};
+use convoy_proto::machine::Cause;
+use convoy_proto::objects::Tenant;
+use convoy_proto::peer::peer_client::PeerClient;
+use convoy_proto::peer::{TenantCountersReply, TenantCountersRequest, TenantRows};
 use convoy_state::api::{MESSAGE_BYTES, Peers};
 use convoy_state::command::Draft;
-use convoy_state::format::Feature;
 use convoy_state::model::Submission;
 use convoy_state::partition::tenants::Usage;
 use futures_util::future::join_all;
@@ -91,7 +90,7 @@ impl Queue {
     /// Adds the creation time of the tenant of `mail` to the command that submits it.
     pub(crate) fn with_tenant(&self, draft: Draft, mail: &Submission) -> Draft {
         let tenant = mail.envelope.tenant.as_deref();
-        match tenant.filter(|_| self.supports(Feature::TenantGenerations)) {
+        match tenant {
             Some(tenant) => draft.with_tenant_created_at(self.tenant_created_at(tenant)),
             None => draft,
         }
@@ -101,10 +100,7 @@ impl Queue {
     /// of its former cluster.
     pub(super) fn label(&self, Submission { envelope, body, .. }: &mut Submission) {
         (envelope.from_domain, envelope.tenant_created_ms) = (String::new(), 0);
-        if !self.supports(Feature::OperatorCopies) {
-            envelope.recipients.iter_mut().for_each(|it| it.is_archive = false);
-        }
-        if envelope.origin == Origin::Internal || !self.supports(Feature::OutcomeTable) {
+        if envelope.origin == Origin::Internal {
             envelope.is_imported = false;
             return;
         }

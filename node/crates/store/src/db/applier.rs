@@ -17,7 +17,7 @@ use std::vec::IntoIter;
 use convoy_base::clock::monotonic;
 use convoy_base::id::GroupId;
 use convoy_base::serial::{Mutex, Part, Scope};
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use convoy_state::erasure;
 use convoy_state::format::formats;
 use convoy_state::machine::{

@@ -16,7 +16,7 @@ use std::thread::JoinHandle;
 use convoy_base::clock::monotonic;
 use convoy_base::id::GroupId;
 use convoy_base::serial::{Mutex, Part, Scope};
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use convoy_state::machine::BodyPart;
 use prost::Message;
 use tokio::sync::Notify;

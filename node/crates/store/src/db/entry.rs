@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use convoy_state::command::Proposal;
 
 use super::StoreError;

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use convoy_base::id::Locator;
 use convoy_base::resources::scaled;
 use convoy_base::serial::Mutex;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use prost::{DecodeError, Message as _};
 

@@ -11,8 +11,8 @@ use std::time::Duration;
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::GroupId;
 use convoy_base::serial::Mutex;
-use convoy_schema::peer::AppendRequest;
-use convoy_schema::peer::log_entry::Payload;
+use convoy_proto::peer::AppendRequest;
+use convoy_proto::peer::log_entry::Payload;
 use prost::Message as _;
 use tonic::Status;
 
@@ -206,9 +206,9 @@ pub(crate) async fn refusal() -> Status {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::peer::LogEntry;
-    use convoy_schema::peer::log_entry::Normal;
-    use convoy_schema::storage::LogId;
+    use convoy_proto::peer::LogEntry;
+    use convoy_proto::peer::log_entry::Normal;
+    use convoy_proto::storage::LogId;
 
     use super::*;
 

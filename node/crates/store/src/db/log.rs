@@ -15,7 +15,7 @@ use convoy_base::clock::monotonic;
 use convoy_base::counters;
 use convoy_base::id::GroupId;
 use convoy_base::serial::Mutex;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use tokio::sync::{Notify, RwLockReadGuard, watch};
 
 pub(crate) use self::disk::{expected_part, verify_entries};

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use convoy_base::id::GroupId;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 
 use super::database::{Database, Family, decode};
 use super::{StoreError, keys};

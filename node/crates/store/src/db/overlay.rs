@@ -8,8 +8,8 @@ use convoy_base::id::GroupId;
 use convoy_state::machine::{BodyPart, Changes, MachineError, Row, Table, View};
 
 use super::changes::{StateChanges, Visit};
+use super::consistent_view::ConsistentView;
 use super::database::{Database, DbSnapshot, Family};
-use super::frozen::FrozenView;
 use super::write_back::WriteBackCache;
 use super::{StoreError, keys};
 
@@ -48,8 +48,8 @@ impl<'a> Overlay<'a> {
     }
 
     /// The applied rows of [`Table::State`] whose keys begin with `start`, as they are now.
-    pub(crate) fn freeze(&self, start: &[u8]) -> FrozenView<'a> {
-        FrozenView::new(self.database, self.recent.as_deref(), self.prefix, start)
+    pub(crate) fn freeze(&self, start: &[u8]) -> ConsistentView<'a> {
+        ConsistentView::new(self.database, self.recent.as_deref(), self.prefix, start)
     }
 
     /// Writes the changes without syncing. Only for a database on which no applier runs.

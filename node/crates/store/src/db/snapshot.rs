@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 
 use convoy_base::id::GroupId;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use convoy_state::machine::{
     BodyPart, FilePart, Files, HeldFiles, LiveBodies, MachineError, Row, Table,
 };

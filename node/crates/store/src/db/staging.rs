@@ -21,7 +21,7 @@ use std::time::Duration;
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::GroupId;
 use convoy_base::serial::Mutex;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use convoy_state::machine::{Files, ReceivedFiles};
 use prost::Message as _;
 

@@ -5,7 +5,7 @@ mod format;
 mod staging;
 
 use bytes::Bytes;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use convoy_state::machine::Memory;
 use convoy_state::machine::{
     BodyPart, Changes, CommandResult, CommittedEntry, LiveBodies, MachineError, Row, StateMachine,

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::GroupId;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard};
 
 use super::FatalHook;

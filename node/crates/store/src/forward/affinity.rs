@@ -13,7 +13,6 @@ use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
 use convoy_base::serial::Mutex;
 use convoy_state::api::{Departure, Departures};
-use convoy_state::format::Feature;
 use convoy_state::health::Fitness;
 use convoy_state::model::Submission;
 
@@ -66,7 +65,7 @@ impl Queue {
     /// Begins to forward a new message, if another node should send it and is answering promptly.
     pub(crate) fn forwarding(&self, submission: &Submission) -> Option<Forwarding<'_>> {
         let affinity = self.affinity.get()?;
-        if !self.supports(Feature::Affinity) || self.meta.cluster.borrow().members.len() < 2 {
+        if self.meta.cluster.borrow().members.len() < 2 {
             return None;
         }
         let (queue, now) = (policy::queue_of(submission)?, monotonic());

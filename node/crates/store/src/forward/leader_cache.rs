@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::peer;
-use convoy_schema::peer::peer_client::PeerClient;
+use convoy_proto::peer;
+use convoy_proto::peer::peer_client::PeerClient;
 use convoy_state::api::Peers;
 use convoy_state::meta::model::Cluster;
 use convoy_state::model::RaftGroupStatus;

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use convoy_base::id::{GroupId, Locator, NodeId};
-use convoy_schema::peer::peer_client::PeerClient;
-use convoy_schema::peer::peer_server::{Peer, PeerServer};
-use convoy_schema::{peer, storage as proto};
+use convoy_proto::peer::peer_client::PeerClient;
+use convoy_proto::peer::peer_server::{Peer, PeerServer};
+use convoy_proto::{peer, storage as proto};
 use convoy_state::api::MESSAGE_BYTES;
 use convoy_state::command::Draft;
 use convoy_state::format::formats;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::monotonic;
-use convoy_schema::machine::Cause;
+use convoy_proto::machine::Cause;
 use convoy_state::health::MachineHealth;
 use tokio::task::JoinHandle;
 

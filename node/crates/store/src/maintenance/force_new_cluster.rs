@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use convoy_state::command::{self, Draft, Proposal};
 use convoy_state::damage::DamageLog;
 use convoy_state::format::formats;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::NodeId;
-use convoy_schema::machine::{Cause, Disk, StoreSpace};
+use convoy_proto::machine::{Cause, Disk, StoreSpace};
 use convoy_state::health::Answer;
 use convoy_state::meta::model::Cluster;
 use convoy_state::model::Pressure;

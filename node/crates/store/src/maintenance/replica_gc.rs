@@ -7,8 +7,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use convoy_base::id::GroupId;
-use convoy_schema::peer;
-use convoy_schema::peer::peer_client::PeerClient;
+use convoy_proto::peer;
+use convoy_proto::peer::peer_client::PeerClient;
 use tokio::task::JoinHandle;
 
 use crate::queue::Queue;

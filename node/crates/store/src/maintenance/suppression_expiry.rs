@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use convoy_base::clock;
 use convoy_base::id::GroupId;
-use convoy_schema::objects::SuppressionChange;
+use convoy_proto::objects::SuppressionChange;
 use convoy_state::api::Meta as _;
 use convoy_state::meta::model::Change;
 use convoy_state::meta::suppression::{self, Expired};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::NodeId;
 use convoy_base::serial::Mutex;
-use convoy_schema::peer::{TenantLedgerReply, TenantLedgerRequest};
+use convoy_proto::peer::{TenantLedgerReply, TenantLedgerRequest};
 use convoy_state::api::TenantLedger;
 
 /// How long a node is not asked after a timeout, so that it does not delay every submission.

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use convoy_base::id::GroupId;
-use convoy_schema::peer::fetch_body_reply::Copy as PeerCopy;
-use convoy_schema::peer::{FetchBodyReply, FetchBodyRequest};
-use convoy_schema::storage as proto;
+use convoy_proto::peer::fetch_body_reply::Copy as PeerCopy;
+use convoy_proto::peer::{FetchBodyReply, FetchBodyRequest};
+use convoy_proto::storage as proto;
 use convoy_state::machine::{BodyPart, LiveBodies, MachineError};
 use convoy_state::partition::apply::machine::live_bodies;
 use tonic::Status;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use convoy_base::clock::{self, Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
 use convoy_base::serial::Mutex;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use convoy_state::api::Peers;
 use convoy_state::command::Proposal;
 use convoy_state::format::formats;
@@ -218,8 +218,8 @@ impl Group {
     /// Stages an incoming snapshot: writes it alongside the current state.
     pub(super) async fn stage(
         &self,
-        position: convoy_schema::storage::Applied,
-        frames: tonic::Streaming<convoy_schema::peer::SnapshotFrame>,
+        position: convoy_proto::storage::Applied,
+        frames: tonic::Streaming<convoy_proto::peer::SnapshotFrame>,
     ) -> Result<Staged, tonic::Status> {
         let name = || format!("a snapshot of {}", self.id());
         if let Err(error) = formats().check(position.format, name) {

@@ -11,12 +11,11 @@ use std::time::Duration;
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::NodeId;
 use convoy_base::serial::Mutex;
-use convoy_schema::peer;
-use convoy_schema::peer::peer_client::PeerClient;
+use convoy_proto::peer;
+use convoy_proto::peer::peer_client::PeerClient;
 use convoy_state::api::{DEFAULT_ELECTION_TIMEOUT, Peers};
-use futures_util::future::join_all;
 use tokio::sync::oneshot;
-use tonic::{Code, Request, Status};
+use tonic::{Request, Status};
 
 use super::clock_skew::PeerClocks;
 use super::lease_offer::LeaseOffer;
@@ -98,17 +97,13 @@ impl HeartbeatBatcher {
             Err(reason) => return fail_all(&mut answers, &Status::unavailable(reason)),
         };
         let mut client = PeerClient::new(channel);
-        let request = peer::BeatRequest { beats: requests.clone(), time_ms: Timestamp::now().0 };
+        let request = peer::BeatRequest { beats: requests, time_ms: Timestamp::now().0 };
         let (mut request, sent) = (Request::new(request), monotonic());
         if let Some(wanted) = self.wanted_lease(node, sent) {
             lease::write(request.metadata_mut(), wanted);
         }
         let response = match client.beat(request).await {
             Ok(response) => response,
-            // The peer runs an older version without batched heartbeats.
-            Err(status) if status.code() == Code::Unimplemented => {
-                return one_by_one(&client, requests, answers).await;
-            }
             Err(status) => return fail_all(&mut answers, &status),
         };
         self.links.lock().record_round_trip(node, monotonic().saturating_duration_since(sent));
@@ -146,21 +141,4 @@ fn fail_all(answers: &mut ReplySenders, status: &Status) {
     for answer in answers.iter_mut().filter_map(Option::take) {
         let _ = answer.send(Err(status.clone()));
     }
-}
-
-async fn one_by_one(
-    client: &PeerClient<tonic::transport::Channel>,
-    requests: Vec<peer::AppendRequest>,
-    answers: ReplySenders,
-) {
-    let calls = requests.into_iter().zip(answers).map(|(request, answer)| {
-        let mut client = client.clone();
-        async move {
-            let reply = client.append_one(request).await;
-            let reply =
-                reply.map(|reply| Answer { reply: reply.into_inner(), extended_until: None });
-            let _ = answer.map(|answer| answer.send(reply));
-        }
-    });
-    join_all(calls).await;
 }

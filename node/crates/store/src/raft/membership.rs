@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::NodeId;
-use convoy_schema::machine::ProcessRequest;
-use convoy_schema::machine::probe_client::ProbeClient;
+use convoy_proto::machine::ProcessRequest;
+use convoy_proto::machine::probe_client::ProbeClient;
 use convoy_state::api::Peers;
 use convoy_state::meta::model::Placement;
 use convoy_state::model::{MoveProgress, RaftGroupStatus};

@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::id::NodeId;
-use convoy_schema::peer::peer_client::PeerClient;
-use convoy_schema::peer::{PositionReply, PositionRequest};
-use convoy_schema::storage as proto;
+use convoy_proto::peer::peer_client::PeerClient;
+use convoy_proto::peer::{PositionReply, PositionRequest};
+use convoy_proto::storage as proto;
 use convoy_state::api::MAX_ELECTION_TIMEOUT;
 use convoy_state::damage::FileKind;
 use futures_util::future::join_all;

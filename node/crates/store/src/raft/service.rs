@@ -8,7 +8,7 @@ use std::time::Duration;
 use convoy_base::clock::Timestamp;
 use convoy_base::counters::count_peer_call;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::peer;
+use convoy_proto::peer;
 use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{Stream, StreamExt as _};
 use openraft::raft::{StreamAppendError, StreamAppendResult};

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use convoy_schema::peer::SnapshotFrame;
-use convoy_schema::peer::snapshot_frame::{Frame, Head};
-use convoy_schema::storage::Applied;
+use convoy_proto::peer::SnapshotFrame;
+use convoy_proto::peer::snapshot_frame::{Frame, Head};
+use convoy_proto::storage::Applied;
 use futures_util::{Stream, StreamExt as _};
 use tokio::sync::mpsc;
 use tonic::Status;

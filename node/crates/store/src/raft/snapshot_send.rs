@@ -3,9 +3,9 @@
 use std::io;
 
 use convoy_base::id::GroupId;
-use convoy_schema::peer::SnapshotFrame;
-use convoy_schema::peer::snapshot_frame::{End, Frame, Head};
-use convoy_schema::storage as proto;
+use convoy_proto::peer::SnapshotFrame;
+use convoy_proto::peer::snapshot_frame::{End, Frame, Head};
+use convoy_proto::storage as proto;
 use openraft::alias::SnapshotOf;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;

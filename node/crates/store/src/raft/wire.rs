@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use convoy_base::id::GroupId;
-use convoy_schema::{peer, storage as proto};
+use convoy_proto::{peer, storage as proto};
 use convoy_state::command::Proposal;
 use convoy_state::machine::{BodyPart, FilePart, Row, Table};
 use openraft::alias::VoteOf;

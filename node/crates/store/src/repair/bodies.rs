@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use convoy_base::id::{Locator, NodeId};
-use convoy_schema::peer::fetch_body_reply::Copy as PeerCopy;
-use convoy_schema::peer::peer_client::PeerClient;
-use convoy_schema::peer::{FetchBodyReply, FetchBodyRequest};
-use convoy_schema::storage as proto;
+use convoy_proto::peer::fetch_body_reply::Copy as PeerCopy;
+use convoy_proto::peer::peer_client::PeerClient;
+use convoy_proto::peer::{FetchBodyReply, FetchBodyRequest};
+use convoy_proto::storage as proto;
 use convoy_state::api::MESSAGE_BYTES;
 use convoy_state::machine::{BodyPart, MachineError};
 use convoy_state::model::BodyFault;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use convoy_base::id::{GroupId, Locator, NodeId};
-use convoy_schema::peer::FetchBodyRequest;
-use convoy_schema::peer::fetch_body_reply::Copy as PeerCopy;
-use convoy_schema::storage as proto;
+use convoy_proto::peer::FetchBodyRequest;
+use convoy_proto::peer::fetch_body_reply::Copy as PeerCopy;
+use convoy_proto::storage as proto;
 use convoy_state::machine::{BodyPart, MachineError, Table, View as _};
 use convoy_state::model::BodyFault;
 use convoy_state::partition::keys;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bytes::Bytes;
 use convoy_base::id::Locator;
-use convoy_schema::storage as proto;
-use convoy_schema::storage::command::Kind;
+use convoy_proto::storage as proto;
+use convoy_proto::storage::command::Kind;
 use convoy_state::codec;
 use convoy_state::machine::{
     BodyPart, Changes as _, CommittedEntry, MachineError, Table, View as _,

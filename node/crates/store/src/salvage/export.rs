@@ -12,9 +12,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::backup::{ExportedReplica, MailSection, MailSummary};
-use convoy_schema::sections::{MAIL_HEAD, Writer};
-use convoy_schema::storage as proto;
+use convoy_proto::backup::{ExportedReplica, MailSection, MailSummary};
+use convoy_proto::sections::{MAIL_HEAD, Writer};
+use convoy_proto::storage as proto;
 use convoy_state::format::formats;
 use convoy_state::machine::{MachineError, StateMachine as _};
 use convoy_state::meta::apply::MetaMachine;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::Locator;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use convoy_state::codec;
 use convoy_state::lane::Lane;
 use convoy_state::machine::{Changes, MachineError, Row, StateMachine as _, Table, View as _};

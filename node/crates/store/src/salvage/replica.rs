@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use convoy_state::machine::{CommittedEntry, MachineError, Table};
 use prost::Message as _;
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::resources::scaled;
 use convoy_base::serial::Mutex;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use convoy_state::partition::recent_cache::CachedBody;
 
 use super::encode::INLINE_BYTES;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::GroupId;
 use convoy_base::serial::Mutex;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use convoy_state::sharing::BASE_LEASE_MS;
 use tokio::sync::OnceCell;
 

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use convoy_base::id::Locator;
-use convoy_schema::erasure::{Findings, Subject};
+use convoy_proto::erasure::{Findings, Subject};
 use convoy_state::api::{
     DeliverySource as _, Erase as _, ErasureStep, Handling, Inbox as _, Withdraw, Withdrawal,
 };

@@ -25,7 +25,6 @@ async fn expire_after(queue: &Queue, hours: u64) {
 async fn a_key_keeps_its_id_across_a_restart_for_a_day() {
     let dir = TempDir::new().unwrap();
     let queue = open(&dir).await;
-    assert_eq!(queue.reserve_key(REQUEST, false).await, Ok(Reservation::Unavailable));
     queue.init_level().await.unwrap();
     let (one, other) =
         tokio::join!(queue.reserve_key(REQUEST, false), queue.reserve_key(REQUEST, false));

@@ -49,7 +49,7 @@ async fn contents(queue: &Queue) -> Vec<(Locator, Lane)> {
 }
 
 fn lane_of_job(priority: u8, tenant: &str, job: &str) -> Lane {
-    Lane::in_format(convoy_state::format::Feature::JobForms.level(), priority, tenant, job)
+    Lane::in_format(convoy_state::legacy::Feature::JobForms.level(), priority, tenant, job)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use convoy_base::clock::monotonic;
 use convoy_base::id::{Locator, NodeId};
 use convoy_message::Class;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use convoy_state::api::{AuditPartitions as _, AuditPoint, DeliverySource, Handling, Inbox as _};
 use convoy_state::machine::{BodyPart, Changes as _, Table};
 use convoy_state::model::{Accepted, BodyFault};

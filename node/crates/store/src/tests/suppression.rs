@@ -1,6 +1,6 @@
 //! Tests of the suppression lists, from the command to the lookup.
 
-use convoy_schema::objects::{
+use convoy_proto::objects::{
     LearnedFrom, RowPosition, Suppression, SuppressionChange, SuppressionKey, Tenant,
 };
 use convoy_state::api::{Export as _, ListsUnreadable, SuppressionQuery, Suppressions};

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use convoy_config::settings::Server;
 use convoy_config::{Files as _, SystemFiles};
-use convoy_schema::format::shell_word;
+use convoy_proto::format::shell_word;
 
 use super::marker::Membership;
 

@@ -164,7 +164,7 @@ impl Markers {
             |entry| {
                 let path = entry.path();
                 let read = text::read_file(&path, MAX_BYTES).map_err(|error| error.to_string());
-                Found { content: read.and_then(|read| parse(&read.text)), path }
+                Found { content: read.and_then(|read| parse(&read)), path }
             },
         )
     }

@@ -3,7 +3,7 @@
 use convoy_config::Config;
 use convoy_message::RecordType;
 use convoy_message::signal::ReportedCopy;
-use convoy_schema::objects::Resumption;
+use convoy_proto::objects::Resumption;
 
 use super::*;
 

@@ -2,7 +2,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
 use convoy_message::RecordType;
-use convoy_schema::events::ReadEventsRequest;
+use convoy_proto::events::ReadEventsRequest;
 use convoy_state::codec;
 use convoy_state::format::formats;
 use convoy_state::history::EventQuery;

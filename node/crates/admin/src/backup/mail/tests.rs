@@ -29,8 +29,6 @@ impl Inbox for RetryingInbox {
     fn pressure(&self) -> Pressure {
         Pressure::Normal
     }
-
-    convoy_state::released_inbox_methods!();
 }
 
 /// Imports a message with three recipients into `store`, on a node that reads `replica`.

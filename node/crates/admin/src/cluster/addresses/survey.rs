@@ -6,11 +6,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use convoy_base::id::NodeId;
-use convoy_schema::addresses::{self as proto, AddressRange};
-use convoy_schema::admin::HealthFinding;
-use convoy_schema::finding::Kind;
+use convoy_proto::addresses::{self as proto, AddressRange};
+use convoy_proto::admin::HealthFinding;
+use convoy_proto::finding::Kind;
 use convoy_state::floating::{AddressState, AddressStatus, View};
-use convoy_state::format::Feature;
 use convoy_state::meta::floating::{Assignment, Assignments};
 use convoy_state::meta::model::Cluster;
 
@@ -120,10 +119,6 @@ impl Survey {
     }
 
     fn why_unowned(&self, address: IpAddr, status: &AddressStatus) -> Problem {
-        if !Feature::FloatingAddresses.is_enabled_at(self.cluster.level) {
-            let fix = "upgrade all nodes, then run `mtactl cluster upgrade --finish`";
-            return Problem::unowned("floating addresses need format 3", fix);
-        }
         if self.view.nodes.len() * 2 <= self.cluster.members.len() {
             return Problem::unowned("no majority of the nodes answers", START);
         }

@@ -2,8 +2,8 @@
 
 use std::cmp::Reverse;
 
-use convoy_schema::format::age;
-use convoy_schema::machine::{Disk, DiskContent, MachineReport};
+use convoy_proto::format::age;
+use convoy_proto::machine::{Disk, DiskContent, MachineReport};
 
 // The alert `ConvoyDiskFullSoon` has the first three of these limits too.
 /// A disk that is full within this time is reported, however much space it has.
@@ -122,7 +122,7 @@ pub(crate) fn size(bytes: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::machine::{FileSpace, StoreSpace};
+    use convoy_proto::machine::{FileSpace, StoreSpace};
 
     use super::*;
 

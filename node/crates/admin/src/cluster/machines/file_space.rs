@@ -11,7 +11,7 @@ use std::time::Duration;
 use convoy_base::clock::monotonic;
 use convoy_config::Config;
 use convoy_config::settings::AcctTarget;
-use convoy_schema::machine::FileSpace;
+use convoy_proto::machine::FileSpace;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 

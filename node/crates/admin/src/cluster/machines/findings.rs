@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use convoy_base::id::{GroupId, NodeId};
 use convoy_config::model::cluster_timing::ClusterTiming;
-use convoy_schema::admin::HealthFinding;
-use convoy_schema::finding::{Area, Kind};
-use convoy_schema::format::age;
-use convoy_schema::machine::{Cause, Clock, ClockState, Disk, Impairment, MachineReport};
+use convoy_proto::admin::HealthFinding;
+use convoy_proto::finding::{Area, Kind};
+use convoy_proto::format::age;
+use convoy_proto::machine::{Cause, Clock, ClockState, Disk, Impairment, MachineReport};
 use convoy_state::health::Judgement;
 
 use super::{disk, outages};

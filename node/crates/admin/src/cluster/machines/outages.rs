@@ -2,9 +2,9 @@
 //! links to the other nodes. Performs no I/O.
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::admin::HealthFinding;
-use convoy_schema::finding::Kind;
-use convoy_schema::machine::{Dependency, MachineReport, Outage};
+use convoy_proto::admin::HealthFinding;
+use convoy_proto::finding::Kind;
+use convoy_proto::machine::{Dependency, MachineReport, Outage};
 use convoy_state::health::Judgement;
 
 const NETWORK: &str =

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use convoy_config::Config;
-use convoy_schema::admin::{ClusterMember, ClusterStatusReply, MemberStanding, SoleSenders};
+use convoy_proto::admin::{ClusterMember, ClusterStatusReply, MemberStanding, SoleSenders};
 
 /// How many virtual MTAs, and how many addresses, a sentence names.
 const NAMED_MAX: usize = 10;

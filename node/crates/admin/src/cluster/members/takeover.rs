@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 use convoy_state::meta::model::Cluster;
 use tonic::Status;
 

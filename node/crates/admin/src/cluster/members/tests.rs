@@ -1,6 +1,6 @@
 //! Tests for merging the nodes' views into the cluster status.
 
-use convoy_schema::machine::Cause;
+use convoy_proto::machine::Cause;
 use convoy_state::health::MachineHealth;
 use convoy_state::meta::model::{Identity, Placement, ReplicationFactor};
 use convoy_state::model::InSync;

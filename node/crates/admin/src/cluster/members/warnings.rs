@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::admin::HealthFinding;
-use convoy_schema::finding::Kind;
+use convoy_proto::admin::HealthFinding;
+use convoy_proto::finding::Kind;
 use convoy_state::meta::model::{Cluster, MemberLifecycle, Placement};
 use convoy_state::model::RaftGroupStatus;
 

@@ -1,11 +1,10 @@
 //! Zone fault tolerance and zone warnings for `cluster status`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use convoy_base::id::NodeId;
-use convoy_schema::admin::HealthFinding;
-use convoy_schema::finding::Kind;
-use convoy_state::format::Feature;
+use convoy_proto::admin::HealthFinding;
+use convoy_proto::finding::Kind;
 use convoy_state::health::Judgement;
 use convoy_state::meta::model::Cluster;
 
@@ -38,19 +37,8 @@ pub(super) fn fault_tolerance(
     ZoneTolerance { any: !zones.is_empty() && single.len() == zones.len(), single }
 }
 
-/// Warns if `cluster-zone` has no effect yet or is missing on some members. `configured` holds the
-/// zone of each node that reports one.
-pub(super) fn warning(
-    cluster: &Cluster,
-    configured: &BTreeMap<NodeId, String>,
-) -> Option<HealthFinding> {
-    if !Feature::Topology.is_enabled_at(cluster.level) {
-        let (nodes, level) = (names(configured.keys()), Feature::Topology.level());
-        let text = format!(
-            "cluster-zone has no effect on {nodes} below level {level}: see mtactl cluster upgrade"
-        );
-        return (!configured.is_empty()).then(|| Kind::ZoneIneffective.of(nodes, text));
-    }
+/// Warns if `cluster-zone` is missing on some members.
+pub(super) fn warning(cluster: &Cluster) -> Option<HealthFinding> {
     let without = cluster.members.iter().filter(|(_, member)| member.zone.is_none());
     let without: Vec<NodeId> = without.map(|(node, _)| *node).collect();
     (!without.is_empty() && without.len() < cluster.members.len()).then(|| {
@@ -74,7 +62,7 @@ mod tests {
             ..Member::default()
         };
         let members = (1..).map(NodeId).zip(zones.chars().map(member)).collect();
-        Cluster { members, level: Feature::Topology.level(), ..Cluster::default() }
+        Cluster { members, ..Cluster::default() }
     }
 
     #[test]
@@ -111,18 +99,8 @@ mod tests {
     }
 
     #[test]
-    fn an_ineffective_or_missing_zone_produces_a_warning() {
-        let configured = BTreeMap::from([(NodeId(2), "a".to_owned())]);
-        let old = Cluster { level: 1, ..cluster("---") };
-        assert!(
-            warning(&old, &configured)
-                .unwrap()
-                .text
-                .starts_with("cluster-zone has no effect on n2")
-        );
-        assert!(warning(&cluster("-a-"), &configured).unwrap().text.contains("on n1 n3"));
-        assert_eq!(warning(&cluster("abc"), &configured), None);
-        assert_eq!(warning(&cluster("---"), &BTreeMap::new()), None);
-        assert_eq!(warning(&old, &BTreeMap::new()), None);
+    fn a_missing_zone_produces_a_warning() {
+        assert!(warning(&cluster("-a-")).unwrap().text.contains("on n1 n3"));
+        assert_eq!([warning(&cluster("abc")), warning(&cluster("---"))], [None, None]);
     }
 }

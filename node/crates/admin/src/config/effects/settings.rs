@@ -12,7 +12,7 @@ use convoy_base::id::QueueName;
 use convoy_config::model::pseudo_queues::{PseudoQueue, sends_nothing};
 use convoy_config::model::rollups::is_rollup;
 use convoy_config::{Config, DomainSettings};
-use convoy_schema::admin::SettingChange;
+use convoy_proto::admin::SettingChange;
 
 /// The protocol documents these two numbers.
 const MAX_CHANGES: usize = 200;

@@ -11,7 +11,7 @@ use convoy_base::id::NodeId;
 use convoy_config::settings::floating::Floating;
 use convoy_interfaces::sysctl::{self, RpFilter};
 use convoy_interfaces::{Access, AddressControl, Conflict, Failure, Link, Placement, Snapshot};
-use convoy_schema::admin::DoctorFinding;
+use convoy_proto::admin::DoctorFinding;
 use convoy_state::floating::{AddressState, FloatingAddresses, View};
 use tokio::task::spawn_blocking;
 
@@ -247,7 +247,7 @@ mod tests {
     use convoy_config::Config;
     use convoy_interfaces::Mac;
     use convoy_interfaces::testing::{address, link};
-    use convoy_schema::admin::DoctorStatus::{self, Error, Ok as Fine, Warning};
+    use convoy_proto::admin::DoctorStatus::{self, Error, Ok as Fine, Warning};
     use convoy_state::floating::AddressStatus;
 
     use super::*;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use convoy_config::Config;
 use convoy_dns::Resolve;
 use convoy_message::address::check_domain;
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 use tokio::time::Instant;
 use tonic::Status;
 

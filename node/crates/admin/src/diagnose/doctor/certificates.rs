@@ -2,8 +2,8 @@
 
 use convoy_base::clock::Timestamp;
 use convoy_config::Config;
-use convoy_schema::admin::{AcmeStatus, Certificate, DoctorFinding, DoctorStatus};
-use convoy_schema::format::time;
+use convoy_proto::admin::{AcmeStatus, Certificate, DoctorFinding, DoctorStatus};
+use convoy_proto::format::time;
 
 use super::findings::Check;
 use crate::ports::CertificateStatus;
@@ -101,8 +101,8 @@ fn judge_one(certificate: &Certificate, obtain: &str, now: Timestamp) -> DoctorF
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::CertificateLink;
-    use convoy_schema::admin::DoctorStatus::{Error, Ok, Warning};
+    use convoy_proto::admin::CertificateLink;
+    use convoy_proto::admin::DoctorStatus::{Error, Ok, Warning};
 
     use super::*;
 

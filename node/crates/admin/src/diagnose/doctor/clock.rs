@@ -4,7 +4,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use convoy_base::clock::{Timestamp, monotonic};
-use convoy_schema::admin::{CertShowRequest, DoctorFinding, DoctorStatus};
+use convoy_proto::admin::{CertShowRequest, DoctorFinding, DoctorStatus};
 use convoy_state::health::Answer;
 use tokio::process::Command;
 use tonic::Status;
@@ -137,8 +137,8 @@ impl Reading {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::DoctorStatus::{Error, NotChecked, Ok, Warning};
-    use convoy_schema::machine::MachineReport;
+    use convoy_proto::admin::DoctorStatus::{Error, NotChecked, Ok, Warning};
+    use convoy_proto::machine::MachineReport;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 //! once.
 
 use convoy_config::Diagnostic;
-use convoy_schema::admin::DoctorFinding;
+use convoy_proto::admin::DoctorFinding;
 
 use super::call::Call;
 use super::findings::Check;

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use convoy_base::id::{DEFAULT_VMTA, QueueName};
+use convoy_base::id::DEFAULT_VMTA;
 use convoy_config::Config;
 use convoy_config::settings::{DeliveryType, Rate};
-use convoy_schema::admin::DoctorFinding;
+use convoy_proto::admin::DoctorFinding;
 
 use super::findings::Check;
 use super::reply_patterns::ANY_RECEIVER;
@@ -45,12 +45,11 @@ fn lacking_lines(config: &Config, vmta: &str) -> Vec<&'static str> {
     if settings.delivery_type != DeliveryType::Smtp || !settings.smtp_hosts.is_empty() {
         return Vec::new();
     }
-    let queue = QueueName { domain: ANY_RECEIVER.to_owned(), vmta: vmta.to_owned() };
     let lines = [
         (settings.connect_timeout > CONNECT_TIMEOUT_MAX, "connect-timeout 20s"),
         (settings.adaptive_shaping.is_none(), "adaptive-shaping yes"),
-        (config.retry_after_greylisting(&queue).is_empty(), "retry-after-greylisting 3s,1m,5m"),
-        (config.retry_after_throttling(&queue).is_empty(), "retry-after-throttling 30s,1m,2m,5m"),
+        (settings.retry_after_greylisting.is_empty(), "retry-after-greylisting 3s,1m,5m"),
+        (settings.retry_after_throttling.is_empty(), "retry-after-throttling 30s,1m,2m,5m"),
     ];
     lines.into_iter().filter_map(|(is_lacking, line)| is_lacking.then_some(line)).collect()
 }

@@ -9,8 +9,8 @@ use convoy_mailauth::auth_results::Verdict;
 use convoy_mailauth::dkim::{published_problems, record};
 use convoy_mailauth::spf::SpfInput;
 use convoy_message::address::ReversePath;
-use convoy_schema::admin::{DoctorFinding, DoctorStatus};
-use convoy_schema::objects::{DkimKey, DkimKeyState};
+use convoy_proto::admin::{DoctorFinding, DoctorStatus};
+use convoy_proto::objects::{DkimKey, DkimKeyState};
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 
@@ -296,7 +296,7 @@ impl Key {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::DoctorStatus::{Error, NotChecked, Ok as Fine, Warning};
+    use convoy_proto::admin::DoctorStatus::{Error, NotChecked, Ok as Fine, Warning};
 
     use super::*;
 

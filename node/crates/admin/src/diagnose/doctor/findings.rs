@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     DoctorFinding, DoctorStatus, HealthFinding, HealthLevel, PreflightStatus,
 };
 

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use convoy_dns::{DnsError, Family, Resolve};
-use convoy_schema::admin::{DoctorFinding, DoctorStatus};
+use convoy_proto::admin::{DoctorFinding, DoctorStatus};
 use futures_util::{StreamExt as _, stream};
 
 use super::findings::Check;
@@ -120,7 +120,7 @@ fn assume(
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::DoctorStatus::{Error, NotChecked, Warning};
+    use convoy_proto::admin::DoctorStatus::{Error, NotChecked, Warning};
 
     use super::*;
 

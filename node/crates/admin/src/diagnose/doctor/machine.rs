@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use convoy_base::clock::monotonic;
 use convoy_base::descriptors::{self, Consumer};
-use convoy_schema::admin::{DoctorFinding, DoctorStatus, HealthFinding};
-use convoy_schema::finding::Area;
+use convoy_proto::admin::{DoctorFinding, DoctorStatus, HealthFinding};
+use convoy_proto::finding::Area;
+use convoy_proto::machine::RefusalReason;
 use convoy_state::damage::Repair;
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
@@ -16,7 +17,7 @@ use tokio::task::spawn_blocking;
 use super::clock::ENABLE_NTP;
 use super::findings::Check;
 use crate::cluster::machines::disk::{FREE_SPACE, size};
-use crate::ports::{NodeSnapshot, Ports, Unready};
+use crate::ports::{NodeSnapshot, Ports};
 
 /// Less room than this above the reserve is a warning.
 const LOW_ROOM_BYTES: u64 = 1 << 30;
@@ -94,16 +95,23 @@ fn state(node: &NodeSnapshot) -> DoctorFinding {
         return Check::Node.ok("the node accepts mail");
     };
     let (status, fix) = match reason {
-        Unready::Starting => (Error, "run `mtactl config push`, or let the node join its cluster"),
-        Unready::Draining => (Warning, "run `mtactl cluster undrain` for it after the maintenance"),
-        Unready::Stopping | Unready::CatchingUp => (Warning, "check again in a minute"),
-        Unready::DiskFull | Unready::OthersFull => (Error, "resolve the disk findings"),
-        Unready::Stalled => {
+        RefusalReason::Starting => {
+            (Error, "run `mtactl config push`, or let the node join its cluster")
+        }
+        RefusalReason::Draining => {
+            (Warning, "run `mtactl cluster undrain` for it after the maintenance")
+        }
+        RefusalReason::Stopping | RefusalReason::CatchingUp => (Warning, "check again in a minute"),
+        RefusalReason::DiskFull | RefusalReason::OthersFull => (Error, "resolve the disk findings"),
+        RefusalReason::Stalled => {
             (Error, "resolve the fsync findings, use a faster disk, or submit less")
         }
-        Unready::Crowded => (Error, "raise spool-max-recipients, or see `mtactl show topqueues`"),
-        Unready::LowMemory => (Error, "add memory, or raise max-memory-usage-percent"),
-        Unready::NoLeader => (Error, "resolve the redundancy findings"),
+        RefusalReason::Crowded => {
+            (Error, "raise spool-max-recipients, or see `mtactl show topqueues`")
+        }
+        RefusalReason::LowMemory => (Error, "add memory, or raise max-memory-usage-percent"),
+        RefusalReason::FilterDown | RefusalReason::Unspecified => (Error, "see `mtactl status`"),
+        RefusalReason::NoLeader => (Error, "resolve the redundancy findings"),
     };
     Check::Node.finding(status, format!("the node accepts no mail: {reason}"), fix)
 }
@@ -142,7 +150,7 @@ fn space(
     let fix = FREE_SPACE;
     let is_low = free_bytes.saturating_sub(reserve_bytes) < LOW_ROOM_BYTES
         || *free_bytes < size_bytes / 100 * LOW_FREE_PERCENT;
-    if node.refusing == Some(Unready::DiskFull) || *free_bytes < reserve_bytes {
+    if node.refusing == Some(RefusalReason::DiskFull) || *free_bytes < reserve_bytes {
         let why = match *free_bytes < min_free_bytes {
             true => format!("min-free-space is {}", size(min_free_bytes)),
             false => "the node keeps that much in reserve".to_owned(),
@@ -206,8 +214,8 @@ fn judge_fsync(spool: &str, median: Option<Duration>) -> DoctorFinding {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::DoctorStatus::{Error, NotChecked, Ok, Warning};
-    use convoy_schema::finding::Kind;
+    use convoy_proto::admin::DoctorStatus::{Error, NotChecked, Ok, Warning};
+    use convoy_proto::finding::Kind;
 
     use super::*;
     use crate::testing::node_figures;
@@ -234,7 +242,7 @@ mod tests {
     #[test]
     fn min_free_space_is_blamed_only_if_less_is_free() {
         let (free_bytes, size_bytes, refusing) =
-            (170_000_000, 268_435_456, Some(Unready::DiskFull));
+            (170_000_000, 268_435_456, Some(RefusalReason::DiskFull));
         let node = NodeSnapshot { free_bytes, size_bytes, refusing, ..node_figures() };
         let reserve = "the node keeps that much in reserve";
         for (minimum, why) in

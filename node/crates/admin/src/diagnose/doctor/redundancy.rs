@@ -1,8 +1,8 @@
 //! Judges from `cluster status` which failures the cluster survives. Performs no I/O.
 
 use convoy_presentation::absence::Absence;
-use convoy_schema::admin::{ClusterStatusReply, DoctorFinding, HealthLevel};
-use convoy_schema::machine::Silence;
+use convoy_proto::admin::{ClusterStatusReply, DoctorFinding, HealthLevel};
+use convoy_proto::machine::Silence;
 
 use super::findings::Check;
 
@@ -52,9 +52,9 @@ fn tolerance(status: &ClusterStatusReply, steps: &str, first_step: Option<&str>)
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::ClusterMember;
-    use convoy_schema::admin::DoctorStatus::{Error, Ok, Warning};
-    use convoy_schema::finding::Kind;
+    use convoy_proto::admin::ClusterMember;
+    use convoy_proto::admin::DoctorStatus::{Error, Ok, Warning};
+    use convoy_proto::finding::Kind;
 
     use super::*;
 

@@ -5,7 +5,7 @@ use convoy_base::id::DEFAULT_VMTA;
 use convoy_config::Config;
 use convoy_config::model::smtp_patterns::REPLACE_PROVIDERS_FILE;
 use convoy_config::settings::DeliveryType;
-use convoy_schema::admin::DoctorFinding;
+use convoy_proto::admin::DoctorFinding;
 
 use super::findings::Check;
 

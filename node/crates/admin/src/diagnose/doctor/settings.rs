@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use convoy_config::Config;
 use convoy_config::settings::{AddDate, SourceSettings};
-use convoy_schema::admin::DoctorFinding;
+use convoy_proto::admin::DoctorFinding;
 
 use super::findings::Check;
 
@@ -91,7 +91,7 @@ fn monitoring(config: &Config) -> Vec<DoctorFinding> {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::DoctorStatus;
+    use convoy_proto::admin::DoctorStatus;
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! The steps that lead from a single node to a cluster.
 
 use convoy_config::Config;
-use convoy_schema::format::shell_word;
+use convoy_proto::format::shell_word;
 
 use crate::ports::Ports;
 

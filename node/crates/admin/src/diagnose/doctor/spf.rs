@@ -7,7 +7,7 @@ use convoy_dns::Resolve;
 use convoy_mailauth::auth_results::Verdict;
 use convoy_mailauth::spf::SpfInput;
 use convoy_message::address::ReversePath;
-use convoy_schema::admin::{DoctorFinding, DoctorStatus, PreflightStatus};
+use convoy_proto::admin::{DoctorFinding, DoctorStatus, PreflightStatus};
 use futures_util::{StreamExt as _, stream};
 
 use super::findings::Check;
@@ -66,7 +66,7 @@ async fn of_host_name(dns: &dyn Resolve, helo: &str, address: IpAddr) -> Option<
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::DoctorStatus::{Error, NotChecked, Ok as Fine, Warning};
+    use convoy_proto::admin::DoctorStatus::{Error, NotChecked, Ok as Fine, Warning};
 
     use super::*;
     use crate::diagnose::preflight::sender_domains::tests::Zone;

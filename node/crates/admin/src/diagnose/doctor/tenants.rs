@@ -3,9 +3,9 @@
 use convoy_config::Config;
 use convoy_config::model::circuit_breakers::{CircuitBreaker, SubjectKind};
 use convoy_message::signal::Harm;
-use convoy_schema::admin::DoctorFinding;
-use convoy_schema::objects::Tenant;
-use convoy_schema::wildcard::matches;
+use convoy_proto::admin::DoctorFinding;
+use convoy_proto::objects::Tenant;
+use convoy_proto::wildcard::matches;
 use convoy_state::meta::directory::Directory;
 
 use super::findings::Check;
@@ -63,7 +63,7 @@ fn stops_dead_lists(rule: &CircuitBreaker) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::DoctorStatus;
+    use convoy_proto::admin::DoctorStatus;
 
     use super::*;
 

@@ -2,30 +2,19 @@
 
 use convoy_config::Config;
 use convoy_config::settings::Privacy;
-use convoy_schema::admin::DoctorFinding;
-use convoy_state::format::Feature;
+use convoy_proto::admin::DoctorFinding;
 
 use super::findings::Check;
 
-const FINISH_UPGRADE: &str = "upgrade all nodes, then run `mtactl cluster upgrade --finish`";
-
-pub(super) fn judge(config: &Config, level: u32) -> Vec<DoctorFinding> {
-    let has_level = Feature::Holds.is_enabled_at(level);
+pub(super) fn judge(config: &Config) -> Vec<DoctorFinding> {
     if !config.holds_failing_mail() {
-        let first = if has_level { String::new() } else { format!("{FINISH_UPGRADE}, and ") };
         let detail = match config.refusal_waves() {
             Some(_) => "a fault of one node, a shared server or a sender's DNS bounces good mail",
             None => "if a provider refuses valid addresses by mistake, all their mail bounces",
         };
-        return vec![Check::Waves.warning(detail, format!("{first}add `hold-failing-mail yes`"))];
+        return vec![Check::Waves.warning(detail, "add `hold-failing-mail yes`")];
     }
-    let of_level = (!has_level).then(|| {
-        let needed = Feature::Holds.level();
-        let detail =
-            format!("hold-failing-mail has only a part of its effect below level {needed}");
-        Check::Waves.warning(detail, FINISH_UPGRADE)
-    });
-    of_level.into_iter().chain(history(config)).collect()
+    history(config).into_iter().collect()
 }
 
 fn history(config: &Config) -> Option<DoctorFinding> {
@@ -49,15 +38,14 @@ mod tests {
         let (mut without_history, mut redacted) = (on.clone(), on.clone());
         without_history.history = None;
         redacted.history.as_mut().unwrap().privacy = Some(Privacy::Redacted("x".into()));
-        assert!(judge(&on, 6).is_empty());
-        for (config, level, fix) in [
-            (Config::from_text("").unwrap(), 6, "add `hold-failing-mail yes`"),
-            (Config::from_text("hold-refusal-waves yes\n").unwrap(), 6, "add `hold-failing-mail"),
-            (on, 5, "upgrade all nodes"),
-            (without_history, 6, "set `history yes`"),
-            (redacted, 6, "use a hash"),
+        assert!(judge(&on).is_empty());
+        for (config, fix) in [
+            (Config::from_text("").unwrap(), "add `hold-failing-mail yes`"),
+            (Config::from_text("hold-refusal-waves yes\n").unwrap(), "add `hold-failing-mail"),
+            (without_history, "set `history yes`"),
+            (redacted, "use a hash"),
         ] {
-            let found = judge(&config, level);
+            let found = judge(&config);
             assert!(found.len() == 1 && found[0].fix.starts_with(fix), "{found:?}");
             assert_eq!(found[0].check, "waves");
         }

@@ -8,7 +8,7 @@ use convoy_mailauth::auth_results::Verdict;
 use convoy_mailauth::dmarc::{
     self, Disposition, Evaluation, Identifier, Mechanism, Policy, Record,
 };
-use convoy_schema::admin::{PreflightCopy, PreflightSource};
+use convoy_proto::admin::{PreflightCopy, PreflightSource};
 
 use super::findings::{Check, Finding, ONE_AUTHOR, RETRY_DNS, result_name};
 use super::outbound::Outbound;

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use convoy_base::id::QueueName;
 use convoy_mailauth::auth_results::Verdict;
-use convoy_schema::admin::{PreflightFinding, PreflightStatus};
+use convoy_proto::admin::{PreflightFinding, PreflightStatus};
 
 /// The fix for a finding that is unknown because of the DNS.
 pub(crate) const RETRY_DNS: &str = "check the name servers of that name, and try again";

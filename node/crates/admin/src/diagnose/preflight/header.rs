@@ -171,7 +171,7 @@ fn structure(value: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::PreflightStatus;
+    use convoy_proto::admin::PreflightStatus;
 
     use super::*;
 

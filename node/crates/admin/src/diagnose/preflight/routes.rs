@@ -7,7 +7,7 @@ use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_message::address::Address;
 use convoy_message::loose_address;
-use convoy_schema::admin::PreflightRequest;
+use convoy_proto::admin::PreflightRequest;
 use convoy_state::model::Composed;
 use tokio::time::timeout_at;
 use tonic::Status;

@@ -9,7 +9,7 @@ use convoy_mailauth::auth_results::Verdict;
 use convoy_mailauth::dkim::first_from_address;
 use convoy_mailauth::spf::{SpfAnswer, SpfInput, SpfQuery, SpfResolver, evaluate};
 use convoy_message::address::Address;
-use convoy_schema::admin::PreflightStatus;
+use convoy_proto::admin::PreflightStatus;
 
 use super::findings::{Check, Finding, RETRY_DNS};
 use super::outbound::Outbound;

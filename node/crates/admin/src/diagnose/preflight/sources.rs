@@ -7,7 +7,7 @@ use convoy_dns::Resolve;
 use convoy_mailauth::auth_results::{AuthCheckResult, Verdict};
 use convoy_mailauth::spf::SpfInput;
 use convoy_message::address::{Address, ReversePath, domain_key};
-use convoy_schema::admin::PreflightStatus;
+use convoy_proto::admin::PreflightStatus;
 use convoy_state::preview::Preview;
 use futures_util::future::join;
 use futures_util::{StreamExt as _, stream};

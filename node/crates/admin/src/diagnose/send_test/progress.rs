@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use convoy_config::settings::DeliveryType;
-use convoy_schema::admin::watch_event::Event;
-use convoy_schema::admin::{
+use convoy_proto::admin::watch_event::Event;
+use convoy_proto::admin::{
     AcctRow, ConnectionFailure, RecipientState, TestLine, TestOutcome, TestResult, TestTransfer,
     WatchEvent,
 };

@@ -1,7 +1,7 @@
 //! The metrics of deferrals and bounces by the cause and scope of their replies.
 
 use convoy_config::model::reply_table::NO_SCOPE;
-use convoy_schema::deferrals::CauseCount;
+use convoy_proto::deferrals::CauseCount;
 
 use super::writer::{MetricsWriter, label};
 

@@ -1,6 +1,6 @@
 //! The metric of the cluster's findings.
 
-use convoy_schema::admin::HealthFinding;
+use convoy_proto::admin::HealthFinding;
 
 use super::writer::{MetricsWriter, label};
 use crate::notifications::subject_label;
@@ -25,7 +25,7 @@ pub(super) fn write(page: &mut MetricsWriter, findings: &[HealthFinding]) {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::finding::Kind;
+    use convoy_proto::finding::Kind;
 
     use super::*;
 

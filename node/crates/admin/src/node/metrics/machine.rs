@@ -1,7 +1,7 @@
 //! The metrics of the node's machine: its clock, disk and links, and its fitness to lead.
 
 use convoy_base::id::NodeId;
-use convoy_schema::machine::{Cause, ClockState, Dependency, MachineReport};
+use convoy_proto::machine::{Cause, ClockState, Dependency, MachineReport};
 
 use super::writer::{MetricsWriter, label, unlabelled};
 use crate::cluster::machines::disk::{contents, shortage, used_percent};
@@ -138,7 +138,7 @@ fn seconds(micros: u64) -> f64 {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use convoy_schema::machine::{Clock, Disk, FileSpace, Impairment, Latency, Link, StoreSpace};
+    use convoy_proto::machine::{Clock, Disk, FileSpace, Impairment, Latency, Link, StoreSpace};
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use convoy_schema::backlog::{QueueState, Waiting};
+use convoy_proto::backlog::{QueueState, Waiting};
 
 use super::writer::{MetricsWriter, label};
 
@@ -51,7 +51,7 @@ fn queue_labels(state: &QueueState) -> String {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use convoy_schema::backlog::{Cause, Trouble};
+    use convoy_proto::backlog::{Cause, Trouble};
 
     use super::*;
 

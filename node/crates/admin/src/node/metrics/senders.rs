@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use convoy_base::id::GroupId;
-use convoy_schema::senders::{ListSendersRequest, Sender, SenderKind};
+use convoy_proto::senders::{ListSendersRequest, Sender, SenderKind};
 
 use super::writer::{MetricsWriter, label};
 use crate::ports::Ports;

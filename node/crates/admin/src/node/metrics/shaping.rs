@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use convoy_base::clock::Timestamp;
 use convoy_message::attempt_stats::OTHER;
-use convoy_schema::controllers::ControllerScope;
-use convoy_schema::shaping::Controller;
-use convoy_schema::shaping::controller::Phase;
-use convoy_schema::shaping_text;
+use convoy_proto::controllers::ControllerScope;
+use convoy_proto::shaping::Controller;
+use convoy_proto::shaping::controller::Phase;
+use convoy_proto::shaping_text;
 use convoy_state::meta::shaping::Controllers;
 
 use super::writer::{MetricsWriter, label};
@@ -136,7 +136,7 @@ pub(super) fn write(page: &mut MetricsWriter, all: &Controllers, now: Timestamp)
 
 #[cfg(test)]
 pub(super) mod tests {
-    use convoy_schema::shaping::Limits;
+    use convoy_proto::shaping::Limits;
 
     use super::*;
 

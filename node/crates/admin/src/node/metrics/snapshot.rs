@@ -7,10 +7,10 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, QueueName};
 use convoy_message::TlsStats;
 use convoy_message::attempt_stats::Attempts;
-use convoy_schema::admin as proto;
-use convoy_schema::deferrals::CauseCount;
-use convoy_schema::machine::MachineReport;
-use convoy_schema::webhooks::StoredWebhook;
+use convoy_proto::admin as proto;
+use convoy_proto::deferrals::CauseCount;
+use convoy_proto::machine::MachineReport;
+use convoy_proto::webhooks::StoredWebhook;
 use convoy_state::floating::View;
 use convoy_state::meta::shaping::Controllers;
 
@@ -63,7 +63,7 @@ pub(crate) struct MetricsSnapshot {
     /// The age of the oldest message in each of the largest queues.
     pub(crate) queue_ages: Vec<(QueueName, Duration)>,
     /// The states of the largest queues in the whole cluster.
-    pub(crate) queue_states: Vec<convoy_schema::backlog::QueueState>,
+    pub(crate) queue_states: Vec<convoy_proto::backlog::QueueState>,
     /// Accounting rows that the collector has not received yet.
     pub(crate) waiting_rows: u64,
     /// Whether rows cannot reach the collector, or accounting files cannot be written.

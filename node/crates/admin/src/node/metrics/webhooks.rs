@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::webhooks::{StoredWebhook, Webhook, WebhookStatus};
+use convoy_proto::webhooks::{StoredWebhook, Webhook, WebhookStatus};
 use convoy_state::meta::webhooks::value;
 
 use super::writer::{MetricsWriter, label};

@@ -47,7 +47,7 @@ pub(super) fn read(main: &Path) -> io::Result<String> {
     drop(convoy_config::load_local(main, &recorder));
     let shown = |path: &PathBuf| -> io::Result<String> {
         let decoded = convoy_config::text::read_file(path, MAX_FILE_BYTES as u64)?;
-        Ok(file(&path.to_string_lossy(), &decoded.text))
+        Ok(file(&path.to_string_lossy(), &decoded))
     };
     let (paths, mut seen) = (recorder.0.into_inner(), HashSet::new());
     paths.iter().filter(|path| seen.insert(*path)).map(shown).collect()

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use convoy_schema::objects::{
-    ApiKey, ApiKeyPage, ApiKeyReply, CreateApiKeyRequest, DeleteReply, KeyScope, ListRequest,
-    NameRequest,
+use convoy_proto::objects::{
+    ApiKey, ApiKeyPage, ApiKeyReply, CreateApiKeyRequest, DeleteReply, ListRequest, NameRequest,
+    Scope,
 };
 use convoy_secret::token;
-use convoy_state::format::Feature;
 use convoy_state::meta::directory::{Entry, Object as _, token_hash};
 use tonic::Status;
 
@@ -49,15 +48,6 @@ pub(crate) async fn create(
     let CreateApiKeyRequest { name, tenant, scopes, expires_at } = request;
     names::check(ApiKey::NOUN, &name)?;
     let scopes = checked_scopes(&scopes, &tenant)?;
-    if scopes.contains(&KeyScope::Read) || scopes.contains(&KeyScope::Webhooks) {
-        commit::check_options_format(ports, "the scopes read and webhooks")?;
-    }
-    if scopes.contains(&KeyScope::Control) {
-        commit::check_self_service(ports, "the scope control")?;
-    }
-    if scopes.contains(&KeyScope::Dkim) {
-        commit::check_feature(ports, Feature::DkimScope, "API keys with the scope dkim")?;
-    }
     if expires_at.is_some_and(|end| end <= ports.meta.now().0 || end > LATEST_EXPIRY_MS) {
         let text = "the expiry must be in the future and before the year 9999";
         return Err(Status::invalid_argument(text));
@@ -76,17 +66,17 @@ pub(crate) async fn create(
 }
 
 /// The scopes in order and without repetitions; `send` if there are none.
-fn checked_scopes(numbers: &[i32], tenant: &str) -> Result<BTreeSet<KeyScope>, Status> {
-    let checked = |number: &i32| match KeyScope::try_from(*number) {
+fn checked_scopes(numbers: &[i32], tenant: &str) -> Result<BTreeSet<Scope>, Status> {
+    let checked = |number: &i32| match Scope::try_from(*number) {
         Ok(
-            scope @ (KeyScope::Send
-            | KeyScope::Suppress
-            | KeyScope::Read
-            | KeyScope::Control
-            | KeyScope::Dkim
-            | KeyScope::Webhooks),
+            scope @ (Scope::Send
+            | Scope::Suppress
+            | Scope::Read
+            | Scope::Control
+            | Scope::Dkim
+            | Scope::Webhooks),
         ) => Ok(scope),
-        Ok(KeyScope::Unspecified) | Err(_) => Err(Status::invalid_argument(
+        Ok(Scope::Unspecified) | Err(_) => Err(Status::invalid_argument(
             "a scope must be send, suppress, read, control, webhooks, dkim, monitor, operator or \
              admin",
         )),
@@ -97,7 +87,7 @@ fn checked_scopes(numbers: &[i32], tenant: &str) -> Result<BTreeSet<KeyScope>, S
         )),
     };
     if numbers.is_empty() {
-        return Ok(BTreeSet::from([KeyScope::Send]));
+        return Ok(BTreeSet::from([Scope::Send]));
     }
     numbers.iter().map(checked).collect()
 }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
 use convoy_config::Config;
-use convoy_schema::objects::credentials_server::Credentials as _;
-use convoy_schema::objects::{
-    ApiKeyReply, CreateApiKeyRequest, CreateUserRequest, GetRequest, KeyScope, ListRequest,
-    NameRequest, Scope, Tenant, UpdateUserRequest, User, UserOptions,
+use convoy_proto::objects::credentials_server::Credentials as _;
+use convoy_proto::objects::{
+    ApiKeyReply, CreateApiKeyRequest, CreateUserRequest, GetRequest, ListRequest, NameRequest,
+    Scope, Tenant, UpdateUserRequest, User,
 };
 use convoy_secret::password::PasswordHash;
 use convoy_state::api::{Meta, ReportError};
@@ -114,18 +114,16 @@ async fn a_user_is_created_revoked_given_a_password_and_deleted() {
 }
 
 #[tokio::test]
-async fn a_configured_user_is_revoked_from_level_3_on_and_never_called_missing() {
+async fn a_configured_user_is_revoked_and_never_called_missing() {
     let service = service().await;
     let update = UpdateUserRequest { name: "own".into(), ..Default::default() };
     for refusal in [
-        service.revoke_user(named("own")).await.unwrap_err(),
         service.update_user(Request::new(update)).await.unwrap_err(),
         service.delete_user(named("own")).await.unwrap_err(),
     ] {
         assert_eq!(refusal.code(), Code::FailedPrecondition);
         assert!(refusal.message().contains("<smtp-user>"), "{refusal}");
     }
-    service.ports.meta.change(Change::raise_level(3)).await.unwrap();
     let revoked = service.revoke_user(named("own")).await.unwrap().into_inner();
     assert!(revoked.configured && revoked.user.unwrap().revoked);
     let restored = users::restore(&service.ports, named("own").into_inner()).await.unwrap();
@@ -195,25 +193,4 @@ async fn a_token_authenticates_until_its_key_is_revoked() {
     assert_eq!(shown.into_inner(), ApiKeyReply { key: Some(key), ..Default::default() });
     service.revoke_api_key(named("k")).await.unwrap();
     assert!(holder().is_none());
-}
-
-#[tokio::test]
-async fn options_and_new_scopes_are_refused_below_level_3() {
-    let service = service().await;
-    let user = |transactional| {
-        let (name, password_hash) = ("ann".to_owned(), Some(HASH.to_owned()));
-        let options = Some(UserOptions { transactional });
-        Request::new(CreateUserRequest { name, password_hash, options, ..Default::default() })
-    };
-    let mut refusals = vec![service.create_user(user(Some(true))).await.unwrap_err()];
-    for scope in [KeyScope::Read, KeyScope::Webhooks, KeyScope::Control] {
-        let (name, scopes) = ("k".to_owned(), vec![scope.into()]);
-        let key = CreateApiKeyRequest { name, scopes, ..Default::default() };
-        refusals.push(service.create_api_key(Request::new(key)).await.unwrap_err());
-    }
-    for refusal in refusals {
-        assert_eq!(refusal.code(), Code::FailedPrecondition);
-        assert!(refusal.message().contains("cluster upgrade --finish"), "{refusal}");
-    }
-    service.create_user(user(None)).await.unwrap();
 }

@@ -3,11 +3,11 @@
 
 use bytes::Bytes;
 use convoy_config::settings::SmtpUser;
-use convoy_schema::objects::{
+use convoy_proto::objects::{
     CreateUserRequest, DeleteReply, ListRequest, NameRequest, StoredOptions, UpdateUserRequest,
     User, UserOptions, UserPage, UserReply,
 };
-use convoy_schema::pauses::PauseType;
+use convoy_proto::pauses::PauseType;
 use convoy_secret::password::{PasswordError, PasswordHash};
 use convoy_secret::token;
 use convoy_state::meta::directory::Entry;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use convoy_mailauth::dkim::{self, Key};
-use convoy_schema::objects::{
+use convoy_proto::objects::{
     CreateDkimKeyRequest, DkimKey, DkimKeyReply, DkimKeyState, ImportDkimKeyRequest,
 };
 use convoy_state::meta::directory::Entry;

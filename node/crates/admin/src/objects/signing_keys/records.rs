@@ -12,7 +12,7 @@ use convoy_base::clock::{Instant, monotonic};
 use convoy_config::Config;
 use convoy_mailauth::dkim::record;
 use convoy_message::address::{check_domain, domain_key};
-use convoy_schema::objects::{DkimKey, DkimKeyState};
+use convoy_proto::objects::{DkimKey, DkimKeyState};
 use convoy_state::meta::directory::Directory;
 use futures_util::future::join_all;
 use tokio::task::spawn_blocking;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use convoy_base::id::NodeId;
-use convoy_schema::admin as proto;
-use convoy_schema::objects::{DkimKey, DkimKeyState};
+use convoy_proto::admin as proto;
+use convoy_proto::objects::{DkimKey, DkimKeyState};
 use convoy_secret::seal::Owner;
 use convoy_state::meta::webhooks::value;
 use tonic::Status;

@@ -1,7 +1,7 @@
 //! The rules for a DKIM key that a tenant creates with its own API key.
 
-use convoy_schema::objects::{CreateDkimKeyRequest, DkimKey, DkimKeyReply, Tenant};
-use convoy_schema::tenant_lists::has_domain;
+use convoy_proto::objects::{CreateDkimKeyRequest, DkimKey, DkimKeyReply, Tenant};
+use convoy_proto::tenant_lists::has_domain;
 use tonic::Status;
 
 use super::{add, names};

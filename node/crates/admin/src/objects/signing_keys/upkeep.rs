@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
-use convoy_schema::objects::{DkimKey, DkimKeyState};
+use convoy_proto::objects::{DkimKey, DkimKeyState};
 use convoy_state::meta::directory::{self, Entry, Object as _};
 use convoy_state::meta::model::{Change, ChangeOutcome};
 use futures_util::{StreamExt as _, stream};

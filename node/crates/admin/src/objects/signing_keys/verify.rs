@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use convoy_dns::{DnsError, Resolve};
 use convoy_mailauth::dkim::published_problems;
-use convoy_schema::objects::{DkimKey, DkimKeyReply, DkimKeyState};
+use convoy_proto::objects::{DkimKey, DkimKeyReply, DkimKeyState};
 use convoy_state::meta::directory::{self, Entry, Object as _};
 use convoy_state::meta::model::{Change, ChangeOutcome};
 use tonic::Status;

@@ -4,13 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::monotonic;
-use convoy_schema::objects::suppression_entries_server::SuppressionEntriesServer;
-use convoy_schema::objects::{
+use convoy_proto::objects::suppression_entries_server::SuppressionEntriesServer;
+use convoy_proto::objects::{
     EntryFilter, ImportEntriesReply, ImportEntriesRequest, RemoveEntriesReply,
     RemoveEntriesRequest, SelectEntriesRequest, SelectedEntries, SuppressionChange,
     SuppressionEdit, SuppressionKey,
 };
-use convoy_state::format::Feature;
 use convoy_state::meta::suppression::{domain, has_condition, is_learned, reply};
 use tonic::{Request, Status};
 
@@ -19,7 +18,7 @@ use super::{
     Author, Call, Effect, MAX_ENTRIES, MAX_REQUEST_BYTES, Service, page_tokens, unreadable,
 };
 use crate::actions::Action;
-use crate::objects::commit::{check_feature, check_tenant, directory};
+use crate::objects::commit::{check_tenant, directory};
 use crate::rpc::reply::{Reply, refused};
 
 /// The maximum length of an import's id.
@@ -67,18 +66,6 @@ impl Service {
         action.run(self.remove_matching(request.into_inner(), author)).await
     }
 
-    /// Checks that the cluster format version has imports and covered entries.
-    fn check_undo_format(&self) -> Result<(), Status> {
-        if Feature::SuppressionUndo.is_enabled_at(self.ports.meta.cluster().borrow().level) {
-            return Ok(());
-        }
-        Err(Status::failed_precondition(format!(
-            "import ids and removal by import, source or time need format {}: upgrade all nodes, \
-             then run `mtactl cluster upgrade --finish`",
-            Feature::SuppressionUndo.level()
-        )))
-    }
-
     async fn store_import(
         &self,
         request: ImportEntriesRequest,
@@ -87,11 +74,10 @@ impl Service {
         let ImportEntriesRequest { entries, mut import_id, replace, dry_run } = request;
         if !import_id.is_empty() {
             check_id(&import_id)?;
-            self.check_undo_format()?;
         }
         if dry_run {
             import_id.clear();
-        } else if import_id.is_empty() && self.check_undo_format().is_ok() {
+        } else if import_id.is_empty() {
             import_id = format!("{:012x}", rand::random::<u64>() >> 16);
         }
         let call = if replace { Call::Add } else { Call::Import };
@@ -108,8 +94,6 @@ impl Service {
     ) -> Result<EntryFilter, Status> {
         let mut filter = normalised(filter)?;
         if !(filter.domain.is_empty() && filter.reply.is_empty() && provider.is_empty()) {
-            let what = "removals by provider, domain or reply";
-            check_feature(&self.ports, Feature::SuppressionDomains, what)?;
             // Undoing a receiver's refusals must not release those who have asked for no mail.
             if filter.source.is_empty() && filter.import_id.is_empty() {
                 filter.source.push_str("bounce");
@@ -128,7 +112,6 @@ impl Service {
         let RemoveEntriesRequest { tenant, filter, page_token, dry_run, provider } = request;
         let filter = self.removal_filter(filter, &provider)?;
         check_tenant(&self.ports, &tenant)?;
-        self.check_undo_format()?;
         let (provider, size) = if provider.is_empty() {
             (None, MAX_ENTRIES)
         } else {

@@ -8,7 +8,7 @@ use convoy_base::id::DEFAULT_VMTA;
 use convoy_config::model::rollups::is_rollup;
 use convoy_dns::mx_cache::rollup_of;
 use convoy_dns::{DnsError, Mx};
-use convoy_schema::objects::SelectedEntry;
+use convoy_proto::objects::SelectedEntry;
 use convoy_state::meta::suppression::domain;
 use futures_util::future::join_all;
 use tokio::time::timeout;

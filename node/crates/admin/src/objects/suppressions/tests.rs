@@ -6,10 +6,11 @@ use std::time::Duration;
 use convoy_base::clock::monotonic;
 use convoy_base::id::{GroupId, NodeId};
 use convoy_config::Config;
-use convoy_schema::machine::Disk;
-use convoy_schema::storage::cluster_change::Kind;
+use convoy_proto::machine::Disk;
+use convoy_proto::storage::cluster_change::Kind;
 use convoy_state::api::{Meta, ReportError};
 use convoy_state::command::{Draft, entry};
+use convoy_state::format::FORMAT;
 use convoy_state::health::{Answer, MachineHealth};
 use convoy_state::machine::{CommandResult, CommittedEntry, Memory, StateMachine as _};
 use convoy_state::meta::apply::{MetaMachine, MetaView};
@@ -44,10 +45,12 @@ impl Meta for Group {
             return Box::pin(ready(Ok(ChangeOutcome::Done)));
         }
         let (machine, rows, sizes) = &mut *self.state.lock();
-        let payload = entry(2, self.now(), std::iter::once(&mut Draft::cluster(&change))).payload;
+        let payload =
+            entry(FORMAT, self.now(), std::iter::once(&mut Draft::cluster(&change))).payload;
         sizes.push(payload.len());
         let (group, index) = (GroupId::META, sizes.len() as u64);
-        let entry = CommittedEntry { group, index, term: 1, format: 2, payload, bodies: vec![] };
+        let entry =
+            CommittedEntry { group, index, term: 1, format: FORMAT, payload, bodies: vec![] };
         let outcome = match machine.apply(&entry, rows).unwrap()[0] {
             CommandResult::Changed(count) => ChangeOutcome::Number(count),
             _ => ChangeOutcome::Refused,
@@ -92,7 +95,7 @@ async fn start() -> (Service, Arc<Group>) {
     let (machine, view) = MetaMachine::new();
     let state = Mutex::new((machine, Memory::default(), vec![]));
     let group = Arc::new(Group { view, health: Arc::default(), state });
-    group.change(Change::raise_level(2)).await.unwrap();
+    group.change(Change::raise_level(FORMAT)).await.unwrap();
     let runtime = Arc::new(testing::Runtime::new(Config::from_text("").unwrap()));
     let ports = Ports { meta: group.clone(), ..testing::ports(runtime) };
     (Service::new(Arc::new(ports)), group)
@@ -119,7 +122,7 @@ async fn invalid_entries_are_skipped_and_the_others_stored() {
     ];
     let added = service.add(request(entries)).await.unwrap().into_inner();
     let skipped: Vec<_> = added.skipped.iter().map(|entry| entry.position).collect();
-    assert_eq!((added.changed, added.unchanged, skipped), (1, 1, vec![1, 2, 3, 4]));
+    assert_eq!((added.changed, added.unchanged, skipped), (2, 1, vec![1, 3, 4]));
 
     let addresses = vec!["ANN@example.com".to_owned(), "bob@example.com".to_owned()];
     let removal = RemoveSuppressionsRequest { tenant: String::new(), addresses };
@@ -215,25 +218,17 @@ async fn a_full_disk_stops_only_bulk_additions() {
 }
 
 #[tokio::test]
-async fn below_level_3_an_import_has_no_id_and_a_removal_by_filter_is_refused() {
-    use convoy_schema::objects::suppression_entries_server::SuppressionEntries as Entries;
-    use convoy_schema::objects::{EntryFilter, ImportEntriesRequest, RemoveEntriesRequest};
+async fn an_invalid_import_id_and_an_empty_filter_are_refused() {
+    use convoy_proto::objects::suppression_entries_server::SuppressionEntries as Entries;
+    use convoy_proto::objects::{EntryFilter, ImportEntriesRequest, RemoveEntriesRequest};
 
     let (service, _) = start().await;
-    let import = |id: &str| {
-        let (entries, import_id) = (vec![of("ann@example.com")], id.to_owned());
-        let request = ImportEntriesRequest { entries, import_id, ..Default::default() };
-        Entries::import(&service, Request::new(request))
-    };
-    assert_eq!(import("mine").await.unwrap_err().code(), Code::FailedPrecondition);
-    assert_eq!(import("a b").await.unwrap_err().code(), Code::InvalidArgument);
-    let reply = import("").await.unwrap().into_inner();
-    assert_eq!((reply.result.unwrap().changed, &*reply.import_id), (1, ""));
-    for (source, code) in [("", Code::InvalidArgument), ("import", Code::FailedPrecondition)] {
-        let filter = Some(EntryFilter { source: source.into(), ..EntryFilter::default() });
-        let request = Request::new(RemoveEntriesRequest { filter, ..Default::default() });
-        assert_eq!(Entries::remove(&service, request).await.unwrap_err().code(), code);
-    }
+    let (entries, import_id) = (vec![of("ann@example.com")], "a b".to_owned());
+    let request = Request::new(ImportEntriesRequest { entries, import_id, ..Default::default() });
+    assert_eq!(Entries::import(&service, request).await.unwrap_err().code(), Code::InvalidArgument);
+    let filter = Some(EntryFilter::default());
+    let request = Request::new(RemoveEntriesRequest { filter, ..Default::default() });
+    assert_eq!(Entries::remove(&service, request).await.unwrap_err().code(), Code::InvalidArgument);
 }
 
 #[test]
@@ -247,7 +242,7 @@ fn only_a_deliberate_entry_is_a_whole_domain() {
         ("*@x.example", "bounce", Call::Import, false),
     ] {
         let entry = Suppression { source: source.into(), ..of(address) };
-        let name = stored_name(&entry, call, None).ok();
+        let name = stored_name(&entry, call).ok();
         assert_eq!(name.as_deref(), is_stored.then_some("@x.example"), "{address}");
     }
 }

@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use convoy_base::id::GroupId;
 use convoy_base::retry::Retry;
-use convoy_schema::objects::{
+use convoy_proto::objects::{
     EntryFilter, SelectedEntry, SuppressionChange, SuppressionEdit, SuppressionKey,
 };
-use convoy_schema::waves::{Fault, ReplyKind, Wave, WaveState};
+use convoy_proto::waves::{Fault, ReplyKind, Wave, WaveState};
 use convoy_state::api::put_wave;
 use convoy_state::history::without_type;
 use convoy_state::meta::suppression::TenantOutcome;
@@ -196,7 +196,7 @@ fn permanent_status(word: &str) -> Option<(u16, u16)> {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::objects::Suppression;
+    use convoy_proto::objects::Suppression;
 
     use super::*;
 

@@ -6,8 +6,8 @@ use std::iter::successors;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use convoy_schema::objects::{DkimKey, SenderDomainReply, SenderDomainRequest, Tenant};
-use convoy_schema::tenant_lists::{NONE, has_domain};
+use convoy_proto::objects::{DkimKey, SenderDomainReply, SenderDomainRequest, Tenant};
+use convoy_proto::tenant_lists::{NONE, has_domain};
 use convoy_state::meta::directory::{Entry, Object as _};
 use sha2::{Digest as _, Sha256};
 use tonic::Status;

@@ -2,8 +2,8 @@
 
 use convoy_config::Config;
 use convoy_message::address::check_domain;
-use convoy_schema::objects::{Rate, Tenant, TenantOptions};
-use convoy_schema::tenant_lists::{NONE, is_none};
+use convoy_proto::objects::{Rate, Tenant, TenantOptions};
+use convoy_proto::tenant_lists::{NONE, is_none};
 use tonic::Status;
 
 use crate::rpc::reply::refused;

@@ -1,7 +1,7 @@
 //! Tests of the tenant service's replies.
 
 use convoy_config::Config;
-use convoy_schema::objects::tenants_server::Tenants as _;
+use convoy_proto::objects::tenants_server::Tenants as _;
 use tonic::Code;
 
 use super::*;

@@ -1,8 +1,8 @@
 //! Finds the settings of a tenant that may allow more than the operator means.
 
 use convoy_config::Config;
-use convoy_schema::objects::Tenant;
-use convoy_schema::tenant_lists::{NONE, is_none};
+use convoy_proto::objects::Tenant;
+use convoy_proto::tenant_lists::{NONE, is_none};
 use convoy_state::meta::directory::Directory;
 
 /// The maximum number of warnings about domains that another tenant claims.
@@ -43,7 +43,7 @@ pub(super) fn warnings(directory: &Directory, config: &Config, tenant: &Tenant) 
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::objects::TenantOptions;
+    use convoy_proto::objects::TenantOptions;
 
     use super::*;
 

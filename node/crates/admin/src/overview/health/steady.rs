@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use convoy_base::clock::monotonic;
-use convoy_schema::admin::{ClusterGroup, ClusterStatusReply};
-use convoy_schema::finding::Kind;
+use convoy_proto::admin::{ClusterGroup, ClusterStatusReply};
+use convoy_proto::finding::Kind;
 
 use crate::cluster::members;
 use crate::ports::Ports;
@@ -42,7 +42,7 @@ fn is_unsettled(status: &ClusterStatusReply) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::{ClusterMember, GroupReplica};
+    use convoy_proto::admin::{ClusterMember, GroupReplica};
 
     use super::*;
 

@@ -1,17 +1,18 @@
 //! Tests of the health that follows from a cluster status and the nodes' reports.
 
-use convoy_schema::admin::HealthLevel::{Critical, Warning};
+use convoy_proto::admin::HealthLevel::{Critical, Warning};
+use convoy_proto::machine::RefusalReason;
 
 use super::*;
 use crate::overview::node;
-use crate::ports::{NodeSnapshot, Unready};
+use crate::ports::NodeSnapshot;
 use crate::testing::node_figures;
 
 const NO_MAJORITY: (Kind, &str) = (Kind::NoMajority, "any words");
 
-fn report(id: u64, refusing: Option<Unready>) -> OverviewReply {
+fn report(id: u64, refusing: Option<RefusalReason>) -> OverviewReply {
     let snapshot = NodeSnapshot { damage: Vec::new(), ..node_figures() };
-    let (row, findings) = node::assess(NodeId(id), &snapshot, refusing.map(Into::into), Vec::new());
+    let (row, findings) = node::assess(NodeId(id), &snapshot, refusing, Vec::new());
     OverviewReply { nodes: vec![row], findings, ..OverviewReply::default() }
 }
 
@@ -46,8 +47,8 @@ fn judge_with_addresses(
     };
     let reports = nodes().filter_map(|(id, kind)| match kind {
         'u' => Some((id, report(id, None))),
-        'd' => Some((id, report(id, Some(Unready::Draining)))),
-        'f' => Some((id, report(id, Some(Unready::DiskFull)))),
+        'd' => Some((id, report(id, Some(RefusalReason::Draining)))),
+        'f' => Some((id, report(id, Some(RefusalReason::DiskFull)))),
         _ => None,
     });
     assess(&status, &[], &reports.collect(), of_addresses)
@@ -143,7 +144,7 @@ fn an_address_without_an_owner_is_in_the_headline() {
 #[test]
 fn an_external_finding_appears_once_and_last_and_counts_against_no_node() {
     let external = Kind::DkimRecordWrong.of("", "a record is gone");
-    let with_external = |id: u64, refusing: Option<Unready>| {
+    let with_external = |id: u64, refusing: Option<RefusalReason>| {
         let mut reply = report(id, refusing);
         let mut external = external.clone();
         if id == 2 {
@@ -158,7 +159,7 @@ fn an_external_finding_appears_once_and_last_and_counts_against_no_node() {
     let members = (1..=2).map(member).collect();
     let status = ClusterStatusReply { members, can_lose_any: 1, ..ClusterStatusReply::default() };
     let reports =
-        Reports::from([with_external(1, None), with_external(2, Some(Unready::Draining))]);
+        Reports::from([with_external(1, None), with_external(2, Some(RefusalReason::Draining))]);
     let reply = assess(&status, &[], &reports, Vec::new());
     let texts: Vec<_> = reply.findings.iter().map(|one| one.text.as_str()).collect();
     assert_eq!(texts, ["n2 accepts no mail: draining", "a record is gone"]);

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use convoy_base::clock::monotonic;
-use convoy_schema::machine::{Dependency, Disk, Outage};
+use convoy_proto::machine::{Dependency, Disk, Outage};
 use convoy_state::health::{Answer, Job, MachineHealth};
 
 use super::*;
-use crate::ports::Unready;
 use crate::testing::node_figures;
+use convoy_proto::machine::RefusalReason;
 
 const NODES: [NodeId; 2] = [NodeId(1), NodeId(2)];
 
@@ -50,10 +50,10 @@ impl Pair {
     }
 
     /// Lets a second pass, in which the runtimes have these reasons. Returns each node's answer.
-    async fn tick(&self, of_runtime: [Option<Unready>; 2]) -> [Option<RefusalReason>; 2] {
+    async fn tick(&self, of_runtime: [Option<RefusalReason>; 2]) -> [Option<RefusalReason>; 2] {
         tokio::time::advance(Duration::from_secs(1)).await;
         let answers = [0, 1].map(|n: usize| {
-            let answer = self.0[n].judgement(NODES[n]).own_refusal(of_runtime[n].map(Into::into));
+            let answer = self.0[n].judgement(NODES[n]).own_refusal(of_runtime[n]);
             self.0[n].publish_refusal(answer);
             answer
         });
@@ -75,7 +75,7 @@ impl Pair {
 #[test]
 fn a_node_that_accepts_no_mail_says_why() {
     use RefusalReason::{DiskFull, Draining};
-    use convoy_schema::admin::HealthLevel::{Critical, Ok, Warning};
+    use convoy_proto::admin::HealthLevel::{Critical, Ok, Warning};
     for (refusing, state, level, text) in [
         (None, "up", Ok, None),
         (Some(Draining), "draining", Warning, Some("n2 accepts no mail: draining")),
@@ -90,17 +90,17 @@ fn a_node_that_accepts_no_mail_says_why() {
 #[tokio::test(start_paused = true)]
 async fn all_answers_agree_for_every_reason() {
     // In the schema's order: the runtime's reason, the state, and the seconds until listeners move.
-    let table: [(Option<Unready>, &str, Option<u32>); 11] = [
-        (Some(Unready::Starting), "starting", None),
-        (Some(Unready::CatchingUp), "starting", None),
-        (Some(Unready::Draining), "draining", None),
-        (Some(Unready::Stopping), "stopping", None),
-        (Some(Unready::NoLeader), "refusing", None),
-        (Some(Unready::DiskFull), "refusing", Some(0)),
-        (Some(Unready::OthersFull), "refusing", Some(5)),
-        (Some(Unready::Stalled), "refusing", Some(5)),
-        (Some(Unready::Crowded), "refusing", Some(5)),
-        (Some(Unready::LowMemory), "refusing", Some(0)),
+    let table: [(Option<RefusalReason>, &str, Option<u32>); 11] = [
+        (Some(RefusalReason::Starting), "starting", None),
+        (Some(RefusalReason::CatchingUp), "starting", None),
+        (Some(RefusalReason::Draining), "draining", None),
+        (Some(RefusalReason::Stopping), "stopping", None),
+        (Some(RefusalReason::NoLeader), "refusing", None),
+        (Some(RefusalReason::DiskFull), "refusing", Some(0)),
+        (Some(RefusalReason::OthersFull), "refusing", Some(5)),
+        (Some(RefusalReason::Stalled), "refusing", Some(5)),
+        (Some(RefusalReason::Crowded), "refusing", Some(5)),
+        (Some(RefusalReason::LowMemory), "refusing", Some(0)),
         (None, "refusing", Some(0)),
     ];
     let reasons: Vec<_> = (1..100_i32).filter_map(|n| RefusalReason::try_from(n).ok()).collect();
@@ -130,7 +130,8 @@ async fn a_brief_or_shared_refusal_moves_no_listener() {
     {
         let pair = Pair::new();
         for states in first.chars().zip(second.chars()) {
-            pair.tick([states.0, states.1].map(|it| (it == 'x').then_some(Unready::Stalled))).await;
+            pair.tick([states.0, states.1].map(|it| (it == 'x').then_some(RefusalReason::Stalled)))
+                .await;
             assert_eq!(NODES.map(|node| pair.work_of(node).1), [true, true], "{first} {second}");
         }
     }

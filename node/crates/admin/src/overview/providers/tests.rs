@@ -1,16 +1,16 @@
 //! Tests of merging and limiting the providers.
 
-use convoy_schema::admin::OverviewReply;
+use convoy_proto::backlog::Trouble;
 
 use super::*;
 
 /// A row whose conditions are those that `trouble` names.
 fn row(name: &str, delivered: u64, deferred: u64, trouble: &str) -> ProviderOverview {
-    let (name, trouble) = (name.to_owned(), trouble.to_owned());
-    let row = ProviderOverview { name, delivered, deferred, trouble, ..Default::default() };
-    let mut report = OverviewReply { providers: vec![row], ..OverviewReply::default() };
-    crate::text_codec::complete_overview(&mut report);
-    report.providers.remove(0)
+    let all = (1..).map_while(|number: i32| Trouble::try_from(number).ok());
+    let named = all.filter(|it| trouble.split(", ").any(|part| part == it.text()));
+    let (name, conditions) = (name.to_owned(), named.map(i32::from).collect());
+    let trouble = trouble.to_owned();
+    ProviderOverview { name, delivered, deferred, trouble, conditions, ..Default::default() }
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn a_small_throttled_provider_is_judged_among_many_busier_ones() {
         ProviderOverview { queued_recipients: 9, queue: queue.clone(), ..row("slow", 0, 1, "") };
     let rows: Vec<_> =
         (0..500).map(|n| row(&format!("busy{n}"), 100, 0, "")).chain([slow]).collect();
-    let trouble = vec![convoy_schema::backlog::Trouble::Blocked.into()];
+    let trouble = vec![Trouble::Blocked.into()];
     let state = QueueState { queue, trouble, last_error: "421 no".into(), ..QueueState::default() };
     let first =
         judge(merge(rows.iter(), &Recent::default(), |name| name == "slow"), &[state]).remove(0);

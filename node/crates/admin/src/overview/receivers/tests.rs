@@ -1,6 +1,6 @@
 //! Tests of which finding a provider's trouble gives.
 
-use convoy_schema::admin::SourceOutcomes;
+use convoy_proto::admin::SourceOutcomes;
 
 use super::*;
 

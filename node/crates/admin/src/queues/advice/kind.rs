@@ -1,7 +1,7 @@
 //! Chooses the kind of advice for the cause and scope of a reply.
 
 use convoy_config::model::reply_table::{Cause, Reading, Scope};
-use convoy_schema::admin::AdviceKind;
+use convoy_proto::admin::AdviceKind;
 
 pub(super) const fn of(reading: Reading) -> AdviceKind {
     match (reading.cause, reading.scope) {

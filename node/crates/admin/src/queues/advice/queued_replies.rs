@@ -2,7 +2,7 @@
 //! queue's events, these survive a restart and a change of leader.
 
 use convoy_base::id::QueueName;
-use convoy_schema::admin as proto;
+use convoy_proto::admin as proto;
 
 use crate::ports::Ports;
 use crate::rpc::fan_out::{self, Scope};

@@ -3,8 +3,8 @@
 use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_config::model::reply_table::{Cause, Reading, Scope};
-use convoy_schema::admin::{Advice, AdviceKind, AdviceStep, QueueMode, QueueRow};
-use convoy_schema::suggestion::mtactl;
+use convoy_proto::admin::{Advice, AdviceKind, AdviceStep, QueueMode, QueueRow};
+use convoy_proto::suggestion::mtactl;
 
 /// The advice for a reading in a queue, without the parts that come from the reply.
 pub(super) fn for_reading(config: &Config, reading: Reading, row: &QueueRow) -> Advice {

@@ -1,4 +1,4 @@
-use convoy_schema::admin::{EventKind, QueueEvent, QueueMode};
+use convoy_proto::admin::{EventKind, QueueEvent, QueueMode};
 
 use super::*;
 

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use convoy_message::attempt_stats::OTHER;
-use convoy_schema::deferrals::{CauseCount, Dimension, Row};
-use convoy_schema::lookups::{Counts, LabelFilter};
-use convoy_schema::outcomes::Label;
+use convoy_proto::deferrals::{CauseCount, Dimension, Row};
+use convoy_proto::lookups::{Counts, LabelFilter};
+use convoy_proto::outcomes::Label;
 
 use crate::accounting::outcomes::{Attempts, recent_attempts};
 use crate::ports::Ports;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use convoy_base::id::GroupId;
 use convoy_base::retry::Retry;
-use convoy_schema::format;
-use convoy_schema::objects::{ActionLog, Pause, PauseTarget};
-use convoy_schema::pauses::pause_kind;
+use convoy_proto::format;
+use convoy_proto::format::pause_kind;
+use convoy_proto::objects::{ActionLog, Pause, PauseTarget};
 use convoy_state::meta::model::{Change, ChangeOutcome};
 use tonic::Status;
 

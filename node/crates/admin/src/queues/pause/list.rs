@@ -1,9 +1,9 @@
 //! Lists the pauses of queues, jobs, tenants and users, as this node has applied them.
 
-use convoy_schema::admin::PausesReply;
-use convoy_schema::format::is_by_breaker;
-use convoy_schema::objects::Pause;
-use convoy_schema::pauses::PauseType;
+use convoy_proto::admin::PausesReply;
+use convoy_proto::format::is_by_breaker;
+use convoy_proto::objects::Pause;
+use convoy_proto::pauses::PauseType;
 
 use crate::objects::commit::directory;
 use crate::ports::Ports;

@@ -1,19 +1,17 @@
 //! Tests of changing the priority of queued recipients.
 
-use convoy_base::id::NodeId;
 use convoy_config::Config;
 use tonic::Code;
 
 use super::*;
-use crate::testing::{FakeMetaGroup, MetaHandle, Runtime, Store, ports, stored};
+use crate::testing::{Runtime, Store, ports, stored};
 
 #[tokio::test]
-async fn a_priority_is_set_on_the_matching_recipients_from_format_2_on() {
-    let (store, board) = (Arc::new(Store::default()), Arc::new(FakeMetaGroup::default()));
+async fn a_priority_is_set_on_the_matching_recipients() {
+    let store = Arc::new(Store::default());
     store.insert(stored(1, 1000));
     let ports = Arc::new(Ports {
         queue: store.clone(),
-        meta: Arc::new(MetaHandle { me: NodeId(1), board: board.clone() }),
         ..ports(Arc::new(Runtime::new(Config::from_text("").unwrap())))
     });
     let set = |priority| {
@@ -25,8 +23,6 @@ async fn a_priority_is_set_on_the_matching_recipients_from_format_2_on() {
         };
         list(&ports, Scope::Here, request)
     };
-    assert_eq!(set(Some(0)).unwrap_err().code(), Code::FailedPrecondition);
-    board.edit(|cluster| cluster.level = 2);
     for wrong in [None, Some(101), Some(256)] {
         assert_eq!(set(wrong).unwrap_err().code(), Code::InvalidArgument);
     }

@@ -6,9 +6,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use convoy_base::id::{DEFAULT_VMTA, QueueName};
-use convoy_schema::controllers::{ControllerFilter, ControllerScope};
-use convoy_schema::outcomes::Label;
-use convoy_schema::shaping::{Controller, Scope, ScopedController};
+use convoy_proto::controllers::{ControllerFilter, ControllerScope};
+use convoy_proto::outcomes::Label;
+use convoy_proto::shaping::{Controller, Scope, ScopedController};
 use convoy_state::meta::shaping::Controllers;
 use tokio::time::timeout;
 

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 
 use convoy_base::id::QueueName;
 use convoy_config::Config;
-use convoy_schema::controllers::{ControllerFilter, ControllerScope, ListedController};
-use convoy_schema::idn;
-use convoy_schema::shaping::{Controller, ScopedController};
+use convoy_proto::controllers::{ControllerFilter, ControllerScope, ListedController};
+use convoy_proto::idn;
+use convoy_proto::shaping::{Controller, ScopedController};
 use convoy_state::meta::queue_pattern::QueuePattern;
 use convoy_state::meta::shaping::Controllers;
 use tonic::Status;

@@ -2,10 +2,10 @@
 
 use convoy_base::id::NodeId;
 use convoy_config::Config;
-use convoy_schema::controllers::ControllerScope::{
+use convoy_proto::controllers::ControllerScope::{
     Connection, RecipientDomain, SenderDomain, SourceAddress, Unspecified,
 };
-use convoy_schema::shaping::Suspects;
+use convoy_proto::shaping::Suspects;
 use tonic::Code;
 
 use super::*;

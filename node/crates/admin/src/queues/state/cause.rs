@@ -2,9 +2,9 @@
 //! protocol's coarser causes, and sums the recipients with the same cause. Performs no I/O.
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::backlog::{Cause, Waiting};
-use convoy_schema::format::resume_command;
-use convoy_schema::suggestion::mtactl;
+use convoy_proto::backlog::{Cause, Waiting};
+use convoy_proto::format::resume_command;
+use convoy_proto::suggestion::mtactl;
 use convoy_state::blocker::{Blocker, Mail, WaitFor};
 
 /// The group of one recipient that waits for `blocker`. Only a pause has a command, which may need

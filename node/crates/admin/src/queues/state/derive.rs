@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use convoy_base::clock::Timestamp;
 use convoy_message::attempt_stats::RECENT_WINDOW;
-use convoy_schema::backlog::{
+use convoy_proto::backlog::{
     Cause, Limit, LimitKind, QueueCensus, QueueState, Stuck, Trouble, Waiting,
 };
 use convoy_state::blocker::{QueueFacts, WaitFor, blocker};

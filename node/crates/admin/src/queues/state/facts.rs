@@ -9,9 +9,9 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_config::settings::DeliveryType;
-use convoy_schema::shaping::Controller;
-use convoy_schema::shaping::controller::Phase;
-use convoy_schema::waves::Wave;
+use convoy_proto::shaping::Controller;
+use convoy_proto::shaping::controller::Phase;
+use convoy_proto::waves::Wave;
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::meta::shaping::Controllers;
 

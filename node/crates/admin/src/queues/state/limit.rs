@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 
 use convoy_message::attempt_stats::RECENT_WINDOW;
-use convoy_schema::backlog::{Limit, LimitInUse, LimitKind, QueueCensus};
+use convoy_proto::backlog::{Limit, LimitInUse, LimitKind, QueueCensus};
 
 use super::facts::{Facts, Source};
 

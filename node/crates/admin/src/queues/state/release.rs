@@ -5,10 +5,10 @@
 //! zero, so the commands that restore those come first.
 
 use convoy_config::BACKOFF_LIMITS;
-use convoy_schema::backlog::{Cause, Limit, LimitKind, Waiting};
-use convoy_schema::controllers::ControllerScope;
-use convoy_schema::format::shell_word;
-use convoy_schema::suggestion::mtactl;
+use convoy_proto::backlog::{Cause, Limit, LimitKind, Waiting};
+use convoy_proto::controllers::ControllerScope;
+use convoy_proto::format::shell_word;
+use convoy_proto::suggestion::mtactl;
 
 use super::facts::{Facts, Source};
 

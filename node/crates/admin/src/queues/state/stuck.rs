@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use convoy_config::model::reply_table::{Cause, Echoes, Scope};
 use convoy_config::{Config, DomainSettings};
-use convoy_schema::backlog::Stuck;
+use convoy_proto::backlog::Stuck;
 
 /// A sampled recipient that has been deferred, and that nothing but its retry delays.
 pub(super) struct Deferred {

@@ -1,8 +1,8 @@
 //! Says what a group of recipients waits for, and names the next step. Performs no I/O.
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::backlog::{Cause, Limit, LimitKind, QueueCensus, Waiting};
-use convoy_schema::suggestion::mtactl;
+use convoy_proto::backlog::{Cause, Limit, LimitKind, QueueCensus, Waiting};
+use convoy_proto::suggestion::mtactl;
 
 use super::facts::Facts;
 

@@ -1,6 +1,6 @@
 //! Tests of pausing, scheduling and disabling source addresses.
 
-use convoy_schema::pauses::PauseType;
+use convoy_proto::pauses::PauseType;
 
 use super::*;
 

@@ -1,7 +1,7 @@
 //! Tests that both spellings of an international domain select the same mail.
 
 use convoy_message::address::{Address, ReversePath};
-use convoy_schema::pauses::PauseType;
+use convoy_proto::pauses::PauseType;
 use convoy_state::model::PauseRules;
 
 use super::*;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use convoy_message::{Schedule, Span};
-use convoy_schema::backlog::Cause;
-use convoy_schema::backlog::queue_states_client::QueueStatesClient;
+use convoy_proto::backlog::Cause;
+use convoy_proto::backlog::queue_states_client::QueueStatesClient;
 use convoy_state::model::{PauseRules, Stored};
 
 use super::fan_out::two;

@@ -1,8 +1,8 @@
 //! The pages that PowerMTA does not have: cluster members and groups, TLS and certificates.
 
-use convoy_presentation::tree::run_state;
-use convoy_schema::admin as proto;
-use convoy_schema::format::percent;
+use convoy_proto::admin as proto;
+use convoy_proto::format::percent;
+use convoy_proto::tree::run_state;
 
 use super::parts::missing;
 use crate::web::html::{Cell, Html};

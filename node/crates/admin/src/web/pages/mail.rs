@@ -1,7 +1,7 @@
 //! Renders the pages of one job, of queued recipients and of a deletion. Performs no I/O.
 
-use convoy_schema::admin as proto;
-use convoy_schema::format::{kbytes, other_domains};
+use convoy_proto::admin as proto;
+use convoy_proto::format::{kbytes, other_domains};
 
 use super::parts::{Frame, command_button, command_form, missing};
 use crate::queues::listed::Listed;

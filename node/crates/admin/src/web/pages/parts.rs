@@ -1,6 +1,6 @@
 //! The parts that several pages have: the frame, warnings and command forms.
 
-use convoy_schema::admin::Missing;
+use convoy_proto::admin::Missing;
 
 use crate::web::html::Html;
 use crate::web::request::PageRequest;

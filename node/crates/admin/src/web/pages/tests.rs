@@ -1,6 +1,6 @@
 //! Tests of the HTML pages, with hostile text from clients and servers in every field.
 
-use convoy_schema::admin::{
+use convoy_proto::admin::{
     CertNode, Certificate, CertificateLink, ClusterGroup, ClusterMember, JobRow, ListEnd, Missing,
     QueueEvent, QueueRow, StatusReply, TlsDomain, TlsFailure, TlsTally,
 };

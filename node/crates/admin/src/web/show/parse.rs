@@ -1,7 +1,7 @@
 //! Parses `show` commands in the syntax of `mtactl` and PowerMTA. Performs no I/O.
 
-use convoy_schema::admin as proto;
-use convoy_schema::admin::{QueueMode, Sort};
+use convoy_proto::admin as proto;
+use convoy_proto::admin::{QueueMode, Sort};
 
 use super::Show;
 use crate::web::command::is_loggable;

@@ -22,7 +22,6 @@ struct Simulation {
     oldest: u64,
     pauses: Vec<MessageEvent>,
     is_readable: bool,
-    level: u32,
     endpoint: RefCell<Endpoint>,
     accepted: RefCell<Vec<u64>>,
     requests: Cell<u64>,
@@ -78,10 +77,6 @@ impl Context for &Simulation {
     fn limits(&self) -> Limits {
         Limits { events: 10_000, age: Duration::MAX }
     }
-
-    fn level(&self) -> u32 {
-        self.level
-    }
 }
 
 impl Simulation {
@@ -91,7 +86,6 @@ impl Simulation {
             oldest: 0,
             pauses: Vec::new(),
             is_readable: true,
-            level: Feature::SkippedEvents.level(),
             endpoint: RefCell::new(endpoint),
             accepted: RefCell::default(),
             requests: Cell::default(),
@@ -110,7 +104,7 @@ impl Simulation {
         let progress = poster.progress.subscribe();
         let time = Duration::from_secs(60 * minutes);
         tokio::time::timeout(time, Box::pin(poster.run())).await.unwrap_err();
-        self.saved = progress.borrow().clone().at_level(self.level);
+        self.saved = progress.borrow().clone();
         assert!(self.saved.status.skipped_events.len() <= MAX_LISTED);
     }
 
@@ -173,7 +167,6 @@ async fn no_pattern_of_failures_costs_an_event() {
     let mut with_skips = 0;
     for seed in 0..200 {
         let mut simulation = Simulation::new(2 + seed % 67, unreliable(seed));
-        simulation.level -= u32::from(seed.is_multiple_of(4));
         let mut has_skipped = false;
         for minutes in [1, 2, 5, 10, 30].into_iter().chain([60; 40]) {
             simulation.run(minutes).await;
@@ -223,15 +216,6 @@ async fn a_full_list_neither_blocks_nor_loses_events() {
         simulation.run(30).await;
         assert_eq!((simulation.missing(), simulation.counts()), (vec![0], [0, 1, 0]));
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_older_format_keeps_the_position_before_a_skipped_event() {
-    let mut simulation = Simulation::new(9, refusing(422, |n| n == 3));
-    simulation.level -= 1;
-    simulation.run(10).await;
-    assert_eq!((simulation.missing(), simulation.counts()), (vec![3], [1, 0, 0]));
-    assert!(simulation.saved.position == "3" && simulation.saved.status.skipped_events.is_empty());
 }
 
 #[tokio::test(start_paused = true)]

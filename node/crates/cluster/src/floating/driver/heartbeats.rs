@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::{NodeId, Peer};
-use convoy_schema::floating::floating_client::FloatingClient;
-use convoy_schema::floating::floating_server::{Floating, FloatingServer};
-use convoy_schema::floating::{Answer, Heartbeat};
+use convoy_proto::floating::floating_client::FloatingClient;
+use convoy_proto::floating::floating_server::{Floating, FloatingServer};
+use convoy_proto::floating::{Answer, Heartbeat};
 use convoy_state::meta::floating::AppliedAssignments;
 use tokio::task::JoinSet;
 use tokio::time::timeout;

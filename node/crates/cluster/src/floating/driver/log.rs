@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::IpAddr;
 
-use convoy_state::format::Feature;
 use tracing::{info, warn};
 
 use super::super::owner::Event;
@@ -33,14 +32,6 @@ pub(super) fn event(event: Event, addresses: &[IpAddr]) {
             warn!("gave up floating address {addresses}: its link is down, or it is now static");
         }
     }
-}
-
-pub(super) fn level_is_too_low() {
-    warn!(
-        "floating-address has no effect below cluster level {}: upgrade all nodes, then run \
-         `mtactl cluster upgrade --finish`",
-        Feature::FloatingAddresses.level()
-    );
 }
 
 /// Logs the obstacles that are new in this node's report.

@@ -9,7 +9,7 @@ use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::{GroupId, NodeId};
 use convoy_base::retry::Retry;
 use convoy_config::{ActiveConfigVersion, Config};
-use convoy_schema::waves::Wave;
+use convoy_proto::waves::Wave;
 use convoy_state::floating::{MoveError, Mover};
 use convoy_state::health::{Hindrance, Job, Judgement};
 use convoy_state::meta::floating::{Assignments, Batch};

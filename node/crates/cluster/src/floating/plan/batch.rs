@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use convoy_base::id::NodeId;
-use convoy_schema::objects::{Action, ActionLog};
+use convoy_proto::objects::{Action, ActionLog};
 use convoy_state::meta::floating::{AUTHOR, Assignment, Batch, Reassignment};
 
 use super::inputs::{Condition, Inputs};

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use convoy_base::id::NodeId;
 use convoy_config::settings::floating::AddressGroup;
-use convoy_schema::floating::{GroupRecord, Trial, TrialPhase};
+use convoy_proto::floating::{GroupRecord, Trial, TrialPhase};
 use convoy_state::meta::floating::Assignment;
 
 use super::super::sending::{self, DAY_MS, FAILURE_AGE_MS, MAX_URGENT, MINUTE_MS, Records};

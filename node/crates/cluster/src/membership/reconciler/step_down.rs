@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::machine::Cause;
+use convoy_proto::machine::Cause;
 use convoy_state::health::{Fitness, MachineHealth};
 use convoy_state::model::RaftGroupStatus;
 use tokio::task::JoinSet;

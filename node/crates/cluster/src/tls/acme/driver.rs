@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_config::Config;
-use convoy_schema::storage::{AcmeCertificate, AcmeRequest, AcmeState};
-use convoy_state::format::Feature;
+use convoy_proto::storage::{AcmeCertificate, AcmeRequest, AcmeState};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::time::{sleep, timeout};
@@ -53,7 +52,7 @@ impl Acme {
             if self.wants_renewal_info.swap(false, Ordering::Relaxed) {
                 schedule.ask_now();
             }
-            if self.leads() && Feature::Acme.is_enabled_at(cluster.level) {
+            if self.leads() {
                 let active = cluster.configuration.as_ref().map_or(0, |active| active.version);
                 let (state, sealing) = (&cluster.acme.0, &config.sealing.keys);
                 let is_key_lost =

@@ -1,7 +1,7 @@
 //! Seals and opens the private keys of ACME. Without a sealing key, they are stored as they are.
 
 use convoy_base::id::NodeId;
-use convoy_schema::storage::{AcmeKey, AcmeState};
+use convoy_proto::storage::{AcmeKey, AcmeState};
 use convoy_secret::seal::{Owner, SealError, SealingKeys};
 use zeroize::Zeroizing;
 
@@ -100,7 +100,7 @@ pub(super) fn resealed(keys: &SealingKeys, state: &AcmeState) -> Option<AcmeStat
 #[cfg(test)]
 mod tests {
     use convoy_base::id::NodeId;
-    use convoy_schema::storage::{AcmeAccount, AcmeCertificate};
+    use convoy_proto::storage::{AcmeAccount, AcmeCertificate};
 
     use super::*;
 

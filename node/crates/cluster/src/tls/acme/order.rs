@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use convoy_schema::storage::{self, AcmeAccount, AcmeOrder, AcmeRequest};
+use convoy_proto::storage::{self, AcmeAccount, AcmeOrder, AcmeRequest};
 use convoy_secret::seal::SealingKeys;
 use convoy_state::meta::acme::is_token;
 use convoy_tls::acceptor::acme::AcmeCertificate;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::NodeId;
 use convoy_config::model::acme::Acme;
-use convoy_schema::admin::AcmeStatus;
-use convoy_schema::storage::{AcmeAttempt, AcmeCertificate, AcmeFailure, AcmeRequest, AcmeState};
+use convoy_proto::admin::AcmeStatus;
+use convoy_proto::storage::{AcmeAttempt, AcmeCertificate, AcmeFailure, AcmeRequest, AcmeState};
 
 use super::failure::{Failure, Void};
 

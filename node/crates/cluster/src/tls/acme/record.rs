@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use convoy_schema::storage::{AcmeAttempt, AcmeState};
+use convoy_proto::storage::{AcmeAttempt, AcmeState};
 use convoy_state::api::Meta;
 use convoy_state::meta::model::{Change, ChangeOutcome};
 

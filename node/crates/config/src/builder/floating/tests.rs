@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use convoy_base::id::NodeId;
 
-use crate::settings::floating::{AddressGroup, MAX_ADDRESSES, is_floating_address};
+use crate::settings::floating::{AddressGroup, MAX_ADDRESSES};
 use crate::source::MemoryFiles;
 use crate::{Config, load_both, load_for_address_service, load_local};
 
@@ -153,17 +153,6 @@ fn only_the_addresses_can_be_shared() {
         let own = load_local(node, &files).config.unwrap().floating;
         assert_eq!(own.networks.len() + own.command.iter().len(), 1, "{local}");
         assert!(load_both(shared, node, &files).config.is_none(), "{local}");
-    }
-}
-
-#[test]
-fn only_the_directive_itself_needs_the_cluster_level() {
-    for (line, expected) in [
-        ("\u{feff} Floating-Address\t192.0.2.1", true),
-        ("# floating-address 192.0.2.1", false),
-        ("floating-address-network 192.0.2.0/24", false),
-    ] {
-        assert_eq!(is_floating_address(line), expected, "{line}");
     }
 }
 

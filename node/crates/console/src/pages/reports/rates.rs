@@ -1,8 +1,8 @@
 //! The rates of deferrals, bounces and complaints, and when one is too high. Performs no I/O.
 
 use convoy_presentation::outcome_report;
-use convoy_schema::labels::{BOUNCED, COMPLAINT, DEFERRED};
-use convoy_schema::lookups::Counts;
+use convoy_proto::labels::{BOUNCED, COMPLAINT, DEFERRED};
+use convoy_proto::lookups::Counts;
 
 use crate::chart::Chart;
 

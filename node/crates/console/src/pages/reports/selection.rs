@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use convoy_presentation::outcome_report::Question;
-use convoy_schema::labels::{self, DEFERRED, DELIVERED, LABELS, OUTCOMES};
-use convoy_schema::outcomes::Label;
+use convoy_proto::labels::{self, DEFERRED, DELIVERED, LABELS, OUTCOMES};
+use convoy_proto::outcomes::Label;
 
 use crate::links;
 use crate::parameters::Parameters;

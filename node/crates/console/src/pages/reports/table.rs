@@ -1,12 +1,12 @@
 //! Turns the lines of a report into a table whose figures link to their messages. Performs no I/O.
 
 use convoy_presentation::outcome_report::Line;
-use convoy_schema::format;
-use convoy_schema::labels::{
+use convoy_proto::format;
+use convoy_proto::labels::{
     self, ACCEPTED, DEFERRED, DELETED, DELIVERED, OUTCOMES, POSTPONED, SUPPRESSED,
 };
-use convoy_schema::lookups::{Counts, Outcome, OutcomeGroup};
-use convoy_schema::outcomes::Label;
+use convoy_proto::lookups::{Counts, Outcome, OutcomeGroup};
+use convoy_proto::outcomes::Label;
 use convoy_state::statistics::reports::description;
 
 use super::rates::RATES;

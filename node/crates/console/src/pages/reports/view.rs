@@ -7,11 +7,11 @@ use convoy_admin::calls::Lookups;
 use convoy_base::clock::Timestamp;
 use convoy_presentation::outcome_report::{Answer, Line, Plan, Question};
 use convoy_presentation::report;
-use convoy_schema::labels::{self, BOUNCED, DEFERRED, OUTCOMES, REMOTE_BOUNCE};
-use convoy_schema::lookups::{
+use convoy_proto::labels::{self, BOUNCED, DEFERRED, OUTCOMES, REMOTE_BOUNCE};
+use convoy_proto::lookups::{
     Dimension, OutcomeGroup, OutcomesReply, OutcomesRequest, ReportRequest,
 };
-use convoy_schema::outcomes::Label;
+use convoy_proto::outcomes::Label;
 use tonic::Status;
 
 use super::rates::{RATES, Rate, RateChart};
@@ -306,7 +306,7 @@ async fn queued_note(context: &Context, selection: &Selection, now_ms: u64) -> O
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::lookups::{Counts, LabelValue, PeriodSum};
+    use convoy_proto::lookups::{Counts, LabelValue, PeriodSum};
     use serde_json::{Value, json};
 
     use super::*;

@@ -11,7 +11,7 @@ use convoy_mailauth::dkim::{self, Algorithm, Key};
 use convoy_message::address::Address;
 use convoy_message::headers::Headers;
 use convoy_message::{KeyText, MessageDkimOptions};
-use convoy_schema::objects::DkimKeyState;
+use convoy_proto::objects::DkimKeyState;
 use convoy_state::meta::directory::Directory;
 
 use super::failure::SigningFailure;

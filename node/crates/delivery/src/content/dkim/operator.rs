@@ -4,7 +4,7 @@
 use convoy_config::settings::{Identity, SignatureSettings};
 use convoy_message::address::domain_key;
 use convoy_message::headers::Headers;
-use convoy_schema::objects::Tenant;
+use convoy_proto::objects::Tenant;
 use convoy_state::meta::directory::Directory;
 
 use super::choice::SigningInput;

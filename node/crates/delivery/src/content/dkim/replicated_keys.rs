@@ -10,7 +10,7 @@ use std::time::Duration;
 use convoy_base::clock::Timestamp;
 use convoy_base::serial::Mutex;
 use convoy_mailauth::dkim::Key;
-use convoy_schema::objects::DkimKey;
+use convoy_proto::objects::DkimKey;
 use convoy_secret::seal::{Owner, SealError, SealingKeys};
 use convoy_state::meta::directory::Entry;
 

@@ -3,7 +3,7 @@
 
 use convoy_mailauth::dkim;
 use convoy_message::headers::Headers;
-use convoy_schema::objects::{DkimKeyState, Tenant};
+use convoy_proto::objects::{DkimKeyState, Tenant};
 use convoy_state::meta::directory::Directory;
 
 use super::choice::{SelectedKey, SigningIdentity, is_name, replicated};

@@ -2,7 +2,7 @@
 
 use convoy_base::id::QueueName;
 use convoy_mailauth::dkim::{self, Algorithm, Key};
-use convoy_schema::objects::{DkimKey, DkimKeyState, Tenant};
+use convoy_proto::objects::{DkimKey, DkimKeyState, Tenant};
 use convoy_secret::seal::{Owner, SealingKeys};
 use convoy_state::meta::directory::Entry;
 

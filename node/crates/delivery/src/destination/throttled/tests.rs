@@ -2,7 +2,7 @@
 
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::{GroupId, Locator};
-use convoy_schema::shaping::Scope;
+use convoy_proto::shaping::Scope;
 
 use super::*;
 use crate::store::claims::Claims;

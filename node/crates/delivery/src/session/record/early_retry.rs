@@ -21,7 +21,7 @@ pub(super) fn apply(
     path: &DeliveryPath,
     verdicts: &mut [(usize, Verdict)],
 ) {
-    let (config, shared) = (&session.config, &session.shared);
+    let shared = &session.shared;
     let server = || path.destination_ip.parse::<IpAddr>().ok();
     let is_backoff = || shared.backoff.is_backoff(&session.queue, &session.settings);
     for (i, verdict) in verdicts {
@@ -34,16 +34,16 @@ pub(super) fn apply(
             }
             Class::Deferred if is_backoff() => {}
             Class::Deferred if verdict.reading.cause == Cause::Greylisting => {
-                let steps = config.retry_after_greylisting(&session.queue);
+                let steps = &session.settings.retry_after_greylisting;
                 let (greylists, age) = (&shared.schedule.greylists, age().unwrap_or_default());
                 verdict.early_retry =
-                    server().and_then(|it| greylists.refused(it, age, &steps, monotonic()));
+                    server().and_then(|it| greylists.refused(it, age, steps, monotonic()));
             }
             Class::Deferred
                 if verdict.throttle.is_some()
                     && shared.shaping.interval(&session.settings).is_some() =>
             {
-                let waits = config.retry_after_throttling(&session.queue);
+                let waits = &session.settings.retry_after_throttling;
                 verdict.early_retry = waits.get(loaded.waiting[*i].attempts as usize).copied();
             }
             _ => {}

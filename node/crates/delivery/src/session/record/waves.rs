@@ -7,7 +7,7 @@ use std::time::Duration;
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_config::model::reply_table::{Cause, Scope};
 use convoy_message::{Class, Origin, Reason, Status};
-use convoy_schema::waves::{Attempts, Fault, Refusal, ReplyKind, Wave, WaveScope};
+use convoy_proto::waves::{Attempts, Fault, Refusal, ReplyKind, Wave, WaveScope};
 use convoy_smtp::client::Phase;
 use convoy_state::blocker::scope_of;
 use convoy_state::model::OpenRecipient;

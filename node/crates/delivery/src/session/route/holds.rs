@@ -7,7 +7,7 @@
 
 use convoy_base::clock::Timestamp;
 use convoy_message::{Reason, Status};
-use convoy_schema::waves::{Fault, Wave, WaveScope};
+use convoy_proto::waves::{Fault, Wave, WaveScope};
 
 use crate::outcome::attempt::DeliveryPath;
 use crate::outcome::judge::NodeFault;

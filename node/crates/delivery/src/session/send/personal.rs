@@ -13,7 +13,6 @@ use convoy_message::learning::REFERENCE_FIELD;
 use convoy_message::signal::name_hash;
 use convoy_message::{Envelope, Origin};
 use convoy_secret::recipient_token::{self, Purpose, SentTo};
-use convoy_state::format::Feature;
 use convoy_state::meta::model::Cluster;
 
 use super::no_attempt;
@@ -31,7 +30,6 @@ const SECRET_WAIT: Duration = Duration::from_secs(5);
 pub(crate) struct PersonalFields {
     link: Option<Link>,
     has_reference: bool,
-    names_message: bool,
 }
 
 /// The value of `List-Unsubscribe`, except for its token.
@@ -47,8 +45,6 @@ struct Link {
 pub(super) struct Purposes {
     one_click: bool,
     needs_reports: bool,
-    /// Whether all nodes can read a token that has the message's id.
-    names_message: bool,
 }
 
 impl Purposes {
@@ -66,11 +62,7 @@ impl Purposes {
             && envelope.origin != Origin::Internal
             && !envelope.is_archive()
             && envelope.sender.address().is_some();
-        applies.then(|| Self {
-            one_click: options.one_click,
-            needs_reports,
-            names_message: Feature::MessageEvents.is_enabled_at(store.metadata.borrow().level),
-        })
+        applies.then_some(Self { one_click: options.one_click, needs_reports })
     }
 }
 
@@ -111,7 +103,7 @@ impl PersonalFields {
     /// The fields that a message gets under these settings, if any.
     pub(super) fn of(
         (config, settings): (&Config, &DomainSettings),
-        Purposes { one_click, needs_reports, names_message }: Purposes,
+        Purposes { one_click, needs_reports }: Purposes,
         loaded: &LoadedBatch,
     ) -> Option<Self> {
         let envelope = &loaded.stored.envelope;
@@ -134,7 +126,7 @@ impl PersonalFields {
         let link = prefix.zip(own).map(|(prefix, own)| Link { prefix: prefix.clone(), own });
         let has_reference = needs_reports && is_kept(REFERENCE_FIELD);
         let has_fields = link.is_some() || has_reference;
-        has_fields.then_some(Self { link, has_reference, names_message })
+        has_fields.then_some(Self { link, has_reference })
     }
 
     /// Adds the fields for the first recipient, and leaves out the others. Returns false, having
@@ -164,7 +156,7 @@ impl PersonalFields {
             address: to.to_string(),
             at: Timestamp::now().0,
             job_hash: 0,
-            message: self.names_message.then_some(loaded.stored.envelope.id),
+            message: Some(loaded.stored.envelope.id),
         };
         let (mut text, mut replaced) = (Vec::<u8>::new(), [].as_slice());
         if self.has_reference {

@@ -97,9 +97,8 @@ async fn hold_repeated(
 ) -> Result<(), BatchEnd> {
     let (locator, id) = (loaded.stored.locator, loaded.stored.envelope.id);
     let repeated: Vec<OpenRecipient>;
-    (repeated, loaded.waiting) = std::mem::take(&mut loaded.waiting)
-        .into_iter()
-        .partition(|waiting| session.shared.store.unknown_attempts.are_too_many(locator, waiting));
+    (repeated, loaded.waiting) =
+        std::mem::take(&mut loaded.waiting).into_iter().partition(hold::has_too_many_unknown);
     if !hold::after_unknown_results(&session.shared.store, batch.term, (locator, id), &repeated)
         .await
     {

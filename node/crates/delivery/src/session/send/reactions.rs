@@ -108,7 +108,7 @@ fn leave_after_greylisting(
 ) {
     let is_early = |it: &&Verdict| it.reading.cause == Cause::Greylisting && it.phase != Phase::End;
     if let Some(verdict) = verdicts.iter().find(is_early)
-        && let Some(first) = session.config.retry_after_greylisting(&session.queue).first()
+        && let Some(first) = session.settings.retry_after_greylisting.first()
     {
         let is_long = session.shared.schedule.greylists.outlasts(link.host.ip(), *first);
         link.scope.is_single_use |= verdict.outcome.status.1 == 3 || !is_long;

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
-use convoy_schema::shaping::{
+use convoy_proto::shaping::{
     self as proto, Flow, Sample, Scope, ScopedController, ScopedUpdate, Suspects, Update,
 };
 use convoy_state::erasure::Person;

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, Timestamp};
-use convoy_schema::shaping::{ScopedUpdate, Update};
+use convoy_proto::shaping::{ScopedUpdate, Update};
 use convoy_state::meta::shaping::Controllers;
 
 /// A scoped controller is removed this many intervals after its limit was last needed.

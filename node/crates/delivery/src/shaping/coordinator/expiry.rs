@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::shaping::{self as proto, Scope, ScopedController, ScopedUpdate, Update};
+use convoy_proto::shaping::{self as proto, Scope, ScopedController, ScopedUpdate, Update};
 use convoy_state::meta::shaping::{Controllers, is_preset, note_adjustment};
 
 use super::context::Decisions;

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
-use convoy_schema::shaping::{self as proto, Flow, ScopedController, ScopedUpdate, Update};
+use convoy_proto::shaping::{self as proto, Flow, ScopedController, ScopedUpdate, Update};
 use convoy_state::erasure::Person;
 use convoy_state::meta::shaping::MAX_SCOPED_PER_PROVIDER;
 

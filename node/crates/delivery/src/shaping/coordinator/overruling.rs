@@ -6,7 +6,7 @@ use std::mem::take;
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
-use convoy_schema::shaping::Flow;
+use convoy_proto::shaping::Flow;
 
 use super::context::Arrival;
 use crate::shaping::controller::MAX_INTERVALS;

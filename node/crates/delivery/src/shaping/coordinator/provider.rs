@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use convoy_schema::shaping::{Flow, Sample, Scope, ScopedController, ScopedUpdate};
+use convoy_proto::shaping::{Flow, Sample, Scope, ScopedController, ScopedUpdate};
 use convoy_state::erasure::Person;
 use convoy_state::meta::shaping::note_adjustment;
 

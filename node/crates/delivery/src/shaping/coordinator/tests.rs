@@ -1,8 +1,8 @@
 //! Tests of the coordinator, with the reports of three nodes.
 
 use convoy_base::clock::monotonic;
-use convoy_schema::shaping::{self as proto, Sample, ScopedUpdate, Update};
-use convoy_schema::shaping_text;
+use convoy_proto::shaping::{self as proto, Sample, ScopedUpdate, Update};
+use convoy_proto::shaping_text;
 
 use super::expiry::RETENTION;
 use super::*;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
-use convoy_schema::shaping::{self as proto, Sample, Update};
-use convoy_schema::shaping_text;
+use convoy_proto::shaping::{self as proto, Sample, Update};
+use convoy_proto::shaping_text;
 use convoy_state::erasure::Person;
 use convoy_state::meta::shaping::note_adjustment;
 

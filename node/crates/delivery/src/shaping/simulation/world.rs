@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_message::sender_domains::SenderDomains;
-use convoy_schema::shaping::{Flow, ReportRequest, Sample, ScopedController};
+use convoy_proto::shaping::{Flow, ReportRequest, Sample, ScopedController};
 use convoy_state::meta::shaping::Controllers;
 
 use crate::shaping::coordinator::tests::store;

@@ -1,7 +1,7 @@
 //! Draws faults and healthy traffic for three nodes, and checks which group the detector holds.
 
 use convoy_base::testing::seeds;
-use convoy_schema::waves::ReplyKind;
+use convoy_proto::waves::ReplyKind;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -105,7 +105,6 @@ impl World {
             duration: Duration::from_secs(12 * 3600),
             holds_waves: true,
             holds_all: true,
-            holds_origins: true,
             has_other_node: true,
             floats: &|_| false,
             has_spare: &|_| true,

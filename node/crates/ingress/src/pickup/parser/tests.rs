@@ -102,7 +102,7 @@ fn invalid_files_are_rejected_with_a_reason() {
     for (file, reason) in [
         ("", "neither x-sender"),
         ("Subject: s\n\nx-sender: a@b.c\n", "neither x-sender"),
-        ("\0\u{1}\u{2}", "neither x-sender"),
+        ("\u{1}\u{2}", "neither x-sender"),
         ("x-sender: a@b.c\nSubject: s\n", "no x-receiver"),
         ("x-receiver: a@b.c\nSubject: s\n", "no x-sender"),
         ("x-sender: a@b.c\nx-sender: a@b.c\nx-receiver: d@e.f\n", "several"),
@@ -111,7 +111,7 @@ fn invalid_files_are_rejected_with_a_reason() {
         ("x-sender: a@b.c\nx-receiver: d@e..f\n", "no valid recipient: bad address <d@e..f>"),
         ("x-sender: Me <a@>\nx-receiver: d@e.f\n", "bad address in x-sender"),
         ("x-sender: a@b.c\nx-receiver: a@e.f,b@e.f,c@e.f,d@e.f\n", "more than 3"),
-        ("x\0-\0s", "not valid UTF-16"),
+        ("x\0-\0s", "line 1 is not UTF-8: save the file as UTF-8"),
         (&long, "more than 200 bytes"),
         (&huge, "552 5.3.4"),
         (&endless, "500 5.5.6"),
@@ -197,13 +197,12 @@ fn encoding_and_line_ends_do_not_change_the_result() {
         for ending in ["\n", "\r\n", "\r", "\r\r\n"] {
             let text = file.replace('\n', ending);
             let marked = format!("\u{feff}{text}");
-            let forms: [Vec<u8>; 6] = [
+            let forms: [Vec<u8>; 5] = [
                 text.trim_end().into(),
                 format!("{ending}{ending}{text}").into(),
                 marked.clone().into(),
                 marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
                 marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-                text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
             ];
             for form in forms {
                 assert_eq!(deliveries(&form), expected, "{:?}", String::from_utf8_lossy(&form));
@@ -271,16 +270,22 @@ fn one_bad_address_does_not_stop_the_others() {
 }
 
 #[test]
-fn a_latin1_value_follows_the_character_set_of_the_template() {
-    let body = |header: &str| {
+fn the_bytes_of_a_message_are_kept_and_those_of_its_envelope_must_be_utf8() {
+    let merge = |charset: &str| {
         let start = b"XMRG FROM:<a@b.c>\nXDFN v=\"J\xfcrgen\"\nRCPT TO:<d@e.f>\nXPRT 1 LAST\n";
-        let file = [start, header.as_bytes(), b"\n\n[v]\n.\n"].concat();
-        deliveries(&file).remove(0).2.split_off(header.len() + 4)
+        [start, format!("Content-Type: text/plain; {charset}\n\n[v]\n.\n").as_bytes()].concat()
     };
-    assert_eq!(body("Content-Type: text/plain; charset=iso-8859-1"), b"J\xfcrgen\r\n");
-    assert_eq!(body("Content-Type: text/plain; Charset=\"UTF-8\""), "Jürgen\r\n".as_bytes());
+    assert!(deliveries(&merge("charset=iso-8859-1"))[0].2.ends_with(b"\r\nJ\xfcrgen\r\n"));
     assert_eq!(
-        deliveries(b"x-sender: root\nx-receiver: d@b\xfc.f\n\na\rb\n"),
-        [("root@mx.example".to_owned(), "d@bü.f".to_owned(), b"\r\na b\r\n".to_vec())]
+        deliveries(b"x-sender: root\nx-receiver: d@e.f\n\n\xfc\rb\n"),
+        [("root@mx.example".to_owned(), "d@e.f".to_owned(), b"\r\n\xfc b\r\n".to_vec())]
     );
+    for (file, reason) in [
+        (&merge("Charset=\"UTF-8\"")[..], "a variable of <d@e.f> is not UTF-8"),
+        (b"x-sender: a@b.c\nx-receiver: d@b\xfc.f\n\nhi\n", "line 2 is not UTF-8: save the file"),
+        (b"MAIL FROM:<a@b.c>\nRCPT TO:<\xfc@e.f>\nDATA\nhi\n.\n", "line 2 is not UTF-8: save"),
+    ] {
+        let said = reading(false).parse(file).err().unwrap().to_string();
+        assert!(said.contains(reason), "{said}");
+    }
 }

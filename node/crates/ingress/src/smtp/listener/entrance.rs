@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use convoy_base::descriptors::{self, Consumer, Lease};
 use convoy_base::fair_share::{Newcomer, Party, Slot};
-use convoy_schema::objects::Tenant;
+use convoy_proto::objects::Tenant;
 use tracing::{info, warn};
 
 use crate::accepted::{AcceptedConnection, ListenerProtocol, ListenerState};

@@ -5,7 +5,7 @@ use bytes::BytesMut;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::MessageId;
 use convoy_message::Notify;
-use convoy_schema::objects::TenantOptions;
+use convoy_proto::objects::TenantOptions;
 use convoy_smtp::command::Command;
 use convoy_smtp::server::{Greeting, HEADROOM_BYTES, Incoming, MessageOverrides};
 use convoy_state::model::Submission;

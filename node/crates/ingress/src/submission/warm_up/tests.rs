@@ -1,7 +1,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::storage::cluster_change::Kind;
+use convoy_proto::storage::cluster_change::Kind;
 use convoy_state::api::ReportError;
 use convoy_state::meta::model::{Cluster, Configuration};
 use convoy_state::testing::submission;

@@ -1,7 +1,7 @@
 //! Tests of reservations on one node, and between the ledgers of several nodes.
 
 use convoy_base::id::GroupId;
-use convoy_schema::storage::TenantRow;
+use convoy_proto::storage::TenantRow;
 use futures_util::FutureExt as _;
 
 use super::*;

@@ -1,6 +1,6 @@
 //! Tests of the judgement. The nodes are numbered from 1, and node 1 judges.
 
-use convoy_schema::machine::{Disk, Link};
+use convoy_proto::machine::{Disk, Link};
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Combines the reports of one subject into intervals. Several nodes may report the same delay.
 
-use convoy_schema::delays::{Delay, DelayCause, DelayReport};
+use convoy_proto::delays::{Delay, DelayCause, DelayReport};
 
 /// A queue's next failure comes after its retry time, by as much as an attempt takes.
 const ATTEMPT_GAP_MS: u64 = 180_000;

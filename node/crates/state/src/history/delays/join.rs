@@ -6,11 +6,11 @@ use std::collections::hash_map::Entry;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
-use convoy_schema::admin::{HistoryEventKind as Kind, Timeline};
-use convoy_schema::delays::{Delay, DelayCause, DelayReport, DelaysReply, TimelineDelays};
-use convoy_schema::objects::Pause;
-use convoy_schema::pauses::PauseType;
-use convoy_schema::{idn, wildcard};
+use convoy_proto::admin::{HistoryEventKind as Kind, Timeline};
+use convoy_proto::delays::{Delay, DelayCause, DelayReport, DelaysReply, TimelineDelays};
+use convoy_proto::objects::Pause;
+use convoy_proto::pauses::PauseType;
+use convoy_proto::{idn, wildcard};
 
 use super::fold;
 use super::report::Subject;

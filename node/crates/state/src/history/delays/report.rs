@@ -3,9 +3,9 @@
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{MessageId, QueueName};
 use convoy_message::{Envelope, Schedule};
-use convoy_schema::delays::{Delay, DelayCause, DelayReport};
-use convoy_schema::format::pause as describe_pause;
-use convoy_schema::objects::{Pause, PauseTarget};
+use convoy_proto::delays::{Delay, DelayCause, DelayReport};
+use convoy_proto::format::pause as describe_pause;
+use convoy_proto::objects::{Pause, PauseTarget};
 
 /// The size at which a text is cut off.
 const TEXT_BYTES_MAX: usize = 400;

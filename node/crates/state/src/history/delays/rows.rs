@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use convoy_schema::delays::{DelayReport, StoredDelays};
+use convoy_proto::delays::{DelayReport, StoredDelays};
 use prost::Message as _;
 
 use super::fold;

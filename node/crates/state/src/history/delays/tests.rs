@@ -1,11 +1,11 @@
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, MessageId};
 use convoy_message::{Schedule, Span};
-use convoy_schema::accounting::privacy::Method;
-use convoy_schema::accounting::{Annotation, HistorySettings, Privacy};
-use convoy_schema::admin::{HistoryEvent, HistoryEventKind as Kind, Timeline};
-use convoy_schema::delays::{Delay, DelayCause, DelayReport};
-use convoy_schema::objects::{Pause, PauseNote, PauseTarget};
+use convoy_proto::accounting::privacy::Method;
+use convoy_proto::accounting::{Annotation, HistorySettings, Privacy};
+use convoy_proto::admin::{HistoryEvent, HistoryEventKind as Kind, Timeline};
+use convoy_proto::delays::{Delay, DelayCause, DelayReport};
+use convoy_proto::objects::{Pause, PauseNote, PauseTarget};
 
 use super::rows::{DAY_MS, ROW_DELAYS_MAX};
 use super::{read, report, rows};

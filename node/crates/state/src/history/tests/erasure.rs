@@ -1,6 +1,6 @@
 //! Tests of erasing an address from open and closed segments.
 
-use convoy_schema::erasure::Place;
+use convoy_proto::erasure::Place;
 
 use super::*;
 use crate::erasure::PLACEHOLDER;

@@ -1,9 +1,9 @@
 //! Tests of searches by user, and for the events that a report counts.
 
-use convoy_schema::lookups::{Dimension, EventFilter, Outcome, ReportRequest};
+use convoy_proto::lookups::{Dimension, EventFilter, Outcome, ReportRequest};
 
 use super::*;
-use crate::statistics::reports;
+use crate::legacy::report_counters::reader as reports;
 
 /// Sends to `to` as `user`, and makes one attempt after `hours`.
 fn send(replica: &mut Replica, (user, job, to): (&str, &str, &str), hours: u64, status: &str) {

@@ -2,9 +2,9 @@
 
 use convoy_message::Origin;
 use convoy_message::annotation::SentCopy;
-use convoy_schema::accounting::{Annotation, RecipientEvent};
-use convoy_schema::erasure::Place;
-use convoy_schema::events::{EventType, MessageEvent, MessageEventPage, ReadEventsRequest};
+use convoy_proto::accounting::{Annotation, RecipientEvent};
+use convoy_proto::erasure::Place;
+use convoy_proto::events::{EventType, MessageEvent, MessageEventPage, ReadEventsRequest};
 
 use super::*;
 use crate::codec;
@@ -258,7 +258,7 @@ fn only_what_became_of_submitted_mail_is_an_event() {
 
 #[test]
 fn the_reason_of_a_bounce_is_stored_at_level_6_whatever_its_words_are() {
-    use convoy_schema::events::OwnFailure::{QueueBounced, Unspecified};
+    use convoy_proto::events::OwnFailure::{QueueBounced, Unspecified};
     for (format, dsn_diag, expected) in [
         (6, "x-pmta;any words", QueueBounced),
         (5, "x-pmta;any words", Unspecified),

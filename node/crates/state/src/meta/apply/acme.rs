@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use convoy_schema::storage::AcmeState;
+use convoy_proto::storage::AcmeState;
 use prost::Message as _;
 
 use super::keys::ACME;

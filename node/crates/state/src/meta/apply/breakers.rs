@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use convoy_schema::objects::{BreakerTrip, ObjectChange, Resumption, StoredBreakers, Tenant};
+use convoy_proto::objects::{BreakerTrip, ObjectChange, Resumption, StoredBreakers, Tenant};
 use prost::Message as _;
 
 use super::machine::{EntryInfo, MetaMachine};
 use super::rows::decode;
-use crate::format::Feature;
+use crate::legacy::Feature;
 use crate::machine::{Changes, CommandResult, MachineError, Table, View};
 use crate::meta::breakers::{Breakers, TripEffect, action_of, pause_of};
 use crate::meta::{actions, directory};

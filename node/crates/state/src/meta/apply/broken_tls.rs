@@ -1,6 +1,6 @@
 //! Applying changes to the list of hosts whose TLS is broken.
 
-use convoy_schema::storage::cluster_change::BrokenTls;
+use convoy_proto::storage::cluster_change::BrokenTls;
 use prost::Message;
 
 use super::keys;

@@ -2,7 +2,7 @@
 //! one.
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use prost::Message;
 
 use super::keys;

@@ -4,14 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use convoy_schema::storage as proto;
-use convoy_schema::storage::cluster_change::{Configure, Kind};
+use convoy_proto::storage as proto;
+use convoy_proto::storage::cluster_change::{Configure, Kind};
 use prost::Message;
 
 use super::keys;
 use super::machine::{EntryInfo, MetaMachine};
 use super::rows::{decode, for_each_row};
-use crate::format::Feature;
+use crate::legacy::Feature;
 use crate::machine::{Changes, CommandResult, MachineError, Table, View};
 use crate::meta::config_parts::{self, MAX_STORED_BYTES, Part};
 use crate::meta::model::{Cluster, Configuration};

@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use convoy_schema::objects::{
-    Action, Diversion, DiversionChange, DiversionChanges, DiversionState,
-};
+use convoy_proto::objects::{Action, Diversion, DiversionChange, DiversionChanges, DiversionState};
 use prost::Message as _;
 
 use super::keys;
@@ -63,7 +61,7 @@ fn is_acceptable(known: &Diversions, batch: &DiversionChanges) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::ActionsRequest;
+    use convoy_proto::admin::ActionsRequest;
 
     use super::*;
     use crate::machine::Memory;

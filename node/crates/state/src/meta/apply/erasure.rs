@@ -1,15 +1,15 @@
 //! Erases an address from the meta group: suppression lists, action logs and evidence.
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::erasure::{EraseRows, Place};
-use convoy_schema::objects::Action;
-use convoy_schema::text_codec::tenant_of;
+use convoy_proto::erasure::{EraseRows, Place};
+use convoy_proto::objects::Action;
+use convoy_proto::text_codec::tenant_of;
 use prost::Message as _;
 
 use super::machine::{EntryInfo, MetaMachine};
 use super::rows::decode;
 use super::{keys, open_cluster, shaping, suppression_count, warm_up};
-use crate::format::Feature;
+use crate::legacy::Feature;
 use crate::machine::{Changes, CommandResult, MachineError, Row, Table, View};
 use crate::meta::actions::tenant_in;
 use crate::meta::suppression::row::{Entries, Rules};

@@ -5,9 +5,9 @@
 //! describe one cluster, and a new cluster has its own. The entries of the suppression lists are in
 //! another table, and are read in pages.
 
-use convoy_schema::backup::Backup;
-use convoy_schema::shaping::{Scope, ScopedController};
-use convoy_schema::storage as proto;
+use convoy_proto::backup::Backup;
+use convoy_proto::shaping::{Scope, ScopedController};
+use convoy_proto::storage as proto;
 
 use super::rows::decode;
 use super::{keys, shaping, suppression, webhooks};

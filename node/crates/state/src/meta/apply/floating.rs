@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::objects::Action;
-use convoy_schema::storage as proto;
+use convoy_proto::objects::Action;
+use convoy_proto::storage as proto;
 use prost::Message as _;
 
 use super::keys;
 use super::machine::EntryInfo;
 use super::rows::{decode, for_each_row, number};
-use crate::format::Feature;
+use crate::legacy::Feature;
 use crate::machine::{Changes, CommandResult, MachineError, Table, View};
 use crate::meta::actions;
 use crate::meta::floating::{AppliedAssignments, Assignment, Assignments, Reassignment};

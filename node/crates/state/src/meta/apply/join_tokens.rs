@@ -2,7 +2,7 @@
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::NodeId;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use prost::Message;
 
 use super::keys;

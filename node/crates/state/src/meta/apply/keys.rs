@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::objects::{Diversion, ObjectKind};
+use convoy_proto::objects::{Diversion, ObjectKind};
 
 use crate::meta::model::{Serial, octets};
 pub(crate) use crate::meta::suppression::hashed::RECIPIENT_SECRETS;

@@ -9,7 +9,7 @@ use crate::format::{self, Formats};
 use crate::machine::{Changes, Table};
 use crate::meta::floating::AppliedAssignments;
 use crate::meta::model::Cluster;
-use crate::meta::pause::{PauseRules, released};
+use crate::meta::pause::PauseRules;
 
 /// The meta group's state machine. It publishes the pause rules and cluster metadata to watchers as
 /// they are applied.
@@ -23,7 +23,6 @@ pub struct MetaMachine {
     pub(super) objects_applied: u64,
     pub(super) assignments: AppliedAssignments,
     switches_tx: watch::Sender<PauseRules>,
-    released_switches_tx: watch::Sender<released::PauseRules>,
     cluster_tx: watch::Sender<Arc<Cluster>>,
     assignments_tx: watch::Sender<AppliedAssignments>,
 }
@@ -32,8 +31,6 @@ pub struct MetaMachine {
 #[derive(Clone)]
 pub struct MetaView {
     pub switches: watch::Receiver<PauseRules>,
-    /// The same rules for the released API.
-    pub released_switches: watch::Receiver<released::PauseRules>,
     pub cluster: watch::Receiver<Arc<Cluster>>,
     pub assignments: watch::Receiver<AppliedAssignments>,
 }
@@ -55,7 +52,6 @@ impl MetaMachine {
     pub(super) fn with_formats(formats: Formats) -> (Self, MetaView) {
         let empty = Cluster::default();
         let (switches_tx, switches) = watch::channel(PauseRules::default());
-        let (released_switches_tx, released_switches) = watch::channel(Default::default());
         let (cluster_tx, cluster) = watch::channel(Arc::new(empty.clone()));
         let (assignments_tx, assignments) = watch::channel(AppliedAssignments::default());
         let machine = Self {
@@ -66,11 +62,10 @@ impl MetaMachine {
             objects_applied: 0,
             assignments: AppliedAssignments::default(),
             switches_tx,
-            released_switches_tx,
             cluster_tx,
             assignments_tx,
         };
-        (machine, MetaView { switches, released_switches, cluster, assignments })
+        (machine, MetaView { switches, cluster, assignments })
     }
 
     /// Records the index of a command for objects, suppression lists or the action log.
@@ -85,7 +80,6 @@ impl MetaMachine {
             let changed = *shown != self.switches;
             if changed {
                 shown.clone_from(&self.switches);
-                self.released_switches_tx.send_replace(self.switches.clone().into());
                 self.cluster.directory.set_revoked_in_configuration(&self.switches);
             }
             changed

@@ -3,8 +3,8 @@
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::NodeId;
-use convoy_schema::storage as proto;
-use convoy_schema::storage::cluster_change::{Admit, Describe, Found, SetStanding};
+use convoy_proto::storage as proto;
+use convoy_proto::storage::cluster_change::{Admit, Describe, Found, SetStanding};
 use prost::Message;
 
 use super::machine::EntryInfo;

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use convoy_schema::notifications::notification_change::Kind;
-use convoy_schema::notifications::{NotificationChange, NotificationState};
+use convoy_proto::notifications::notification_change::Kind;
+use convoy_proto::notifications::{NotificationChange, NotificationState};
 use prost::Message as _;
 
 use super::keys::NOTIFICATIONS;
 use super::machine::{EntryInfo, MetaMachine};
 use super::rows::decode;
-use crate::format::Feature;
+use crate::legacy::Feature;
 use crate::machine::{Changes, CommandResult, MachineError, Table, View};
 
 const MAX_SILENCES: usize = 200;

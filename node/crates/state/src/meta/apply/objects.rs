@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use convoy_schema::objects::object_change::edit::Action;
-use convoy_schema::objects::object_change::{Delete, Edit};
-use convoy_schema::objects::stored_object::Object as Any;
-use convoy_schema::objects::{
+use convoy_proto::objects::object_change::edit::Action;
+use convoy_proto::objects::object_change::{Delete, Edit};
+use convoy_proto::objects::stored_object::Object as Any;
+use convoy_proto::objects::{
     ApiKey, DkimKey, ObjectChange, ObjectKind, Revision, StoredObject, StoredOptions, Tenant, User,
 };
 use prost::Message as _;
@@ -15,7 +15,7 @@ use prost::Message as _;
 use super::machine::{EntryInfo, MetaMachine};
 use super::rows::{decode, for_each_row, number};
 use super::{keys, options, suppression};
-use crate::format::Feature;
+use crate::legacy::Feature;
 use crate::machine::{Changes, CommandResult, MachineError, Table, View};
 use crate::meta::directory::{Contents, Directory, Entry, Object};
 use crate::meta::model::BadRow;

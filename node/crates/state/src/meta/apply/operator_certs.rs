@@ -1,7 +1,7 @@
 //! Applying the issue and revocation of operator certificates.
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use prost::Message;
 
 use super::keys;

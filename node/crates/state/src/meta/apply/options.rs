@@ -1,7 +1,7 @@
 //! Stores the options of tenants and users, and applies the commands that need them.
 
-use convoy_schema::objects::stored_options::Options;
-use convoy_schema::objects::{
+use convoy_proto::objects::stored_options::Options;
+use convoy_proto::objects::{
     ObjectKind, OptionsChange, StoredOptions, SuppressionChange, SuppressionEdit,
 };
 use prost::Message as _;
@@ -9,7 +9,7 @@ use prost::Message as _;
 use super::machine::{EntryInfo, MetaMachine};
 use super::rows::{decode, for_each_row};
 use super::{keys, suppression, suppression_count};
-use crate::format::Feature;
+use crate::legacy::Feature;
 use crate::machine::{Changes, CommandResult, MachineError, Table, View};
 use crate::meta::directory::Contents;
 

@@ -1,14 +1,14 @@
 //! Applying changes to the pause rules, which are stored in a single row.
 
-use convoy_schema::objects::{Pause, PauseTarget};
-use convoy_schema::pauses::{PauseType, stops_user};
-use convoy_schema::storage as proto;
+use convoy_proto::objects::{Pause, PauseTarget};
+use convoy_proto::pauses::{PauseType, stops_user};
+use convoy_proto::storage as proto;
 use prost::Message as _;
 
 use super::keys::SWITCHES;
 use super::machine::{EntryInfo, MetaMachine};
 use super::rows::decode;
-use crate::format::Feature;
+use crate::legacy::Feature;
 use crate::machine::{Changes, CommandResult, MachineError, Table, View};
 use crate::meta::own_pauses::OwnMail;
 use crate::meta::pause::{PauseAction, PauseKind, PauseOutcome, PauseRules, codec};

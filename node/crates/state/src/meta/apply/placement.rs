@@ -1,8 +1,8 @@
 //! Applying changes to the placement of groups and to the replication factor.
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_schema::storage as proto;
-use convoy_schema::storage::cluster_change::Place;
+use convoy_proto::storage as proto;
+use convoy_proto::storage::cluster_change::Place;
 use prost::Message;
 
 use super::keys;

@@ -1,6 +1,6 @@
 //! Backup restore: applies the parts of a restore for which no other command exists.
 
-use convoy_schema::storage::cluster_change::Restore;
+use convoy_proto::storage::cluster_change::Restore;
 
 use super::machine::EntryInfo;
 use super::{configuration, tls, warm_up};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use convoy_schema::objects::{Action, ActionLog};
-use convoy_schema::shaping::{
+use convoy_proto::objects::{Action, ActionLog};
+use convoy_proto::shaping::{
     Controller, ScopedController, ScopedUpdate, ScopedUpdates, Update, Updates,
 };
 use prost::Message as _;
@@ -154,8 +154,8 @@ fn store_scoped(
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::ActionsRequest;
-    use convoy_schema::shaping::Scope;
+    use convoy_proto::admin::ActionsRequest;
+    use convoy_proto::shaping::Scope;
 
     use super::*;
     use crate::machine::Memory;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::objects::{
+use convoy_proto::objects::{
     EntryFilter, LearnedFrom, RowPosition, Suppression, SuppressionChange, SuppressionEdit,
     SuppressionKey, Tenant,
 };
@@ -16,7 +16,7 @@ use prost::Message as _;
 use super::machine::EntryInfo;
 use super::rows::{decode, for_each_row};
 use super::suppression_count;
-use crate::format::Feature;
+use crate::legacy::Feature;
 use crate::machine::{Changes, CommandResult, MachineError, Table, View};
 use crate::meta::directory::Directory;
 use crate::meta::model::{BadRow, Cluster};

@@ -4,7 +4,7 @@
 //! that need the number. From then on, each change before the counted position adjusts the count.
 
 use bytes::Bytes;
-use convoy_schema::objects::SuppressionCount;
+use convoy_proto::objects::SuppressionCount;
 use prost::Message as _;
 
 use super::rows::decode;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use convoy_schema::storage as proto;
-use convoy_schema::storage::cluster_change::Restrain;
+use convoy_proto::storage as proto;
+use convoy_proto::storage::cluster_change::Restrain;
 use prost::Message;
 
 use super::keys;

@@ -1,6 +1,6 @@
 //! Applying the rotation of the secrets for TLS session tickets.
 
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use prost::Message;
 
 use super::keys;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::NodeId;
-use convoy_schema::storage as proto;
-use convoy_schema::storage::cluster_change::{ClaimReport, EndReport, StsPolicies, TlsCounts};
+use convoy_proto::storage as proto;
+use convoy_proto::storage::cluster_change::{ClaimReport, EndReport, StsPolicies, TlsCounts};
 use prost::Message;
 
 use super::keys;

@@ -3,15 +3,15 @@
 
 use convoy_base::DAYS_MAX;
 use convoy_base::clock::Timestamp;
-use convoy_schema::objects::{Action, ActionLog};
-use convoy_schema::storage::cluster_change::ClaimWarmUp;
-use convoy_schema::storage::{WarmUp, WarmUpTally};
+use convoy_proto::objects::{Action, ActionLog};
+use convoy_proto::storage::cluster_change::ClaimWarmUp;
+use convoy_proto::storage::{WarmUp, WarmUpTally};
 use prost::Message;
 
 use super::keys;
 use super::machine::{EntryInfo, MetaMachine};
 use super::rows::{decode, for_each_row};
-use crate::format::Feature;
+use crate::legacy::Feature;
 use crate::machine::{Changes, CommandResult, MachineError, Table};
 use crate::meta::actions;
 use crate::meta::model::tls::day_of;
@@ -241,7 +241,7 @@ fn put_tally(tally: &WarmUpTally, changes: &mut dyn Changes) {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::admin::ActionsRequest;
+    use convoy_proto::admin::ActionsRequest;
 
     use super::*;
     use crate::machine::{Memory, View as _};

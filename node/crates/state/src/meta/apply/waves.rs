@@ -1,13 +1,13 @@
 //! Stores the holds on failing mail (waves) in the meta group's state. Their number is limited, and
 //! the one that ended first makes room for a new one.
 
-use convoy_schema::waves::{Wave, WaveState};
+use convoy_proto::waves::{Wave, WaveState};
 use prost::Message as _;
 
 use super::keys;
 use super::machine::{EntryInfo, MetaMachine};
 use super::rows::{decode, for_each_row, number};
-use crate::format::Feature;
+use crate::legacy::Feature;
 use crate::machine::{Changes, CommandResult, MachineError, Table, View};
 use crate::meta::waves::{
     KEPT_MS, MAX_KINDS, MAX_NAME_BYTES, MAX_OF_TENANTS, MAX_PER_TENANT, MAX_TEXT_BYTES, MAX_WAVES,

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use convoy_schema::objects::{Revision, Tenant};
-use convoy_schema::webhooks::webhook_change::{Edit, Progress};
-use convoy_schema::webhooks::{StoredWebhook, Webhook, WebhookChange};
+use convoy_proto::objects::{Revision, Tenant};
+use convoy_proto::webhooks::webhook_change::{Edit, Progress};
+use convoy_proto::webhooks::{StoredWebhook, Webhook, WebhookChange};
 use prost::Message as _;
 
 use super::machine::{EntryInfo, MetaMachine};
 use super::rows::{decode, for_each_row};
-use crate::format::Feature;
+use crate::legacy::Feature;
 use crate::machine::{Changes, CommandResult, MachineError, Table, View};
 use crate::meta::directory::{Contents, Webhooks};
 use crate::meta::webhooks::{MAX_PER_TENANT, key, key_of, range, value, version};

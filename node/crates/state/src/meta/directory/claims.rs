@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use convoy_schema::objects::Tenant;
-use convoy_schema::tenant_lists::is_none;
+use convoy_proto::objects::Tenant;
+use convoy_proto::tenant_lists::is_none;
 
 /// Each sender domain with its tenant. A domain is spelled backwards, so that its subdomains and
 /// their wildcards are one range.

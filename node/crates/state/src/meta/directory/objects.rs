@@ -5,16 +5,16 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use convoy_schema::notifications::NotificationState;
-use convoy_schema::objects::object_change::{Delete, Edit, edit};
-use convoy_schema::objects::stored_object::Object as Any;
-use convoy_schema::objects::stored_options::Options;
-use convoy_schema::objects::{
+use convoy_proto::notifications::NotificationState;
+use convoy_proto::objects::object_change::{Delete, Edit, edit};
+use convoy_proto::objects::stored_object::Object as Any;
+use convoy_proto::objects::stored_options::Options;
+use convoy_proto::objects::{
     ApiKey, DkimKey, ObjectKind, Revision, StoredObject, StoredOptions, Tenant, TenantOptions,
     User, UserOptions,
 };
-use convoy_schema::storage::cluster_change::Kind;
-use convoy_schema::webhooks::StoredWebhook;
+use convoy_proto::storage::cluster_change::Kind;
+use convoy_proto::webhooks::StoredWebhook;
 
 use super::claims::Claims;
 use crate::meta::change::Change;
@@ -178,13 +178,13 @@ impl Change {
     /// Applies all edits or none. The outcome is the version of the stored objects.
     #[must_use]
     pub const fn objects(edits: Vec<Edit>) -> Self {
-        let change = convoy_schema::objects::ObjectChange { edits };
+        let change = convoy_proto::objects::ObjectChange { edits };
         Self::of(Kind::Objects(change))
     }
 
     /// Changes suppression lists. The outcome is the number of entries that changed.
     #[must_use]
-    pub const fn suppress(change: convoy_schema::objects::SuppressionChange) -> Self {
+    pub const fn suppress(change: convoy_proto::objects::SuppressionChange) -> Self {
         Self::of(Kind::Suppress(change))
     }
 }

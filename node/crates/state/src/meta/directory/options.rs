@@ -3,9 +3,9 @@
 use std::sync::{Arc, LazyLock};
 
 use convoy_message::address::Address;
-use convoy_schema::objects::stored_options::Options;
-use convoy_schema::objects::{StoredOptions, TenantOptions, UserOptions};
-use convoy_schema::tenant_lists::has_domain;
+use convoy_proto::objects::stored_options::Options;
+use convoy_proto::objects::{StoredOptions, TenantOptions, UserOptions};
+use convoy_proto::tenant_lists::has_domain;
 
 use super::Directory;
 
@@ -61,12 +61,6 @@ impl Directory {
     #[cfg(any(test, feature = "testing"))]
     pub fn set_tenant_options(&self, tenant: &str, options: TenantOptions) {
         self.contents.write().options.insert(StoredOptions::of_tenant(tenant, options));
-    }
-
-    /// Sets the options of a user without a log entry.
-    #[cfg(any(test, feature = "testing"))]
-    pub fn set_user_options(&self, user: &str, options: UserOptions) {
-        self.contents.write().options.insert(StoredOptions::of_user(user, options));
     }
 }
 

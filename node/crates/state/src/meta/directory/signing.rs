@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::iter::successors;
 use std::sync::Arc;
 
-use convoy_schema::objects::{DkimKey, DkimKeyState};
+use convoy_proto::objects::{DkimKey, DkimKeyState};
 
 use super::{Directory, Entry};
 

@@ -6,8 +6,8 @@
 //! the certificates that it trusts.
 
 use convoy_base::id::NodeId;
-use convoy_schema::storage as proto;
-use convoy_schema::storage::cluster_change::Kind;
+use convoy_proto::storage as proto;
+use convoy_proto::storage::cluster_change::Kind;
 use data_encoding::HEXLOWER;
 use sha2::{Digest as _, Sha256};
 

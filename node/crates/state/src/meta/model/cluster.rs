@@ -9,13 +9,13 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
 use convoy_message::Envelope;
 use convoy_message::learning::LearningOptions;
-use convoy_schema::objects::Tenant;
-use convoy_schema::storage as proto;
-use convoy_schema::waves::Wave;
+use convoy_proto::objects::Tenant;
+use convoy_proto::storage as proto;
+use convoy_proto::waves::Wave;
 
 use super::operator_certs::{OperatorCertRecord, Serial};
 use super::tls::{ReportState, StsPolicy};
-use crate::format::Feature;
+use crate::legacy::Feature;
 use crate::meta::acme::StoredAcme;
 use crate::meta::breakers::Breakers;
 use crate::meta::directory::Directory;
@@ -245,13 +245,6 @@ impl BrokenHost {
 }
 
 impl Cluster {
-    /// Whether the cluster format version allows tenants, credentials, DKIM keys and suppression
-    /// lists.
-    #[must_use]
-    pub const fn supports_objects(&self) -> bool {
-        Feature::Objects.is_enabled_at(self.level)
-    }
-
     /// The waves of refusals, in the order of their ids. Each change makes a new `Arc`.
     #[must_use]
     pub fn waves(&self) -> &Arc<Vec<Wave>> {
@@ -307,12 +300,6 @@ impl Cluster {
         self.members.iter().filter(owns).map(|(id, _)| *id)
     }
 
-    /// Whether the cluster format version supports zones and a replication factor other than three.
-    #[must_use]
-    pub const fn supports_topology(&self) -> bool {
-        Feature::Topology.is_enabled_at(self.level)
-    }
-
     /// The zone that the cluster stores for a node that is configured with `zone`; `None` if `zone`
     /// is empty or the cluster format version does not support zones.
     #[must_use]
@@ -327,13 +314,9 @@ impl Cluster {
         self.passes.get(serial).is_some_and(|pass| pass.revoked_at.is_some())
     }
 
-    /// The options for a tenant's mail, or for mail without a tenant if the name is empty. All are
-    /// off in format 1, which has no suppression lists.
+    /// The options for a tenant's mail, or for mail without a tenant if the name is empty.
     #[must_use]
     pub fn learning(&self, defaults: LearningOptions, tenant: &str) -> LearningOptions {
-        if !Feature::Suppression.is_enabled_at(self.level) {
-            return LearningOptions::default();
-        }
         if tenant.is_empty() {
             return defaults;
         }
@@ -348,8 +331,7 @@ impl Cluster {
     /// The tenant for which the sender domains of a message are shaped; empty if there is none.
     #[must_use]
     pub fn shaped_tenant<'a>(&self, envelope: &'a Envelope) -> &'a str {
-        let is_enabled = Feature::TenantShaping.is_enabled_at(self.level);
-        envelope.tenant.as_deref().filter(|_| is_enabled).unwrap_or_default()
+        envelope.tenant.as_deref().unwrap_or_default()
     }
 }
 

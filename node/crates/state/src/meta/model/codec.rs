@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::NodeId;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 
 use super::bad_row::BadRow;
 use super::cluster::{

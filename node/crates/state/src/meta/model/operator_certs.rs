@@ -4,8 +4,8 @@ use std::fmt;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::Role;
-use convoy_schema::storage as proto;
-use convoy_schema::storage::cluster_change::Kind;
+use convoy_proto::storage as proto;
+use convoy_proto::storage::cluster_change::Kind;
 use data_encoding::HEXLOWER_PERMISSIVE;
 
 use super::bad_row::BadRow;

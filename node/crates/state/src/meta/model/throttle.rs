@@ -2,8 +2,8 @@
 //! addresses.
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::storage as proto;
-use convoy_schema::storage::cluster_change::Kind;
+use convoy_proto::storage as proto;
+use convoy_proto::storage::cluster_change::Kind;
 
 use super::bad_row::BadRow;
 use super::codec::{address, octets};

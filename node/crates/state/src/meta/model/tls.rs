@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{MessageId, NodeId};
-use convoy_schema::storage as proto;
-pub use convoy_schema::storage::{TlsDay, TlsFailure, TlsPolicyCounts, TlsPolicyKind};
+use convoy_proto::storage as proto;
+pub use convoy_proto::storage::{TlsDay, TlsFailure, TlsPolicyCounts, TlsPolicyKind};
 use proto::cluster_change::Kind;
 
 use crate::meta::change::Change;

@@ -8,9 +8,9 @@
 //! A [`Hold`] repeats a day's quota. It does so by moving `first_day` forward when the next day
 //! begins, and keeps the real first day itself.
 
-use convoy_schema::storage as proto;
-pub use convoy_schema::storage::WarmUp;
-pub use convoy_schema::warmup::{DayChange, Hold};
+use convoy_proto::storage as proto;
+pub use convoy_proto::storage::WarmUp;
+pub use convoy_proto::warmup::{DayChange, Hold};
 use proto::cluster_change::{ClaimWarmUp, Kind};
 
 use crate::meta::change::Change;

@@ -1,8 +1,8 @@
 //! Protobuf encoding of pause rules and of changes to them.
 
-use convoy_schema::objects::Pause;
-use convoy_schema::pauses::PauseType;
-use convoy_schema::storage as proto;
+use convoy_proto::objects::Pause;
+use convoy_proto::pauses::PauseType;
+use convoy_proto::storage as proto;
 
 use super::{PauseAction, PauseChange, PauseKind, PauseRules};
 use crate::undecodable::Unreadable;
@@ -60,7 +60,7 @@ pub fn read_switches(s: proto::Switches) -> PauseRules {
 
 #[cfg(test)]
 mod tests {
-    use convoy_schema::objects::PauseNote;
+    use convoy_proto::objects::PauseNote;
 
     use super::*;
 

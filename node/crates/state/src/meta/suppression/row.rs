@@ -5,7 +5,7 @@
 //! address.
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::objects::{EntryFilter, Suppression, SuppressionRow};
+use convoy_proto::objects::{EntryFilter, Suppression, SuppressionRow};
 use prost::Message as _;
 
 use super::reply;

@@ -1,8 +1,8 @@
 use std::sync::Arc;
 
-use convoy_schema::labels::{self, DELIVERED, LABELS};
-use convoy_schema::lookups::{OutcomeGroup, PeriodSum};
-use convoy_schema::outcomes::{KeyedBlock, Projection, Step};
+use convoy_proto::labels::{self, DELIVERED, LABELS};
+use convoy_proto::lookups::{OutcomeGroup, PeriodSum};
+use convoy_proto::outcomes::{KeyedBlock, Projection, Step};
 use proptest::collection::vec;
 use proptest::prelude::*;
 

@@ -1,13 +1,14 @@
 use std::sync::Arc;
 
-use convoy_schema::accounting::{EventDetails, RecipientEvent};
-use convoy_schema::admin::HistoryEvent;
-use convoy_schema::events::EventType;
-use convoy_schema::lookups::{ReportSpan, Subject};
-use convoy_schema::outcomes::Block;
+use convoy_proto::accounting::{EventDetails, RecipientEvent};
+use convoy_proto::admin::HistoryEvent;
+use convoy_proto::events::EventType;
+use convoy_proto::lookups::{ReportSpan, Subject};
+use convoy_proto::outcomes::Block;
 
 use super::*;
 use crate::format::FORMAT;
+use crate::legacy::{carry, daily_counters, report_counters};
 use crate::machine::{Memory, Table};
 use crate::outcomes::block;
 use crate::outcomes::layout::{BLOCKS, Key};
@@ -47,7 +48,7 @@ fn event(mut seed: u64) -> RecipientEvent {
 
 fn format_4() -> Memory {
     let (mut state, events) = (Memory::default(), (0..EVENTS).map(event).collect::<Vec<_>>());
-    counters::count(&events, (NOW, true), &mut state).unwrap();
+    daily_counters::count(&events, (NOW, true), &mut state).unwrap();
     state
 }
 
@@ -69,9 +70,9 @@ fn created_at(at_ms: u64) -> Created {
 
 #[test]
 fn reports_are_the_same_after_the_carry_over() {
-    let states = [format_4(), upgraded(0), upgraded(9)];
+    let (old, states) = (format_4(), [upgraded(0), upgraded(9)]);
     let names = ["", "P1.example", "192.0.2.1", "a", "News"];
-    for (by, name) in reports::DIMENSIONS.into_iter().zip(names) {
+    for (by, name) in report_counters::DIMENSIONS.into_iter().zip(names) {
         for span in [ReportSpan::Day, ReportSpan::Month] {
             let all =
                 ReportRequest { by: by.into(), span: span.into(), ..ReportRequest::default() };
@@ -83,8 +84,11 @@ fn reports_are_the_same_after_the_carry_over() {
                 ReportRequest { since_ms: u64::MAX, ..all.clone() },
                 all,
             ] {
-                let [old, whole, parts] = states.each_ref().map(|state| {
-                    let mut reply = report(state, &request, &created_at(0), NOW).unwrap().unwrap();
+                let [whole, parts] = states
+                    .each_ref()
+                    .map(|state| report(state, &request, &created_at(0), NOW).unwrap().unwrap());
+                let old = report_counters::reader::read(&old, &request, NOW).unwrap();
+                let [old, whole, parts] = [old, whole, parts].map(|mut reply| {
                     reply
                         .causes
                         .sort_by_key(|it| (it.outcome, it.category.clone(), it.status.clone()));
@@ -104,15 +108,14 @@ fn reports_are_the_same_after_the_carry_over() {
 
 #[test]
 fn statistics_are_the_same_after_the_carry_over() {
-    let states = [format_4(), upgraded(9)];
+    let (old, new) = (format_4(), upgraded(9));
     for by in [Grouping::Day, Grouping::Provider, Grouping::Job, Grouping::BounceCategory] {
         for (tenant, first_day) in [("", None), ("", Some(0)), ("a", Some(0))] {
             let (tenant, by) = (tenant.to_owned(), i32::from(by));
             let request =
                 StatisticsRequest { tenant, by, first_day, ..StatisticsRequest::default() };
-            let [old, new] = states
-                .each_ref()
-                .map(|state| statistics(state, &request, &created_at(0), NOW).unwrap().unwrap());
+            let old = daily_counters::reader::read(&old, &request, NOW).unwrap().unwrap();
+            let new = statistics(&new, &request, &created_at(0), NOW).unwrap().unwrap();
             assert!(old.total_rows > 1);
             assert_eq!(new, old, "{request:?}");
         }

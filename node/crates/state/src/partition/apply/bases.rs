@@ -4,7 +4,7 @@
 //! deleted when no open message refers to it and its lease has ended. The lease keeps the base
 //! between two messages of a campaign that is delivered as fast as it arrives.
 
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use prost::Message as _;
 
 use super::machine::{ApplyContext, decode, ensure, part_of};

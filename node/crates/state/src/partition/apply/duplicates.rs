@@ -12,12 +12,12 @@
 //! recipients with interrupted attempts are due first.
 
 use convoy_base::id::Locator;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use prost::Message as _;
 
 use super::machine::{ApplyContext, decode};
 use crate::codec;
-use crate::format::Feature;
+use crate::legacy::Feature;
 use crate::machine::{MachineError, Table};
 use crate::partition::keys;
 

@@ -1,7 +1,7 @@
 //! The commands of an erasure: rewriting envelopes, and parting a message from its base.
 
-use convoy_schema::erasure::{EraseRows, Place};
-use convoy_schema::storage as proto;
+use convoy_proto::erasure::{EraseRows, Place};
+use convoy_proto::storage as proto;
 use prost::Message as _;
 
 use super::machine::{ApplyContext, decode, part_of};

@@ -1,7 +1,7 @@
 //! The rows of idempotency keys. They expire through the age index of the deduplication keys.
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use prost::Message as _;
 
 use super::machine::{ApplyContext, decode};

@@ -2,7 +2,7 @@
 
 use convoy_base::id::Locator;
 use convoy_message::priority;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 
 use super::machine::ApplyContext;
 use crate::codec;

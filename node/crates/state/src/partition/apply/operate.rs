@@ -2,7 +2,7 @@
 //! results.
 
 use convoy_base::id::Locator;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 
 use super::machine::ApplyContext;
 use super::tenants::Ending;

@@ -9,13 +9,13 @@ use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::Locator;
 use convoy_message::{Class, Reason};
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use prost::Message;
 
 use super::machine::{ApplyContext, decode, ensure, part_of};
 use super::tenants::Ending;
 use crate::codec;
-use crate::format::Feature;
+use crate::legacy::Feature;
 use crate::machine::{CommandResult, MachineError, Table};
 use crate::partition::index::{Effect, TenantJob};
 use crate::partition::keys;

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::Locator;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use prost::Message as _;
 
 use super::machine::{ApplyContext, decode, ensure, part_of};

@@ -1,6 +1,6 @@
 //! Updates of the counters per tenant. An entry reads and writes each tenant's row once.
 
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use prost::Message as _;
 
 use super::machine::ApplyContext;

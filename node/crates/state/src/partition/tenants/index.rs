@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
-use convoy_schema::peer::TenantRows;
-use convoy_schema::storage::TenantRow;
+use convoy_proto::peer::TenantRows;
+use convoy_proto::storage::TenantRow;
 use parking_lot::{RwLock, RwLockReadGuard};
 
 use super::usage::Usage;

@@ -1,8 +1,8 @@
 //! A tenant's queued and recently submitted mail, which counts towards its limits.
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::peer::MailVolume;
-use convoy_schema::storage::{SubmissionSlot, TenantRow};
+use convoy_proto::peer::MailVolume;
+use convoy_proto::storage::{SubmissionSlot, TenantRow};
 
 /// The periods, in seconds, over which submissions are counted.
 pub const PERIODS: [u32; 4] = [1, 60, 3600, 86_400];

@@ -1,7 +1,7 @@
 //! The writes that pass through both stages of the group commit.
 
 use convoy_base::id::GroupId;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 
 use crate::db::StoreError;
 use crate::db::entry::{LogEntry, LogId};

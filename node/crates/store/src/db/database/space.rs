@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use convoy_base::id::GroupId;
-use convoy_schema::machine::StoreSpace;
+use convoy_proto::machine::StoreSpace;
 use convoy_state::machine::Table;
 use rocksdb::{BottommostLevelCompaction, CompactOptions, Range};
 

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use convoy_base::id::GroupId;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use convoy_state::machine::BodyPart;
 
 use crate::db::database::verify::STEP_BYTES;

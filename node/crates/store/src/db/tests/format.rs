@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use convoy_state::command::Proposal;
 use convoy_state::format::FORMAT;
 use convoy_state::machine::{MachineError, Table};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use convoy_schema::peer::fetch_body_reply::Copy as PeerCopy;
-use convoy_schema::storage as proto;
+use convoy_proto::peer::fetch_body_reply::Copy as PeerCopy;
+use convoy_proto::storage as proto;
 use convoy_state::machine::{BodyPart, StateMachine as _};
 use tempfile::TempDir;
 

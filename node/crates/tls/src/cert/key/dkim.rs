@@ -1,7 +1,6 @@
 //! Loading of DKIM private keys. PEM is parsed as for TLS keys, but different key types and sizes
 //! are allowed. A key may also be DER or a raw Ed25519 key, each with or without Base64.
 
-use convoy_config::settings::CertificateFile;
 use convoy_config::text::{decode, is_invisible, repaired_pem};
 use convoy_mailauth::dkim::Key;
 use data_encoding::{BASE64, BASE64_NOPAD};
@@ -9,25 +8,14 @@ use rustls_pki_types::PrivateKeyDer;
 use zeroize::Zeroizing;
 
 use super::encoding::parse;
-use super::{diagnose, mode_warning, only_key, private_key};
-use crate::cert::error::{KeyError, TlsError, read};
+use super::{diagnose, only_key, private_key};
+use crate::cert::error::KeyError;
 
 const CURVE: &str = "elliptic curve";
 /// The size of an Ed25519 private key, which is called the seed, and that of a public key.
 const SEED_BYTES: usize = 32;
 /// What precedes the seed in PKCS#8 (RFC 8410 7).
 const BEFORE_SEED: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
-
-/// Loads a DKIM key from a file. Also returns a warning if the file's permissions are too wide.
-///
-/// # Errors
-///
-/// Fails if the file is unusable. The error names the file and the cause.
-pub fn load_dkim_key(file: &CertificateFile) -> Result<(Key, Option<String>), TlsError> {
-    let key = parse_dkim_key(&read(&file.path)?, file.password.as_deref());
-    let key = key.map_err(|fault| TlsError::Key { path: file.path.clone(), fault })?;
-    Ok((key, mode_warning(&file.path)))
-}
 
 /// Parses the content of a DKIM key file.
 ///
@@ -97,7 +85,7 @@ fn from_raw_ed25519(bytes: &[u8]) -> Option<Result<Key, KeyError>> {
 
 /// Decodes a file that has only Base64 text, however an editor has saved it.
 fn base64_content(file: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
-    let mut digits = Zeroizing::new(decode(file).ok()?.text.into_owned());
+    let mut digits = Zeroizing::new(decode(file).ok()?.into_owned());
     digits.retain(|c| !c.is_whitespace() && !is_invisible(c));
     BASE64_NOPAD.decode(digits.trim_end_matches('=').as_bytes()).ok().map(Zeroizing::new)
 }

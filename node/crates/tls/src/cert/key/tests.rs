@@ -270,7 +270,7 @@ fn copied_and_converted_pem_files_load() {
     let crt = std::fs::read_to_string(dir.path("one.crt")).unwrap();
     let key = std::fs::read_to_string(dir.path("one.key")).unwrap();
     let both = format!("{key}{crt}");
-    let utf16 = both.encode_utf16().flat_map(u16::to_be_bytes).collect();
+    let utf16 = format!("\u{feff}{both}").encode_utf16().flat_map(u16::to_be_bytes).collect();
     let saved = [
         format!("\u{feff}{key}\u{feff}{crt}\x1a"),
         format!("{}{crt}", key.trim_end()),

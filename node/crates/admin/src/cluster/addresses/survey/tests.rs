@@ -1,7 +1,7 @@
 //! Tests of the ranges and findings that follow from a view.
 
 use convoy_base::clock::Timestamp;
-use convoy_schema::admin::HealthLevel;
+use convoy_proto::admin::HealthLevel;
 use convoy_state::floating::AddressState::{Held, Moving, Static, Unowned};
 use convoy_state::floating::NodeStatus;
 use convoy_state::meta::model::{Member, ReplicationFactor};
@@ -94,13 +94,11 @@ fn a_finding_names_the_cause_and_leaves_out_the_healthy_address() {
 #[test]
 fn an_address_without_an_owner_comes_first_and_has_the_deepest_cause() {
     let addresses = [(1, "", Static(N1)), (2, "", Unowned)];
-    let mut cluster = cluster(3);
-    for (level, nodes, cause) in [
-        (3, "cxc", "static on n2, so no other node may take over"),
-        (3, "cxx", "no majority of the nodes answers"),
-        (2, "ccc", "floating addresses need format 3"),
+    let cluster = cluster(3);
+    for (nodes, cause) in [
+        ("cxc", "static on n2, so no other node may take over"),
+        ("cxx", "no majority of the nodes answers"),
     ] {
-        cluster.level = level;
         let findings = survey(&view(&addresses, nodes), &cluster, 2, true).findings();
         assert_eq!(findings[0].evidence, format!("no node has 192.0.2.2: {cause}"));
         let levels: Vec<_> = findings.iter().map(HealthFinding::level).collect();

@@ -1,8 +1,8 @@
 //! Tests of the sentences and levels that follow from the nodes' reports.
 
 use convoy_base::clock::monotonic;
-use convoy_schema::admin::HealthLevel;
-use convoy_schema::machine::{Dependency, Duplicate, Link, Outage};
+use convoy_proto::admin::HealthLevel;
+use convoy_proto::machine::{Dependency, Duplicate, Link, Outage};
 use convoy_state::health::{Answer, MachineHealth};
 
 use super::*;

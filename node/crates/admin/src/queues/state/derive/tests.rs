@@ -1,6 +1,6 @@
 //! Tests of the state of a queue in typical situations.
 
-use convoy_schema::backlog::LimitInUse;
+use convoy_proto::backlog::LimitInUse;
 
 use super::super::facts::Source;
 use super::*;

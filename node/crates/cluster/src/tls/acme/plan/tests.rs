@@ -1,4 +1,4 @@
-use convoy_schema::storage::{AcmeAccount, AcmeOrder};
+use convoy_proto::storage::{AcmeAccount, AcmeOrder};
 
 use super::*;
 

@@ -8,7 +8,7 @@ use convoy_base::id::Locator;
 use convoy_config::Config;
 use convoy_mailauth::dkim::{Algorithm, Key};
 use convoy_message::{KeyText, MessageDkimOptions};
-use convoy_schema::objects::DkimKey;
+use convoy_proto::objects::DkimKey;
 
 use super::*;
 use crate::content::dkim::testing::{queue, sealed, sealing};

@@ -1,6 +1,6 @@
 //! Tests of the controllers of domains, and of the limit on the messages of a connection.
 
-use convoy_schema::shaping::{Flow, Scope};
+use convoy_proto::shaping::{Flow, Scope};
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Tests of the coordinator while ever new providers are reported.
 
-use convoy_schema::shaping::{Scope, ScopedController};
+use convoy_proto::shaping::{Scope, ScopedController};
 
 use super::*;
 

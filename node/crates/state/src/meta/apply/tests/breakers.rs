@@ -1,13 +1,13 @@
 //! Tests of the trips of circuit breakers.
 
 use bytes::Bytes;
-use convoy_schema::admin::ActionsRequest;
-use convoy_schema::format;
-use convoy_schema::objects::{ActionLog, BreakerTrip, PauseNote, Tenant};
-use convoy_schema::pauses::PauseType;
+use convoy_proto::admin::ActionsRequest;
+use convoy_proto::format;
+use convoy_proto::objects::{ActionLog, BreakerTrip, PauseNote, Tenant};
+use convoy_proto::pauses::PauseType;
 
 use super::*;
-use crate::format::Feature;
+use crate::legacy::Feature;
 use crate::meta::pause::MAX_TRIPPED_JOBS_OF_TENANT;
 use crate::meta::queue_pattern::PauseMatcher;
 use crate::meta::{actions, directory};

@@ -1,6 +1,6 @@
 //! Tests of configurations that are stored in parts.
 
-use convoy_schema::storage::command::Kind as Command;
+use convoy_proto::storage::command::Kind as Command;
 
 use super::*;
 use crate::machine::CommandResult::{Done, Number, Refused};

@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use convoy_schema::admin::ActionsRequest;
-use convoy_schema::objects::Action as Logged;
-use convoy_schema::storage::command::Kind as Command;
+use convoy_proto::admin::ActionsRequest;
+use convoy_proto::objects::Action as Logged;
+use convoy_proto::storage::command::Kind as Command;
 
 use super::*;
 use crate::meta::floating::{Assignment, Assignments, Batch, Reassignment};
@@ -112,5 +112,5 @@ fn a_standalone_node_assigns_addresses_and_leaves_them_out_of_its_backup() {
     meta.change(&Change::raise_level(LEVEL));
     assert_eq!(meta.assign(&meta.batch(&[("192.0.2.1", to(1))])), CommandResult::Done);
     let rows = meta.state.scan(Table::State, b"", &[0xff], usize::MAX).unwrap();
-    assert_eq!(export::export(rows).unwrap(), convoy_schema::backup::Backup::default());
+    assert_eq!(export::export(rows).unwrap(), convoy_proto::backup::Backup::default());
 }

@@ -2,10 +2,10 @@
 //! that refused a change which another version applies would diverge from it.
 
 use bytes::Bytes;
-use convoy_schema::objects::{BreakerTrip, DiversionChanges, ObjectChange, SuppressionChange};
-use convoy_schema::shaping::{Scope, ScopedController, ScopedUpdate, ScopedUpdates};
-use convoy_schema::storage::cluster_change::{Restore, SetReplicationFactor};
-use convoy_schema::storage::command::Kind as Command;
+use convoy_proto::objects::{BreakerTrip, DiversionChanges, ObjectChange, SuppressionChange};
+use convoy_proto::shaping::{Scope, ScopedController, ScopedUpdate, ScopedUpdates};
+use convoy_proto::storage::cluster_change::{Restore, SetReplicationFactor};
+use convoy_proto::storage::command::Kind as Command;
 
 use super::*;
 

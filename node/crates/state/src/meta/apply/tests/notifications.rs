@@ -1,7 +1,7 @@
 //! Tests of the command for notifications. Each command also checks what a restart reads.
 
-use convoy_schema::notifications::{NotificationChange, Silence, notification_change};
-use convoy_schema::storage::command::Kind as Command;
+use convoy_proto::notifications::{NotificationChange, Silence, notification_change};
+use convoy_proto::storage::command::Kind as Command;
 
 use super::*;
 use crate::machine::CommandResult::{Number, Refused};

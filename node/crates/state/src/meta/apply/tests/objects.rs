@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use convoy_schema::objects::object_change::Edit;
-use convoy_schema::objects::{ApiKey, DkimKey, Tenant, User};
+use convoy_proto::objects::object_change::Edit;
+use convoy_proto::objects::{ApiKey, DkimKey, Tenant, User};
 
 use super::*;
 use crate::meta::directory::{Directory, Object as _, delete, put, token_hash};

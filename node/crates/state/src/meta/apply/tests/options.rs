@@ -1,12 +1,12 @@
 //! Tests of the options of tenants and users, and of the rules that they set for suppression lists.
 
 use bytes::Bytes;
-use convoy_schema::objects::object_change::Edit;
-use convoy_schema::objects::{
+use convoy_proto::objects::object_change::Edit;
+use convoy_proto::objects::{
     EntryFilter, ObjectChange, OptionsChange, StoredOptions, Suppression, SuppressionChange,
     SuppressionEdit, SuppressionKey, Tenant, TenantOptions, User, UserOptions,
 };
-use convoy_schema::storage::command::Kind as Command;
+use convoy_proto::storage::command::Kind as Command;
 
 use super::*;
 use crate::meta::apply::suppression_count::STEP_ROWS;

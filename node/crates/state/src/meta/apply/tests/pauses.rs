@@ -1,7 +1,7 @@
 //! Tests of pauses with notes.
 
-use convoy_schema::objects::{Action, Pause, PauseNote};
-use convoy_schema::pauses::PauseType;
+use convoy_proto::objects::{Action, Pause, PauseNote};
+use convoy_proto::pauses::PauseType;
 
 use super::*;
 use crate::meta::queue_pattern::PauseMatcher;
@@ -74,7 +74,7 @@ fn job_of_acme(name: &str, author: &str, until: u64) -> Pause {
 fn only_an_operators_pause_of_a_tenants_job_is_a_pattern() {
     let mut meta = Meta::of_two_at(3);
     meta.change(&Change::add_pause(job_of_acme("welcom*", "ann", 0)));
-    meta.change(&Change::add_pause(job_of_acme("s*", convoy_schema::format::BREAKER_AUTHOR, 0)));
+    meta.change(&Change::add_pause(job_of_acme("s*", convoy_proto::format::BREAKER_AUTHOR, 0)));
     let paused = PauseMatcher::new(&meta.view.switches.borrow());
     for (tenant, job, expected) in [
         ("acme", "Welcome", true),

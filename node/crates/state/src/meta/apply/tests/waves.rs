@@ -1,9 +1,9 @@
 //! Tests of the command for waves. Each command also checks that a restart reads the same ones.
 
 use bytes::Bytes;
-use convoy_schema::objects::Tenant;
-use convoy_schema::storage::command::Kind as Command;
-use convoy_schema::waves::{ReplyKind, Wave, WaveScope, WaveState};
+use convoy_proto::objects::Tenant;
+use convoy_proto::storage::command::Kind as Command;
+use convoy_proto::waves::{ReplyKind, Wave, WaveScope, WaveState};
 
 use super::*;
 use crate::machine::CommandResult::{Number, Refused};

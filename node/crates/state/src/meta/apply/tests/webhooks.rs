@@ -1,10 +1,10 @@
 //! Tests of the command for webhooks. Each command also checks that a restart reads the same ones.
 
 use bytes::Bytes;
-use convoy_schema::objects::Tenant;
-use convoy_schema::storage::command::Kind as Command;
-use convoy_schema::webhooks::webhook_change::{Edit, Progress};
-use convoy_schema::webhooks::{StoredWebhook, Webhook, WebhookChange, WebhookStatus};
+use convoy_proto::objects::Tenant;
+use convoy_proto::storage::command::Kind as Command;
+use convoy_proto::webhooks::webhook_change::{Edit, Progress};
+use convoy_proto::webhooks::{StoredWebhook, Webhook, WebhookChange, WebhookStatus};
 
 use super::*;
 use crate::meta::directory;

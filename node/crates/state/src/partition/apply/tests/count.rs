@@ -7,7 +7,7 @@ use std::sync::Arc;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{Locator, QueueName};
 use convoy_message::Class;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use futures_util::FutureExt as _;
 use proptest::prelude::*;
 use prost::Message as _;

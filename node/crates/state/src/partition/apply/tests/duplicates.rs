@@ -3,7 +3,7 @@
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{Locator, NodeId};
 use convoy_message::Class;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use prost::Message as _;
 
 use super::table::{GROUP, Partition};

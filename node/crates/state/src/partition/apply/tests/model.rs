@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{Locator, MessageId};
 use convoy_message::Class;
-use convoy_schema::storage as proto;
+use convoy_proto::storage as proto;
 use proptest::prelude::*;
 use prost::Message as _;
 

@@ -2,7 +2,7 @@
 
 use convoy_base::id::Locator;
 use convoy_message::{Class, Reason};
-use convoy_schema::storage::RecipientRow;
+use convoy_proto::storage::RecipientRow;
 use prost::Message as _;
 
 use super::duplicates::TermPartition;

@@ -68,7 +68,7 @@ impl Partition {
     fn kinds(&self) -> Vec<i32> {
         use prost::Message as _;
         let rows = self.state.scan(Table::Outbox, &[], &[255; 12], 1000).unwrap();
-        let kind = |value: &[u8]| convoy_schema::storage::Record::decode(value).unwrap().kind;
+        let kind = |value: &[u8]| convoy_proto::storage::Record::decode(value).unwrap().kind;
         rows.iter().map(|row| kind(&row.value)).collect()
     }
 }
@@ -157,7 +157,7 @@ fn a_deferred_recipient_is_rescheduled() {
     p.now += 5;
     p.one(report(at(1, 0), 0, Class::Deferred));
     let row = &p.state.scan(Table::Recipient, &[], &[255; 13], 9).unwrap()[0];
-    let row: convoy_schema::storage::RecipientRow = prost::Message::decode(&*row.value).unwrap();
+    let row: convoy_proto::storage::RecipientRow = prost::Message::decode(&*row.value).unwrap();
     assert_eq!((row.due, row.attempts, row.first_attempt_at), (1_000_000, 1, Some(p.now)));
     let due = p.state.scan(Table::Due, &[], &[255; 40], 9).unwrap();
     assert_eq!(keys::read_due(GROUP, &due[0].key).unwrap().at, Timestamp(1_000_000));
@@ -165,7 +165,7 @@ fn a_deferred_recipient_is_rescheduled() {
     result.counts_as_attempt = false;
     p.one(Draft::report(&testing::report(at(1, 0), vec![result]), None));
     let row = &p.state.scan(Table::Recipient, &[], &[255; 13], 9).unwrap()[0];
-    let row: convoy_schema::storage::RecipientRow = prost::Message::decode(&*row.value).unwrap();
+    let row: convoy_proto::storage::RecipientRow = prost::Message::decode(&*row.value).unwrap();
     assert_eq!(row.attempts, 1);
     assert_eq!(p.count(Table::Due), 1);
 }
@@ -237,7 +237,7 @@ fn chunks_are_claimed_by_their_message_or_expire() {
     assert_eq!(answers, expected);
     let body = |parts: &[u32]| {
         let piece =
-            |part: &u32| convoy_schema::storage::BodyRef { index: 1, part: *part, size_bytes: 5 };
+            |part: &u32| convoy_proto::storage::BodyRef { index: 1, part: *part, size_bytes: 5 };
         Some(parts.iter().map(piece).collect())
     };
     let long = |id, parts: &[u32]| {
