@@ -18,12 +18,14 @@ use convoy_state::format::{OLDEST_LEVEL, formats};
 use convoy_state::meta::model::{Change, Cluster, NodeDescription};
 use convoy_store::Queue;
 use sd_notify::NotifyState;
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::adapters::health::notify_systemd;
 use super::output::print_line;
 use super::servers::cluster_rpc::RaftOnlyServer;
+use super::servers::waiting::refuse_calls;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// A proposal may wait for a leader that has gone.
@@ -49,7 +51,7 @@ pub(super) async fn reach(
         let started = RaftOnlyServer::start(address, &credentials, &queue).await;
         early = Some(started.with_context(|| format!("cluster-listener {address}"))?);
     }
-    let (began, mut reported) = (monotonic(), Vec::new());
+    let (began, mut reported, mut socket) = (monotonic(), Vec::new(), JoinSet::new());
     while cluster().level < OLDEST_LEVEL {
         let (known, me) = (cluster(), queue.me());
         let old = known.members.iter().filter(|(_, member)| member.level < OLDEST_LEVEL);
@@ -66,12 +68,19 @@ pub(super) async fn reach(
                 awaited.extend(known.members.keys().filter(|node| **node != me));
             }
             if awaited != reported {
-                report(&known, &awaited);
+                let (path, text) = (server.admin_socket.clone(), report(&known, &awaited));
+                socket.shutdown().await;
+                socket.spawn(async move {
+                    if let Err(error) = refuse_calls(&path, text).await {
+                        warn!("mtactl cannot show why this node waits: {error:#}");
+                    }
+                });
                 reported = awaited;
             }
         }
         sleep(RETRY_INTERVAL).await;
     }
+    socket.shutdown().await;
     if let Some(early) = early {
         early.stop().await;
     }
@@ -103,13 +112,14 @@ async fn give_up_leadership(queue: &Queue, old: &[NodeId]) {
     }
 }
 
-fn report(cluster: &Cluster, awaited: &[NodeId]) {
+/// Logs what the node waits for, and returns that text.
+fn report(cluster: &Cluster, awaited: &[NodeId]) -> String {
     let names = awaited.iter().map(|node| format!("{node} ({})", cluster.shown_name(*node)));
     let text = format!(
         "not ready: waiting for {}. The cluster is at level {}, and this release needs level \
          {OLDEST_LEVEL}. Either start every node with this release, or go back to the previous \
          release here and upgrade by way of 0.6.0 and `mtactl cluster upgrade --finish`. If a \
-         member is lost for good, go back and remove it with `mtactl cluster remove`",
+         member is lost permanently, go back and remove it with `mtactl cluster remove`",
         names.collect::<Vec<_>>().join(", "),
         cluster.level
     );
@@ -118,4 +128,5 @@ fn report(cluster: &Cluster, awaited: &[NodeId]) {
     notify_systemd(NotifyState::Status(&text));
     // The operator upgrades the next node only after `systemctl start` has returned.
     notify_systemd(NotifyState::Ready);
+    text
 }

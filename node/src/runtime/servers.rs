@@ -9,4 +9,5 @@ pub(crate) mod operator_services;
 pub(crate) mod rpc;
 pub(crate) mod sink;
 mod submission;
+pub(crate) mod waiting;
 pub(crate) mod web;

@@ -3,10 +3,9 @@
 use super::*;
 
 /// The seed that is run twice, and those that are run once. All draw overlapping faults.
-/// The first has faults at every node, so its run reads no bystander's metrics, which contain real
-/// CPU times.
-const REPLAYED: u32 = 9;
-const SEEDS: [u32; 2] = [1, 4];
+/// The first leaves bystanders, whose metrics are read.
+const REPLAYED: u32 = 4;
+const SEEDS: [u32; 2] = [1, 9];
 
 async fn passing(job: Job, cpu: usize) -> Run {
     let run = job.run(&Library::build().await.unwrap(), cpu).await.unwrap();

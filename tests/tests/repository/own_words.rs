@@ -20,7 +20,6 @@ const EXEMPT: &[(&str, &str)] = &[
     ("node/crates/admin/src/text_codec.rs", "decodes stored rows and diagnostics"),
     ("ctl/src/text_codec.rs", "decodes the node's errors"),
     ("node/crates/state/src/codec/", "decodes the notes in stored rows"),
-    ("node/crates/state/src/legacy/", "decodes the rows of formats 1 to 5"),
     ("proto/src/advice.rs", "reads the texts in a queue's row"),
     ("node/crates/admin/src/rpc/redaction.rs", "masks any text, and keeps commands whole"),
     ("node/crates/presentation/src/redact.rs", "masks the lines of log files"),

@@ -9,7 +9,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::ops::{Deref, DerefMut};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 
@@ -112,15 +112,20 @@ pub struct Step {
 struct Timer {
     part: Part,
     cpu: Duration,
-    wall: Duration,
+    /// Read through the C library, unlike the CPU time, so a simulation can replace this clock.
+    wall: Instant,
 }
 
 impl Timer {
     #[cold]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a step takes real time while a test has paused it"
+    )]
     fn start(part: Part) -> Box<Self> {
-        let cpu = read(ClockId::ThreadCPUTime);
-        let mut timer = Box::new(Self { part, cpu, wall: Duration::ZERO });
-        timer.wall = read(ClockId::Monotonic);
+        // The allocation is not part of the step.
+        let mut timer = Box::new(Self { part, cpu: cpu_time(), wall: Instant::now() });
+        timer.wall = Instant::now();
         timer
     }
 }
@@ -129,14 +134,13 @@ impl Drop for Timer {
     #[cold]
     fn drop(&mut self) {
         // The elapsed time leaves out the system calls, which take longer than a short step does.
-        let elapsed = read(ClockId::Monotonic).saturating_sub(self.wall);
-        let took = elapsed.min(read(ClockId::ThreadCPUTime).saturating_sub(self.cpu));
+        let took = self.wall.elapsed().min(cpu_time().saturating_sub(self.cpu));
         *TOTALS.lock().entry(self.part).or_default() += took * self.part.stride;
     }
 }
 
-fn read(clock: ClockId) -> Duration {
-    clock_gettime(clock).try_into().unwrap_or_default()
+fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
 /// True for one call in `stride`, at random: a fixed period could always hit the same lock.
@@ -208,8 +212,8 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     fn work(time: Duration) {
-        let until = read(ClockId::ThreadCPUTime) + time;
-        while read(ClockId::ThreadCPUTime) < until {}
+        let until = cpu_time() + time;
+        while cpu_time() < until {}
     }
 
     #[test]
@@ -225,12 +229,12 @@ mod tests {
     #[test]
     fn the_sample_of_a_lock_estimates_its_whole_time() {
         struct Guarded;
-        let (lock, began) = (Mutex::new(Guarded), read(ClockId::ThreadCPUTime));
+        let (lock, began) = (Mutex::new(Guarded), cpu_time());
         for _ in 0..100 * LOCK_STRIDE {
             let _guard = lock.lock();
             work(MS / 100);
         }
-        let whole = read(ClockId::ThreadCPUTime) - began;
+        let whole = cpu_time() - began;
         let (_, found) = totals().into_iter().find(|(it, _)| it.name.ends_with("Guarded")).unwrap();
         assert!(found > whole / 4 && found < whole * 8, "{found:?} of {whole:?}");
     }

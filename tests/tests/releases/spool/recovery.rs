@@ -276,7 +276,7 @@ impl Site {
         let (first, second) = tokio::try_join!(self.start("n1", &[]), self.start("n2", &[]))?;
         if self.format < OLDEST_LEVEL {
             first.wait_for_log("waiting for n3 (n3.example). The cluster is at level").await?;
-            first.wait_for_log("start every node with this release").await?;
+            self.shows(&first, "status", "start every node with this release").await?;
         }
         let third = self.start("n3", &[]).await?;
         self.shows(&first, "cluster status", "Can lose: any").await?;

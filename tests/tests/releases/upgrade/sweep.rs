@@ -135,7 +135,7 @@ impl Sweep<'_> {
                 Check::Output(part, test) => tests.push((part, test)),
             }
         }
-        let needs_json = tests.iter().any(|(part, _)| *part != "text");
+        let needs_json = tests.iter().any(|(part, _)| part.is_empty() || part.starts_with('/'));
         let json =
             if needs_json { Some(self.ask(reading, route, &["--json"]).await?) } else { None };
         for answer in std::iter::once(&text).chain(&json) {
@@ -146,7 +146,11 @@ impl Sweep<'_> {
         let data = json.as_ref().map(Answer::data).unwrap_or_default();
         let (mut failed, mut compared) = (Vec::new(), Vec::new());
         for (part, test) in tests {
-            let value = if part == "text" { json!(text.output) } else { select(&data, part) };
+            let value = match part.as_str() {
+                "text" => json!(text.output),
+                "errors" => json!(text.errors),
+                _ => select(&data, part),
+            };
             if !passes(test, &value) {
                 failed.push(format!("{part} {test:?} fails for {:.400}", value.to_string()));
             }

@@ -8,6 +8,7 @@
 use std::borrow::Cow;
 
 use convoy_proto::format::shell_word;
+use convoy_text::{DecodeError, INVALID};
 
 use super::layout::{Header, title};
 use super::lines::quoted;
@@ -92,13 +93,19 @@ impl RowFilter {
         Ok(Self { rule, titles, blank: None, has_status: false, left_out: 0 })
     }
 
+    /// The columns that decide, possibly repeated.
+    fn deciding(&self) -> impl Iterator<Item = usize> {
+        let (values, kinds): (&[_], &[_]) = match &self.rule {
+            Rule::All => (&[], &[]),
+            Rule::Having(values) => (values, &[]),
+            Rule::Marked(kinds, _) => (&[], kinds),
+        };
+        values.iter().map(|it| it.0).chain(kinds.iter().map(|it| it.0))
+    }
+
     /// The names of the columns that decide.
     pub(super) fn columns(&self) -> Vec<String> {
-        let mut columns: Vec<usize> = match &self.rule {
-            Rule::All => Vec::new(),
-            Rule::Having(values) => values.iter().map(|(column, _)| *column).collect(),
-            Rule::Marked(kinds, _) => kinds.iter().map(|(column, _)| *column).collect(),
-        };
+        let mut columns = Vec::from_iter(self.deciding());
         columns.sort_unstable();
         columns.dedup();
         columns.into_iter().map(|column| self.name(column)).collect()
@@ -106,6 +113,9 @@ impl RowFilter {
 
     /// Whether a line is to be imported. Fails if that is in doubt.
     pub(super) fn admits(&mut self, line: u64, cells: &[Cow<'_, str>]) -> Result<bool, String> {
+        if self.deciding().any(|column| cell(cells, column).contains(INVALID)) {
+            return Err(DecodeError::NotUtf8(line).to_string());
+        }
         let fate = match &self.rule {
             Rule::All => Fate::Marked,
             Rule::Having(values) => {

@@ -78,6 +78,16 @@ fn invalid_bytes_are_an_error_only_in_a_value_of_an_entry() {
 }
 
 #[test]
+fn invalid_bytes_are_an_error_in_a_column_that_chooses_the_lines() {
+    let list = b"email,status\nann@x.example,d\xe9sabonn\xe9\n";
+    for wanted in [marked(), Wanted::Having(vec![("status".into(), "désabonné".into())])] {
+        let mut reader = ListReader::new(&list[..], Suppression::default(), wanted).unwrap();
+        let error = reader.next().unwrap_err().to_string();
+        assert_eq!(error, "line 2 is not UTF-8: save the file as UTF-8");
+    }
+}
+
+#[test]
 fn lines_without_an_entry_are_reported_by_number() {
     for (text, skipped) in [
         ("not-an-email\nann@x.example\nbob@x,example\nwrite to eve@x.example\n", vec![1, 3, 4]),

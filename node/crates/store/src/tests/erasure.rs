@@ -16,7 +16,7 @@ use convoy_state::{codec, testing};
 use tempfile::TempDir;
 
 use super::settle;
-use super::sharing::{base_of, findings, open_at_level_2, row};
+use super::sharing::{base_of, findings, open_at_newest_level, row};
 use crate::Queue;
 use crate::sharing::samples;
 
@@ -46,7 +46,7 @@ async fn erase(queue: &Queue, address: &str, tenant: &str, dry_run: bool) -> Fin
 #[tokio::test(flavor = "multi_thread")]
 async fn other_recipients_keep_their_message_unchanged() {
     let dir = TempDir::new().unwrap();
-    let queue = open_at_level_2(&dir).await;
+    let queue = open_at_newest_level(&dir).await;
     let body = Bytes::from_static(b"Cc: ann@x.example\r\n\r\nhello\r\n");
     let own = submit(&queue, 1, &["Ann@x.example"], body.clone()).await;
     let both = submit(&queue, 2, &["ann@x.example", "bob@x.example"], body.clone()).await;
@@ -67,7 +67,7 @@ async fn other_recipients_keep_their_message_unchanged() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_is_parted_from_a_base_that_has_the_address() {
     let dir = TempDir::new().unwrap();
-    let queue = open_at_level_2(&dir).await;
+    let queue = open_at_newest_level(&dir).await;
     // The first two messages are the person's, and one of them becomes the base.
     let to = |id: u64| if id < 2 { "ann@x.example" } else { "bob@x.example" };
     let text = |id: u64| {
@@ -91,7 +91,7 @@ async fn a_message_is_parted_from_a_base_that_has_the_address() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unfinished_partition_has_its_cause() {
     let dir = TempDir::new().unwrap();
-    let queue = open_at_level_2(&dir).await;
+    let queue = open_at_newest_level(&dir).await;
     let at = submit(&queue, 1, &["ann@x.example"], Bytes::from_static(b"hello\r\n")).await;
     settle(&queue).await;
     let subject = Subject { address: "ann@x.example".into(), ..Subject::default() };

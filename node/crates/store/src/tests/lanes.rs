@@ -98,7 +98,7 @@ async fn recipients_keep_their_lanes_through_changes_and_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_clients_priority_is_marked_from_level_3_until_the_operator_sets_it() {
+async fn a_clients_priority_is_marked_until_the_operator_sets_it() {
     let dir = TempDir::new().unwrap();
     let queue = open(&dir).await;
     let merged = |id| {
@@ -106,12 +106,7 @@ async fn a_clients_priority_is_marked_from_level_3_until_the_operator_sets_it() 
         merged.envelope.recipients[0].priority = Some(Given::ByClient(90));
         merged
     };
-    let old = submit(&queue, merged(1)).await;
-    settle(&queue).await;
-    assert_eq!(
-        queue.load_message(old).await.unwrap().envelope.recipients[0].priority,
-        Some(Given::ByOperator(90))
-    );
+
     queue.init_level().await.unwrap();
     let new = submit(&queue, merged(2)).await;
     settle(&queue).await;

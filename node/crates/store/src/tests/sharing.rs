@@ -32,7 +32,7 @@ use crate::sharing::samples;
 
 const OWNER: BodyOwner = BodyOwner([1; 16]);
 
-pub(super) async fn open_at_level_2(dir: &TempDir) -> Arc<Queue> {
+pub(super) async fn open_at_newest_level(dir: &TempDir) -> Arc<Queue> {
     let queue = open(dir).await;
     queue.init_level().await.unwrap();
     queue
@@ -119,7 +119,7 @@ async fn salvaged(queue: Arc<Queue>, dir: &TempDir) -> Arc<Queue> {
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_sessions_store_one_base_and_a_snapshot_has_it_once() {
     let dir = TempDir::new().unwrap();
-    let queue = open_at_level_2(&dir).await;
+    let queue = open_at_newest_level(&dir).await;
     let places = campaign(&queue, 0..50).await;
     settle(&queue).await;
     for (id, at) in (0..).zip(&places) {
@@ -139,19 +139,9 @@ async fn concurrent_sessions_store_one_base_and_a_snapshot_has_it_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_shared_at_level_1() {
-    let dir = TempDir::new().unwrap();
-    let queue = open(&dir).await;
-    for at in campaign(&queue, 0..5).await {
-        assert_eq!(base_of(&queue, at).await, None);
-    }
-    queue.shutdown().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_small_merge_keeps_its_template_once_and_wrong_segments_do_no_harm() {
     let dir = TempDir::new().unwrap();
-    let queue = open_at_level_2(&dir).await;
+    let queue = open_at_newest_level(&dir).await;
     let template = samples::noise(1, 2000);
     for (id, own, is_shared) in [(1, 4, false), (2, 4, true), (3, 5, false), (4, 4, true)] {
         let name = format!("{id:04}");
@@ -169,7 +159,7 @@ async fn a_small_merge_keeps_its_template_once_and_wrong_segments_do_no_harm() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_base_may_have_several_chunks() {
     let dir = TempDir::new().unwrap();
-    let queue = open_at_level_2(&dir).await;
+    let queue = open_at_newest_level(&dir).await;
     let attachment = samples::noise(1, 2 << 20);
     for id in 0..4 {
         let body = Bytes::from([text(id), attachment.clone()].concat());
@@ -185,7 +175,7 @@ async fn a_base_may_have_several_chunks() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_whose_base_is_gone_is_stored_whole() {
     let dir = TempDir::new().unwrap();
-    let queue = open_at_level_2(&dir).await;
+    let queue = open_at_newest_level(&dir).await;
     let last = campaign(&queue, 0..3).await[2];
     let base = base_of(&queue, last).await.unwrap();
     // End the lease at once. An audit writes the buffered state to the database.
@@ -229,7 +219,7 @@ async fn a_message_whose_base_is_gone_is_stored_whole() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_scrub_finds_a_lost_base_and_new_mail_stops_using_it() {
     let dir = TempDir::new().unwrap();
-    let queue = open_at_level_2(&dir).await;
+    let queue = open_at_newest_level(&dir).await;
     let at = campaign(&queue, 0..3).await[2];
     let base = base_of(&queue, at).await.unwrap();
     let (bytes, last) = queue.read(GROUP, |state| state.verify_bases(&[])).await;
@@ -247,7 +237,7 @@ async fn the_scrub_finds_a_lost_base_and_new_mail_stops_using_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_body_that_does_not_match_its_checksum_is_lost_without_another_replica() {
     let dir = TempDir::new().unwrap();
-    let queue = open_at_level_2(&dir).await;
+    let queue = open_at_newest_level(&dir).await;
     let at = campaign(&queue, 0..3).await[2];
     let wrong = text(0).to_ascii_uppercase();
     overwrite(&queue, base_of(&queue, at).await.unwrap(), Some(wrong.into())).await;
@@ -261,7 +251,7 @@ async fn a_body_that_does_not_match_its_checksum_is_lost_without_another_replica
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_base_is_rewritten_from_the_cache() {
     let dir = TempDir::new().unwrap();
-    let queue = open_at_level_2(&dir).await;
+    let queue = open_at_newest_level(&dir).await;
     let at = campaign(&queue, 0..3).await[2];
     let shared = row(&queue, at).await.shared.unwrap();
     let base = queue.base_cache.get(&shared.base_id).unwrap();
@@ -280,7 +270,7 @@ async fn a_damaged_base_is_rewritten_from_the_cache() {
 #[tokio::test(flavor = "multi_thread")]
 async fn salvage_drops_the_stale_row_of_a_finished_message_whose_base_is_gone() {
     let dir = TempDir::new().unwrap();
-    let queue = open_at_level_2(&dir).await;
+    let queue = open_at_newest_level(&dir).await;
     let at = campaign(&queue, 0..3).await[2];
     let (mut stale, key) = (row(&queue, at).await, partition_keys::message(at));
     stale.shared.as_mut().unwrap().base[0].part = 99;

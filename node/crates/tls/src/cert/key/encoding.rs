@@ -62,6 +62,8 @@ const fn cause(error: &PemError) -> &'static str {
 fn detect_other_format(content: &[u8]) -> Option<KeyError> {
     let (what, way) = match content {
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => ("UTF-16", "iconv -f UTF-16 -t UTF-8 OLD > NEW"),
+        [b' '..=b'~', 0, b' '..=b'~', 0, ..] => ("UTF-16", "iconv -f UTF-16LE -t UTF-8 OLD > NEW"),
+        [0, b' '..=b'~', 0, b' '..=b'~', ..] => ("UTF-16", "iconv -f UTF-16BE -t UTF-8 OLD > NEW"),
         [0x30, 0x80..=0x84, ..] if x509_parser::parse_x509_certificate(content).is_ok() => {
             ("DER", "openssl x509 -inform DER -in OLD -out NEW")
         }
