@@ -288,7 +288,7 @@ impl Site {
 
     /// A lost member keeps the level from rising, until a new cluster is forced.
     async fn check_survivor(self) -> Result<()> {
-        self.offline("n1", &["--force-new-cluster"]).await?;
+        self.offline("n1", &["--others-are-lost"]).await?;
         let node = self.start("n1", &[]).await?;
         redirect(&node, &self.sink).await?;
         self.check_whole(&node).await?;
