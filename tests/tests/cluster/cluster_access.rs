@@ -198,7 +198,7 @@ async fn remote_operators_are_limited_by_their_role() -> Result<()> {
     })
     .await?;
     ensure!(refused.contains("the credentials have expired"), "{refused}");
-    logged(&node, "PauseQueue by look (monitor) refused").await?;
+    logged(&node, "/Pause by look (monitor) refused").await?;
     node.stop().await
 }
 

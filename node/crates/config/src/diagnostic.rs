@@ -334,6 +334,8 @@ pub(crate) fn nearest<'a>(
     let name = name.to_ascii_lowercase();
     candidates
         .into_iter()
+        // A much shorter candidate cannot reach the score below, and a long name is slow to compare.
+        .filter(|c| name.len() < 4 * c.len())
         .map(|c| (strsim::jaro_winkler(&name, &c.to_ascii_lowercase()), c))
         .filter(|(score, _)| *score > 0.85)
         .max_by(|a, b| a.0.total_cmp(&b.0))

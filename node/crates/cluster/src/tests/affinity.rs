@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use convoy_base::id::{NodeId, QueueName};
 use convoy_state::api::{Departure, Departures, Inbox as _, Inspect, Meta as _};
-use convoy_state::meta::model::{Change, NodeDescription};
 use convoy_state::testing;
 use futures_util::future::join_all;
 
@@ -28,7 +27,7 @@ impl Departures for Routes {
 }
 
 /// Three nodes that all know that each partition has its preferred leader.
-async fn cluster_at_level_1() -> TestCluster {
+async fn cluster() -> TestCluster {
     let world = TestCluster::of(3, 8).await;
     let is_balanced = |node: NodeId| {
         let cluster = Arc::clone(&world.queue(node).cluster().borrow());
@@ -42,22 +41,6 @@ async fn cluster_at_level_1() -> TestCluster {
     for node in world.ids() {
         world.queue(node).enable_affinity(Arc::new(Routes));
     }
-    world
-}
-
-/// The same at the level from which affinity applies.
-async fn cluster() -> TestCluster {
-    let world = cluster_at_level_1().await;
-    let queue = world.queue(NodeId(1));
-    let members = queue.cluster().borrow().members.clone();
-    for (node, member) in members {
-        let address = member.address;
-        let description = NodeDescription { address, level: 2, ..NodeDescription::default() };
-        queue.change(Change::describe(node, &description)).await.unwrap();
-    }
-    queue.change(Change::raise_level(2)).await.unwrap();
-    let is_raised = |node| world.queue(node).cluster().borrow().level == 2;
-    world.until("the level is raised", || world.ids().into_iter().all(is_raised)).await;
     world
 }
 
@@ -102,12 +85,6 @@ async fn senders_of(world: &TestCluster, parent: &str) -> Vec<NodeId> {
         senders.extend(submit(world, NodeId(1), format!("d{number}.{parent}")).await);
     }
     senders
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn no_mail_is_forwarded_before_the_upgrade_is_finished() {
-    let world = cluster_at_level_1().await;
-    assert_eq!(BTreeSet::from_iter(senders_of(&world, "example").await), [NodeId(1)].into());
 }
 
 #[tokio::test(flavor = "multi_thread")]

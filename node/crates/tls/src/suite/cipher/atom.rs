@@ -95,6 +95,8 @@ pub(super) fn nearest(
 ) -> Option<&'static str> {
     let lower = word.to_ascii_lowercase();
     known
+        // A much shorter name cannot reach the likeness below, and a long word is slow to compare.
+        .filter(|name| word.len() < 4 * name.len())
         .map(|name| (strsim::jaro_winkler(&lower, &name.to_ascii_lowercase()), name))
         .filter(|(likeness, _)| *likeness > 0.85)
         .max_by(|(a, _), (b, _)| a.total_cmp(b))
