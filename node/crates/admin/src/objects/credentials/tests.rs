@@ -13,6 +13,7 @@ use convoy_proto::objects::{
 use convoy_secret::password::PasswordHash;
 use convoy_state::api::{Meta, ReportError};
 use convoy_state::command::{Draft, entry};
+use convoy_state::format::FORMAT;
 use convoy_state::machine::{CommandResult, CommittedEntry, Memory, StateMachine as _};
 use convoy_state::meta::apply::{MetaMachine, MetaView};
 use convoy_state::meta::model::{Change, ChangeOutcome, Cluster, Configuration};
@@ -44,9 +45,10 @@ impl Meta for SingleNode {
     fn change(&self, change: Change) -> BoxFuture<'_, Result<ChangeOutcome, ReportError>> {
         let (machine, state, index) = &mut *self.0.lock();
         *index += 1;
-        let payload = entry(2, Timestamp(1), std::iter::once(&mut Draft::cluster(&change))).payload;
+        let payload =
+            entry(FORMAT, Timestamp(1), std::iter::once(&mut Draft::cluster(&change))).payload;
         let (group, index, bodies) = (GroupId::META, *index, Vec::new());
-        let committed = CommittedEntry { group, index, term: 1, format: 2, payload, bodies };
+        let committed = CommittedEntry { group, index, term: 1, format: FORMAT, payload, bodies };
         let is_refused = machine.apply(&committed, state).unwrap() == [CommandResult::Refused];
         machine.written().unwrap();
         ready(Ok(if is_refused { ChangeOutcome::Refused } else { ChangeOutcome::Done })).boxed()
@@ -66,7 +68,7 @@ async fn service() -> Service {
     let text = "<source customers>\n</source>\n<smtp-user own>\npassword a\n</smtp-user>\n";
     let (machine, view) = MetaMachine::new();
     let meta = Arc::new(SingleNode(Mutex::new((machine, Memory::default(), 0)), view));
-    meta.change(Change::raise_level(2)).await.unwrap();
+    meta.change(Change::raise_level(FORMAT)).await.unwrap();
     let ports = Ports { meta, ..ports(Arc::new(Runtime::new(Config::from_text(text).unwrap()))) };
     let acme = Tenant { name: "acme".to_owned(), ..Tenant::default() };
     commit::create(&ports, acme, bytes::Bytes::new()).await.unwrap();
