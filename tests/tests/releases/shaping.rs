@@ -76,7 +76,16 @@ pub(crate) async fn learn(node: &Access<'_>, provider: &str, scope: Scope) -> Re
         Scope::Sender => format!("--sender {SENDER_DOMAIN}"),
     };
     node.mtactl(&words(&format!("set shaping {provider} {which} --msg-rate 1/h"))).await?;
-    node.mtactl(&["delete", "--queue", &format!("{provider}/*")]).await.map(drop)
+    delete_queues(node, &format!("{provider}/*")).await
+}
+
+/// Deletes mail. If a partition changes its leader meanwhile, the command asks to be repeated.
+pub(crate) async fn delete_queues(node: &Access<'_>, pattern: &str) -> Result<()> {
+    let attempt = async || match node.mtactl(&["delete", "--queue", pattern]).await {
+        Err(error) if error.to_string().contains("the same leader throughout") => None,
+        result => Some(result),
+    };
+    eventually("a deletion with stable leaders", attempt).await?.map(drop)
 }
 
 /// Submits a backlog behind the sender's controller, and waits until some of it is postponed.

@@ -111,7 +111,7 @@ pub(super) async fn spread_partitions(cluster: &Cluster) -> Result<()> {
 /// Deletes the mail that would never be delivered.
 pub(super) async fn delete_mail(node: &Access<'_>) -> Result<()> {
     for queues in ["waiting.test/*", "*.shaped.test/*"] {
-        node.mtactl(&["delete", "--queue", queues]).await?;
+        shaping::delete_queues(node, queues).await?;
     }
     Ok(())
 }
