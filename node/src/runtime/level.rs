@@ -52,6 +52,7 @@ pub(super) async fn reach(
         early = Some(started.with_context(|| format!("cluster-listener {address}"))?);
     }
     let (began, mut reported, mut socket) = (monotonic(), Vec::new(), JoinSet::new());
+    let mut last_error = None;
     while cluster().level < OLDEST_LEVEL {
         let (known, me) = (cluster(), queue.me());
         let old = known.members.iter().filter(|(_, member)| member.level < OLDEST_LEVEL);
@@ -59,7 +60,11 @@ pub(super) async fn reach(
         let raise = || awaited.is_empty().then(|| Change::raise_level(OLDEST_LEVEL));
         if let Some(change) = description(&known, &server, &queue).or_else(raise) {
             // The next round shows whether it has taken effect.
-            let _repeated = timeout(PROPOSAL_TIMEOUT, queue.change(change)).await;
+            if let Ok(Err(error)) = timeout(PROPOSAL_TIMEOUT, queue.change(change)).await
+                && last_error.replace(error.to_string()) != last_error
+            {
+                info!("the cluster level cannot be raised yet: {error}");
+            }
         }
         if monotonic() - began > PATIENCE && cluster().level < OLDEST_LEVEL {
             give_up_leadership(&queue, &awaited).await;
@@ -106,8 +111,10 @@ fn description(cluster: &Cluster, server: &Server, queue: &Queue) -> Option<Chan
 /// Hands the groups that this node has won in an election to `old` members, which send their mail.
 async fn give_up_leadership(queue: &Queue, old: &[NodeId]) {
     for group in queue.figures().into_iter().map(|status| status.group) {
-        if let Some(to) = queue.successors(group).into_iter().find(|node| old.contains(node)) {
-            let _repeated = queue.transfer(group, to).await;
+        if let Some(to) = queue.successors(group).into_iter().find(|node| old.contains(node))
+            && let Err(error) = queue.transfer(group, to).await
+        {
+            tracing::debug!("{to} does not take over {group} yet: {error}");
         }
     }
 }

@@ -292,6 +292,13 @@ async fn old_versions_can_be_shown_compared_and_rolled_back_to() {
 }
 
 #[tokio::test]
+async fn a_configuration_with_an_inline_key_is_pushed() {
+    let line = "domain-key-inline s a.example MC4CAQAwBQYDK2VwBCIEIHf0q+Zr8xLw/7TnUe5YbKd3Vs9P\n";
+    let mut nodes = Nodes::start(&[1, 2, 3]).await;
+    assert_eq!(nodes.push(text(line)).await.outcome(), Outcome::Pushed);
+}
+
+#[tokio::test]
 async fn more_than_2_mib_and_1000_files_are_accepted() {
     let names = Vec::from_iter((0..1001).map(|n| n.to_string()));
     let many = Vec::from_iter(names.iter().map(|name| (name.as_str(), "postmaster a@b.example\n")));
